@@ -58,6 +58,7 @@ pub use crate::{
     kinds::{
         cluster_information::{ClusterInformation, ClusterInformationSpec},
         definition::{Cell, Column, KindInfo, Shown, Writers},
+        disarm::{Disarm, DisarmSpec},
         felix_configuration::{FelixConfiguration, FelixConfigurationSpec, ProtoPort},
         global_network_policy::GlobalNetworkPolicy,
         global_network_set::{GlobalNetworkSet, GlobalNetworkSetSpec},
@@ -72,6 +73,7 @@ pub use crate::{
         policy_test::{OnFailure, PolicyTest, PolicyTestCase, PolicyTestEnd, PolicyTestSpec},
         profile::{Profile, ProfileSpec},
         revision::{ChangeOperation, ObjectChange, Revision, RevisionSpec},
+        safety_settings::{SafetySettings, SafetySettingsSpec},
         tier::{Tier, TierAction, TierSpec},
         trial::{Trial, TrialDecision, TrialDeletion, TrialPhase, TrialSpec, TrialStatus},
         workload_endpoint::{IpNat, WorkloadEndpoint, WorkloadEndpointPort, WorkloadEndpointSpec},

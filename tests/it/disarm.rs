@@ -79,6 +79,14 @@ fn host_opens_and_closes_without_a_node() {
     assert_eq!((&records[0]["command"], &records[1]["command"]), (&"disarm".into(), &"arm".into()));
     assert_eq!((&records[0]["login"], &records[0]["reason"]), (&"alice".into(), &"locked out".into()));
     assert_eq!(records[0]["ssh"], "192.0.2.1 5 192.0.2.2 22");
+
+    let history = || testbed.node.ctl(&["history", "disarm"]).success();
+    eventually_true("both records in the store", || history().matches("alice ran appliance").count() == 2);
+    assert!(history().contains("alice ran appliance disarm: locked out"), "{}", history());
+    let disarm = testbed.node.ctl(&["get", "disarm", "-o", "yaml"]).success();
+    assert!(disarm.contains("command: arm") && disarm.contains("login: alice"), "{disarm}");
+    let refused = testbed.node.ctl(&["delete", "disarm", &host_name()]).failure();
+    assert!(refused.contains("cannot delete resource"), "{refused}");
 }
 
 #[test]

@@ -46,6 +46,9 @@ pub(crate) async fn remove(
     options: &DeleteOptions,
 ) -> Result<Deleted, ApiError> {
     admission::protect(key.kind, &key.name, Operation::Delete)?;
+    if !options.dry_run {
+        api.check_required_trial(call, key)?;
+    }
     api.registry.delete(call.author_with_request_id()?, key, options, |reader| dependents(reader, key)).await
 }
 

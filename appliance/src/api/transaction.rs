@@ -60,6 +60,9 @@ pub(crate) async fn transact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         return Err(Status::bad_request(format!("strict decoding error: {duplicate}")).into());
     }
     let changes = changes(call, &options, operations(body.value)?, &place)?;
+    if !options.dry_run {
+        changes.iter().try_for_each(|change| api.check_required_trial(call, &change.key))?;
+    }
     let committed = api.registry.transact(call.author_with_request_id()?, &changes, &options).await;
     match committed {
         Ok(Committed { revision, effects, unstored }) => {

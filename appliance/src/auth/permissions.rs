@@ -20,6 +20,7 @@ pub(crate) const NODE_VERBS: [Verb; 4] = [Verb::Create, Verb::Get, Verb::Patch, 
 /// deleted too.
 pub(crate) fn allows(role: &Role, verb: Verb, scope: &Scope) -> bool {
     match role {
+        _ if scope.kind.info().writers == Writers::Nodes && !verb.reads() => false,
         Role::Admin => true,
         Role::Operator => verb.reads() || scope.kind.info().writers == Writers::Operators,
         Role::Viewer => verb.reads(),
@@ -65,6 +66,7 @@ mod tests {
         let node = Role::Node("n1".into());
         for (role, verb, kind, name, expected) in [
             (&Role::Admin, Verb::Delete, Kind::FelixConfiguration, Some("default"), true),
+            (&Role::Admin, Verb::Delete, Kind::Disarm, Some("n1"), false),
             (&Role::Operator, Verb::Create, Kind::HostEndpoint, None, true),
             (&Role::Operator, Verb::DeleteCollection, Kind::GlobalNetworkPolicy, None, true),
             (&Role::Operator, Verb::List, Kind::FelixConfiguration, None, true),

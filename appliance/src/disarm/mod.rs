@@ -5,6 +5,7 @@
 
 pub(crate) mod args;
 mod record;
+pub(crate) mod reporter;
 
 use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin, stdout};
 use std::time::Duration;
@@ -12,10 +13,10 @@ use std::time::Duration;
 use appliance_dataplane::Options;
 use appliance_dataplane::disarm::{DisarmError, Firewall};
 use appliance_dataplane::report::format_time;
+use appliance_resources::DisarmSpec;
 use time::OffsetDateTime;
 
 use crate::disarm::args::{ArmArgs, DisarmArgs};
-use crate::disarm::record::Record;
 use crate::node::host;
 
 /// Upper limit for the length of the answer to the question.
@@ -48,7 +49,7 @@ pub(crate) fn disarm(args: DisarmArgs) -> Result<(), CommandError> {
     let ends = format_time(OffsetDateTime::now_utc() + args.duration);
     print(&format!("{name} is open until {ends}. To close it now, run `appliance arm`."));
     warn_of_other_tables(&firewall);
-    record(&Record::new("disarm", Some(ends), args.reason), args.data_dir);
+    record(&record::new("disarm", Some(ends), args.reason), args.data_dir);
     Ok(())
 }
 
@@ -59,7 +60,7 @@ pub(crate) fn arm(args: ArmArgs) -> Result<(), CommandError> {
         return Ok(());
     }
     print("The policy of this host is in force again. Connections that were opened meanwhile continue.");
-    record(&Record::new("arm", None, String::new()), args.data_dir);
+    record(&record::new("arm", None, String::new()), args.data_dir);
     Ok(())
 }
 
@@ -86,8 +87,8 @@ fn ask_for_name(duration: Duration) -> Result<String, CommandError> {
     Ok(answer.trim().to_owned())
 }
 
-fn record(record: &Record, data_dir: Option<String>) {
-    if let Err(problem) = record.write(data_dir) {
+fn record(record: &DisarmSpec, data_dir: Option<String>) {
+    if let Err(problem) = record::write(record, data_dir) {
         warn(&problem);
     }
 }

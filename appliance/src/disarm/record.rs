@@ -9,7 +9,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use appliance_dataplane::report::format_time;
-use serde::Serialize;
+use appliance_resources::DisarmSpec;
 use time::OffsetDateTime;
 
 use crate::args::RunArgs;
@@ -18,7 +18,7 @@ use crate::config::sources;
 use crate::data_dir::{files, layout};
 
 /// A disk that fails may never answer.
-const DISK_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The kernel refuses longer lines.
 const KERNEL_LINE_BYTES_MAX: usize = 900;
@@ -26,48 +26,33 @@ const KERNEL_LINE_BYTES_MAX: usize = 900;
 const KERNEL_LOG: &str = "/dev/kmsg";
 
 /// Who used a command, when, and why.
-#[derive(Debug, Serialize)]
-pub(super) struct Record {
-    time: String,
-    command: &'static str,
-    /// When the kernel closes the host again.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    until: Option<String>,
-    login: String,
-    terminal: String,
-    ssh: String,
-    reason: String,
+pub(super) fn new(command: &str, until: Option<String>, reason: String) -> DisarmSpec {
+    let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let terminal = stdin().is_terminal().then(|| std::fs::read_link("/proc/self/fd/0").ok()).flatten();
+    DisarmSpec {
+        time: format_time(OffsetDateTime::now_utc()),
+        command: command.to_owned(),
+        until,
+        login: variable("SUDO_USER").or_else(|| variable("LOGNAME")).unwrap_or_else(|| "root".to_owned()),
+        terminal: terminal.unwrap_or_default().display().to_string(),
+        ssh: variable("SSH_CONNECTION").unwrap_or_default(),
+        reason,
+    }
 }
 
-impl Record {
-    pub(super) fn new(command: &'static str, until: Option<String>, reason: String) -> Record {
-        let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let terminal = stdin().is_terminal().then(|| std::fs::read_link("/proc/self/fd/0").ok()).flatten();
-        Record {
-            time: format_time(OffsetDateTime::now_utc()),
-            command,
-            until,
-            login: variable("SUDO_USER").or_else(|| variable("LOGNAME")).unwrap_or_else(|| "root".to_owned()),
-            terminal: terminal.unwrap_or_default().display().to_string(),
-            ssh: variable("SSH_CONNECTION").unwrap_or_default(),
-            reason,
-        }
-    }
-
-    /// Writes the record. If it is not in the data directory, the error says why, and where it is.
-    pub(super) fn write(&self, data_dir: Option<String>) -> Result<(), String> {
-        // JSON has no line breaks and no control characters in its texts.
-        let line = serde_json::to_string(self).unwrap_or_default();
-        let (done, written) = mpsc::channel();
-        let copy = line.clone();
-        std::thread::spawn(move || done.send(append(data_dir, &copy)));
-        let result =
-            written.recv_timeout(DISK_TIMEOUT).unwrap_or_else(|_| Err("the disk does not answer".to_owned()));
-        result.map_err(|error| match write_to_kernel_log(&line) {
-            Ok(()) => format!("{error}; the record is in the log of the kernel"),
-            Err(second) => format!("{error}; there is no record, because {KERNEL_LOG} fails, too: {second}"),
-        })
-    }
+/// Writes the record. If it is not in the data directory, the error says why, and where it is.
+pub(super) fn write(record: &DisarmSpec, data_dir: Option<String>) -> Result<(), String> {
+    // JSON has no line breaks and no control characters in its texts.
+    let line = serde_json::to_string(record).unwrap_or_default();
+    let (done, written) = mpsc::channel();
+    let copy = line.clone();
+    std::thread::spawn(move || done.send(append(data_dir, &copy)));
+    let result =
+        written.recv_timeout(DISK_TIMEOUT).unwrap_or_else(|_| Err("the disk does not answer".to_owned()));
+    result.map_err(|error| match write_to_kernel_log(&line) {
+        Ok(()) => format!("{error}; the record is in the log of the kernel"),
+        Err(second) => format!("{error}; there is no record, because {KERNEL_LOG} fails, too: {second}"),
+    })
 }
 
 fn append(data_dir: Option<String>, line: &str) -> Result<(), String> {

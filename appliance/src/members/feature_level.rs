@@ -51,6 +51,9 @@ const FEATURES: &[Feature] = &[
     Feature { level: 5, name: "a Trial", used_by: |object| object.kind() == Kind::Trial },
     // Older versions would accept changes of policy that break a test.
     Feature { level: 6, name: "a PolicyTest", used_by: |object| object.kind() == Kind::PolicyTest },
+    // Older versions would accept changes without a trial.
+    Feature { level: 6, name: "SafetySettings", used_by: |object| object.kind() == Kind::SafetySettings },
+    Feature { level: 6, name: "a Disarm", used_by: |object| object.kind() == Kind::Disarm },
     Feature { level: 7, name: "an annotation for tests", used_by: faults::uses_newer_feature },
 ];
 

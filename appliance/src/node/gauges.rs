@@ -135,8 +135,10 @@ fn enforcement(report: &NodeReportStatus) -> Vec<Gauge> {
     let in_state =
         |state| number(report.endpoints.iter().filter(|endpoint| endpoint.state == state).count() as u64);
     let enforcing = report.state == EnforcementState::Enforcing;
+    let disarmed = report.state == EnforcementState::Disarmed;
     vec![
         ("enforcing", "1 if the kernel enforces the current policy", flag(enforcing)),
+        ("disarmed", "1 if an administrator has opened the host for a limited time", flag(disarmed)),
         ("enforced_revision", "The revision that the kernel enforces", number(report.revision)),
         ("endpoints_up", "Endpoints of this node in state up", in_state(EndpointState::Up)),
         ("endpoints_down", "Endpoints of this node in state down", in_state(EndpointState::Down)),

@@ -23,6 +23,7 @@ use crate::api::registry::Registry;
 use crate::config::{Config, Host};
 use crate::data_dir::node_identity::{self, NodeIdentity};
 use crate::data_dir::{DataDir, layout};
+use crate::disarm::reporter::DisarmReporter;
 use crate::enforce::address_reporter;
 use crate::enforce::enforcer::{Enforcer, EnforcerContext};
 use crate::join::client::JoiningNode;
@@ -159,6 +160,13 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         tasks.push(tokio::spawn(successor::run(cluster.clone(), identity.clone())));
         tasks.push(tokio::spawn(address_reporter::run(cluster.clone(), config.report_addresses)));
         tasks.push(tokio::spawn(expiry::run(registry.clone(), identity.node_name.clone())));
+        let reporter = DisarmReporter {
+            registry: registry.clone(),
+            node_name: identity.node_name.clone(),
+            records: data_dir.join(layout::DATAPLANE).join(layout::DISARMS),
+            report: enforcer.report(),
+        };
+        tasks.push(tokio::spawn(reporter.run()));
     }
 
     let listening = format!("{} and https://{}", socket.path().display(), network.address());

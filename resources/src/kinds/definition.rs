@@ -40,6 +40,8 @@ pub enum Writers {
     Administrators,
     /// Administrators and operators.
     Operators,
+    /// No client. Each node writes its own object.
+    Nodes,
 }
 
 /// The properties of a kind.

@@ -15,6 +15,7 @@ pub mod block_affinity;
 pub mod calico_node_status;
 pub mod cluster_information;
 pub mod definition;
+pub mod disarm;
 pub mod felix_configuration;
 pub mod global_network_policy;
 pub mod global_network_set;
@@ -33,6 +34,7 @@ pub mod policy_spec;
 pub mod policy_test;
 pub mod profile;
 pub mod revision;
+pub mod safety_settings;
 pub mod staged_global_network_policy;
 pub mod staged_kubernetes_network_policy;
 pub mod staged_network_policy;
@@ -59,6 +61,8 @@ macro_rules! for_each_kind {
             revision::Revision,
             trial::Trial,
             policy_test::PolicyTest,
+            safety_settings::SafetySettings,
+            disarm::Disarm,
             network_set::NetworkSet,
             network_policy::NetworkPolicy,
             staged_global_network_policy::StagedGlobalNetworkPolicy,

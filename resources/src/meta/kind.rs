@@ -2,7 +2,11 @@
 //!
 //! Manifests use the exact name, `kubectl` the plural, singular and short names, and `ctl` the names of calicoctl in any case.
 
-use crate::kinds::{self, Definition, definition::KindInfo, for_each_kind};
+use crate::kinds::{
+    self, Definition,
+    definition::{KindInfo, Writers},
+    for_each_kind,
+};
 
 /// Declares the enum from the list of all kinds.
 macro_rules! declare_kinds {
@@ -81,7 +85,7 @@ impl Kind {
 
     /// Whether clients write the objects. The nodes make the others, which only can be read.
     pub fn is_stored(self) -> bool {
-        !matches!(self, Kind::NodeReport | Kind::Revision)
+        !matches!(self, Kind::NodeReport | Kind::Revision) && self.info().writers != Writers::Nodes
     }
 
     /// The kinds with which operators describe policy. Other programs write most objects of the others. Tiers and profiles are the

@@ -11,7 +11,8 @@ use super::read;
 const METADATA: [&str; 4] = ["name", "namespace", "labels", "annotations"];
 
 /// The kinds that `appliance ctl` does not write.
-pub(super) const READ_ONLY: [Kind; 3] = [Kind::NodeReport, Kind::Revision, Kind::ClusterInformation];
+pub(super) const READ_ONLY: [Kind; 4] =
+    [Kind::NodeReport, Kind::Revision, Kind::ClusterInformation, Kind::Disarm];
 
 /// What the schema says about fields that are only stored.
 const ONLY_STORED: &str = "This field is accepted, but has no effect here.";
@@ -71,6 +72,7 @@ fn properties(kind: Kind) -> String {
         _ if kind == Kind::Revision => "none: the hosts make revisions from the history of the data",
         Writers::Administrators => "admin",
         Writers::Operators => "admin and operator",
+        Writers::Nodes => "none; each node writes its own object",
     };
     let namespace = if kind.namespaced() { "yes" } else { "no" };
     let rows = [

@@ -38,6 +38,9 @@ impl Api {
         options: &WriteOptions,
     ) -> Result<Written, ApiError> {
         let AnyResource::Trial(trial) = resource else {
+            if !options.dry_run {
+                self.check_required_trial(call, &resource.key())?;
+            }
             return self.registry.create(author, resource, options.dry_run).await;
         };
         // An invalid trial must not be reported as an invalid object in it.
@@ -79,6 +82,9 @@ impl Api {
                     Versioned { value: next, key: current.record.key, revision: current.record.mod_revision };
                 return self.decide(call, author, next, decision, options).await;
             }
+        }
+        if !options.dry_run {
+            self.check_required_trial(call, key)?;
         }
         self.registry.update(author, key, options, plan).await
     }

@@ -1,0 +1,7 @@
+apiVersion: appliance/v1
+kind: SafetySettings
+metadata:
+  name: default
+spec:
+  requireTrial: true
+  exemptUsers: [deploy-bot]
