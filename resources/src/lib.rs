@@ -16,6 +16,7 @@
 //! * [`ReportedAddresses`] adds the addresses that hosts report to their HostEndpoints.
 //! * [`evaluator`] calculates what the policy of a host does with a packet.
 //! * [`tracer`] finds out whether a client can connect to a server, and which rule decides.
+//! * [`policy_tests`] runs the cases of PolicyTests, and [`impact`] lists the verdicts that a change of policy changes.
 //! * [`Status`] is the answer of the API to a refused request, with the texts of Kubernetes.
 //!
 //! A resource keeps ranges and selectors as the operator wrote them. Code that needs their meaning parses them again, with
@@ -33,6 +34,7 @@ pub mod decode;
 mod duration;
 pub mod evaluator;
 pub mod field_error;
+pub mod impact;
 pub mod kinds;
 pub mod manifest;
 pub mod meta;

@@ -48,16 +48,27 @@ impl Reader {
 
     /// Lists all records under a prefix in key order, with the revision of the list.
     pub fn list(&self, prefix: &Key) -> Result<(Revision, Vec<Record>), Fatal> {
+        self.list_several(std::slice::from_ref(prefix))
+    }
+
+    /// Lists the records under several prefixes, all at the same revision.
+    pub fn list_several(&self, prefixes: &[Key]) -> Result<(Revision, Vec<Record>), Fatal> {
         let (revision, entries, db, _pin) = {
             let core = self.shared.read();
             core.db.failure()?;
+            let entries = prefixes.iter().flat_map(|prefix| core.index.range(prefix));
             let entries: Vec<(Key, IndexEntry)> =
-                core.index.range(prefix).map(|(key, entry)| (key.clone(), entry.clone())).collect();
+                entries.map(|(key, entry)| (key.clone(), entry.clone())).collect();
             (core.state.revision, entries, core.db.clone(), core.pin())
         };
         let records: Result<Vec<Record>, Fatal> =
             entries.iter().map(|(key, entry)| read_current(&db, key, entry)).collect();
         Ok((revision, records?))
+    }
+
+    /// Whether there is a record under a prefix. It reads only the index.
+    pub fn has_any(&self, prefix: &Key) -> bool {
+        self.shared.read().index.range(prefix).next().is_some()
     }
 
     /// Lists all records under a prefix as they were at an earlier revision. It reads the history since then, so it takes

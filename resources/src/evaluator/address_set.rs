@@ -29,6 +29,14 @@ impl FromIterator<IpNet> for AddressSet {
 }
 
 impl AddressSet {
+    /// The first and the last address of each range of one IP version, as numbers.
+    pub(super) fn ranges(&self, is_ipv4: bool) -> Vec<(u128, u128)> {
+        match is_ipv4 {
+            true => self.ipv4.0.iter().map(|(first, last)| ((*first).into(), (*last).into())).collect(),
+            false => self.ipv6.0.clone(),
+        }
+    }
+
     pub(super) fn contains(&self, address: IpAddr) -> bool {
         match address {
             IpAddr::V4(address) => self.ipv4.contain(address.to_bits()),
@@ -59,7 +67,7 @@ impl<N: Copy + Ord> Ranges<N> {
 /// The ports with a certain name: protocol, port, and the address of the endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PortSet {
-    members: Vec<(u8, u16, IpAddr)>,
+    pub(super) members: Vec<(u8, u16, IpAddr)>,
 }
 
 impl FromIterator<(u8, u16, IpAddr)> for PortSet {

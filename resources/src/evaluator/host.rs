@@ -45,6 +45,7 @@ impl AlwaysOpen {
 }
 
 /// The settings of the FelixConfigurations for the host.
+#[derive(PartialEq)]
 pub(super) struct Settings {
     pub(super) failsafe_inbound: Vec<Failsafe>,
     pub(super) failsafe_outbound: Vec<Failsafe>,
@@ -61,10 +62,11 @@ pub(super) struct Settings {
 }
 
 /// A failsafe port, for one remote range or for all.
+#[derive(PartialEq)]
 pub(super) struct Failsafe {
-    protocol: u8,
-    port: u16,
-    net: Option<IpNet>,
+    pub(super) protocol: u8,
+    pub(super) port: u16,
+    pub(super) net: Option<IpNet>,
 }
 
 /// An interface that never gets an endpoint of its own.
@@ -122,6 +124,16 @@ impl Exclusion {
         match word.strip_prefix('/').and_then(|rest| rest.strip_suffix('/')) {
             Some(pattern) => Regex::new(pattern).ok().map(Exclusion::Pattern),
             None => Some(Exclusion::Name(word.to_owned())),
+        }
+    }
+}
+
+impl PartialEq for Exclusion {
+    fn eq(&self, other: &Exclusion) -> bool {
+        match (self, other) {
+            (Exclusion::Name(one), Exclusion::Name(other)) => one == other,
+            (Exclusion::Pattern(one), Exclusion::Pattern(other)) => one.as_str() == other.as_str(),
+            _ => false,
         }
     }
 }

@@ -24,7 +24,7 @@ pub(super) struct Interfaces {
 }
 
 impl Interfaces {
-    pub(super) fn new(host: &Host, settings: &Settings, objects: &Objects<'_>) -> Interfaces {
+    pub(super) fn new(host: &Host, settings: &Settings, objects: &Objects) -> Interfaces {
         let endpoints: Vec<_> = host_endpoints(host, objects).collect();
         let find = |matches: &dyn Fn(&HostEndpoint) -> bool| {
             // The endpoints are sorted by name, and the first one wins.
@@ -40,7 +40,7 @@ impl Interfaces {
             })
             .collect();
         own.extend(workloads(host, settings, objects));
-        let has_workloads = objects.all().any(|(key, _)| key.kind == Kind::WorkloadEndpoint);
+        let has_workloads = objects.of_kind(Kind::WorkloadEndpoint).next().is_some();
         Interfaces {
             own,
             any: find(&|endpoint| endpoint.spec.interface_name == ANY_INTERFACE),
@@ -54,11 +54,11 @@ impl Interfaces {
     }
 }
 
-fn host_endpoints<'o, 'a>(
+fn host_endpoints<'o>(
     host: &'o Host,
-    objects: &'o Objects<'a>,
-) -> impl Iterator<Item = (&'o ResourceKey, &'a HostEndpoint)> {
-    objects.all().filter_map(|(key, object)| match object {
+    objects: &'o Objects,
+) -> impl Iterator<Item = (&'o ResourceKey, &'o HostEndpoint)> {
+    objects.of_kind(Kind::HostEndpoint).filter_map(|(key, object)| match object {
         AnyResource::HostEndpoint(endpoint) if endpoint.spec.node == host.name => Some((key, endpoint)),
         _ => None,
     })
@@ -74,14 +74,14 @@ fn is_at(endpoint: &HostEndpoint, interface: &str, addresses: &[IpAddr]) -> bool
 }
 
 /// The interfaces of workloads. If two endpoints have the same interface, the one with the lowest id wins, as in Calico.
-fn workloads(host: &Host, settings: &Settings, objects: &Objects<'_>) -> BTreeMap<String, ResourceKey> {
+fn workloads(host: &Host, settings: &Settings, objects: &Objects) -> BTreeMap<String, ResourceKey> {
     let mut found = BTreeMap::new();
-    for (key, object) in objects.all() {
+    for (key, object) in objects.of_kind(Kind::WorkloadEndpoint) {
         let AnyResource::WorkloadEndpoint(endpoint) = object else { continue };
         let spec = &endpoint.spec;
         let may_spoof = settings.allows_spoofing || spec.allow_spoofed_source_prefixes.is_empty();
-        let is_complete = !spec.ip_networks.is_empty() && may_spoof && objects.is_usable(key);
-        if spec.node == host.name && settings.is_workload(&spec.interface_name) && is_complete {
+        let is_complete = || !spec.ip_networks.is_empty() && may_spoof && objects.is_usable(key);
+        if spec.node == host.name && settings.is_workload(&spec.interface_name) && is_complete() {
             let candidate = (workload_id(endpoint), key.clone());
             let entry = found.entry(spec.interface_name.clone()).or_insert_with(|| candidate.clone());
             if candidate.0 < entry.0 {

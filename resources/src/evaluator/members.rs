@@ -2,76 +2,80 @@
 //!
 //! All endpoints and network sets of the cluster contribute, not only those of the host.
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    sync::{Arc, Mutex, PoisonError, Weak},
+};
 
 use ipnet::IpNet;
 
 use super::{
     address_set::{AddressSet, PortSet},
-    objects::{AllLabels, Objects},
+    objects::Objects,
 };
-use crate::{AnyResource, Protocol, ResourceKey, Selector, parse_net, selector::Restriction};
+use crate::{AnyResource, Labels, Protocol, ResourceKey, Selector, parse_net, selector::Restriction};
 
 /// Finds the members of selectors. Rules with the same selector share one set.
-pub(super) struct Members<'a> {
-    contributors: Vec<Contributor<'a>>,
-    /// The positions of the contributors with a label and a value.
-    by_label: BTreeMap<(&'a str, &'a str), Vec<usize>>,
-    addresses: BTreeMap<String, Found<AddressSet>>,
-    ports: BTreeMap<(String, String), Found<PortSet>>,
+#[derive(Default)]
+pub(super) struct Members {
+    contributors: Vec<Contributor>,
+    /// The positions of the contributors, by label and value.
+    by_label: BTreeMap<String, BTreeMap<String, Vec<usize>>>,
+    addresses: SharedSets<AddressSet>,
+    ports: SharedSets<PortSet>,
 }
+
+/// The sets that rules use, by their selector.
+#[derive(Default)]
+struct SharedSets<Set>(Mutex<BTreeMap<String, Weak<Set>>>);
 
 /// The members of a selector, or the key of one that cannot be used.
 type Found<Set> = Result<Arc<Set>, ResourceKey>;
 
 /// An endpoint or a network set.
-struct Contributor<'a> {
+struct Contributor {
     /// The key, if the object has an error or unknown fields.
     unusable: Option<ResourceKey>,
-    labels: AllLabels<'a>,
+    labels: Labels,
     nets: Vec<IpNet>,
-    ports: Vec<(&'a str, Protocol, u16)>,
+    ports: Vec<(String, Protocol, u16)>,
 }
 
-impl<'a> Members<'a> {
-    pub(super) fn new(objects: &Objects<'a>) -> Members<'a> {
+impl Members {
+    pub(super) fn new(objects: &Objects) -> Members {
         let contributors: Vec<_> =
             objects.all().filter_map(|(key, object)| Contributor::new(objects, key, object)).collect();
-        let mut by_label: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+        let mut by_label: BTreeMap<String, BTreeMap<String, Vec<usize>>> = BTreeMap::new();
         for (position, contributor) in contributors.iter().enumerate() {
-            for (label, value) in &contributor.labels {
-                by_label.entry((*label, *value)).or_default().push(position);
+            for (label, value) in contributor.labels.clone() {
+                by_label.entry(label).or_default().entry(value).or_default().push(position);
             }
         }
-        Members { contributors, by_label, addresses: BTreeMap::new(), ports: BTreeMap::new() }
+        Members { contributors, by_label, ..Members::default() }
     }
 
     /// The addresses of all objects that the selector matches.
-    pub(super) fn addresses(&mut self, selector: &Selector) -> Found<AddressSet> {
-        let id = selector.canonical();
-        if let Some(known) = self.addresses.get(&id) {
-            return known.clone();
-        }
-        let found = self.collect(selector, |found| found.nets.clone());
-        self.addresses.insert(id, found.clone());
-        found
+    pub(super) fn addresses(&self, selector: &Selector) -> Found<AddressSet> {
+        self.addresses.get_or_add(selector.canonical(), || self.collect(selector, |found| found.nets.clone()))
     }
 
     /// The ports with this name of all endpoints that the selector matches.
-    pub(super) fn ports(&mut self, selector: &Selector, name: &str) -> Found<PortSet> {
-        let id = (selector.canonical(), name.to_owned());
-        if let Some(known) = self.ports.get(&id) {
-            return known.clone();
-        }
-        let found = self.collect(selector, |found| found.named_ports(name));
-        self.ports.insert(id, found.clone());
-        found
+    pub(super) fn ports(&self, selector: &Selector, name: &str) -> Found<PortSet> {
+        let id = format!("{name} {}", selector.canonical());
+        self.ports.get_or_add(id, || self.collect(selector, |found| found.named_ports(name)))
+    }
+
+    /// Removes the selectors of rules that do not exist any more.
+    pub(super) fn remove_unused(&self) {
+        self.addresses.remove_unused();
+        self.ports.remove_unused();
     }
 
     fn collect<Set: FromIterator<Item>, Item>(
         &self,
         selector: &Selector,
-        members: impl Fn(&Contributor<'a>) -> Vec<Item>,
+        members: impl Fn(&Contributor) -> Vec<Item>,
     ) -> Found<Set> {
         match self.selected(selector).find_map(|found| found.unusable.clone()) {
             Some(unusable) => Err(unusable),
@@ -79,13 +83,13 @@ impl<'a> Members<'a> {
         }
     }
 
-    fn selected(&self, selector: &Selector) -> impl Iterator<Item = &Contributor<'a>> {
+    fn selected(&self, selector: &Selector) -> impl Iterator<Item = &Contributor> {
         let all = || (0..self.contributors.len()).collect();
         let candidates = self.candidates(selector).unwrap_or_else(all);
         candidates
             .into_iter()
             .map(|position| &self.contributors[position])
-            .filter(|found| selector.matches_with(&|label| found.labels.get(label).copied()))
+            .filter(|found| selector.matches(&found.labels))
     }
 
     /// The contributors with the values that the selector needs. `None` if it needs no certain value.
@@ -95,14 +99,29 @@ impl<'a> Members<'a> {
             Restriction::OneOf(values) => Some((label, values)),
             Restriction::Present | Restriction::Absent => None,
         })?;
-        let with_value =
-            values.iter().filter_map(|value| self.by_label.get(&(label.as_str(), value.as_str())));
+        let with_value = values.iter().filter_map(|value| self.by_label.get(label)?.get(value));
         Some(with_value.flatten().copied().collect())
     }
 }
 
-impl<'a> Contributor<'a> {
-    fn new(objects: &Objects<'a>, key: &ResourceKey, object: &'a AnyResource) -> Option<Contributor<'a>> {
+impl<Set> SharedSets<Set> {
+    fn get_or_add(&self, id: String, find: impl FnOnce() -> Found<Set>) -> Found<Set> {
+        let mut sets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = sets.get(&id).and_then(Weak::upgrade) {
+            return Ok(known);
+        }
+        let found = find()?;
+        sets.insert(id, Arc::downgrade(&found));
+        Ok(found)
+    }
+
+    fn remove_unused(&self) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, set| set.strong_count() > 0);
+    }
+}
+
+impl Contributor {
+    fn new(objects: &Objects, key: &ResourceKey, object: &AnyResource) -> Option<Contributor> {
         let (labels, nets, ports) = match object {
             AnyResource::HostEndpoint(endpoint) => (
                 objects.host_endpoint_labels(endpoint),
@@ -111,7 +130,7 @@ impl<'a> Contributor<'a> {
                     .spec
                     .ports
                     .iter()
-                    .map(|port| (port.name.as_str(), port.protocol, port.port))
+                    .map(|port| (port.name.clone(), port.protocol, port.port))
                     .collect(),
             ),
             AnyResource::WorkloadEndpoint(endpoint) => (
@@ -121,7 +140,7 @@ impl<'a> Contributor<'a> {
                     .spec
                     .ports
                     .iter()
-                    .map(|port| (port.name.as_str(), port.protocol, port.port))
+                    .map(|port| (port.name.clone(), port.protocol, port.port))
                     .collect(),
             ),
             AnyResource::GlobalNetworkSet(set) => {
@@ -135,12 +154,13 @@ impl<'a> Contributor<'a> {
         };
         let unusable = (!objects.is_usable(key)).then(|| key.clone());
         let nets = nets.iter().filter_map(|net| parse_net(net)).collect();
+        let labels = labels.into_iter().map(|(label, value)| (label.to_owned(), value.to_owned())).collect();
         Some(Contributor { unusable, labels, nets, ports })
     }
 
     fn named_ports(&self, name: &str) -> Vec<(u8, u16, IpAddr)> {
         let ports = self.ports.iter().filter(|(port_name, ..)| *port_name == name);
-        let addresses = |(_, protocol, port): &(&str, Protocol, u16)| {
+        let addresses = |(_, protocol, port): &(String, Protocol, u16)| {
             let (protocol, port) = (protocol.number(), *port);
             self.nets.iter().map(move |net| (protocol, port, net.addr()))
         };

@@ -1,18 +1,25 @@
 //! Calculates what policy does with a packet, without a network and without a kernel.
 //!
 //! ```text
-//!   objects ─► Objects ─► Interfaces ─► Endpoint: tiers and profiles by stage ─┐
-//!   host    ─► Settings                                                        ├─► stages ─► Evaluation
-//!   packet  ───────────────────────────────────────────────────────────────────┘
+//!   objects ─► ClusterPolicy ─► Interfaces ─► Endpoint: tiers and profiles by stage ─┐
+//!   host    ─► Settings                                                              ├─► stages ─► Evaluation
+//!   packet  ─────────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
 //! [`Evaluator::new`] prepares the objects once: it parses selectors, sorts tiers and policies, and finds the members of
 //! selectors. [`Evaluator::evaluate`] then leads a packet through the stages of [`crate::stage`].
 //!
+//! Two evaluators of a host can be compared: `difference` finds the rules that differ, and `changed_verdicts` all packets that get
+//! another verdict.
+//!
 //! The rules in the kernel are calculated by other code from the same table of stages. Tests compare both with each other,
 //! so the evaluator must not use that code.
 
 mod address_set;
+mod area;
+mod changed_verdicts;
+mod cluster_policy;
+mod difference;
 mod endpoint;
 mod host;
 mod interfaces;
@@ -28,16 +35,23 @@ mod visit;
 
 use std::collections::BTreeMap;
 
-pub(crate) use self::objects::AllLabels;
+pub(crate) use self::{
+    area::{Area, Dimension},
+    changed_verdicts::{Budget, ChangedVerdict, changed_verdicts},
+    cluster_policy::ClusterPolicy,
+    difference::Difference,
+    objects::{AllLabels, Objects},
+    packet::WITH_PORTS,
+};
 use self::{
     endpoint::Endpoint,
     host::Settings,
     interfaces::Interfaces,
-    objects::Objects,
     packet::{ICMP, ICMP_V6, SCTP, TCP},
 };
 pub use self::{
     host::{AlwaysOpen, Host},
+    objects::Changes,
     packet::{ConnectionState, IcmpMessage, Packet, Path},
     trace::{
         Condition, ConnectionEvaluation, EntityCondition, Evaluation, Reason, RuleResult, StageTrace, Step,
@@ -45,19 +59,6 @@ pub use self::{
     },
 };
 use crate::{AnyResource, ResourceKey, node_configuration};
-
-/// All endpoints of these objects, with the labels that selectors see.
-pub(crate) fn labelled_endpoints<'a>(
-    objects: impl IntoIterator<Item = &'a AnyResource>,
-) -> Vec<(&'a AnyResource, AllLabels<'a>)> {
-    let objects = Objects::new(objects);
-    let endpoints = objects.all().filter_map(|(_, object)| match object {
-        AnyResource::HostEndpoint(endpoint) => Some((object, objects.host_endpoint_labels(endpoint))),
-        AnyResource::WorkloadEndpoint(endpoint) => Some((object, objects.workload_endpoint_labels(endpoint))),
-        _ => None,
-    });
-    endpoints.collect()
-}
 
 /// The policy of one host, prepared for many packets.
 pub struct Evaluator {
@@ -73,12 +74,19 @@ impl Evaluator {
     /// The objects are as they are stored, with their defaults. A HostEndpoint without `expectedIPs` adds no addresses to
     /// selectors, as in Calico. To add those that its host reports, call [`crate::ReportedAddresses::complete`] first.
     pub fn new<'a>(host: Host, objects: impl IntoIterator<Item = &'a AnyResource>) -> Evaluator {
-        let objects = Objects::new(objects);
+        let objects = objects.into_iter().map(|object| (object.key(), Some(object.clone())));
+        Evaluator::in_cluster(host, &ClusterPolicy::default().with_changes(objects.collect()))
+    }
+
+    /// The same for one of many hosts, which share most of the preparation.
+    pub(crate) fn in_cluster(host: Host, cluster: &ClusterPolicy) -> Evaluator {
+        let objects = &cluster.objects;
         let labels = objects.node_labels(&host.name);
         let configuration = node_configuration::for_node(&host.name, &labels, objects.configurations());
         let settings = Settings::new(&configuration.spec);
-        let interfaces = Interfaces::new(&host, &settings, &objects);
-        let endpoints = endpoint::prepare(interfaces.endpoints(), &objects);
+        let interfaces = Interfaces::new(&host, &settings, objects);
+        let prepare = |key: ResourceKey| Some((key.clone(), Endpoint::new(key, cluster)?));
+        let endpoints = interfaces.endpoints().into_iter().filter_map(prepare).collect();
         Evaluator { host, settings, interfaces, endpoints }
     }
 

@@ -1,51 +1,49 @@
 //! The objects at one revision, and the labels that selectors see.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
-    AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, PolicySpec, Profile, ResourceKey,
-    TierAction, WorkloadEndpoint,
+    AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Profile, ResourceKey, TierAction,
+    WorkloadEndpoint,
     kinds::tier::{DEFAULT_TIER_ORDER, built_in_values},
     labels,
 };
 
 /// The objects by key.
-pub(super) struct Objects<'a>(BTreeMap<ResourceKey, &'a AnyResource>);
+#[derive(Clone, Default)]
+pub(crate) struct Objects(BTreeMap<ResourceKey, Arc<AnyResource>>);
 
-/// A GlobalNetworkPolicy or a NetworkPolicy.
-#[derive(Clone, Copy)]
-pub(super) struct Policy<'a> {
-    pub(super) key: &'a ResourceKey,
-    pub(super) spec: &'a PolicySpec,
-}
+/// The new state of some objects. `None` stands for a deletion.
+pub type Changes = BTreeMap<ResourceKey, Option<AnyResource>>;
 
 /// The labels of an object, with those that it inherits.
 pub(crate) type AllLabels<'a> = BTreeMap<&'a str, &'a str>;
 
-impl<'a> Objects<'a> {
-    /// Collects the objects. If two have the same key, the later one replaces the earlier one.
-    pub(super) fn new(objects: impl IntoIterator<Item = &'a AnyResource>) -> Objects<'a> {
-        Objects(objects.into_iter().map(|object| (object.key(), object)).collect())
+impl Objects {
+    pub(super) fn change(&mut self, changes: Changes) {
+        for (key, object) in changes {
+            match object {
+                Some(object) => self.0.insert(key, Arc::new(object)),
+                None => self.0.remove(&key),
+            };
+        }
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = (&ResourceKey, &'a AnyResource)> {
-        self.0.iter().map(|(key, object)| (key, *object))
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&ResourceKey, &AnyResource)> {
+        self.0.iter().map(|(key, object)| (key, &**object))
     }
 
-    pub(super) fn get(&self, key: &ResourceKey) -> Option<&'a AnyResource> {
-        self.0.get(key).copied()
+    pub(crate) fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&ResourceKey, &AnyResource)> {
+        let rest = self.0.range(ResourceKey::global(kind, "")..);
+        rest.take_while(move |(key, _)| key.kind == kind).map(|(key, object)| (key, &**object))
     }
 
-    pub(super) fn policies(&self) -> impl Iterator<Item = Policy<'_>> {
-        self.all().filter_map(|(key, object)| match object {
-            AnyResource::GlobalNetworkPolicy(policy) => Some(Policy { key, spec: &policy.spec }),
-            AnyResource::NetworkPolicy(policy) => Some(Policy { key, spec: &policy.spec }),
-            _ => None,
-        })
+    pub(crate) fn get(&self, key: &ResourceKey) -> Option<&AnyResource> {
+        self.0.get(key).map(Arc::as_ref)
     }
 
-    pub(super) fn configurations(&self) -> impl Iterator<Item = &'a FelixConfiguration> {
-        self.all().filter_map(|(_, object)| match object {
+    pub(super) fn configurations(&self) -> impl Iterator<Item = &FelixConfiguration> {
+        self.of_kind(Kind::FelixConfiguration).filter_map(|(_, object)| match object {
             AnyResource::FelixConfiguration(configuration) => Some(configuration),
             _ => None,
         })
@@ -53,12 +51,12 @@ impl<'a> Objects<'a> {
 
     /// The labels of the Node with this name.
     pub(super) fn node_labels(&self, name: &str) -> Labels {
-        let node = self.0.get(&ResourceKey::global(Kind::Node, name));
+        let node = self.get(&ResourceKey::global(Kind::Node, name));
         node.map(|node| node.meta().labels.clone()).unwrap_or_default()
     }
 
-    pub(super) fn profile(&self, name: &str) -> Option<&'a Profile> {
-        match self.0.get(&ResourceKey::global(Kind::Profile, name)) {
+    pub(super) fn profile(&self, name: &str) -> Option<&Profile> {
+        match self.get(&ResourceKey::global(Kind::Profile, name)) {
             Some(AnyResource::Profile(profile)) => Some(profile),
             _ => None,
         }
@@ -66,7 +64,7 @@ impl<'a> Objects<'a> {
 
     /// The order and the default action of a tier. `None` if it does not exist.
     pub(super) fn tier(&self, name: &str) -> Option<(f64, TierAction)> {
-        let Some(AnyResource::Tier(tier)) = self.0.get(&ResourceKey::global(Kind::Tier, name)) else {
+        let Some(AnyResource::Tier(tier)) = self.get(&ResourceKey::global(Kind::Tier, name)) else {
             return built_in_values(name);
         };
         let order = tier.spec.order.unwrap_or(DEFAULT_TIER_ORDER);
@@ -85,12 +83,12 @@ impl<'a> Objects<'a> {
         self.0.get(key).is_some_and(|object| is_usable(object))
     }
 
-    pub(super) fn host_endpoint_labels(&self, endpoint: &'a HostEndpoint) -> AllLabels<'a> {
+    pub(crate) fn host_endpoint_labels<'a>(&'a self, endpoint: &'a HostEndpoint) -> AllLabels<'a> {
         self.inherited(borrowed(&endpoint.metadata.labels), &endpoint.spec.profiles)
     }
 
     /// Only policy gives labels to namespaces and service accounts, so the endpoint cannot have such labels itself.
-    pub(super) fn workload_endpoint_labels(&self, endpoint: &'a WorkloadEndpoint) -> AllLabels<'a> {
+    pub(crate) fn workload_endpoint_labels<'a>(&'a self, endpoint: &'a WorkloadEndpoint) -> AllLabels<'a> {
         let mut own = borrowed(&endpoint.metadata.labels);
         own.retain(|label, _| {
             !label.starts_with(labels::NAMESPACE_PREFIX) && !label.starts_with(labels::SERVICE_ACCOUNT_PREFIX)
@@ -104,7 +102,11 @@ impl<'a> Objects<'a> {
     }
 
     /// The labels of a NetworkSet: its own, its namespace, and the labels of the namespace.
-    pub(super) fn network_set_labels(&self, own: &'a Labels, namespace: Option<&'a str>) -> AllLabels<'a> {
+    pub(super) fn network_set_labels<'a>(
+        &'a self,
+        own: &'a Labels,
+        namespace: Option<&'a str>,
+    ) -> AllLabels<'a> {
         let mut own = borrowed(own);
         let Some(namespace) = namespace else { return own };
         own.extend([(labels::NAMESPACE, namespace), (labels::NAMESPACE_NAME, namespace)]);
@@ -112,7 +114,7 @@ impl<'a> Objects<'a> {
     }
 
     /// Adds the labels of the profiles. An earlier profile has priority.
-    fn inherited(&self, mut own: AllLabels<'a>, profiles: &[String]) -> AllLabels<'a> {
+    fn inherited<'a>(&'a self, mut own: AllLabels<'a>, profiles: &[String]) -> AllLabels<'a> {
         for profile in profiles.iter().filter_map(|name| self.profile(name)) {
             for (label, value) in &profile.spec.labels_to_apply {
                 own.entry(label).or_insert(value);

@@ -12,6 +12,9 @@ pub(super) const UDP: u8 = 17;
 pub(super) const ICMP_V6: u8 = 58;
 pub(super) const SCTP: u8 = 132;
 
+/// TCP, UDP, SCTP and UDP-Lite.
+pub(crate) const WITH_PORTS: [u8; 4] = [TCP, UDP, SCTP, 136];
+
 /// A packet on its way into, out of, or through a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Packet {
@@ -93,6 +96,9 @@ impl ConnectionState {
         }
     }
 }
+
+/// A name that no interface has. No endpoint applies there, so only the other interface of a forwarded packet decides.
+pub(super) const UNPOLICED: &str = "";
 
 /// The name of the loopback interface.
 const LOOPBACK: &str = "lo";

@@ -6,6 +6,7 @@ use ipnet::IpNet;
 
 use super::{
     address_set::{AddressSet, PortSet},
+    area::{Area, Dimension},
     members::Members,
     packet::{ICMP, ICMP_V6, IcmpMessage, Packet, Path},
     selectors::{Peers, peers},
@@ -37,6 +38,7 @@ impl Seen {
 }
 
 /// A prepared rule.
+#[derive(PartialEq)]
 pub(super) struct Rule {
     pub(super) action: Action,
     /// Whether the rule is for IPv4 or for IPv6 only.
@@ -50,6 +52,7 @@ pub(super) struct Rule {
 }
 
 /// The prepared conditions for the source or the destination.
+#[derive(PartialEq)]
 struct Entity {
     nets: Option<AddressSet>,
     not_nets: Option<AddressSet>,
@@ -59,6 +62,7 @@ struct Entity {
     not_ports: Option<Ports>,
 }
 
+#[derive(PartialEq)]
 struct Ports {
     ranges: Vec<(u16, u16)>,
     named: Vec<Arc<PortSet>>,
@@ -69,7 +73,7 @@ impl Rule {
     pub(super) fn new(
         rule: &crate::Rule,
         policy: &ResourceKey,
-        members: &mut Members<'_>,
+        members: &Members,
     ) -> Result<Rule, ResourceKey> {
         Ok(Rule {
             action: rule.action,
@@ -105,14 +109,62 @@ impl Rule {
             self.destination.mismatch(packet.protocol, packet.destination).map(Condition::Destination)
         })
     }
+
+    /// An area with all packets of one IP version that the rule matches. It can have others, too.
+    pub(super) fn outer_area(&self, is_ipv4: bool) -> Option<Area> {
+        if self.is_ipv4 == Some(!is_ipv4) {
+            return None;
+        }
+        let mut area =
+            with_message(Area::all(is_ipv4).with_value(Dimension::Protocol, self.protocol), self.icmp);
+        for (entity, address, port) in self.ends() {
+            if let Some(set) = entity.nets.as_ref().or(entity.selected.as_deref()) {
+                area = area.with(address, set.ranges(is_ipv4));
+            }
+            if let Some(ports) = entity.ports.as_ref().filter(|ports| ports.named.is_empty()) {
+                area = area.with(port, ports.ranges.iter().copied());
+            }
+        }
+        Some(area)
+    }
+
+    /// The outer area, and one for each condition. The rule treats two packets alike if they are in the same areas.
+    pub(super) fn areas(&self, is_ipv4: bool) -> Vec<Area> {
+        let Some(outer) = self.outer_area(is_ipv4) else { return Vec::new() };
+        let mut areas = vec![
+            outer.clone().with_value(Dimension::Protocol, self.not_protocol),
+            with_message(outer.clone(), self.not_icmp),
+        ];
+        for (entity, address, port) in self.ends() {
+            let sets = [entity.not_nets.as_ref(), entity.selected.as_deref(), entity.not_selected.as_deref()];
+            areas.extend(
+                sets.into_iter().flatten().map(|set| outer.clone().with(address, set.ranges(is_ipv4))),
+            );
+            for ports in entity.ports.iter().chain(&entity.not_ports) {
+                areas.push(outer.clone().with(port, ports.ranges.iter().copied()));
+                areas.extend(ports.named.iter().flat_map(|named| &named.members).map(
+                    |(protocol, number, owner)| {
+                        let area = outer.clone().with_value(Dimension::Protocol, Some(*protocol));
+                        area.with_value(port, Some(*number)).with_net(address, Some((*owner).into()))
+                    },
+                ));
+            }
+        }
+        areas.push(outer);
+        areas
+    }
+
+    /// The conditions for each end, with the dimensions of its address and its port.
+    fn ends(&self) -> [(&Entity, Dimension, Dimension); 2] {
+        [
+            (&self.source, Dimension::Source, Dimension::SourcePort),
+            (&self.destination, Dimension::Destination, Dimension::Port),
+        ]
+    }
 }
 
 impl Entity {
-    fn new(
-        entity: &EntityRule,
-        policy: &ResourceKey,
-        members: &mut Members<'_>,
-    ) -> Result<Entity, ResourceKey> {
+    fn new(entity: &EntityRule, policy: &ResourceKey, members: &Members) -> Result<Entity, ResourceKey> {
         let peers = peers(entity, policy.namespace.as_deref()).map_err(|_| policy.clone())?;
         let Peers { selector, not_selector } = peers;
         let owners = selector.clone().unwrap_or_else(Selector::all);
@@ -150,11 +202,7 @@ impl Entity {
 
 impl Ports {
     /// `None` for an empty list, which is no condition.
-    fn new(
-        ports: &[Port],
-        owners: &Selector,
-        members: &mut Members<'_>,
-    ) -> Result<Option<Ports>, ResourceKey> {
+    fn new(ports: &[Port], owners: &Selector, members: &Members) -> Result<Option<Ports>, ResourceKey> {
         let (mut ranges, mut named) = (Vec::new(), Vec::new());
         for port in ports {
             match port {
@@ -195,6 +243,11 @@ fn is_message(wanted: Icmp, packet: &Seen) -> bool {
             && wanted.code.is_none_or(|wanted| wanted == message.code)
     };
     matches!(packet.protocol, ICMP | ICMP_V6) && packet.icmp.is_some_and(same)
+}
+
+fn with_message(area: Area, icmp: Option<Icmp>) -> Area {
+    let Some(icmp) = icmp else { return area };
+    area.with_value(Dimension::Port, icmp.r#type).with_value(Dimension::SourcePort, icmp.code)
 }
 
 fn ranges(nets: &[String]) -> Option<AddressSet> {

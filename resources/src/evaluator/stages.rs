@@ -3,7 +3,7 @@
 use super::{
     Evaluator,
     endpoint::Endpoint,
-    packet::{ConnectionState, Packet, Path, TCP},
+    packet::{ConnectionState, Packet, Path, TCP, UNPOLICED},
     trace::{Evaluation, Reason, StageTrace, Verdict},
     visit::Visit,
 };
@@ -90,7 +90,7 @@ impl Evaluator {
     fn stage(&self, stage: Stage, info: &StageInfo, packet: &Packet) -> Option<StageTrace<'_>> {
         let interface = match &packet.leaves_untranslated {
             Some(interface) if stage == Stage::UntrackedEgress => interface,
-            _ => packet.path.interface(info.interface)?,
+            _ => packet.path.interface(info.interface).filter(|name| *name != UNPOLICED)?,
         };
         let mut steps = Vec::new();
         let (endpoint, (verdict, reason)) = match self.endpoint_at(interface, stage, info) {

@@ -154,6 +154,13 @@ pub enum EntityCondition {
     NotPorts,
 }
 
+impl ConnectionEvaluation<'_> {
+    /// A connection needs both packets.
+    pub fn verdict(&self) -> Verdict {
+        self.reply.as_ref().unwrap_or(&self.request).verdict
+    }
+}
+
 impl<'a> Evaluation<'a> {
     /// The stage that decided: the one that denied the packet, or the last one that accepted it for a reason. `None` if no
     /// policy applies to the packet.

@@ -118,7 +118,7 @@ object! {
     }
 
     /// One end of the connections. Exactly one field must be specified.
-    #[derive(Eq)]
+    #[derive(Eq, PartialOrd, Ord)]
     pub struct PolicyTestEnd {
         /// All endpoints that this selector matches. At least one must exist.
         "selector" => selector: String,

@@ -104,6 +104,12 @@ object! {
 impl StatusCause {
     /// The reason of a cause that is no field: the cluster has no quorum.
     pub const NO_QUORUM: &str = "NoQuorum";
+
+    /// The reason of a cause that is a case of a PolicyTest, which the write would break.
+    pub const TEST_FAILED: &str = "PolicyTestFailed";
+
+    /// The reason of a cause that is no field: the PolicyTests for this write still run.
+    pub const TESTS_RUNNING: &str = "PolicyTestsRunning";
 }
 
 impl Default for Status {
@@ -240,11 +246,15 @@ impl Status {
 
     /// Nothing was done, because the cluster has no quorum. Clients can show their own message for this cause.
     pub fn no_quorum(message: impl Into<String>, retry_after_seconds: u32) -> Status {
-        let mut status = Status::unavailable(message, retry_after_seconds);
-        let reason = StatusCause::NO_QUORUM.to_owned();
-        let cause = StatusCause { reason, message: status.message.clone(), field: String::new() };
-        status.details.get_or_insert_default().causes.push(cause);
-        status
+        Status::unavailable(message, retry_after_seconds).with_cause(StatusCause::NO_QUORUM)
+    }
+
+    /// Adds a cause that is no field, by which clients recognise this error.
+    pub fn with_cause(mut self, reason: &str) -> Status {
+        let cause =
+            StatusCause { reason: reason.to_owned(), message: self.message.clone(), field: String::new() };
+        self.details.get_or_insert_default().causes.push(cause);
+        self
     }
 
     /// The requested history was compacted.

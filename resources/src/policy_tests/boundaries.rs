@@ -1,60 +1,88 @@
-//! The addresses at which policy can change: those where a network in any object begins, and the next ones after its end.
+//! Divides the addresses into classes that policy treats alike: two addresses are in one class if each rule and each network set
+//! has both or none of them.
 
-use std::net::IpAddr;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use ipnet::IpNet;
 
-use crate::{AnyResource, EntityRule, Rule, parse_net};
+use crate::{AnyResource, Rule, parse_net};
 
-/// Sorted addresses without duplicates.
-pub(super) struct Boundaries(Vec<IpAddr>);
+/// The addresses at which the class changes, in their order, each with the number of the class that begins.
+pub(super) struct Boundaries(Vec<(IpAddr, usize)>);
+
+/// The class of the addresses that no object has.
+const UNLISTED: usize = 0;
 
 impl Boundaries {
     /// From the networks in rules and sets, and from the addresses of endpoints.
-    pub(super) fn new(objects: &[AnyResource]) -> Boundaries {
-        let nets = objects.iter().flat_map(nets).filter_map(|net| parse_net(net));
-        let mut all: Vec<IpAddr> = nets.flat_map(|net| [Some(net.network()), after(net)]).flatten().collect();
-        all.sort_unstable();
-        all.dedup();
-        Boundaries(all)
+    pub(super) fn new<'a>(objects: impl Iterator<Item = &'a AnyResource>) -> Boundaries {
+        let lists: BTreeSet<&[String]> = objects.flat_map(lists).collect();
+        // At each address: the lists with a network that begins there (1), or that has ended (-1).
+        let mut edges: BTreeMap<IpAddr, Vec<(usize, isize)>> = BTreeMap::new();
+        for (list, nets) in lists.into_iter().enumerate() {
+            for net in nets.iter().filter_map(|net| parse_net(net)) {
+                edges.entry(net.network()).or_default().push((list, 1));
+                after(net).into_iter().for_each(|end| edges.entry(end).or_default().push((list, -1)));
+            }
+        }
+        let mut open: BTreeMap<usize, isize> = BTreeMap::new();
+        let mut classes = BTreeMap::from([(Vec::new(), UNLISTED)]);
+        let classify = |(address, edges): (IpAddr, Vec<(usize, isize)>)| {
+            edges.into_iter().for_each(|(list, step)| *open.entry(list).or_default() += step);
+            open.retain(|_, nets| *nets > 0);
+            let next = classes.len();
+            (address, *classes.entry(open.keys().copied().collect()).or_insert(next))
+        };
+        Boundaries(edges.into_iter().map(classify).collect())
     }
 
-    /// One address of each part of a network that policy can treat differently.
+    /// One address of each class in a network.
     pub(super) fn parts(&self, net: IpNet) -> impl Iterator<Item = IpAddr> {
-        let first = self.0.partition_point(|address| *address <= net.network());
-        let inside = self.0[first..].iter().copied().take_while(move |address| *address <= net.broadcast());
-        std::iter::once(net.network()).chain(inside)
+        let (before, rest) =
+            self.0.split_at(self.0.partition_point(|(address, _)| *address <= net.network()));
+        let first = (net.network(), before.last().map_or(UNLISTED, |(_, class)| *class));
+        let inside = rest.iter().copied().take_while(move |(address, _)| *address <= net.broadcast());
+        let mut seen = BTreeSet::new();
+        std::iter::once(first)
+            .chain(inside)
+            .filter_map(move |(address, class)| seen.insert(class).then_some(address))
     }
 }
 
-/// The address after the last one of a network.
+/// The address after the last one of a network. IPv6 follows IPv4.
 fn after(net: IpNet) -> Option<IpAddr> {
     match net.broadcast() {
-        IpAddr::V4(last) => last.to_bits().checked_add(1).map(|bits| IpAddr::V4(bits.into())),
+        IpAddr::V4(last) => {
+            Some(last.to_bits().checked_add(1).map_or(IpAddr::V6(0.into()), |bits| IpAddr::V4(bits.into())))
+        }
         IpAddr::V6(last) => last.to_bits().checked_add(1).map(|bits| IpAddr::V6(bits.into())),
     }
 }
 
-fn nets(object: &AnyResource) -> Vec<&String> {
+/// The lists of networks in an object. Each address of an endpoint is a list, because it can have its own interface.
+fn lists(object: &AnyResource) -> Vec<&[String]> {
     let of_rules = |ingress, egress| of_rules(ingress).chain(of_rules(egress)).collect();
     match object {
-        AnyResource::HostEndpoint(endpoint) => endpoint.spec.expected_ips.iter().collect(),
-        AnyResource::WorkloadEndpoint(endpoint) => endpoint.spec.ip_networks.iter().collect(),
-        AnyResource::GlobalNetworkSet(set) => set.spec.nets.iter().collect(),
-        AnyResource::NetworkSet(set) => set.spec.nets.iter().collect(),
+        AnyResource::HostEndpoint(endpoint) => endpoint.spec.expected_ips.chunks(1).collect(),
+        AnyResource::WorkloadEndpoint(endpoint) => endpoint.spec.ip_networks.chunks(1).collect(),
+        AnyResource::GlobalNetworkSet(set) => vec![&set.spec.nets],
+        AnyResource::NetworkSet(set) => vec![&set.spec.nets],
         AnyResource::GlobalNetworkPolicy(policy) => of_rules(&policy.spec.ingress, &policy.spec.egress),
         AnyResource::NetworkPolicy(policy) => of_rules(&policy.spec.ingress, &policy.spec.egress),
         AnyResource::FelixConfiguration(configuration) => {
             let spec = &configuration.spec;
             let ports = spec.failsafe_inbound_host_ports.iter().chain(&spec.failsafe_outbound_host_ports);
-            ports.flatten().filter_map(|port| port.net.as_ref()).collect()
+            ports.flatten().map(|port| port.net.as_slice()).collect()
         }
         AnyResource::Profile(profile) => of_rules(&profile.spec.ingress, &profile.spec.egress),
         _ => Vec::new(),
     }
 }
 
-fn of_rules(rules: &[Rule]) -> impl Iterator<Item = &String> {
+fn of_rules(rules: &[Rule]) -> impl Iterator<Item = &[String]> {
     let ends = rules.iter().flat_map(|rule| [&rule.source, &rule.destination]);
-    ends.flat_map(|end: &EntityRule| end.nets.iter().chain(&end.not_nets))
+    ends.flat_map(|end| [&end.nets[..], &end.not_nets]).filter(|nets| !nets.is_empty())
 }

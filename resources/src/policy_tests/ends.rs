@@ -1,74 +1,93 @@
 //! The addresses of the clients and servers of a case.
 
-use std::{net::IpAddr, str::FromStr};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    rc::Rc,
+    str::FromStr,
+};
 
 use super::boundaries::Boundaries;
 use crate::{
-    AnyResource, PolicyTestEnd, Selector,
-    evaluator::{self, AllLabels},
+    AnyResource, Kind, PolicyTestEnd, ResourceKey, Selector,
+    evaluator::{AllLabels, Objects},
     parse_net,
 };
 
-/// Maximum number of addresses at one end of a case.
-const ADDRESSES_MAX: usize = 10_000;
-
-/// The endpoints of the cluster.
+/// Finds the addresses in one state of the cluster.
 pub(super) struct Ends<'a> {
-    endpoints: Vec<(&'a AnyResource, AllLabels<'a>)>,
-    boundaries: Boundaries,
+    endpoints: Vec<Endpoint<'a>>,
+    boundaries: &'a Boundaries,
+    /// Many cases have the same ends.
+    known: RefCell<BTreeMap<PolicyTestEnd, Rc<End>>>,
+}
+
+struct Endpoint<'a> {
+    key: &'a ResourceKey,
+    labels: AllLabels<'a>,
+    nets: &'a [String],
+}
+
+/// The clients or the servers of a case.
+#[derive(Default, PartialEq)]
+pub(super) struct End {
+    /// The addresses to try.
+    pub(super) addresses: BTreeSet<IpAddr>,
+    /// A selected endpoint whose addresses are not known.
+    pub(super) unknown: Option<ResourceKey>,
 }
 
 impl<'a> Ends<'a> {
-    pub(super) fn new(objects: &'a [AnyResource], boundaries: Boundaries) -> Ends<'a> {
-        Ends { endpoints: evaluator::labelled_endpoints(objects), boundaries }
-    }
-
-    /// The addresses to try for one end. The error is the reason why there are none.
-    pub(super) fn addresses(&self, end: &PolicyTestEnd) -> Result<Vec<IpAddr>, String> {
-        let addresses: Vec<IpAddr> = if !end.nets.is_empty() {
-            let nets = end.nets.iter().filter_map(|net| parse_net(net));
-            nets.flat_map(|net| self.boundaries.parts(net)).take(ADDRESSES_MAX + 1).collect()
-        } else if !end.endpoint.is_empty() {
-            let name = end.endpoint.as_str();
-            let named = |object: &AnyResource| {
-                matches!(object, AnyResource::HostEndpoint(_)) && object.meta().name == name
+    pub(super) fn new(objects: &'a Objects, boundaries: &'a Boundaries) -> Ends<'a> {
+        let endpoint = |(key, object): (&'a ResourceKey, &'a AnyResource)| {
+            let (labels, nets) = match object {
+                AnyResource::HostEndpoint(found) => {
+                    (objects.host_endpoint_labels(found), &found.spec.expected_ips)
+                }
+                AnyResource::WorkloadEndpoint(found) => {
+                    (objects.workload_endpoint_labels(found), &found.spec.ip_networks)
+                }
+                _ => return None,
             };
-            self.of_endpoints(|object, _| named(object), || format!("there is no HostEndpoint {name:?}"))?
-        } else {
-            let selector = Selector::from_str(&end.selector).map_err(|error| error.to_string())?;
-            let matches = |labels: &AllLabels<'_>| selector.matches_with(&|label| labels.get(label).copied());
-            self.of_endpoints(
-                |_, labels| matches(labels),
-                || format!("no endpoint matches {}", end.selector),
-            )?
+            Some(Endpoint { key, labels, nets })
         };
-        match addresses.len() {
-            0..=ADDRESSES_MAX => Ok(addresses),
-            _ => {
-                Err(format!("there are more than {ADDRESSES_MAX} addresses to try; choose smaller networks"))
-            }
+        Ends {
+            endpoints: objects.all().filter_map(endpoint).collect(),
+            boundaries,
+            known: RefCell::default(),
         }
     }
 
-    /// The addresses of the selected endpoints, which must all be known.
-    fn of_endpoints(
-        &self,
-        is_selected: impl Fn(&AnyResource, &AllLabels<'a>) -> bool,
-        none: impl Fn() -> String,
-    ) -> Result<Vec<IpAddr>, String> {
-        let mut addresses = Vec::new();
-        let selected = self.endpoints.iter().filter(|(object, labels)| is_selected(object, labels));
-        for (object, _) in selected {
-            let own = match object {
-                AnyResource::HostEndpoint(endpoint) => &endpoint.spec.expected_ips,
-                AnyResource::WorkloadEndpoint(endpoint) => &endpoint.spec.ip_networks,
-                _ => continue,
+    pub(super) fn get(&self, end: &PolicyTestEnd) -> Rc<End> {
+        self.known.borrow_mut().entry(end.clone()).or_insert_with(|| Rc::new(self.find(end))).clone()
+    }
+
+    fn find(&self, end: &PolicyTestEnd) -> End {
+        if !end.nets.is_empty() {
+            let nets = end.nets.iter().filter_map(|net| parse_net(net));
+            return End {
+                addresses: nets.flat_map(|net| self.boundaries.parts(net)).collect(),
+                unknown: None,
             };
-            if own.is_empty() {
-                return Err(format!("the addresses of {} are not known; set expectedIPs", object.key()));
-            }
-            addresses.extend(own.iter().filter_map(|net| parse_net(net)).map(|net| net.addr()));
         }
-        if addresses.is_empty() { Err(none()) } else { Ok(addresses) }
+        if !end.endpoint.is_empty() {
+            return self.of_endpoints(|found| {
+                found.key.kind == Kind::HostEndpoint && found.key.name == end.endpoint
+            });
+        }
+        let Ok(selector) = Selector::from_str(&end.selector) else { return End::default() };
+        self.of_endpoints(|found| selector.matches_with(&|label| found.labels.get(label).copied()))
+    }
+
+    fn of_endpoints(&self, is_selected: impl Fn(&Endpoint<'a>) -> bool) -> End {
+        let mut end = End::default();
+        for endpoint in self.endpoints.iter().filter(|endpoint| is_selected(endpoint)) {
+            if endpoint.nets.is_empty() {
+                end.unknown = Some(endpoint.key.clone());
+            }
+            end.addresses.extend(endpoint.nets.iter().filter_map(|net| parse_net(net)).map(|net| net.addr()));
+        }
+        end
     }
 }

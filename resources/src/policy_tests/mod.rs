@@ -4,131 +4,73 @@
 //!   case ─► ends: addresses of clients and servers ─► each pair, each port ─► Tracer ─► Outcome
 //! ```
 //!
-//! A network can have more addresses than can be tried. Policy treats them all alike between two addresses at which a network in
-//! any object begins or ends, so one address of each such range is tried ([`boundaries`]).
+//! A network can have more addresses than can be tried, so `boundaries` chooses one of those that policy treats alike.
+//! [`broken`] runs before each write. It tries only the connections that the changed rules can match, and keeps no results.
 
 mod boundaries;
+mod case;
 mod ends;
+mod outcome;
 
 #[cfg(test)]
 mod tests;
 
-use std::net::IpAddr;
-
-use self::{boundaries::Boundaries, ends::Ends};
+pub use self::outcome::CaseReport;
+use self::{boundaries::Boundaries, case::Case, ends::Ends, outcome::Outcome};
 use crate::{
-    PolicyTestCase,
-    evaluator::Verdict,
-    tracer::{Answer, Message, Peer, Question, Tracer},
+    AnyResource, Kind, OnFailure, PolicyTest, PolicyTestCase, ResourceKey,
+    tracer::{Comparison, Tracer},
 };
 
-/// The result of a case.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Outcome {
-    /// All connections have the expected verdict.
-    Passed,
-    /// At least one connection has another verdict.
-    Failed(Box<Failure>),
-    /// The verdict is not known. The text is the reason.
-    Unknown(String),
+/// Runs all cases of all tests among the objects of a cluster.
+pub fn run(tracer: &Tracer) -> Vec<CaseReport> {
+    let boundaries = boundaries(&[tracer]);
+    let ends = Ends::new(tracer.objects(), &boundaries);
+    cases(tracer)
+        .map(|(test, index, spec)| CaseReport::new(test, index, &Case::new(spec, tracer, &ends).run()))
+        .collect()
 }
 
-/// A connection with another verdict than expected.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Failure {
-    /// The client, as `from` of a trace.
-    pub from: String,
-    /// The server, as `to` of a trace.
-    pub to: String,
-    /// Why the connection has this verdict.
-    pub answer: Answer,
-    /// How many other connections of the case fail.
-    pub others: usize,
-}
-
-/// A connection to try.
-#[derive(Clone, Copy)]
-struct Connection {
-    client: IpAddr,
-    server: IpAddr,
-    message: Message,
-}
-
-/// Runs cases with the policy of a [`Tracer`].
-pub struct Runner<'t> {
-    tracer: &'t Tracer,
-    ends: Ends<'t>,
-}
-
-impl<'t> Runner<'t> {
-    /// Prepares the policy for many cases.
-    pub fn new(tracer: &'t Tracer) -> Runner<'t> {
-        let objects = tracer.objects();
-        Runner { tracer, ends: Ends::new(objects, Boundaries::new(objects)) }
-    }
-
-    /// Tries all connections of a case.
-    pub fn run(&self, case: &PolicyTestCase) -> Outcome {
-        self.try_all(case).unwrap_or_else(Outcome::Unknown)
-    }
-
-    /// The error is the reason why the verdict is not known.
-    fn try_all(&self, case: &PolicyTestCase) -> Result<Outcome, String> {
-        let clients = self.ends.addresses(&case.from).map_err(|reason| format!("from: {reason}"))?;
-        let servers = self.ends.addresses(&case.to).map_err(|reason| format!("to: {reason}"))?;
-        let ports = if case.ports.is_empty() { &[0][..] } else { &case.ports };
-        let mut failed: Option<(Connection, usize)> = None;
-        let mut tried = false;
-        for (client, server) in clients.iter().flat_map(|client| servers.iter().map(move |to| (*client, *to)))
-        {
-            // Policy does not apply to connections of a host to itself.
-            let is_internal = client == server
-                || self.tracer.host_of(client).is_some_and(|host| self.tracer.host_of(server) == Some(host));
-            if client.is_ipv4() != server.is_ipv4() || is_internal {
-                continue;
-            }
-            for message in ports.iter().map(|port| Message::new(case.protocol, *port)) {
-                if !message.fits(client) {
-                    continue;
-                }
-                tried = true;
-                let connection = Connection { client, server, message };
-                if self.verdict(connection)? != case.expect {
-                    failed = Some(failed.map_or((connection, 0), |(first, others)| (first, others + 1)));
-                }
-            }
+/// The cases that a change breaks. A new case, and one that has no connections any more, only causes a warning.
+pub fn broken(before: &Tracer, after: &Tracer) -> Vec<CaseReport> {
+    let (boundaries, comparison) = (boundaries(&[before, after]), Comparison::new(before, after));
+    let [ends_before, ends_after] = [before, after].map(|state| Ends::new(state.objects(), &boundaries));
+    let check = |(test, index, spec): (&PolicyTest, usize, &PolicyTestCase)| {
+        let (case, is_new) = (Case::new(spec, after, &ends_after), !has_case(before, test, index));
+        let outcome = match is_new {
+            true => Some(case.run()).filter(|outcome| *outcome != Outcome::Passed)?,
+            false => case.broken_since(&Case::new(spec, before, &ends_before), &comparison)?,
+        };
+        let mut report = CaseReport::new(test, index, &outcome);
+        if is_new || matches!(outcome, Outcome::Empty(_)) {
+            report.on_failure = OnFailure::Warn;
         }
-        match failed {
-            _ if !tried => {
-                Err("no client has an address of the same IP version as a server on another host".to_owned())
-            }
-            None => Ok(Outcome::Passed),
-            Some((connection, others)) => Ok(Outcome::Failed(Box::new(self.explain(connection, others)?))),
-        }
-    }
-
-    fn verdict(&self, connection: Connection) -> Result<Verdict, String> {
-        let verdict = self.tracer.verdict(&connection.question()).map_err(|error| error.to_string())?;
-        verdict.ok_or_else(|| {
-            let (from, to) = connection.ends();
-            format!("the verdict for {from} to {to} depends on the interface: ask with a trace")
-        })
-    }
-
-    fn explain(&self, connection: Connection, others: usize) -> Result<Failure, String> {
-        let answer = self.tracer.answer(&connection.question()).map_err(|error| error.to_string())?;
-        let (from, to) = connection.ends();
-        Ok(Failure { from, to, answer, others })
-    }
+        Some(report)
+    };
+    cases(after).filter_map(check).collect()
 }
 
-impl Connection {
-    fn question(self) -> Question {
-        Question::between(Peer::Address(self.client), Peer::Address(self.server), self.message)
-    }
+/// Each case with its test and its position.
+fn cases(tracer: &Tracer) -> impl Iterator<Item = (&PolicyTest, usize, &PolicyTestCase)> {
+    let tests = tracer.objects().of_kind(Kind::PolicyTest).filter_map(|(_, object)| match object {
+        AnyResource::PolicyTest(test) => Some(test),
+        _ => None,
+    });
+    tests.flat_map(|test| test.spec.cases.iter().enumerate().map(move |(index, case)| (test, index, case)))
+}
 
-    /// The client and the server in the notation of a trace.
-    fn ends(self) -> (String, String) {
-        (self.message.client(self.client), self.message.server(self.server))
-    }
+/// Whether another state has this case, at any position in the same test.
+fn has_case(state: &Tracer, test: &PolicyTest, index: usize) -> bool {
+    let key = ResourceKey::global(Kind::PolicyTest, &test.metadata.name);
+    let Some(AnyResource::PolicyTest(other)) = state.objects().get(&key) else { return false };
+    let (case, cases) = (&test.spec.cases[index], &other.spec.cases);
+    cases.get(index) == Some(case) || cases.contains(case)
+}
+
+/// The boundaries in all states, so that the same addresses are tried in each. Only cases with networks need them.
+fn boundaries(states: &[&Tracer]) -> Boundaries {
+    let mut all = states.iter().flat_map(|state| cases(state));
+    let has_nets = all.any(|(.., case)| !case.from.nets.is_empty() || !case.to.nets.is_empty());
+    let objects = states.iter().filter(|_| has_nets).flat_map(|state| state.objects().all());
+    Boundaries::new(objects.map(|(_, object)| object))
 }

@@ -1,7 +1,10 @@
 //! Cases with their outcomes.
 
 use super::*;
-use crate::{ReportedAddresses, evaluator::tests::objects};
+use crate::{
+    ReportedAddresses,
+    evaluator::tests::{objects, random::RandomPolicy},
+};
 
 /// Three hosts: a server for metrics that accepts its client and one network, its client, and a host without policy.
 const HOSTS: &str = "
@@ -11,26 +14,34 @@ const HOSTS: &str = "
     GlobalNetworkPolicy | name: metrics | selector: role == 'web', ingress: [{action: Allow, protocol: TCP, source: {selector: role == 'prometheus'}, destination: {ports: [9100]}}, {action: Allow, protocol: TCP, source: {nets: [192.0.2.16/28]}}]
     GlobalNetworkPolicy | name: out | selector: role == 'prometheus', egress: [{action: Allow}]";
 
+fn cluster(text: &str, case: &str) -> Tracer {
+    let objects = objects(&format!("{text}\nPolicyTest | name: t | cases: [{case}]"));
+    Tracer::new(objects, &ReportedAddresses::default(), Vec::new())
+}
+
 fn check(case: &str, expected: &str) {
-    let tracer = Tracer::new(objects(HOSTS), &ReportedAddresses::default(), Vec::new());
-    let case_of_test: PolicyTestCase = serde_saphyr::from_str(case).expect("a case");
-    let found = match Runner::new(&tracer).run(&case_of_test) {
-        Outcome::Passed => "passed".to_owned(),
-        Outcome::Failed(failure) => format!("{} > {}, {} others", failure.from, failure.to, failure.others),
-        Outcome::Unknown(reason) => reason,
-    };
-    assert_eq!(found, expected, "{case}");
+    let found = run(&cluster(HOSTS, case)).remove(0).message;
+    assert_eq!(found.split(": expected").next(), Some(expected), "{case}");
+}
+
+/// Checks what the write of `change` breaks.
+fn check_change(case: &str, change: &str, expected: &str) {
+    let before = cluster(HOSTS, case);
+    let after =
+        before.with_changes(objects(change).into_iter().map(|object| (object.key(), Some(object))).collect());
+    let describe = |case: &CaseReport| format!("{:?}: {}", case.on_failure, case.message);
+    assert_eq!(broken(&before, &after).iter().map(describe).collect::<String>(), expected, "{change}");
 }
 
 #[test]
 fn every_pair_of_ends_must_have_the_verdict() {
     let metrics = "{from: {selector: role == 'prometheus'}, to: {selector: role == 'web'}, ports: [9100], expect: Allow}";
     check(metrics, "passed");
-    check(&metrics.replace("Allow", "Deny"), "10.0.0.2 > 10.0.0.1:9100/tcp, 0 others");
-    check(&metrics.replace("9100", "9100, 9101, 9102"), "10.0.0.2 > 10.0.0.1:9101/tcp, 1 others");
+    check(&metrics.replace("Allow", "Deny"), "10.0.0.2 -> 10.0.0.1:9100/tcp");
+    check(&metrics.replace("9100", "9100, 9101, 9102"), "10.0.0.2 -> 10.0.0.1:9101/tcp");
     check(
         &metrics.replace("TCP", "UDP").replace("ports", "protocol: UDP, ports"),
-        "10.0.0.2 > 10.0.0.1:9100/udp, 0 others",
+        "10.0.0.2 -> 10.0.0.1:9100/udp",
     );
     check("{from: {endpoint: prometheus}, to: {endpoint: web1}, protocol: ICMP, expect: Deny}", "passed");
 }
@@ -42,9 +53,8 @@ fn every_part_of_a_network_is_tried() {
     };
     check(&from("192.0.2.16/28", "Allow"), "passed");
     check(&from("192.0.2.18/31", "Allow"), "passed");
-    // The parts are 192.0.2.0 to .15, the allowed network, and the rest.
-    check(&from("192.0.2.0/24", "Allow"), "192.0.2.0 > 10.0.0.1:80/tcp, 1 others");
-    check(&from("192.0.2.0/24", "Deny"), "192.0.2.16 > 10.0.0.1:80/tcp, 0 others");
+    check(&from("192.0.2.0/24", "Allow"), "192.0.2.0 -> 10.0.0.1:80/tcp");
+    check(&from("192.0.2.0/24", "Deny"), "192.0.2.16 -> 10.0.0.1:80/tcp");
     check(&from("192.0.2.32/27", "Deny"), "passed");
     check(&from("'::/0'", "Deny"), "passed");
 }
@@ -63,4 +73,92 @@ fn unknown_verdict_has_a_reason() {
         &from("endpoint: web1"),
         "no client has an address of the same IP version as a server on another host",
     );
+}
+
+const METRICS: &str =
+    "{from: {endpoint: prometheus}, to: {selector: role == 'web'}, ports: [9100], expect: Allow}";
+const DENY_ALL: &str =
+    "GlobalNetworkPolicy | name: deny | order: 1, selector: all(), ingress: [{action: Deny}]";
+
+#[test]
+fn old_failure_blocks_no_change_and_hides_no_new_failure() {
+    let failing = METRICS.replace("9100", "80, 9100");
+    check_change(
+        &failing,
+        &DENY_ALL.replace("Deny}", "Deny, protocol: TCP, destination: {ports: [80]}}"),
+        "",
+    );
+    check_change(&failing, DENY_ALL, "Refuse: 10.0.0.2 -> 10.0.0.1:9100/tcp: expected Allow, got Deny");
+}
+
+#[test]
+fn endpoints_can_enter_and_leave_a_case() {
+    let endpoint = |name: &str, role: &str, addresses: &str| {
+        format!(
+            "HostEndpoint | name: {name}, labels: {{role: {role}}} | node: host4, interfaceName: eth0, expectedIPs: [{addresses}]"
+        )
+    };
+    check_change(METRICS, &endpoint("web2", "web", "10.0.0.4"), "");
+    check_change(
+        METRICS,
+        &endpoint("web2", "web", ""),
+        "Refuse: to: the addresses of HostEndpoint(web2) are not known; set expectedIPs",
+    );
+    check_change(METRICS, &endpoint("web1", "db", "10.0.0.1"), "Warn: to: no endpoint matches role == 'web'");
+    check_change(
+        &METRICS.replace("web", "db"),
+        &endpoint("db1", "db", "10.0.0.4"),
+        "Refuse: 10.0.0.2 -> 10.0.0.4:9100/tcp: expected Allow, got Deny",
+    );
+}
+
+#[test]
+fn new_case_only_causes_a_warning() {
+    let test = format!("PolicyTest | name: t | cases: [{}, {METRICS}]", METRICS.replace("9100", "80"));
+    check_change(METRICS, &test, "Warn: 10.0.0.2 -> 10.0.0.1:80/tcp: expected Allow, got Deny");
+}
+
+#[test]
+fn large_network_set_is_one_class_of_addresses() {
+    let nets: Vec<String> = (0..200).map(|number| format!("198.51.{number}.1")).collect();
+    let set = objects(&format!("GlobalNetworkSet | name: blocked | nets: [{}]", nets.join(", ")));
+    let parts: Vec<String> = Boundaries::new(set.iter())
+        .parts("0.0.0.0/0".parse().unwrap())
+        .map(|part| part.to_string())
+        .collect();
+    assert_eq!(parts, ["0.0.0.0", "198.51.0.1"]);
+}
+
+#[test]
+fn check_of_a_change_agrees_with_two_complete_runs() {
+    let ends = ["endpoint: e1", "endpoint: e2", "selector: role == 'a'", "nets: [10.0.0.4/31]"];
+    let mut cases = Vec::new();
+    for (from, to) in ends.iter().flat_map(|from| ends.map(|to| (from, to))) {
+        for message in ["ports: [80]", "ports: [82, 83]", "protocol: UDP, ports: [81]", "protocol: ICMP"] {
+            cases.extend(
+                ["Allow", "Deny"].map(|verdict| {
+                    format!("{{from: {{{from}}}, to: {{{to}}}, {message}, expect: {verdict}}}")
+                }),
+            );
+        }
+    }
+    let test = objects(&format!("PolicyTest | name: t | cases: [{}]", cases.join(", ")));
+    let prepare = |objects: Vec<AnyResource>| Tracer::new(objects, &ReportedAddresses::default(), Vec::new());
+    let mut count = 0;
+    for seed in 0..100 {
+        let mut random = RandomPolicy::new(seed);
+        let objects = [random.cluster(), test.clone()].concat();
+        let changes = random.changes(&objects);
+        let before = prepare(objects);
+        let old = run(&before);
+        let after = before.with_changes(changes);
+        let new = run(&prepare(after.objects().all().map(|(_, object)| object.clone()).collect()));
+        let found = broken(&before, &after);
+        for (old, new) in old.iter().zip(&new).filter(|(old, new)| old.passed || new.passed) {
+            let is_found = found.iter().any(|case| case.case == old.case);
+            assert_eq!(is_found, !new.passed, "seed {seed}: {}", cases[old.case - 1]);
+        }
+        count += found.len();
+    }
+    assert!(count > 100, "only {count} cases were broken");
 }

@@ -10,6 +10,7 @@
 //! this module finds the hosts and interfaces on the way of the packet, and puts their verdicts together.
 
 mod answer;
+mod comparison;
 mod question;
 mod route;
 mod topology;
@@ -19,6 +20,7 @@ mod tests;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::OnceLock};
 
+pub(crate) use self::comparison::Comparison;
 pub use self::{
     answer::{Answer, Change, Choice, Half, Origin, Reference, Step},
     question::{Message, Peer, Question, QuestionError},
@@ -29,14 +31,14 @@ use self::{
     topology::{Site, Topology},
 };
 use crate::{
-    AnyResource, HostEndpoint, Kind, ReportedAddresses,
-    evaluator::{Evaluation, Evaluator, StageTrace, Verdict},
+    AnyResource, HostEndpoint, Kind, ReportedAddresses, ResourceKey,
+    evaluator::{Changes, ClusterPolicy, Evaluation, Evaluator, Host, Objects, StageTrace, Verdict},
     kinds::host_endpoint::ANY_INTERFACE,
 };
 
 /// The policy of a whole cluster, prepared for many questions.
 pub struct Tracer {
-    objects: Vec<AnyResource>,
+    policy: ClusterPolicy,
     topology: Topology,
     /// The policy of each host, from the first question about it on.
     evaluators: BTreeMap<String, OnceLock<Evaluator>>,
@@ -45,16 +47,29 @@ pub struct Tracer {
 impl Tracer {
     /// Prepares the objects of a cluster, the addresses that its hosts report, and its members. Without members, every node that
     /// an endpoint names counts as one.
-    pub fn new(mut objects: Vec<AnyResource>, reported: &ReportedAddresses, members: Vec<Member>) -> Tracer {
-        objects.iter_mut().for_each(|object| reported.complete(object));
-        let topology = Topology::new(&objects, reported, members);
+    pub fn new(objects: Vec<AnyResource>, reported: &ReportedAddresses, members: Vec<Member>) -> Tracer {
+        let topology = Topology::new(reported, members);
+        let empty = Tracer { policy: ClusterPolicy::default(), topology, evaluators: BTreeMap::new() };
+        empty.with_changes(objects.into_iter().map(|object| (object.key(), Some(object))).collect())
+    }
+
+    /// The same cluster after a change. This is faster than [`Tracer::new`], because the other objects stay prepared.
+    pub fn with_changes(&self, mut changes: Changes) -> Tracer {
+        changes.values_mut().flatten().for_each(|object| self.topology.reported.complete(object));
+        let policy = self.policy.with_changes(changes);
+        let topology = self.topology.with_objects(&policy.objects);
         let evaluators = topology.nodes().map(|node| (node.to_owned(), OnceLock::new())).collect();
-        Tracer { objects, topology, evaluators }
+        Tracer { policy, topology, evaluators }
+    }
+
+    /// The policy for a host whose interfaces the caller knows.
+    pub fn evaluator_for(&self, host: Host) -> Evaluator {
+        Evaluator::in_cluster(host, &self.policy)
     }
 
     /// The policy, with the addresses that the hosts report.
-    pub(crate) fn objects(&self) -> &[AnyResource] {
-        &self.objects
+    pub(crate) fn objects(&self) -> &Objects {
+        &self.policy.objects
     }
 
     /// The host that has an address itself. `None` for an address of a workload, or outside of the cluster.
@@ -118,7 +133,7 @@ impl Tracer {
     fn evaluator(&self, node: &str) -> &Evaluator {
         // `Topology` knows each node that a route can have.
         let prepared = self.evaluators.get(node).expect("the node is known");
-        prepared.get_or_init(|| Evaluator::new(self.topology.host(node), &self.objects))
+        prepared.get_or_init(|| self.evaluator_for(self.topology.host(node)))
     }
 
     /// The host that forwards the packet, if it exists.
@@ -177,10 +192,10 @@ impl Tracer {
     }
 
     fn endpoint(&self, name: &str) -> Option<&HostEndpoint> {
-        self.objects.iter().find_map(|object| match object {
-            AnyResource::HostEndpoint(endpoint) if endpoint.metadata.name == name => Some(endpoint),
+        match self.objects().get(&ResourceKey::global(Kind::HostEndpoint, name))? {
+            AnyResource::HostEndpoint(endpoint) => Some(endpoint),
             _ => None,
-        })
+        }
     }
 
     /// One answer if all routes have the same verdict, otherwise the choices.

@@ -5,7 +5,10 @@ use std::{
     str::FromStr,
 };
 
-use crate::{ProtocolName, evaluator::IcmpMessage};
+use crate::{
+    ProtocolName,
+    evaluator::{ConnectionState, IcmpMessage, Packet, Path, WITH_PORTS},
+};
 
 /// A connection that begins at `from`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,9 +71,6 @@ const CLIENT_PORT: u16 = 40_000;
 /// The ICMP messages of `ping`.
 const ECHO_REQUEST: u8 = 8;
 const ECHO_REQUEST_V6: u8 = 128;
-
-/// TCP, UDP, SCTP and UDP-Lite.
-const WITH_PORTS: [u8; 4] = [6, 17, 132, 136];
 
 /// What `to` accepts, for error messages.
 const EXAMPLES: &str = "write for example host1:443/tcp, 10.0.0.1:53/udp, [fd00::1]:443/tcp or host1/icmp:8";
@@ -189,8 +189,14 @@ impl Message {
         }
     }
 
+    /// The first packet of a connection with this message.
+    pub fn first_packet(&self, path: Path, client: IpAddr, server: SocketAddr) -> Packet {
+        let packet = Packet::new(path, self.protocol, SocketAddr::new(client, self.source_port), server);
+        Packet { icmp: self.icmp, connection: ConnectionState::of_first(self.protocol, self.icmp), ..packet }
+    }
+
     /// The client with this address, as `from` of a question.
-    pub(crate) fn client(&self, address: IpAddr) -> String {
+    pub fn client(&self, address: IpAddr) -> String {
         match self.source_port {
             0 | CLIENT_PORT => address.to_string(),
             port => SocketAddr::new(address, port).to_string(),
@@ -198,7 +204,7 @@ impl Message {
     }
 
     /// The server with this address, as `to` of a question.
-    pub(crate) fn server(&self, address: IpAddr) -> String {
+    pub fn server(&self, address: IpAddr) -> String {
         let known = ProtocolName::ALL.iter().find(|known| known.number() == self.protocol);
         let protocol = known.map_or(self.protocol.to_string(), |known| known.as_str().to_lowercase());
         match self.icmp {

@@ -10,7 +10,7 @@ use super::{
     topology::{Site, Topology},
 };
 use crate::{
-    evaluator::{ConnectionEvaluation, ConnectionState, Packet, Path, Verdict},
+    evaluator::{ConnectionEvaluation, Packet, Path, Verdict},
     kinds::host_endpoint::ANY_INTERFACE,
     stage::InterfaceSide,
 };
@@ -130,14 +130,8 @@ impl<'t, 'q> Search<'t, 'q> {
         let last = translated_to.unwrap_or(destination);
         let evaluator = self.tracer.evaluator(node);
         for path in self.paths(node, entry, destination, last) {
-            let message = self.question.message;
-            let source = SocketAddr::new(self.from.address, message.source_port);
-            let packet = Packet {
-                translated_to,
-                icmp: message.icmp,
-                connection: ConnectionState::of_first(message.protocol, message.icmp),
-                ..Packet::new(path.clone(), message.protocol, source, destination)
-            };
+            let first = self.question.message.first_packet(path.clone(), self.from.address, destination);
+            let packet = Packet { translated_to, ..first };
             let evaluation = evaluator.evaluate_connection(&packet);
             // An untracked packet keeps its destination.
             let packet = &evaluation.request.packet;
@@ -212,11 +206,7 @@ fn candidates(topology: &Topology, node: &str, own: Option<&Site>) -> Vec<String
 
 impl Route<'_> {
     pub(super) fn verdict(&self) -> Verdict {
-        let denies = |hop: &Hop<'_>| {
-            let ConnectionEvaluation { request, reply } = &hop.evaluation;
-            request.verdict == Verdict::Deny
-                || reply.as_ref().is_some_and(|reply| reply.verdict == Verdict::Deny)
-        };
+        let denies = |hop: &Hop<'_>| hop.evaluation.verdict() == Verdict::Deny;
         if self.hops.iter().any(denies) { Verdict::Deny } else { Verdict::Allow }
     }
 

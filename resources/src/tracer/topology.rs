@@ -5,11 +5,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    sync::Arc,
 };
 
 use crate::{
     AnyResource, HostEndpoint, ReportedAddresses,
-    evaluator::{AlwaysOpen, Host},
+    evaluator::{AlwaysOpen, Host, Objects},
     kinds::host_endpoint::ANY_INTERFACE,
     parse_net,
 };
@@ -43,21 +44,24 @@ pub(super) struct Topology {
     by_address: BTreeMap<IpAddr, Vec<usize>>,
     /// The named interfaces of each node, except for those of workloads.
     interfaces: BTreeMap<String, BTreeSet<String>>,
-    members: BTreeMap<String, Member>,
-    reported: ReportedAddresses,
+    members: Arc<BTreeMap<String, Member>>,
+    pub(super) reported: Arc<ReportedAddresses>,
 }
 
 impl Topology {
-    /// The HostEndpoints must have the reported addresses already.
-    pub(super) fn new(
-        objects: &[AnyResource],
-        reported: &ReportedAddresses,
-        members: Vec<Member>,
-    ) -> Topology {
-        let members = members.into_iter().map(|member| (member.name.clone(), member)).collect();
-        let mut topology = Topology { members, reported: reported.clone(), ..Topology::default() };
+    /// A cluster whose objects are not known yet.
+    pub(super) fn new(reported: &ReportedAddresses, members: Vec<Member>) -> Topology {
+        let members = Arc::new(members.into_iter().map(|member| (member.name.clone(), member)).collect());
+        Topology { members, reported: Arc::new(reported.clone()), ..Topology::default() }
+    }
+
+    /// The same hosts with these objects. The HostEndpoints must have the reported addresses already.
+    pub(super) fn with_objects(&self, objects: &Objects) -> Topology {
+        let (members, reported) = (&self.members, &self.reported);
+        let mut topology =
+            Topology { members: members.clone(), reported: reported.clone(), ..Topology::default() };
         let mut endpoints: Vec<&HostEndpoint> = Vec::new();
-        for object in objects {
+        for (_, object) in objects.all() {
             match object {
                 AnyResource::HostEndpoint(endpoint) => endpoints.push(endpoint),
                 AnyResource::WorkloadEndpoint(endpoint) => {
@@ -81,7 +85,6 @@ impl Topology {
         for endpoint in endpoints {
             topology.add_endpoint(endpoint);
         }
-        let members = topology.members.clone();
         for member in members.values() {
             topology.interfaces.entry(member.name.clone()).or_default();
             member.addresses.iter().for_each(|address| topology.add(&member.name, None, *address, false));

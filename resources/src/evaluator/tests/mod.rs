@@ -7,8 +7,10 @@ use serde_json::Value;
 use super::*;
 use crate::decode::Unknown;
 
+mod changes;
 mod closed;
 mod connections;
+pub(crate) mod random;
 mod rules;
 mod workloads;
 
@@ -23,9 +25,9 @@ pub(crate) fn objects(text: &str) -> Vec<AnyResource> {
         let mut parts = line.splitn(3, '|').map(str::trim);
         let mut part = || parts.next().expect("a part");
         let (kind, metadata, spec) = (part(), part(), part());
-        let yaml = format!(
-            "{{apiVersion: projectcalico.org/v3, kind: {kind}, metadata: {{{metadata}}}, spec: {{{spec}}}}}"
-        );
+        let version = crate::Kind::from_name(kind).expect("a kind").api_version();
+        let yaml =
+            format!("{{apiVersion: {version}, kind: {kind}, metadata: {{{metadata}}}, spec: {{{spec}}}}}");
         let value: Value = serde_saphyr::from_str(&yaml).expect("YAML");
         let mut object = AnyResource::from_value(value, Unknown::Keep).expect("an object");
         object.set_defaults();

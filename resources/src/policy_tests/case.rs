@@ -1,0 +1,184 @@
+//! The connections of one case in one state of the cluster.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    rc::Rc,
+};
+
+use super::{
+    ends::{End, Ends},
+    outcome::{Failure, Outcome},
+};
+use crate::{
+    PolicyTestCase, PolicyTestEnd,
+    evaluator::Path,
+    tracer::{Comparison, Message, Peer, Question, Tracer},
+};
+
+/// Maximum number of connections in a case. Each takes some microseconds.
+const CONNECTIONS_MAX: usize = 1_000_000;
+
+/// A case with the addresses of its ends.
+pub(super) struct Case<'a> {
+    spec: &'a PolicyTestCase,
+    tracer: &'a Tracer,
+    clients: Rc<End>,
+    servers: Rc<End>,
+    messages: Vec<Message>,
+}
+
+/// A connection to try.
+#[derive(Clone, Copy)]
+struct Connection {
+    client: IpAddr,
+    server: IpAddr,
+    message: Message,
+}
+
+impl<'a> Case<'a> {
+    pub(super) fn new(spec: &'a PolicyTestCase, tracer: &'a Tracer, ends: &Ends<'_>) -> Case<'a> {
+        let ports = if spec.ports.is_empty() { &[0][..] } else { &spec.ports };
+        let messages = ports.iter().map(|port| Message::new(spec.protocol, *port)).collect();
+        Case { spec, tracer, clients: ends.get(&spec.from), servers: ends.get(&spec.to), messages }
+    }
+
+    /// Tries all connections.
+    pub(super) fn run(&self) -> Outcome {
+        match self.connections().find(|connection| !self.is_as_expected(*connection)) {
+            Some(connection) => self.failure(connection),
+            None => self.problem().unwrap_or(Outcome::Passed),
+        }
+    }
+
+    /// What a change has broken: a connection that had the expected verdict `before`, or the case as a whole if it passed.
+    ///
+    /// So an old failure does not block a repair, and does not hide a new failure.
+    pub(super) fn broken_since(&self, before: &Case<'_>, comparison: &Comparison<'_>) -> Option<Outcome> {
+        let mut new_failure = None;
+        for connection in self.changed_since(before, comparison) {
+            if self.is_as_expected(connection) {
+                continue;
+            }
+            if !before.has(connection) {
+                new_failure.get_or_insert(connection);
+            } else if before.is_as_expected(connection) {
+                return Some(self.failure(connection));
+            }
+        }
+        let outcome = new_failure.map(|connection| self.failure(connection)).or_else(|| self.problem())?;
+        // A case without connections has no old failure.
+        let had_no_failure = match before.problem() {
+            Some(Outcome::Empty(_)) => !matches!(outcome, Outcome::Empty(_)),
+            Some(_) => false,
+            None => before.run() == Outcome::Passed,
+        };
+        had_no_failure.then_some(outcome)
+    }
+
+    /// The connections that are new, or that can have another verdict.
+    fn changed_since(&self, before: &Case<'_>, comparison: &Comparison<'_>) -> Vec<Connection> {
+        let mut changed = Vec::new();
+        if self.is_too_large() {
+            return changed;
+        }
+        let changes = |now: &End, before: &End| -> Vec<_> {
+            let at =
+                |address: &IpAddr| (*address, !before.addresses.contains(address), comparison.at(*address));
+            now.addresses.iter().map(at).collect()
+        };
+        let servers = changes(&self.servers, &before.servers);
+        for (client, is_new_client, at_client) in changes(&self.clients, &before.clients) {
+            for (server, is_new_server, at_server) in &servers {
+                changed.extend(self.between(client, *server).filter(|Connection { message, .. }| {
+                    // The rules do not depend on the path.
+                    let first =
+                        message.first_packet(Path::Loopback, client, SocketAddr::new(*server, message.port));
+                    is_new_client
+                        || *is_new_server
+                        || at_client.concerns(&first)
+                        || at_server.concerns(&first)
+                }));
+            }
+        }
+        changed.retain(|connection| self.has(*connection));
+        changed
+    }
+
+    fn connections(&self) -> impl Iterator<Item = Connection> {
+        let clients = self.clients.addresses.iter().filter(|_| !self.is_too_large());
+        let all = clients.flat_map(move |client| {
+            self.servers.addresses.iter().flat_map(move |server| self.between(*client, *server))
+        });
+        all.filter(|connection| self.has(*connection))
+    }
+
+    fn between(&self, client: IpAddr, server: IpAddr) -> impl Iterator<Item = Connection> {
+        let possible = self
+            .messages
+            .iter()
+            .filter(move |message| client.is_ipv4() == server.is_ipv4() && message.fits(client));
+        possible.map(move |message| Connection { client, server, message: *message })
+    }
+
+    /// Connections of a host to itself do not count, because they use no interface to the network.
+    fn has(&self, Connection { client, server, .. }: Connection) -> bool {
+        let is_internal = client == server
+            || self.tracer.host_of(client).is_some_and(|host| self.tracer.host_of(server) == Some(host));
+        !is_internal && self.clients.addresses.contains(&client) && self.servers.addresses.contains(&server)
+    }
+
+    fn is_as_expected(&self, connection: Connection) -> bool {
+        self.tracer.verdict(&connection.question()) == Ok(Some(self.spec.expect))
+    }
+
+    fn is_too_large(&self) -> bool {
+        let pairs = self.clients.addresses.len().saturating_mul(self.servers.addresses.len());
+        pairs.saturating_mul(self.messages.len()) > CONNECTIONS_MAX
+    }
+
+    /// Why the case cannot pass, whatever the verdicts are.
+    fn problem(&self) -> Option<Outcome> {
+        for (field, spec, end) in
+            [("from", &self.spec.from, &self.clients), ("to", &self.spec.to, &self.servers)]
+        {
+            if let Some(endpoint) = &end.unknown {
+                return Some(Outcome::Unknown(format!(
+                    "{field}: the addresses of {endpoint} are not known; set expectedIPs"
+                )));
+            }
+            if end.addresses.is_empty() {
+                return Some(Outcome::Empty(format!("{field}: {}", nothing_matches(spec))));
+            }
+        }
+        if self.is_too_large() {
+            let reason = format!(
+                "there are more than {CONNECTIONS_MAX} connections to try; choose fewer clients or servers"
+            );
+            return Some(Outcome::Unknown(reason));
+        }
+        let reason = "no client has an address of the same IP version as a server on another host";
+        self.connections().next().is_none().then(|| Outcome::Empty(reason.to_owned()))
+    }
+
+    fn failure(&self, connection: Connection) -> Outcome {
+        let Connection { client, server, message } = connection;
+        let (from, to) = (message.client(client), message.server(server));
+        match self.tracer.answer(&connection.question()) {
+            Ok(answer) => Outcome::Failed(Box::new(Failure { from, to, expected: self.spec.expect, answer })),
+            Err(error) => Outcome::Unknown(format!("{from} -> {to}: {}", error.reason)),
+        }
+    }
+}
+
+impl Connection {
+    fn question(self) -> Question {
+        Question::between(Peer::Address(self.client), Peer::Address(self.server), self.message)
+    }
+}
+
+fn nothing_matches(end: &PolicyTestEnd) -> String {
+    match end.endpoint.as_str() {
+        "" => format!("no endpoint matches {}", end.selector),
+        name => format!("there is no HostEndpoint {name:?}"),
+    }
+}

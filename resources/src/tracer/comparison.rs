@@ -1,0 +1,63 @@
+//! Compares the hosts of a cluster before and after a change of policy.
+
+use std::{cell::OnceCell, collections::BTreeMap, net::IpAddr};
+
+use super::Tracer;
+use crate::evaluator::{self, Budget, ChangedVerdict, Difference, Packet};
+
+/// Two states of a cluster.
+pub(crate) struct Comparison<'t> {
+    before: &'t Tracer,
+    after: &'t Tracer,
+    /// The difference at each host, from the first question about it on.
+    hosts: BTreeMap<&'t str, OnceCell<Difference<'t>>>,
+}
+
+/// What has changed for the connections of one address.
+pub(crate) enum AtAddress<'c> {
+    /// The address belongs to another host or interface now.
+    Moved,
+    /// The differences at the hosts that have the address.
+    Hosts(Vec<&'c Difference<'c>>),
+}
+
+impl<'t> Comparison<'t> {
+    pub(crate) fn new(before: &'t Tracer, after: &'t Tracer) -> Comparison<'t> {
+        let nodes = before.topology.nodes().chain(after.topology.nodes());
+        Comparison { before, after, hosts: nodes.map(|node| (node, OnceCell::new())).collect() }
+    }
+
+    pub(crate) fn at(&self, address: IpAddr) -> AtAddress<'_> {
+        let (before, after) = (&self.before.topology, &self.after.topology);
+        let nodes = || after.with_address(address).map(|site| site.node.as_str());
+        let has_same_interfaces = |node| before.interfaces(node).eq(after.interfaces(node));
+        if before.with_address(address).ne(after.with_address(address)) || !nodes().all(has_same_interfaces) {
+            return AtAddress::Moved;
+        }
+        let difference = |node: &str| {
+            let compare = || Difference::of_host(self.before.evaluator(node), self.after.evaluator(node));
+            Some(self.hosts.get(node)?.get_or_init(compare))
+        };
+        AtAddress::Hosts(nodes().filter_map(difference).filter(|found| !found.is_empty()).collect())
+    }
+
+    /// All connections that an endpoint of any host treats differently.
+    pub(crate) fn changed_verdicts(&self, budget: &mut Budget) -> impl Iterator<Item = ChangedVerdict> {
+        self.hosts.keys().flat_map(|node| {
+            // A host can be unknown in one of the states.
+            let [before, after] =
+                [self.before, self.after].map(|state| state.evaluator_for(state.topology.host(node)));
+            evaluator::changed_verdicts(&before, &after, budget)
+        })
+    }
+}
+
+impl AtAddress<'_> {
+    /// Whether the connection that begins with this packet can have another verdict.
+    pub(crate) fn concerns(&self, first: &Packet) -> bool {
+        match self {
+            AtAddress::Moved => true,
+            AtAddress::Hosts(differences) => differences.iter().any(|difference| difference.concerns(first)),
+        }
+    }
+}
