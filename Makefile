@@ -46,6 +46,7 @@ bench: setup-bench
 	$(ROOT) target/release/bench
 	$(ROOT) target/release/bench_cluster
 	$(ROOT) target/release/bench_api
+	$(ROOT) target/release/bench_policy_tests
 
 bench-fleet: NODES ?= 250
 bench-fleet: REPLICAS ?= 5000

@@ -54,6 +54,8 @@ pub(crate) struct Environment {
     variables: EnvironmentVariables,
     flags: ConnectionFlags,
     reason: Option<String>,
+    /// The reason for writes without the PolicyTests.
+    pub(crate) skip_tests: Option<String>,
     /// The command changes something.
     changes: bool,
     /// A node of another version causes a warning.
@@ -75,6 +77,7 @@ impl Environment {
             variables: variables(),
             flags: args.connection.clone(),
             reason: args.general.reason.clone(),
+            skip_tests: args.general.skip_tests.clone(),
             changes: args.command.as_ref().is_some_and(Command::changes),
             checks_version: checks_version(args),
         }
@@ -105,6 +108,7 @@ impl Environment {
             variables: EnvironmentVariables::default(),
             flags: args.connection.clone(),
             reason: args.general.reason.clone(),
+            skip_tests: args.general.skip_tests.clone(),
             changes: args.command.as_ref().is_some_and(Command::changes),
             checks_version: checks_version(args),
         }
@@ -128,6 +132,7 @@ impl Environment {
         }
         let options = ClientOptions {
             reason: self.reason.clone(),
+            skip_tests: self.skip_tests.clone(),
             changes: self.changes,
             checks_version: self.checks_version,
         };

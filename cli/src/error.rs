@@ -53,6 +53,8 @@ pub(crate) struct ApiError {
     pub(crate) invalid_fields: Vec<InvalidField>,
     /// The cluster has no quorum. All requests except local reads fail in the same way.
     pub(crate) no_quorum: bool,
+    /// The node still runs the PolicyTests for this write.
+    pub(crate) tests_running: bool,
 }
 
 /// The message for a command that changes something, when the cluster has no quorum.
@@ -73,8 +75,13 @@ impl ApiError {
             message,
             kind: text(status, "/details/kind"),
             name: text(status, "/details/name"),
-            invalid_fields: causes.iter().map(InvalidField::from_cause).collect(),
+            invalid_fields: causes
+                .iter()
+                .filter(|cause| cause["reason"] != StatusCause::TEST_FAILED)
+                .map(InvalidField::from_cause)
+                .collect(),
             no_quorum: causes.iter().any(|cause| cause["reason"] == StatusCause::NO_QUORUM),
+            tests_running: causes.iter().any(|cause| cause["reason"] == StatusCause::TESTS_RUNNING),
         }
     }
 }
@@ -132,7 +139,7 @@ pub(crate) fn cause(operation: &str, target: &ResourceKey, error: &ClientError) 
             [fault] if fault.reason.starts_with(NOT_FOUND) => format!("{} with error: <nil>", fault.reason),
             invalid_fields => invalid_field::describe(invalid_fields),
         },
-        503 if api.no_quorum => api.message.clone(),
+        503 if api.no_quorum || api.tests_running => api.message.clone(),
         503 => format!(
             "the node cannot serve this now: {}; `appliance ctl cluster status` shows why",
             api.message

@@ -12,6 +12,8 @@ pub(crate) enum ExitStatus {
     Differs,
     /// The policy denies the connection of `trace`.
     Denied,
+    /// A case of `test` does not pass.
+    TestFailed,
     /// Something failed, and the error has been printed.
     Failure,
     /// A change on trial was not confirmed, and the stored policy is in force.

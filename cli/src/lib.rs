@@ -3,9 +3,10 @@
 //!
 //! # What scripts can rely on
 //!
-//! * Exit code 0: everything was done. 1: anything failed, in part or as a whole, and every usage error. Two commands answer a
-//!   question, and have the code 2 for errors: `diff` (0 no difference, 1 a difference) and `trace` (0 allowed, 1 denied). With
-//!   `--confirm`, 3 means that the change was not confirmed, and 4 that no member answers. Only this file chooses exit codes.
+//! * Exit code 0: everything was done. 1: anything failed, in part or as a whole, and every usage error. Three commands answer a
+//!   question, and have the code 2 for errors: `diff` (0 no difference, 1 a difference), `trace` (0 allowed, 1 denied) and `test`
+//!   (0 passed, 1 failed). With `--confirm`, 3 means that the change was not confirmed, and 4 that no member answers.
+//!   Only this file chooses exit codes.
 //! * Results go to standard output. The final error goes to standard error, without a prefix. The `endpoint` commands
 //!   follow the old Python calicoctl and print everything to standard output.
 //! * All manifests are read and parsed before the first request. One invalid document means that nothing is changed.
@@ -115,13 +116,14 @@ fn execute(args: Args, env: &mut Environment) -> u8 {
     let failure_code = failure_code(match args.command {
         Some(Command::Diff(_)) => Some("diff"),
         Some(Command::Trace(_)) => Some("trace"),
+        Some(Command::Test(_)) => Some("test"),
         _ => None,
     });
     let status = dispatch(args, env);
     env.console.print_warnings();
     match status {
         Ok(ExitStatus::Success) => 0,
-        Ok(ExitStatus::Differs | ExitStatus::Denied) => 1,
+        Ok(ExitStatus::Differs | ExitStatus::Denied | ExitStatus::TestFailed) => 1,
         Ok(ExitStatus::Failure) => failure_code,
         Ok(ExitStatus::NotConfirmed) => 3,
         Ok(ExitStatus::NoAnswer) => 4,
@@ -134,7 +136,7 @@ fn execute(args: Args, env: &mut Environment) -> u8 {
 
 /// The exit code of an error. It must not look like an answer of the command.
 fn failure_code(command: Option<&str>) -> u8 {
-    if matches!(command, Some("diff" | "trace")) { 2 } else { 1 }
+    if matches!(command, Some("diff" | "trace" | "test")) { 2 } else { 1 }
 }
 
 fn dispatch(args: Args, env: &mut Environment) -> Result<ExitStatus, CommandError> {

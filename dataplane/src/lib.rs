@@ -24,6 +24,7 @@
 #[cfg(test)]
 extern crate self as appliance_dataplane;
 
+pub mod connections;
 pub mod disarm;
 pub mod filtered_endpoints;
 pub mod interfaces;

@@ -12,17 +12,17 @@ use crate::policy_stays_closed::answers_during;
 use crate::testbed::{PORTS, object, policy};
 
 /// A router `r1` between p0 (on eth0) and p1 (on eth1).
-struct Routed {
-    node: Node,
-    r1: Host,
-    p0: Host,
-    p1: Host,
+pub(crate) struct Routed {
+    pub(crate) node: Node,
+    pub(crate) r1: Host,
+    pub(crate) p0: Host,
+    pub(crate) p1: Host,
     _lans: [Lan; 2],
     _listeners: [Listeners; 3],
 }
 
 impl Routed {
-    fn new() -> Routed {
+    pub(crate) fn new() -> Routed {
         let (near, far) = (Lan::new(), Lan::new());
         let (r1, p0) = (near.host(1), near.host(2));
         far.plug(&r1.namespace, "eth1", 1);

@@ -11,6 +11,7 @@ mod join_tests;
 mod lifetime;
 mod members;
 mod ping;
+mod questions;
 mod recovery;
 pub(crate) mod route;
 mod snapshot_download;
@@ -54,7 +55,9 @@ pub(crate) async fn respond<B: RequestBody>(
             format!("User {:?} cannot {} path {:?}", call.caller.name(), target.verb(), call.path());
         return Err(Status::forbidden_path(message).into());
     }
-    let body = body::read_up_to(body, REQUEST_BYTES_MAX).await?;
+    let limit =
+        if *target == ClusterTarget::Questions { questions::REQUEST_BYTES_MAX } else { REQUEST_BYTES_MAX };
+    let body = body::read_up_to(body, limit).await?;
     match target {
         ClusterTarget::ListTokens => list_records(api, records::TOKENS, tokens::to_json).await,
         ClusterTarget::CreateToken => tokens::create(api, call, &body).await,
@@ -91,6 +94,7 @@ pub(crate) async fn respond<B: RequestBody>(
         ClusterTarget::TransferLeadership => members::transfer(api, call, &body).await,
         ClusterTarget::RaiseFeatureLevel => feature_level::raise(api, call, &body).await,
         ClusterTarget::Ping => ping::ping(api, call, &body).await,
+        ClusterTarget::Questions => questions::pass_on(api, &body).await,
         ClusterTarget::Recover => recovery::recover(api, call, &body).await,
         ClusterTarget::Reseed => recovery::reseed(api, call),
         ClusterTarget::Snapshot => snapshot_download::get(api, call).await,

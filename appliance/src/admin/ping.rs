@@ -21,7 +21,7 @@ use crate::members::records::MemberId;
 const PATH: &str = "/cluster/ping";
 
 /// The longest time limit.
-const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

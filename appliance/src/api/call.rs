@@ -17,6 +17,7 @@ use super::options::{WriteOptions, apply_options, write_options};
 use super::representation::Renderer;
 use super::request::{Scope, Verb};
 use super::respond::ApiError;
+use super::test_check::TestCheck;
 use super::write_request;
 use crate::auth::caller::{Caller, Identity};
 use crate::auth::permissions;
@@ -25,8 +26,14 @@ use crate::members::member_client::FORWARDED;
 /// The reason for a write. It is stored with the revision.
 const REASON_HEADER: HeaderName = HeaderName::from_static("appliance-reason");
 
+/// The reason for a write without the PolicyTests. It is stored with the revision.
+const SKIP_TESTS_HEADER: HeaderName = HeaderName::from_static("appliance-skip-tests");
+
 /// The request id of a write. Requests with the same id have one effect.
 const REQUEST_HEADER: HeaderName = HeaderName::from_static("appliance-request");
+
+/// The value of `SSH_CONNECTION` in the shell of the operator.
+const SESSION_HEADER: HeaderName = HeaderName::from_static("appliance-session");
 
 /// Length of a request id, in hexadecimal digits.
 const REQUEST_ID_DIGITS: usize = 32;
@@ -38,16 +45,23 @@ pub(crate) struct Call<'a> {
     pub(crate) caller: &'a Caller,
     pub(crate) query: &'a str,
     pub(crate) now: OffsetDateTime,
+    pub(crate) tests: TestCheck,
     head: &'a Parts,
 }
 
 impl<'a> Call<'a> {
     pub(crate) fn new(caller: &'a Caller, head: &'a Parts) -> Call<'a> {
-        Call { caller, query: head.uri.query().unwrap_or(""), now: OffsetDateTime::now_utc(), head }
+        let tests = TestCheck::new(head.headers.contains_key(SKIP_TESTS_HEADER));
+        Call { caller, query: head.uri.query().unwrap_or(""), now: OffsetDateTime::now_utc(), tests, head }
     }
 
     pub(crate) fn header(&self, name: &HeaderName) -> Option<&'a str> {
         self.head.headers.get(name).and_then(|value| std::str::from_utf8(value.as_bytes()).ok())
+    }
+
+    /// The SSH session in which `ctl` runs.
+    pub(crate) fn session(&self) -> Option<&'a str> {
+        self.header(&SESSION_HEADER)
     }
 
     /// Whether another node has forwarded the request. It must not be forwarded again.
@@ -116,7 +130,18 @@ impl<'a> Call<'a> {
             Some(value) => std::str::from_utf8(value.as_bytes())
                 .map_err(|_| Status::bad_request("Appliance-Reason is not UTF-8"))?,
         };
-        Ok(self.caller.author(reason, self.now))
+        if !self.tests.is_skipped {
+            return Ok(self.caller.author(reason, self.now));
+        }
+        let why = self.header(&SKIP_TESTS_HEADER).unwrap_or_default();
+        let both = format!("{reason}{}tests skipped: {why}", if reason.is_empty() { "" } else { "; " });
+        if why.is_empty() || both.len() > AUTHOR_FIELD_BYTES_MAX {
+            let message = format!(
+                "Appliance-Skip-Tests needs a reason; all reasons may have {AUTHOR_FIELD_BYTES_MAX} bytes"
+            );
+            return Err(Status::bad_request(message).into());
+        }
+        Ok(self.caller.author(&both, self.now))
     }
 
     /// The author of a write to a resource, with the request id.

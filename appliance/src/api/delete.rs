@@ -49,7 +49,8 @@ pub(crate) async fn remove(
     if !options.dry_run {
         api.check_required_trial(call, key)?;
     }
-    api.registry.delete(call.author_with_request_id()?, key, options, |reader| dependents(reader, key)).await
+    let registry = api.registry.with_tests(&call.tests);
+    registry.delete(call.author_with_request_id()?, key, options, |reader| dependents(reader, key)).await
 }
 
 #[cfg(test)]

@@ -113,11 +113,10 @@ pub(crate) fn resources(group: &str) -> Answer {
             "verbs": STATUS_VERBS.map(Verb::name)})
     });
     let mut resources: Vec<Value> = objects.chain(statuses).collect();
-    if group == TRACE_GROUP {
-        resources
-            .push(json!({"name": "traces", "singularName": "trace", "namespaced": false, "group": group,
-            "version": version_of(group), "kind": "Trace", "verbs": ["create"]}));
-    }
+    resources.extend(queries(group).iter().map(|(kind, plural)| {
+        json!({"name": plural, "singularName": kind.to_lowercase(), "namespaced": false, "group": group,
+            "version": version_of(group), "kind": kind, "verbs": ["create"]})
+    }));
     let group_version = format!("{group}/{}", version_of(group));
     Ok(respond::json(
         StatusCode::OK,
@@ -126,8 +125,14 @@ pub(crate) fn resources(group: &str) -> Answer {
     ))
 }
 
-/// The group of `Trace`, which can only be created. `kubectl create` finds it here.
-const TRACE_GROUP: &str = "appliance";
+/// The kinds that can only be created, with their plurals. `kubectl create` finds them here.
+fn queries(group: &str) -> &'static [(&'static str, &'static str)] {
+    if group == "appliance" {
+        &[("Trace", "traces"), ("TestRun", "testruns"), ("Impact", "impacts"), ("Sever", "severs")]
+    } else {
+        &[]
+    }
+}
 
 fn kinds(group: &str) -> impl Iterator<Item = Kind> {
     Kind::ALL.iter().copied().filter(move |kind| kind.group() == group)
@@ -163,11 +168,10 @@ fn aggregated_group(group: &str) -> Value {
             resource
         })
         .collect();
-    if group == TRACE_GROUP {
-        let response = json!({"group": group, "version": version_of(group), "kind": "Trace"});
-        resources.push(json!({"resource": "traces", "singularResource": "trace", "scope": "Cluster",
-            "responseKind": response, "verbs": ["create"]}));
-    }
+    resources.extend(queries(group).iter().map(|(kind, plural)| {
+        json!({"resource": plural, "singularResource": kind.to_lowercase(), "scope": "Cluster",
+            "responseKind": {"group": group, "version": version_of(group), "kind": kind}, "verbs": ["create"]})
+    }));
     json!({"metadata": {"name": group, "creationTimestamp": null},
         "versions": [{"version": version_of(group), "freshness": "Current", "resources": resources}]})
 }

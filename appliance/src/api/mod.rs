@@ -33,6 +33,7 @@ mod get;
 #[cfg(test)]
 pub(crate) mod harness;
 mod health;
+mod impact;
 mod incoming;
 pub(crate) mod leader_proxy;
 mod list;
@@ -43,6 +44,7 @@ mod page;
 mod patch;
 pub(crate) mod path;
 mod protobuf;
+mod queries;
 pub(crate) mod registry;
 mod replace;
 mod representation;
@@ -53,6 +55,8 @@ mod reviews;
 mod revisions;
 mod router;
 mod selection;
+mod test_check;
+mod test_run;
 mod trace;
 mod transaction;
 mod trials;
@@ -98,13 +102,11 @@ pub(crate) struct ApiOptions {
 pub(crate) struct Api {
     pub(crate) registry: Registry,
     pub(crate) options: ApiOptions,
-    /// The policy that the last trace has used.
-    traced: Arc<trace::Cache>,
 }
 
 impl Api {
     pub(crate) fn new(registry: Registry, options: ApiOptions) -> Arc<Api> {
-        Arc::new(Api { registry, options, traced: Arc::default() })
+        Arc::new(Api { registry, options })
     }
 
     /// Where objects of this kind are read.

@@ -124,6 +124,12 @@ pub(crate) enum Target {
     Transaction,
     /// `/apis/appliance/v1/traces`
     Trace,
+    /// `/apis/appliance/v1/testruns`
+    TestRun,
+    /// `/apis/appliance/v1/impacts`
+    Impact,
+    /// `/apis/appliance/v1/severs`
+    Sever,
     /// `/cluster/…`
     Cluster(ClusterTarget),
     Resource(Verb, Scope),
@@ -135,7 +141,7 @@ pub(crate) enum Target {
 pub(crate) const GROUPS: [&str; 2] = ["projectcalico.org", "appliance"];
 
 /// Paths without a kind, and the method that each accepts.
-static FIXED: [(&str, Target, Method); 16] = [
+static FIXED: [(&str, Target, Method); 19] = [
     ("/healthz", Target::Probe(Probe::Healthz), Method::GET),
     ("/livez", Target::Probe(Probe::Livez), Method::GET),
     ("/readyz", Target::Probe(Probe::Readyz), Method::GET),
@@ -151,6 +157,9 @@ static FIXED: [(&str, Target, Method); 16] = [
     ("/apis/authentication.k8s.io/v1/selfsubjectreviews", Target::Review(Review::Identity), Method::POST),
     ("/apis/appliance/v1/transactions", Target::Transaction, Method::POST),
     ("/apis/appliance/v1/traces", Target::Trace, Method::POST),
+    ("/apis/appliance/v1/testruns", Target::TestRun, Method::POST),
+    ("/apis/appliance/v1/impacts", Target::Impact, Method::POST),
+    ("/apis/appliance/v1/severs", Target::Sever, Method::POST),
     // `kubectl auth whoami` 1.27 uses the beta version.
     (
         "/apis/authentication.k8s.io/v1beta1/selfsubjectreviews",

@@ -12,10 +12,11 @@ use super::body::{self, ApiBody, RequestBody};
 use super::call::Call;
 use super::path::RouteError;
 use super::request::{self, Scope, Target, Verb};
-use super::respond::{ApiError, error_response};
+use super::respond::{ApiError, error_response, warn};
 use super::{
     Answer, Api, admission, compression, core_v1, create, delete, delete_collection, discovery, get, health,
-    leader_proxy, list, openapi, patch, replace, reviews, revisions, trace, transaction, watch,
+    impact, leader_proxy, list, openapi, patch, queries, replace, reviews, revisions, test_run, trace,
+    transaction, watch,
 };
 use crate::admin;
 use crate::admin::route::ClusterTarget;
@@ -50,7 +51,9 @@ impl Api {
         let target = request::parse(&head.method, head.uri.path(), call.query);
         let mut body = pin!(body);
         let mut response = match self.route(&call, target.as_ref(), body.as_mut()).await {
-            Ok(response) => compression::compress(&head.headers, response).await,
+            Ok(response) => {
+                compression::compress(&head.headers, warn(response, &call.tests.warnings())).await
+            }
             Err(error) => {
                 body::discard(body, call.drain_limit()).await;
                 error_response(&error)
@@ -102,8 +105,20 @@ impl Api {
                 transaction::transact(self, call, &body).await
             }
             Target::Trace => {
-                trace::authorise(call)?;
+                queries::authorise(call)?;
                 trace::trace(self, call, &body::read(body).await?).await
+            }
+            Target::TestRun => {
+                queries::authorise(call)?;
+                test_run::run(self, call, &body::read(body).await?).await
+            }
+            Target::Impact => {
+                queries::authorise(call)?;
+                impact::impact(self, call, &body::read(body).await?).await
+            }
+            Target::Sever => {
+                impact::authorise_connections(call)?;
+                impact::sever(self, call, &body::read(body).await?).await
             }
             Target::Cluster(target) => admin::respond(self, call, target, body).await,
             Target::Resource(verb, scope) => {
@@ -162,6 +177,9 @@ fn labels(target: Result<&Target, &RouteError>) -> (&'static str, &'static str) 
         Ok(Target::Review(_)) => ("create", "reviews"),
         Ok(Target::Transaction) => ("create", "transactions"),
         Ok(Target::Trace) => ("create", "traces"),
+        Ok(Target::TestRun) => ("create", "testruns"),
+        Ok(Target::Impact) => ("create", "impacts"),
+        Ok(Target::Sever) => ("create", "severs"),
         Ok(Target::Core(target)) => (target.action.verb(), target.kind.plural()),
         Ok(Target::Cluster(target)) => (target.verb(), "cluster"),
         Ok(_) => ("get", "discovery"),

@@ -63,7 +63,8 @@ pub(crate) async fn transact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     if !options.dry_run {
         changes.iter().try_for_each(|change| api.check_required_trial(call, &change.key))?;
     }
-    let committed = api.registry.transact(call.author_with_request_id()?, &changes, &options).await;
+    let registry = api.registry.with_tests(&call.tests);
+    let committed = registry.transact(call.author_with_request_id()?, &changes, &options).await;
     match committed {
         Ok(Committed { revision, effects, unstored }) => {
             let written = changes.iter().filter(|change| matches!(change.action, Action::Write { .. }));

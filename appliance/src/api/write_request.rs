@@ -27,6 +27,18 @@ pub(super) enum Txn {
     Failed(Vec<Reply>),
 }
 
+/// A command without its author: does `then` if every compare holds.
+#[derive(Clone)]
+pub(super) struct Proposal {
+    pub(super) compare: Vec<Compare>,
+    pub(super) then: Vec<Op>,
+    /// Done if a compare fails. `None` makes it a [`Command::Bulk`], which can have more operations.
+    pub(super) otherwise: Option<Vec<Op>>,
+}
+
+/// The revision with the replies to `then`, or the replies to `otherwise` if a compare has failed.
+pub(super) type Proposed = Result<(Revision, Vec<Reply>), Vec<Reply>>;
+
 /// The transactions of a client's request that write one key.
 pub(super) struct WriteRequest<'a> {
     raft: &'a Raft,
@@ -48,41 +60,14 @@ impl<'a> WriteRequest<'a> {
         &self.author
     }
 
-    /// Does `then` if every compare holds, else `otherwise`. For a repeated request, returns the earlier result.
-    pub(super) async fn txn(
-        &mut self,
-        compare: Vec<Compare>,
-        then: Vec<Op>,
-        otherwise: Vec<Op>,
-    ) -> Result<Txn, ApiError> {
-        let command = |author| Command::Txn {
-            author,
-            compare: compare.clone(),
-            then: then.clone(),
-            otherwise: otherwise.clone(),
+    /// Proposes a command, unless an earlier request with the same id has a result.
+    pub(super) async fn send(&mut self, proposal: Proposal) -> Result<Proposed, ApiError> {
+        let command = |author| match proposal.clone() {
+            Proposal { compare, then, otherwise: Some(otherwise) } => {
+                Command::Txn { author, compare, then, otherwise }
+            }
+            Proposal { compare, then, otherwise: None } => Command::Bulk { author, compare, ops: then },
         };
-        Ok(match self.run(command).await? {
-            Ok((_, replies)) => Txn::Done(replies),
-            Err(replies) => Txn::Failed(replies),
-        })
-    }
-
-    /// Does many operations if every compare holds. Returns their revision, or `None` if a compare failed.
-    pub(super) async fn bulk(
-        &mut self,
-        compare: Vec<Compare>,
-        ops: Vec<Op>,
-    ) -> Result<Option<Revision>, ApiError> {
-        let command = |author| Command::Bulk { author, compare: compare.clone(), ops: ops.clone() };
-        Ok(self.run(command).await?.ok().map(|(revision, _)| revision))
-    }
-
-    /// Proposes a command, unless an earlier request with the same id has a result. `Err` has the replies after a compare
-    /// failed.
-    async fn run(
-        &mut self,
-        command: impl Fn(Author) -> Command,
-    ) -> Result<Result<(Revision, Vec<Reply>), Vec<Reply>>, ApiError> {
         loop {
             let id = self.next_id();
             let outcome = match self.propose(id, &command).await? {

@@ -21,8 +21,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::api::registry::Registry;
 use crate::config::Config;
 use crate::data_dir::{DataDir, layout};
-use crate::enforce::status_writer::{Refusals, StatusWriter};
+use crate::enforce::status_writer::StatusWriter;
 use crate::enforce::syncer::{SyncError, Syncer};
+use crate::enforce::translator::Refusals;
 use crate::members::node_reports::NodeReports;
 
 /// Messages between the syncer and the reconciler. Each message is a batch.

@@ -4,14 +4,14 @@
 //! the store, too. If a write fails, the next attempt writes the status of that time. The syncer ignores NodeReports, so a
 //! status write cannot cause another one.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use appliance_resources::{NodeReport, NodeReportStatus, ObjectMeta, Refusal, ResourceKey, Status};
+use appliance_resources::{NodeReport, NodeReportStatus, ObjectMeta, Status};
 use tokio::sync::watch;
 
 use crate::api::registry::Registry;
 use crate::api::respond::ApiError;
+use crate::enforce::translator::Refusals;
 use crate::members::author;
 use crate::members::feature_level::{self, REPLICAS};
 use crate::members::node_reports::NodeReports;
@@ -24,9 +24,6 @@ const REFUSALS_MAX: usize = 256;
 
 /// The reason that is stored with each revision.
 const REASON: &str = "enforcement status";
-
-/// Objects that the dataplane did not receive, because they could not be decoded.
-pub(crate) type Refusals = BTreeMap<ResourceKey, Refusal>;
 
 /// Reports the status of one node.
 pub(crate) struct StatusWriter {
@@ -92,6 +89,7 @@ fn status(report: &NodeReportStatus, refusals: &Refusals) -> NodeReportStatus {
 #[cfg(test)]
 mod tests {
     use appliance_resources::Kind;
+    use appliance_resources::{Refusal, ResourceKey};
 
     use super::*;
 

@@ -14,8 +14,7 @@ use appliance_storage::{Fatal, Key, Reader, Revision, WatchClosed, Watcher};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::enforce::status_writer::Refusals;
-use crate::enforce::translator::{self, POLICY_PREFIX, Translator};
+use crate::enforce::translator::{self, POLICY_PREFIX, Refusals, Translator};
 use crate::enforce::trial_events::{TrialEvents, is_trial};
 use crate::members::feature_level;
 use crate::members::records::ADDRESSES;
@@ -214,8 +213,10 @@ impl Syncer {
     }
 }
 
-fn is_needed(key: &Key) -> bool {
-    translator::is_policy(key) || is_trial(key)
+/// Whether the dataplane gets the revision that changes this key. `ctl --wait` needs the revision of each object that a client writes.
+pub(crate) fn is_needed(key: &Key) -> bool {
+    let kind = || key.as_str().and_then(ResourceKey::parse).map(|key| key.kind);
+    translator::is_policy(key) || is_trial(key) || kind().is_some_and(Kind::is_stored)
 }
 
 /// Whether policy at `revision` may be enforced without a leader. If it is older than the last enforced policy, it

@@ -3,7 +3,7 @@
 //! An object that cannot be decoded is passed on as deleted, and the NodeReport lists it. NodeReports have another key prefix,
 //! so the status never influences policy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use appliance_dataplane::Update;
@@ -13,7 +13,6 @@ use appliance_resources::{
 use appliance_storage::{Event, Key, Record};
 use serde_json::Value;
 
-use crate::enforce::status_writer::Refusals;
 use crate::members::reported_addresses;
 
 /// The prefix of all Calico resources. Our own kinds have another prefix.
@@ -23,6 +22,9 @@ pub(super) const POLICY_PREFIX: &str = "/calico/resources/v3/projectcalico.org/"
 pub(super) fn is_policy(key: &Key) -> bool {
     key.starts_with(&Key::from(POLICY_PREFIX)) || reported_addresses::node_of(key).is_some()
 }
+
+/// Objects that the dataplane did not receive, because they could not be decoded.
+pub(crate) type Refusals = BTreeMap<ResourceKey, Refusal>;
 
 /// Converts records to updates. Remembers the keys of the objects that the dataplane has, and the refused objects.
 #[derive(Default)]

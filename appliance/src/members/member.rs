@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use appliance_consensus::transport::{self, Options, TransportHandle, TransportStatus};
+use appliance_consensus::transport::{self, NodeQuestion, Options, TransportHandle, TransportStatus};
 use appliance_consensus::{
     Config as RaftConfig, LogFiles, Origin, Outgoing, Raft, Sender, StartError, WalError,
 };
@@ -142,6 +142,8 @@ pub(crate) struct Member {
     /// Reads the state that this member has applied.
     pub(crate) reader: Reader,
     pub(crate) directory: PeerDirectory,
+    /// The questions of other members, until the task that answers them takes them.
+    pub(crate) questions: Option<mpsc::Receiver<NodeQuestion>>,
     local: LocalMember,
     /// `None` for a removed member.
     transport: Option<TransportHandle>,
@@ -210,11 +212,10 @@ impl Member {
         });
         let peers = directory.published.peers.subscribe();
         let tasks = vec![
-            tokio::spawn(questions::run(asked)),
             tokio::spawn(reports.run(receiver, reader.clone(), peers, raft.roles())),
             tokio::spawn(publish_group(raft.clone(), directory.published.group.clone())),
         ];
-        Ok(Member { raft, reader, local, directory, transport, tasks })
+        Ok(Member { raft, reader, local, directory, questions: Some(asked), transport, tasks })
     }
 
     /// Starts the tasks that write to the cluster's records. A removed member cannot write.

@@ -5,6 +5,7 @@
 //! added is in `join`. [`raft_group`] decides which members vote. [`feature_level`] refuses objects that older members cannot enforce.
 
 pub(crate) mod alarms;
+pub(crate) mod ask_nodes;
 pub(crate) mod author;
 pub(crate) mod cluster_handle;
 pub(crate) mod cluster_status;

@@ -4,29 +4,35 @@ use appliance_consensus::transport::NodeQuestion;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
+use crate::connections::local::LocalConnections;
+use crate::connections::messages::Search;
+
 /// Questions that may wait.
 pub(crate) const WAITING_MAX: usize = 64;
 
 /// A question to every node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Question {
     /// Does the node answer? The answer is empty.
     Ping,
+    /// Which open connections does the policy deny?
+    Connections(Search),
 }
 
 impl Question {
-    pub(crate) fn encode(self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         // Only a map with other keys than strings could fail.
-        serde_json::to_vec(&self).unwrap_or_default()
+        serde_json::to_vec(self).unwrap_or_default()
     }
 }
 
 /// Answers questions until the node stops. A question of a newer version gets no answer.
-pub(crate) async fn run(mut questions: mpsc::Receiver<NodeQuestion>) {
+pub(crate) async fn run(mut questions: mpsc::Receiver<NodeQuestion>, connections: LocalConnections) {
     while let Some(NodeQuestion { content, answer }) = questions.recv().await {
         match serde_json::from_slice(&content) {
             Ok(Question::Ping) => answer(Vec::new()),
+            Ok(Question::Connections(search)) => connections.answer(search, answer),
             Err(error) => tracing::debug!("this version does not know a question: {error}"),
         }
     }

@@ -40,6 +40,9 @@ pub(crate) const CA: &str = "/appliance/v1/ca";
 /// [`OpenTrial`](crate::trials::open_trial::OpenTrial), while there is one.
 pub(crate) const OPEN_TRIAL: &str = "/appliance/v1/open-trial";
 
+/// Changes with each write of policy while there are PolicyTests.
+pub(crate) const TEST_GUARD: &str = "/appliance/v1/test-guard";
+
 /// The feature level of the cluster; see [`crate::members::feature_level`].
 pub(crate) const FEATURE_LEVEL: &str = "/appliance/v1/feature-level";
 

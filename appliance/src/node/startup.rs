@@ -21,6 +21,7 @@ use tokio::task::JoinHandle;
 
 use crate::api::registry::Registry;
 use crate::config::{Config, Host};
+use crate::connections::local::LocalConnections;
 use crate::data_dir::node_identity::{self, NodeIdentity};
 use crate::data_dir::{DataDir, layout};
 use crate::disarm::reporter::DisarmReporter;
@@ -36,6 +37,7 @@ use crate::members::node_reports::NodeReports;
 use crate::members::own_addresses::OwnAddresses;
 use crate::members::own_record;
 use crate::members::peers_file;
+use crate::members::questions;
 use crate::members::record_store::{self, RecordStore};
 use crate::members::records;
 use crate::node::compaction;
@@ -142,7 +144,14 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     let enforcer = Enforcer::start(&context, &registry);
 
     let objects = default_objects::objects(&identity.cluster_id, &identity.node_name, &addresses.hosts());
-    let mut tasks = Vec::new();
+    let connections = LocalConnections {
+        registry: registry.clone(),
+        node_name: identity.node_name.clone(),
+        always_open: context.always_open.clone(),
+        report: enforcer.report(),
+    };
+    let mut tasks =
+        Vec::from_iter(member.questions.take().map(|asked| tokio::spawn(questions::run(asked, connections))));
     if identity.has_log || identity.joined.is_some() {
         // An existing cluster may have no leader now, and the start does not wait for one.
         tasks.push(tokio::spawn(retry_default_objects(cluster.clone(), registry.clone(), objects)));

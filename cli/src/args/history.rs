@@ -31,6 +31,12 @@ pub(crate) struct Diff {
     /// Compare with this revision or time instead of now
     #[arg(long, value_name = "REVISION", requires = "from")]
     pub(crate) to: Option<String>,
+    /// Also show the verdicts that change, the open connections that could not be opened again, and the tests that fail
+    #[arg(long, requires = "filename", conflicts_with = "from")]
+    pub(crate) impact: bool,
+    /// With --impact: exit status 2 if a node does not answer, or if the list of verdicts is incomplete
+    #[arg(long, requires = "impact")]
+    pub(crate) strict: bool,
 }
 
 #[derive(Debug, clap::Args)]

@@ -18,7 +18,7 @@ use crate::{duration, logging};
 
 pub(crate) use datastore::{CheckFelix, Datastore, Import, Migrate};
 pub(crate) use history::{Blame, Diff, History, Rollback};
-pub(crate) use read::{Describe, Explain, Get, LabelSelector, Trace, TraceFormat};
+pub(crate) use read::{Describe, Explain, Get, LabelSelector, Test, TestFormat, Trace, TraceFormat};
 use trial::TrialFlags;
 
 /// The first line of the help.
@@ -26,7 +26,8 @@ pub(crate) const ABOUT: &str =
     "Manage network policy and the cluster, with the commands, tables and exit codes of calicoctl";
 /// The last line of the help.
 const EXIT_STATUS: &str = "Exit status: 0 if everything was done, otherwise 1. `diff`: 0 no difference, 1 a difference, 2 an error. \
-    `trace`: 0 allowed, 1 denied, 2 an error. `--confirm`: 3 not confirmed, 4 no answer.";
+    `trace`: 0 allowed, 1 denied, 2 an error. `test`: 0 passed, 1 failed, 2 an error. \
+    `--confirm`: 3 not confirmed, 4 no answer.";
 
 /// The id of `-l`. clap replaces a global argument in a command that has an argument with the same id.
 const SHORT_L: &str = "l";
@@ -91,6 +92,9 @@ pub(crate) struct GeneralFlags {
     /// Reason for the change; stored with its revision
     #[arg(long, global = true, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
+    /// Make the change without the PolicyTests; the reason is stored with its revision
+    #[arg(long, global = true, value_name = "REASON", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) skip_tests: Option<String>,
     /// Ignored; accepted for compatibility with calicoctl
     #[arg(long, global = true, value_name = "NAME", hide = true)]
     pub(crate) context: Option<String>,
@@ -182,6 +186,7 @@ pub(crate) enum Command {
     #[command(
         override_usage = "appliance ctl diff -f <PATH> [OPTIONS]\n       appliance ctl diff --from <REVISION> [--to <REVISION>]",
         after_help = "Examples:\n  appliance ctl diff -f policies/ && echo nothing to do\n\n  \
+        # Which connections and tests the change affects\n  appliance ctl diff -f policies/ --impact\n\n  \
         # What has changed in the last two hours\n  appliance ctl diff --from 2h\n\n\
         The node computes the new objects without writing them, so defaults are not shown as differences."
     )]
@@ -230,6 +235,18 @@ pub(crate) enum Command {
         PEER is an address, a host or a HostEndpoint. If a host and an endpoint have the same name: node/NAME or hep/NAME.\n\
         The objects of -f replace the stored ones only for this answer. No packet is sent.")]
     Trace(Trace),
+    /// Run the cases of PolicyTests: exit status 0 all pass, 1 a case fails, 2 an error
+    #[command(after_help = "Examples:\n  \
+        # The tests and the policy in these files, without contacting a node\n  appliance ctl test -R -f policies/\n\n  \
+        # The same with a report for a CI system\n  appliance ctl test -R -f policies/ -o junit > report.xml\n\n  \
+        # The tests and the policy of the cluster\n  appliance ctl test")]
+    Test(Test),
+    /// End the open connections that the policy denies, on all nodes
+    #[command(after_help = "Examples:\n  \
+        # List them first\n  appliance ctl sever --dry-run\n\n  \
+        # The same as a part of a change\n  appliance ctl apply -f block.yaml --sever\n\n\
+        Your own SSH sessions, the failsafe ports and the connections of the cluster stay open.")]
+    Sever(Sever),
     /// Describe a kind or one of its fields, without contacting a node
     #[command(after_help = "Examples:\n  \
         appliance ctl explain hep\n  \
@@ -329,6 +346,16 @@ pub(crate) struct WriteFlags {
     /// Time limit for --wait
     #[arg(long, value_name = "DURATION", default_value = "1m", requires = "wait", value_parser = duration::parse_timeout)]
     pub(crate) timeout: Duration,
+    /// After the change, end the open connections that the policy denies
+    #[arg(long, conflicts_with = "dry_run")]
+    pub(crate) sever: bool,
+}
+
+#[derive(Debug, Default, clap::Args)]
+pub(crate) struct Sever {
+    /// Only list the connections
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }
 
 /// Where a dry run is checked.
@@ -521,12 +548,25 @@ impl Command {
         )
     }
 
+    /// Whether the command has `--sever`.
+    pub(crate) fn severs(&self) -> bool {
+        match self {
+            Command::Create(Create { write, .. })
+            | Command::Apply(Write { write, .. })
+            | Command::Replace(Write { write, .. })
+            | Command::Delete(Delete { write, .. })
+            | Command::Patch(Patch { write, .. })
+            | Command::Label(Label { write, .. }) => write.sever,
+            _ => false,
+        }
+    }
+
     /// Whether the command changes objects, or calculates a change.
     pub(crate) fn changes(&self) -> bool {
         match self {
             Command::Create(_) | Command::Apply(_) | Command::Replace(_) | Command::Delete(_) => true,
             Command::Patch(_) | Command::Label(_) | Command::Edit(_) | Command::Diff(_) => true,
-            Command::Rollback(_) => true,
+            Command::Rollback(_) | Command::Sever(_) => true,
             Command::Trial(verb) => !matches!(verb, trial::Trial::Status(_)),
             Command::Datastore(Datastore::Migrate(verb)) => !matches!(verb, Migrate::Export),
             // ENDPOINT_ID profile append|remove|set

@@ -102,6 +102,9 @@ pub(crate) struct Trace {
     /// Use the policy of a revision or time, such as 4711, 2026-12-24T18:00:00Z or 2h (two hours ago)
     #[arg(long, value_name = "REVISION")]
     pub(crate) at: Option<String>,
+    /// Use the policy with the changes of the open trial
+    #[arg(long, conflicts_with = "at")]
+    pub(crate) trial: bool,
     #[command(flatten)]
     pub(crate) input: Input,
     /// text, json or yaml
@@ -115,6 +118,22 @@ pub(crate) enum TraceFormat {
     Text,
     Json,
     Yaml,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Test {
+    #[command(flatten)]
+    pub(crate) input: Input,
+    /// text or junit
+    #[arg(short = 'o', long, value_name = "FORMAT", default_value = "text")]
+    pub(crate) output: TestFormat,
+}
+
+/// The output of `test`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum TestFormat {
+    Text,
+    Junit,
 }
 
 #[derive(Debug, clap::Args)]

@@ -39,6 +39,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Request header for `--reason`.
 const REASON_HEADER: &str = "appliance-reason";
+/// Request header for `--skip-tests`.
+const SKIP_TESTS_HEADER: &str = "appliance-skip-tests";
 /// Response header with the version of the node.
 const VERSION_HEADER: &str = "appliance-version";
 /// Request header for the request id of a write.
@@ -64,6 +66,7 @@ pub(crate) struct Client {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClientOptions {
     pub(crate) reason: Option<String>,
+    pub(crate) skip_tests: Option<String>,
     /// The command changes something, so advice about reading does not help.
     pub(crate) changes: bool,
     /// A node of another version causes a warning.
@@ -87,7 +90,9 @@ impl Client {
         console: &Console,
     ) -> Result<Client, ClientError> {
         // A header value cannot contain line breaks.
-        options.reason = options.reason.map(|text| text.split_whitespace().collect::<Vec<_>>().join(" "));
+        for text in options.reason.iter_mut().chain(&mut options.skip_tests) {
+            *text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        }
         let transport = Transport::new(connection)?;
         Ok(Client {
             transport,
@@ -305,6 +310,9 @@ impl Client {
             builder = builder.header(REQUEST_HEADER, id);
             if let Some(reason) = &self.options.reason {
                 builder = builder.header(REASON_HEADER, reason.as_bytes());
+            }
+            if let Some(reason) = &self.options.skip_tests {
+                builder = builder.header(SKIP_TESTS_HEADER, reason.as_bytes());
             }
             if let Some(session) = &self.session {
                 builder = builder.header(SESSION_HEADER, session.as_bytes());

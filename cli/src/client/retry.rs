@@ -15,6 +15,8 @@ const ATTEMPTS_MAX: usize = 5;
 const LATE_ANSWER: Duration = Duration::from_secs(2);
 /// All servers were asked, and none has become available in this time. An election takes less.
 const WAIT_MAX: Duration = Duration::from_secs(3);
+/// How long a write waits for its PolicyTests.
+const TESTS_WAIT_MAX: Duration = Duration::from_secs(120);
 /// Upper limit for the pause that a node asks for.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(5);
 /// Pause before a server is asked again about a write with an unknown outcome.
@@ -109,6 +111,13 @@ impl Retry {
     }
 
     fn decide(&mut self, attempt: Attempt, duration: Duration) -> Decision {
+        // Another server would begin the tests again.
+        if let Attempt::Unavailable(pause, ClientError::Api(api)) = &attempt
+            && api.tests_running
+            && self.waited < TESTS_WAIT_MAX
+        {
+            return Decision::SameServer(*pause);
+        }
         self.attempts += 1;
         // Every server was asked, and an election would have ended in this time.
         let no_leader = (duration > LATE_ANSWER || self.waited > WAIT_MAX)

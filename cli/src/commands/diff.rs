@@ -6,18 +6,21 @@ use std::time::Duration;
 
 use appliance_resources::manifest::Source;
 use appliance_resources::{Kind, ResourceKey, yaml};
-use serde_json::Value;
+use serde_json::{Value, json};
 use similar::TextDiff;
 
 use crate::api_path::{collection_of, collection_path, object_path, with_query};
-use crate::args::{Diff, Input};
+use crate::args::Diff;
 use crate::client::Client;
 use crate::environment::Environment;
 use crate::error::{ClientError, cause, own_cause};
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest::{self, Manifest};
 use crate::object;
+use crate::output::impact;
 use crate::past;
+
+const IMPACTS: &str = "/apis/appliance/v1/impacts";
 
 /// After this time, the difference is still correct but may be longer than necessary.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,7 +28,7 @@ const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) async fn run(args: &Diff, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match &args.from {
         Some(from) => between_revisions(from, args.to.as_deref(), env).await,
-        None => with_manifests(&args.input, env).await,
+        None => with_manifests(args, env).await,
     }
 }
 
@@ -66,15 +69,25 @@ async fn between_revisions(
     Ok(status)
 }
 
-async fn with_manifests(input: &Input, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let Some(manifests) = manifest::read(input, env)? else { return Ok(ExitStatus::Success) };
-    let client = env.client()?;
+async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let Some(manifests) = manifest::read(&args.input, env)? else { return Ok(ExitStatus::Success) };
+    // A broken test must not hide the difference.
+    env.skip_tests = Some("diff".to_owned());
+    let mut client = env.client()?;
+    client.set_session((env.ssh_connection)());
     let mut status = ExitStatus::Success;
     for manifest in &manifests {
         match difference(&client, manifest).await {
             Ok(None) => {}
             Ok(Some(text)) => {
                 env.console.out(&text);
+                if status == ExitStatus::Success {
+                    status = ExitStatus::Differs;
+                }
+            }
+            // A viewer may not write, even in a dry run, but may ask for the impact.
+            Err(ClientError::Api(error)) if args.impact && error.code == 403 => {
+                env.console.err(&format!("Warning: the difference is not shown: {}\n", error.message));
                 if status == ExitStatus::Success {
                     status = ExitStatus::Differs;
                 }
@@ -86,6 +99,14 @@ async fn with_manifests(input: &Input, env: &mut Environment) -> Result<ExitStat
                 env.console.err(&format!("{file}, document {document}: {}: {cause}\n", manifest.target));
                 status = ExitStatus::Failure;
             }
+        }
+    }
+    if args.impact {
+        let objects: Vec<&Value> = manifests.iter().map(|manifest| &manifest.object).collect();
+        let answer = client.create(IMPACTS, &json!({"spec": {"objects": objects}})).await?;
+        env.console.out(&impact::render(&answer["status"])?);
+        if args.strict && !impact::is_complete(&answer["status"]) {
+            return Err("the impact is not completely known".into());
         }
     }
     Ok(status)

@@ -3,6 +3,8 @@
 //! A node judges each object when it writes it. A later object can remove the reason for a warning, for example the endpoint that
 //! follows its policy. So at the end, the node judges all objects again, in a dry run.
 
+use appliance_resources::Kind;
+
 use crate::client::Client;
 use crate::commands::transaction::{self, Change};
 use crate::commands::writer::{WriteError, Written};
@@ -37,8 +39,13 @@ impl HeldWarnings {
         if self.texts.is_empty() {
             return;
         }
-        if self.accepted.len() < 2 || transaction::commit(client, &self.accepted, true).await.is_err() {
-            self.console.add(self.texts.into_iter());
-        }
+        let is_judged_again =
+            self.accepted.len() > 1 && transaction::commit(client, &self.accepted, true).await.is_ok();
+        // The dry run changes nothing, so it breaks no test.
+        self.console.add(
+            self.texts
+                .into_iter()
+                .filter(|text| !is_judged_again || text.starts_with(Kind::PolicyTest.name())),
+        );
     }
 }

@@ -24,6 +24,8 @@ mod label;
 mod local_node;
 mod patch;
 mod rollback;
+mod sever;
+mod test;
 mod trace;
 mod transaction;
 mod trial;
@@ -36,7 +38,7 @@ use appliance_resources::Kind;
 pub use self::datastore::read_export;
 
 use crate::args::trial::TrialFlags;
-use crate::args::{Command, WriteFlags};
+use crate::args::{Command, Sever, WriteFlags};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::summary::Verb;
@@ -44,6 +46,16 @@ use crate::suggestion::closest;
 
 /// Runs one command.
 pub(crate) async fn run(command: Command, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let severs = command.severs();
+    match run_verb(command, env).await? {
+        ExitStatus::Success if severs => sever::run(&Sever::default(), env).await.map_err(|CommandError(why)| {
+            format!("the change is stored, but connections may continue: {why}; repeat with `appliance ctl sever`").into()
+        }),
+        status => Ok(status),
+    }
+}
+
+async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match command {
         Command::Create(args) => {
             batch::run(Verb::Create, &args.input, &args.write, &args.trial, args.skip_exists, env).await
@@ -71,6 +83,8 @@ pub(crate) async fn run(command: Command, env: &mut Environment) -> Result<ExitS
         Command::Trial(verb) => trial::run(verb, env).await,
         Command::Describe(args) => describe::run(&args, env).await,
         Command::Trace(args) => trace::run(&args, env).await,
+        Command::Test(args) => test::run(&args, env).await,
+        Command::Sever(args) => sever::run(&args, env).await,
         Command::Explain(args) => explain::run(&args, env),
         Command::Endpoint(args) => endpoint::run(&args, env).await,
         Command::Cluster(cluster::args::Cluster::Status(args)) => cluster::status::run(&args, env).await,

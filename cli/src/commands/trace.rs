@@ -41,6 +41,9 @@ fn spec(args: &Trace, env: &mut Environment) -> Result<Value, CommandError> {
             }
         }
     }
+    if args.trial {
+        spec["trial"] = true.into();
+    }
     if args.input.filename.is_some() {
         let manifests = manifest::read(&args.input, env)?.unwrap_or_default();
         spec["objects"] = manifests.into_iter().map(|manifest| manifest.object).collect();

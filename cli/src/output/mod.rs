@@ -8,9 +8,11 @@ pub(crate) mod cluster_status;
 pub(crate) mod columns;
 mod go_float;
 pub(crate) mod go_template;
+pub(crate) mod impact;
 pub(crate) mod json;
 pub(crate) mod summary;
 pub(crate) mod table;
+pub(crate) mod test_report;
 pub(crate) mod trace;
 pub(crate) mod wrapped_text;
 

@@ -11,6 +11,9 @@ use std::collections::BTreeMap;
 
 use ipnet::IpNet;
 
+/// The bit in the status of a severed connection: `IPS_FIXED_TIMEOUT`. The kernel itself never sets it.
+pub(crate) const SEVERED: u32 = 0x400;
+
 pub use appliance_resources::stage::HookPoint;
 
 pub use crate::nft::elements::{Delta, Element, Elements};
@@ -381,6 +384,8 @@ pub enum Expr {
     CtState(Vec<CtState>),
     /// `ct status & dnat != 0`: the destination was changed by NAT. `ct status dnat` would compare all bits.
     Dnat,
+    /// `ct status & 0x400 != 0`: an operator has ended the connection (`crate::connections`).
+    Severed,
     /// `fib saddr type != local`: the source address does not belong to this host.
     ForeignSource,
     /// `meta mark & mask == 0`: none of these bits is set.

@@ -73,6 +73,9 @@ impl<'a> EndpointChain<'a, '_> {
             self.check_source(&endpoint.sources);
         }
         if self.info.policies != PolicyClass::Untracked {
+            if decides {
+                self.deny_if("severed", vec![Expr::Severed]);
+            }
             let known = Expr::CtState(vec![CtState::Established, CtState::Related]);
             self.push("known connections", vec![known, Expr::accept()]);
             if decides && !self.table.structure.settings.allow_invalid {

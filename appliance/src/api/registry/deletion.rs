@@ -78,7 +78,11 @@ impl Registry {
         if options.dry_run {
             self.wait_until_fresh(Freshness::Latest).await?;
             let object = self.find_for_deletion(key, options)?;
-            cascade(&self.reader)?;
+            let dependents = cascade(&self.reader)?.dependents;
+            let deleted =
+                [&object].into_iter().chain(&dependents).map(|record| Op::Delete { key: record.key.clone() });
+            let deleted: Vec<Op> = deleted.collect();
+            self.test_unstored(&deleted).await?;
             return Ok(match deletion_step(&object, &creation_time(author.time)) {
                 DeletionStep::Delete => Deleted::Removed(object),
                 DeletionStep::Wait => Deleted::Waiting(object),

@@ -10,6 +10,7 @@
 pub(crate) mod deletion;
 pub(crate) mod dependents;
 pub(crate) mod finalizers;
+mod tested_write;
 pub(crate) mod transaction;
 pub(crate) mod trial;
 mod update;
@@ -26,9 +27,13 @@ use time::macros::format_description;
 use super::admission::{self, NewMetadata};
 use super::options::Freshness;
 use super::respond::{ApiError, expired, too_new, unavailable};
-use super::write_request::{Txn, WriteRequest};
+use super::test_check::TestCheck;
+use super::write_request::{Proposal, Txn, WriteRequest};
 use crate::faults;
 use crate::members::feature_level;
+use crate::preview::cache::PolicyCache;
+use crate::preview::prepared::Prepared;
+use crate::preview::test_runs::TestRuns;
 use crate::trials::open_trial::TrialClock;
 
 /// The state that each attempt to change an object starts from. The first one uses the state of this node, which may be
@@ -47,6 +52,12 @@ pub(crate) struct Registry {
     /// It reads the reports of the nodes, which are only on the leader and always current.
     has_reports: bool,
     trial_clock: TrialClock,
+    policy: PolicyCache,
+    test_runs: TestRuns,
+    /// Held during each tested write, because only one of two concurrent ones could succeed.
+    tested_writes: Arc<tokio::sync::Mutex<()>>,
+    /// `None` for the writes of the node itself, which no test can refuse.
+    test_check: Option<TestCheck>,
 }
 
 /// An object and its record.
@@ -79,7 +90,26 @@ impl Current {
 
 impl Registry {
     pub(crate) fn new(raft: Raft, reader: Reader) -> Registry {
-        Registry { raft, reader, has_reports: false, trial_clock: TrialClock::default() }
+        Registry {
+            raft,
+            reader,
+            has_reports: false,
+            trial_clock: TrialClock::default(),
+            policy: PolicyCache::default(),
+            test_runs: TestRuns::default(),
+            tested_writes: Arc::default(),
+            test_check: None,
+        }
+    }
+
+    /// A registry for the writes of a client, which must pass the PolicyTests.
+    pub(super) fn with_tests(&self, check: &TestCheck) -> Registry {
+        Registry { test_check: Some(check.clone()), ..self.clone() }
+    }
+
+    /// The policy in the state of this node, prepared for the evaluator.
+    pub(crate) async fn policy(&self) -> Result<Arc<Prepared>, ApiError> {
+        self.policy.current(&self.reader).await
     }
 
     /// A registry for the `NodeReport` objects that this leader has received.
@@ -183,10 +213,11 @@ impl Registry {
         if dry_run {
             self.wait_until_fresh(Freshness::Latest).await?;
             self.check_requirements(&resource, &required)?;
-            return match self.reader.get(&key)? {
-                Some(record) => Err(already_exists(kind, &name, &record).into()),
-                None => Ok(Written { key, value: value.into(), revision: Revision::ZERO, dry_run: true }),
-            };
+            if let Some(record) = self.reader.get(&key)? {
+                return Err(already_exists(kind, &name, &record).into());
+            }
+            self.test_unstored(&[Op::Put { key: key.clone(), value: value.clone() }]).await?;
+            return Ok(Written { key, value: value.into(), revision: Revision::ZERO, dry_run: true });
         }
         let mut write = WriteRequest::new(&self.raft, author, &key);
         if let Err(error) = self.check_requirements(&resource, &required) {
@@ -239,7 +270,21 @@ impl Registry {
             return Ok(Txn::Done(replies));
         }
         self.check_open_trial(write.author(), &then).await?;
-        write.txn(compare, then, otherwise).await
+        Ok(match self.propose_tested(write, Proposal { compare, then, otherwise: Some(otherwise) }).await? {
+            Ok((_, replies)) => Txn::Done(replies),
+            Err(replies) => Txn::Failed(replies),
+        })
+    }
+
+    /// Does many operations if every compare holds. Returns their revision, or `None` if a compare failed.
+    async fn bulk(
+        &self,
+        write: &mut WriteRequest<'_>,
+        compare: Vec<Compare>,
+        then: Vec<Op>,
+    ) -> Result<Option<Revision>, ApiError> {
+        let proposed = self.propose_tested(write, Proposal { compare, then, otherwise: None }).await?;
+        Ok(proposed.ok().map(|(revision, _)| revision))
     }
 
     /// Returns `error`, unless an earlier attempt of the same request has made the change. Then returns its result.

@@ -118,13 +118,14 @@ impl Registry {
                 }
             };
             if options.dry_run || (ops.is_empty() && state != Freshness::Any) {
+                self.test_unstored(&ops).await?;
                 return Ok(Committed { revision, effects, unstored: ops });
             }
             if ops.is_empty() {
                 continue;
             }
             self.check_open_trial(&author, &ops).await?;
-            if let Some(revision) = write.bulk(compare, ops).await? {
+            if let Some(revision) = self.bulk(&mut write, compare, ops).await? {
                 return Ok(Committed { revision, effects, unstored: Vec::new() });
             }
         }

@@ -66,6 +66,7 @@ impl Registry {
             self.wait_until_fresh(Freshness::Latest).await?;
             let plan = match self.plan_start(&author, &resource, changes, options).await {
                 Ok(plan) => plan,
+                Err(Refused::Whole(error)) if error.is_temporary() => return Err(error.into()),
                 // A repeated request can be refused because of its own first effect.
                 Err(refused) if !options.dry_run => match write.earlier_result().await? {
                     Some((revision, _)) => return Ok(self.written_at(key, revision).await?),
@@ -78,7 +79,7 @@ impl Registry {
                 return Ok(Written { key, value: value.into(), revision: Revision::ZERO, dry_run: true });
             }
             let (compare, ops) = self.first_revision(&trial, value, changes, plan)?;
-            if let Some(revision) = write.bulk(compare, ops).await? {
+            if let Some(revision) = self.bulk(&mut write, compare, ops).await? {
                 return Ok(self.written_at(key, revision).await?);
             }
         }
@@ -112,6 +113,7 @@ impl Registry {
             let why = "nothing differs from the stored objects, so there is nothing to try";
             return Err(ApiError::from(Status::conflict_because(Kind::Trial, name, why)).into());
         }
+        self.test_unstored(&plan.ops).await?;
         Ok(plan)
     }
 
@@ -218,7 +220,7 @@ impl Registry {
         let mut write = WriteRequest::new(&self.raft, author, &open.key);
         let Ok(Current { resource: AnyResource::Trial(mut trial), record }) = current else {
             // Without its object, the trial cannot be shown. It must still not block other clients.
-            write.bulk(vec![open.unchanged()], vec![Op::Delete { key: open.key.clone() }]).await?;
+            self.bulk(&mut write, vec![open.unchanged()], vec![Op::Delete { key: open.key.clone() }]).await?;
             return Ok(());
         };
         trial.status.phase = Some(TrialPhase::Expired);
@@ -241,7 +243,7 @@ impl Registry {
         let put = Op::Put { key: trial.key, value: encode(&trial.value.into())? };
         let mut ops = vec![put, Op::Delete { key: open.key.clone() }];
         ops.extend(plan.ops);
-        write.bulk(compare, ops).await
+        self.bulk(write, compare, ops).await
     }
 
     /// Calculates the writes of a confirmation. Refuses it if the objects, or those that they need, have changed since the beginning.

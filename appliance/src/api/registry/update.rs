@@ -46,6 +46,7 @@ impl Registry {
             return Ok(match self.plan_update(key, writer, &mut plan)? {
                 UpdatePlan::Unchanged(record) => Written::unchanged(record),
                 UpdatePlan::Write { value, record, .. } | UpdatePlan::Delete { value, record, .. } => {
+                    self.test_unstored(&[Op::Put { key: record.key.clone(), value: value.clone() }]).await?;
                     let revision = record.mod_revision;
                     Written { key: record.key, value: value.into(), revision, dry_run: true }
                 }

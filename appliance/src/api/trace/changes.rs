@@ -9,7 +9,7 @@ use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::state::Records;
+use crate::preview::prepared::Records;
 
 /// Earlier versions of an object in which a rule is searched.
 const VERSIONS_MAX: usize = 100;

@@ -4,42 +4,30 @@
 //! {"kind": "Trace", "apiVersion": "appliance/v1", "spec": {"from": "10.0.0.5", "to": "host1:443/tcp"}}
 //! ```
 //!
-//! The answer is the same object with a `status`. Nothing is stored, as for a SelfSubjectAccessReview. [`state`] reads the
-//! objects of this member, `appliance_resources::tracer` answers, and [`changes`] finds the author of each rule. Most of the time
-//! is needed to decode all policies, so [`cache`] keeps the last ones for a while.
+//! [`state`] finds the policy that the question is about, `appliance_resources::tracer` answers, and [`changes`] finds the author
+//! of each rule.
 
-mod cache;
 mod changes;
 mod state;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use appliance_resources::tracer::{Answer as TraceAnswer, KINDS, Question, QuestionError};
-use appliance_resources::{AnyResource, Status, Unknown};
+use appliance_resources::Status;
+use appliance_resources::tracer::{Answer as TraceAnswer, Question, QuestionError};
 use appliance_storage::Reader;
 use bytes::Bytes;
-use http::StatusCode;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-use tokio::sync::Semaphore;
+use serde_json::Value;
 
-pub(super) use self::cache::Cache;
 use self::changes::Changes;
-use self::state::{Prepared, State};
 use super::call::Call;
 use super::options::Freshness;
-use super::request::{Scope, Verb};
-use super::respond::{self, ApiError};
-use super::{Answer, Api};
+use super::respond::ApiError;
+use super::{Answer, Api, queries};
+use crate::preview::{self, prepared::Prepared};
 
-/// Upper limit for concurrent traces. Each uses a thread, and memory for all policies.
-static TRACES: Semaphore = Semaphore::const_new(2);
-
-/// Upper limit for traces that wait for one of these threads.
-static WAITING: Semaphore = Semaphore::const_new(32);
-
-const RETRY_SECONDS: u32 = 1;
+const KIND: &str = "Trace";
 
 /// The question, as clients write it.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -63,8 +51,11 @@ struct Spec {
     #[serde(default, skip_serializing_if = "Option::is_none", with = "time::serde::rfc3339::option")]
     time: Option<time::OffsetDateTime>,
     /// Objects that replace the stored ones.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing)]
     objects: Vec<Value>,
+    /// The state with the open trial.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    trial: bool,
 }
 
 #[derive(Serialize)]
@@ -74,43 +65,25 @@ struct TraceStatus {
     answer: TraceAnswer,
 }
 
-/// The answer shows policy, so the caller must be allowed to read all of it.
-pub(super) fn authorise(call: &Call<'_>) -> Result<(), ApiError> {
-    let scope = |kind| Scope { kind, namespace: None, name: None };
-    KINDS.into_iter().try_for_each(|kind| call.authorise(Verb::List, &scope(kind)))
-}
-
 pub(super) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
-    let mut spec = read_spec(call, body)?;
+    let spec: Spec = queries::read_spec(call, KIND, body)?;
     let question = question(&spec).map_err(|error| Status::bad_request(format!("spec.{error}")))?;
-    let objects = objects(std::mem::take(&mut spec.objects))?;
-    let busy = || Status::unavailable("too many traces at this node", RETRY_SECONDS);
-    let waiting = WAITING.try_acquire().map_err(|_| busy())?;
-    let _permit = TRACES.acquire().await.map_err(Status::internal)?;
-    drop(waiting);
-    let prepared = prepare(api, &spec, objects).await?;
+    let _permit = queries::permit().await?;
+    let prepared = prepare(api, &spec).await?;
     let reader = api.registry.reader().clone();
     let answer = tokio::task::spawn_blocking(move || answer(&reader, &prepared, &question)).await;
-    let status = answer.map_err(Status::internal)??;
-    Ok(respond::json(
-        StatusCode::CREATED,
-        &json!({"kind": "Trace", "apiVersion": "appliance/v1", "metadata": {"creationTimestamp": null},
-            "spec": spec, "status": status}),
-    ))
-}
-
-fn read_spec(call: &Call<'_>, body: &Bytes) -> Result<Spec, ApiError> {
-    let body = call.decode(body)?.ok_or_else(|| Status::bad_request("the body of the request is empty"))?;
-    if let Some(duplicate) = body.duplicates.first() {
-        return Err(Status::bad_request(format!("strict decoding error: {duplicate}")).into());
+    let mut status = answer.map_err(Status::internal)??;
+    if let Some(trial) =
+        state::trial_name(&api.registry)?.filter(|_| spec.revision.is_none() && spec.time.is_none())
+    {
+        status.answer.notes.push(match spec.trial {
+            true => format!("this includes the changes of trial {trial}"),
+            false => {
+                format!("this is the stored policy, but the hosts enforce trial {trial}; ask with --trial")
+            }
+        });
     }
-    let is_trace =
-        |field: &str, expected: &str| body.value[field].as_str().is_none_or(|found| found == expected);
-    if !is_trace("kind", "Trace") || !is_trace("apiVersion", "appliance/v1") {
-        return Err(Status::bad_request("the object must be a Trace of version appliance/v1").into());
-    }
-    let spec = serde_json::from_value(body.value["spec"].clone());
-    Ok(spec.map_err(|error| Status::bad_request(format!("spec: {error}")))?)
+    queries::created(KIND, &spec, &status)
 }
 
 fn question(spec: &Spec) -> Result<Question, QuestionError> {
@@ -119,37 +92,23 @@ fn question(spec: &Spec) -> Result<Question, QuestionError> {
     Ok(Question { interface, out_interface, via: spec.via.clone(), translated_to: spec.dnat, ..question })
 }
 
-/// Reads the objects of a request, with the checks of a write that need no other object.
-fn objects(objects: Vec<Value>) -> Result<Vec<AnyResource>, ApiError> {
-    let read = |object: Value| {
-        let mut object = AnyResource::from_value(object, Unknown::Refuse)
-            .map_err(|error| Status::bad_request(format!("spec.objects: {error}")))?;
-        object.set_defaults();
-        let (kind, name) = (object.kind(), object.meta().name.clone());
-        object.validate().map_err(|errors| Status::invalid(kind, &name, &errors))?;
-        Ok(object)
+/// The policy for an answer.
+async fn prepare(api: &Api, spec: &Spec) -> Result<Arc<Prepared>, ApiError> {
+    let (registry, reader) = (&api.registry, api.registry.reader());
+    let mut changes = if spec.trial { state::trial_changes(registry)? } else { Default::default() };
+    changes.extend(preview::changes::of_request(&spec.objects, &[])?);
+    let stored = match state::revision(reader, spec.revision, spec.time)? {
+        None => registry.policy().await?,
+        Some(revision) => {
+            registry.wait_until_fresh(Freshness::Exact(revision.0)).await?;
+            Arc::new(state::at(reader, revision).await?)
+        }
     };
-    objects.into_iter().map(read).collect()
-}
-
-/// The policy for an answer: that of the last trace, if nothing was written since.
-async fn prepare(api: &Api, spec: &Spec, objects: Vec<AnyResource>) -> Result<Arc<Prepared>, ApiError> {
-    let reader = api.registry.reader();
-    let revision = state::revision(reader, spec.revision, spec.time)?;
-    let is_current = revision.is_none() && objects.is_empty();
-    if let Some(known) = api.traced.get(reader.revision()).filter(|_| is_current) {
-        return Ok(known);
+    if changes.is_empty() {
+        return Ok(stored);
     }
-    if let Some(revision) = revision {
-        api.registry.wait_until_fresh(Freshness::Exact(revision.0)).await?;
-    }
-    let state = State::read(reader, revision).await?;
-    let prepared = tokio::task::spawn_blocking(move || Arc::new(state.prepare(objects))).await;
-    let prepared = prepared.map_err(Status::internal)?;
-    if is_current {
-        api.traced.keep(&prepared);
-    }
-    Ok(prepared)
+    let changed = tokio::task::spawn_blocking(move || Arc::new(stored.with_changes(changes)));
+    Ok(changed.await.map_err(Status::internal)?)
 }
 
 fn answer(reader: &Reader, prepared: &Prepared, question: &Question) -> Result<TraceStatus, ApiError> {
@@ -222,7 +181,7 @@ mod tests {
             assert!(refused.starts_with("400 ") && refused.contains(expected), "{refused}");
         }
         let wrong_kind = api.post(PATH, json!({"kind": "Tier", "spec": {}})).await.summary();
-        assert!(wrong_kind.contains("must be a Trace"), "{wrong_kind}");
+        assert!(wrong_kind.contains("must be Trace"), "{wrong_kind}");
     }
 
     #[tokio::test]

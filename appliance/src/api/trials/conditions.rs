@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_resources::{Kind, Status, Trial};
-use http::header::HeaderName;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -21,9 +20,6 @@ use crate::members::cluster_handle::ClusterHandle;
 use crate::members::records::{self, MemberId, MemberRecord};
 use crate::trials::in_force::TrialInForce;
 use crate::trials::tcp_connections::{self, TcpConnection};
-
-/// What `appliance ctl` says about its terminal, which counts for requests from this host: the value of `SSH_CONNECTION`, or [`AT_CONSOLE`].
-const SESSION_HEADER: HeaderName = HeaderName::from_static("appliance-session");
 
 /// The operator has said that this is the console of the host, which needs no network.
 const AT_CONSOLE: &str = "console";
@@ -70,7 +66,7 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Stri
             false => Err(TOO_OLD.to_owned()),
         };
     }
-    match call.header(&SESSION_HEADER) {
+    match call.session() {
         Some(AT_CONSOLE) => Ok("confirmed at the console of the host".to_owned()),
         None => Err("the request comes from this host and not from an SSH session, so it does not prove that you can log in; \
                      confirm on the machine from which you log in, or with \"appliance ctl trial confirm\" after a new login; add \

@@ -41,7 +41,7 @@ impl Api {
             if !options.dry_run {
                 self.check_required_trial(call, &resource.key())?;
             }
-            return self.registry.create(author, resource, options.dry_run).await;
+            return self.registry.with_tests(&call.tests).create(author, resource, options.dry_run).await;
         };
         // An invalid trial must not be reported as an invalid object in it.
         AnyResource::from(trial.clone())
@@ -49,7 +49,7 @@ impl Api {
             .map_err(|errors| Status::invalid(Kind::Trial, &trial.metadata.name, &errors))?;
         let (name, put) = (trial.metadata.name.clone(), trial.spec.put.len());
         let changes = changes(call, options, &trial.spec)?;
-        match self.registry.start_trial(author, trial, &changes, options).await {
+        match self.registry.with_tests(&call.tests).start_trial(author, trial, &changes, options).await {
             Ok(written) => {
                 if !written.dry_run {
                     self.wait_in_force(&name).await;
@@ -86,7 +86,7 @@ impl Api {
         if !options.dry_run {
             self.check_required_trial(call, key)?;
         }
-        self.registry.update(author, key, options, plan).await
+        self.registry.with_tests(&call.tests).update(author, key, options, plan).await
     }
 
     /// Warns a client that reads stored objects if the hosts enforce others now. `path` is the key of an object, or the prefix of a
@@ -130,7 +130,7 @@ impl Api {
         }
         next.value.status.reason = conditions::check(self, call, &next.value).await?;
         let changes = changes(call, options, &next.value.spec)?;
-        self.registry.decide_trial(author, next, &changes, options).await
+        self.registry.with_tests(&call.tests).decide_trial(author, next, &changes, options).await
     }
 }
 

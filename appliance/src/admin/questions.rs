@@ -1,0 +1,22 @@
+//! `POST /cluster/questions`: asks the nodes for a replica, which has no connections to them.
+
+use bytes::Bytes;
+use http::StatusCode;
+
+use super::decode;
+use super::ping::TIMEOUT_MAX;
+use crate::api::respond::{self, unavailable};
+use crate::api::{Answer, Api};
+use crate::members::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
+
+/// Enough for the largest question, and the names of all nodes.
+pub(super) const REQUEST_BYTES_MAX: usize = 2 * QUESTION_BYTES_MAX;
+
+pub(super) async fn pass_on(api: &Api, body: &Bytes) -> Answer {
+    if api.cluster().records.raft().status().is_replica {
+        return Err(unavailable("this node is not in the Raft group any more").into());
+    }
+    let mut request: AskNodes = decode(body)?;
+    request.time_limit = request.time_limit.min(TIMEOUT_MAX);
+    Ok(respond::json(StatusCode::OK, &request.send(api.cluster()).await?))
+}

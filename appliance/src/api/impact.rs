@@ -1,0 +1,142 @@
+//! `POST /apis/appliance/v1/impacts`: what a change would do. `POST /apis/appliance/v1/severs`: ends denied connections.
+//!
+//! An impact has three sources, because none is complete alone: the rules, the open connections of all nodes, and the tests.
+
+use std::collections::BTreeSet;
+
+use appliance_resources::impact::RuleImpact;
+use appliance_resources::policy_tests;
+use appliance_resources::{Kind, Status, TrialDeletion};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::call::Call;
+use super::options::Freshness;
+use super::request::{Scope, Verb};
+use super::respond::ApiError;
+use super::{Answer, Api, queries};
+use crate::connections::messages::{Found, Operator, Purpose, Reply, Search};
+use crate::members::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
+use crate::members::feature_level::{self, REPLICAS};
+use crate::members::questions::Question;
+use crate::preview::changes;
+use crate::trials::tcp_connections::TcpConnection;
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct ImpactSpec {
+    /// Objects that are created, or that replace the stored ones.
+    objects: Vec<Value>,
+    delete: Vec<TrialDeletion>,
+}
+
+/// The denied connections of all nodes.
+#[derive(Default, Serialize)]
+struct ClusterConnections {
+    /// The number of nodes with a complete answer.
+    answered: usize,
+    /// The nodes with denied connections, first those with a session of the caller.
+    nodes: Vec<NodeConnections>,
+    /// The nodes without a complete answer.
+    unknown: Vec<UnknownNode>,
+}
+
+#[derive(Serialize)]
+struct NodeConnections {
+    node: String,
+    #[serde(flatten)]
+    found: Found,
+}
+
+#[derive(Serialize)]
+struct UnknownNode {
+    node: String,
+    reason: String,
+}
+
+/// Only a caller who may change policy sees the addresses of connections, and can end them.
+pub(super) fn authorise_connections(call: &Call<'_>) -> Result<(), ApiError> {
+    call.authorise(Verb::Update, &Scope { kind: Kind::GlobalNetworkPolicy, namespace: None, name: None })
+}
+
+pub(super) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+    let ImpactSpec { objects, delete } = queries::read_spec(call, "Impact", body)?;
+    let changes = changes::of_request(&objects, &delete)?;
+    api.registry.wait_until_fresh(Freshness::Latest).await?;
+    let permit = queries::permit().await?;
+    let stored = api.registry.policy().await?;
+    if let Some((key, _)) =
+        changes.iter().find(|(key, object)| object.is_none() && !stored.records.contains_key(key))
+    {
+        return Err(Status::not_found(key.kind, &key.name).into());
+    }
+    let revision = stored.revision.0;
+    let calculation = tokio::task::spawn_blocking(move || {
+        let (_permit, after) = (permit, stored.tracer.with_changes(changes));
+        (RuleImpact::new(&stored.tracer, &after), policy_tests::broken(&stored.tracer, &after))
+    });
+    let mut connections = ask_nodes(api, call, revision, Purpose::Preview { objects, delete }).await?;
+    if authorise_connections(call).is_err() {
+        connections.nodes.iter_mut().for_each(|node| node.found.examples.clear());
+    }
+    let (rules, tests) = calculation.await.map_err(Status::internal)?;
+    let status = json!({"revision": revision, "rules": rules, "connections": connections, "tests": tests});
+    queries::created("Impact", &json!({}), &status)
+}
+
+pub(super) async fn sever(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+    let spec: queries::EmptySpec = queries::read_spec(call, "Sever", body)?;
+    let purpose = match call.write_options("CreateOptions")?.dry_run {
+        true => Purpose::Preview { objects: Vec::new(), delete: Vec::new() },
+        false => Purpose::Sever,
+    };
+    api.registry.wait_until_fresh(Freshness::Latest).await?;
+    let revision = api.registry.reader().revision().0;
+    let connections = ask_nodes(api, call, revision, purpose).await?;
+    queries::created("Sever", &spec, &json!({"revision": revision, "connections": connections}))
+}
+
+async fn ask_nodes(
+    api: &Api,
+    call: &Call<'_>,
+    revision: u64,
+    purpose: Purpose,
+) -> Result<ClusterConnections, ApiError> {
+    let (cluster, time_limit) = (api.cluster(), purpose.time_limit());
+    let nodes: BTreeSet<String> =
+        cluster.records.members_local()?.into_iter().map(|member| member.name).collect();
+    let question = Question::Connections(Search { revision, purpose, operator: operator(call) });
+    let answers = if feature_level::of_cluster(api.registry.reader())? < REPLICAS {
+        Err("was not asked, because some members have an old version".to_owned())
+    } else if question.encode().len() > QUESTION_BYTES_MAX {
+        Err(format!("was not asked, because the change has more than {QUESTION_BYTES_MAX} bytes"))
+    } else {
+        Ok(AskNodes { question, nodes: nodes.clone(), time_limit }.send(cluster).await?)
+    };
+    let reply = |node: &String| -> Reply {
+        let answer = answers.as_ref()?.get(node).and_then(|answer| Reply::deserialize(answer).ok());
+        answer.unwrap_or_else(|| Err(format!("did not answer within {}s", time_limit.as_secs())))
+    };
+    let mut all = ClusterConnections::default();
+    for node in nodes {
+        let mut found =
+            reply(&node).unwrap_or_else(|reason| Found { problem: Some(reason), ..Found::default() });
+        match found.problem.take() {
+            Some(reason) => all.unknown.push(UnknownNode { node: node.clone(), reason }),
+            None => all.answered += 1,
+        }
+        all.nodes.extend((!found.examples.is_empty()).then_some(NodeConnections { node, found }));
+    }
+    all.nodes.sort_by_key(|node| !node.found.examples.iter().any(|example| example.yours));
+    Ok(all)
+}
+
+fn operator(call: &Call<'_>) -> Operator {
+    let session = call.session().and_then(|session| session.parse::<TcpConnection>().ok());
+    Operator {
+        name: call.caller.name().to_owned(),
+        session: session.map(|session| (session.remote, session.local)),
+        address: call.caller.address.parse().ok(),
+    }
+}

@@ -1,0 +1,67 @@
+//! What the kinds have in common that can only be created: `Trace`, `TestRun`, `Impact` and `Sever`.
+//!
+//! Nothing is stored. The answer is the same object with a `status`, as for a SelfSubjectAccessReview.
+
+use appliance_resources::Status;
+use appliance_resources::tracer::KINDS;
+use bytes::Bytes;
+use http::StatusCode;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::Answer;
+use super::call::Call;
+use super::request::{Scope, Verb};
+use super::respond::{self, ApiError, unavailable};
+
+const API_VERSION: &str = "appliance/v1";
+
+/// Upper limit for concurrent calculations. Each uses a thread, and memory for all policies.
+static CALCULATIONS: Semaphore = Semaphore::const_new(2);
+
+/// Upper limit for requests that wait for one of these threads.
+static WAITING: Semaphore = Semaphore::const_new(32);
+
+/// The `spec` of a kind without fields.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct EmptySpec {}
+
+/// The answers show policy, so the caller must be allowed to read all of it.
+pub(super) fn authorise(call: &Call<'_>) -> Result<(), ApiError> {
+    let scope = |kind| Scope { kind, namespace: None, name: None };
+    KINDS.into_iter().try_for_each(|kind| call.authorise(Verb::List, &scope(kind)))
+}
+
+pub(super) fn read_spec<Spec: DeserializeOwned>(
+    call: &Call<'_>,
+    kind: &str,
+    body: &Bytes,
+) -> Result<Spec, ApiError> {
+    let body = call.decode(body)?.ok_or_else(|| Status::bad_request("the body of the request is empty"))?;
+    if let Some(duplicate) = body.duplicates.first() {
+        return Err(Status::bad_request(format!("strict decoding error: {duplicate}")).into());
+    }
+    let has = |field: &str, expected: &str| body.value[field].as_str().is_none_or(|found| found == expected);
+    if !has("kind", kind) || !has("apiVersion", API_VERSION) {
+        return Err(
+            Status::bad_request(format!("the kind must be {kind}, and the version {API_VERSION}")).into()
+        );
+    }
+    let spec = serde_json::from_value(body.value.get("spec").cloned().unwrap_or_else(|| json!({})));
+    Ok(spec.map_err(|error| Status::bad_request(format!("spec: {error}")))?)
+}
+
+/// Waits until a calculation may begin.
+pub(super) async fn permit() -> Result<SemaphorePermit<'static>, ApiError> {
+    let _waiting = WAITING.try_acquire().map_err(|_| unavailable("too many calculations at this node"))?;
+    Ok(CALCULATIONS.acquire().await.map_err(Status::internal)?)
+}
+
+pub(super) fn created(kind: &str, spec: &impl Serialize, status: &impl Serialize) -> Answer {
+    let object = json!({"kind": kind, "apiVersion": API_VERSION, "metadata": {"creationTimestamp": null},
+        "spec": spec, "status": status});
+    Ok(respond::json(StatusCode::CREATED, &object))
+}

@@ -1,0 +1,66 @@
+//! What broken PolicyTests mean for a request: a refusal, or warnings.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use appliance_resources::policy_tests::CaseReport;
+use appliance_resources::{OnFailure, Reason, ResourceKey, Status, StatusCause, StatusDetails};
+
+use super::respond::ApiError;
+
+/// Maximum number of cases in an answer. The others are counted.
+const LISTED_MAX: usize = 20;
+
+/// The check of the writes of one request. Clones share the warnings.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TestCheck {
+    /// The client has asked to write without the tests.
+    pub(super) is_skipped: bool,
+    warnings: Arc<Mutex<Vec<String>>>,
+}
+
+impl TestCheck {
+    pub(super) fn new(is_skipped: bool) -> TestCheck {
+        TestCheck { is_skipped, ..TestCheck::default() }
+    }
+
+    /// Adds a warning for each case.
+    pub(super) fn warn(&self, broken: &[CaseReport]) {
+        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        let listed = broken.iter().take(LISTED_MAX);
+        warnings.extend(listed.map(|case| format!("PolicyTest {} fails: {}", case.name(), case.message)));
+        if broken.len() > LISTED_MAX {
+            warnings.push(format!("PolicyTest cases that fail, too: {}", broken.len() - LISTED_MAX));
+        }
+    }
+
+    /// The warnings for the response.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        self.warnings.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+/// The error for a write of `object`, if one of the cases refuses it. `kubectl` prints only the causes, and `ctl` the message.
+pub(super) fn refusal(object: &ResourceKey, broken: &[CaseReport]) -> Option<ApiError> {
+    let refusing: Vec<&CaseReport> =
+        broken.iter().filter(|case| case.on_failure == OnFailure::Refuse).collect();
+    let count = match refusing.len() {
+        0 => return None,
+        1 => "1 test case".to_owned(),
+        count => format!("{count} test cases"),
+    };
+    let cause = |case: &CaseReport| StatusCause {
+        reason: StatusCause::TEST_FAILED.to_owned(),
+        field: format!("PolicyTest {}", case.name()),
+        message: case.explanation(),
+    };
+    let causes: Vec<StatusCause> = refusing.into_iter().take(LISTED_MAX).map(cause).collect();
+    let lines: Vec<String> =
+        causes.iter().map(|cause| format!("  {}: {}\n", cause.field, cause.message)).collect();
+    let message = format!(
+        "the change breaks {count}:\n{}Correct the change or the test, or add --skip-tests REASON to the command of \"appliance ctl\"",
+        lines.concat()
+    );
+    let (kind, name) = (object.kind.name().to_owned(), object.name.clone());
+    let details = Some(StatusDetails { kind, name, causes, ..StatusDetails::default() });
+    Some(Status { details, ..ApiError::new(422, Some(Reason::Invalid), message).status().clone() }.into())
+}

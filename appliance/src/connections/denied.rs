@@ -1,0 +1,91 @@
+//! Evaluates each open connection of this host as if its client opened it again.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+
+use appliance_dataplane::connections::{CONNECTIONS_MAX, Connection, Connections};
+use appliance_dataplane::interfaces::Monitor;
+use appliance_resources::evaluator::{AlwaysOpen, Evaluator, Host, Reason, Verdict};
+use appliance_resources::tracer::Tracer;
+
+use super::messages::{Example, Found, Purpose, Search};
+use crate::trials::tcp_connections;
+
+/// Maximum number of examples in the answer of a node.
+const EXAMPLES_MAX: usize = 10;
+
+/// Finds the denied connections, and ends them if the search asks for it.
+pub(super) fn search(
+    policy: &Tracer,
+    name: String,
+    always_open: AlwaysOpen,
+    search: &Search,
+) -> io::Result<Found> {
+    let interfaces = Monitor::open()?.list()?.into_iter();
+    let interfaces =
+        interfaces.map(|(name, interface)| (name, Vec::from_iter(interface.addresses))).collect();
+    let evaluator = policy.evaluator_for(Host { name, interfaces, always_open });
+    let mut kernel = Connections::open()?;
+    let sockets = tcp_connections::established()?.into_iter().map(|socket| (socket.local, socket.remote));
+    let connections = kernel.list(sockets.collect())?;
+    let mut found = Found::default();
+    if connections.len() >= CONNECTIONS_MAX {
+        found.problem = Some(format!("has checked only its first {CONNECTIONS_MAX} connections"));
+    }
+    let ends_them = matches!(search.purpose, Purpose::Sever);
+    let mut counts = BTreeMap::new();
+    for connection in connections {
+        match is_denied(&evaluator, &mut kernel, &connection) {
+            Ok(true) => {}
+            Ok(false) => continue,
+            Err(error) => {
+                found.problem = Some(format!("cannot find the route of a connection: {error}"));
+                continue;
+            }
+        }
+        let Connection { client, server, final_server, .. } = connection;
+        let yours = connection.is_tcp() && search.operator.owns(client, final_server);
+        if ends_them
+            && !yours
+            && let Err(error) = kernel.sever(&connection)
+        {
+            found.problem = Some(format!("cannot end a connection from {client} to {server}: {error}"));
+            continue;
+        }
+        found.count += usize::from(!(ends_them && yours));
+        *counts.entry((client.ip(), connection.message().server(server.ip()), yours)).or_default() += 1;
+    }
+    if ends_them && found.count > 0 {
+        tracing::info!(
+            "{} has ended {} connections that the policy denies",
+            search.operator.name,
+            found.count
+        );
+    }
+    Ok(Found { examples: examples(counts), ..found })
+}
+
+fn is_denied(evaluator: &Evaluator, kernel: &mut Connections, connection: &Connection) -> io::Result<bool> {
+    if evaluator.evaluate_connection(&kernel.first_packet(connection)?).verdict() == Verdict::Allow {
+        return Ok(false);
+    }
+    if connection.is_client_known {
+        return Ok(true);
+    }
+    // A wrong guess of the client must not end a connection that policy cannot close.
+    let reversed = evaluator.evaluate(&kernel.first_packet(&connection.reversed())?);
+    Ok(!reversed
+        .stages
+        .iter()
+        .any(|stage| matches!(stage.reason, Reason::Failsafe | Reason::ClusterConnection)))
+}
+
+fn examples(counts: BTreeMap<(IpAddr, String, bool), usize>) -> Vec<Example> {
+    let example = |((from, to, yours), count)| Example { from, to, count, yours };
+    let mut examples: Vec<Example> = counts.into_iter().map(example).collect();
+    examples.sort_by_key(|example| Reverse((example.yours, example.count)));
+    examples.truncate(EXAMPLES_MAX);
+    examples
+}

@@ -1,0 +1,86 @@
+//! Answers the question about denied connections for this host.
+
+use appliance_resources::evaluator::{AlwaysOpen, Changes};
+use appliance_resources::{EnforcementState, NodeReportStatus, TrialState};
+use appliance_storage::Revision;
+use tokio::sync::{Mutex, Semaphore, watch};
+use tokio::time::timeout;
+
+use super::denied;
+use super::messages::{Found, Purpose, Reply, Search};
+use crate::api::options::Freshness;
+use crate::api::registry::Registry;
+use crate::enforce::syncer::is_needed;
+use crate::preview::changes;
+use crate::preview::prepared::Prepared;
+
+/// Upper limit for the searches that run or wait.
+static SEARCHES: Semaphore = Semaphore::const_new(8);
+
+/// One search runs at a time, because it needs memory for all policies and connections.
+static RUNNING: Mutex<()> = Mutex::const_new(());
+
+/// What a search needs of this node.
+#[derive(Clone)]
+pub(crate) struct LocalConnections {
+    pub(crate) registry: Registry,
+    pub(crate) node_name: String,
+    pub(crate) always_open: watch::Receiver<AlwaysOpen>,
+    pub(crate) report: watch::Receiver<NodeReportStatus>,
+}
+
+impl LocalConnections {
+    /// Searches in the background, and calls `answer` with the encoded [`Reply`].
+    pub(crate) fn answer(&self, search: Search, answer: impl FnOnce(Vec<u8>) + Send + 'static) {
+        let local = self.clone();
+        tokio::spawn(
+            async move { answer(serde_json::to_vec(&local.search(search).await).unwrap_or_default()) },
+        );
+    }
+
+    async fn search(mut self, search: Search) -> Reply {
+        if self.report.borrow().state == EnforcementState::Disabled {
+            return Ok(Found::default());
+        }
+        let _permit = SEARCHES.try_acquire().map_err(|_| "is busy with other such questions")?;
+        let fresh = self.registry.wait_until_fresh(Freshness::NotOlderThan(search.revision)).await;
+        fresh.map_err(|_| format!("does not have revision {} yet", search.revision))?;
+        let _running = RUNNING.lock().await;
+        let changes = match &search.purpose {
+            Purpose::Preview { objects, delete } => changes::of_request(objects, delete)
+                .map_err(|error| format!("cannot read the change: {error}"))?,
+            Purpose::Sever => self.wait_enforced(&search).await.map(|()| Changes::new())?,
+        };
+        let found = tokio::task::spawn_blocking(move || {
+            // The policy is not kept: most hosts need it only for this answer.
+            let stored = Prepared::read(self.registry.reader(), None)
+                .map_err(|error| format!("cannot read the policy: {error}"))?;
+            let always_open = self.always_open.borrow().clone();
+            denied::search(&stored.tracer.with_changes(changes), self.node_name, always_open, &search)
+                .map_err(|error| format!("cannot read its connections: {error}"))
+        });
+        found.await.map_err(|error| format!("has failed: {error}"))?
+    }
+
+    /// Waits until the kernel enforces the stored policy. Otherwise a client could connect again, or lose an allowed connection.
+    async fn wait_enforced(&mut self, search: &Search) -> Result<(), String> {
+        // A report does not follow the revisions that have no effect on the kernel.
+        let has_effect = |revision: &u64| {
+            let change = self.registry.reader().past_change(Revision(*revision)).ok().flatten();
+            change.is_some_and(|change| change.events.iter().any(|event| is_needed(&event.key)))
+        };
+        let reported = self.report.borrow().revision;
+        let needed = (reported..=search.revision).rev().find(has_effect).unwrap_or(reported);
+        let reached = self.report.wait_for(|report| report.revision >= needed);
+        let Ok(Ok(report)) = timeout(search.purpose.time_limit() / 2, reached).await else {
+            return Err(format!("does not enforce revision {needed} yet"));
+        };
+        match (&report.state, &report.trial) {
+            (_, Some(trial)) if trial.state == TrialState::InForce => {
+                Err(format!("enforces trial {}; confirm or abort it first", trial.name))
+            }
+            (EnforcementState::Enforcing, _) => Ok(()),
+            (state, _) => Err(format!("is in the state {state:?}")),
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Sends a question to the nodes, and collects their answers.
+//!
+//! Only the members of the Raft group have connections to all nodes. So a replica asks one of them at `/cluster/questions`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::members::cluster_handle::ClusterHandle;
+use crate::members::member_client::RequestError;
+use crate::members::questions::Question;
+
+const PATH: &str = "/cluster/questions";
+
+/// Maximum size of a question. The members copy it for each node.
+pub(crate) const QUESTION_BYTES_MAX: usize = 1024 * 1024;
+
+/// A question with the nodes whose answers are needed.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct AskNodes {
+    pub(crate) question: Question,
+    pub(crate) nodes: BTreeSet<String>,
+    pub(crate) time_limit: Duration,
+}
+
+impl AskNodes {
+    /// The answers by node. Nodes that do not answer in time are missing.
+    pub(crate) async fn send(self, cluster: &ClusterHandle) -> Result<BTreeMap<String, Value>, RequestError> {
+        if cluster.records.raft().status().is_replica {
+            let body = serde_json::to_vec(&self).unwrap_or_default();
+            return cluster.ask_group(&cluster.client_tls(), PATH, &body, self.time_limit * 2).await;
+        }
+        let mut members = cluster.records.members_local()?;
+        members.retain(|member| self.nodes.contains(&member.name));
+        let ids = members.iter().map(|member| member.id.0).collect();
+        let answers = cluster.transport.ask_all(self.question.encode(), &ids, self.time_limit).await;
+        let answer = |id| serde_json::from_slice(answers.get(&id)?).ok();
+        Ok(members.into_iter().filter_map(|member| Some((member.name, answer(member.id.0)?))).collect())
+    }
+}

@@ -1,0 +1,9 @@
+//! The policy of the store in the form that the evaluator needs, also with changes that are not stored.
+//!
+//! Traces, PolicyTests and the impact of a change all begin here. [`prepared`] reads the policy, and [`cache`] keeps it between
+//! requests. [`changes`] reads a change from a request or a write, and [`test_runs`] finds the tests that it breaks.
+
+pub(crate) mod cache;
+pub(crate) mod changes;
+pub(crate) mod prepared;
+pub(crate) mod test_runs;

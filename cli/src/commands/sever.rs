@@ -1,0 +1,24 @@
+//! `sever` and `--sever`: all nodes end the open connections that the stored policy denies.
+
+use serde_json::json;
+
+use crate::api_path::with_query;
+use crate::args::Sever;
+use crate::environment::Environment;
+use crate::exit::{CommandError, ExitStatus};
+use crate::output::impact;
+
+const PATH: &str = "/apis/appliance/v1/severs";
+
+pub(super) async fn run(args: &Sever, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let mut client = env.client()?;
+    client.set_session((env.ssh_connection)());
+    let answer =
+        client.create(&with_query(PATH, &[("dryRun", args.dry_run.then_some("All"))]), &json!({})).await?;
+    let title = if args.dry_run { "Open connections that the policy denies" } else { "Ended connections" };
+    env.console.out(&impact::connections(title, "your SSH session, stays open", &answer["status"]));
+    match impact::is_complete(&answer["status"]) {
+        true => Ok(ExitStatus::Success),
+        false => Err("some nodes have no complete result".into()),
+    }
+}

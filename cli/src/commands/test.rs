@@ -1,0 +1,56 @@
+//! `test`: runs the cases of PolicyTests. With `-f`, the files are the whole cluster, and no node is needed.
+
+use std::collections::BTreeMap;
+
+use appliance_resources::ReportedAddresses;
+use appliance_resources::policy_tests::{self, CaseReport};
+use appliance_resources::tracer::Tracer;
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::args::{Test, TestFormat};
+use crate::commands::writer::check_offline;
+use crate::environment::Environment;
+use crate::error::ClientError;
+use crate::exit::{CommandError, ExitStatus};
+use crate::manifest::{self, Manifest};
+use crate::output::test_report;
+
+const PATH: &str = "/apis/appliance/v1/testruns";
+
+pub(super) async fn run(args: &Test, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let (cases, place) = if args.input.filename.is_some() {
+        let Some(manifests) = manifest::read(&args.input, env)? else { return Ok(ExitStatus::Success) };
+        (in_files(&manifests)?, "the input")
+    } else {
+        let answer = env.client()?.create(PATH, &json!({})).await?;
+        let cases = Vec::deserialize(&answer["status"]["cases"]);
+        (cases.map_err(|error| ClientError::InvalidResponse(error.to_string()))?, "the cluster")
+    };
+    if cases.is_empty() {
+        return Err(format!(
+            "{place} has no PolicyTest; `appliance ctl explain policytest` describes this kind"
+        )
+        .into());
+    }
+    env.console.out(&match args.output {
+        TestFormat::Text => test_report::text(&cases),
+        TestFormat::Junit => test_report::junit(&cases),
+    });
+    Ok(if cases.iter().all(|case| case.passed) { ExitStatus::Success } else { ExitStatus::TestFailed })
+}
+
+fn in_files(manifests: &[Manifest]) -> Result<Vec<CaseReport>, CommandError> {
+    let (mut objects, mut sources) = (Vec::new(), BTreeMap::new());
+    for manifest in manifests {
+        let Manifest { source, target, .. } = manifest;
+        check_offline(manifest).map_err(|why| format!("{source}: {target}: {why}"))?;
+        if let Some(first) = sources.insert(target, source) {
+            return Err(format!("{source}: {target} is also in {first}; remove one of them").into());
+        }
+        let mut object = manifest.resource.clone();
+        object.set_defaults();
+        objects.push(object);
+    }
+    Ok(policy_tests::run(&Tracer::new(objects, &ReportedAddresses::default(), Vec::new())))
+}

@@ -1,0 +1,122 @@
+//! The impact of a change as text: connections, verdicts and tests.
+
+use std::collections::BTreeSet;
+
+use appliance_resources::PolicyType;
+use appliance_resources::evaluator::Verdict;
+use appliance_resources::impact::{RuleImpact, Traffic, VerdictChange};
+use appliance_resources::policy_tests::CaseReport;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{printable, test_report};
+use crate::error::ClientError;
+use crate::object::{array, text};
+
+/// Endpoints that a line about verdicts names. The others are counted.
+const NAMED_MAX: usize = 4;
+
+pub(crate) fn render(status: &Value) -> Result<String, ClientError> {
+    let invalid = |error: serde_json::Error| ClientError::InvalidResponse(error.to_string());
+    let rules = RuleImpact::deserialize(&status["rules"]).map_err(invalid)?;
+    let tests = Vec::<CaseReport>::deserialize(&status["tests"]).map_err(invalid)?;
+    let mut lines = vec![format!("Endpoints with other verdicts: {}", names(&rules.endpoints, usize::MAX))];
+    for changes in rules.verdicts.chunk_by(|one, next| one.verdict == next.verdict) {
+        let verdict = if changes[0].verdict == Verdict::Deny { "Denied" } else { "Allowed" };
+        lines.push(format!("{verdict} after the change:"));
+        lines.extend(changes.iter().map(|change| format!("  {}", describe(change))));
+    }
+    if !rules.incomplete.is_empty() {
+        lines.push(format!(
+            "Incomplete: more verdicts can change at {}",
+            names(&rules.incomplete, usize::MAX)
+        ));
+    }
+    let connections = connections("Open connections that cannot reconnect", "YOUR SSH SESSION", status);
+    let failures = tests.iter().map(|case| format!("  {}", test_report::failure(case)));
+    let summary = format!("Test cases that the change breaks: {}\n", tests.len());
+    Ok([joined(&lines), connections, summary].into_iter().chain(failures).collect())
+}
+
+/// The denied connections of each node, and the nodes without an answer. `yours` marks the sessions of the operator.
+pub(crate) fn connections(title: &str, yours: &str, status: &Value) -> String {
+    let (nodes, unknown) = (array(status, "/connections/nodes"), array(status, "/connections/unknown"));
+    let count = |item: &Value| item["count"].as_u64().unwrap_or_default();
+    let at_least = if unknown.is_empty() { "" } else { "at least " };
+    let mut lines = vec![format!("{title}: {at_least}{}", nodes.iter().map(count).sum::<u64>())];
+    for node in nodes {
+        let (name, examples) = (text(node, "/node"), array(node, "/examples"));
+        for example in examples {
+            let (from, to) = (text(example, "/from"), text(example, "/to"));
+            let mark = if example["yours"] == true { format!(" ({yours})") } else { String::new() };
+            lines.push(format!("  {name}: {} from {from} to {to}{mark}", count(example)));
+        }
+        match count(node).saturating_sub(examples.iter().map(count).sum()) {
+            0 => {}
+            others => {
+                lines.push(format!("  {name}: {others}{}", if examples.is_empty() { "" } else { " others" }))
+            }
+        }
+    }
+    lines.extend(unknown.iter().map(|node| format!("  {} {}", text(node, "/node"), text(node, "/reason"))));
+    joined(&lines)
+}
+
+/// Whether the answer has all connections and verdicts.
+pub(crate) fn is_complete(status: &Value) -> bool {
+    array(status, "/connections/unknown").is_empty() && array(status, "/rules/incomplete").is_empty()
+}
+
+/// `web1-eth0 ingress: tcp port 443 from 10.0.0.0/8`.
+fn describe(change: &VerdictChange) -> String {
+    let direction = match (change.direction, change.traffic) {
+        (PolicyType::Ingress, Traffic::Own) => "ingress",
+        (PolicyType::Egress, Traffic::Own) => "egress",
+        (PolicyType::Ingress, Traffic::Forwarded) => "forwarded ingress",
+        (PolicyType::Egress, Traffic::Forwarded) => "forwarded egress",
+        (PolicyType::Ingress, Traffic::WithHost) => "ingress from its host",
+        (PolicyType::Egress, Traffic::WithHost) => "egress to its host",
+    };
+    let protocols = match change.protocols.as_slice() {
+        [] => "all protocols".to_owned(),
+        named if named.iter().all(|name| name.starts_with(char::is_alphabetic)) => values(named),
+        others => format!("protocol {}", values(others)),
+    };
+    let (port, source_port) =
+        if protocols.starts_with("icmp") { ("type", "code") } else { ("port", "source port") };
+    let fields = [
+        (port, &change.ports),
+        (source_port, &change.source_ports),
+        ("from", &change.from),
+        ("to", &change.to),
+    ];
+    let mut words = vec![protocols];
+    words.extend(
+        fields
+            .iter()
+            .filter(|(_, list)| !list.is_empty())
+            .map(|(name, list)| format!("{name} {}", values(list))),
+    );
+    words.extend(change.ip_version.map(|version| format!("(IPv{version})")));
+    format!("{} {direction}: {}", names(&change.endpoints, NAMED_MAX), words.join(" "))
+}
+
+fn values(list: &[String]) -> String {
+    match list.join(",") {
+        excluded if excluded.starts_with('!') => format!("other than {}", excluded.replace('!', "")),
+        included => included,
+    }
+}
+
+fn names(all: &BTreeSet<String>, limit: usize) -> String {
+    let named = all.iter().take(limit).map(String::as_str).collect::<Vec<_>>().join(", ");
+    match all.len().saturating_sub(limit) {
+        _ if all.is_empty() => "none".to_owned(),
+        0 => named,
+        others => format!("{named} and {others} more"),
+    }
+}
+
+fn joined(lines: &[String]) -> String {
+    lines.iter().map(|line| printable(line) + "\n").collect()
+}

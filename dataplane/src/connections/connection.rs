@@ -1,0 +1,97 @@
+//! One open connection.
+
+use std::net::{IpAddr, SocketAddr};
+
+use appliance_resources::evaluator::IcmpMessage;
+use appliance_resources::tracer::Message;
+use rustix::net::AddressFamily;
+
+pub(super) const TCP: u8 = 6;
+
+/// A connection of this host, or one that it forwards. Protocols without ports have the port 0.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Connection {
+    /// The end that has opened it.
+    pub client: SocketAddr,
+    /// The destination in the packets of the client.
+    pub server: SocketAddr,
+    /// The destination after NAT.
+    pub final_server: SocketAddr,
+    /// Whether the kernel has seen the first packet. Otherwise the client is a guess.
+    pub is_client_known: bool,
+    /// The source after NAT.
+    pub(super) final_client: SocketAddr,
+    pub(super) protocol: u8,
+    pub(super) icmp: Option<IcmpMessage>,
+    /// `None` if conntrack does not know the connection.
+    pub(super) entry: Option<Entry>,
+}
+
+/// The attributes of a conntrack entry that a change of it needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Entry {
+    pub(super) tuple: Vec<u8>,
+    pub(super) zone: Option<Vec<u8>>,
+}
+
+impl Connection {
+    pub(super) fn of_socket(local: SocketAddr, remote: SocketAddr) -> Connection {
+        Connection {
+            client: remote,
+            server: local,
+            final_server: local,
+            is_client_known: false,
+            final_client: remote,
+            protocol: TCP,
+            icmp: None,
+            entry: None,
+        }
+    }
+
+    /// If the client is not known, it is the end with the higher port.
+    pub(super) fn with_probable_client(self) -> Connection {
+        if self.is_client_known || self.client.port() >= self.server.port() { self } else { self.reversed() }
+    }
+
+    /// The same connection, as if the server had opened it.
+    pub fn reversed(&self) -> Connection {
+        let Connection { client, server, final_client, final_server, .. } = *self;
+        Connection {
+            client: final_server,
+            server: final_client,
+            final_client: server,
+            final_server: client,
+            ..self.clone()
+        }
+    }
+
+    /// Whether the protocol is TCP.
+    pub fn is_tcp(&self) -> bool {
+        self.protocol == TCP
+    }
+
+    /// The protocol and the ports in the packets of the client.
+    pub fn message(&self) -> Message {
+        Message {
+            protocol: self.protocol,
+            source_port: self.client.port(),
+            port: self.server.port(),
+            icmp: self.icmp,
+        }
+    }
+
+    /// The local and the remote end of the TCP sockets of the server and the client.
+    pub(super) fn sockets(&self) -> impl Iterator<Item = (SocketAddr, SocketAddr)> {
+        [(self.final_server, self.final_client), (self.client, self.server)]
+            .into_iter()
+            .filter(|_| self.is_tcp())
+    }
+}
+
+/// The family and the bytes of an address, for netlink.
+pub(super) fn encode(address: IpAddr) -> (u8, Vec<u8>) {
+    match address {
+        IpAddr::V4(address) => (AddressFamily::INET.as_raw() as u8, address.octets().into()),
+        IpAddr::V6(address) => (AddressFamily::INET6.as_raw() as u8, address.octets().into()),
+    }
+}

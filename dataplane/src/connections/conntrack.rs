@@ -1,0 +1,125 @@
+//! Reads the conntrack table by netlink, and marks entries. The numbers are those of `nfnetlink_conntrack.h`.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
+
+use appliance_resources::evaluator::IcmpMessage;
+use rustix::net::netlink::NETFILTER;
+
+use super::connection::{Connection, Entry, encode};
+use crate::nft::netlink::Socket;
+use crate::nft::netlink::wire::{Message, NLM_F_ACK, NLM_F_DUMP, Writer, attribute, be32};
+use crate::nft::ruleset::SEVERED;
+
+const NEW_ENTRY: u16 = 1 << 8;
+const GET_ENTRY: u16 = 1 << 8 | 1;
+
+const ORIGINAL_TUPLE: u16 = 1;
+const REPLY_TUPLE: u16 = 2;
+const STATUS: u16 = 3;
+const PROTOCOL_INFO: u16 = 4;
+const TIMEOUT: u16 = 7;
+const ZONE: u16 = 18;
+
+const TUPLE_ADDRESSES: u16 = 1;
+const TUPLE_PROTOCOL: u16 = 2;
+/// These pairs have the attribute for IPv4, and that for IPv6.
+const SOURCE: [u16; 2] = [1, 3];
+const DESTINATION: [u16; 2] = [2, 4];
+const ICMP_TYPE: [u16; 2] = [5, 8];
+const ICMP_CODE: [u16; 2] = [6, 9];
+const PROTOCOL_NUMBER: u16 = 1;
+const SOURCE_PORT: u16 = 2;
+const DESTINATION_PORT: u16 = 3;
+
+const INFO_TCP: u16 = 1;
+const TCP_STATE: u16 = 1;
+const TCP_ORIGINAL_FLAGS: u16 = 4;
+/// The states from `SYN_RECV` to `CLOSE_WAIT`, in which data can follow.
+const TCP_OPEN: RangeInclusive<u8> = 2..=5;
+/// `IP_CT_TCP_FLAG_BE_LIBERAL`: the kernel sets it if it has not seen the handshake.
+const TCP_WITHOUT_HANDSHAKE: u8 = 0x08;
+/// `IPS_EXPECTED`: the connection belongs to another one, as the data of FTP. Policy does not decide about it.
+const RELATED: u32 = 1;
+
+/// How long the mark of a TCP connection stays. Its keepalive packets give up earlier.
+const TCP_MARK_SECONDS: u32 = 3 * 60 * 60;
+/// The same for other protocols. Their clients often use the same port again, so a mark must not outlast the policy for long.
+const OTHER_MARK_SECONDS: u32 = 120;
+
+pub(super) struct Conntrack(Socket);
+
+impl Conntrack {
+    pub(super) fn open() -> io::Result<Conntrack> {
+        Socket::open(Some(NETFILTER)).map(Conntrack)
+    }
+
+    /// Calls `each` for all entries, with whether policy has let the connection open and it is still open.
+    pub(super) fn list(&mut self, mut each: impl FnMut(Connection, bool)) -> io::Result<()> {
+        let read = |message: Message<'_>| {
+            if let Some((connection, is_open)) = connection(&message) {
+                each(connection, is_open);
+            }
+        };
+        self.0.ask(GET_ENTRY, NLM_F_DUMP, |request| request.nfgen(0, 0), read).map(drop)
+    }
+
+    /// Marks a connection. Packets do not prolong the timeout of a marked entry, so the kernel removes the mark by itself.
+    pub(super) fn mark_severed(&mut self, connection: &Connection, entry: &Entry) -> io::Result<()> {
+        let identify = |request: &mut Writer| {
+            request.nfgen(encode(connection.client.ip()).0, 0);
+            let tuple = request.nest(ORIGINAL_TUPLE);
+            request.raw(&entry.tuple);
+            request.end(tuple);
+            entry.zone.iter().for_each(|zone| request.attribute(ZONE, zone));
+        };
+        // The kernel refuses a status without the bits that it has set since the list.
+        let mut status = 0;
+        let read = self.0.ask(GET_ENTRY, 0, identify, |found| {
+            status = found.attribute(STATUS).and_then(be32).unwrap_or(0)
+        });
+        let seconds = if connection.is_tcp() { TCP_MARK_SECONDS } else { OTHER_MARK_SECONDS };
+        let mark = |request: &mut Writer| {
+            identify(request);
+            request.attribute(TIMEOUT, &seconds.to_be_bytes());
+            request.attribute(STATUS, &(status | SEVERED).to_be_bytes());
+        };
+        match read.and_then(|_| self.0.ask(NEW_ENTRY, NLM_F_ACK, mark, |_| {})) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn connection(message: &Message<'_>) -> Option<(Connection, bool)> {
+    let (original, reply) = (message.attribute(ORIGINAL_TUPLE)?, message.attribute(REPLY_TUPLE)?);
+    let (protocol, status) = (attribute(original, TUPLE_PROTOCOL)?, be32(message.attribute(STATUS)?)?);
+    let tcp = message.attribute(PROTOCOL_INFO).and_then(|info| attribute(info, INFO_TCP)).unwrap_or_default();
+    let byte = |attributes, kind| attribute(attributes, kind)?.first().copied();
+    let [r#type, code] =
+        [ICMP_TYPE, ICMP_CODE].map(|kinds| kinds.into_iter().find_map(|kind| byte(protocol, kind)));
+    let connection = Connection {
+        client: end(original, SOURCE, SOURCE_PORT)?,
+        server: end(original, DESTINATION, DESTINATION_PORT)?,
+        final_client: end(reply, DESTINATION, DESTINATION_PORT)?,
+        final_server: end(reply, SOURCE, SOURCE_PORT)?,
+        is_client_known: byte(tcp, TCP_ORIGINAL_FLAGS).is_none_or(|flags| flags & TCP_WITHOUT_HANDSHAKE == 0),
+        protocol: byte(protocol, PROTOCOL_NUMBER)?,
+        icmp: r#type.zip(code).map(|(r#type, code)| IcmpMessage { r#type, code }),
+        entry: Some(Entry { tuple: original.into(), zone: message.attribute(ZONE).map(Vec::from) }),
+    };
+    let is_open = status & (SEVERED | RELATED) == 0
+        && byte(tcp, TCP_STATE).is_none_or(|state| TCP_OPEN.contains(&state));
+    Some((connection, is_open))
+}
+
+fn end(tuple: &[u8], [ipv4, ipv6]: [u16; 2], port: u16) -> Option<SocketAddr> {
+    let addresses = attribute(tuple, TUPLE_ADDRESSES)?;
+    let address = match attribute(addresses, ipv4) {
+        Some(octets) => IpAddr::from(<[u8; 4]>::try_from(octets).ok()?),
+        None => IpAddr::from(<[u8; 16]>::try_from(attribute(addresses, ipv6)?).ok()?),
+    };
+    let port = attribute(attribute(tuple, TUPLE_PROTOCOL)?, port).and_then(|bytes| bytes.try_into().ok());
+    Some(SocketAddr::new(address, port.map_or(0, u16::from_be_bytes)))
+}

@@ -1,0 +1,228 @@
+//! `diff --impact` and `--sever`, with real connections.
+
+use std::io::{ErrorKind, Read, Write};
+use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
+use std::process::Command;
+
+use appliance_tests::cluster::name;
+use appliance_tests::ctl::{CommandOutput, run};
+use appliance_tests::netns::{Host, Lan};
+use appliance_tests::node::Node;
+use appliance_tests::packets::{self, ATTEMPT};
+use appliance_tests::prerequisites;
+
+use crate::cluster_enforcement::{enforcing_cluster, kubectl_at};
+use crate::cluster_policy::{NO_FAILSAFES, endpoints};
+use crate::cluster_replica_connections::REPLICA_ONLY;
+use crate::policy_routed::Routed;
+use crate::testbed::{ALLOWING, BARE, Testbed, object, policy};
+
+const IMPACT: [&str; 4] = ["diff", "-f", "-", "--impact"];
+const SEVER: [&str; 4] = ["apply", "-f", "-", "--sever"];
+
+/// Both ends of a TCP connection.
+struct Connection {
+    client: TcpStream,
+    server: TcpStream,
+    listener: TcpListener,
+}
+
+impl Connection {
+    fn open(client: &Host, server: &Host, address: impl Into<IpAddr>, port: u16) -> Connection {
+        let listener = server.namespace.inside(|| TcpListener::bind(("::", port))).expect("listen");
+        let client = packets::open(&client.namespace, address.into(), port).expect("connect");
+        let (server, _) = listener.accept().expect("accept");
+        server.set_read_timeout(Some(ATTEMPT)).expect("a time limit");
+        Connection { client, server, listener }
+    }
+
+    /// The server sends first, because its packet would restore a deleted conntrack entry.
+    fn carries_data(&self) -> [bool; 2] {
+        [(&self.server, &self.client), (&self.client, &self.server)]
+            .map(|(mut from, mut to)| from.write_all(b"?").is_ok() && to.read_exact(&mut [0]).is_ok())
+    }
+
+    /// Runs `appliance ctl` as if this were the connection of its SSH session.
+    fn ctl(&self, node: &Node, arguments: &[&str], input: &str) -> CommandOutput {
+        let (client, server) =
+            (self.client.local_addr().expect("an address"), self.client.peer_addr().expect("an address"));
+        let session = format!("{} {} {} {}", client.ip(), client.port(), server.ip(), server.port());
+        let mut command = Command::new(prerequisites::appliance());
+        run(
+            command
+                .arg("ctl")
+                .arg("--socket")
+                .arg(node.socket())
+                .args(arguments)
+                .env("SSH_CONNECTION", session),
+            input,
+        )
+    }
+}
+
+#[track_caller]
+fn assert_prints(output: &CommandOutput, code: i32, lines: &[&str]) {
+    assert!(
+        output.code == code && output.out.contains(&(lines.join("\n") + "\n")),
+        "{}\n{}{}",
+        output.code,
+        output.out,
+        output.err
+    );
+}
+
+#[test]
+fn denied_connections_are_listed_and_continue_until_they_are_severed() {
+    let testbed = Testbed::enforcing(ALLOWING);
+    let (node, h1, x) = (&testbed.node, &testbed.h1, &testbed.x);
+    let [denied, session, allowed] = [7001, 7003, 7004].map(|port| Connection::open(x, h1, h1.ipv4, port));
+    let denied6 = Connection::open(x, h1, h1.ipv6, 7002);
+    let outgoing = Connection::open(h1, x, x.ipv4, 7001);
+    let [client, server] =
+        [x, h1].map(|host| host.namespace.inside(|| UdpSocket::bind((host.ipv4, 7001))).expect("bind"));
+    let arrives = |from: &UdpSocket, to: &UdpSocket| {
+        to.set_read_timeout(Some(ATTEMPT)).expect("a time limit");
+        from.send_to(b"?", to.local_addr().expect("an address")).is_ok() && to.recv(&mut [0]).is_ok()
+    };
+    assert!(arrives(&client, &server) && arrives(&server, &client));
+    let rule =
+        |protocol| format!("{{action: Deny, protocol: {protocol}, destination: {{ports: ['7001:7003']}}}}");
+    let change = policy("deny", &format!("ingress: [{}, {}, {{action: Allow}}]", rule("TCP"), rule("UDP")));
+
+    let expected = [
+        "Endpoints with other verdicts: h1-eth0",
+        "Denied after the change:",
+        "  h1-eth0 ingress: tcp,udp port 7001-7003",
+        "Open connections that cannot reconnect: 4",
+        "  h1: 1 from 172.17.0.9 to 172.17.0.2:7003/tcp (YOUR SSH SESSION)",
+        "  h1: 1 from 172.17.0.9 to 172.17.0.2:7001/tcp",
+        "  h1: 1 from 172.17.0.9 to 172.17.0.2:7001/udp",
+        "  h1: 1 from fd17::9 to [fd17::2]:7002/tcp",
+    ];
+    assert_prints(&session.ctl(node, &IMPACT, &change), 1, &expected);
+    node.apply(&change);
+    assert_prints(&node.ctl(&["sever", "--dry-run"]), 0, &["Open connections that the policy denies: 4"]);
+    assert!(denied.carries_data() == [true; 2] && arrives(&client, &server), "open connections continue");
+
+    assert_prints(&session.ctl(node, &SEVER, &change), 0, &["Ended connections: 3"]);
+    assert!(!arrives(&server, &client) && !arrives(&client, &server));
+    assert_eq!([&denied, &denied6].map(Connection::carries_data), [[false; 2]; 2]);
+    assert_eq!([&session, &allowed, &outgoing].map(Connection::carries_data), [[true; 2]; 3]);
+    assert_prints(&session.ctl(node, &["sever"], ""), 0, &["Ended connections: 0"]);
+    node.delete("gnp", "deny");
+    assert!(
+        packets::open(&x.namespace, h1.ipv4.into(), 7001).is_ok() && denied.listener.accept().is_ok(),
+        "the service still runs"
+    );
+}
+
+#[test]
+fn forwarded_and_translated_connections_are_severed() {
+    let routed = Routed::new();
+    let (node, r1, p0, p1) = (&routed.node, &routed.r1, &routed.p0, &routed.p1);
+    node.apply(&ALLOWING.replace("172.17.0.2", "172.17.0.1"));
+    let nat = "add table ip nat; add chain ip nat pre { type nat hook prerouting priority -100; }; add rule ip nat pre tcp dport 7002 dnat to 198.51.100.2";
+    assert_eq!(r1.namespace.shell(&format!("nft '{nat}'")), "");
+    let unrelated = r1.namespace.inside(|| TcpListener::bind(("0.0.0.0", 7001))).expect("listen");
+    let denied = [
+        Connection::open(p0, p1, p1.ipv4, 7001),
+        Connection::open(p0, p1, r1.ipv4, 7002),
+        Connection::open(p0, p1, p1.ipv6, 7003),
+    ];
+    let allowed = Connection::open(p0, p1, p1.ipv4, 7004);
+    let rule = |net| {
+        format!("{{action: Deny, protocol: TCP, destination: {{nets: ['{net}'], ports: ['7001:7003']}}}}")
+    };
+    let rules = format!("{}, {}, {{action: Allow}}", rule("198.51.100.0/24"), rule("fd98::/64"));
+    let change = policy("deny", &format!("applyOnForward: true, ingress: [{rules}]"));
+
+    assert_prints(
+        &node.ctl_with(&IMPACT, &change),
+        1,
+        &["  h1-eth0 forwarded ingress: tcp port 7001-7003 to 198.51.100.0/24 (IPv4)"],
+    );
+    assert_prints(&node.ctl_with(&SEVER, &change), 0, &["Ended connections: 3"]);
+    assert_eq!(denied.each_ref().map(Connection::carries_data), [[false; 2]; 3]);
+    assert_eq!(allowed.carries_data(), [true; 2]);
+    unrelated.set_nonblocking(true).expect("do not wait");
+    assert_eq!(
+        unrelated.accept().map(drop).map_err(|error| error.kind()),
+        Err(ErrorKind::WouldBlock),
+        "the service of the router on the same port still listens"
+    );
+}
+
+#[test]
+fn connections_that_are_older_than_the_node_keep_their_direction() {
+    let lan = Lan::new();
+    let (h1, x) = (lan.host(2), lan.host(9));
+    let [ssh, active, _idle] = [22, 7001, 7002].map(|port| Connection::open(&x, &h1, h1.ipv4, port));
+    let node = Node::start(&h1, "h1");
+    node.apply(ALLOWING);
+    // Conntrack takes this host for the client, because it sends first.
+    assert_eq!([&ssh, &active].map(Connection::carries_data), [[true; 2]; 2]);
+    let expected = [
+        "Open connections that cannot reconnect: 2",
+        "  h1: 1 from 172.17.0.9 to 172.17.0.2:7001/tcp",
+        "  h1: 1 from 172.17.0.9 to 172.17.0.2:7002/tcp",
+    ];
+    assert_prints(&node.ctl_with(&IMPACT, BARE), 1, &expected);
+    let _ = node.ctl_with(&SEVER, BARE);
+    assert_eq!([&ssh, &active].map(Connection::carries_data), [[true; 2], [false; 2]]);
+}
+
+#[test]
+fn every_node_answers_or_is_named() {
+    let mut cluster = enforcing_cluster();
+    let replica = cluster.add_host();
+    cluster.nodes[replica].set_environment(REPLICA_ONLY, "true");
+    cluster.begin_join(replica, 0);
+    cluster.wait_role(replica, "replica");
+    let open = object("GlobalNetworkPolicy", "name: all", "selector: all(), ingress: [{action: Allow}]");
+    cluster.nodes[0].apply(&[NO_FAILSAFES, &open, &endpoints(4)].concat());
+    let (outsider, closed) = (cluster.network.host(99), open.replace("Allow", "Deny"));
+    let connections: Vec<_> =
+        cluster.hosts.iter().map(|host| Connection::open(&outsider, host, host.ipv4, 7001)).collect();
+    let strict = [&IMPACT[..], &["--strict"]].concat();
+    let complete = cluster.eventually(
+        "all nodes to answer",
+        || cluster.nodes[replica].ctl_with(&strict, &closed),
+        |output| output.code == 1,
+    );
+    assert_prints(&complete, 1, &["Open connections that cannot reconnect: 4"]);
+
+    let kubeconfig = cluster.nodes[0].data_dir().with_file_name("viewer").display().to_string();
+    let _ =
+        cluster.ctl(0, &["kubeconfig", "--role", "viewer", "--user", "vera", "-o", &kubeconfig]).success();
+    let viewer = |arguments: &[&str]| {
+        let mut command =
+            cluster.hosts[0].namespace.command(&prerequisites::appliance().display().to_string());
+        run(command.args(["ctl", "--kubeconfig", &kubeconfig]).args(arguments), &closed)
+    };
+    let counts = viewer(&IMPACT);
+    assert_prints(&counts, 1, &[&format!("  {}: 1", name(0))]);
+    assert!(!counts.out.contains("172.17.0.99"), "{counts:?}");
+    assert!(viewer(&["sever"]).failure().contains("forbidden"));
+
+    cluster.pause_process(replica);
+    let silent = format!("  {} did not answer within 3s", name(replica));
+    assert_prints(&cluster.nodes[0].ctl_with(&IMPACT, &closed), 1, &[&silent]);
+    assert_prints(&cluster.nodes[0].ctl_with(&strict, &closed), 2, &[&silent]);
+    cluster.resume(replica);
+
+    cluster.nodes[0].apply(&closed);
+    let sever = ["create", "-f", "-", "-o", "jsonpath={.status.connections.nodes[*].count}"];
+    let ended = kubectl_at(&cluster, 1, &sever, "apiVersion: appliance/v1\nkind: Sever").success();
+    assert_eq!(ended, "1 1 1 1", "the connections of the cluster stay");
+    assert!(connections.iter().all(|connection| connection.carries_data() == [false; 2]));
+}
+
+#[test]
+fn nothing_is_severed_during_a_trial() {
+    let testbed = Testbed::enforcing(BARE);
+    let _ = testbed.node.ctl_with(&["apply", "-f", "-", "--confirm", "5m", "--detach"], ALLOWING).success();
+    let connection = Connection::open(&testbed.x, &testbed.h1, testbed.h1.ipv4, 7001);
+    let refused = testbed.node.ctl(&["sever"]);
+    assert!(refused.code == 1 && refused.out.contains("  h1 enforces trial t-"), "{refused:?}");
+    assert_eq!(connection.carries_data(), [true; 2]);
+}

@@ -1,0 +1,153 @@
+//! `make bench`, fourth part: writes, traces and the impact with 1,000 policies and 1,000 test cases, each as a whole command.
+//!
+//! Each write is compared with the same write without the tests.
+
+use std::time::Instant;
+
+use appliance_tests::bench::process::rss;
+use appliance_tests::bench::targets::{print_heading, print_ratio, print_row};
+use appliance_tests::netns::Lan;
+use appliance_tests::node::Node;
+use appliance_tests::prerequisites;
+use serde_json::{Value, json};
+
+const HOSTS: usize = 50;
+
+/// Each host has one role, so 100 policies apply to it.
+const ROLES: usize = 10;
+
+/// Each policy has one test case, from one client to all hosts of a role.
+const POLICIES: usize = 1_000;
+
+const CASES_PER_TEST: usize = 100;
+
+/// The number of commands for each median.
+const ROUNDS: usize = 21;
+
+const TARGET_MS: f64 = 50.0;
+
+/// Returns a different manifest for each round.
+type Write = fn(usize) -> Value;
+
+const WRITES: [(&str, Write); 4] = [
+    ("a port of one policy", |round| policy(0, 20_000 + round)),
+    ("a block list for all hosts", block_list),
+    ("the address of a host", |round| endpoint(HOSTS - 1, 100 + round)),
+    ("a setting that concerns each case", settings),
+];
+
+fn main() {
+    prerequisites::check();
+    let lan = Lan::new();
+    let host = lan.host(2);
+    let node = Node::start_with(&host, "h1", &["--no-enforce"]);
+    let apply = |manifest: &Value, options: &[&str]| {
+        milliseconds(|| {
+            drop(node.ctl_with(&[&["apply", "-f", "-"], options].concat(), &manifest.to_string()).success())
+        })
+    };
+    let memory = || rss(node.pid().expect("a running node")) as f64 / 1e6;
+    apply(&cluster(), &["--atomic", "--skip-tests", "benchmark"]);
+    let before = memory();
+    print_heading();
+    print_row("first write with 1,000 test cases, ms", apply(&policy(0, 19_999), &[]), None);
+    for (name, write) in WRITES {
+        let tested = median(|round| apply(&write(round), &[]));
+        print_row(&format!("tested write of {name}, ms"), tested, Some(TARGET_MS));
+        print_ratio(
+            "the same without the tests, ms",
+            median(|round| apply(&write(round), &["--skip-tests", "benchmark"])),
+            tested,
+        );
+    }
+    print_row("additional memory of the node, MB", memory() - before, None);
+    let command = |words: &[&str]| milliseconds(|| drop(node.ctl(words).success()));
+    let trace = median(|round| {
+        apply(&policy(0, 20_000 + round), &[]);
+        command(&["trace", "--from", "node/host0", "--to", "node/host9:10999/tcp"])
+    });
+    print_row("ctl trace after a write, ms", trace, Some(TARGET_MS));
+    print_ratio("ctl get of one object, ms", median(|_| command(&["get", "tier", "default"])), trace);
+    print_row("ctl test of all cases, ms", median(|_| command(&["test"])), None);
+    let impact = || {
+        assert_eq!(
+            node.ctl_with(&["diff", "--impact", "--strict", "-f", "-"], &policy(0, 80).to_string()).code,
+            1
+        )
+    };
+    print_row("ctl diff --impact of one policy, ms", median(|_| milliseconds(impact)), None);
+}
+
+fn cluster() -> Value {
+    let egress = json!({"selector": "all()", "egress": [{"action": "Allow"}]});
+    let blocked = json!({"selector": "all()", "order": 0, "ingress": [{"action": "Deny", "source": {"selector": "role == 'blocked'"}}]});
+    let common = [
+        object("GlobalNetworkPolicy", "egress", "", &egress),
+        object("GlobalNetworkPolicy", "blocked", "", &blocked),
+    ];
+    let endpoints = (0..HOSTS).map(|number| endpoint(number, 1));
+    let policies = (0..POLICIES).map(|number| policy(number, 443));
+    endpoints.chain(common).chain(policies).chain((0..POLICIES / CASES_PER_TEST).map(test)).collect()
+}
+
+fn endpoint(number: usize, address: usize) -> Value {
+    let spec = json!({"node": format!("host{number}"), "interfaceName": "eth0", "expectedIPs": [format!("10.0.{number}.{address}")]});
+    object("HostEndpoint", &format!("e{number}"), &format!("r{}", number % ROLES), &spec)
+}
+
+/// Allows the next role to reach the port of this policy, and a network to reach `other_port`.
+fn policy(number: usize, other_port: usize) -> Value {
+    let allow = |source, port| json!({"action": "Allow", "protocol": "TCP", "source": source, "destination": {"ports": [port]}});
+    let rules = [
+        allow(json!({"selector": role(number + 1)}), 10_000 + number),
+        allow(json!({"nets": ["192.0.2.0/24"]}), other_port),
+    ];
+    object(
+        "GlobalNetworkPolicy",
+        &format!("p{number}"),
+        "",
+        &json!({"selector": role(number), "order": number + 1, "ingress": rules}),
+    )
+}
+
+fn test(number: usize) -> Value {
+    let case = |policy: usize| {
+        json!({"from": {"endpoint": format!("e{}", (policy + 1) % HOSTS)}, "to": {"selector": role(policy)},
+            "ports": [10_000 + policy], "expect": "Allow"})
+    };
+    let cases: Value = (number * CASES_PER_TEST..).take(CASES_PER_TEST).map(case).collect();
+    json!({"apiVersion": "appliance/v1", "kind": "PolicyTest", "metadata": {"name": format!("t{number}")}, "spec": {"cases": cases}})
+}
+
+fn block_list(round: usize) -> Value {
+    object("GlobalNetworkSet", "blocked", "blocked", &json!({"nets": [format!("198.51.100.{round}/32")]}))
+}
+
+fn settings(round: usize) -> Value {
+    object(
+        "FelixConfiguration",
+        "default",
+        "",
+        &json!({"failsafeInboundHostPorts": [{"protocol": "TCP", "port": 22 + round}]}),
+    )
+}
+
+fn role(number: usize) -> String {
+    format!("role == 'r{}'", number % ROLES)
+}
+
+fn object(kind: &str, name: &str, role: &str, spec: &Value) -> Value {
+    json!({"apiVersion": "projectcalico.org/v3", "kind": kind, "metadata": {"name": name, "labels": {"role": role}}, "spec": spec})
+}
+
+fn milliseconds(work: impl FnOnce()) -> f64 {
+    let start = Instant::now();
+    work();
+    start.elapsed().as_secs_f64() * 1e3
+}
+
+fn median(round: impl FnMut(usize) -> f64) -> f64 {
+    let mut times: Vec<f64> = (0..ROUNDS).map(round).collect();
+    times.sort_by(f64::total_cmp);
+    times[ROUNDS / 2]
+}
