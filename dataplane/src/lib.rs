@@ -27,6 +27,7 @@ extern crate self as appliance_dataplane;
 pub mod disarm;
 pub mod filtered_endpoints;
 pub mod interfaces;
+pub mod live_trace;
 pub mod nft;
 pub mod policy;
 pub mod reconciler;

@@ -34,6 +34,7 @@ mod duration;
 pub mod evaluator;
 pub mod field_error;
 pub mod kinds;
+pub mod live_trace;
 pub mod manifest;
 pub mod meta;
 pub mod node_configuration;

@@ -52,6 +52,8 @@ fn expr(expr: &Expr) -> String {
         Expr::Log(prefix) => format!("log prefix {} level info", quoted(prefix.as_str())),
         Expr::Counter => "counter".to_owned(),
         Expr::NoTrack => "notrack".to_owned(),
+        Expr::TcpSyn => "tcp flags & (syn | ack) == syn".to_owned(),
+        Expr::Trace => "meta nftrace set 1".to_owned(),
         Expr::Reject => "reject with icmpx port-unreachable".to_owned(),
         Expr::Verdict(to) => verdict(to),
     }

@@ -402,6 +402,10 @@ pub enum Expr {
     Counter,
     /// `notrack`: connection tracking ignores the packet. Only before connection tracking.
     NoTrack,
+    /// `tcp flags & (syn | ack) == syn`: the first packet of a TCP connection.
+    TcpSyn,
+    /// `meta nftrace set 1`: the kernel reports each rule that the packet matches.
+    Trace,
     /// `reject with icmpx port-unreachable`, for both families.
     Reject,
     /// `accept`, `drop`, `return`, `jump`, `goto`.

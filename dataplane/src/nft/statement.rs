@@ -109,6 +109,12 @@ fn statement(expr: &Expr) -> Statement<'static> {
         })),
         Expr::Counter => Statement::Counter(stmt::Counter::Anonymous(None)),
         Expr::NoTrack => Statement::Notrack,
+        Expr::TcpSyn => {
+            let flags =
+                Expression::BinaryOperation(Box::new(BinaryOperation::OR(vec![text("syn"), text("ack")])));
+            compare(and(field("tcp", "flags"), flags), Op::Eq, text("syn"))
+        }
+        Expr::Trace => Statement::Mangle(stmt::Mangle { key: meta(MetaKey::Nftrace), value: number(1_u32) }),
         Expr::Reject => Statement::Reject(Some(stmt::Reject::new(
             Some(stmt::RejectType::ICMPX),
             Some(RejectCode::PortUnreach),

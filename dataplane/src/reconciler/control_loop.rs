@@ -22,6 +22,7 @@ use crate::policy::desired::{REFRESH_INTERVAL, Structure};
 use crate::policy::{Calculator, Desired};
 use crate::reconciler::drift::{Drift, PAUSE_MAX};
 use crate::reconciler::enforcer::{ChangedBy, Enforcer};
+use crate::reconciler::live_trace::LiveTrace;
 use crate::reconciler::staged_counts::StagedCounts;
 use crate::reconciler::trials::Trials;
 use crate::reconciler::{Input, Options};
@@ -89,9 +90,10 @@ pub(crate) struct ControlLoop<N> {
     pub(super) reporter: Reporter,
     pub(super) writer: Option<RulesetWriter>,
     /// The newest revision that the calculator has received.
-    revision: u64,
+    pub(super) revision: u64,
     pub(super) wanted: Option<Wanted>,
     pub(super) trials: Trials,
+    pub(super) live_trace: LiveTrace,
     state: State,
     save_at: Option<Instant>,
     staged: StagedCounts,
@@ -122,6 +124,7 @@ impl<N: Nft> ControlLoop<N> {
             revision: 0,
             wanted: None,
             trials: Trials::default(),
+            live_trace: LiveTrace::default(),
             state: State::WaitingForSync,
             save_at: None,
             staged: StagedCounts::default(),
@@ -188,6 +191,7 @@ impl<N: Nft> ControlLoop<N> {
         inputs: &mut mpsc::Receiver<Input>,
         interfaces: &mut watch::Receiver<Option<Interfaces>>,
     ) {
+        self.live_trace.read();
         match wake {
             Wake::Input(input) => {
                 self.on_input(input);
@@ -227,6 +231,10 @@ impl<N: Nft> ControlLoop<N> {
                 }
                 trials.into_iter().for_each(|change| self.trials.on_change(change));
                 revision
+            }
+            Input::LiveTrace { id, command, reply } => {
+                let table = matches!(self.state, State::Enforced).then_some(self.render.table.as_str());
+                return self.live_trace.on_command(id, command, &reply, table);
             }
             Input::InSync { revision } => {
                 self.calculator.on_in_sync();
@@ -275,7 +283,7 @@ impl<N: Nft> ControlLoop<N> {
         self.trials.start(self.wanted.as_ref().map(|_| &self.calculator));
         let Some(wanted) = &self.wanted else { return };
         let trial_changed = self.trials.flush(&wanted.desired, stored_changed, &self.render);
-        if stored_changed || trial_changed {
+        if stored_changed || trial_changed || self.live_trace.is_changed() {
             self.enforce().await;
         } else if matches!(self.state, State::Enforced) && self.reporter.revision() != self.revision {
             // A revision that changes nothing on this node is enforced as well.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tracing::debug;
 
+use crate::live_trace;
 use crate::nft::actual::{Actual, ActualSet, Difference};
 use crate::nft::commits::{CommitKind, Commits};
 use crate::nft::netlink::events::Event;
@@ -123,8 +124,9 @@ impl<N: Nft> Enforcer<N> {
     pub(crate) fn summary(&self) -> Option<TableSummary> {
         let TableCache::Valid(actual) = &self.cache else { return None };
         let mut stored = Actual::clone(actual);
-        // The last process may have ended during a trial, which ends by itself.
+        // The last process may have ended during a trial or a live trace, which end by themselves.
         trial_rules::remove(&mut stored);
+        live_trace::rules::remove(&mut stored);
         Some(TableSummary::of_actual(&stored))
     }
 

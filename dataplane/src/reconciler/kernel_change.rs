@@ -21,6 +21,7 @@ impl<N: Nft> ControlLoop<N> {
             match self.enforce_once().await {
                 // The stored policy has the objects of the trial now, so the rules of the trial are removed next.
                 Ok(()) if self.trials.finish_confirmed() => {}
+                Err(error) if self.live_trace.end_after(&error) => {}
                 Err(error) if self.is_caused_by_trial(&error).await => self.trials.refuse(&error.to_string()),
                 Err(NftError::Refused(reason)) if !searched => {
                     searched = true;
@@ -44,11 +45,13 @@ impl<N: Nft> ControlLoop<N> {
     async fn enforce_once(&mut self) -> Result<(), NftError> {
         let Some(wanted) = &self.wanted else { return Ok(()) };
         self.trials.before_change(&mut self.enforcer).await;
-        let ruleset = self.trials.beside(&wanted.ruleset);
+        let ruleset = self.live_trace.beside(self.trials.beside(&wanted.ruleset));
         let interim_first = self.drift.is_pending() && interim::is_needed(&ruleset);
         let mode = if interim_first { LoadMode::InterimFirst } else { LoadMode::Direct };
         self.enforcer.enforce(&ruleset, mode).await?;
-        self.trials.after_change(&mut self.enforcer).await
+        self.trials.after_change(&mut self.enforcer).await?;
+        self.live_trace.on_enforced(self.revision, &wanted.rendered, self.trials.rendered());
+        self.live_trace.after_change(&mut self.enforcer).await
     }
 
     /// Whether the stored policy can be enforced without the trial. A trial that cannot begin at once never begins.

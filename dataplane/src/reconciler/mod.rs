@@ -4,7 +4,7 @@
 //! wanted table. `kernel_change` brings it into the kernel with `enforcer`, and reacts to errors: `quarantine` finds
 //! endpoints whose policy the kernel refuses, and `trials` ends the trial that is enforced beside the stored policy.
 //! Until store and interfaces are known, `before_sync` keeps the last enforced ruleset. `drift` collects changes by
-//! other processes for the report.
+//! other processes for the report. `live_trace` adds the chains that trace real packets.
 
 mod before_sync;
 mod control_loop;
@@ -12,6 +12,7 @@ mod disarmed;
 mod drift;
 mod enforcer;
 mod kernel_change;
+mod live_trace;
 mod quarantine;
 mod staged_counts;
 #[cfg(test)]
@@ -23,6 +24,7 @@ use std::io;
 use std::path::PathBuf;
 
 use appliance_resources::evaluator::AlwaysOpen;
+use appliance_resources::live_trace::{Command, Reply};
 use tokio::sync::{mpsc, watch};
 use tracing::info;
 
@@ -34,7 +36,7 @@ use crate::report::Report;
 use crate::rule_renderer::RenderOptions;
 use crate::trial::TrialChange;
 
-/// What the syncer sends.
+/// What the node sends.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// All changes up to `revision`.
@@ -50,6 +52,15 @@ pub enum Input {
     InSync {
         /// The revision of the store.
         revision: u64,
+    },
+    /// A command for a trace of real packets.
+    LiveTrace {
+        /// The same for all commands of a trace.
+        id: u64,
+        /// What to do.
+        command: Command,
+        /// Receives one reply.
+        reply: mpsc::Sender<Reply>,
     },
 }
 

@@ -245,6 +245,12 @@ impl Trials {
         }
     }
 
+    /// The policy with the trial, and the objects that the trial changes.
+    pub(super) fn rendered(&self) -> Option<(&Arc<Structure>, &BTreeSet<ResourceKey>)> {
+        let running = self.running.as_ref()?;
+        Some((&running.rendered.as_ref()?.0, &running.keys))
+    }
+
     /// Whether the kernel should have rules of a trial.
     pub(super) fn has_rules(&self) -> bool {
         self.running.as_ref().is_some_and(|running| running.rendered.is_some())

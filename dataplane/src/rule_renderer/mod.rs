@@ -22,12 +22,12 @@ mod base_chains;
 pub(crate) mod disarm_rules;
 mod endpoint_chains;
 mod endpoint_stages;
-mod failsafe_chains;
+pub(crate) mod failsafe_chains;
 #[cfg(test)]
 mod golden;
 #[cfg(test)]
 pub(crate) mod golden_case;
-mod names;
+pub(crate) mod names;
 mod policy_chains;
 mod rule_matches;
 pub(crate) mod staged_chains;

@@ -88,6 +88,8 @@ fn every_statement() -> Vec<Expr> {
         Expr::ProtocolPortSet { side: Side::Destination, set: "failsafes".into() },
         Expr::NfProtoSet { set: "timed".into() },
         Expr::NoTrack,
+        Expr::TcpSyn,
+        Expr::Trace,
         Expr::MarkSet(0x1000_0000),
         Expr::Dnat,
         Expr::ForeignSource,
@@ -137,6 +139,8 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
         Expr::Dnat => "dnat",
         Expr::ForeignSource => "foreign source",
         Expr::NoTrack => "notrack",
+        Expr::TcpSyn => "tcp syn",
+        Expr::Trace => "trace",
         Expr::MarkSet(_) => "mark set",
         Expr::MarkClear(_) => "mark clear",
         Expr::SetMark { .. } => "set mark",
@@ -149,7 +153,7 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
 }
 
 /// The number of variants above.
-pub(crate) const VARIANTS: usize = 24;
+pub(crate) const VARIANTS: usize = 26;
 
 /// A table with every kind of object.
 pub(crate) fn everything() -> Ruleset {

@@ -1,6 +1,6 @@
 //! The answer to a question, in the form that the API and the command line show.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     Action, PolicyType, ResourceKey,
@@ -79,7 +79,7 @@ pub struct Step {
 }
 
 /// A change in the store.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     /// Its revision.
     pub revision: u64,

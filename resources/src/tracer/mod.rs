@@ -10,6 +10,7 @@
 //! this module finds the hosts and interfaces on the way of the packet, and puts their verdicts together.
 
 mod answer;
+mod places;
 mod question;
 mod route;
 mod topology;
@@ -21,6 +22,7 @@ use std::{collections::BTreeMap, net::IpAddr, sync::OnceLock};
 
 pub use self::{
     answer::{Answer, Change, Choice, Half, Origin, Reference, Step},
+    places::Places,
     question::{Message, Peer, Question, QuestionError},
     topology::Member,
 };

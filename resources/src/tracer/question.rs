@@ -63,7 +63,7 @@ pub struct QuestionError {
 }
 
 /// The port of a client that names none: one of those that Linux chooses.
-const CLIENT_PORT: u16 = 40_000;
+pub(super) const CLIENT_PORT: u16 = 40_000;
 
 /// The ICMP messages of `ping`.
 const ECHO_REQUEST: u8 = 8;

@@ -11,6 +11,7 @@ mod elements;
 pub mod events;
 mod other_tables;
 mod timed_set;
+pub(crate) mod trace;
 pub(crate) mod wire;
 
 use std::collections::BTreeMap;

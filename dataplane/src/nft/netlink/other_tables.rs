@@ -73,7 +73,7 @@ fn has_drop(expressions: &[u8]) -> bool {
 }
 
 /// The name that nft uses for a family.
-fn family_name(family: u8) -> &'static str {
+pub(super) fn family_name(family: u8) -> &'static str {
     match family {
         INET => "inet",
         2 => "ip",

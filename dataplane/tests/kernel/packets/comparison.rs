@@ -99,7 +99,7 @@ fn can_be_stored(case: &Value) -> bool {
     objects.all(|object| random_policy::is_accepted(object) && object["metadata"]["name"].is_string())
 }
 
-fn random_case(seed: u64) -> Value {
+pub(super) fn random_case(seed: u64) -> Value {
     let mut rng = Rng::new(seed);
     let mut resources = random_policy::objects(&mut rng);
     let probes = random_packets::packets(&mut rng, &resources, PACKETS);
@@ -154,7 +154,7 @@ fn without_lost_answer(packet: &Packet, verdict: Verdict) -> Verdict {
     }
 }
 
-fn read(case: &Value) -> Option<Scenario> {
+pub(super) fn read(case: &Value) -> Option<Scenario> {
     let is_stored =
         |object: &Value| random_policy::is_accepted(object) && object["metadata"]["name"].is_string();
     if !case["resources"].as_array()?.iter().all(is_stored) {

@@ -3,7 +3,7 @@
 use appliance_dataplane::Update;
 use appliance_dataplane::interfaces::{Interface, Interfaces};
 use appliance_dataplane::nft::Ruleset;
-use appliance_dataplane::policy::Calculator;
+use appliance_dataplane::policy::{Calculator, Desired};
 use appliance_dataplane::rule_renderer::{RenderOptions, render};
 use appliance_resources::AnyResource;
 use appliance_resources::evaluator::Host;
@@ -18,16 +18,19 @@ pub(crate) fn verdicts(host: &mut TestHost, scenario: &Scenario) -> Result<Vec<V
     Ok(host.send(&packets))
 }
 
-fn ruleset(host: &Host, objects: &[AnyResource]) -> Ruleset {
+pub(super) fn ruleset(host: &Host, objects: &[AnyResource]) -> Ruleset {
+    let options = RenderOptions { always_open: host.always_open.clone(), ..RenderOptions::default() };
+    render(&desired(host, objects), &options)
+}
+
+pub(super) fn desired(host: &Host, objects: &[AnyResource]) -> Desired {
     let mut calculator = Calculator::new(&host.name);
     for object in objects {
         calculator.on_update(Update::Set(Box::new(object.clone())));
     }
     calculator.on_interfaces(&interfaces(host));
     calculator.on_in_sync();
-    let desired = calculator.flush().expect("a result");
-    let options = RenderOptions { always_open: host.always_open.clone(), ..RenderOptions::default() };
-    render(&desired, &options)
+    calculator.flush().expect("a result")
 }
 
 fn interfaces(host: &Host) -> Interfaces {

@@ -148,6 +148,13 @@ impl TestHost {
         numbered.map(verdict).collect()
     }
 
+    /// Sends only the first packet of a connection. Each connection needs another `id`.
+    pub(crate) fn passes(&mut self, id: u16, packet: &Packet) -> bool {
+        let sender = packet.path.interface(InterfaceSide::Arriving).filter(|name| *name != "lo");
+        self.sockets[sender.unwrap_or_default()].send(id, packet, Message::First);
+        self.passed().contains_key(&id)
+    }
+
     /// The packets at the end of the last hook, by number.
     fn passed(&mut self) -> BTreeMap<u16, Logged> {
         let path = Path::In { from: "eth0".to_owned() };

@@ -1,0 +1,154 @@
+//! Collects the events of the kernel by packet, from the rule that sets `nftrace` to a drop or to the last hook.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use appliance_resources::evaluator::Verdict;
+use appliance_resources::live_trace::{Flow, Packet, Recording};
+use tokio::time::Instant;
+
+use crate::live_trace::rules::{ARRIVED, DELIVERED, ESTABLISHED, LOOPBACK, PREFIX, SENT, START};
+use crate::live_trace::steps::{Enforced, Steps};
+use crate::nft::netlink::trace::{Outcome, TraceEvent, TraceSocket};
+
+/// Different packets in a recording.
+const PACKETS_MAX: usize = 32;
+/// Packets whose last event has not arrived.
+const OPEN_MAX: usize = 256;
+/// After this time, a packet without a last event has ended outside of nftables.
+const OPEN_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Records the traced packets of one network namespace.
+pub struct Recorder {
+    socket: TraceSocket,
+    /// Our table with its family.
+    table: String,
+    open: BTreeMap<u32, OpenPacket>,
+    recording: Recording,
+}
+
+struct OpenPacket {
+    since: Instant,
+    revision: u64,
+    first: Flow,
+    /// The header in the last event, after NAT.
+    last: Flow,
+    arriving: Option<u32>,
+    leaving: Option<u32>,
+    /// Whether it has left through `lo`. It arrives there with another id.
+    is_looping: bool,
+    steps: Steps,
+}
+
+impl Recorder {
+    /// Listens in the network namespace of the calling thread. `table` is our table.
+    pub fn open(table: &str) -> io::Result<Recorder> {
+        let (socket, table) = (TraceSocket::open()?, format!("inet {table}"));
+        Ok(Recorder { socket, table, open: BTreeMap::new(), recording: Recording::default() })
+    }
+
+    /// Reads the events that have arrived, without waiting. Call it before the rules change: an event has only the handle of its rule.
+    pub fn read(&mut self, enforced: &Enforced) {
+        let now = Instant::now();
+        let (events, lost) = self.socket.read();
+        events.iter().for_each(|event| self.on_event(event, enforced));
+        if lost {
+            self.open.clear();
+            self.recording.incomplete = true;
+        }
+        let old = self.open.iter().filter(|(_, packet)| packet.since + OPEN_TIMEOUT < now);
+        for id in old.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.finish(id, None);
+        }
+    }
+
+    /// The packets that have ended.
+    pub fn recording(&self) -> &Recording {
+        &self.recording
+    }
+
+    fn on_event(&mut self, event: &TraceEvent, enforced: &Enforced) {
+        let own_chain = (event.table() == self.table).then_some(event.chain.as_str());
+        match own_chain {
+            Some(START) if event.handle.is_some() => self.begin(event, enforced.revision),
+            Some(ARRIVED) => self.continue_looping(event),
+            _ => {}
+        }
+        // Other programs can trace packets, too.
+        let Some(packet) = self.open.get_mut(&event.id) else { return };
+        packet.last = event.flow.unwrap_or(packet.last);
+        packet.arriving = packet.arriving.or(event.arriving);
+        packet.leaving = event.leaving.or(packet.leaving);
+        match own_chain {
+            Some(ESTABLISHED) => {
+                self.open.remove(&event.id);
+                self.recording.established += 1;
+            }
+            Some(SENT) if packet.leaving.is_some_and(|index| self.socket.interface(index) == LOOPBACK) => {
+                packet.is_looping = true;
+            }
+            Some(SENT | DELIVERED) => self.finish(event.id, Some(Verdict::Allow)),
+            Some(chain) if chain.starts_with(PREFIX) => {}
+            Some(_) => packet.steps.add_own(event, enforced, || self.socket.comment(event)),
+            None => packet.steps.add_other(event, || self.socket.comment(event)),
+        }
+        if event.outcome == Outcome::Drop {
+            self.finish(event.id, Some(Verdict::Deny));
+        }
+    }
+
+    fn begin(&mut self, event: &TraceEvent, revision: u64) {
+        self.finish(event.id, None);
+        let Some(flow) = event.flow.filter(|_| self.open.len() < OPEN_MAX) else {
+            self.recording.incomplete = true;
+            return;
+        };
+        let packet = OpenPacket {
+            since: Instant::now(),
+            revision,
+            first: flow,
+            last: flow,
+            arriving: None,
+            leaving: None,
+            is_looping: false,
+            steps: Steps::default(),
+        };
+        self.open.insert(event.id, packet);
+    }
+
+    fn continue_looping(&mut self, event: &TraceEvent) {
+        let found = self.open.iter().find(|(_, packet)| packet.is_looping && Some(packet.last) == event.flow);
+        if let Some(packet) = found.map(|(id, _)| *id).and_then(|id| self.open.remove(&id)) {
+            self.open.insert(event.id, OpenPacket { is_looping: false, ..packet });
+        }
+    }
+
+    fn finish(&mut self, id: u32, verdict: Option<Verdict>) {
+        let Some(open) = self.open.remove(&id) else { return };
+        let mut packet = Packet {
+            count: 1,
+            from: open.first.source.ip().to_string(),
+            to: open.first.server(),
+            dnat: (open.last.destination != open.first.destination).then(|| open.last.server()),
+            interface: open.arriving.map(|index| self.socket.interface(index)),
+            out_interface: open.leaving.map(|index| self.socket.interface(index)),
+            revision: open.revision,
+            trial: open.steps.met_trial,
+            verdict,
+            steps: open.steps.into_list(),
+        };
+        for known in &mut self.recording.packets {
+            packet.count = known.count;
+            if packet == *known {
+                known.count += 1;
+                return;
+            }
+        }
+        if self.recording.packets.len() < PACKETS_MAX {
+            self.recording.packets.push(Packet { count: 1, ..packet });
+        } else {
+            self.recording.incomplete = true;
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Translates the events of one packet into stages, policies and rules.
+//!
+//! The name of a chain stands for the stage, the endpoint or the policy. The comment of a rule has its number or its purpose.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_resources::live_trace::{Object, Step};
+use appliance_resources::stage::{OnDeny, Stage};
+use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
+
+use crate::nft::netlink::trace::{Outcome, TraceEvent};
+use crate::policy::Structure;
+use crate::rule_renderer::{failsafe_chains, names, trial_rules};
+
+/// Steps of one packet. Beyond it, policies without a match are omitted first.
+const STEPS_MAX: usize = 64;
+
+/// The beginnings of the labels of rules that only leave a packet to another stage.
+const OTHER_STAGE: [&str; 3] = ["forwarded packet", "workload interface", "destination changed by NAT"];
+
+/// What the chains in the kernel stand for.
+#[derive(Default)]
+pub struct Enforced {
+    pub(super) revision: u64,
+    endpoints: BTreeMap<String, Object>,
+    /// For the chains of policies and failsafe ports: the step of a packet that matches no rule there.
+    considered: BTreeMap<String, Step>,
+}
+
+impl Enforced {
+    /// The chains of the stored policy.
+    pub fn new(revision: u64, stored: &Structure) -> Enforced {
+        let mut enforced = Enforced { revision, ..Enforced::default() };
+        enforced.add("", stored, &BTreeSet::new());
+        enforced
+    }
+
+    /// Adds the chains whose names begin with `prefix`. `on_trial` are the objects that differ from the stored ones.
+    pub(crate) fn add(&mut self, prefix: &str, structure: &Structure, on_trial: &BTreeSet<ResourceKey>) {
+        for stage in Stage::ALL {
+            let chain = |key| (format!("{prefix}{}", names::endpoint(stage, key)), Object::from(key));
+            self.endpoints.extend(structure.endpoints.keys().map(chain));
+            self.considered
+                .insert(format!("{prefix}{}", failsafe_chains::chain(&stage.info())), check("failsafe", ""));
+        }
+        for (key, rules) in &structure.rules {
+            let tier = (key.kind != Kind::Profile).then(|| rules.tier.clone());
+            let step =
+                Step { tier, policy: Some(key.into()), trial: on_trial.contains(key), ..Step::default() };
+            for direction in [PolicyType::Ingress, PolicyType::Egress] {
+                for deny in [OnDeny::Drop, OnDeny::DenyAction] {
+                    self.considered
+                        .insert(format!("{prefix}{}", names::rules(key, direction, deny)), step.clone());
+                }
+            }
+        }
+    }
+}
+
+/// The steps of a packet so far.
+#[derive(Default)]
+pub(super) struct Steps {
+    list: Vec<Step>,
+    omitted: usize,
+    stage: Option<String>,
+    endpoint: Option<Object>,
+    pub(super) met_trial: bool,
+}
+
+impl Steps {
+    /// Adds an event of our table.
+    pub(super) fn add_own(
+        &mut self,
+        event: &TraceEvent,
+        enforced: &Enforced,
+        comment: impl FnOnce() -> Option<String>,
+    ) {
+        // The end of our chains decides nothing.
+        if event.handle.is_none() {
+            return;
+        }
+        let chain = event.chain.trim_start_matches(trial_rules::PREFIX);
+        if Stage::ALL.iter().any(|stage| stage.info().name == chain) {
+            (self.stage, self.endpoint) = (Some(chain.to_owned()), None);
+        } else if let Some(endpoint) = enforced.endpoints.get(&event.chain) {
+            self.endpoint = Some(endpoint.clone());
+        }
+        let considered = enforced.considered.get(&event.chain);
+        let action = match &event.outcome {
+            Outcome::Enter(target) => {
+                self.met_trial |= target.starts_with(trial_rules::PREFIX);
+                if let Some(step) = enforced.considered.get(target) {
+                    self.push_own(step.clone());
+                }
+                return;
+            }
+            Outcome::Accept => Action::Allow,
+            Outcome::Drop => Action::Deny,
+            Outcome::Return if considered.is_some() => Action::Pass,
+            Outcome::Continue if considered.is_some() => Action::Log,
+            _ => return,
+        };
+        let comment = comment().unwrap_or_default();
+        // The fingerprint is before the label.
+        let label = comment.split_once(' ').map_or("a rule that was replaced since", |(_, label)| label);
+        let step = match considered {
+            Some(step) => {
+                self.list.pop_if(|last| last.action.is_none());
+                matched(step, label)
+            }
+            None if action == Action::Allow && OTHER_STAGE.iter().any(|other| label.starts_with(other)) => {
+                return;
+            }
+            None => built_in(label),
+        };
+        self.push_own(Step { action: Some(action), ..step });
+    }
+
+    /// Adds an event of another table, if it ends a base chain.
+    pub(super) fn add_other(&mut self, event: &TraceEvent, comment: impl FnOnce() -> Option<String>) {
+        let (action, message) = match event.outcome {
+            Outcome::Accept => (Action::Allow, comment().unwrap_or_default()),
+            Outcome::Drop => (Action::Deny, comment().unwrap_or_default()),
+            Outcome::Taken => (Action::Pass, "to a queue, or to another part of the kernel".to_owned()),
+            _ => return,
+        };
+        let rule = event.handle.map_or("policy".to_owned(), |handle| format!("handle {handle}"));
+        let step = check(&format!("chain {} {rule}", event.chain), &message);
+        self.push(Step { table: Some(event.table()), action: Some(action), ..step });
+    }
+
+    pub(super) fn into_list(mut self) -> Vec<Step> {
+        if let Some(first) = self.list.first().filter(|_| self.omitted > 0) {
+            let Step { stage, table, endpoint, .. } = first.clone();
+            self.list.insert(
+                0,
+                Step {
+                    stage, table, endpoint, ..check("…", &format!("{} steps are omitted", self.omitted))
+                },
+            );
+        }
+        self.list
+    }
+
+    fn push_own(&mut self, step: Step) {
+        self.push(Step { stage: self.stage.clone(), endpoint: self.endpoint.clone(), ..step });
+    }
+
+    fn push(&mut self, step: Step) {
+        if self.list.len() == STEPS_MAX {
+            self.list.remove(self.list.iter().position(|step| step.action.is_none()).unwrap_or(0));
+            self.omitted += 1;
+        }
+        self.list.push(step);
+    }
+}
+
+/// A rule for failsafe ports, or one of a policy with a label such as `ingress 0 gnp/web`.
+fn matched(considered: &Step, label: &str) -> Step {
+    match label.split(' ').nth(1).and_then(|index| index.parse::<usize>().ok()) {
+        Some(index) => Step { rule: index.checked_add(1), ..considered.clone() },
+        None => Step { message: label.to_owned(), ..considered.clone() },
+    }
+}
+
+/// A rule that belongs to no policy. The usual ones have the words of a calculated trace.
+fn built_in(label: &str) -> Step {
+    let purpose = label.split_once(": ").map_or(label, |(_endpoint, purpose)| purpose);
+    if let Some(tier) = purpose.strip_prefix("end of tier ") {
+        return Step { tier: Some(tier.to_owned()), ..check("end of tier", "no rule matched") };
+    }
+    match purpose {
+        "no rule matched" => check("end", "no policy and no profile allows the packet"),
+        "invalid" => check("connection tracking", "the packet belongs to no known connection"),
+        other => check(other, ""),
+    }
+}
+
+fn check(name: &str, message: &str) -> Step {
+    Step { check: Some(name.to_owned()), message: message.to_owned(), ..Step::default() }
+}

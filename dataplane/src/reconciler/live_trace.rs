@@ -1,0 +1,162 @@
+//! Begins and ends the live trace of this host.
+//!
+//! Its chains are added to the wanted table on the way to the kernel. So they are no drift, and they are never saved.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use appliance_resources::ResourceKey;
+use appliance_resources::live_trace::{Command, DURATION_MAX, FLOWS_MAX, Flow, Recording, Reply};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use crate::live_trace::rules::SWITCH;
+use crate::live_trace::{Enforced, Recorder, add_rules};
+use crate::nft::{Nft, NftError, Ruleset, SetKind};
+use crate::policy::Structure;
+use crate::reconciler::enforcer::Enforcer;
+use crate::rule_renderer::trial_rules;
+
+/// A trace ends if it is not read for this time, so that a member that has failed does not block the next trace.
+const UNREAD_MAX: Duration = Duration::from_secs(30);
+
+/// The running trace, if there is one.
+#[derive(Default)]
+pub(super) struct LiveTrace {
+    running: Option<Running>,
+    /// Whether the kernel must change because a trace has begun or ended.
+    changed: bool,
+}
+
+struct Running {
+    id: u64,
+    flows: Vec<Flow>,
+    ends: Instant,
+    last_read: Instant,
+    /// Receives the reply to the start when the kernel has the rules.
+    starting: Option<mpsc::Sender<Reply>>,
+    recorder: Recorder,
+    enforced: Enforced,
+    /// The stored policy and the trial that `enforced` describes.
+    structures: [Option<Arc<Structure>>; 2],
+}
+
+impl LiveTrace {
+    /// Runs a command. `table` is our table; `None` if the wanted policy is not in force.
+    pub(super) fn on_command(
+        &mut self,
+        id: u64,
+        command: Command,
+        reply: &mpsc::Sender<Reply>,
+        table: Option<&str>,
+    ) {
+        let result = match (command, &mut self.running) {
+            (Command::Start { flows, duration }, None) => match Running::new(id, flows, duration, table) {
+                Ok(running) => {
+                    self.running = Some(Running { starting: Some(reply.clone()), ..running });
+                    self.changed = true;
+                    return;
+                }
+                Err(reason) => Err(reason),
+            },
+            (command, Some(running)) if running.id == id => {
+                running.last_read = Instant::now();
+                let recording = running.recorder.recording().clone();
+                if command == Command::Stop {
+                    (self.running, self.changed) = (None, true);
+                }
+                Ok(recording)
+            }
+            (Command::Start { .. }, Some(_)) => Err("another live trace is running".to_owned()),
+            _ => Err("the trace has ended early".to_owned()),
+        };
+        // An error means that the caller does not wait any more.
+        let _ = reply.try_send(result);
+    }
+
+    /// Reads the events of the kernel, and ends a trace that was not stopped.
+    pub(super) fn read(&mut self) {
+        let Some(running) = &mut self.running else { return };
+        running.recorder.read(&running.enforced);
+        if running.last_read.min(running.ends).elapsed() > UNREAD_MAX {
+            (self.running, self.changed) = (None, true);
+        }
+    }
+
+    pub(super) fn is_changed(&self) -> bool {
+        self.changed
+    }
+
+    /// The wanted table with the chains of the trace.
+    pub(super) fn beside<'a>(&mut self, mut ruleset: Cow<'a, Ruleset>) -> Cow<'a, Ruleset> {
+        self.changed = false;
+        if let Some(running) = &self.running {
+            add_rules(ruleset.to_mut(), &running.flows);
+        }
+        ruleset
+    }
+
+    /// Stores the policy that the kernel has now. `trial` has the objects that the trial changes.
+    pub(super) fn on_enforced(
+        &mut self,
+        revision: u64,
+        stored: &Arc<Structure>,
+        trial: Option<(&Arc<Structure>, &BTreeSet<ResourceKey>)>,
+    ) {
+        let Some(running) = &mut self.running else { return };
+        let structures = [Some(stored.clone()), trial.map(|(structure, _)| structure.clone())];
+        // The revision stays while the rules are the same, so that equal packets are listed once.
+        if structures != running.structures {
+            (running.structures, running.enforced) = (structures, Enforced::new(revision, stored));
+            if let Some((structure, on_trial)) = trial {
+                running.enforced.add(trial_rules::PREFIX, structure, on_trial);
+            }
+        }
+    }
+
+    /// After the kernel has the wanted table: begins the trace, or continues it if another process has deleted the table.
+    pub(super) async fn after_change<N: Nft>(&mut self, enforcer: &mut Enforcer<N>) -> Result<(), NftError> {
+        let Some(running) = &mut self.running else { return Ok(()) };
+        let remaining = running.ends.saturating_duration_since(Instant::now());
+        if (running.starting.is_some() || !enforcer.was_filled(SWITCH)) && !remaining.is_zero() {
+            enforcer.fill(SWITCH, SetKind::Families, trial_rules::all_packets(), remaining).await?;
+        }
+        if let Some(reply) = running.starting.take() {
+            info!("a live trace runs for up to {remaining:.0?}");
+            let _ = reply.try_send(Ok(Recording::default()));
+        }
+        Ok(())
+    }
+
+    /// Ends the trace after an error of the kernel, so that it never keeps policy from being enforced. Returns whether there was one.
+    pub(super) fn end_after(&mut self, error: &NftError) -> bool {
+        let Some(running) = self.running.take() else { return false };
+        warn!("the live trace has ended: {error}");
+        if let Some(reply) = running.starting {
+            let _ = reply.try_send(Err(error.to_string()));
+        }
+        true
+    }
+}
+
+impl Running {
+    fn new(id: u64, flows: Vec<Flow>, duration: Duration, table: Option<&str>) -> Result<Running, String> {
+        let table = table.ok_or("the current policy is not in force")?;
+        if flows.len() > FLOWS_MAX || duration > DURATION_MAX {
+            return Err("the trace is too long, or has too many addresses".to_owned());
+        }
+        Ok(Running {
+            id,
+            flows,
+            ends: Instant::now() + duration,
+            last_read: Instant::now(),
+            starting: None,
+            recorder: Recorder::open(table).map_err(|error| format!("cannot use netlink: {error}"))?,
+            enforced: Enforced::default(),
+            structures: [None, None],
+        })
+    }
+}

@@ -1,0 +1,169 @@
+//! A trace of real packets: what a host is asked, and what it has recorded.
+
+use std::{net::SocketAddr, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Action, Kind, ResourceKey,
+    evaluator::{IcmpMessage, Verdict},
+    stage::Stage,
+    tracer::{Change, Message, Origin},
+};
+
+/// The longest trace.
+pub const DURATION_MAX: Duration = Duration::from_secs(10 * 60);
+
+/// Pairs of addresses in one trace. Each is a rule that all packets of the host meet.
+pub const FLOWS_MAX: usize = 64;
+
+/// What a host does with a trace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Command {
+    /// Begin it.
+    Start {
+        /// The packets to trace.
+        flows: Vec<Flow>,
+        /// After this time, the kernel traces no more packets.
+        duration: Duration,
+    },
+    /// Continue it.
+    Read,
+    /// End it.
+    Stop,
+}
+
+/// The answer to each command: everything since the start, or why the host does not trace.
+pub type Reply = Result<Recording, String>;
+
+/// The header of a packet, or a pattern for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Flow {
+    /// The client. In a pattern, port 0 matches all ports.
+    pub source: SocketAddr,
+    /// The server. The port is 0 for protocols without ports.
+    pub destination: SocketAddr,
+    /// The protocol number.
+    pub protocol: u8,
+    /// The type of an ICMP message.
+    pub icmp_type: Option<u8>,
+}
+
+impl Flow {
+    /// The server, as `to` of a question.
+    pub fn server(&self) -> String {
+        let icmp = self.icmp_type.map(|r#type| IcmpMessage { r#type, code: 0 });
+        let message =
+            Message { protocol: self.protocol, source_port: 0, port: self.destination.port(), icmp };
+        message.server(self.destination.ip())
+    }
+}
+
+/// What one host has seen.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Recording {
+    /// The packets of new connections. Equal ones are listed once.
+    pub packets: Vec<Packet>,
+    /// The number of packets that are not listed because their connection was established.
+    pub established: u64,
+    /// Whether traced packets are missing because a buffer was full.
+    pub incomplete: bool,
+}
+
+/// The way of a packet through one host.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Packet {
+    /// How many packets took this way.
+    pub count: u64,
+    /// The address of the client.
+    pub from: String,
+    /// The server, as `to` of a question.
+    pub to: String,
+    /// The new destination, if the host has translated it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dnat: Option<String>,
+    /// Where the packet arrived.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub interface: Option<String>,
+    /// Where the packet was routed to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub out_interface: Option<String>,
+    /// A revision with the rules that the host enforced.
+    pub revision: u64,
+    /// Whether the packet met the rules of a trial.
+    pub trial: bool,
+    /// `None` if no rule dropped the packet, but it did not reach the last hook.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<Verdict>,
+    /// What the packet met, in this order.
+    pub steps: Vec<Step>,
+}
+
+/// A policy, a check, or a verdict of another table. Fields of [`crate::tracer::Step`] have the same meaning here.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Step {
+    /// The stage, in our table.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stage: Option<String>,
+    /// The other table, for example `ip filter`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub table: Option<String>,
+    /// The endpoint whose policy applies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub endpoint: Option<Object>,
+    /// The tier of the policy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tier: Option<String>,
+    /// The policy or profile.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policy: Option<Object>,
+    /// Whether a trial changes this policy, so that the store does not have its rules.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub trial: bool,
+    /// What the packet met instead of a policy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub check: Option<String>,
+    /// The rule that matched. The first one is 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rule: Option<usize>,
+    /// What happened to the packet. `None` if nothing matched.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub action: Option<Action>,
+    /// An explanation, or the comment of a rule in another table.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub message: String,
+    /// The last change of the rule.
+    #[serde(flatten)]
+    pub change: Option<Change>,
+}
+
+impl Step {
+    /// The stored rule that matched.
+    pub fn origin(&self) -> Option<Origin> {
+        let Object { kind, namespace, name } = self.policy.clone().filter(|_| !self.trial)?;
+        let kind = Kind::ALL.iter().copied().find(|known| known.name() == kind)?;
+        let stage = Stage::ALL.into_iter().find(|stage| self.stage.as_deref() == Some(stage.info().name))?;
+        let rule = (stage.info().direction(), self.rule?.checked_sub(1)?);
+        Some(Origin { key: ResourceKey { kind, namespace, name }, rule: Some(rule) })
+    }
+}
+
+/// An object by its kind and name. A host with a newer version can name a kind that this one does not know.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Object {
+    kind: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    namespace: Option<String>,
+    name: String,
+}
+
+impl From<&ResourceKey> for Object {
+    fn from(key: &ResourceKey) -> Object {
+        Object { kind: key.kind.name().to_owned(), namespace: key.namespace.clone(), name: key.name.clone() }
+    }
+}
