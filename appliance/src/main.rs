@@ -18,6 +18,7 @@ mod faults;
 #[cfg(fuzzing)]
 mod fuzz;
 mod join;
+mod live_trace;
 mod members;
 mod node;
 mod pki;

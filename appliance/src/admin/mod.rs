@@ -9,6 +9,7 @@ mod feature_level;
 #[cfg(test)]
 mod join_tests;
 mod lifetime;
+mod live_trace;
 mod members;
 mod ping;
 mod recovery;
@@ -91,6 +92,7 @@ pub(crate) async fn respond<B: RequestBody>(
         ClusterTarget::TransferLeadership => members::transfer(api, call, &body).await,
         ClusterTarget::RaiseFeatureLevel => feature_level::raise(api, call, &body).await,
         ClusterTarget::Ping => ping::ping(api, call, &body).await,
+        ClusterTarget::LiveTrace => live_trace::pass_on(api, &body).await,
         ClusterTarget::Recover => recovery::recover(api, call, &body).await,
         ClusterTarget::Reseed => recovery::reseed(api, call),
         ClusterTarget::Snapshot => snapshot_download::get(api, call).await,

@@ -33,6 +33,8 @@ pub(crate) enum ClusterTarget {
     RaiseFeatureLevel,
     /// Ask every node to answer.
     Ping,
+    /// Pass on a command for a live trace.
+    LiveTrace,
     Snapshot,
     Authority,
     RotateAuthority,
@@ -53,6 +55,8 @@ pub(crate) enum Access {
     Anyone,
     /// Any role.
     Reader,
+    /// Another node, which has checked the role of its own client.
+    Node,
     Admin,
 }
 
@@ -63,6 +67,7 @@ impl ClusterTarget {
             ClusterTarget::Status | ClusterTarget::Hosts | ClusterTarget::Addresses | ClusterTarget::Ping => {
                 Access::Reader
             }
+            ClusterTarget::LiveTrace => Access::Node,
             _ => Access::Admin,
         }
     }
@@ -93,7 +98,10 @@ pub(crate) fn allows(identity: &Identity, target: &ClusterTarget) -> bool {
     };
     matches!(
         (target.access(), role),
-        (Access::Anyone, _) | (Access::Reader, Some(_)) | (Access::Admin, Some(Role::Admin))
+        (Access::Anyone, _)
+            | (Access::Reader, Some(_))
+            | (Access::Node, Some(Role::Node(_)))
+            | (Access::Admin, Some(Role::Admin))
     )
 }
 
@@ -124,6 +132,7 @@ pub(crate) fn parse(method: &Method, rest: &str) -> Result<ClusterTarget, RouteE
         ["leader"] => only("POST", TransferLeadership),
         ["feature-level"] => only("POST", RaiseFeatureLevel),
         ["ping"] => only("POST", Ping),
+        ["live-trace"] => only("POST", LiveTrace),
         ["snapshot"] => only("GET", Snapshot),
         ["ca"] => only("GET", Authority),
         ["ca", "rotate"] => only("POST", RotateAuthority),

@@ -23,6 +23,7 @@ use crate::config::Config;
 use crate::data_dir::{DataDir, layout};
 use crate::enforce::status_writer::{Refusals, StatusWriter};
 use crate::enforce::syncer::{SyncError, Syncer};
+use crate::live_trace::local::LocalTracer;
 use crate::members::node_reports::NodeReports;
 
 /// Messages between the syncer and the reconciler. Each message is a batch.
@@ -64,6 +65,7 @@ pub(crate) struct EnforcerContext<'a> {
     /// Whether this member was removed from its cluster, so that its own copy of the policy is the newest it can get.
     pub(crate) removed: bool,
     pub(crate) reports: &'a NodeReports,
+    pub(crate) tracer: &'a LocalTracer,
 }
 
 /// The running tasks.
@@ -231,6 +233,7 @@ fn start_tasks(
     refusals: watch::Sender<Refusals>,
 ) -> Tasks {
     let (inputs, incoming) = mpsc::channel(INPUTS_MAX);
+    context.tracer.connect(&inputs);
     let shutdown = CancellationToken::new();
     let options = Options {
         nft: context.config.nft.clone(),

@@ -27,6 +27,7 @@ use crate::config::Config;
 use crate::data_dir::node_identity::NodeIdentity;
 use crate::data_dir::{DataDir, layout};
 use crate::faults;
+use crate::live_trace::local::LocalTracer;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::node_reports::{self, NodeReports};
 use crate::members::own_addresses::OwnAddresses;
@@ -142,6 +143,7 @@ pub(crate) struct Member {
     /// Reads the state that this member has applied.
     pub(crate) reader: Reader,
     pub(crate) directory: PeerDirectory,
+    pub(crate) tracer: LocalTracer,
     local: LocalMember,
     /// `None` for a removed member.
     transport: Option<TransportHandle>,
@@ -209,12 +211,13 @@ impl Member {
             )
         });
         let peers = directory.published.peers.subscribe();
+        let tracer = LocalTracer::new(&identity.node_name);
         let tasks = vec![
-            tokio::spawn(questions::run(asked)),
+            tokio::spawn(questions::run(asked, tracer.clone())),
             tokio::spawn(reports.run(receiver, reader.clone(), peers, raft.roles())),
             tokio::spawn(publish_group(raft.clone(), directory.published.group.clone())),
         ];
-        Ok(Member { raft, reader, local, directory, transport, tasks })
+        Ok(Member { raft, reader, local, directory, tracer, transport, tasks })
     }
 
     /// Starts the tasks that write to the cluster's records. A removed member cannot write.

@@ -137,6 +137,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         always_open: member.directory.published.always_open.subscribe(),
         removed: identity.removed,
         reports: &cluster.reports,
+        tracer: &member.tracer,
     };
     last_ruleset.release().await;
     let enforcer = Enforcer::start(&context, &registry);

@@ -29,11 +29,16 @@ impl<'a> Changes<'a> {
     /// Adds the change to each step that has an object. Objects of the request have none.
     pub(super) fn add_to(&mut self, answer: &mut Answer) -> Result<(), Fatal> {
         for step in answer.halves.iter_mut().flat_map(|half| &mut half.steps) {
-            if let Some(revision) = step.origin.as_ref().map(|origin| self.revision(origin)).transpose()? {
-                step.change = revision.map(|revision| self.change(revision)).transpose()?.flatten();
+            if let Some(origin) = &step.origin {
+                step.change = self.of(origin)?;
             }
         }
         Ok(())
+    }
+
+    /// The last change of an object or of its rule.
+    pub(super) fn of(&mut self, origin: &Origin) -> Result<Option<Change>, Fatal> {
+        self.revision(origin)?.map_or(Ok(None), |revision| self.change(revision))
     }
 
     fn revision(&self, origin: &Origin) -> Result<Option<Revision>, Fatal> {

@@ -10,6 +10,7 @@
 
 mod cache;
 mod changes;
+mod live;
 mod state;
 
 use std::net::SocketAddr;
@@ -56,6 +57,12 @@ struct Spec {
     /// The new destination, if a host translates it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     dnat: Option<SocketAddr>,
+    /// Trace real packets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    live: bool,
+    /// For how long. Without it, the first packet ends the trace.
+    #[serde(default, rename = "for", skip_serializing_if = "Option::is_none")]
+    duration: Option<String>,
     /// The state at this revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     revision: Option<u64>,
@@ -83,6 +90,9 @@ pub(super) fn authorise(call: &Call<'_>) -> Result<(), ApiError> {
 pub(super) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let mut spec = read_spec(call, body)?;
     let question = question(&spec).map_err(|error| Status::bad_request(format!("spec.{error}")))?;
+    if spec.live || spec.duration.is_some() {
+        return created(&spec, &live::trace(api, call, &spec, &question).await?);
+    }
     let objects = objects(std::mem::take(&mut spec.objects))?;
     let busy = || Status::unavailable("too many traces at this node", RETRY_SECONDS);
     let waiting = WAITING.try_acquire().map_err(|_| busy())?;
@@ -92,6 +102,10 @@ pub(super) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let reader = api.registry.reader().clone();
     let answer = tokio::task::spawn_blocking(move || answer(&reader, &prepared, &question)).await;
     let status = answer.map_err(Status::internal)??;
+    created(&spec, &status)
+}
+
+fn created(spec: &Spec, status: &impl Serialize) -> Answer {
     Ok(respond::json(
         StatusCode::CREATED,
         &json!({"kind": "Trace", "apiVersion": "appliance/v1", "metadata": {"creationTimestamp": null},
