@@ -51,6 +51,7 @@ mod policy_cases;
 mod policy_endpoints;
 mod policy_interfaces;
 mod policy_last_ruleset;
+mod policy_live_trace;
 mod policy_pre_dnat;
 mod policy_routed;
 mod policy_rules;

@@ -227,6 +227,7 @@ pub(crate) enum Command {
         # Why can this client not connect?\n  appliance ctl trace --from 10.0.0.5 --to host1:443/tcp\n\n  \
         # What would change with these manifests?\n  appliance ctl trace --from host2 --to host1:443/tcp -f policies/\n\n  \
         # Was it allowed two hours ago?\n  appliance ctl trace --from 10.0.0.5 --to host1/icmp:8 --at 2h\n\n\
+        # What happens to the real packets, also in other nftables tables?\n  appliance ctl trace --from 10.0.0.5 --to host1:443/tcp --live\n\n\
         PEER is an address, a host or a HostEndpoint. If a host and an endpoint have the same name: node/NAME or hep/NAME.\n\
         The objects of -f replace the stored ones only for this answer. No packet is sent.")]
     Trace(Trace),

@@ -99,6 +99,12 @@ pub(crate) struct Trace {
     /// The new destination, if a host translates it
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub(crate) dnat: Option<SocketAddr>,
+    /// Wait up to a minute for a real packet, and show the rules that it meets in the kernel; needs the role admin
+    #[arg(long, conflicts_with_all = ["at", "filename", "interface", "out_interface"])]
+    pub(crate) live: bool,
+    /// With --live: trace all new connections for this time, at most 10m
+    #[arg(long = "for", value_name = "DURATION", requires = "live")]
+    pub(crate) duration: Option<String>,
     /// Use the policy of a revision or time, such as 4711, 2026-12-24T18:00:00Z or 2h (two hours ago)
     #[arg(long, value_name = "REVISION")]
     pub(crate) at: Option<String>,

@@ -53,6 +53,8 @@ pub(crate) struct Client {
     transport: Transport,
     options: ClientOptions,
     session: Option<String>,
+    /// Time limit for the head of a response.
+    response_timeout: Duration,
     warnings: Warnings,
     progress: Progress,
     /// The number of the server that is asked next.
@@ -93,6 +95,7 @@ impl Client {
             transport,
             options,
             session: None,
+            response_timeout: RESPONSE_TIMEOUT,
             warnings: console.warnings(),
             progress: console.progress(),
             server: AtomicUsize::new(0),
@@ -149,6 +152,11 @@ impl Client {
     /// Whether this client uses the Unix socket of the local node.
     pub(crate) fn is_local(&self) -> bool {
         matches!(self.transport, Transport::Socket(_))
+    }
+
+    /// Waits longer for each response, for requests that take this time on purpose.
+    pub(crate) fn extend_timeout(&mut self, time: Duration) {
+        self.response_timeout += time;
     }
 
     /// Tells the node about the SSH session of the operator.
@@ -326,7 +334,7 @@ impl Client {
         outgoing: &OutgoingRequest<'_>,
     ) -> Result<Response<Incoming>, ClientError> {
         let request = self.build(outgoing)?;
-        match tokio::time::timeout(RESPONSE_TIMEOUT, sender.send_request(request)).await {
+        match tokio::time::timeout(self.response_timeout, sender.send_request(request)).await {
             Ok(Ok(response)) => {
                 self.warnings.add(warnings::of(response.headers()));
                 if self.options.checks_version {
@@ -344,7 +352,7 @@ impl Client {
             }),
             Err(_) => Err(connection_error(
                 &outgoing.method,
-                format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()),
+                format!("no response within {} s", self.response_timeout.as_secs()),
             )),
         }
     }

@@ -1,5 +1,7 @@
-//! `trace`: whether a client can connect to a server, and which rule decides. The node answers from its copy of the policy.
+//! `trace`: whether a client can connect to a server, and which rule decides. The node answers from its copy of the policy, or
+//! with `--live` from real packets.
 
+use appliance_resources::live_trace::DURATION_MAX;
 use appliance_resources::yaml;
 use serde_json::{Value, json};
 use time::format_description::well_known::Rfc3339;
@@ -9,16 +11,22 @@ use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest;
-use crate::output::{json as json_text, trace};
+use crate::output::{json as json_text, live_trace, trace};
 use crate::past;
 
 const PATH: &str = "/apis/appliance/v1/traces";
 
 pub(super) async fn run(args: &Trace, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let request = json!({"kind": "Trace", "apiVersion": "appliance/v1", "spec": spec(args, env)?});
-    let answer = env.client()?.create(PATH, &request).await.map_err(|error| explain(&error))?;
+    let mut client = env.client()?;
+    if args.live {
+        client.extend_timeout(DURATION_MAX);
+        env.console.err("Waiting for new connections. Connect now.\n");
+    }
+    let answer = client.create(PATH, &request).await.map_err(|error| explain(&error))?;
     let status = &answer["status"];
     env.console.out(&match args.output {
+        TraceFormat::Text if args.live => live_trace::render(status),
         TraceFormat::Text => trace::render(status),
         TraceFormat::Json => json_text::render(status),
         TraceFormat::Yaml => yaml::write(status),
@@ -33,6 +41,10 @@ pub(super) async fn run(args: &Trace, env: &mut Environment) -> Result<ExitStatu
 fn spec(args: &Trace, env: &mut Environment) -> Result<Value, CommandError> {
     let mut spec = json!({"from": args.from, "to": args.to, "interface": args.interface,
         "outInterface": args.out_interface, "via": args.via, "dnat": args.dnat});
+    if args.live {
+        spec["live"] = true.into();
+        spec["for"] = json!(args.duration);
+    }
     if let Some(at) = &args.at {
         match at.parse::<u64>() {
             Ok(revision) => spec["revision"] = revision.into(),

@@ -9,6 +9,7 @@ pub(crate) mod columns;
 mod go_float;
 pub(crate) mod go_template;
 pub(crate) mod json;
+pub(crate) mod live_trace;
 pub(crate) mod summary;
 pub(crate) mod table;
 pub(crate) mod trace;

@@ -65,7 +65,7 @@ fn endpoint(half: &Value) -> Vec<String> {
     std::iter::once(title).chain(aligned(&rows)).collect()
 }
 
-fn step(step: &Value) -> [String; 3] {
+pub(super) fn step(step: &Value) -> [String; 3] {
     let action = step["action"].as_str().unwrap_or("no match").to_string();
     let message = text(step, "/message");
     let detail = match (step["rule"].is_number(), step["revision"].as_u64()) {
@@ -100,13 +100,13 @@ fn change(step: &Value) -> String {
     format!("revision {}, {}, {date}{reason}", step["revision"], text(step, "/author"))
 }
 
-fn full_name(object: &Value) -> String {
+pub(super) fn full_name(object: &Value) -> String {
     let namespace = object["namespace"].as_str().map(|namespace| format!("{namespace}/"));
     namespace.unwrap_or_default() + &text(object, "/name")
 }
 
 /// Indented lines with columns.
-fn aligned<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> Vec<String> {
+pub(super) fn aligned<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> Vec<String> {
     let width =
         |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or_default() + GAP;
     let widths: Vec<usize> = (0..COLUMNS).map(width).collect();
