@@ -28,6 +28,7 @@ pub mod connections;
 pub mod disarm;
 pub mod filtered_endpoints;
 pub mod interfaces;
+pub mod live_trace;
 pub mod nft;
 pub mod policy;
 pub mod reconciler;

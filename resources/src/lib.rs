@@ -36,6 +36,7 @@ pub mod evaluator;
 pub mod field_error;
 pub mod impact;
 pub mod kinds;
+pub mod live_trace;
 pub mod manifest;
 pub mod meta;
 pub mod node_configuration;

@@ -18,5 +18,5 @@ pub(super) async fn pass_on(api: &Api, body: &Bytes) -> Answer {
     }
     let mut request: AskNodes = decode(body)?;
     request.time_limit = request.time_limit.min(TIMEOUT_MAX);
-    Ok(respond::json(StatusCode::OK, &request.send(api.cluster()).await?))
+    Ok(respond::json(StatusCode::OK, &request.send::<serde_json::Value>(api.cluster()).await?))
 }

@@ -112,10 +112,10 @@ async fn ask_nodes(
     } else if question.encode().len() > QUESTION_BYTES_MAX {
         Err(format!("was not asked, because the change has more than {QUESTION_BYTES_MAX} bytes"))
     } else {
-        Ok(AskNodes { question, nodes: nodes.clone(), time_limit }.send(cluster).await?)
+        Ok(AskNodes { question, nodes: nodes.clone(), time_limit }.send::<Reply>(cluster).await?)
     };
     let reply = |node: &String| -> Reply {
-        let answer = answers.as_ref()?.get(node).and_then(|answer| Reply::deserialize(answer).ok());
+        let answer = answers.as_ref()?.get(node).cloned();
         answer.unwrap_or_else(|| Err(format!("did not answer within {}s", time_limit.as_secs())))
     };
     let mut all = ClusterConnections::default();

@@ -68,7 +68,7 @@ pub(super) fn search(
 }
 
 fn is_denied(evaluator: &Evaluator, kernel: &mut Connections, connection: &Connection) -> io::Result<bool> {
-    if evaluator.evaluate_connection(&kernel.first_packet(connection)?).verdict() == Verdict::Allow {
+    if evaluator.verdict(&kernel.first_packet(connection)?) == Verdict::Allow {
         return Ok(false);
     }
     if connection.is_client_known {

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::member_client::RequestError;
@@ -28,7 +28,10 @@ pub(crate) struct AskNodes {
 
 impl AskNodes {
     /// The answers by node. Nodes that do not answer in time are missing.
-    pub(crate) async fn send(self, cluster: &ClusterHandle) -> Result<BTreeMap<String, Value>, RequestError> {
+    pub(crate) async fn send<Reply: DeserializeOwned>(
+        self,
+        cluster: &ClusterHandle,
+    ) -> Result<BTreeMap<String, Reply>, RequestError> {
         if cluster.records.raft().status().is_replica {
             let body = serde_json::to_vec(&self).unwrap_or_default();
             return cluster.ask_group(&cluster.client_tls(), PATH, &body, self.time_limit * 2).await;

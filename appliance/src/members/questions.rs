@@ -6,6 +6,7 @@ use tokio::sync::mpsc;
 
 use crate::connections::local::LocalConnections;
 use crate::connections::messages::Search;
+use crate::live_trace::local::{LocalTracer, TraceRequest};
 
 /// Questions that may wait.
 pub(crate) const WAITING_MAX: usize = 64;
@@ -18,6 +19,8 @@ pub(crate) enum Question {
     Ping,
     /// Which open connections does the policy deny?
     Connections(Search),
+    /// A command for a live trace. Only the nodes that it names answer.
+    LiveTrace(TraceRequest),
 }
 
 impl Question {
@@ -28,11 +31,16 @@ impl Question {
 }
 
 /// Answers questions until the node stops. A question of a newer version gets no answer.
-pub(crate) async fn run(mut questions: mpsc::Receiver<NodeQuestion>, connections: LocalConnections) {
+pub(crate) async fn run(
+    mut questions: mpsc::Receiver<NodeQuestion>,
+    connections: LocalConnections,
+    tracer: LocalTracer,
+) {
     while let Some(NodeQuestion { content, answer }) = questions.recv().await {
         match serde_json::from_slice(&content) {
             Ok(Question::Ping) => answer(Vec::new()),
             Ok(Question::Connections(search)) => connections.answer(search, answer),
+            Ok(Question::LiveTrace(request)) => tracer.answer(request, answer),
             Err(error) => tracing::debug!("this version does not know a question: {error}"),
         }
     }

@@ -29,6 +29,7 @@ use crate::enforce::address_reporter;
 use crate::enforce::enforcer::{Enforcer, EnforcerContext};
 use crate::join::client::JoiningNode;
 use crate::join::service::JoinService;
+use crate::live_trace::local::LocalTracer;
 use crate::members::alarms::Alarms;
 use crate::members::author;
 use crate::members::cluster_handle::ClusterHandle;
@@ -132,6 +133,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         started => started?,
     };
     let registry = Registry::new(member.raft.clone(), member.reader.clone());
+    let tracer = LocalTracer::new(&identity.node_name);
     let context = EnforcerContext {
         config: &config,
         data_dir: &data_dir,
@@ -139,6 +141,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         always_open: member.directory.published.always_open.subscribe(),
         removed: identity.removed,
         reports: &cluster.reports,
+        tracer: &tracer,
     };
     last_ruleset.release().await;
     let enforcer = Enforcer::start(&context, &registry);
@@ -150,8 +153,9 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         always_open: context.always_open.clone(),
         report: enforcer.report(),
     };
-    let mut tasks =
-        Vec::from_iter(member.questions.take().map(|asked| tokio::spawn(questions::run(asked, connections))));
+    let mut tasks = Vec::from_iter(
+        member.questions.take().map(|asked| tokio::spawn(questions::run(asked, connections, tracer))),
+    );
     if identity.has_log || identity.joined.is_some() {
         // An existing cluster may have no leader now, and the start does not wait for one.
         tasks.push(tokio::spawn(retry_default_objects(cluster.clone(), registry.clone(), objects)));

@@ -10,6 +10,7 @@ mod go_float;
 pub(crate) mod go_template;
 pub(crate) mod impact;
 pub(crate) mod json;
+pub(crate) mod live_trace;
 pub(crate) mod summary;
 pub(crate) mod table;
 pub(crate) mod test_report;

@@ -88,8 +88,11 @@ fn every_statement() -> Vec<Expr> {
         Expr::ProtocolPortSet { side: Side::Destination, set: "failsafes".into() },
         Expr::NfProtoSet { set: "timed".into() },
         Expr::NoTrack,
+        Expr::TcpSyn,
+        Expr::Trace,
         Expr::MarkSet(0x1000_0000),
         Expr::Dnat,
+        Expr::Severed,
         Expr::ForeignSource,
         Expr::MarkClear(0x1000_0000),
         Expr::Dispatch { side: Side::Source, map: "in".into() },
@@ -135,8 +138,11 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
         Expr::IcmpTypeCode { .. } => "icmp type and code",
         Expr::CtState(_) => "ct state",
         Expr::Dnat => "dnat",
+        Expr::Severed => "severed",
         Expr::ForeignSource => "foreign source",
         Expr::NoTrack => "notrack",
+        Expr::TcpSyn => "tcp syn",
+        Expr::Trace => "trace",
         Expr::MarkSet(_) => "mark set",
         Expr::MarkClear(_) => "mark clear",
         Expr::SetMark { .. } => "set mark",
@@ -149,7 +155,7 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
 }
 
 /// The number of variants above.
-pub(crate) const VARIANTS: usize = 24;
+pub(crate) const VARIANTS: usize = 27;
 
 /// A table with every kind of object.
 pub(crate) fn everything() -> Ruleset {

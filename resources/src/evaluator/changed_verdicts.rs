@@ -183,8 +183,7 @@ impl Search<'_> {
             return Found::new();
         }
         let packet = cell.first_packet(&self.path);
-        let [before, after] =
-            [self.before, self.after].map(|host| host.evaluate_connection(&packet).verdict());
+        let [before, after] = [self.before, self.after].map(|host| host.verdict(&packet));
         (before != after).then(|| (after, Area::all(cell.is_ipv4))).into_iter().collect()
     }
 

@@ -42,6 +42,7 @@ pub(crate) use self::{
     difference::Difference,
     objects::{AllLabels, Objects},
     packet::WITH_PORTS,
+    trace::Steps,
 };
 use self::{
     endpoint::Endpoint,
@@ -95,7 +96,16 @@ impl Evaluator {
     /// The answer to a tracked packet belongs to an established connection. If an untracked policy accepted the packet,
     /// connection tracking does not know the connection, and the answer needs rules of its own.
     pub fn evaluate_connection(&self, first: &Packet) -> ConnectionEvaluation<'_> {
-        let request = self.evaluate(first);
+        self.connection(first, Steps::Recorded)
+    }
+
+    /// Only the verdict of [`Evaluator::evaluate_connection`].
+    pub fn verdict(&self, first: &Packet) -> Verdict {
+        self.connection(first, Steps::Omitted).verdict()
+    }
+
+    pub(crate) fn connection(&self, first: &Packet, steps: Steps) -> ConnectionEvaluation<'_> {
+        let request = self.packet(first.clone(), steps);
         let is_tracked = !request.skips_tracking && first.connection != ConnectionState::Untracked;
         let state = match is_tracked {
             true => ConnectionState::Established,
@@ -104,7 +114,7 @@ impl Evaluator {
             false => ConnectionState::New,
         };
         let reply = match request.verdict {
-            Verdict::Allow => request.packet.reply(state).map(|reply| self.evaluate(&reply)),
+            Verdict::Allow => request.packet.reply(state).map(|reply| self.packet(reply, steps)),
             Verdict::Deny => None,
         };
         ConnectionEvaluation { request, reply }

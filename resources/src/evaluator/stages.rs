@@ -4,7 +4,7 @@ use super::{
     Evaluator,
     endpoint::Endpoint,
     packet::{ConnectionState, Packet, Path, TCP, UNPOLICED},
-    trace::{Evaluation, Reason, StageTrace, Verdict},
+    trace::{Evaluation, Reason, StageTrace, Steps, Verdict},
     visit::Visit,
 };
 use crate::stage::{AnyInterface, EndpointKind, InterfaceSide, OnAllow, PacketClass, Stage, StageInfo};
@@ -21,7 +21,11 @@ enum At<'a> {
 impl Evaluator {
     /// Leads a packet through the host.
     pub fn evaluate(&self, packet: &Packet) -> Evaluation<'_> {
-        let (packet, verdict) = (packet.clone(), Verdict::Allow);
+        self.packet(packet.clone(), Steps::Recorded)
+    }
+
+    pub(super) fn packet(&self, packet: Packet, steps: Steps) -> Evaluation<'_> {
+        let verdict = Verdict::Allow;
         let mut evaluation = Evaluation { packet, verdict, skips_tracking: false, stages: Vec::new() };
         if evaluation.packet.source.is_ipv6() && !self.settings.applies_to_ipv6 {
             return evaluation;
@@ -40,7 +44,7 @@ impl Evaluator {
                 if is_accepted && !self.is_closed(stage, &info, &evaluation.packet) {
                     continue;
                 }
-                let Some(trace) = self.stage(stage, &info, &evaluation.packet) else { continue };
+                let Some(trace) = self.stage(stage, &info, &evaluation.packet, steps) else { continue };
                 let is_allowed = (trace.verdict, trace.reason) == (Verdict::Allow, Reason::Rule);
                 evaluation.verdict = trace.verdict;
                 evaluation.stages.push(trace);
@@ -87,7 +91,13 @@ impl Evaluator {
     }
 
     /// Evaluates one stage. `None` if the stage does not exist for this packet.
-    fn stage(&self, stage: Stage, info: &StageInfo, packet: &Packet) -> Option<StageTrace<'_>> {
+    fn stage(
+        &self,
+        stage: Stage,
+        info: &StageInfo,
+        packet: &Packet,
+        wanted: Steps,
+    ) -> Option<StageTrace<'_>> {
         let interface = match &packet.leaves_untranslated {
             Some(interface) if stage == Stage::UntrackedEgress => interface,
             _ => packet.path.interface(info.interface).filter(|name| *name != UNPOLICED)?,
@@ -102,9 +112,9 @@ impl Evaluator {
             }
             At::UnknownWorkload => (None, (Verdict::Deny, Reason::UnknownWorkload)),
             At::Endpoint(endpoint) => {
-                let mut visit = Visit::new(self, endpoint, stage, info, packet);
+                let mut visit = Visit::new(self, endpoint, stage, info, packet, wanted);
                 let decision = visit.decide();
-                steps = visit.steps;
+                steps = visit.steps.unwrap_or_default();
                 (Some(&endpoint.key), decision)
             }
         };

@@ -2,19 +2,15 @@
 
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
-
 use super::packet::Packet;
+pub use crate::rule::verdict::Verdict;
 use crate::{Action, ResourceKey, TierAction, stage::Stage};
 
-/// What happens to a packet.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Verdict {
-    /// It reaches its destination.
-    Allow,
-    /// It is dropped.
-    #[default]
-    Deny,
+/// Whether an evaluation has its [`Step`]s. It is faster without them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Steps {
+    Recorded,
+    Omitted,
 }
 
 /// The verdict for a packet, and all stages that it met.

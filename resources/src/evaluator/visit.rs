@@ -9,7 +9,7 @@ use super::{
     packet::{ConnectionState, IP_IN_IP, Packet, TCP, UDP},
     policies::{Profile, Rules},
     rule::Seen,
-    trace::{Reason, RuleResult, Step, Verdict},
+    trace::{Reason, RuleResult, Step, Steps, Verdict},
 };
 use crate::{
     Action, TierAction,
@@ -21,8 +21,8 @@ const NEIGHBOUR_DISCOVERY: &[u8] = &[133, 134, 135, 136];
 
 /// A packet at an endpoint.
 pub(super) struct Visit<'a, 'p> {
-    /// The rules that were compared with the packet.
-    pub(super) steps: Vec<Step<'a>>,
+    /// The rules that were compared with the packet, if they are recorded.
+    pub(super) steps: Option<Vec<Step<'a>>>,
     evaluator: &'a Evaluator,
     endpoint: &'a Endpoint,
     stage: Stage,
@@ -41,9 +41,18 @@ impl<'a, 'p> Visit<'a, 'p> {
         stage: Stage,
         info: &'p StageInfo,
         packet: &'p Packet,
+        steps: Steps,
     ) -> Visit<'a, 'p> {
         let seen = Seen::new(packet, info);
-        Visit { steps: Vec::new(), evaluator, endpoint, stage, info, packet, seen }
+        Visit {
+            steps: (steps == Steps::Recorded).then(Vec::new),
+            evaluator,
+            endpoint,
+            stage,
+            info,
+            packet,
+            seen,
+        }
     }
 
     pub(super) fn decide(&mut self) -> Decision<'a> {
@@ -176,16 +185,22 @@ impl<'a, 'p> Visit<'a, 'p> {
     fn rules(&mut self, tier: Option<&'a str>, rules: &'a Rules) -> Option<Action> {
         let (policy, list) = (&rules.key, rules.of(self.info.direction()));
         if list.is_empty() {
-            self.steps.push(Step { tier, policy, rule: None });
+            self.record(Step { tier, policy, rule: None });
         }
         for (index, rule) in list.iter().enumerate() {
             let (action, mismatch) = (rule.action, rule.mismatch(&self.seen));
-            self.steps.push(Step { tier, policy, rule: Some(RuleResult { index, action, mismatch }) });
+            self.record(Step { tier, policy, rule: Some(RuleResult { index, action, mismatch }) });
             if mismatch.is_none() && action != Action::Log {
                 return Some(action);
             }
         }
         None
+    }
+
+    fn record(&mut self, step: Step<'a>) {
+        if let Some(steps) = &mut self.steps {
+            steps.push(step);
+        }
     }
 }
 

@@ -9,8 +9,7 @@ use super::{
     kind,
 };
 use crate::{
-    evaluator::Verdict,
-    rule::protocol::ProtocolName,
+    rule::{protocol::ProtocolName, verdict::Verdict},
     schema::{FieldType, Missing, Shape, object},
     validate::{Checker, is_net, name},
 };

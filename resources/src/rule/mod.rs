@@ -16,6 +16,7 @@ use crate::{
 pub mod cidr;
 pub mod port;
 pub mod protocol;
+pub(crate) mod verdict;
 
 /// What a rule does with a matching packet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

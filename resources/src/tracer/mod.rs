@@ -11,6 +11,7 @@
 
 mod answer;
 mod comparison;
+mod places;
 mod question;
 mod route;
 mod topology;
@@ -23,6 +24,7 @@ use std::{collections::BTreeMap, net::IpAddr, sync::OnceLock};
 pub(crate) use self::comparison::Comparison;
 pub use self::{
     answer::{Answer, Change, Choice, Half, Origin, Reference, Step},
+    places::Places,
     question::{Message, Peer, Question, QuestionError},
     topology::Member,
 };
@@ -32,7 +34,7 @@ use self::{
 };
 use crate::{
     AnyResource, HostEndpoint, Kind, ReportedAddresses, ResourceKey,
-    evaluator::{Changes, ClusterPolicy, Evaluation, Evaluator, Host, Objects, StageTrace, Verdict},
+    evaluator::{Changes, ClusterPolicy, Evaluation, Evaluator, Host, Objects, StageTrace, Steps, Verdict},
     kinds::host_endpoint::ANY_INTERFACE,
 };
 
@@ -80,19 +82,19 @@ impl Tracer {
 
     /// Answers a question. The error names the field that cannot be understood.
     pub fn answer(&self, question: &Question) -> Result<Answer, QuestionError> {
-        Ok(self.combine(question, &self.routes(question)?))
+        Ok(self.combine(question, &self.routes(question, Steps::Recorded)?))
     }
 
     /// The verdict alone, which is faster. `None` if the ways that the packet can take have different verdicts.
     pub fn verdict(&self, question: &Question) -> Result<Option<Verdict>, QuestionError> {
-        let routes = self.routes(question)?;
+        let routes = self.routes(question, Steps::Omitted)?;
         let mut verdicts = routes.iter().map(Route::verdict);
         let first = verdicts.next();
         Ok(first.filter(|first| verdicts.all(|verdict| verdict == *first)))
     }
 
     /// All ways that the packet can take: at least one.
-    fn routes(&self, question: &Question) -> Result<Vec<Route<'_>>, QuestionError> {
+    fn routes(&self, question: &Question, steps: Steps) -> Result<Vec<Route<'_>>, QuestionError> {
         self.check_names(question)?;
         let clients = self.ends("from", &question.from, question)?;
         let servers = self.ends("to", &question.to, question)?;
@@ -101,7 +103,7 @@ impl Tracer {
         let pairs = clients.iter().flat_map(|client| servers.iter().map(|server| (*client, *server)));
         let mut routes = Vec::new();
         for (client, server) in pairs.filter(has_same_version) {
-            Search::run(self, question, client, server, &mut routes).map_err(|TooMany| {
+            Search::run(self, question, steps, client, server, &mut routes).map_err(|TooMany| {
                 let reason =
                     "there are too many ways; write addresses, interface and outInterface".to_owned();
                 QuestionError { field: "to", reason }

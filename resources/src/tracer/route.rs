@@ -10,7 +10,7 @@ use super::{
     topology::{Site, Topology},
 };
 use crate::{
-    evaluator::{ConnectionEvaluation, Packet, Path, Verdict},
+    evaluator::{ConnectionEvaluation, Packet, Path, Steps, Verdict},
     kinds::host_endpoint::ANY_INTERFACE,
     stage::InterfaceSide,
 };
@@ -62,6 +62,7 @@ enum Entry<'t> {
 pub(super) struct Search<'t, 'q> {
     tracer: &'t Tracer,
     question: &'q Question,
+    steps: Steps,
     from: End<'t>,
     to: End<'t>,
     /// The host that translates the destination.
@@ -75,6 +76,7 @@ impl<'t, 'q> Search<'t, 'q> {
     pub(super) fn run(
         tracer: &'t Tracer,
         question: &'q Question,
+        steps: Steps,
         from: End<'t>,
         to: End<'t>,
         routes: &'q mut Vec<Route<'t>>,
@@ -85,7 +87,7 @@ impl<'t, 'q> Search<'t, 'q> {
             from.site.map(|site| site.node.as_str()),
         ];
         let translator = hosts.into_iter().flatten().next().filter(|_| question.translated_to.is_some());
-        let mut search = Search { tracer, question, from, to, translator, hops: Vec::new(), routes };
+        let mut search = Search { tracer, question, steps, from, to, translator, hops: Vec::new(), routes };
         let destination = SocketAddr::new(to.address, question.message.port);
         match from.site {
             Some(Site { node, interface: Some(interface), is_workload: true, .. }) => {
@@ -132,7 +134,7 @@ impl<'t, 'q> Search<'t, 'q> {
         for path in self.paths(node, entry, destination, last) {
             let first = self.question.message.first_packet(path.clone(), self.from.address, destination);
             let packet = Packet { translated_to, ..first };
-            let evaluation = evaluator.evaluate_connection(&packet);
+            let evaluation = evaluator.connection(&packet, self.steps);
             // An untracked packet keeps its destination.
             let packet = &evaluation.request.packet;
             let last = packet.translated_to.unwrap_or(packet.destination);

@@ -5,9 +5,10 @@
 //! ```
 //!
 //! [`state`] finds the policy that the question is about, `appliance_resources::tracer` answers, and [`changes`] finds the author
-//! of each rule.
+//! of each rule. With [`live`], the hosts trace real packets instead.
 
 mod changes;
+mod live;
 mod state;
 
 use std::net::SocketAddr;
@@ -44,6 +45,12 @@ struct Spec {
     /// The new destination, if a host translates it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     dnat: Option<SocketAddr>,
+    /// Trace real packets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    live: bool,
+    /// For how long. Without it, the first packet ends the trace.
+    #[serde(default, rename = "for", skip_serializing_if = "Option::is_none")]
+    duration: Option<String>,
     /// The state at this revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     revision: Option<u64>,
@@ -51,7 +58,7 @@ struct Spec {
     #[serde(default, skip_serializing_if = "Option::is_none", with = "time::serde::rfc3339::option")]
     time: Option<time::OffsetDateTime>,
     /// Objects that replace the stored ones.
-    #[serde(default, skip_serializing)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     objects: Vec<Value>,
     /// The state with the open trial.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -68,6 +75,9 @@ struct TraceStatus {
 pub(super) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let spec: Spec = queries::read_spec(call, KIND, body)?;
     let question = question(&spec).map_err(|error| Status::bad_request(format!("spec.{error}")))?;
+    if spec.live || spec.duration.is_some() {
+        return queries::created(KIND, &spec, &live::trace(api, call, &spec, &question).await?);
+    }
     let _permit = queries::permit().await?;
     let prepared = prepare(api, &spec).await?;
     let reader = api.registry.reader().clone();
@@ -83,7 +93,7 @@ pub(super) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
             }
         });
     }
-    queries::created(KIND, &spec, &status)
+    queries::created(KIND, &Spec { objects: Vec::new(), ..spec }, &status)
 }
 
 fn question(spec: &Spec) -> Result<Question, QuestionError> {
