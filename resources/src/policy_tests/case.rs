@@ -122,9 +122,9 @@ impl<'a> Case<'a> {
 
     /// Connections of a host to itself do not count, because they use no interface to the network.
     fn has(&self, Connection { client, server, .. }: Connection) -> bool {
-        let is_internal = client == server
-            || self.tracer.host_of(client).is_some_and(|host| self.tracer.host_of(server) == Some(host));
-        !is_internal && self.clients.addresses.contains(&client) && self.servers.addresses.contains(&server)
+        !self.tracer.is_internal(client, server)
+            && self.clients.addresses.contains(&client)
+            && self.servers.addresses.contains(&server)
     }
 
     fn is_as_expected(&self, connection: Connection) -> bool {

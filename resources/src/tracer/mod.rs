@@ -74,10 +74,12 @@ impl Tracer {
         &self.policy.objects
     }
 
-    /// The host that has an address itself. `None` for an address of a workload, or outside of the cluster.
-    pub(crate) fn host_of(&self, address: IpAddr) -> Option<&str> {
-        let site = self.topology.with_address(address).find(|site| !site.is_workload);
-        site.map(|site| site.node.as_str())
+    /// Whether two addresses belong to the same host, or are the address of one workload.
+    pub(crate) fn is_internal(&self, client: IpAddr, server: IpAddr) -> bool {
+        self.topology.with_address(client).any(|from| {
+            let to = self.topology.site(&from.node, server);
+            to.is_some_and(|to| client == server || !(from.is_workload || to.is_workload))
+        })
     }
 
     /// Answers a question. The error names the field that cannot be understood.

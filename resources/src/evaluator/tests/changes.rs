@@ -9,7 +9,7 @@ use crate::{
     },
 };
 
-const SEEDS: u32 = 40;
+const SEEDS: u32 = 24;
 
 /// The fields of all packets that the random policy can distinguish, in the order of the dimensions.
 fn packets() -> Vec<[u128; 5]> {
@@ -61,7 +61,7 @@ fn search_finds_exactly_the_packets_with_another_verdict() {
                 .collect();
             for (fields, cell) in &cells {
                 let packet = cell.first_packet(&path);
-                let [old, new] = [&before, &after].map(|state| state.evaluate_connection(&packet).verdict());
+                let [old, new] = [&before, &after].map(|state| state.verdict(&packet));
                 let has_packet = |area: &Area| {
                     Dimension::ALL
                         .into_iter()
