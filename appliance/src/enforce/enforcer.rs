@@ -8,6 +8,7 @@
 //! With `--no-enforce` only the status writer runs.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use appliance_dataplane::nft::NftError;
 use appliance_dataplane::saved_ruleset::{self, Restored};
@@ -26,6 +27,7 @@ use crate::enforce::syncer::{SyncError, Syncer};
 use crate::enforce::translator::Refusals;
 use crate::live_trace::local::LocalTracer;
 use crate::members::node_reports::NodeReports;
+use crate::trials::in_force::{self, TrialInForce};
 
 /// Messages between the syncer and the reconciler. Each message is a batch.
 const INPUTS_MAX: usize = 64;
@@ -74,6 +76,8 @@ pub(crate) struct Enforcer {
     tasks: Tasks,
     writer: JoinHandle<()>,
     report: watch::Receiver<NodeReportStatus>,
+    /// The trial that this host enforces.
+    pub(crate) trial: watch::Receiver<Option<Arc<TrialInForce>>>,
 }
 
 /// While this exists, the last ruleset stays in force and changes by others are undone.
@@ -187,14 +191,23 @@ impl Enforcer {
             report_sender.send_replace(switched_off());
             Tasks::Off
         };
+        let (trial_sender, trial) = watch::channel(None);
+        let (counted_sender, counted) = watch::channel(report.borrow().clone());
+        // It ends with the reports.
+        tokio::spawn(in_force::follow(
+            report.clone(),
+            context.always_open.clone(),
+            trial_sender,
+            counted_sender,
+        ));
         let writer = StatusWriter {
             registry: registry.clone(),
             node_name: context.node_name.to_owned(),
-            report: report.clone(),
+            report: counted,
             refusals,
             reports: context.reports.clone(),
         };
-        Enforcer { tasks, writer: tokio::spawn(writer.run()), report }
+        Enforcer { tasks, writer: tokio::spawn(writer.run()), report, trial }
     }
 
     /// The current status of enforcement.

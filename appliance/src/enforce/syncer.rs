@@ -68,7 +68,7 @@ impl Syncer {
         last_enforced: Option<u64>,
         removed: bool,
     ) -> Syncer {
-        let trials = TrialEvents::new(raft.clone(), reader.clone());
+        let trials = TrialEvents::new((raft.clone(), reader.clone()));
         let translator = Translator::default();
         Syncer { raft, reader, inputs, refusals, translator, trials, last_enforced, removed }
     }
@@ -98,7 +98,7 @@ impl Syncer {
     /// Waits until the local store is as new as the leader's commit index. After a crash it can be older than the
     /// ruleset in the kernel, until the log is replayed. Without a leader, and for a removed member, which has none,
     /// the store must be as new as the last enforced revision.
-    async fn wait_until_current(&self) -> Result<(), appliance_storage::Stopped> {
+    async fn wait_until_current(&mut self) -> Result<(), appliance_storage::Stopped> {
         if self.removed {
             self.reader.wait_applied(self.raft.status().commit).await?;
             while !allows_enforcement(self.reader.revision(), self.last_enforced) {
@@ -115,6 +115,7 @@ impl Syncer {
                     "the cluster has no leader; this host enforces its own copy of the policy, at revision {revision}, which \
                      is not older than the last enforced one"
                 );
+                self.trials.on_start_without_leader();
                 return Ok(());
             }
             match self.raft.read_index().await {

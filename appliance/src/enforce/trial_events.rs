@@ -9,18 +9,26 @@ use std::time::Duration;
 use appliance_consensus::{Raft, ReadError};
 use appliance_dataplane::trial::{Trial, TrialChange};
 use appliance_resources::{Kind, ResourceKey, Trial as TrialObject, TrialPhase, TrialSpec};
-use appliance_storage::{Event, Key, Reader, Record};
+use appliance_storage::{Event, Key, Reader, Record, Revision};
 use serde_json::Value;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 
 use crate::enforce::translator;
 
 /// Pause between two requests for the leader's commit index.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 
+/// This node's copy of the store. The simulation of trials has its own.
+pub(super) trait LocalStore: Clone + 'static {
+    fn get(&self, key: &Key) -> Option<Record>;
+    /// Waits until this node has applied what is committed now, and returns its revision. `None` if the node stops.
+    fn wait_until_current(self) -> impl Future<Output = Option<Revision>> + Send;
+}
+
 /// A trial that waits until this node is up to date.
 struct Waiting {
     trial: Trial,
+    created: Revision,
     /// Whether the node is up to date. False if this took longer than the trial.
     caught_up: JoinHandle<bool>,
 }
@@ -31,12 +39,15 @@ impl Drop for Waiting {
     }
 }
 
-pub(super) struct TrialEvents {
-    raft: Raft,
-    reader: Reader,
+pub(super) struct TrialEvents<S = (Raft, Reader)> {
+    store: S,
+    /// Trials up to this revision are skipped.
+    skip_until: Revision,
+    /// The task that finds this revision, after a start without a leader.
+    first_contact: JoinSet<Option<Revision>>,
     waiting: Option<Waiting>,
-    /// The name of the trial that the dataplane has.
-    running: Option<String>,
+    /// The name of the trial that the dataplane has, and the revision that created it.
+    running: Option<(String, Revision)>,
 }
 
 /// Whether a key is that of a trial.
@@ -44,18 +55,28 @@ pub(super) fn is_trial(key: &Key) -> bool {
     key.starts_with(&Key::from(ResourceKey::prefix(Kind::Trial, None)))
 }
 
-impl TrialEvents {
-    pub(super) fn new(raft: Raft, reader: Reader) -> TrialEvents {
-        TrialEvents { raft, reader, waiting: None, running: None }
+impl<S: LocalStore> TrialEvents<S> {
+    pub(super) fn new(store: S) -> TrialEvents<S> {
+        TrialEvents {
+            store,
+            skip_until: Revision::ZERO,
+            first_contact: JoinSet::new(),
+            waiting: None,
+            running: None,
+        }
+    }
+
+    /// Skips all trials until the node has caught up. After a crash, it can receive a trial again that it has enforced before.
+    pub(super) fn on_start_without_leader(&mut self) {
+        self.skip_until = Revision(u64::MAX);
+        self.first_contact.spawn(self.store.clone().wait_until_current());
     }
 
     /// After a list, only the end of the running trial can be found.
     pub(super) fn on_list(&mut self) -> Vec<TrialChange> {
         self.waiting = None;
-        let Some(name) = self.running.clone() else { return Vec::new() };
-        let key = Key::from(ResourceKey::global(Kind::Trial, name.as_str()).path());
-        let record = self.reader.get(&key).ok().flatten();
-        self.on_phase(&name, phase(record.as_ref())).into_iter().collect()
+        let Some((name, created)) = self.running.clone() else { return Vec::new() };
+        self.on_phase(&name, self.stored_phase(&name, created)).into_iter().collect()
     }
 
     /// The ends of trials in these events. A trial that begins in them waits for [`TrialEvents::next_start`].
@@ -74,18 +95,21 @@ impl TrialEvents {
     }
 
     fn on_start(&mut self, record: Option<&Record>) {
-        let trial = match record.map(|record| read(&record.value)) {
-            Some(Ok(trial)) => trial,
-            Some(Err(error)) => {
+        if let Some(Ok(Some(revision))) = self.first_contact.try_join_next() {
+            self.skip_until = revision;
+        }
+        let Some(record) = record.filter(|record| record.create_revision > self.skip_until) else { return };
+        let trial = match read(&record.value) {
+            Ok(trial) => trial,
+            Err(error) => {
                 tracing::warn!("this host cannot try a change, and keeps the stored policy: {error}");
                 return;
             }
-            None => return,
         };
-        let wait = wait_until_current(self.raft.clone(), self.reader.clone());
+        let wait = self.store.clone().wait_until_current();
         let in_time = tokio::time::timeout(trial.duration, wait);
-        let caught_up = tokio::spawn(async { in_time.await.unwrap_or(false) });
-        self.waiting = Some(Waiting { trial, caught_up });
+        let caught_up = tokio::spawn(async { matches!(in_time.await, Ok(Some(_))) });
+        self.waiting = Some(Waiting { trial, created: record.create_revision, caught_up });
     }
 
     /// `None` stands for a deleted trial.
@@ -94,7 +118,7 @@ impl TrialEvents {
             return None;
         }
         self.waiting.take_if(|waiting| waiting.trial.name == name);
-        let name = self.running.take_if(|running| running == name)?;
+        let (name, _) = self.running.take_if(|(running, _)| running == name)?;
         Some(match phase {
             Some(TrialPhase::Confirmed) => TrialChange::Confirmed { name },
             _ => TrialChange::Ended { name },
@@ -109,24 +133,34 @@ impl TrialEvents {
             let Some(waiting) = self.waiting.take() else { continue };
             let trial = waiting.trial.clone();
             // The event about its end may not have been read yet.
-            let key = Key::from(ResourceKey::global(Kind::Trial, trial.name.as_str()).path());
-            let record = self.reader.get(&key).ok().flatten();
-            if caught_up && phase(record.as_ref()) == Some(TrialPhase::Open) {
-                self.running = Some(trial.name.clone());
+            if caught_up && self.stored_phase(&trial.name, waiting.created) == Some(TrialPhase::Open) {
+                self.running = Some((trial.name.clone(), waiting.created));
                 return TrialChange::Started(Box::new(trial));
             }
         }
     }
+
+    /// The phase of a trial in the store. `None` if it was deleted, also if a later trial has its name.
+    fn stored_phase(&self, name: &str, created: Revision) -> Option<TrialPhase> {
+        let record = self.store.get(&Key::from(ResourceKey::global(Kind::Trial, name).path()));
+        phase(record.as_ref().filter(|record| record.create_revision == created))
+    }
 }
 
-/// Waits until this node has applied what is committed now. Returns false if the node stops.
-async fn wait_until_current(raft: Raft, reader: Reader) -> bool {
-    loop {
-        match raft.read_index().await {
-            Ok(index) => return reader.wait_applied(index).await.is_ok(),
-            Err(ReadError::Stopped) => return false,
-            Err(ReadError::NoLeader | ReadError::Busy | ReadError::Removed) => {
-                tokio::time::sleep(CATCH_UP_PAUSE).await;
+impl LocalStore for (Raft, Reader) {
+    fn get(&self, key: &Key) -> Option<Record> {
+        self.1.get(key).ok().flatten()
+    }
+
+    async fn wait_until_current(self) -> Option<Revision> {
+        let (raft, reader) = self;
+        loop {
+            match raft.read_index().await {
+                Ok(index) => return reader.wait_applied(index).await.ok().map(|()| reader.revision()),
+                Err(ReadError::Stopped) => return None,
+                Err(ReadError::NoLeader | ReadError::Busy | ReadError::Removed) => {
+                    tokio::time::sleep(CATCH_UP_PAUSE).await;
+                }
             }
         }
     }
@@ -159,7 +193,6 @@ fn read(value: &[u8]) -> Result<Trial, String> {
 
 #[cfg(test)]
 mod tests {
-    use appliance_storage::Revision;
     use serde_json::json;
 
     use super::*;
@@ -183,14 +216,15 @@ mod tests {
         Arc::new(Event { revision: Revision(3), key, before, after })
     }
 
-    async fn store(api: &Harness, record: Record) {
-        let put = appliance_storage::Op::Put { key: record.key, value: record.value.to_vec() };
+    async fn store(api: &Harness, record: Record) -> Record {
+        let put = appliance_storage::Op::Put { key: record.key.clone(), value: record.value.to_vec() };
         let author = crate::members::author::node("n1", "test");
         api.cluster.records.txn(author, Vec::new(), vec![put]).await.expect("written");
+        api.registry.reader().get(&record.key).expect("read").expect("stored")
     }
 
     fn events(api: &Harness) -> TrialEvents {
-        TrialEvents::new(api.raft.clone(), api.registry.reader().clone())
+        TrialEvents::new((api.raft.clone(), api.registry.reader().clone()))
     }
 
     #[tokio::test]
@@ -202,8 +236,8 @@ mod tests {
             (None, TrialChange::Ended { name: "a".to_owned() }),
         ] {
             let mut events = events(&api);
-            store(&api, record("a", "Open")).await;
-            assert_eq!(events.on_events(&[event(None, Some(record("a", "Open")))]), []);
+            let open = store(&api, record("a", "Open")).await;
+            assert_eq!(events.on_events(&[event(None, Some(open))]), []);
             let TrialChange::Started(trial) = events.next_start().await else { panic!("the trial begins") };
             assert_eq!(trial.put[0].to_value()["spec"]["tier"], "default");
             assert_eq!(trial.delete, [ResourceKey::global(Kind::Tier, "t")]);
@@ -216,7 +250,7 @@ mod tests {
     #[tokio::test]
     async fn trial_that_has_ended_does_not_begin() {
         let api = Harness::start().await;
-        let started = event(None, Some(record("a", "Open")));
+        let started = event(None, Some(store(&api, record("a", "Open")).await));
         let ended = event(Some(record("a", "Open")), Some(record("a", "Aborted")));
         let mut events = events(&api);
         assert_eq!(events.on_events(&[started.clone(), ended]), []);
@@ -232,11 +266,11 @@ mod tests {
     #[tokio::test]
     async fn list_ends_a_trial_but_begins_none() {
         let api = Harness::start().await;
-        store(&api, record("a", "Open")).await;
+        let open = store(&api, record("a", "Open")).await;
         let mut events = events(&api);
         assert_eq!(events.on_list(), []);
         assert!(events.waiting.is_none());
-        events.running = Some("a".to_owned());
+        events.running = Some(("a".to_owned(), open.create_revision));
         assert_eq!(events.on_list(), [], "it is still open");
         store(&api, record("a", "Confirmed")).await;
         assert_eq!(events.on_list(), [TrialChange::Confirmed { name: "a".to_owned() }]);

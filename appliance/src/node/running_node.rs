@@ -5,8 +5,6 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use appliance_consensus::StopReason;
-use appliance_resources::NodeReportStatus;
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -26,7 +24,6 @@ use crate::recovery::reseed;
 use crate::serve::connection::Responder;
 use crate::serve::tls_listener::TlsListener;
 use crate::serve::unix_listener::SocketListener;
-use crate::trials::in_force;
 
 /// When Raft stops, the enforcer may notice the closed store first. Raft reports the reason within this time.
 const RAFT_STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -132,22 +129,20 @@ impl ApiServers {
         network: TlsListener,
         registry: &Registry,
         cluster: ClusterHandle,
-        report: watch::Receiver<NodeReportStatus>,
+        enforcer: &Enforcer,
     ) -> ApiServers {
         let shutdown = CancellationToken::new();
         let load = Arc::new(Load::default());
         let metrics = Metrics::new(Some(NodeGauges {
             raft: registry.raft().clone(),
             reader: registry.reader().clone(),
-            report: report.clone(),
+            report: enforcer.report(),
             load: load.clone(),
             tick: cluster.tick,
             start: SystemTime::now(),
         }));
         let (node_name, tls) = (cluster.node_name.clone(), cluster.keyring.api_tls());
-        let (in_force, trial) = watch::channel(None);
-        // It ends with the reports.
-        tokio::spawn(in_force::follow(report, in_force));
+        let trial = enforcer.trial.clone();
         let options = ApiOptions { node_name, cluster, metrics, load, trial, shutdown: shutdown.clone() };
         let api = Responder::Api(Api::new(registry.clone(), options));
         let socket = tokio::spawn(socket.serve(api.clone(), shutdown.clone()));

@@ -183,7 +183,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     }
 
     let listening = format!("{} and https://{}", socket.path().display(), network.address());
-    let servers = ApiServers::start(socket, network, &registry, cluster.clone(), enforcer.report());
+    let servers = ApiServers::start(socket, network, &registry, cluster.clone(), &enforcer);
     systemd::notify(systemd::READY);
     tracing::info!(
         "node {} serves on {listening}, {:.0?} after its start",

@@ -48,6 +48,10 @@ impl<N: Nft> ControlLoop<N> {
         let ruleset = self.live_trace.beside(self.trials.beside(&wanted.ruleset));
         let interim_first = self.drift.is_pending() && interim::is_needed(&ruleset);
         let mode = if interim_first { LoadMode::InterimFirst } else { LoadMode::Direct };
+        if self.trials.is_starting() {
+            // The kernel may still have an earlier trial. The new rules must not run on its timer.
+            self.enforcer.enforce(&wanted.ruleset, mode).await?;
+        }
         self.enforcer.enforce(&ruleset, mode).await?;
         self.trials.after_change(&mut self.enforcer).await?;
         self.live_trace.on_enforced(self.revision, &wanted.rendered, self.trials.rendered());

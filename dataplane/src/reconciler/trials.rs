@@ -132,7 +132,7 @@ impl Trials {
 
     fn on_decision(&mut self, name: String, decision: TrialState) {
         if self.waiting.take_if(|trial| trial.name == name).is_some() {
-            self.report = Some(TrialReport { name, state: decision, reason: String::new() });
+            self.report = Some(TrialReport { name, state: decision, ..TrialReport::default() });
             return;
         }
         match &mut self.running {
@@ -163,7 +163,12 @@ impl Trials {
             Some(stored) => self.running = Some(RunningTrial::new(trial, stored.clone(), ends)),
             None => {
                 let reason = "this host has not received the stored policy yet".to_owned();
-                self.report = Some(TrialReport { name: trial.name, state: TrialState::Refused, reason });
+                self.report = Some(TrialReport {
+                    name: trial.name,
+                    state: TrialState::Refused,
+                    reason,
+                    connections: None,
+                });
             }
         }
         self.changed = true;
@@ -173,7 +178,7 @@ impl Trials {
     fn end(&mut self, state: TrialState, reason: &str) {
         if let Some(RunningTrial { name, .. }) = self.running.take() {
             info!("trial {name} has ended with the state {state:?}");
-            self.report = Some(TrialReport { name, state, reason: reason.to_owned() });
+            self.report = Some(TrialReport { name, state, reason: reason.to_owned(), connections: None });
         }
     }
 
@@ -187,7 +192,7 @@ impl Trials {
 
     /// When [`Trials::check_time`] must be called at the latest.
     pub(super) fn ends_at(&self) -> Option<Instant> {
-        self.running.as_ref().map(|running| running.ends.at)
+        self.running.as_ref().map(|running| Instant::now() + self.remaining(running.ends))
     }
 
     /// Ends the trial if its time is over.
@@ -295,19 +300,18 @@ impl Trials {
         let is_starting = running.phase == Phase::Starting;
         let timeout =
             if is_starting { running.duration + DECISION_DELAY } else { self.remaining(running.ends) };
+        // Before the kernel starts its timer: with a later deadline, a repair would fill the expired set again.
+        let ends = self.deadline(timeout);
         if running.rendered.is_some() && (is_starting || !enforcer.was_filled(SWITCH)) && !timeout.is_zero() {
             // After an error, the set may be filled all the same.
             self.is_filled = true;
             fill(enforcer, trial_rules::all_packets(), timeout).await?;
         }
-        if is_starting {
-            let ends = self.deadline(timeout);
-            if let Some(running) = &mut self.running {
-                (running.phase, running.ends) = (Phase::InForce, ends);
-                info!("trial {} is in force for {timeout:?}", running.name);
-                let name = running.name.clone();
-                self.report = Some(TrialReport { name, state: TrialState::InForce, reason: String::new() });
-            }
+        if is_starting && let Some(running) = &mut self.running {
+            (running.phase, running.ends) = (Phase::InForce, ends);
+            info!("trial {} is in force for {timeout:?}", running.name);
+            let name = running.name.clone();
+            self.report = Some(TrialReport { name, state: TrialState::InForce, ..TrialReport::default() });
         }
         Ok(())
     }

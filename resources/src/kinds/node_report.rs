@@ -86,6 +86,8 @@ object! {
         "state" => state: TrialState,
         /// Why the host cannot try the change.
         "reason" => reason: String,
+        /// The TCP connections of the host that were opened during an unconfirmed trial, and were still open at its end. They continue.
+        "connections" => connections: Option<u64>,
     }
 
     /// What a staged policy would have denied.

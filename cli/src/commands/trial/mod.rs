@@ -88,6 +88,13 @@ async fn status(args: &TrialName, env: &mut Environment) -> Result<ExitStatus, C
         }
     };
     env.console.out(&format!("Trial {name}: {}, {line}\n", count(&trial)));
+    if matches!(status("phase").as_str(), "Aborted" | "Expired")
+        && let Some(counts) = nodes::connections(&client, name).await
+    {
+        env.console.out(&format!(
+            "TCP connections that began during the trial and were still open at its end: {counts}\n"
+        ));
+    }
     Ok(ExitStatus::Success)
 }
 

@@ -57,6 +57,19 @@ pub(super) async fn read(client: &Client, trial: &str) -> Result<Nodes, CommandE
     Ok(of(members.map(|member| member.name.as_str()), object::items(&reports), trial))
 }
 
+/// The connections that an ended trial has left, as in `2 on host1, 5 on host2`. `None` if no node reports any in time.
+pub(super) async fn connections(client: &Client, trial: &str) -> Option<String> {
+    let path = collection_path(Kind::NodeReport, None);
+    let reports = tokio::time::timeout(BEGIN_TIMEOUT, client.get(&path)).await.ok()?.ok()?;
+    let of_trial =
+        object::items(&reports).iter().filter(|report| text(report, "/status/trial/name") == trial);
+    let counts = of_trial.filter_map(|report| {
+        let count = report["status"]["trial"]["connections"].as_u64().filter(|count| *count > 0)?;
+        Some(format!("{count} on {}", object::name(report)))
+    });
+    Some(counts.collect::<Vec<_>>().join(", ")).filter(|counts| !counts.is_empty())
+}
+
 fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[Value], trial: &str) -> Nodes {
     let mut nodes = Nodes::default();
     for name in members {
