@@ -10,3 +10,5 @@ pub(crate) mod status_writer;
 pub(crate) mod syncer;
 pub(crate) mod translator;
 mod trial_events;
+#[cfg(test)]
+mod trial_simulation;

@@ -82,6 +82,9 @@ fn text(setting: &Option<String>) -> &str {
 
 /// The settings that an object has. A node sends its report after each change, so it leaves out the defaults.
 fn report(configuration: &NodeConfiguration) -> Vec<SettingReport> {
+    if configuration.sources.is_empty() {
+        return Vec::new();
+    }
     let mut settings = printed_settings(&configuration.spec);
     settings.retain_mut(|setting| match configuration.sources.get(&setting.name) {
         Some(source) => {

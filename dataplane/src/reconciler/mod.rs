@@ -22,14 +22,15 @@ mod trials;
 use std::future::Future;
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use appliance_resources::evaluator::AlwaysOpen;
 use appliance_resources::live_trace::{Command, Reply};
 use tokio::sync::{mpsc, watch};
 use tracing::info;
 
-use crate::interfaces::{self, Monitor};
-use crate::nft::{Kernel, ProbeError, probe};
+use crate::interfaces::{self, Interfaces, Monitor};
+use crate::nft::{Kernel, Nft, ProbeError, probe};
 use crate::policy::Update;
 use crate::reconciler::control_loop::ControlLoop;
 use crate::report::Report;
@@ -124,6 +125,20 @@ pub async fn run(
         () = interfaces::follow(monitor, interfaces_sender) => {}
     }
     Ok(())
+}
+
+/// Like [`run`], on a simulated host. `suspended` returns how long this host was suspended since its start.
+pub async fn run_simulated(
+    options: Options,
+    inputs: mpsc::Receiver<Input>,
+    kernel: impl Nft,
+    interfaces: Interfaces,
+    suspended: fn() -> Duration,
+) {
+    let (_interfaces_sender, interfaces) = watch::channel(Some(interfaces));
+    let mut control_loop = ControlLoop::new(options, kernel, watch::channel(Report::default()).0);
+    control_loop.trials.suspended = suspended;
+    control_loop.run(inputs, interfaces, std::future::pending()).await;
 }
 
 /// Keeps the last enforced ruleset in force until the future is dropped, and undoes changes by other processes. For a
