@@ -133,6 +133,11 @@ impl Client {
         self.request(Method::PATCH, path, Some(patch)).await
     }
 
+    /// The same, but a request that may have taken effect is not repeated at another server.
+    pub(crate) async fn merge_once(&self, path: &str, patch: &Value) -> Result<Value, ClientError> {
+        self.attempt(Method::PATCH, path, Some(patch), Retry::new(self.transport.servers(), false)).await
+    }
+
     /// DELETEs an object. The options contain preconditions and `dryRun`.
     pub(crate) async fn delete(&self, path: &str, options: &Value) -> Result<Value, ClientError> {
         self.request(Method::DELETE, path, Some(options)).await

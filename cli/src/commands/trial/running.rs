@@ -72,8 +72,12 @@ impl<'a> RunningTrial<'a> {
     async fn decide(&self, decision: &str) -> Result<Ended, CommandError> {
         self.client.disconnect().await;
         let (path, patch) = (self.path(), json!({"spec": {"decision": decision}}));
-        let answer = tokio::time::timeout(DECISION_TIMEOUT, self.client.merge(&path, &patch)).await;
         let confirms = decision == "Confirm";
+        let answer = match confirms {
+            // The refusal of a second member would hide that the first request may still take effect.
+            true => tokio::time::timeout(DECISION_TIMEOUT, self.client.merge_once(&path, &patch)).await,
+            false => tokio::time::timeout(DECISION_TIMEOUT, self.client.merge(&path, &patch)).await,
+        };
         match answer {
             Ok(Ok(trial)) => Ok(ended(&trial).unwrap_or(Ended::NoAnswer { may_be_confirmed: confirms })),
             Err(_late) => Ok(Ended::NoAnswer { may_be_confirmed: confirms }),
