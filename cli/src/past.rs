@@ -8,28 +8,36 @@ use time::format_description::well_known::Rfc3339;
 use crate::api_path::{collection_path, with_query};
 use crate::client::Client;
 use crate::duration;
+use crate::environment::Environment;
 use crate::error::{ApiError, ClientError, cause};
 use crate::exit::CommandError;
 use crate::object::{self, array, text};
 
+/// Revisions in one request.
+const PAGE_REVISIONS: &str = "250";
+
 /// Finds the revision for a number, a time, or a duration before now. A time means the last revision that was made until then.
+/// Clocks can be wrong, so this revision is printed.
 pub(crate) async fn find_revision(
     client: &Client,
     wanted: &str,
-    now: OffsetDateTime,
+    env: &mut Environment,
 ) -> Result<u64, CommandError> {
     if let Ok(revision) = wanted.parse() {
         return Ok(revision);
     }
-    let until = parse_time(wanted, now)?;
-    let revisions = revisions(client).await?;
-    let made_until =
-        |revision: &&Value| parse_time(&text(revision, "/spec/time"), now).is_ok_and(|time| time <= until);
-    let found = revisions.iter().find(made_until).and_then(|revision| object::name(revision).parse().ok());
-    found.ok_or_else(|| {
-        let oldest = revisions.last().map(|oldest| text(oldest, "/spec/time")).unwrap_or_default();
-        format!("the history begins at {oldest}, after {wanted}").into()
-    })
+    let until = parse_time(wanted, env.now)?;
+    let (mut revisions, mut made) = (Revisions::new(client), String::new());
+    while let Some(revision) = revisions.next().await? {
+        made = text(&revision, "/spec/time");
+        if let Ok(number) = object::name(&revision).parse()
+            && parse_time(&made, env.now).is_ok_and(|made| made <= until)
+        {
+            env.console.err(&format!("Using revision {number} of {made}.\n"));
+            return Ok(number);
+        }
+    }
+    Err(format!("the history begins at {made}, after {wanted}").into())
 }
 
 /// Parses a time, or a duration before now.
@@ -44,12 +52,30 @@ pub(crate) fn parse_time(text: &str, now: OffsetDateTime) -> Result<OffsetDateTi
     })
 }
 
-/// All revisions of the history without their objects, the newest first.
-pub(crate) async fn revisions(client: &Client) -> Result<Vec<Value>, CommandError> {
-    let target = ResourceKey::global(Kind::Revision, "");
-    let list = client.get(&collection_path(Kind::Revision, None)).await;
-    let list = list.map_err(|error| CommandError(cause("list", &target, &error)))?;
-    Ok(object::items(&list).to_vec())
+/// The revisions of the history without their objects, the newest first. A page is read when it is needed.
+pub(crate) struct Revisions<'a> {
+    client: &'a Client,
+    page: std::vec::IntoIter<Value>,
+    /// The continue token of the next page; empty for the first page, `None` after the last one.
+    token: Option<String>,
+}
+
+impl Revisions<'_> {
+    pub(crate) fn new(client: &Client) -> Revisions<'_> {
+        Revisions { client, page: Vec::new().into_iter(), token: Some(String::new()) }
+    }
+
+    pub(crate) async fn next(&mut self) -> Result<Option<Value>, CommandError> {
+        if let Some(token) = self.token.take_if(|_| self.page.as_slice().is_empty()) {
+            let query = [("limit", Some(PAGE_REVISIONS)), ("continue", Some(token.as_str()))];
+            let list = self.client.get(&with_query(&collection_path(Kind::Revision, None), &query)).await;
+            let target = ResourceKey::global(Kind::Revision, "");
+            let list = list.map_err(|error| CommandError(cause("list", &target, &error)))?;
+            self.token = Some(text(&list, "/metadata/continue")).filter(|token| !token.is_empty());
+            self.page = Vec::from(object::items(&list)).into_iter();
+        }
+        Ok(self.page.next())
+    }
 }
 
 /// Whether a revision has changed an object.

@@ -31,15 +31,20 @@ pub(super) async fn run(args: &Blame, env: &mut Environment) -> Result<ExitStatu
     let failed = |error| CommandError(cause("get", &target, &error));
     let current = client.get(&object_path(&target)).await.map_err(failed)?;
     let mut versions = Vec::new();
-    let revisions = past::revisions(&client).await?;
-    for revision in revisions.iter().filter(|revision| past::changes(revision, &target)).take(VERSIONS_MAX) {
-        let key = ResourceKey::global(appliance_resources::Kind::Revision, object::name(revision));
+    let mut revisions = past::Revisions::new(&client);
+    while versions.len() < VERSIONS_MAX
+        && let Some(revision) = revisions.next().await?
+    {
+        if !past::changes(&revision, &target) {
+            continue;
+        }
+        let key = ResourceKey::global(appliance_resources::Kind::Revision, object::name(&revision));
         let whole = client.get(&object_path(&key)).await.map_err(failed)?;
         let changes = array(&whole, "/spec/changes");
         let Some(change) = changes.iter().find(|change| past::is_change_of(change, &target)) else {
             continue;
         };
-        versions.push(Version { object: change["after"].clone(), revision: Some(revision.clone()) });
+        versions.push(Version { object: change["after"].clone(), revision: Some(revision) });
         if change["before"].is_null() {
             break;
         }

@@ -39,9 +39,9 @@ async fn between_revisions(
     env: &mut Environment,
 ) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
-    let from = past::find_revision(&client, from, env.now).await?;
+    let from = past::find_revision(&client, from, env).await?;
     let to = match to {
-        Some(to) => past::find_revision(&client, to, env.now).await?,
+        Some(to) => past::find_revision(&client, to, env).await?,
         None => {
             let newest = client.get(&collection_path(Kind::Tier, None)).await?;
             object::version(&newest).parse().unwrap_or_default()

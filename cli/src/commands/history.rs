@@ -15,13 +15,19 @@ pub(super) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
     let format = Format::parse(&args.output)?;
     let subject = Subject::parse(&args.words, args.namespace.as_deref())?;
     let client = env.client()?;
-    let mut revisions = past::revisions(&client).await?;
-    revisions.retain(|revision| array(revision, "/spec/changes").iter().any(|change| subject.has(change)));
-    let older = revisions.len().saturating_sub(args.limit);
+    let (mut history, mut revisions) = (past::Revisions::new(&client), Vec::new());
+    while revisions.len() <= args.limit
+        && let Some(revision) = history.next().await?
+    {
+        if array(&revision, "/spec/changes").iter().any(|change| subject.has(change)) {
+            revisions.push(revision);
+        }
+    }
+    let has_older = revisions.len() > args.limit;
     revisions.truncate(args.limit);
     env.console.out(&get::render_list(&format, Kind::Revision, revisions)?);
-    if older > 0 && matches!(format, Format::Table | Format::Wide) {
-        env.console.err(&format!("{older} older revisions: use --limit {}\n", args.limit + older));
+    if has_older && matches!(format, Format::Table | Format::Wide) {
+        env.console.err("There are older revisions: use a higher --limit.\n");
     }
     Ok(ExitStatus::Success)
 }

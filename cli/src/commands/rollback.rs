@@ -3,6 +3,7 @@
 //! It changes the kinds that operators write. Objects that other programs write, such as nodes and workload endpoints, stay as they
 //! are.
 
+use appliance_resources::kinds::trial::OBJECTS_MAX;
 use appliance_resources::{Kind, ResourceKey};
 use serde_json::Value;
 
@@ -22,7 +23,7 @@ use crate::past;
 pub(super) async fn run(args: &Rollback, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let only = args.only.iter().map(|text| parse_key(text, args)).collect::<Result<Vec<_>, _>>()?;
     let client = env.client()?;
-    let revision = past::find_revision(&client, &args.revision, env.now).await?;
+    let revision = past::find_revision(&client, &args.revision, env).await?;
     let mut changes = changes(&client, revision).await?;
     changes.retain(|change| only.is_empty() || only.contains(&change.target));
     if changes.is_empty() {
@@ -38,6 +39,13 @@ pub(super) async fn run(args: &Rollback, env: &mut Environment) -> Result<ExitSt
     }
     env.default_reason(format!("rollback to revision {revision}"));
     if !args.now {
+        if changes.len() > OBJECTS_MAX {
+            let count = changes.len();
+            return Err(format!(
+                "{count} objects differ, but a trial has at most {OBJECTS_MAX}: choose objects with --only, or restore all \
+                 without a trial with --now; nothing was changed"
+            ).into());
+        }
         let (confirm, probe) = (Some(args.confirm), args.probe.clone());
         let flags = TrialFlags { confirm, probe, detach: args.detach, at_console: false };
         return start::run(env, &flags, args.confirm, &changes).await;

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Maximum number of objects in a trial.
-const OBJECTS_MAX: usize = 300;
+pub const OBJECTS_MAX: usize = 300;
 
 /// Maximum size of all objects in a trial, as JSON.
 const BYTES_MAX: usize = 1024 * 1024;

@@ -61,7 +61,7 @@ pub(super) async fn run(args: &Get, env: &mut Environment) -> Result<ExitStatus,
     }
     let client = env.client()?;
     let at = match &args.at {
-        Some(at) => Some(past::find_revision(&client, at, env.now).await?),
+        Some(at) => Some(past::find_revision(&client, at, env).await?),
         None => None,
     };
     let (mut found, mut causes) = (Vec::new(), Vec::new());
