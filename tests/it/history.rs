@@ -59,6 +59,11 @@ fn history_survives_a_restart_and_kubectl_shows_it() {
     };
     let printed = kubectl(&["get", "revisions"]).success();
     assert!(printed.contains("+GlobalNetworkPolicy/web"), "{printed}");
+    let _ =
+        kubectl(&["annotate", "globalnetworkpolicy", "web", "kubernetes.io/change-cause=ticket 7"]).success();
+    let _ = kubectl(&["label", "globalnetworkpolicy", "web", "team=a"]).success();
+    let printed = kubectl(&["get", "revisions"]).success();
+    assert_eq!(printed.matches("ticket 7").count(), 1, "the cause belongs to one write: {printed}");
     let refused = kubectl(&["delete", "revision", &before[0]]);
     assert!(refused.code != 0 && refused.err.contains("revisions can only be read"), "{refused:?}");
 }

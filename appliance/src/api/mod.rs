@@ -19,6 +19,7 @@ pub(crate) mod admission;
 mod apply;
 pub(crate) mod body;
 pub(crate) mod call;
+mod change_cause;
 mod columns;
 mod compression;
 mod continue_token;

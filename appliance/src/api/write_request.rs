@@ -9,9 +9,10 @@
 
 use appliance_consensus::Raft;
 use appliance_resources::Status;
-use appliance_storage::{Author, Command, Compare, Key, Op, Outcome, Reply, RequestId, Revision};
+use appliance_storage::{Author, Command, Compare, Key, Op, Outcome, Reader, Reply, RequestId, Revision};
 use sha2::{Digest, Sha256};
 
+use super::change_cause;
 use super::respond::ApiError;
 use crate::members::proposal::{self, WhenBusy};
 use crate::members::record_store::new_request_id;
@@ -58,6 +59,13 @@ impl<'a> WriteRequest<'a> {
 
     pub(super) fn author(&self) -> &Author {
         &self.author
+    }
+
+    /// Takes the reason from the written object, if the request has none.
+    pub(super) fn use_change_cause(&mut self, reader: &Reader, ops: &[Op]) {
+        if self.author.reason.is_empty() {
+            self.author.reason = change_cause::of_write(reader, ops).unwrap_or_default();
+        }
     }
 
     /// Proposes a command, unless an earlier request with the same id has a result.

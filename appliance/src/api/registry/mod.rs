@@ -270,6 +270,7 @@ impl Registry {
             return Ok(Txn::Done(replies));
         }
         self.check_open_trial(write.author(), &then).await?;
+        write.use_change_cause(&self.reader, &then);
         Ok(match self.propose_tested(write, Proposal { compare, then, otherwise: Some(otherwise) }).await? {
             Ok((_, replies)) => Txn::Done(replies),
             Err(replies) => Txn::Failed(replies),
