@@ -11,6 +11,8 @@ use appliance_tests::chaos::{Plan, record};
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::rng::{Rng, seed};
 
+use crate::testbed::Testbed;
+
 /// The library that `make setup-test` unpacks.
 fn library() -> PathBuf {
     let tools = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace").join("target/tools");
@@ -33,7 +35,12 @@ pub(crate) fn clock_environment(offset_file: &Path) -> [(&'static str, String); 
 
 /// Three members, and one file for each with the offset of its clock, at first 0.
 pub(crate) fn cluster_with_adjustable_clocks(directory: &Path, seed: u64) -> (Cluster, Vec<PathBuf>) {
-    let mut cluster = Cluster::prepare(3, Options { seed, ..Options::default() });
+    adjustable_cluster(directory, Options { seed, ..Options::default() })
+}
+
+/// The same with options.
+pub(crate) fn adjustable_cluster(directory: &Path, options: Options) -> (Cluster, Vec<PathBuf>) {
+    let mut cluster = Cluster::prepare(3, options);
     let offset_files: Vec<PathBuf> = (0..3).map(|number| directory.join(format!("clock-{number}"))).collect();
     for (node, offset_file) in cluster.nodes.iter_mut().zip(&offset_files) {
         set_clock_offset(offset_file, 0);
@@ -46,6 +53,20 @@ pub(crate) fn cluster_with_adjustable_clocks(directory: &Path, seed: u64) -> (Cl
     cluster.join(2, 0);
     cluster.wait_healthy();
     (cluster, offset_files)
+}
+
+impl Testbed {
+    /// Restarts the node, and returns the file with the offset of its clock.
+    pub(crate) fn adjustable_clock(&mut self) -> PathBuf {
+        let offset_file = self.node.data_dir().with_file_name("clock");
+        set_clock_offset(&offset_file, 0);
+        for (variable, value) in clock_environment(&offset_file) {
+            self.node.set_environment(variable, &value);
+        }
+        self.node.stop();
+        self.node.run();
+        offset_file
+    }
 }
 
 /// Sets the offset of a clock in seconds.

@@ -25,7 +25,7 @@ spec: {selector: all(), types: [Ingress, Egress], ingress: [{action: Allow}], eg
 ";
 
 /// The same policy on trial. Only the failsafe ports are open.
-const TRIED: &str = "
+pub(crate) const TRIED: &str = "
 apiVersion: projectcalico.org/v3
 kind: GlobalNetworkPolicy
 metadata: {name: access}
@@ -38,16 +38,19 @@ const QUESTION: &str = "Keep this change? [y/N] ";
 const OUTSIDER: u8 = 99;
 
 /// Three hosts that allow all traffic by policy, and a host outside of the cluster.
-struct Hosts {
-    cluster: Cluster,
+pub(crate) struct Hosts {
+    pub(crate) cluster: Cluster,
     outsider: Host,
     addresses: Vec<IpAddr>,
     _listeners: Vec<Listeners>,
 }
 
 impl Hosts {
-    fn new() -> Hosts {
-        let cluster = enforcing_cluster();
+    pub(crate) fn new() -> Hosts {
+        Hosts::of(enforcing_cluster())
+    }
+
+    pub(crate) fn of(cluster: Cluster) -> Hosts {
         let (outsider, addresses, listeners) = outside_host(&cluster);
         let _ = cluster.nodes[0]
             .ctl_with(&["apply", "--wait", "-f", "-"], &(STORED.to_owned() + &endpoints(3)))
@@ -58,15 +61,19 @@ impl Hosts {
     }
 
     /// Waits until exactly these hosts answer on the port that the trial closes.
-    fn wait_open(&self, expected: [bool; 3]) {
+    pub(crate) fn wait_open(&self, expected: [bool; 3]) {
         let ask = || reached(&self.outsider, &self.addresses, CLOSED);
         let _ = self.cluster.eventually("the expected hosts to be open", ask, |open| *open == expected);
     }
 
     /// Starts a trial at a node, and waits until all hosts enforce it. Returns its name.
-    fn start(&self, at: usize, duration: &str) -> String {
+    pub(crate) fn start(&self, at: usize, duration: &str) -> String {
+        self.start_with(at, duration, TRIED)
+    }
+
+    pub(crate) fn start_with(&self, at: usize, duration: &str, manifest: &str) -> String {
         let arguments = ["apply", "-f", "-", "--confirm", duration, "--detach"];
-        let started = self.cluster.nodes[at].ctl_with(&arguments, TRIED).success();
+        let started = self.cluster.nodes[at].ctl_with(&arguments, manifest).success();
         assert!(started.contains("1 object, in force on 3 of 3 nodes"), "{started}");
         self.wait_open([false; 3]);
         assert_eq!(reached(&self.outsider, &self.addresses, OPEN), [true; 3], "failsafe ports stay open");
@@ -94,12 +101,12 @@ impl Hosts {
         Operator { terminal, output }
     }
 
-    fn wait_phase(&self, trial: &str, phase: &str) {
+    pub(crate) fn wait_phase(&self, trial: &str, phase: &str) {
         let read = || self.trial(trial)["status"]["phase"].clone();
         let _ = self.cluster.eventually("the trial to end", read, |found| found == phase);
     }
 
-    fn trial(&self, trial: &str) -> Value {
+    pub(crate) fn trial(&self, trial: &str) -> Value {
         let printed = self.cluster.ctl(self.cluster.running()[0], &["get", "trial", trial, "-o", "json"]);
         serde_json::from_str(&printed.out).unwrap_or_default()
     }
@@ -209,6 +216,10 @@ fn node_never_heard_the_confirm() {
     let confirm = || hosts.cluster.ctl(0, &["trial", "confirm", "--at-console"]);
     let _ = hosts.cluster.eventually("the confirmation", confirm, |printed| printed.code == 0);
     hosts.wait_open([false, false, true]);
+    let status = || hosts.cluster.ctl(0, &["cluster", "status"]).out;
+    let names_it =
+        |printed: &String| printed.split_once("What to do").is_some_and(|(_, advice)| advice.contains("h3"));
+    let _ = hosts.cluster.eventually("the status to name the node", status, names_it);
     hosts.cluster.network.heal();
     hosts.wait_open([false; 3]);
 }
@@ -364,6 +375,13 @@ spec: {chainInsertMode: Append}
     assert!(refused.contains("in force on 0 of 3 nodes; h1 refused it: "), "{refused}");
     assert!(refused.contains("the trial was ended, and nothing was changed"), "{refused}");
     hosts.wait_open([true; 3]);
+
+    // If one host refuses the trial, a probe that succeeds does not confirm it.
+    let server = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let probe = server.local_addr().expect("an address").to_string();
+    let arguments = ["apply", "-f", "-", "--confirm", "1h", "--at-console", "--probe", &probe];
+    let ended = hosts.cluster.nodes[0].ctl_with(&arguments, &settings.replace("default", "node.h3"));
+    assert!(ended.code == 3 && ended.out.contains("on 2 of 3 nodes; h3 refused it"), "{ended:?}");
 }
 
 #[test]

@@ -7,10 +7,11 @@ use std::process::Command;
 
 use appliance_tests::ctl::{CommandOutput, run};
 use appliance_tests::eventually::eventually_true;
-use appliance_tests::prerequisites;
 use appliance_tests::tmpfs::Tmpfs;
+use appliance_tests::{packets, prerequisites};
 use serde_json::Value;
 
+use crate::cluster_clocks::set_clock_offset;
 use crate::testbed::{BARE, Testbed};
 use crate::units;
 
@@ -87,6 +88,27 @@ fn host_opens_and_closes_without_a_node() {
     assert!(disarm.contains("command: arm") && disarm.contains("login: alice"), "{disarm}");
     let refused = testbed.node.ctl(&["delete", "disarm", &host_name()]).failure();
     assert!(refused.contains("cannot delete resource"), "{refused}");
+}
+
+#[test]
+fn clock_jumps_change_nothing_and_connections_continue() {
+    let mut testbed = Testbed::enforcing(BARE);
+    let clock = testbed.adjustable_clock();
+    let _ = testbed.disarm("test").success();
+    let message = || testbed.node.report()["status"]["message"].to_string();
+    eventually_true("the report", || message().contains("disarmed"));
+    for offset in [86_400, -3_600] {
+        let before = message();
+        set_clock_offset(&clock, offset);
+        eventually_true("the end on the new clock", || message() != before);
+        let set = testbed.h1.namespace.shell("nft list set inet appliance disarmed");
+        assert!(testbed.is_open() && set.matches("timeout 10m").count() == 2, "{set}");
+    }
+    let mut opened =
+        packets::open(&testbed.x.namespace, testbed.h1.ipv4.into(), CLOSED).expect("a connection");
+    assert!(packets::carries_data(&mut opened));
+    let _ = testbed.emergency(&["arm"]).success();
+    assert!(!testbed.is_open() && packets::carries_data(&mut opened));
 }
 
 #[test]

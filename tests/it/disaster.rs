@@ -37,7 +37,7 @@ fn snapshot_command(arguments: &[&str]) -> CommandOutput {
     ctl::run(&mut command, "")
 }
 
-fn restore(file: &Path, data_dir: &Path, more: &[&str]) -> CommandOutput {
+pub(crate) fn restore(file: &Path, data_dir: &Path, more: &[&str]) -> CommandOutput {
     let (file, data_dir) = (file.display().to_string(), data_dir.display().to_string());
     snapshot_command(&[&["restore", &file, "--data-dir", &data_dir, "-o", "json"], more].concat())
 }
@@ -81,7 +81,7 @@ impl Clients {
 }
 
 /// Waits until the node has written a snapshot of this revision or a later one.
-fn snapshot_of(node: &Node, revision: u64) -> PathBuf {
+pub(crate) fn snapshot_of(node: &Node, revision: u64) -> PathBuf {
     let newest = || {
         let files = fs::read_dir(node.data_dir().join("snapshots")).ok()?;
         let reaches = |path: &PathBuf| {

@@ -58,7 +58,7 @@ impl Routed {
 }
 
 /// An endpoint of the router.
-fn endpoint(interface: &str, label: &str, profiles: &str) -> String {
+pub(crate) fn endpoint(interface: &str, label: &str, profiles: &str) -> String {
     object(
         "HostEndpoint",
         &format!("name: r-{interface}, labels: {{ep: {label}}}"),

@@ -10,8 +10,16 @@ use serde_json::Value;
 
 use crate::testbed::{BARE, Testbed};
 
+/// Proposals that wait for their result at the same time.
+const PROPOSALS_MAX: usize = 64;
+
 /// Writes one record into the store of a stopped node.
-fn put(node: &Node, key: &str, value: &str) {
+pub(crate) fn put(node: &Node, key: &str, value: &str) {
+    put_all(node, std::iter::once((key.to_owned(), value.to_owned())));
+}
+
+/// Writes keys and values in this order, each in its own revision.
+pub(crate) fn put_all(node: &Node, records: impl Iterator<Item = (String, String)>) {
     let identity = fs::read_to_string(node.data_dir().join("identity.json")).expect("read the identity");
     let identity: Value = serde_json::from_str(&identity).expect("the identity is JSON");
     let cluster = identity["clusterId"].as_str().expect("a cluster id");
@@ -27,16 +35,25 @@ fn put(node: &Node, key: &str, value: &str) {
         Box::new(drop),
     )
     .expect("start raft");
-    let command = Command::Txn {
+    let command = |(key, value): (String, String)| Command::Txn {
         author: Author { name: "test".into(), reason: "without the API".into(), ..Author::default() },
         compare: vec![],
-        then: vec![Op::Put { key: key.into(), value: value.as_bytes().to_vec() }],
+        then: vec![Op::Put { key: key.into(), value: value.into_bytes() }],
         otherwise: vec![],
     };
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
         raft.wait_status(|status| status.leader == Some(status.node_id)).await.expect("a leader");
-        raft.propose(command.encode()).await.expect("propose");
+        // A runtime with one thread starts its tasks in order.
+        let mut proposals = tokio::task::JoinSet::new();
+        for command in records.map(command) {
+            let raft = raft.clone();
+            proposals.spawn(async move { raft.propose(command.encode()).await.expect("propose") });
+            if proposals.len() == PROPOSALS_MAX {
+                std::mem::take(&mut proposals).join_all().await;
+            }
+        }
+        proposals.join_all().await;
         raft.stop().await;
     });
 }

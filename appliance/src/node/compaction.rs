@@ -23,6 +23,8 @@ const READ_AT_ONCE: u64 = 128;
 
 /// Runs until it is aborted.
 pub(crate) async fn run(raft: Raft, reader: Reader) {
+    // Only a leader compacts, so the first round waits for the election.
+    let _ = raft.wait_status(|status| status.leader.is_some()).await;
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut policy = PolicyChanges::default();

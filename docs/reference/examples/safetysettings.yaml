@@ -4,4 +4,4 @@ metadata:
   name: default
 spec:
   requireTrial: true
-  exemptUsers: [deploy-bot]
+  exemptUsers: [deploy-bot, root]

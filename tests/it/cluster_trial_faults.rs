@@ -1,0 +1,123 @@
+//! Trials while clocks jump, hosts hang or reboot, the quorum is lost, or a snapshot is restored.
+
+use appliance_tests::cluster::Options;
+use appliance_tests::eventually::{eventually, eventually_true};
+use appliance_tests::packets;
+use appliance_tests::rng::seed;
+
+use crate::cluster_clocks::{adjustable_cluster, set_clock_offset};
+use crate::cluster_trials::{Hosts, TRIED};
+use crate::testbed::{BARE, Testbed, object, policy};
+use crate::{disaster, units};
+
+const DAY: i64 = 86_400;
+
+#[test]
+fn clocks_jump_and_a_daemon_hangs() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let options = Options { seed: seed(), enforce: true, ..Options::default() };
+    let (cluster, clocks) = adjustable_cluster(directory.path(), options);
+    let hosts = Hosts::of(cluster);
+    let set_days = |days: [i64; 3]| {
+        clocks.iter().zip(days).for_each(|(clock, days)| set_clock_offset(clock, days * DAY));
+    };
+    // Clocks that jump back do not prolong a trial. The host with the hanging daemon returns, too.
+    set_days([1, 2, 3]);
+    let trial = hosts.start(0, "8s");
+    set_days([0; 3]);
+    hosts.cluster.pause_process(2);
+    hosts.wait_open([true; 3]);
+    hosts.cluster.resume(2);
+    hosts.wait_phase(&trial, "Expired");
+    hosts.cluster.wait_healthy();
+    // The expiry was first, so the confirmation fails.
+    let late = hosts.cluster.ctl(0, &["trial", "confirm", &trial, "--at-console"]);
+    assert_eq!(late.code, 1, "{late:?}");
+    hosts.wait_open([true; 3]);
+
+    // Clocks that jump forward do not end a trial.
+    let trial = hosts.start(0, "1h");
+    set_days([3, 2, 1]);
+    hosts.wait_open([false; 3]);
+    let _ = hosts.cluster.ctl(1, &["trial", "confirm", "--at-console"]).success();
+    hosts.wait_phase(&trial, "Confirmed");
+}
+
+#[test]
+fn quorum_lost_between_check_and_commit() {
+    let hosts = Hosts::new();
+    let leader = hosts.cluster.wait_leader(&[0, 1, 2]);
+    let padding: String = (0..2_000).map(|number| number.to_string()).collect();
+    let large =
+        TRIED.replace("name: access", &format!("name: access, annotations: {{padding: '{padding}'}}"));
+    let trial = hosts.start_with(leader, "1h", &large);
+    // The checks need only small packets. The entry with the confirmation is lost, and blocks its connection.
+    let cut = "nft 'table inet cut { chain in { type filter hook input priority -200; meta length > 1000 drop; }; }'";
+    let followers = hosts.cluster.others(&[leader]);
+    for follower in &followers {
+        assert_eq!(hosts.cluster.hosts[*follower].namespace.shell(cut), "");
+    }
+    let lost = hosts.cluster.ctl(leader, &["trial", "confirm", "--at-console"]);
+    assert!(lost.code == 4 && lost.err.contains("The confirmation may still take effect"), "{lost:?}");
+    followers.iter().for_each(|follower| hosts.cluster.restore_port(*follower));
+    hosts.cluster.wait_healthy();
+    // Both results are correct, but all hosts must enforce the same one.
+    let end = || {
+        let _ = hosts.cluster.ctl(leader, &["trial", "abort", &trial]);
+        hosts.trial(&trial)["status"]["phase"].clone()
+    };
+    let phase = hosts.cluster.eventually("the end", end, |phase| phase == "Aborted" || phase == "Confirmed");
+    hosts.wait_open([phase == "Aborted"; 3]);
+}
+
+/// Starts a trial that opens all ports of h1, with a policy in this tier.
+fn try_open(testbed: &Testbed, tier: &str) {
+    let open = policy("open", &format!("tier: {tier}, ingress: [{{action: Allow}}]"));
+    let _ = testbed.node.ctl_with(&["apply", "-f", "-", "--confirm", "1h", "--detach"], &open).success();
+    eventually_true("the trial", || testbed.reaches(8055));
+}
+
+#[test]
+fn tier_is_deleted_and_connections_of_the_trial_continue() {
+    let testbed = Testbed::enforcing(&(BARE.to_owned() + &object("Tier", "name: ops", "order: 1")));
+    let connect =
+        |port| packets::open(&testbed.x.namespace, testbed.h1.ipv4.into(), port).expect("a connection");
+    let _older = connect(22);
+    try_open(&testbed, "ops");
+    let mut opened = [connect(8055), connect(8056)];
+
+    let _ = testbed.node.ctl(&["delete", "tier", "ops"]).success();
+    let refused = testbed.node.ctl(&["trial", "confirm", "--at-console"]).failure();
+    assert!(refused.contains("Tier(ops) was changed by root in revision"), "{refused}");
+
+    let _ = testbed.node.ctl(&["trial", "abort"]).success();
+    let status = || testbed.node.ctl(&["trial", "status"]).success();
+    eventually("the count", status, |printed| printed.ends_with("were still open at its end: 2 on h1\n"));
+    assert!(!testbed.reaches(8055) && opened.iter_mut().all(packets::carries_data));
+}
+
+#[test]
+fn reboot_and_restore_end_a_trial() {
+    let mut testbed = Testbed::with(&["--snapshot-interval", "1s"]);
+    testbed.node.apply(BARE);
+    try_open(&testbed, "default");
+    testbed.node.stop();
+    assert_eq!(testbed.h1.namespace.shell("nft flush ruleset"), "");
+    assert!(units::boot(&testbed.h1.namespace, &testbed.node.data_dir()), "the boot unit");
+    assert!(!testbed.reaches(8055), "only the stored policy was saved");
+    testbed.node.run();
+    testbed.node.wait_enforced();
+    assert!(!testbed.reaches(8055), "the node skips the open trial");
+    let _ = testbed.node.ctl(&["trial", "abort"]).success();
+
+    try_open(&testbed, "default");
+    let revision = testbed.revision();
+    let file = disaster::snapshot_of(&testbed.node, revision);
+    testbed.node.kill();
+    let _ = disaster::restore(&file, &testbed.node.data_dir(), &[]).success();
+    testbed.node.run();
+    eventually_true("the stored policy", || !testbed.reaches(8055));
+    assert_eq!(testbed.node.ctl(&["trial", "status"]).failure(), "there is no trial\n");
+    assert!(testbed.oldest_revision_after(revision) > revision, "the history begins at the restore");
+    try_open(&testbed, "default");
+}
