@@ -34,13 +34,22 @@ pub(super) struct Kernel {
     pub(super) events: Vec<Event>,
     /// The faults of the next transactions, the last one first.
     pub(super) faults: Vec<Option<Fault>>,
+    /// The fault of the next transaction that sets the timer.
+    pub(super) timer_fault: Option<Fault>,
     pub(super) checker: Checker,
 }
 
 impl Host {
     pub(super) fn new(checker: Checker) -> Host {
         let (table, expires) = (Actual::default(), Instant::now());
-        Host(Arc::new(Mutex::new(Kernel { table, expires, events: Vec::new(), faults: Vec::new(), checker })))
+        Host(Arc::new(Mutex::new(Kernel {
+            table,
+            expires,
+            events: Vec::new(),
+            faults: Vec::new(),
+            timer_fault: None,
+            checker,
+        })))
     }
 
     pub(super) fn kernel(&self) -> MutexGuard<'_, Kernel> {
@@ -88,7 +97,9 @@ impl Kernel {
 
 impl Nft for Host {
     async fn run(&mut self, transaction: &[Operation]) -> Result<Generations, NftError> {
-        let fault = self.kernel().faults.pop().flatten();
+        let sets_timer = matches!(transaction, [Operation::FillTimedSet { .. }]);
+        let fault = self.kernel().timer_fault.take_if(|_| sets_timer);
+        let fault = fault.or_else(|| self.kernel().faults.pop().flatten());
         if fault.is_some() {
             self.kernel().checker.on_fault();
         }

@@ -14,7 +14,7 @@ use super::host::{Fault, Host};
 use super::rng::Rng;
 
 /// The steps of a schedule after the beginning of its first trial.
-const LATER_STEPS: usize = 6;
+const LATER_STEPS: usize = 5;
 
 /// An action, and the time until the next one.
 pub(super) type Step = (Action, Duration);
@@ -37,6 +37,7 @@ pub(super) enum Action {
     Suspend(Duration),
     /// A fault after this number of transactions.
     Fault(usize, Fault),
+    TimerFault(Fault),
     /// Changes by another process.
     DeleteTable,
     AddChain,
@@ -73,7 +74,8 @@ fn action(rng: &mut Rng) -> Action {
         13..16 => *rng.choose(&[Action::Kill, Action::Hang, Action::Continue, Action::Restart]),
         16 => Action::Reboot(*rng.choose(&[Link::Up, Link::NoQuorum])),
         17 => Action::Suspend(time),
-        18..22 => Action::Fault(*rng.choose(&[0, 1, 2]), *rng.choose(&faults)),
+        18..20 => Action::TimerFault(*rng.choose(&faults)),
+        20..22 => Action::Fault(*rng.choose(&[0, 1, 2]), *rng.choose(&faults)),
         _ => *rng.choose(&[Action::WriteOther, Action::DeleteTable, Action::DeleteTable, Action::AddChain]),
     }
 }
@@ -119,6 +121,10 @@ fn change_host(host: &Host, action: Action) {
         Action::Suspend(time) => {
             SUSPENDED.set(SUSPENDED.get() + time);
             return kernel.checker.on_fault();
+        }
+        Action::TimerFault(fault) => {
+            kernel.timer_fault = Some(fault);
+            return;
         }
         Action::Restart => return kernel.checker.on_fault(),
         _ => return,
