@@ -2,6 +2,8 @@
 //!
 //! If the kernel refuses the change, the trial ends, or the endpoints whose policy causes the error are closed.
 
+use std::borrow::Cow;
+
 use tokio::time::Instant;
 use tracing::{error, warn};
 
@@ -50,7 +52,7 @@ impl<N: Nft> ControlLoop<N> {
         let mode = if interim_first { LoadMode::InterimFirst } else { LoadMode::Direct };
         if self.trials.is_starting() {
             // The kernel may still have an earlier trial. The new rules must not run on its timer.
-            self.enforcer.enforce(&wanted.ruleset, mode).await?;
+            self.enforcer.enforce(&self.live_trace.beside(Cow::Borrowed(&wanted.ruleset)), mode).await?;
         }
         self.enforcer.enforce(&ruleset, mode).await?;
         self.trials.after_change(&mut self.enforcer).await?;
