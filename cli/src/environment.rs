@@ -141,7 +141,7 @@ impl Environment {
 }
 
 /// The SSH connection of this process, or else of its next ancestor that has one: `sudo` removes the variable.
-fn ssh_connection() -> Option<String> {
+pub fn ssh_connection() -> Option<String> {
     let mut process = std::process::id();
     for _ in 0..ANCESTORS_MAX {
         let variables = std::fs::read(format!("/proc/{process}/environ")).ok()?;

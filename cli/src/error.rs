@@ -172,7 +172,7 @@ pub(crate) fn own_cause(operation: &str, target: &ResourceKey, error: &ClientErr
 const NO_INNER_ERROR: &str = " with error: <nil>";
 
 /// The start of calicoctl's message for a missing object. Nodes use it too.
-const NOT_FOUND: &str = "resource does not exist: ";
+pub(crate) const NOT_FOUND: &str = "resource does not exist: ";
 
 /// The start of calicoctl's message for an unknown field. It replaces all other messages about the manifest.
 pub(crate) const UNKNOWN_FIELD: &str = "field in document is not recognized or is in the wrong location: ";

@@ -75,6 +75,7 @@ pub use args::Args;
 pub use commands::read_export;
 pub use completion::complete;
 pub use config::{NewCredentials, write_kubeconfig};
+pub use environment::ssh_connection;
 pub use offline::{Offline, RestoreArgs};
 
 use args::{Calicoctl, Command};

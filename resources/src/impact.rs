@@ -78,7 +78,12 @@ impl RuleImpact {
         // For each change: its endpoints, each with the IP version if the change has only one.
         let mut changes: BTreeMap<VerdictChange, BTreeMap<String, Option<u8>>> = BTreeMap::new();
         for changed in Comparison::new(before, after).changed_verdicts(&mut budget) {
-            let (change, endpoint) = (VerdictChange::new(&changed), changed.endpoint.full_name());
+            if changed.packets.has_only_icmp_answers() {
+                continue;
+            }
+            let interface = changed.interface.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
+            let (change, endpoint) =
+                (VerdictChange::new(&changed), changed.endpoint.full_name() + &interface);
             impact.endpoints.insert(endpoint.clone());
             if changes.len() == CHANGES_MAX && !changes.contains_key(&change) {
                 impact.incomplete.insert(endpoint);

@@ -12,7 +12,7 @@ use appliance_tests::{packets, prerequisites};
 use serde_json::Value;
 
 use crate::cluster_clocks::set_clock_offset;
-use crate::testbed::{BARE, Testbed};
+use crate::testbed::{ALLOWING, BARE, Testbed};
 use crate::units;
 
 /// A port that the policy closes.
@@ -196,4 +196,23 @@ fn command_names_what_it_cannot_change() {
         let error = printed.failure();
         assert!(error.contains("nothing is enforced on this host"), "{error}");
     }
+}
+
+#[test]
+fn disarmed_host_accepts_no_confirmation() {
+    let testbed = Testbed::enforcing(ALLOWING);
+    let node = &testbed.node;
+    let _ = node
+        .ctl_with(&["apply", "-f", "-", "--confirm", "5m", "--detach", "--reason", "ticket 88"], BARE)
+        .success();
+    let _ = testbed.disarm("locked out").success();
+    eventually_true("the report", || node.ctl(&["trial", "status"]).out.contains("Disarmed"));
+    let confirm = || node.ctl(&["trial", "confirm", "--at-console"]);
+    assert!(confirm().failure().contains("appliance arm"));
+    let _ = testbed.emergency(&["arm"]).success();
+    eventually_true("the confirmation", || confirm().code == 0);
+    assert!(
+        node.ctl(&["history", "hep"]).success().contains("ticket 88"),
+        "the objects have the reason of the trial"
+    );
 }

@@ -25,6 +25,8 @@ fn rollback_restores_the_earlier_policy_in_the_kernel() {
     eventually_true("a closed port", || !testbed.reaches(8055));
     let [mistake, good] = revisions(&testbed).try_into().expect("two revisions");
 
+    let misspelled = testbed.node.ctl(&["rollback", &good, "--only", "gnp/missing", "--now"]).failure();
+    assert!(misspelled.contains("exists neither now nor at revision"), "{misspelled}");
     let listed = testbed.node.ctl(&["rollback", &good, "--dry-run"]).success();
     assert_eq!(listed, "restore GlobalNetworkPolicy(web)\n");
     assert!(!testbed.reaches(8055), "nothing was changed");

@@ -94,7 +94,7 @@ fn denied_connections_are_listed_and_continue_until_they_are_severed() {
         "Denied after the change:",
         "  h1-eth0 ingress: tcp,udp port 7001-7003",
         "Open connections that cannot reconnect: 4",
-        "  h1: 1 from 172.17.0.9 to 172.17.0.2:7003/tcp (YOUR SSH SESSION)",
+        "  h1: 1 from 172.17.0.9 to 172.17.0.2:7003/tcp (YOU)",
         "  h1: 1 from 172.17.0.9 to 172.17.0.2:7001/tcp",
         "  h1: 1 from 172.17.0.9 to 172.17.0.2:7001/udp",
         "  h1: 1 from fd17::9 to [fd17::2]:7002/tcp",
@@ -156,19 +156,56 @@ fn forwarded_and_translated_connections_are_severed() {
 fn connections_that_are_older_than_the_node_keep_their_direction() {
     let lan = Lan::new();
     let (h1, x) = (lan.host(2), lan.host(9));
-    let [ssh, active, _idle] = [22, 7001, 7002].map(|port| Connection::open(&x, &h1, h1.ipv4, port));
+    let [ssh, active, idle] = [22, 7001, 65_000].map(|port| Connection::open(&x, &h1, h1.ipv4, port));
+    // The port of this server is higher than that of its client.
+    let outgoing = Connection::open(&h1, &x, x.ipv4, 65_000);
     let node = Node::start(&h1, "h1");
     node.apply(ALLOWING);
-    // Conntrack takes this host for the client, because it sends first.
-    assert_eq!([&ssh, &active].map(Connection::carries_data), [[true; 2]; 2]);
+    // Conntrack takes each server for the client, because it sends first.
+    assert_eq!([&ssh, &active, &outgoing].map(Connection::carries_data), [[true; 2]; 3]);
     let expected = [
         "Open connections that cannot reconnect: 2",
+        "  h1: 1 from 172.17.0.9 to 172.17.0.2:65000/tcp",
         "  h1: 1 from 172.17.0.9 to 172.17.0.2:7001/tcp",
-        "  h1: 1 from 172.17.0.9 to 172.17.0.2:7002/tcp",
     ];
-    assert_prints(&node.ctl_with(&IMPACT, BARE), 1, &expected);
-    let _ = node.ctl_with(&SEVER, BARE);
-    assert_eq!([&ssh, &active].map(Connection::carries_data), [[true; 2], [false; 2]]);
+    let change = BARE.to_owned()
+        + &policy("out", "egress: [{action: Allow, protocol: TCP, destination: {ports: [65000]}}]");
+    assert_prints(&node.ctl_with(&IMPACT, &change), 1, &expected);
+    assert_prints(&node.ctl_with(&SEVER, &change), 0, &["Ended connections: 2"]);
+    assert_eq!([&ssh, &outgoing].map(Connection::carries_data), [[true; 2]; 2]);
+    assert_eq!([&active, &idle].map(Connection::carries_data), [[false; 2]; 2]);
+}
+
+#[test]
+fn connection_is_not_severed_if_its_interface_is_uncertain() {
+    let routed = Routed::new();
+    // The answers leave at eth0, but eth1 has the address and no policy.
+    let connection = Connection::open(&routed.p0, &routed.r1, [198, 51, 100, 1], 7001);
+    let named = "  h1 has a connection to port 7001 whose verdict depends on the interface where it arrives";
+    assert_prints(&routed.node.ctl_with(&SEVER, BARE), 1, &[named]);
+    assert_eq!(connection.carries_data(), [true; 2]);
+}
+
+#[test]
+fn impact_has_new_tiers_moved_endpoints_and_broken_tests() {
+    let case = "{from: {nets: [172.17.0.9/32]}, to: {selector: all()}, ports: [443], expect: Deny}";
+    let test = object("PolicyTest", "name: closed", &format!("cases: [{case}]"))
+        .replace("projectcalico.org/v3", "appliance/v1");
+    let testbed = Testbed::enforcing(&[BARE, &test].concat());
+    let rule = "{action: Allow, protocol: TCP, source: {notNets: [10.0.0.0/8]}, destination: {ports: [443]}}";
+    let change = policy("new.web", &format!("tier: new, ingress: [{rule}]"))
+        + &object("Tier", "name: new", "order: 1");
+    let expected = [
+        "Allowed after the change:",
+        "  h1-eth0 ingress: tcp port 443 from other than 10.0.0.0/8 (IPv4)",
+        "Open connections that cannot reconnect: 0",
+        "Test cases that the change breaks: 1",
+        "  closed case 1: 172.17.0.9 -> 172.17.0.2:443/tcp: expected Deny, got Allow",
+    ];
+    assert_prints(&testbed.node.ctl_with(&IMPACT, &change), 1, &expected);
+    let moved = testbed.node.ctl_with(&IMPACT, &BARE.replace("Name: eth0", "Name: eht0"));
+    assert_prints(&moved, 1, &["Endpoints with other verdicts: h1-eth0 (eht0), h1-eth0 (eth0)"]);
+    assert!(!moved.out.contains("forwarded"), "{}", moved.out);
 }
 
 #[test]

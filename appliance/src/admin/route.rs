@@ -55,7 +55,7 @@ pub(crate) enum Access {
     Anyone,
     /// Any role.
     Reader,
-    /// Another node, which has checked the role of its own client.
+    /// Another node, which has checked the role of its own client. Each node has the credentials of an administrator, too.
     Node,
     Admin,
 }

@@ -64,7 +64,6 @@ pub(super) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let ImpactSpec { objects, delete } = queries::read_spec(call, "Impact", body)?;
     let changes = changes::of_request(&objects, &delete)?;
     api.registry.wait_until_fresh(Freshness::Latest).await?;
-    let permit = queries::permit().await?;
     let stored = api.registry.policy().await?;
     if let Some((key, _)) =
         changes.iter().find(|(key, object)| object.is_none() && !stored.records.contains_key(key))
@@ -72,16 +71,19 @@ pub(super) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         return Err(Status::not_found(key.kind, &key.name).into());
     }
     let revision = stored.revision.0;
-    let calculation = tokio::task::spawn_blocking(move || {
-        let (_permit, after) = (permit, stored.tracer.with_changes(changes));
-        (RuleImpact::new(&stored.tracer, &after), policy_tests::broken(&stored.tracer, &after))
+    let calculation = queries::calculate(move || {
+        let (before, after) = (&stored.tracer, &stored.tracer.with_changes(changes));
+        (
+            RuleImpact::new(before, after),
+            queries::with_time_limit(|may_continue| policy_tests::broken(before, after, may_continue)),
+        )
     });
-    let mut connections = ask_nodes(api, call, revision, Purpose::Preview { objects, delete }).await?;
+    let connections = ask_nodes(api, call, revision, Purpose::Preview { objects, delete });
+    let ((rules, tests), mut connections) = tokio::try_join!(calculation, connections)?;
     if authorise_connections(call).is_err() {
         connections.nodes.iter_mut().for_each(|node| node.found.examples.clear());
     }
-    let (rules, tests) = calculation.await.map_err(Status::internal)?;
-    let status = json!({"revision": revision, "rules": rules, "connections": connections, "tests": tests});
+    let status = json!({"revision": revision, "rules": rules, "connections": connections, "tests": tests?});
     queries::created("Impact", &json!({}), &status)
 }
 
@@ -137,6 +139,6 @@ fn operator(call: &Call<'_>) -> Operator {
     Operator {
         name: call.caller.name().to_owned(),
         session: session.map(|session| (session.remote, session.local)),
-        address: call.caller.address.parse().ok(),
+        address: call.caller.address.parse().ok().filter(|_| !call.caller.is_local),
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! Nothing is stored. The answer is the same object with a `status`, as for a SelfSubjectAccessReview.
 
+use std::time::{Duration, Instant};
+
 use appliance_resources::Status;
 use appliance_resources::tracer::KINDS;
 use bytes::Bytes;
@@ -9,7 +11,7 @@ use http::StatusCode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::Semaphore;
 
 use super::Answer;
 use super::call::Call;
@@ -23,6 +25,9 @@ static CALCULATIONS: Semaphore = Semaphore::const_new(2);
 
 /// Upper limit for requests that wait for one of these threads.
 static WAITING: Semaphore = Semaphore::const_new(32);
+
+/// How long the PolicyTests of one request may use one of these threads.
+const TESTS_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The `spec` of a kind without fields.
 #[derive(Serialize, Deserialize)]
@@ -54,10 +59,27 @@ pub(super) fn read_spec<Spec: DeserializeOwned>(
     Ok(spec.map_err(|error| Status::bad_request(format!("spec: {error}")))?)
 }
 
-/// Waits until a calculation may begin.
-pub(super) async fn permit() -> Result<SemaphorePermit<'static>, ApiError> {
+/// Runs a calculation on another thread. It counts until its end, also if the client has left.
+pub(super) async fn calculate<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ApiError> {
     let _waiting = WAITING.try_acquire().map_err(|_| unavailable("too many calculations at this node"))?;
-    Ok(CALCULATIONS.acquire().await.map_err(Status::internal)?)
+    let permit = CALCULATIONS.acquire().await.map_err(Status::internal)?;
+    let (result, _permit) =
+        tokio::task::spawn_blocking(move || (work(), permit)).await.map_err(Status::internal)?;
+    Ok(result)
+}
+
+/// Runs PolicyTests for a limited time. The argument of `tests` tells whether they may continue.
+pub(super) fn with_time_limit<T>(tests: impl FnOnce(&dyn Fn() -> bool) -> Option<T>) -> Result<T, ApiError> {
+    let start = Instant::now();
+    tests(&|| start.elapsed() < TESTS_TIME_MAX).ok_or_else(|| {
+        let seconds = TESTS_TIME_MAX.as_secs();
+        Status::bad_request(format!(
+            "the PolicyTests need more than {seconds} s; run them on files, with \"appliance ctl test -f\""
+        ))
+        .into()
+    })
 }
 
 pub(super) fn created(kind: &str, spec: &impl Serialize, status: &impl Serialize) -> Answer {

@@ -33,8 +33,8 @@ impl Api {
         if !settings.spec.require_trial || settings.spec.exempt_users.iter().any(|exempt| exempt == user) {
             return Ok(());
         }
-        let why = "the SafetySettings require a trial for changes of policy: add --confirm 60s to the command of \
-                   \"appliance ctl\", or create a Trial";
+        let why = "the SafetySettings require a trial for changes of policy: add --confirm 60s to \"appliance ctl\" \
+                   apply, patch or delete, use rollback without --now, or create a Trial";
         Err(Status::forbidden(changed.kind, &changed.name, why).into())
     }
 }

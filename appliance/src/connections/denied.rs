@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use appliance_dataplane::connections::{CONNECTIONS_MAX, Connection, Connections};
 use appliance_dataplane::interfaces::Monitor;
-use appliance_resources::evaluator::{AlwaysOpen, Evaluator, Host, Reason, Verdict};
+use appliance_resources::evaluator::{AlwaysOpen, Evaluator, Host, Verdict};
 use appliance_resources::tracer::Tracer;
 
 use super::messages::{Example, Found, Purpose, Search};
@@ -23,11 +23,11 @@ pub(super) fn search(
     always_open: AlwaysOpen,
     search: &Search,
 ) -> io::Result<Found> {
-    let interfaces = Monitor::open()?.list()?.into_iter();
+    let listed = Monitor::open()?.list()?;
     let interfaces =
-        interfaces.map(|(name, interface)| (name, Vec::from_iter(interface.addresses))).collect();
-    let evaluator = policy.evaluator_for(Host { name, interfaces, always_open });
-    let mut kernel = Connections::open()?;
+        listed.iter().map(|(name, interface)| (name.clone(), interface.addresses.iter().copied().collect()));
+    let evaluator = policy.evaluator_for(Host { name, interfaces: interfaces.collect(), always_open });
+    let mut kernel = Connections::open(listed)?;
     let sockets = tcp_connections::established()?.into_iter().map(|socket| (socket.local, socket.remote));
     let connections = kernel.list(sockets.collect())?;
     let mut found = Found::default();
@@ -37,13 +37,10 @@ pub(super) fn search(
     let ends_them = matches!(search.purpose, Purpose::Sever);
     let mut counts = BTreeMap::new();
     for connection in connections {
-        match is_denied(&evaluator, &mut kernel, &connection) {
-            Ok(true) => {}
-            Ok(false) => continue,
-            Err(error) => {
-                found.problem = Some(format!("cannot find the route of a connection: {error}"));
-                continue;
-            }
+        let is_denied = is_denied(&evaluator, &mut kernel, &connection);
+        if is_denied != Ok(true) {
+            found.problem = is_denied.err().or(found.problem);
+            continue;
         }
         let Connection { client, server, final_server, .. } = connection;
         let yours = connection.is_tcp() && search.operator.owns(client, final_server);
@@ -67,19 +64,27 @@ pub(super) fn search(
     Ok(Found { examples: examples(counts), ..found })
 }
 
-fn is_denied(evaluator: &Evaluator, kernel: &mut Connections, connection: &Connection) -> io::Result<bool> {
-    if evaluator.verdict(&kernel.first_packet(connection)?) == Verdict::Allow {
-        return Ok(false);
-    }
-    if connection.is_client_known {
-        return Ok(true);
-    }
-    // A wrong guess of the client must not end a connection that policy cannot close.
-    let reversed = evaluator.evaluate(&kernel.first_packet(&connection.reversed())?);
-    Ok(!reversed
-        .stages
-        .iter()
-        .any(|stage| matches!(stage.reason, Reason::Failsafe | Reason::ClusterConnection)))
+/// A wrong guess must not end an allowed connection. The error says why the verdict is not known; it has no address, because
+/// viewers see it.
+fn is_denied(
+    evaluator: &Evaluator,
+    kernel: &mut Connections,
+    connection: &Connection,
+) -> Result<bool, String> {
+    let port = connection.server.port();
+    let mut denies = |connection: &Connection| {
+        let packets = kernel
+            .first_packets(connection)
+            .map_err(|error| format!("has no route for a connection to port {port}: {error}"))?;
+        match packets.iter().position(|packet| evaluator.verdict(packet) == Verdict::Allow) {
+            None => Ok(true),
+            Some(0) => Ok(false),
+            Some(_) => Err(format!(
+                "has a connection to port {port} whose verdict depends on the interface where it arrives"
+            )),
+        }
+    };
+    Ok(denies(connection)? && (connection.is_client_known || denies(&connection.reversed())?))
 }
 
 fn examples(counts: BTreeMap<(IpAddr, String, bool), usize>) -> Vec<Example> {

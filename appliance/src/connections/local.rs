@@ -1,8 +1,10 @@
 //! Answers the question about denied connections for this host.
 
+use std::ops::RangeInclusive;
+
 use appliance_resources::evaluator::{AlwaysOpen, Changes};
 use appliance_resources::{EnforcementState, NodeReportStatus, TrialState};
-use appliance_storage::Revision;
+use appliance_storage::{Key, Revision};
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::timeout;
 
@@ -12,7 +14,7 @@ use crate::api::options::Freshness;
 use crate::api::registry::Registry;
 use crate::enforce::syncer::is_needed;
 use crate::preview::changes;
-use crate::preview::prepared::Prepared;
+use crate::preview::prepared::{Prepared, object_key};
 
 /// Upper limit for the searches that run or wait.
 static SEARCHES: Semaphore = Semaphore::const_new(8);
@@ -55,6 +57,13 @@ impl LocalConnections {
             // The policy is not kept: most hosts need it only for this answer.
             let stored = Prepared::read(self.registry.reader(), None)
                 .map_err(|error| format!("cannot read the policy: {error}"))?;
+            // A late question must not end connections under the unfinished change of another user.
+            let later = search.revision.saturating_add(1)..=stored.revision.0;
+            if matches!(search.purpose, Purpose::Sever)
+                && self.last_change(later, |key| object_key(key).is_some()).is_some()
+            {
+                return Err("has ended nothing, because the policy has changed again".to_owned());
+            }
             let always_open = self.always_open.borrow().clone();
             denied::search(&stored.tracer.with_changes(changes), self.node_name, always_open, &search)
                 .map_err(|error| format!("cannot read its connections: {error}"))
@@ -64,13 +73,12 @@ impl LocalConnections {
 
     /// Waits until the kernel enforces the stored policy. Otherwise a client could connect again, or lose an allowed connection.
     async fn wait_enforced(&mut self, search: &Search) -> Result<(), String> {
+        if let Some(trial) = self.registry.trial_in_force().map_err(|error| error.to_string())? {
+            return Err(format!("enforces trial {trial}; confirm or abort it first"));
+        }
         // A report does not follow the revisions that have no effect on the kernel.
-        let has_effect = |revision: &u64| {
-            let change = self.registry.reader().past_change(Revision(*revision)).ok().flatten();
-            change.is_some_and(|change| change.events.iter().any(|event| is_needed(&event.key)))
-        };
         let reported = self.report.borrow().revision;
-        let needed = (reported..=search.revision).rev().find(has_effect).unwrap_or(reported);
+        let needed = self.last_change(reported..=search.revision, is_needed).unwrap_or(reported);
         let reached = self.report.wait_for(|report| report.revision >= needed);
         let Ok(Ok(report)) = timeout(search.purpose.time_limit() / 2, reached).await else {
             return Err(format!("does not enforce revision {needed} yet"));
@@ -82,5 +90,13 @@ impl LocalConnections {
             (EnforcementState::Enforcing, _) => Ok(()),
             (state, _) => Err(format!("is in the state {state:?}")),
         }
+    }
+
+    /// The last of these revisions that changes a key of interest.
+    fn last_change(&self, revisions: RangeInclusive<u64>, is_of_interest: fn(&Key) -> bool) -> Option<u64> {
+        revisions.rev().find(|revision| {
+            let change = self.registry.reader().past_change(Revision(*revision)).ok().flatten();
+            change.is_some_and(|change| change.events.iter().any(|event| is_of_interest(&event.key)))
+        })
     }
 }

@@ -7,8 +7,6 @@ use appliance_resources::TrialDeletion;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-const SSH_PORT: u16 = 22;
-
 /// Asks a node for its denied connections.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Search {
@@ -32,7 +30,7 @@ pub(crate) struct Operator {
     pub(crate) name: String,
     /// The client and the server of the SSH session in which `ctl` runs.
     pub(crate) session: Option<(SocketAddr, SocketAddr)>,
-    /// The address from which the request came.
+    /// The address from which the request came, if that is another machine.
     pub(crate) address: Option<IpAddr>,
 }
 
@@ -59,7 +57,7 @@ pub(crate) struct Example {
     /// The server, as `to` of a trace.
     pub(crate) to: String,
     pub(crate) count: usize,
-    /// They are SSH sessions of the operator, which are never ended.
+    /// They can be SSH sessions of the operator, so they are never ended.
     pub(crate) yours: bool,
 }
 
@@ -74,11 +72,10 @@ impl Purpose {
 }
 
 impl Operator {
-    /// Whether a TCP connection is an SSH session from the machine of the operator, to any host.
+    /// Whether a TCP connection can be an SSH session of the operator, to any host. Without a session, its port is not known.
     pub(super) fn owns(&self, client: SocketAddr, server: SocketAddr) -> bool {
         let is_like_session =
             |(own, ssh): (SocketAddr, SocketAddr)| own.ip() == client.ip() && ssh.port() == server.port();
-        self.session.is_some_and(is_like_session)
-            || (self.address == Some(client.ip()) && server.port() == SSH_PORT)
+        self.session.is_some_and(is_like_session) || self.address == Some(client.ip())
     }
 }

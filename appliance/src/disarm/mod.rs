@@ -29,7 +29,7 @@ pub(crate) enum CommandError {
     NotRoot,
     #[error("there is no terminal to ask for the host name; in scripts, add --yes-open HOSTNAME")]
     NoTerminal,
-    #[error("this host is not \"{0}\"; nothing was changed")]
+    #[error("this host is not \"{0}\"; nothing was changed. Use the name that `hostname` prints")]
     OtherHost(String),
     #[error(transparent)]
     Firewall(#[from] DisarmError),

@@ -35,7 +35,7 @@ pub(super) fn new(command: &str, until: Option<String>, reason: String) -> Disar
         until,
         login: variable("SUDO_USER").or_else(|| variable("LOGNAME")).unwrap_or_else(|| "root".to_owned()),
         terminal: terminal.unwrap_or_default().display().to_string(),
-        ssh: variable("SSH_CONNECTION").unwrap_or_default(),
+        ssh: appliance_cli::ssh_connection().unwrap_or_default(),
         reason,
     }
 }

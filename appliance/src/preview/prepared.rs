@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use appliance_resources::evaluator::{AlwaysOpen, Changes};
 use appliance_resources::tracer::{KINDS, Member, Tracer};
@@ -14,7 +14,6 @@ use crate::members::records::{self, ADDRESSES, MEMBERS, MemberRecord};
 use crate::members::reported_addresses;
 
 /// The policy and its tests, prepared for many questions.
-#[derive(Clone)]
 pub(crate) struct Prepared {
     pub(crate) revision: Revision,
     /// Revisions with the same policy share it.
@@ -23,6 +22,8 @@ pub(crate) struct Prepared {
     pub(crate) records: Records,
     /// The records of the members and of their addresses.
     hosts: Vec<Record>,
+    /// The last change that was tried, and its result. It often becomes the next revision.
+    last_change: Mutex<Option<(Changes, Arc<Tracer>)>>,
 }
 
 /// The records of the objects, by key.
@@ -52,18 +53,25 @@ impl Prepared {
         }
         let tracer = match earlier.filter(|earlier| earlier.hosts == hosts) {
             Some(earlier) if earlier.records == records => earlier.tracer.clone(),
-            Some(earlier) => Arc::new(earlier.tracer.with_changes(changes(&earlier.records, &records))),
+            Some(earlier) => earlier.tracer_after(changes(&earlier.records, &records)),
             None => Arc::new(without_objects(&hosts).with_changes(changes(&Records::new(), &records))),
         };
-        Prepared { revision, tracer, records, hosts }
+        Prepared { revision, tracer, records, hosts, last_change: Mutex::default() }
     }
 
     /// The same state with changes that are not stored.
     pub(crate) fn with_changes(&self, changes: Changes) -> Prepared {
-        let mut changed = self.clone();
-        changed.records.retain(|key, _| !changes.contains_key(key));
-        changed.tracer = Arc::new(self.tracer.with_changes(changes));
-        changed
+        let mut records = self.records.clone();
+        records.retain(|key, _| !changes.contains_key(key));
+        let (tracer, hosts) = (self.tracer_after(changes), self.hosts.clone());
+        Prepared { revision: self.revision, tracer, records, hosts, last_change: Mutex::default() }
+    }
+
+    /// The policy after a change.
+    pub(crate) fn tracer_after(&self, changes: Changes) -> Arc<Tracer> {
+        let mut last = self.last_change.lock().unwrap_or_else(PoisonError::into_inner);
+        last.take_if(|(tried, _)| *tried != changes);
+        last.get_or_insert_with(|| (changes.clone(), Arc::new(self.tracer.with_changes(changes)))).1.clone()
     }
 }
 

@@ -11,6 +11,8 @@ use appliance_resources::tracer::Tracer;
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 
+use super::prepared::Prepared;
+
 /// How long a request waits for a run.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
@@ -36,29 +38,31 @@ type RunResult = watch::Receiver<Option<Arc<[CaseReport]>>>;
 
 impl TestRuns {
     /// The cases that a change breaks. `None` if the run needs more time.
-    pub(crate) async fn broken(&self, policy: &Arc<Tracer>, changes: Changes) -> Option<Arc<[CaseReport]>> {
+    pub(crate) async fn broken(&self, policy: &Arc<Prepared>, changes: Changes) -> Option<Arc<[CaseReport]>> {
         let mut result = self.find_or_start(policy, changes)?;
         tokio::time::timeout(WAIT_MAX, result.wait_for(Option::is_some)).await.ok()?.ok()?.clone()
     }
 
-    fn find_or_start(&self, policy: &Arc<Tracer>, changes: Changes) -> Option<RunResult> {
+    fn find_or_start(&self, policy: &Arc<Prepared>, changes: Changes) -> Option<RunResult> {
         let change = hash(&changes);
         let mut runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_current = |run: &Run| run.policy.as_ptr() == Arc::as_ptr(policy);
+        let is_current = |run: &Run| run.policy.as_ptr() == Arc::as_ptr(&policy.tracer);
         if let Some(run) = runs.iter().find(|run| is_current(run) && run.change == change) {
             return Some(run.result.clone());
         }
         let has_room = runs.len() < RESULTS_MAX;
-        runs.retain(|run| run.is_running() || (has_room && is_current(run)));
+        // A run stops when its result has no receiver.
+        runs.retain(|run| is_current(run) && (has_room || run.is_running()));
         if runs.iter().filter(|run| run.is_running()).count() >= RUNNING_MAX {
             return None;
         }
         let (before, (sender, result)) = (policy.clone(), watch::channel(None));
         tokio::task::spawn_blocking(move || {
-            let after = before.with_changes(changes);
-            sender.send_replace(Some(policy_tests::broken(&before, &after).into()));
+            let after = before.tracer_after(changes);
+            let broken = policy_tests::broken(&before.tracer, &after, &|| !sender.is_closed());
+            sender.send_replace(broken.map(Arc::from));
         });
-        runs.push(Run { policy: Arc::downgrade(policy), change, result: result.clone() });
+        runs.push(Run { policy: Arc::downgrade(&policy.tracer), change, result: result.clone() });
         Some(result)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use appliance_resources::evaluator::AlwaysOpen;
-use appliance_resources::{NodeReportStatus, TrialState};
+use appliance_resources::{EnforcementState, NodeReportStatus, TrialState};
 use tokio::sync::watch;
 
 use super::tcp_connections::{self, TcpConnection};
@@ -48,9 +48,10 @@ pub(crate) async fn follow(
     }
 }
 
+/// A disarmed host accepts each login, so it cannot check a confirmation.
 fn enforced_trial(report: &NodeReportStatus) -> Option<String> {
     let trial = report.trial.as_ref().filter(|trial| trial.state == TrialState::InForce);
-    trial.map(|trial| trial.name.clone())
+    trial.filter(|_| report.state != EnforcementState::Disarmed).map(|trial| trial.name.clone())
 }
 
 impl TrialInForce {

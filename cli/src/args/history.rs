@@ -65,6 +65,9 @@ pub(crate) struct Rollback {
     /// Do not wait for the decision: confirm with `trial confirm`
     #[arg(long, conflicts_with_all = ["now", "probe"])]
     pub(crate) detach: bool,
+    /// You are at the console of this host, so the change cannot lock you out
+    #[arg(long, conflicts_with = "now")]
+    pub(crate) at_console: bool,
 }
 
 #[derive(Debug, clap::Args)]

@@ -13,7 +13,7 @@ use crate::api_path::{collection_of, collection_path, object_path, with_query};
 use crate::args::Diff;
 use crate::client::Client;
 use crate::environment::Environment;
-use crate::error::{ClientError, cause, own_cause};
+use crate::error::{ClientError, NOT_FOUND, cause, own_cause};
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest::{self, Manifest};
 use crate::object;
@@ -48,7 +48,7 @@ async fn between_revisions(
         }
     };
     let mut status = ExitStatus::Success;
-    for kind in Kind::ALL.iter().copied().filter(|kind| kind.is_stored()) {
+    for kind in Kind::ALL.iter().copied().filter(|kind| kind.is_stored() && *kind != Kind::Trial) {
         let texts = async |revision: u64| -> Result<BTreeMap<ResourceKey, String>, CommandError> {
             let failed = |error| CommandError(cause("list", &ResourceKey::global(kind, ""), &error));
             let list = past::list_at(&client, kind, None, revision, &[]).await.map_err(failed)?;
@@ -77,7 +77,7 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
     client.set_session((env.ssh_connection)());
     let mut status = ExitStatus::Success;
     for manifest in &manifests {
-        match difference(&client, manifest).await {
+        match difference(&client, manifest, &manifests).await {
             Ok(None) => {}
             Ok(Some(text)) => {
                 env.console.out(&text);
@@ -114,7 +114,11 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
 
 /// Compares the stored object with the result of a dry run. A `resourceVersion` in the manifest can be that of another cluster, so it
 /// does not count.
-async fn difference(client: &Client, manifest: &Manifest) -> Result<Option<String>, ClientError> {
+async fn difference(
+    client: &Client,
+    manifest: &Manifest,
+    all: &[Manifest],
+) -> Result<Option<String>, ClientError> {
     let target = &manifest.target;
     let dry_run =
         |path: &str| with_query(path, &[("fieldValidation", Some("Strict")), ("dryRun", Some("All"))]);
@@ -127,13 +131,23 @@ async fn difference(client: &Client, manifest: &Manifest) -> Result<Option<Strin
             (Some(live), after)
         }
         Err(error) if error.is_not_found(target) => {
-            (None, client.create(&dry_run(&collection_of(target)), &wanted).await?)
+            let created = client.create(&dry_run(&collection_of(target)), &wanted).await;
+            (None, created.or_else(|error| in_new_tier(manifest, all, &error).ok_or(error))?)
         }
         Err(error) => return Err(error),
     };
     let text = |object: Value| yaml::write(&object::without_volatile_fields(object));
     let before = live.map(text).unwrap_or_default();
     Ok(unified_diff(&format!("live/{target}"), &format!("applied/{target}"), &before, &text(after)))
+}
+
+/// The new policy, if the node has refused it only because its tier is in another manifest.
+fn in_new_tier(manifest: &Manifest, all: &[Manifest], error: &ClientError) -> Option<Value> {
+    let mut policy = manifest.resource.clone();
+    policy.set_defaults();
+    let tier = ResourceKey::global(Kind::Tier, policy.tier()?);
+    let is_missing = own_cause("apply", &manifest.target, error) == format!("{NOT_FOUND}{tier}");
+    (is_missing && all.iter().any(|other| other.target == tier)).then(|| policy.to_value())
 }
 
 /// The difference of two texts as `diff -u` prints it, or `None` if they are equal.

@@ -51,6 +51,7 @@ pub(crate) async fn run(command: Command, env: &mut Environment) -> Result<ExitS
         ExitStatus::Success if severs => sever::run(&Sever::default(), env).await.map_err(|CommandError(why)| {
             format!("the change is stored, but connections may continue: {why}; repeat with `appliance ctl sever`").into()
         }),
+        _ if severs => Err("no connection was ended, because the change is not complete".into()),
         status => Ok(status),
     }
 }

@@ -24,8 +24,7 @@ pub(super) async fn run(args: &Rollback, env: &mut Environment) -> Result<ExitSt
     let only = args.only.iter().map(|text| parse_key(text, args)).collect::<Result<Vec<_>, _>>()?;
     let client = env.client()?;
     let revision = past::find_revision(&client, &args.revision, env).await?;
-    let mut changes = changes(&client, revision).await?;
-    changes.retain(|change| only.is_empty() || only.contains(&change.target));
+    let changes = changes(&client, revision, &only).await?;
     if changes.is_empty() {
         env.console.out(&format!("Nothing to do: the policy is that of revision {revision}.\n"));
         return Ok(ExitStatus::Success);
@@ -34,11 +33,8 @@ pub(super) async fn run(args: &Rollback, env: &mut Environment) -> Result<ExitSt
         let effect = if change.operation == "delete" { "delete" } else { "restore" };
         env.console.out(&format!("{effect} {}\n", change.target));
     }
-    if args.dry_run {
-        return Ok(ExitStatus::Success);
-    }
     env.default_reason(format!("rollback to revision {revision}"));
-    if !args.now {
+    if !args.now && !args.dry_run {
         if changes.len() > OBJECTS_MAX {
             let count = changes.len();
             return Err(format!(
@@ -47,10 +43,11 @@ pub(super) async fn run(args: &Rollback, env: &mut Environment) -> Result<ExitSt
             ).into());
         }
         let (confirm, probe) = (Some(args.confirm), args.probe.clone());
-        let flags = TrialFlags { confirm, probe, detach: args.detach, at_console: false };
+        let flags = TrialFlags { confirm, probe, detach: args.detach, at_console: args.at_console };
         return start::run(env, &flags, args.confirm, &changes).await;
     }
-    match transaction::commit(&env.client()?, &changes, false).await {
+    match transaction::commit(&env.client()?, &changes, args.dry_run).await {
+        Ok(_) if args.dry_run => Ok(ExitStatus::Success),
         Ok(written) => {
             let new = written.first().map(|written| written.revision).unwrap_or_default();
             env.console.out(&format!("Restored revision {revision} as revision {new}.\n"));
@@ -74,8 +71,9 @@ fn parse_key(text: &str, args: &Rollback) -> Result<ResourceKey, CommandError> {
 }
 
 /// The changes that lead from the current objects to those of the revision. An object that is changed meanwhile is a conflict.
-async fn changes(client: &Client, revision: u64) -> Result<Vec<Change>, CommandError> {
+async fn changes(client: &Client, revision: u64, only: &[ResourceKey]) -> Result<Vec<Change>, CommandError> {
     let (mut restored, mut deleted) = (Vec::new(), Vec::new());
+    let mut unknown = only.to_vec();
     for kind in Kind::POLICY {
         let failed = |error| CommandError(cause("list", &ResourceKey::global(kind, ""), &error));
         let now = client.get(&collection_path(kind, None)).await.map_err(failed)?;
@@ -83,6 +81,7 @@ async fn changes(client: &Client, revision: u64) -> Result<Vec<Change>, CommandE
         let find = |list: &Value, key: &ResourceKey| {
             object::items(list).iter().find(|item| object::key(kind, item) == *key).cloned()
         };
+        unknown.retain(|key| find(&now, key).or_else(|| find(&past, key)).is_none());
         for old in object::items(&past) {
             let target = object::key(kind, old);
             let current = find(&now, &target);
@@ -103,9 +102,26 @@ async fn changes(client: &Client, revision: u64) -> Result<Vec<Change>, CommandE
             }
         }
     }
+    match unknown.first() {
+        Some(key) if Kind::POLICY.contains(&key.kind) => {
+            return Err(format!("--only: {key} exists neither now nor at revision {revision}").into());
+        }
+        Some(key) => {
+            return Err(format!(
+                "--only: rollback restores no {}; `get --at {revision}` prints the object",
+                key.kind
+            )
+            .into());
+        }
+        None => {}
+    }
     // Policies go before their tiers.
     deleted.reverse();
-    Ok(restored.into_iter().chain(deleted).collect())
+    Ok(restored
+        .into_iter()
+        .chain(deleted)
+        .filter(|change| only.is_empty() || only.contains(&change.target))
+        .collect())
 }
 
 fn is_same(one: &Value, other: &Value) -> bool {

@@ -52,5 +52,6 @@ fn in_files(manifests: &[Manifest]) -> Result<Vec<CaseReport>, CommandError> {
         object.set_defaults();
         objects.push(object);
     }
-    Ok(policy_tests::run(&Tracer::new(objects, &ReportedAddresses::default(), Vec::new())))
+    let cluster = Tracer::new(objects, &ReportedAddresses::default(), Vec::new());
+    Ok(policy_tests::run(&cluster, &|| true).unwrap_or_default())
 }

@@ -32,7 +32,7 @@ pub(crate) fn render(status: &Value) -> Result<String, ClientError> {
             names(&rules.incomplete, usize::MAX)
         ));
     }
-    let connections = connections("Open connections that cannot reconnect", "YOUR SSH SESSION", status);
+    let connections = connections("Open connections that cannot reconnect", "YOU", status);
     let failures = tests.iter().map(|case| format!("  {}", test_report::failure(case)));
     let summary = format!("Test cases that the change breaks: {}\n", tests.len());
     Ok([joined(&lines), connections, summary].into_iter().chain(failures).collect())

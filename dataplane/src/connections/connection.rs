@@ -17,7 +17,7 @@ pub struct Connection {
     pub server: SocketAddr,
     /// The destination after NAT.
     pub final_server: SocketAddr,
-    /// Whether the kernel has seen the first packet. Otherwise the client is a guess.
+    /// False if the kernel has not seen the first packet, and the client is a guess.
     pub is_client_known: bool,
     /// The source after NAT.
     pub(super) final_client: SocketAddr,
@@ -46,11 +46,6 @@ impl Connection {
             icmp: None,
             entry: None,
         }
-    }
-
-    /// If the client is not known, it is the end with the higher port.
-    pub(super) fn with_probable_client(self) -> Connection {
-        if self.is_client_known || self.client.port() >= self.server.port() { self } else { self.reversed() }
     }
 
     /// The same connection, as if the server had opened it.

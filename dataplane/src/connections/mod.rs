@@ -11,13 +11,14 @@ mod sockets;
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use appliance_resources::evaluator::{Packet, Path};
 
 pub use self::connection::Connection;
 use self::conntrack::Conntrack;
 use self::routes::Routes;
+use crate::interfaces::Interfaces;
 
 /// Maximum number of connections in a list. They need about 12 MB.
 pub const CONNECTIONS_MAX: usize = 50_000;
@@ -26,12 +27,13 @@ pub const CONNECTIONS_MAX: usize = 50_000;
 pub struct Connections {
     conntrack: Conntrack,
     routes: Routes,
+    interfaces: Interfaces,
 }
 
 impl Connections {
     /// Opens the netlink sockets.
-    pub fn open() -> io::Result<Connections> {
-        Ok(Connections { conntrack: Conntrack::open()?, routes: Routes::open()? })
+    pub fn open(interfaces: Interfaces) -> io::Result<Connections> {
+        Ok(Connections { conntrack: Conntrack::open()?, routes: Routes::open()?, interfaces })
     }
 
     /// Lists the open connections. `sockets` are the local and the remote end of each TCP socket of this host: conntrack does not
@@ -50,20 +52,44 @@ impl Connections {
         connections.extend(
             sockets.into_iter().take(room).map(|(local, remote)| Connection::of_socket(local, remote)),
         );
-        Ok(connections.into_iter().map(Connection::with_probable_client).collect())
+        Ok(connections.into_iter().map(with_client).collect())
     }
 
-    /// The packet with which the client would open the connection again. It arrives where the answers leave.
-    pub fn first_packet(&mut self, connection: &Connection) -> io::Result<Packet> {
+    /// The packets with which the client could open the connection again, the most probable one first.
+    ///
+    /// A packet usually arrives where the answers leave. With asymmetric routes, it arrives at the interface that has its destination.
+    pub fn first_packets(&mut self, connection: &Connection) -> io::Result<Vec<Packet>> {
         let Connection { client, server, final_server, .. } = *connection;
-        let path = match self.routes.interfaces(client.ip(), final_server.ip())? {
-            (None, None) => Path::Loopback,
-            (None, Some(to)) => Path::Out { to },
-            (Some(from), None) => Path::In { from },
-            (Some(from), Some(to)) => Path::Through { from, to },
+        let (from, to) = self.routes.interfaces(client.ip(), final_server.ip())?;
+        // Each interface has a route to link-local addresses.
+        let on_link = |own: SocketAddr| {
+            self.interface_with(own.ip())
+                .filter(|_| matches!(own.ip(), IpAddr::V6(own) if own.is_unicast_link_local()))
         };
-        let translated_to = (final_server != server).then_some(final_server);
-        Ok(Packet { translated_to, ..connection.message().first_packet(path, client.ip(), server) })
+        let (from, to) = (
+            from.map(|name| on_link(server).unwrap_or(name)),
+            to.map(|name| on_link(client).unwrap_or(name)),
+        );
+        let other =
+            self.interface_with(server.ip()).filter(|name| from.as_ref().is_some_and(|from| from != name));
+        let packet = |from| {
+            let path = match (from, to.clone()) {
+                (None, None) => Path::Loopback,
+                (None, Some(to)) => Path::Out { to },
+                (Some(from), None) => Path::In { from },
+                (Some(from), Some(to)) => Path::Through { from, to },
+            };
+            let translated_to = (final_server != server).then_some(final_server);
+            Packet { translated_to, ..connection.message().first_packet(path, client.ip(), server) }
+        };
+        Ok([from].into_iter().chain(other.map(Some)).map(packet).collect())
+    }
+
+    /// The interface to a network that has this address.
+    fn interface_with(&self, address: IpAddr) -> Option<String> {
+        let mut all = self.interfaces.iter();
+        all.find(|(name, interface)| *name != "lo" && interface.addresses.contains(&address))
+            .map(|(name, _)| name.clone())
     }
 
     /// Ends a connection.
@@ -75,5 +101,21 @@ impl Connections {
             Some(entry) => self.conntrack.mark_severed(connection, entry),
             None => Err(io::Error::other("the kernel does not track it, and cannot close its socket")),
         }
+    }
+}
+
+/// Finds the client of a connection whose first packet the kernel has not seen. If this host listens on its port, the other end is
+/// the client. Otherwise the end with the higher port is the guess.
+fn with_client(connection: Connection) -> Connection {
+    if connection.is_client_known {
+        return connection;
+    }
+    let reversed = connection.reversed();
+    let is_accepted = |found: &&Connection| sockets::is_accepted(found.final_server, found.final_client);
+    let accepted = [&connection, &reversed].into_iter().find(is_accepted).cloned();
+    match accepted {
+        Some(accepted) => Connection { is_client_known: true, ..accepted },
+        None if connection.client.port() < connection.server.port() => reversed,
+        None => connection,
     }
 }

@@ -1,4 +1,4 @@
-//! Closes a TCP socket of another process, as `ss --kill` does. The kernel needs `CONFIG_INET_DIAG_DESTROY`.
+//! Finds the TCP sockets of other processes, and closes them as `ss --kill` does. For that, the kernel needs `CONFIG_INET_DIAG_DESTROY`.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,22 +20,34 @@ const LISTENING: u8 = 10;
 type Cookie = [u8; 8];
 const ANY_COOKIE: Cookie = [0xff; 8];
 
+/// The socket that receives the packets of a connection. If the connection does not exist, this is the one that listens on the port.
+enum Found {
+    Connected(Cookie),
+    Listening,
+}
+
 /// Closes the socket of a connection. Fails if this host has none.
 ///
-/// If the connection does not exist, the kernel finds the listening socket of the port instead, and would close the whole service.
-/// So the socket is read first, and closed by its cookie.
+/// Without the cookie, the kernel could close the listening socket instead, and with it the whole service.
 pub(super) fn destroy(local: SocketAddr, remote: SocketAddr) -> io::Result<()> {
-    let (mut netlink, mut found) = (Socket::open(Some(SOCK_DIAG))?, None);
-    netlink.ask(
-        GET_SOCKET,
-        0,
-        |request| identify(request, [local, remote], ANY_COOKIE),
-        |answer| found = connected(&answer),
-    )?;
-    let cookie = found.ok_or(io::ErrorKind::NotFound)?;
-    netlink
-        .ask(DESTROY_SOCKET, NLM_F_ACK, |request| identify(request, [local, remote], cookie), |_| {})
-        .map(drop)
+    let Some(Found::Connected(cookie)) = find(local, remote) else {
+        return Err(io::ErrorKind::NotFound.into());
+    };
+    let request = |request: &mut Writer| identify(request, [local, remote], cookie);
+    Socket::open(Some(SOCK_DIAG))?.ask(DESTROY_SOCKET, NLM_F_ACK, request, |_| {}).map(drop)
+}
+
+/// Whether this host has the connection, and listens on its local port.
+pub(super) fn is_accepted(local: SocketAddr, remote: SocketAddr) -> bool {
+    matches!(find(local, remote), Some(Found::Connected(_)))
+        && matches!(find(local, SocketAddr::new(remote.ip(), 0)), Some(Found::Listening))
+}
+
+fn find(local: SocketAddr, remote: SocketAddr) -> Option<Found> {
+    let request = |request: &mut Writer| identify(request, [local, remote], ANY_COOKIE);
+    let mut found = None;
+    Socket::open(Some(SOCK_DIAG)).ok()?.ask(GET_SOCKET, 0, request, |answer| found = read(&answer)).ok()?;
+    found
 }
 
 /// Writes `struct inet_diag_req_v2`.
@@ -48,8 +60,9 @@ fn identify(request: &mut Writer, ends: [SocketAddr; 2], cookie: Cookie) {
     request.raw(&bytes);
 }
 
-/// The cookie of a socket that does not listen.
-fn connected(answer: &Message<'_>) -> Option<Cookie> {
-    let cookie = answer.payload.get(COOKIE_POSITION..)?.first_chunk()?;
-    (*answer.payload.get(STATE_POSITION)? != LISTENING).then_some(*cookie)
+fn read(answer: &Message<'_>) -> Option<Found> {
+    match *answer.payload.get(STATE_POSITION)? {
+        LISTENING => Some(Found::Listening),
+        _ => answer.payload.get(COOKIE_POSITION..)?.first_chunk().copied().map(Found::Connected),
+    }
 }

@@ -537,14 +537,14 @@ async fn table_is_compared_at_the_configured_interval() {
     };
     let running = Running::enforcing(Shared::default()).await;
     for (configuration, expected) in [
-        (configuration("default", "20s"), 50),
-        (configuration("node.here", "100s"), 10),
+        (configuration("default", "20s"), 10),
+        (configuration("node.here", "100s"), 2),
         (configuration("node.here", "'0'"), 0),
     ] {
         running.inputs.send(input(1, &configuration)).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
         let before = running.fake.with(|fake| fake.listings);
-        tokio::time::sleep(Duration::from_secs(1_005)).await;
+        tokio::time::sleep(Duration::from_secs(205)).await;
         assert_eq!(running.fake.with(|fake| fake.listings) - before, expected, "{configuration}");
     }
 }

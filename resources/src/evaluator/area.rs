@@ -154,6 +154,17 @@ impl Area {
         Packet { icmp, connection, ..Packet::new(path.clone(), protocol, source, destination) }
     }
 
+    /// Whether the area has only ICMP answers and errors. They begin no connection.
+    pub(crate) fn has_only_icmp_answers(&self) -> bool {
+        let protocol: u8 = self.first(Dimension::Protocol);
+        let is_answer = |r#type| {
+            ConnectionState::of_first(protocol, Some(IcmpMessage { r#type, code: 0 }))
+                == ConnectionState::Invalid
+        };
+        self.is_icmp()
+            && (0..=u8::MAX).all(|r#type| is_answer(r#type) || !self.contains(Dimension::Port, r#type.into()))
+    }
+
     fn is_icmp(&self) -> bool {
         self.first::<u8>(Dimension::Protocol) == if self.is_ipv4 { ICMP } else { ICMP_V6 }
     }

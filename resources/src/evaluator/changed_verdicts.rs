@@ -37,6 +37,8 @@ const OVERHEAD: usize = 20;
 pub(crate) struct ChangedVerdict {
     /// The endpoint.
     pub(crate) endpoint: ResourceKey,
+    /// Its interface, if the change moves the endpoint from one to another.
+    pub(crate) interface: Option<String>,
     /// The direction, seen from the endpoint.
     pub(crate) direction: PolicyType,
     /// Whether the host forwards the packets. Otherwise a process of the host is one end.
@@ -85,6 +87,8 @@ pub(crate) fn changed_verdicts(
         let Some(endpoint) = own.or(earlier_own).or(any).or(earlier_any).map(|found| &found.key) else {
             continue;
         };
+        let mut named = before.interfaces.own.iter().chain(&after.interfaces.own);
+        let has_moved = named.any(|(name, key)| key == endpoint && name != interface);
         let difference = Difference::at(before, after, [interface]);
         for is_ipv4 in [true, false].into_iter().filter(|_| !difference.is_empty()) {
             let conditions = conditions([before, after], interface, &difference, is_ipv4);
@@ -96,6 +100,7 @@ pub(crate) fn changed_verdicts(
                 for (verdict, packets) in search.divide(&Area::all(is_ipv4), &Dimension::ALL, &conditions) {
                     changed.push(ChangedVerdict {
                         endpoint: endpoint.clone(),
+                        interface: has_moved.then(|| interface.to_owned()),
                         direction,
                         is_forwarded,
                         verdict,

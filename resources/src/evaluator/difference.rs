@@ -15,7 +15,7 @@ use super::{
     policies::{Profile, Rules, Tier},
     rule::{Rule, Seen},
 };
-use crate::{PolicyType, kinds::host_endpoint::ANY_INTERFACE, stage::Stage};
+use crate::{PolicyType, kinds::host_endpoint::ANY_INTERFACE};
 
 /// What differs at a host, or at one of its interfaces.
 pub(crate) struct Difference<'a> {
@@ -54,9 +54,7 @@ impl<'a> Difference<'a> {
         let identity = |pair: &RulePair<'a>| pair.map(|rule| rule.map(std::ptr::from_ref));
         let mut seen = BTreeSet::new();
         rules.retain(|pair| seen.insert(identity(pair)));
-        let concerns_replies = before.endpoints.values().chain(after.endpoints.values()).any(|endpoint| {
-            endpoint.has_policy(Stage::UntrackedIngress) || endpoint.has_policy(Stage::UntrackedEgress)
-        });
+        let concerns_replies = before.has_untracked_policy || after.has_untracked_policy;
         Difference { rules: only_rules.then_some(rules), concerns_replies }
     }
 
@@ -71,7 +69,8 @@ impl<'a> Difference<'a> {
             let Packet { protocol, icmp, source, destination, .. } = *packet;
             let seen = Seen { protocol, icmp, source, destination };
             let action = |rule: Option<&Rule>| {
-                rule.filter(|rule| rule.mismatch(&seen).is_none()).map(|rule| rule.action)
+                rule.filter(|rule| !rule.excludes_port(destination.port()) && rule.mismatch(&seen).is_none())
+                    .map(|rule| rule.action)
             };
             rules.iter().any(|[before, after]| action(*before) != action(*after))
         };

@@ -59,7 +59,7 @@ pub use self::{
         Verdict,
     },
 };
-use crate::{AnyResource, ResourceKey, node_configuration};
+use crate::{AnyResource, ResourceKey, node_configuration, stage::Stage};
 
 /// The policy of one host, prepared for many packets.
 pub struct Evaluator {
@@ -67,6 +67,7 @@ pub struct Evaluator {
     settings: Settings,
     interfaces: Interfaces,
     endpoints: BTreeMap<ResourceKey, Endpoint>,
+    has_untracked_policy: bool,
 }
 
 impl Evaluator {
@@ -87,8 +88,11 @@ impl Evaluator {
         let settings = Settings::new(&configuration.spec);
         let interfaces = Interfaces::new(&host, &settings, objects);
         let prepare = |key: ResourceKey| Some((key.clone(), Endpoint::new(key, cluster)?));
-        let endpoints = interfaces.endpoints().into_iter().filter_map(prepare).collect();
-        Evaluator { host, settings, interfaces, endpoints }
+        let endpoints: BTreeMap<_, _> = interfaces.endpoints().into_iter().filter_map(prepare).collect();
+        let has_untracked_policy = endpoints.values().any(|endpoint| {
+            endpoint.has_policy(Stage::UntrackedIngress) || endpoint.has_policy(Stage::UntrackedEgress)
+        });
+        Evaluator { host, settings, interfaces, endpoints, has_untracked_policy }
     }
 
     /// Leads a connection through the host: its first packet, and the answer to it.
@@ -113,7 +117,11 @@ impl Evaluator {
             false if matches!(first.protocol, TCP | SCTP | ICMP | ICMP_V6) => ConnectionState::Invalid,
             false => ConnectionState::New,
         };
+        // Only untracked policy and the checks of workloads can deny a packet of an established connection.
+        let needs_reply =
+            !is_tracked || self.has_untracked_policy || self.interfaces.closes_unknown_workloads;
         let reply = match request.verdict {
+            Verdict::Allow if steps == Steps::Omitted && !needs_reply => None,
             Verdict::Allow => request.packet.reply(state).map(|reply| self.packet(reply, steps)),
             Verdict::Deny => None,
         };

@@ -1,6 +1,9 @@
 //! The objects at one revision, and the labels that selectors see.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
 
 use crate::{
     AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Profile, ResourceKey, TierAction,
@@ -11,7 +14,13 @@ use crate::{
 
 /// The objects by key.
 #[derive(Clone, Default)]
-pub(crate) struct Objects(BTreeMap<ResourceKey, Arc<AnyResource>>);
+pub(crate) struct Objects(BTreeMap<ResourceKey, Arc<Object>>);
+
+/// Revisions with the same object share it, and the result of its validation.
+struct Object {
+    resource: AnyResource,
+    is_usable: OnceLock<bool>,
+}
 
 /// The new state of some objects. `None` stands for a deletion.
 pub type Changes = BTreeMap<ResourceKey, Option<AnyResource>>;
@@ -23,23 +32,25 @@ impl Objects {
     pub(super) fn change(&mut self, changes: Changes) {
         for (key, object) in changes {
             match object {
-                Some(object) => self.0.insert(key, Arc::new(object)),
+                Some(resource) => {
+                    self.0.insert(key, Arc::new(Object { resource, is_usable: OnceLock::new() }))
+                }
                 None => self.0.remove(&key),
             };
         }
     }
 
-    pub(crate) fn all(&self) -> impl Iterator<Item = (&ResourceKey, &AnyResource)> {
-        self.0.iter().map(|(key, object)| (key, &**object))
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&ResourceKey, &AnyResource)> + Clone {
+        self.0.iter().map(|(key, object)| (key, &object.resource))
     }
 
     pub(crate) fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&ResourceKey, &AnyResource)> {
         let rest = self.0.range(ResourceKey::global(kind, "")..);
-        rest.take_while(move |(key, _)| key.kind == kind).map(|(key, object)| (key, &**object))
+        rest.take_while(move |(key, _)| key.kind == kind).map(|(key, object)| (key, &object.resource))
     }
 
     pub(crate) fn get(&self, key: &ResourceKey) -> Option<&AnyResource> {
-        self.0.get(key).map(Arc::as_ref)
+        self.0.get(key).map(|object| &object.resource)
     }
 
     pub(super) fn configurations(&self) -> impl Iterator<Item = &FelixConfiguration> {
@@ -128,6 +139,6 @@ fn borrowed(labels: &Labels) -> AllLabels<'_> {
     labels.iter().map(|(label, value)| (label.as_str(), value.as_str())).collect()
 }
 
-fn is_usable(object: &AnyResource) -> bool {
-    object.validate().is_ok() && object.meta().unknown_fields.is_empty()
+fn is_usable(Object { resource, is_usable }: &Object) -> bool {
+    *is_usable.get_or_init(|| resource.validate().is_ok() && resource.meta().unknown_fields.is_empty())
 }

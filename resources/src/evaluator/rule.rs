@@ -47,6 +47,8 @@ pub(super) struct Rule {
     not_protocol: Option<u8>,
     icmp: Option<Icmp>,
     not_icmp: Option<Icmp>,
+    /// The lowest and the highest destination port that can match.
+    port_span: (u16, u16),
     source: Entity,
     destination: Entity,
 }
@@ -82,9 +84,15 @@ impl Rule {
             not_protocol: rule.not_protocol.map(|protocol| protocol.number()),
             icmp: rule.icmp,
             not_icmp: rule.not_icmp,
+            port_span: span(&rule.destination.ports),
             source: Entity::new(&rule.source, policy, members)?,
             destination: Entity::new(&rule.destination, policy, members)?,
         })
+    }
+
+    /// Whether the destination port alone excludes a match. This is much faster than [`Rule::mismatch`], and true for most rules.
+    pub(super) fn excludes_port(&self, port: u16) -> bool {
+        port < self.port_span.0 || self.port_span.1 < port
     }
 
     /// The first condition that is not true for the packet. `None` if the rule matches.
@@ -243,6 +251,12 @@ fn is_message(wanted: Icmp, packet: &Seen) -> bool {
             && wanted.code.is_none_or(|wanted| wanted == message.code)
     };
     matches!(packet.protocol, ICMP | ICMP_V6) && packet.icmp.is_some_and(same)
+}
+
+fn span(ports: &[Port]) -> (u16, u16) {
+    let all = (0, u16::MAX);
+    let spans = ports.iter().map(|port| if let Port::Range { min, max } = port { (*min, *max) } else { all });
+    spans.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1))).unwrap_or(all)
 }
 
 fn with_message(area: Area, icmp: Option<Icmp>) -> Area {

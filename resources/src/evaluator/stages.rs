@@ -47,7 +47,9 @@ impl Evaluator {
                 let Some(trace) = self.stage(stage, &info, &evaluation.packet, steps) else { continue };
                 let is_allowed = (trace.verdict, trace.reason) == (Verdict::Allow, Reason::Rule);
                 evaluation.verdict = trace.verdict;
-                evaluation.stages.push(trace);
+                if steps == Steps::Recorded {
+                    evaluation.stages.push(trace);
+                }
                 if evaluation.verdict == Verdict::Deny {
                     return evaluation;
                 }

@@ -6,7 +6,7 @@ use super::packet::Packet;
 pub use crate::rule::verdict::Verdict;
 use crate::{Action, ResourceKey, TierAction, stage::Stage};
 
-/// Whether an evaluation has its [`Step`]s. It is faster without them.
+/// Whether an evaluation has its stages and their [`Step`]s. It is faster without them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Steps {
     Recorded,

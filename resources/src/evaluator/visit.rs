@@ -188,6 +188,9 @@ impl<'a, 'p> Visit<'a, 'p> {
             self.record(Step { tier, policy, rule: None });
         }
         for (index, rule) in list.iter().enumerate() {
+            if self.steps.is_none() && rule.excludes_port(self.seen.destination.port()) {
+                continue;
+            }
             let (action, mismatch) = (rule.action, rule.mismatch(&self.seen));
             self.record(Step { tier, policy, rule: Some(RuleResult { index, action, mismatch }) });
             if mismatch.is_none() && action != Action::Log {

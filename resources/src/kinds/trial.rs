@@ -96,8 +96,13 @@ impl Definition for Trial {
             checker
                 .forbidden("spec", "the change cannot be replaced: abort this trial, and create another one");
         }
-        if old.decision.is_some() && spec.decision != old.decision {
-            checker.forbidden("spec.decision", "the trial has ended, and its decision cannot be changed");
+        if let Some(decision) = old.decision
+            && spec.decision != old.decision
+        {
+            checker.forbidden(
+                "spec.decision",
+                format!("the trial has ended with {decision:?}, and its decision cannot be changed"),
+            );
         }
     }
 }

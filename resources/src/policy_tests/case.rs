@@ -10,8 +10,8 @@ use super::{
     outcome::{Failure, Outcome},
 };
 use crate::{
-    PolicyTestCase, PolicyTestEnd,
-    evaluator::Path,
+    OnFailure, PolicyTestCase, PolicyTestEnd,
+    evaluator::{Path, Verdict},
     tracer::{Comparison, Message, Peer, Question, Tracer},
 };
 
@@ -38,7 +38,16 @@ struct Connection {
 impl<'a> Case<'a> {
     pub(super) fn new(spec: &'a PolicyTestCase, tracer: &'a Tracer, ends: &Ends<'_>) -> Case<'a> {
         let ports = if spec.ports.is_empty() { &[0][..] } else { &spec.ports };
-        let messages = ports.iter().map(|port| Message::new(spec.protocol, *port)).collect();
+        let mut messages: Vec<Message> =
+            ports.iter().map(|port| Message::new(spec.protocol, *port)).collect();
+        // An attacker can choose any source port.
+        if spec.expect == Verdict::Deny && !spec.ports.is_empty() {
+            for usual in messages.clone() {
+                messages.extend(
+                    ends.boundaries.source_ports.iter().map(|port| Message { source_port: *port, ..usual }),
+                );
+            }
+        }
         Case { spec, tracer, clients: ends.get(&spec.from), servers: ends.get(&spec.to), messages }
     }
 
@@ -50,10 +59,15 @@ impl<'a> Case<'a> {
         }
     }
 
-    /// What a change has broken: a connection that had the expected verdict `before`, or the case as a whole if it passed.
+    /// What a change has broken, and whether this can refuse the change.
     ///
-    /// So an old failure does not block a repair, and does not hide a new failure.
-    pub(super) fn broken_since(&self, before: &Case<'_>, comparison: &Comparison<'_>) -> Option<Outcome> {
+    /// It can if a connection had the expected verdict `before`, or if the case had no failure. So an old failure does not block a
+    /// repair, and does not hide a new failure.
+    pub(super) fn broken_since(
+        &self,
+        before: &Case<'_>,
+        comparison: &Comparison<'_>,
+    ) -> Option<(Outcome, OnFailure)> {
         let mut new_failure = None;
         for connection in self.changed_since(before, comparison) {
             if self.is_as_expected(connection) {
@@ -62,17 +76,32 @@ impl<'a> Case<'a> {
             if !before.has(connection) {
                 new_failure.get_or_insert(connection);
             } else if before.is_as_expected(connection) {
-                return Some(self.failure(connection));
+                return Some((self.failure(connection), OnFailure::Refuse));
             }
         }
-        let outcome = new_failure.map(|connection| self.failure(connection)).or_else(|| self.problem())?;
-        // A case without connections has no old failure.
-        let had_no_failure = match before.problem() {
-            Some(Outcome::Empty(_)) => !matches!(outcome, Outcome::Empty(_)),
-            Some(_) => false,
-            None => before.run() == Outcome::Passed,
-        };
-        had_no_failure.then_some(outcome)
+        let new_problem = || self.problem().filter(|problem| before.problem().as_ref() != Some(problem));
+        match new_failure.map(|connection| self.failure(connection)).or_else(new_problem) {
+            None => self.opened_since(before).map(|connection| (self.failure(connection), OnFailure::Warn)),
+            Some(empty @ Outcome::Empty(_)) => Some((empty, OnFailure::Warn)),
+            Some(outcome) if matches!(before.run(), Outcome::Passed | Outcome::Empty(_)) => {
+                Some((outcome, OnFailure::Refuse))
+            }
+            Some(outcome) => Some((outcome, OnFailure::Warn)),
+        }
+    }
+
+    /// A denied connection that is allowed now, to a server that has left the case. The deletion of an endpoint opens its host.
+    fn opened_since(&self, before: &Case<'_>) -> Option<Connection> {
+        if self.spec.expect == Verdict::Allow || before.is_too_large() {
+            return None;
+        }
+        let left = before.servers.addresses.difference(&self.servers.addresses);
+        let mut connections = left.flat_map(|server| {
+            before.clients.addresses.iter().flat_map(move |client| self.between(*client, *server))
+        });
+        connections.find(|connection| {
+            before.has(*connection) && before.is_as_expected(*connection) && !self.is_as_expected(*connection)
+        })
     }
 
     /// The connections that are new, or that can have another verdict.

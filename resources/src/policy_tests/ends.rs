@@ -18,7 +18,7 @@ use crate::{
 /// Finds the addresses in one state of the cluster.
 pub(super) struct Ends<'a> {
     endpoints: Vec<Endpoint<'a>>,
-    boundaries: &'a Boundaries,
+    pub(super) boundaries: &'a Boundaries,
     /// Many cases have the same ends.
     known: RefCell<BTreeMap<PolicyTestEnd, Rc<End>>>,
 }
@@ -60,7 +60,11 @@ impl<'a> Ends<'a> {
     }
 
     pub(super) fn get(&self, end: &PolicyTestEnd) -> Rc<End> {
-        self.known.borrow_mut().entry(end.clone()).or_insert_with(|| Rc::new(self.find(end))).clone()
+        let mut known = self.known.borrow_mut();
+        known
+            .get(end)
+            .cloned()
+            .unwrap_or_else(|| known.entry(end.clone()).or_insert(Rc::new(self.find(end))).clone())
     }
 
     fn find(&self, end: &PolicyTestEnd) -> End {

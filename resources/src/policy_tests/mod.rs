@@ -19,35 +19,43 @@ pub use self::outcome::CaseReport;
 use self::{boundaries::Boundaries, case::Case, ends::Ends, outcome::Outcome};
 use crate::{
     AnyResource, Kind, OnFailure, PolicyTest, PolicyTestCase, ResourceKey,
+    evaluator::Verdict,
     tracer::{Comparison, Tracer},
 };
 
 /// Runs all cases of all tests among the objects of a cluster.
-pub fn run(tracer: &Tracer) -> Vec<CaseReport> {
+///
+/// This can take minutes. `may_continue` is called before each case; if it returns false, there is no result.
+pub fn run(tracer: &Tracer, may_continue: &dyn Fn() -> bool) -> Option<Vec<CaseReport>> {
     let boundaries = boundaries(&[tracer]);
     let ends = Ends::new(tracer.objects(), &boundaries);
-    cases(tracer)
-        .map(|(test, index, spec)| CaseReport::new(test, index, &Case::new(spec, tracer, &ends).run()))
-        .collect()
+    let report = |(test, index, spec)| CaseReport::new(test, index, &Case::new(spec, tracer, &ends).run());
+    cases(tracer).map(|case| may_continue().then(|| report(case))).collect()
 }
 
-/// The cases that a change breaks. A new case, and one that has no connections any more, only causes a warning.
-pub fn broken(before: &Tracer, after: &Tracer) -> Vec<CaseReport> {
+/// The cases that a change breaks. A new case only causes a warning. `may_continue` is that of [`run`].
+pub fn broken(before: &Tracer, after: &Tracer, may_continue: &dyn Fn() -> bool) -> Option<Vec<CaseReport>> {
     let (boundaries, comparison) = (boundaries(&[before, after]), Comparison::new(before, after));
     let [ends_before, ends_after] = [before, after].map(|state| Ends::new(state.objects(), &boundaries));
-    let check = |(test, index, spec): (&PolicyTest, usize, &PolicyTestCase)| {
-        let (case, is_new) = (Case::new(spec, after, &ends_after), !has_case(before, test, index));
-        let outcome = match is_new {
-            true => Some(case.run()).filter(|outcome| *outcome != Outcome::Passed)?,
-            false => case.broken_since(&Case::new(spec, before, &ends_before), &comparison)?,
-        };
-        let mut report = CaseReport::new(test, index, &outcome);
-        if is_new || matches!(outcome, Outcome::Empty(_)) {
-            report.on_failure = OnFailure::Warn;
+    let mut reports = Vec::new();
+    for (test, index, spec) in cases(after) {
+        if !may_continue() {
+            return None;
         }
-        Some(report)
-    };
-    cases(after).filter_map(check).collect()
+        let case = Case::new(spec, after, &ends_after);
+        let found = match has_case(before, test, index) {
+            true => case.broken_since(&Case::new(spec, before, &ends_before), &comparison),
+            false => Some((case.run(), OnFailure::Warn)),
+        };
+        match found {
+            None | Some((Outcome::Passed, _)) => {}
+            Some((outcome, OnFailure::Refuse)) => reports.push(CaseReport::new(test, index, &outcome)),
+            Some((outcome, on_failure)) => {
+                reports.push(CaseReport { on_failure, ..CaseReport::new(test, index, &outcome) })
+            }
+        }
+    }
+    Some(reports)
 }
 
 /// Each case with its test and its position.
@@ -67,10 +75,12 @@ fn has_case(state: &Tracer, test: &PolicyTest, index: usize) -> bool {
     cases.get(index) == Some(case) || cases.contains(case)
 }
 
-/// The boundaries in all states, so that the same addresses are tried in each. Only cases with networks need them.
+/// The boundaries in all states, so that the same addresses are tried in each.
 fn boundaries(states: &[&Tracer]) -> Boundaries {
     let mut all = states.iter().flat_map(|state| cases(state));
-    let has_nets = all.any(|(.., case)| !case.from.nets.is_empty() || !case.to.nets.is_empty());
-    let objects = states.iter().filter(|_| has_nets).flat_map(|state| state.objects().all());
+    let are_needed = all.any(|(.., case)| {
+        case.expect == Verdict::Deny || !case.from.nets.is_empty() || !case.to.nets.is_empty()
+    });
+    let objects = states.iter().filter(|_| are_needed).flat_map(|state| state.objects().all());
     Boundaries::new(objects.map(|(_, object)| object))
 }

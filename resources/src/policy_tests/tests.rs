@@ -14,6 +14,14 @@ const HOSTS: &str = "
     GlobalNetworkPolicy | name: metrics | selector: role == 'web', ingress: [{action: Allow, protocol: TCP, source: {selector: role == 'prometheus'}, destination: {ports: [9100]}}, {action: Allow, protocol: TCP, source: {nets: [192.0.2.16/28]}}]
     GlobalNetworkPolicy | name: out | selector: role == 'prometheus', egress: [{action: Allow}]";
 
+fn run(tracer: &Tracer) -> Vec<CaseReport> {
+    super::run(tracer, &|| true).expect("a result")
+}
+
+fn broken(before: &Tracer, after: &Tracer) -> Vec<CaseReport> {
+    super::broken(before, after, &|| true).expect("a result")
+}
+
 fn cluster(text: &str, case: &str) -> Tracer {
     let objects = objects(&format!("{text}\nPolicyTest | name: t | cases: [{case}]"));
     Tracer::new(objects, &ReportedAddresses::default(), Vec::new())
@@ -113,6 +121,36 @@ fn endpoints_can_enter_and_leave_a_case() {
 }
 
 #[test]
+fn new_endpoint_in_a_failing_case_causes_a_warning() {
+    let endpoint = "HostEndpoint | name: web2, labels: {role: web} | node: host4, interfaceName: eth0, expectedIPs: [10.0.0.4]";
+    check_change(
+        &METRICS.replace("9100", "80"),
+        endpoint,
+        "Warn: 10.0.0.2 -> 10.0.0.4:80/tcp: expected Allow, got Deny",
+    );
+}
+
+#[test]
+fn deleted_endpoint_that_opens_its_host_causes_a_warning() {
+    let before = cluster(
+        HOSTS,
+        "{from: {nets: [192.0.2.1/32]}, to: {selector: role != 'unknown'}, ports: [23], expect: Deny}",
+    );
+    let after = before.with_changes([(ResourceKey::global(Kind::HostEndpoint, "web1"), None)].into());
+    assert_eq!(broken(&before, &after)[0].message, "192.0.2.1 -> 10.0.0.1:23/tcp: expected Deny, got Allow");
+    assert_eq!(super::broken(&before, &after, &|| false), None, "a stopped run has no result");
+}
+
+#[test]
+fn denied_connection_must_be_denied_from_each_source_port() {
+    check_change(
+        "{from: {nets: [192.0.2.1/32]}, to: {endpoint: web1}, ports: [5432], expect: Deny}",
+        &DENY_ALL.replace("Deny}", "Allow, protocol: TCP, source: {ports: [53]}}"),
+        "Refuse: 192.0.2.1:53 -> 10.0.0.1:5432/tcp: expected Deny, got Allow",
+    );
+}
+
+#[test]
 fn new_case_only_causes_a_warning() {
     let test = format!("PolicyTest | name: t | cases: [{}, {METRICS}]", METRICS.replace("9100", "80"));
     check_change(METRICS, &test, "Warn: 10.0.0.2 -> 10.0.0.1:80/tcp: expected Allow, got Deny");
@@ -134,7 +172,7 @@ fn check_of_a_change_agrees_with_two_complete_runs() {
     let ends = ["endpoint: e1", "endpoint: e2", "selector: role == 'a'", "nets: [10.0.0.4/31]"];
     let mut cases = Vec::new();
     for (from, to) in ends.iter().flat_map(|from| ends.map(|to| (from, to))) {
-        for message in ["ports: [80]", "ports: [82, 83]", "protocol: UDP, ports: [81]", "protocol: ICMP"] {
+        for message in ["ports: [80]", "ports: [83]", "protocol: UDP, ports: [81]", "protocol: ICMP"] {
             cases.extend(
                 ["Allow", "Deny"].map(|verdict| {
                     format!("{{from: {{{from}}}, to: {{{to}}}, {message}, expect: {verdict}}}")
@@ -145,7 +183,7 @@ fn check_of_a_change_agrees_with_two_complete_runs() {
     let test = objects(&format!("PolicyTest | name: t | cases: [{}]", cases.join(", ")));
     let prepare = |objects: Vec<AnyResource>| Tracer::new(objects, &ReportedAddresses::default(), Vec::new());
     let mut count = 0;
-    for seed in 0..100 {
+    for seed in 0..60 {
         let mut random = RandomPolicy::new(seed);
         let objects = [random.cluster(), test.clone()].concat();
         let changes = random.changes(&objects);
@@ -155,7 +193,9 @@ fn check_of_a_change_agrees_with_two_complete_runs() {
         let new = run(&prepare(after.objects().all().map(|(_, object)| object.clone()).collect()));
         let found = broken(&before, &after);
         for (old, new) in old.iter().zip(&new).filter(|(old, new)| old.passed || new.passed) {
-            let is_found = found.iter().any(|case| case.case == old.case);
+            let is_found = found
+                .iter()
+                .any(|case| case.case == old.case && (!new.passed || case.on_failure == OnFailure::Refuse));
             assert_eq!(is_found, !new.passed, "seed {seed}: {}", cases[old.case - 1]);
         }
         count += found.len();

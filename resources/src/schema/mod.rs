@@ -164,7 +164,7 @@ struct Checker {
 
 impl Checker {
     fn check_object(&mut self, object: &mut Map<String, Value>, fields: Fields, path: &str) {
-        for (given, mut value) in std::mem::take(object) {
+        for (given, mut value) in std::mem::replace(object, Map::with_capacity(object.len())) {
             let Some((name, shape)) = self.find_field(fields, &given) else {
                 self.findings.unknown.push(UnknownField::new(path, given, value));
                 continue;
@@ -301,7 +301,7 @@ fn type_of(value: &Value) -> &'static str {
 }
 
 fn join(path: &str, name: &str) -> String {
-    if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
+    if path.is_empty() { name.to_owned() } else { [path, ".", name].concat() }
 }
 
 #[cfg(test)]

@@ -1,6 +1,11 @@
 //! Compares the hosts of a cluster before and after a change of policy.
 
-use std::{cell::OnceCell, collections::BTreeMap, net::IpAddr};
+use std::{
+    cell::{OnceCell, RefCell},
+    collections::BTreeMap,
+    net::IpAddr,
+    rc::Rc,
+};
 
 use super::Tracer;
 use crate::evaluator::{self, Budget, ChangedVerdict, Difference, Packet};
@@ -10,24 +15,36 @@ pub(crate) struct Comparison<'t> {
     before: &'t Tracer,
     after: &'t Tracer,
     /// The difference at each host, from the first question about it on.
-    hosts: BTreeMap<&'t str, OnceCell<Difference<'t>>>,
+    hosts: BTreeMap<&'t str, OnceCell<Rc<Difference<'t>>>>,
+    /// Many cases ask about the same addresses.
+    addresses: RefCell<BTreeMap<IpAddr, AtAddress<'t>>>,
 }
 
 /// What has changed for the connections of one address.
-pub(crate) enum AtAddress<'c> {
+#[derive(Clone)]
+pub(crate) enum AtAddress<'t> {
     /// The address belongs to another host or interface now.
     Moved,
     /// The differences at the hosts that have the address.
-    Hosts(Vec<&'c Difference<'c>>),
+    Hosts(Rc<[Rc<Difference<'t>>]>),
 }
 
 impl<'t> Comparison<'t> {
     pub(crate) fn new(before: &'t Tracer, after: &'t Tracer) -> Comparison<'t> {
         let nodes = before.topology.nodes().chain(after.topology.nodes());
-        Comparison { before, after, hosts: nodes.map(|node| (node, OnceCell::new())).collect() }
+        Comparison {
+            before,
+            after,
+            hosts: nodes.map(|node| (node, OnceCell::new())).collect(),
+            addresses: RefCell::default(),
+        }
     }
 
-    pub(crate) fn at(&self, address: IpAddr) -> AtAddress<'_> {
+    pub(crate) fn at(&self, address: IpAddr) -> AtAddress<'t> {
+        self.addresses.borrow_mut().entry(address).or_insert_with(|| self.compare_at(address)).clone()
+    }
+
+    fn compare_at(&self, address: IpAddr) -> AtAddress<'t> {
         let (before, after) = (&self.before.topology, &self.after.topology);
         let nodes = || after.with_address(address).map(|site| site.node.as_str());
         let has_same_interfaces = |node| before.interfaces(node).eq(after.interfaces(node));
@@ -36,7 +53,7 @@ impl<'t> Comparison<'t> {
         }
         let difference = |node: &str| {
             let compare = || Difference::of_host(self.before.evaluator(node), self.after.evaluator(node));
-            Some(self.hosts.get(node)?.get_or_init(compare))
+            Some(self.hosts.get(node)?.get_or_init(|| Rc::new(compare())).clone())
         };
         AtAddress::Hosts(nodes().filter_map(difference).filter(|found| !found.is_empty()).collect())
     }

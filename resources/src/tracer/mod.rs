@@ -167,7 +167,7 @@ impl Tracer {
         ends.retain(|end| question.message.fits(end.address));
         if ends.is_empty() {
             let reason =
-                "no address is known for this protocol; write an address, or set expectedIPs".to_owned();
+                "no address is known for this protocol; write an address, or set expectedIPs. IPv6 needs icmpv6".to_owned();
             return Err(QuestionError { field, reason });
         }
         Ok(ends)
@@ -218,7 +218,12 @@ impl Tracer {
         }
         // A route with policy explains more than one without.
         let halves = routes.iter().map(halves).find(|halves| !halves.is_empty()).unwrap_or_default();
-        let notes = self.notes(verdicts[0], &halves);
+        let mut notes = self.notes(verdicts[0], &halves);
+        if routes.iter().all(|route| route.hops.is_empty()) {
+            notes.push(
+                "no host is known to have one of these addresses; if one has, ask with its name".to_owned(),
+            );
+        }
         Answer { verdict: Some(verdicts[0]), halves, notes, choices: Vec::new() }
     }
 

@@ -94,7 +94,7 @@ impl Question {
         if client.protocol.is_some() {
             return Err(QuestionError {
                 field: "from",
-                reason: "the protocol belongs to the other end".into(),
+                reason: "write one address or name; the protocol belongs to the other end".into(),
             });
         }
         let server = parts(to).map_err(|reason| QuestionError { field: "to", reason })?;

@@ -62,12 +62,17 @@ fn main() {
     }
     print_row("additional memory of the node, MB", memory() - before, None);
     let command = |words: &[&str]| milliseconds(|| drop(node.ctl(words).success()));
+    let question = ["trace", "--from", "node/host0", "--to", "node/host9:10999/tcp"];
     let trace = median(|round| {
         apply(&policy(0, 20_000 + round), &[]);
-        command(&["trace", "--from", "node/host0", "--to", "node/host9:10999/tcp"])
+        command(&question)
     });
     print_row("ctl trace after a write, ms", trace, Some(TARGET_MS));
     print_ratio("ctl get of one object, ms", median(|_| command(&["get", "tier", "default"])), trace);
+    let past =
+        node.object("gnp", "p0")["metadata"]["resourceVersion"].as_str().expect("a revision").to_owned();
+    let cold = median(|_| command(&[&question[..], &["--at", &past]].concat()));
+    print_row("ctl trace --at, which decodes all objects, ms", cold, Some(TARGET_MS));
     print_row("ctl test of all cases, ms", median(|_| command(&["test"])), None);
     let impact = || {
         assert_eq!(

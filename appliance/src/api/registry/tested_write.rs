@@ -54,7 +54,8 @@ impl Registry {
                 if self.guard()? != guard {
                     continue;
                 }
-                // An outdated write is proposed and fails, so that the caller calculates it again.
+                // If an object has changed since the caller read it, the refusal may be wrong. The write is proposed, so that the caller
+                // gets the usual conflict. It cannot succeed: the object fails its condition, and another change of it fails the guard.
                 if !self.is_outdated(&proposal.compare)? {
                     return write.earlier_result().await?.map(Ok).ok_or(error);
                 }
@@ -84,7 +85,7 @@ impl Registry {
             return Ok(Arc::default());
         }
         let policy = self.policy().await?;
-        self.test_runs.broken(&policy.tracer, changes::of_write(ops)).await.ok_or_else(|| {
+        self.test_runs.broken(&policy, changes::of_write(ops)).await.ok_or_else(|| {
             let why = "the PolicyTests for this change still run; nothing was written, so repeat the request";
             unavailable(why).with_cause(StatusCause::TESTS_RUNNING).into()
         })
@@ -110,7 +111,7 @@ impl Registry {
         self.revision_of(&Key::from(TEST_GUARD))
     }
 
-    /// Whether an object has changed since a write was calculated.
+    /// Whether an object that the guard covers has changed since a write was calculated.
     fn is_outdated(&self, conditions: &[Compare]) -> Result<bool, ApiError> {
         for condition in conditions {
             let expected = match condition {
@@ -118,7 +119,6 @@ impl Registry {
                 Compare::Absent { .. } => Revision::ZERO,
                 _ => continue,
             };
-            // Only the objects that the guard covers cannot return to the expected state unnoticed.
             if object_key(condition.key()).is_some() && self.revision_of(condition.key())? != expected {
                 return Ok(true);
             }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use appliance_resources::{
     AnyResource, Kind, ResourceKey, Status, Trial, TrialDecision, TrialPhase, TrialStatus,
 };
-use appliance_storage::{Author, Compare, Key, Op, Revision};
+use appliance_storage::{AUTHOR_FIELD_BYTES_MAX, Author, Compare, Key, Op, Revision};
 
 use super::transaction::{Action, Change, Effect, Plan, Refused};
 use super::{Current, NEWER_REVISION_WAIT, Registry, Written, creation_time, encode, new_metadata};
@@ -30,6 +30,12 @@ const TRIAL_ATTEMPTS: usize = 4;
 const RETRY_SECONDS_MAX: u64 = 10;
 
 impl Registry {
+    /// The name of the open trial, unless its time is over.
+    pub(crate) fn trial_in_force(&self) -> Result<Option<String>, ApiError> {
+        let open = open_trial::read(&self.reader)?;
+        Ok(open.filter(|open| !self.trial_clock.time_left(open).is_zero()).map(|open| open.value.name))
+    }
+
     /// Refuses to write the objects of the open trial. If its time is over, the trial is ended first, so that it blocks nothing.
     pub(super) async fn check_open_trial(&self, author: &Author, ops: &[Op]) -> Result<(), ApiError> {
         let Some(trial) = open_trial::read(&self.reader)? else { return Ok(()) };
@@ -189,6 +195,7 @@ impl Registry {
             _ => TrialPhase::Aborted,
         });
         next.value.status.ended_by.clone_from(&author.name);
+        let author = self.with_reason_of_start(author)?;
         let mut write = WriteRequest::new(&self.raft, author.clone(), &key);
         for _ in 0..TRIAL_ATTEMPTS {
             let Some(open) = open_trial::read(&self.reader)?.filter(|open| open.value.name == name) else {
@@ -207,6 +214,21 @@ impl Registry {
             self.wait_until_fresh(Freshness::Latest).await?;
         }
         Err(Status::conflict(Kind::Trial, &name).into())
+    }
+
+    /// Adds the reason and the user of the beginning of the trial, because the history of its objects has only the decision.
+    fn with_reason_of_start(&self, mut author: Author) -> Result<Author, ApiError> {
+        let Some(open) = open_trial::read(&self.reader)? else { return Ok(author) };
+        let Some(start) = self.reader.author(open.revision)? else { return Ok(author) };
+        let own = Some(author.reason.clone()).filter(|reason| !start.reason.contains(reason));
+        let other_user = (start.name != author.name).then(|| format!("trial of {}", start.name));
+        let parts =
+            [Some(start.reason), own, other_user].into_iter().flatten().filter(|part| !part.is_empty());
+        let reason = parts.collect::<Vec<_>>().join("; ");
+        if reason.len() <= AUTHOR_FIELD_BYTES_MAX {
+            author.reason = reason;
+        }
+        Ok(author)
     }
 
     /// Marks a trial as expired. If another client has ended it meanwhile, nothing changes.

@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 
 use super::changes::Changes;
 use super::{Spec, prepare};
+use crate::api::Api;
 use crate::api::call::Call;
 use crate::api::respond::ApiError;
-use crate::api::{Api, queries};
 use crate::auth::role::Role;
 use crate::live_trace::session::{self, Host};
 use crate::members::feature_level::{self, REPLICAS};
@@ -79,7 +79,6 @@ fn check(spec: &Spec) -> Result<Option<Duration>, String> {
 }
 
 async fn policy(api: &Api, revision: Option<u64>) -> Result<Arc<Prepared>, ApiError> {
-    let _permit = queries::permit().await?;
     prepare(api, &Spec { revision, ..Spec::default() }).await
 }
 

@@ -78,14 +78,11 @@ pub(super) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     if spec.live || spec.duration.is_some() {
         return queries::created(KIND, &spec, &live::trace(api, call, &spec, &question).await?);
     }
-    let _permit = queries::permit().await?;
     let prepared = prepare(api, &spec).await?;
     let reader = api.registry.reader().clone();
-    let answer = tokio::task::spawn_blocking(move || answer(&reader, &prepared, &question)).await;
-    let mut status = answer.map_err(Status::internal)??;
-    if let Some(trial) =
-        state::trial_name(&api.registry)?.filter(|_| spec.revision.is_none() && spec.time.is_none())
-    {
+    let mut status = queries::calculate(move || answer(&reader, &prepared, &question)).await??;
+    let is_current = spec.revision.is_none() && spec.time.is_none();
+    if let Some(trial) = api.registry.trial_in_force()?.filter(|_| is_current) {
         status.answer.notes.push(match spec.trial {
             true => format!("this includes the changes of trial {trial}"),
             false => {
@@ -117,8 +114,7 @@ async fn prepare(api: &Api, spec: &Spec) -> Result<Arc<Prepared>, ApiError> {
     if changes.is_empty() {
         return Ok(stored);
     }
-    let changed = tokio::task::spawn_blocking(move || Arc::new(stored.with_changes(changes)));
-    Ok(changed.await.map_err(Status::internal)?)
+    queries::calculate(move || Arc::new(stored.with_changes(changes))).await
 }
 
 fn answer(reader: &Reader, prepared: &Prepared, question: &Question) -> Result<TraceStatus, ApiError> {

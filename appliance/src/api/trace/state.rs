@@ -5,11 +5,11 @@ use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
 use appliance_storage::{Key, Reader, Revision, WatchClosed};
 use time::OffsetDateTime;
 
+use crate::api::queries;
 use crate::api::registry::Registry;
 use crate::api::respond::ApiError;
 use crate::preview::changes;
 use crate::preview::prepared::Prepared;
-use crate::trials::open_trial;
 
 /// The revision that a client asks for. `None` stands for the current one.
 pub(super) fn revision(
@@ -47,7 +47,7 @@ fn revision_at(reader: &Reader, time: OffsetDateTime) -> Result<Revision, ApiErr
 
 /// The policy of an earlier revision.
 pub(super) async fn at(reader: &Reader, revision: Revision) -> Result<Prepared, ApiError> {
-    let records = reader.list_at(&Key::all(), revision).await.map_err(|error| match error {
+    let mut records = reader.list_at(&Key::all(), revision).await.map_err(|error| match error {
         WatchClosed::Compacted { compacted, .. } => {
             let oldest = compacted.previous();
             Status::expired(format!(
@@ -56,20 +56,16 @@ pub(super) async fn at(reader: &Reader, revision: Revision) -> Result<Prepared, 
         }
         error => Status::internal(error),
     })?;
-    let prepared = tokio::task::spawn_blocking(move || Prepared::new(revision, records, None));
-    Ok(prepared.await.map_err(Status::internal)?)
-}
-
-/// The name of the trial that the hosts enforce now.
-pub(super) fn trial_name(registry: &Registry) -> Result<Option<String>, ApiError> {
-    let open = open_trial::read(registry.reader())?;
-    Ok(open.filter(|open| !registry.trial_clock().time_left(open).is_zero()).map(|open| open.value.name))
+    // A trace needs no tests.
+    let tests = Key::from(ResourceKey::prefix(Kind::PolicyTest, None));
+    records.retain(|record| !record.key.starts_with(&tests));
+    queries::calculate(move || Prepared::new(revision, records, None)).await
 }
 
 /// What the open trial changes.
 pub(super) fn trial_changes(registry: &Registry) -> Result<Changes, ApiError> {
     let none = || Status::bad_request("spec.trial: no trial is open");
-    let key = ResourceKey::global(Kind::Trial, trial_name(registry)?.ok_or_else(none)?);
+    let key = ResourceKey::global(Kind::Trial, registry.trial_in_force()?.ok_or_else(none)?);
     let AnyResource::Trial(trial) = registry.current(&key)?.resource else { return Err(none().into()) };
     let objects: Vec<_> = trial.spec.put.into_iter().map(Into::into).collect();
     changes::of_request(&objects, &trial.spec.delete)

@@ -51,7 +51,8 @@ fn enforced_here(api: &Api, trial: &Trial) -> Result<Arc<TrialInForce>, ApiError
             "its time is over, and the hosts return to the stored policy; create a new trial".to_owned()
         }
         None => format!(
-            "{} does not enforce the change, so it cannot check your access; try again in a moment, or at another node",
+            "{} does not enforce the change, so it cannot check your access; try again in a moment, after \"appliance arm\" if it is \
+             disarmed, or at another node",
             api.options.node_name
         ),
     };

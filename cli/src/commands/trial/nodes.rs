@@ -28,7 +28,7 @@ pub(super) struct Nodes {
     pub(super) in_force: usize,
     /// The nodes that cannot enforce the change, with their reasons.
     pub(super) refused: Vec<String>,
-    silent: Vec<String>,
+    pub(super) silent: Vec<String>,
 }
 
 /// Waits until all nodes have answered, but not longer than [`BEGIN_TIMEOUT`]. Fails if no member answers in this time.
@@ -80,7 +80,6 @@ fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[Value], trial: &str
         let of_trial = report.filter(|report| text(report, "/status/trial/name") == trial);
         let state = of_trial.map(|report| text(report, "/status/trial/state")).unwrap_or_default();
         match (state.as_str(), report.map(|report| text(report, "/status/state")).as_deref()) {
-            ("InForce", _) => nodes.in_force += 1,
             ("Refused", _) => {
                 let reason = of_trial.map(|report| text(report, "/status/trial/reason")).unwrap_or_default();
                 nodes.refused.push(format!("{name} refused it: {reason}"));
@@ -88,6 +87,8 @@ fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[Value], trial: &str
             (_, Some(state @ ("Disabled" | "Disarmed"))) => {
                 nodes.refused.push(format!("{name} enforces no policy ({state})"));
             }
+            ("InForce", _) => nodes.in_force += 1,
+            ("Returned", _) => nodes.refused.push(format!("its time is over on {name}")),
             _ => nodes.silent.push(name.to_string()),
         }
     }

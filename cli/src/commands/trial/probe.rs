@@ -12,10 +12,21 @@ pub(super) async fn connect(addresses: &[String]) -> Result<(), String> {
     for address in addresses {
         let failed = |why: String| format!("no TCP connection to {address}: {why}");
         match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address.as_str())).await {
+            Ok(Ok(stream)) if is_to_own_address(&stream) => {
+                return Err(format!(
+                    "{address} is this machine, so policy does not apply to the probe: run it on another one"
+                ));
+            }
             Ok(Ok(_)) => {}
             Ok(Err(error)) => return Err(failed(error.to_string())),
             Err(_) => return Err(failed(format!("no answer within {} s", CONNECT_TIMEOUT.as_secs()))),
         }
     }
     Ok(())
+}
+
+/// A loopback address does not count, because it can be a tunnel to another machine.
+fn is_to_own_address(stream: &TcpStream) -> bool {
+    let ends = stream.local_addr().ok().zip(stream.peer_addr().ok());
+    ends.is_some_and(|(local, peer)| local.ip() == peer.ip() && !peer.ip().is_loopback())
 }

@@ -57,6 +57,9 @@ pub(crate) async fn run(
     let ended = match flags.probe.as_slice() {
         [] => decision::ask(env, &trial).await?,
         _ if !nodes.refused.is_empty() => abort(env, &trial, "not all nodes can enforce the change").await?,
+        _ if !nodes.silent.is_empty() => {
+            abort(env, &trial, "a probe proves nothing about a node that did not answer").await?
+        }
         probes => decide_by_probes(env, &trial, probes).await?,
     };
     Ok(report(env, &trial, ended))

@@ -61,7 +61,7 @@ fn search_finds_exactly_the_packets_with_another_verdict() {
                 .collect();
             for (fields, cell) in &cells {
                 let packet = cell.first_packet(&path);
-                let [old, new] = [&before, &after].map(|state| state.verdict(&packet));
+                let [old, new] = [&before, &after].map(|state| state.evaluate_connection(&packet).verdict());
                 let has_packet = |area: &Area| {
                     Dimension::ALL
                         .into_iter()

@@ -20,7 +20,8 @@ impl RandomPolicy {
 
     /// The objects of the hosts h1 and h2, in 10.0.0.0/29 and with the ports 80 to 83.
     pub(crate) fn cluster(&mut self) -> Vec<AnyResource> {
-        (0..OBJECTS).filter_map(|number| (self.below(5) > 0).then(|| self.object(number))).collect()
+        let present: Vec<usize> = (0..OBJECTS).filter(|_| self.below(5) > 0).collect();
+        present.into_iter().map(|number| self.object(number)).collect()
     }
 
     /// Replaces, moves or deletes one or two objects.
