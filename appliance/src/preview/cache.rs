@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use appliance_resources::Status;
+use appliance_resources::{Status, policy_tests};
 use appliance_storage::Reader;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -11,7 +11,8 @@ use tokio::time::Instant;
 use super::prepared::Prepared;
 use crate::api::respond::ApiError;
 
-/// After this time without a request, the memory is released: about 10 MB for 1,000 policies.
+/// After this time without a request, the memory is released: about 10 MB for 1,000 policies. A policy with tests stays,
+/// because each write needs it.
 const KEPT: Duration = Duration::from_secs(600);
 
 /// The prepared policy of the last request. Clones share it.
@@ -48,7 +49,7 @@ async fn release_when_idle(cache: Weak<Mutex<Option<Kept>>>) {
         tokio::time::sleep_until(until).await;
         let Some(cache) = cache.upgrade() else { return };
         let mut kept = cache.lock().await;
-        kept.take_if(|kept| kept.until <= until);
-        end = kept.as_ref().map(|kept| kept.until);
+        kept.take_if(|kept| kept.until <= until && policy_tests::count(&kept.prepared.tracer) == 0);
+        end = kept.as_ref().map(|kept| if kept.until > until { kept.until } else { until + KEPT });
     }
 }

@@ -9,6 +9,7 @@ use appliance_resources::tracer::{KINDS, Member, Tracer};
 use appliance_resources::{Kind, ReportedAddresses, ResourceKey};
 use appliance_storage::{Fatal, Key, Reader, Record, Revision};
 
+use super::parallel::in_parts;
 use crate::enforce::translator;
 use crate::members::records::{self, ADDRESSES, MEMBERS, MemberRecord};
 use crate::members::reported_addresses;
@@ -87,12 +88,12 @@ pub(crate) fn object_key(key: &Key) -> Option<ResourceKey> {
 
 fn changes(before: &Records, after: &Records) -> Changes {
     let deleted = before.keys().filter(|key| !after.contains_key(key)).map(|key| (key.clone(), None));
-    let written = after.iter().filter(|(key, record)| before.get(key) != Some(record));
+    let written: Vec<_> = after.iter().filter(|(key, record)| before.get(key) != Some(record)).collect();
     // An object that cannot be read has no effect on the hosts either.
-    written
-        .map(|(key, record)| (key.clone(), translator::decode(key, &record.value).ok()))
-        .chain(deleted)
-        .collect()
+    let decode =
+        |&(key, record): &(&ResourceKey, &Record)| (key.clone(), translator::decode(key, &record.value).ok());
+    let decoded = in_parts(written.len(), |part| written[part].iter().map(decode).collect::<Vec<_>>());
+    decoded.into_iter().flatten().chain(deleted).collect()
 }
 
 fn without_objects(host_records: &[Record]) -> Tracer {

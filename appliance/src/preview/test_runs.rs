@@ -1,4 +1,4 @@
-//! Runs the PolicyTests for a change on a thread of its own.
+//! Runs the PolicyTests for a change on threads of their own.
 //!
 //! A run can take longer than a request should wait. It then continues, and the repeated request finds its result.
 
@@ -11,6 +11,7 @@ use appliance_resources::tracer::Tracer;
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 
+use super::parallel::in_parts;
 use super::prepared::Prepared;
 
 /// How long a request waits for a run.
@@ -59,8 +60,10 @@ impl TestRuns {
         let (before, (sender, result)) = (policy.clone(), watch::channel(None));
         tokio::task::spawn_blocking(move || {
             let after = before.tracer_after(changes);
-            let broken = policy_tests::broken(&before.tracer, &after, &|| !sender.is_closed());
-            sender.send_replace(broken.map(Arc::from));
+            let run =
+                |part| policy_tests::broken_among(part, &before.tracer, &after, &|| !sender.is_closed());
+            let parts: Option<Vec<_>> = in_parts(policy_tests::count(&after), run).into_iter().collect();
+            sender.send_replace(parts.map(|parts| parts.concat().into()));
         });
         runs.push(Run { policy: Arc::downgrade(&policy.tracer), change, result: result.clone() });
         Some(result)

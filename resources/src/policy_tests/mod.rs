@@ -15,6 +15,8 @@ mod outcome;
 #[cfg(test)]
 mod tests;
 
+use std::ops::Range;
+
 pub use self::outcome::CaseReport;
 use self::{boundaries::Boundaries, case::Case, ends::Ends, outcome::Outcome};
 use crate::{
@@ -35,10 +37,25 @@ pub fn run(tracer: &Tracer, may_continue: &dyn Fn() -> bool) -> Option<Vec<CaseR
 
 /// The cases that a change breaks. A new case only causes a warning. `may_continue` is that of [`run`].
 pub fn broken(before: &Tracer, after: &Tracer, may_continue: &dyn Fn() -> bool) -> Option<Vec<CaseReport>> {
+    broken_among(0..count(after), before, after, may_continue)
+}
+
+/// The number of cases in all tests.
+pub fn count(tracer: &Tracer) -> usize {
+    cases(tracer).count()
+}
+
+/// [`broken`] for the cases at these positions, so that several threads can share the work.
+pub fn broken_among(
+    positions: Range<usize>,
+    before: &Tracer,
+    after: &Tracer,
+    may_continue: &dyn Fn() -> bool,
+) -> Option<Vec<CaseReport>> {
     let (boundaries, comparison) = (boundaries(&[before, after]), Comparison::new(before, after));
     let [ends_before, ends_after] = [before, after].map(|state| Ends::new(state.objects(), &boundaries));
     let mut reports = Vec::new();
-    for (test, index, spec) in cases(after) {
+    for (test, index, spec) in cases(after).take(positions.end).skip(positions.start) {
         if !may_continue() {
             return None;
         }
