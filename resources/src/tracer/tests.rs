@@ -136,7 +136,8 @@ fn connection_without_a_policed_end_is_allowed() {
         &tracer,
         "10.0.0.5 > 10.0.0.9:443/tcp",
         "Allow
-        not policed",
+        not policed
+        no host is known to have one of these addresses; if one has, ask with its name",
     );
     check(
         &tracer,
@@ -308,7 +309,8 @@ fn router_is_asked_with_via() {
         &tracer,
         "192.0.2.1 > 198.51.100.1:80/tcp",
         "Allow
-        not policed",
+        not policed
+        no host is known to have one of these addresses; if one has, ask with its name",
     );
     check(
         &tracer,
