@@ -55,7 +55,7 @@ impl LocalConnections {
         };
         let found = tokio::task::spawn_blocking(move || {
             // The policy is not kept: most hosts need it only for this answer.
-            let stored = Prepared::read(self.registry.reader(), None)
+            let stored = Prepared::read(self.registry.reader(), &Prepared::default())
                 .map_err(|error| format!("cannot read the policy: {error}"))?;
             // A late question must not end connections under the unfinished change of another user.
             let later = search.revision.saturating_add(1)..=stored.revision.0;

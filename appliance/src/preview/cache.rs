@@ -32,7 +32,9 @@ impl PolicyCache {
             Some(prepared) if prepared.revision == reader.revision() => prepared,
             earlier => {
                 let reader = reader.clone();
-                let read = tokio::task::spawn_blocking(move || Prepared::read(&reader, earlier.as_deref()));
+                let read = tokio::task::spawn_blocking(move || {
+                    Prepared::read(&reader, &earlier.unwrap_or_default())
+                });
                 Arc::new(read.await.map_err(Status::internal)??)
             }
         };

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::panic::resume_unwind;
+use std::sync::LazyLock;
 use std::thread;
 
 const THREADS_MAX: usize = 4;
@@ -9,10 +10,12 @@ const THREADS_MAX: usize = 4;
 /// Fewer items are not worth a thread.
 const ITEMS_PER_THREAD_MIN: usize = 100;
 
+/// The question reads several files, so it is asked only once.
+static CORES: LazyLock<usize> = LazyLock::new(|| thread::available_parallelism().map_or(1, usize::from));
+
 /// Calls `work` for consecutive parts of `0..items`, and returns the results in their order.
 pub(super) fn in_parts<T: Send>(items: usize, work: impl Fn(Range<usize>) -> T + Sync) -> Vec<T> {
-    let cores = thread::available_parallelism().map_or(1, usize::from);
-    let parts = (items / ITEMS_PER_THREAD_MIN).clamp(1, cores.min(THREADS_MAX));
+    let parts = (items / ITEMS_PER_THREAD_MIN).clamp(1, CORES.min(THREADS_MAX));
     let run = &|part: usize| work(items * part / parts..items * (part + 1) / parts);
     thread::scope(|scope| {
         let start = |part| (part, thread::Builder::new().spawn_scoped(scope, move || run(part)));

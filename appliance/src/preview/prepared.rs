@@ -14,7 +14,8 @@ use crate::enforce::translator;
 use crate::members::records::{self, ADDRESSES, MEMBERS, MemberRecord};
 use crate::members::reported_addresses;
 
-/// The policy and its tests, prepared for many questions.
+/// The policy and its tests, prepared for many questions. The default is an empty store.
+#[derive(Default)]
 pub(crate) struct Prepared {
     pub(crate) revision: Revision,
     /// Revisions with the same policy share it.
@@ -32,7 +33,7 @@ pub(crate) type Records = BTreeMap<ResourceKey, Record>;
 
 impl Prepared {
     /// Reads the current state. Objects that are the same as in an `earlier` state are not prepared again.
-    pub(crate) fn read(reader: &Reader, earlier: Option<&Prepared>) -> Result<Prepared, Fatal> {
+    pub(crate) fn read(reader: &Reader, earlier: &Prepared) -> Result<Prepared, Fatal> {
         let objects = kinds().map(|kind| Key::from(ResourceKey::prefix(kind, None)));
         let prefixes: Vec<Key> = objects.chain([MEMBERS, ADDRESSES].map(Key::from)).collect();
         let (revision, records) = reader.list_several(&prefixes)?;
@@ -40,7 +41,7 @@ impl Prepared {
     }
 
     /// Prepares the records of a revision. It ignores those that have no effect on packets.
-    pub(crate) fn new(revision: Revision, all: Vec<Record>, earlier: Option<&Prepared>) -> Prepared {
+    pub(crate) fn new(revision: Revision, all: Vec<Record>, earlier: &Prepared) -> Prepared {
         let (mut hosts, mut records) = (Vec::new(), Records::new());
         for record in all {
             if let Some(key) = object_key(&record.key) {
@@ -52,10 +53,15 @@ impl Prepared {
                 hosts.push(record);
             }
         }
-        let tracer = match earlier.filter(|earlier| earlier.hosts == hosts) {
-            Some(earlier) if earlier.records == records => earlier.tracer.clone(),
-            Some(earlier) => earlier.tracer_after(changes(&earlier.records, &records)),
-            None => Arc::new(without_objects(&hosts).with_changes(changes(&Records::new(), &records))),
+        let tracer = if earlier.hosts != hosts {
+            let (reported, members) = decode_hosts(&hosts);
+            let changes = changes(&earlier.records, &records, Some(Kind::HostEndpoint));
+            Arc::new(earlier.tracer.with_hosts(&reported, members, changes))
+        } else if earlier.records != records {
+            let changes = changes(&earlier.records, &records, None);
+            earlier.tried(&changes).unwrap_or_else(|| Arc::new(earlier.tracer.with_changes(changes)))
+        } else {
+            earlier.tracer.clone()
         };
         Prepared { revision, tracer, records, hosts, last_change: Mutex::default() }
     }
@@ -64,15 +70,21 @@ impl Prepared {
     pub(crate) fn with_changes(&self, changes: Changes) -> Prepared {
         let mut records = self.records.clone();
         records.retain(|key, _| !changes.contains_key(key));
-        let (tracer, hosts) = (self.tracer_after(changes), self.hosts.clone());
+        let (tracer, hosts) = (Arc::new(self.tracer.with_changes(changes)), self.hosts.clone());
         Prepared { revision: self.revision, tracer, records, hosts, last_change: Mutex::default() }
     }
 
-    /// The policy after a change.
+    /// The policy after a write. It is kept for the revision of this write.
     pub(crate) fn tracer_after(&self, changes: Changes) -> Arc<Tracer> {
-        let mut last = self.last_change.lock().unwrap_or_else(PoisonError::into_inner);
-        last.take_if(|(tried, _)| *tried != changes);
-        last.get_or_insert_with(|| (changes.clone(), Arc::new(self.tracer.with_changes(changes)))).1.clone()
+        let tracer = Arc::new(self.tracer.with_changes(changes.clone()));
+        *self.last_change.lock().unwrap_or_else(PoisonError::into_inner) = Some((changes, tracer.clone()));
+        tracer
+    }
+
+    /// The policy after these changes, if they were the last that were tried.
+    fn tried(&self, changes: &Changes) -> Option<Arc<Tracer>> {
+        let last = self.last_change.lock().unwrap_or_else(PoisonError::into_inner);
+        last.as_ref().filter(|(tried, _)| tried == changes).map(|(_, tracer)| tracer.clone())
     }
 }
 
@@ -86,9 +98,13 @@ pub(crate) fn object_key(key: &Key) -> Option<ResourceKey> {
     ResourceKey::parse(key.as_str()?).filter(|key| kinds().any(|kind| kind == key.kind))
 }
 
-fn changes(before: &Records, after: &Records) -> Changes {
+/// Decodes the objects that differ, and all objects of the kind `also`.
+fn changes(before: &Records, after: &Records, also: Option<Kind>) -> Changes {
     let deleted = before.keys().filter(|key| !after.contains_key(key)).map(|key| (key.clone(), None));
-    let written: Vec<_> = after.iter().filter(|(key, record)| before.get(key) != Some(record)).collect();
+    let written: Vec<_> = after
+        .iter()
+        .filter(|(key, record)| Some(key.kind) == also || before.get(key) != Some(record))
+        .collect();
     // An object that cannot be read has no effect on the hosts either.
     let decode =
         |&(key, record): &(&ResourceKey, &Record)| (key.clone(), translator::decode(key, &record.value).ok());
@@ -96,7 +112,7 @@ fn changes(before: &Records, after: &Records) -> Changes {
     decoded.into_iter().flatten().chain(deleted).collect()
 }
 
-fn without_objects(host_records: &[Record]) -> Tracer {
+fn decode_hosts(host_records: &[Record]) -> (ReportedAddresses, Vec<Member>) {
     let (mut members, mut reported) = (Vec::new(), ReportedAddresses::default());
     for Record { key, value, .. } in host_records {
         if let Some(node) = reported_addresses::node_of(key) {
@@ -105,7 +121,7 @@ fn without_objects(host_records: &[Record]) -> Tracer {
             members.extend(records::decode::<MemberRecord>(value));
         }
     }
-    Tracer::new(Vec::new(), &reported, hosts(&members))
+    (reported, hosts(&members))
 }
 
 /// The members, with the connections that their policy cannot close.
@@ -114,7 +130,7 @@ fn hosts(members: &[MemberRecord]) -> Vec<Member> {
         addresses.iter().filter_map(|address| address.parse().ok()).collect()
     };
     let all = members.iter().flat_map(|member| [parse(&member.peer), parse(&member.api)]);
-    let outbound: BTreeSet<SocketAddr> = all.flatten().collect();
+    let common = AlwaysOpen::for_node(BTreeSet::new(), all.flatten().collect());
     let host = |member: &MemberRecord| {
         let own: Vec<String> = member.peer.iter().chain(&member.api).cloned().collect();
         let ports = own.iter().filter_map(|address| address.rsplit_once(':')?.1.parse().ok());
@@ -122,8 +138,46 @@ fn hosts(members: &[MemberRecord]) -> Vec<Member> {
         Member {
             name: member.name.clone(),
             addresses: addresses.into_iter().filter(|address| !address.is_loopback()).collect(),
-            always_open: AlwaysOpen::for_node(ports.collect(), outbound.clone()),
+            always_open: AlwaysOpen { inbound: ports.collect(), ..common.clone() },
         }
     };
     members.iter().map(host).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_resources::evaluator::Verdict;
+    use appliance_resources::tracer::Question;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn record(key: Key, value: &Value) -> Record {
+        let value = value.to_string().into_bytes().into();
+        Record { key, value, create_revision: Revision::FIRST, mod_revision: Revision::FIRST, version: 1 }
+    }
+
+    fn object(kind: Kind, spec: &Value) -> Record {
+        let object = json!({"apiVersion": kind.api_version(), "kind": kind.name(), "metadata": {"name": "a"}, "spec": spec});
+        record(Key::from(ResourceKey::global(kind, "a").path()), &object)
+    }
+
+    #[test]
+    fn unchanged_policy_follows_the_reported_addresses() {
+        let to_endpoints = json!({"ingress": [{"action": "Allow", "destination": {"selector": "all()"}}]});
+        let mut prepared = Prepared::default();
+        for address in ["10.0.0.1", "10.0.0.2"] {
+            let records = vec![
+                object(Kind::HostEndpoint, &json!({"node": "n1", "interfaceName": "eth0"})),
+                object(Kind::GlobalNetworkPolicy, &to_endpoints),
+                record(reported_addresses::key("n1"), &json!({"interfaces": {"eth0": [address]}})),
+            ];
+            prepared = Prepared::new(Revision::FIRST, records, &prepared);
+            let answer = prepared
+                .tracer
+                .answer(&Question::new("192.0.2.1", &format!("{address}:80")).unwrap())
+                .unwrap();
+            assert_eq!((answer.verdict, answer.halves.len()), (Some(Verdict::Allow), 1), "{address}");
+        }
+    }
 }

@@ -84,7 +84,8 @@ pub(crate) fn options(case: &Path) -> RenderOptions {
     if case.ends_with("protected-ports") {
         options.always_open.inbound = BTreeSet::from([6443, 2380]);
         let members = ["192.0.2.11:2380", "192.0.2.12:2380", "[fd00::11]:2380"];
-        options.always_open.outbound = members.map(|member| member.parse().expect("an address")).into();
+        options.always_open.outbound =
+            std::sync::Arc::new(members.map(|member| member.parse().expect("an address")).into());
     }
     options
 }

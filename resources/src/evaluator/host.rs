@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
+    sync::Arc,
 };
 
 use ipnet::IpNet;
@@ -31,8 +32,8 @@ pub struct AlwaysOpen {
     pub neighbour_discovery: bool,
     /// TCP ports of this host that other members of the cluster use.
     pub inbound: BTreeSet<u16>,
-    /// TCP addresses of the other members.
-    pub outbound: BTreeSet<SocketAddr>,
+    /// TCP addresses of the other members. All hosts of a cluster can share the set.
+    pub outbound: Arc<BTreeSet<SocketAddr>>,
     /// Workload interfaces without an endpoint, as long as the cluster has no workload endpoint at all.
     pub workloads_without_endpoints: bool,
 }
@@ -40,7 +41,12 @@ pub struct AlwaysOpen {
 impl AlwaysOpen {
     /// What a running node of a cluster needs.
     pub fn for_node(inbound: BTreeSet<u16>, outbound: BTreeSet<SocketAddr>) -> AlwaysOpen {
-        AlwaysOpen { neighbour_discovery: true, inbound, outbound, workloads_without_endpoints: true }
+        AlwaysOpen {
+            neighbour_discovery: true,
+            inbound,
+            outbound: Arc::new(outbound),
+            workloads_without_endpoints: true,
+        }
     }
 }
 

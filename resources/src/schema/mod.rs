@@ -153,8 +153,28 @@ pub(crate) struct Findings {
 /// Checks an object, and changes it so that serde accepts it.
 pub(crate) fn check(object: &mut Map<String, Value>, fields: Fields, spelling: Spelling) -> Findings {
     let mut checker = Checker { spelling, findings: Findings::default() };
-    checker.check_object(object, fields, "");
+    if !is_correct_object(object, fields) {
+        checker.check_object(object, fields, "");
+    }
     checker.findings
+}
+
+/// Whether the [`Checker`] would find and change nothing. This is true for most objects, and needs no paths and no copies.
+fn is_correct_object(object: &Map<String, Value>, fields: Fields) -> bool {
+    let is_correct_field = |(name, value): (&String, &Value)| {
+        !value.is_null() && fields.shape(name).is_some_and(|shape| is_correct(value, shape))
+    };
+    object.iter().all(is_correct_field)
+        && fields.known().all(|field| !field.is_required || object.contains_key(field.name))
+}
+
+fn is_correct(value: &Value, shape: &Shape) -> bool {
+    match (shape, value) {
+        (Shape::Object(fields), Value::Object(object)) => is_correct_object(object, *fields),
+        (Shape::List(shape), Value::Array(items)) => items.iter().all(|item| is_correct(item, shape)),
+        (Shape::StringMap, Value::Object(object)) => object.values().all(Value::is_string),
+        _ => check_value(value, shape).is_ok(),
+    }
 }
 
 struct Checker {

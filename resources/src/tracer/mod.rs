@@ -39,6 +39,7 @@ use crate::{
 };
 
 /// The policy of a whole cluster, prepared for many questions.
+#[derive(Default)]
 pub struct Tracer {
     policy: ClusterPolicy,
     topology: Topology,
@@ -50,16 +51,25 @@ impl Tracer {
     /// Prepares the objects of a cluster, the addresses that its hosts report, and its members. Without members, every node that
     /// an endpoint names counts as one.
     pub fn new(objects: Vec<AnyResource>, reported: &ReportedAddresses, members: Vec<Member>) -> Tracer {
-        let topology = Topology::new(reported, members);
-        let empty = Tracer { policy: ClusterPolicy::default(), topology, evaluators: BTreeMap::new() };
-        empty.with_changes(objects.into_iter().map(|object| (object.key(), Some(object))).collect())
+        let objects = objects.into_iter().map(|object| (object.key(), Some(object))).collect();
+        Tracer::default().with_hosts(reported, members, objects)
     }
 
     /// The same cluster after a change. This is faster than [`Tracer::new`], because the other objects stay prepared.
-    pub fn with_changes(&self, mut changes: Changes) -> Tracer {
-        changes.values_mut().flatten().for_each(|object| self.topology.reported.complete(object));
+    pub fn with_changes(&self, changes: Changes) -> Tracer {
+        self.changed(&self.topology, changes)
+    }
+
+    /// The same, if members or reported addresses have changed too. `changes` must have all HostEndpoints, because those of this
+    /// tracer contain the old addresses.
+    pub fn with_hosts(&self, reported: &ReportedAddresses, members: Vec<Member>, changes: Changes) -> Tracer {
+        self.changed(&Topology::new(reported, members), changes)
+    }
+
+    fn changed(&self, hosts: &Topology, mut changes: Changes) -> Tracer {
+        changes.values_mut().flatten().for_each(|object| hosts.reported.complete(object));
         let policy = self.policy.with_changes(changes);
-        let topology = self.topology.with_objects(&policy.objects);
+        let topology = hosts.with_objects(&policy.objects);
         let evaluators = topology.nodes().map(|node| (node.to_owned(), OnceLock::new())).collect();
         Tracer { policy, topology, evaluators }
     }

@@ -42,7 +42,7 @@ impl Tracer {
             (true, _) => ("to", "the ends have no addresses of the same IP version"),
             (_, true) => (
                 "via",
-                "no member of the cluster is known to have one of the addresses; name the host that sees the packets",
+                "name the host that sees the packets, because no member of the cluster is known to have one of the addresses",
             ),
             _ => return Ok(places),
         };

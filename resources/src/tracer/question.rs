@@ -105,6 +105,11 @@ impl Question {
 }
 
 fn parts(text: &str) -> Result<Parts<'_>, String> {
+    if text.contains('%') {
+        return Err(format!(
+            "{text:?} has a zone; write only the address, and name the interface separately"
+        ));
+    }
     let (named, rest): (fn(String) -> Peer, &str) = match text.split_once('/') {
         Some(("node", rest)) => (Peer::Node, rest),
         Some(("hep", rest)) => (Peer::Endpoint, rest),

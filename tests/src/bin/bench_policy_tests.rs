@@ -26,6 +26,8 @@ const ROUNDS: usize = 21;
 
 const TARGET_MS: f64 = 50.0;
 
+const TRACE: [&str; 5] = ["trace", "--from", "node/host0", "--to", "node/host9:10999/tcp"];
+
 /// Returns a different manifest for each round.
 type Write = fn(usize) -> Value;
 
@@ -40,47 +42,66 @@ fn main() {
     prerequisites::check();
     let lan = Lan::new();
     let host = lan.host(2);
-    let node = Node::start_with(&host, "h1", &["--no-enforce"]);
-    let apply = |manifest: &Value, options: &[&str]| {
-        milliseconds(|| {
-            drop(node.ctl_with(&[&["apply", "-f", "-"], options].concat(), &manifest.to_string()).success())
-        })
-    };
-    let memory = || rss(node.pid().expect("a running node")) as f64 / 1e6;
-    apply(&cluster(), &["--atomic", "--skip-tests", "benchmark"]);
-    let before = memory();
+    let mut node = Node::start_with(&host, "h1", &["--no-enforce"]);
+    apply(&node, &cluster(), &["--atomic", "--skip-tests", "benchmark"]);
     print_heading();
-    print_row("first write with 1,000 test cases, ms", apply(&policy(0, 19_999), &[]), None);
+    writes(&node);
+    questions(&node);
+    after_start(&mut node);
+}
+
+fn writes(node: &Node) {
+    let memory = || rss(node.pid().expect("a running node")) as f64 / 1e6;
+    let before = memory();
     for (name, write) in WRITES {
-        let tested = median(|round| apply(&write(round), &[]));
+        let tested = median(|round| apply(node, &write(round), &[]));
         print_row(&format!("tested write of {name}, ms"), tested, Some(TARGET_MS));
-        print_ratio(
-            "the same without the tests, ms",
-            median(|round| apply(&write(round), &["--skip-tests", "benchmark"])),
-            tested,
-        );
+        let untested = median(|round| apply(node, &write(round), &["--skip-tests", "benchmark"]));
+        print_ratio("the same without the tests, ms", untested, tested);
     }
     print_row("additional memory of the node, MB", memory() - before, None);
-    let command = |words: &[&str]| milliseconds(|| drop(node.ctl(words).success()));
-    let question = ["trace", "--from", "node/host0", "--to", "node/host9:10999/tcp"];
-    let trace = median(|round| {
-        apply(&policy(0, 20_000 + round), &[]);
-        command(&question)
-    });
-    print_row("ctl trace after a write, ms", trace, Some(TARGET_MS));
-    print_ratio("ctl get of one object, ms", median(|_| command(&["get", "tier", "default"])), trace);
+}
+
+fn questions(node: &Node) {
     let past =
         node.object("gnp", "p0")["metadata"]["resourceVersion"].as_str().expect("a revision").to_owned();
-    let cold = median(|_| command(&[&question[..], &["--at", &past]].concat()));
-    print_row("ctl trace --at, which decodes all objects, ms", cold, Some(TARGET_MS));
-    print_row("ctl test of all cases, ms", median(|_| command(&["test"])), None);
-    let impact = || {
-        assert_eq!(
-            node.ctl_with(&["diff", "--impact", "--strict", "-f", "-"], &policy(0, 80).to_string()).code,
-            1
-        )
-    };
+    let trace = median(|round| {
+        apply(node, &policy(0, 20_000 + round), &[]);
+        command(node, &TRACE)
+    });
+    print_row("ctl trace after a write, ms", trace, Some(TARGET_MS));
+    print_ratio("ctl get of one object, ms", median(|_| command(node, &["get", "tier", "default"])), trace);
+    let trace_at = [&TRACE[..], &["--at", &past]].concat();
+    print_row("ctl trace --at, ms", median(|_| command(node, &trace_at)), Some(TARGET_MS));
+    print_row("ctl test of all cases, ms", median(|_| command(node, &["test"])), None);
+    let change = policy(0, 80).to_string();
+    let impact = || assert_eq!(node.ctl_with(&["diff", "--impact", "--strict", "-f", "-"], &change).code, 1);
     print_row("ctl diff --impact of one policy, ms", median(|_| milliseconds(impact)), None);
+}
+
+/// The first command after a start finds no decoded objects.
+fn after_start(node: &mut Node) {
+    let mut first = |work: fn(&Node, usize) -> f64| {
+        median(|round| {
+            node.stop();
+            node.run();
+            work(node, round)
+        })
+    };
+    let write = first(|node, round| apply(node, &policy(0, 30_000 + round), &[]));
+    print_row("first tested write after a start, ms", write, Some(TARGET_MS));
+    print_row("first ctl trace after a start, ms", first(|node, _| command(node, &TRACE)), Some(TARGET_MS));
+}
+
+/// Returns the time in milliseconds.
+fn apply(node: &Node, manifest: &Value, options: &[&str]) -> f64 {
+    let (words, manifest) = ([&["apply", "-f", "-"], options].concat(), manifest.to_string());
+    milliseconds(|| drop(node.ctl_with(&words, &manifest).success()))
+}
+
+/// Returns the time in milliseconds.
+fn command(node: &Node, words: &[&str]) -> f64 {
+    milliseconds(|| drop(node.ctl(words).success()))
 }
 
 fn cluster() -> Value {

@@ -23,7 +23,6 @@ use serde_json::Value;
 
 use self::changes::Changes;
 use super::call::Call;
-use super::options::Freshness;
 use super::respond::ApiError;
 use super::{Answer, Api, queries};
 use crate::preview::{self, prepared::Prepared};
@@ -106,10 +105,7 @@ async fn prepare(api: &Api, spec: &Spec) -> Result<Arc<Prepared>, ApiError> {
     changes.extend(preview::changes::of_request(&spec.objects, &[])?);
     let stored = match state::revision(reader, spec.revision, spec.time)? {
         None => registry.policy().await?,
-        Some(revision) => {
-            registry.wait_until_fresh(Freshness::Exact(revision.0)).await?;
-            Arc::new(state::at(reader, revision).await?)
-        }
+        Some(revision) => Arc::new(state::at(registry, revision).await?),
     };
     if changes.is_empty() {
         return Ok(stored);
@@ -172,6 +168,8 @@ mod tests {
         for (spec, expected) in [
             (json!({"from": "192.0.2.1", "to": "nowhere:443"}), "spec.to: there is no host"),
             (json!({"from": "192.0.2.1", "to": "10.0.0.1"}), "spec.to: it has no protocol"),
+            (json!({"from": "fe80::9%eth0", "to": "10.0.0.1:443"}), "has a zone; write only the address"),
+            (json!({"from": "a", "to": "b:443", "revision": 9999}), "there is no revision 9999; the newest"),
             (json!({"from": "192.0.2.1"}), "spec: missing field `to`"),
             (json!({"from": "192.0.2.1", "to": "10.0.0.1:443", "form": 1}), "spec: unknown field `form`"),
             (

@@ -5,6 +5,7 @@ use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
 use appliance_storage::{Key, Reader, Revision, WatchClosed};
 use time::OffsetDateTime;
 
+use crate::api::options::Freshness;
 use crate::api::queries;
 use crate::api::registry::Registry;
 use crate::api::respond::ApiError;
@@ -45,9 +46,17 @@ fn revision_at(reader: &Reader, time: OffsetDateTime) -> Result<Revision, ApiErr
     Ok(Revision(first - 1))
 }
 
-/// The policy of an earlier revision.
-pub(super) async fn at(reader: &Reader, revision: Revision) -> Result<Prepared, ApiError> {
-    let mut records = reader.list_at(&Key::all(), revision).await.map_err(|error| match error {
+/// The policy of an earlier revision. Most of its objects are those of the current one, and are prepared already.
+pub(super) async fn at(registry: &Registry, revision: Revision) -> Result<Prepared, ApiError> {
+    if registry.is_future(revision.0) {
+        registry.wait_until_fresh(Freshness::Latest).await?;
+    }
+    let current = registry.policy().await?;
+    if revision > current.revision {
+        let message = format!("there is no revision {revision}; the newest one is {}", current.revision);
+        return Err(Status::bad_request(message).into());
+    }
+    let records = registry.reader().list_at(&Key::all(), revision).await.map_err(|error| match error {
         WatchClosed::Compacted { compacted, .. } => {
             let oldest = compacted.previous();
             Status::expired(format!(
@@ -56,10 +65,7 @@ pub(super) async fn at(reader: &Reader, revision: Revision) -> Result<Prepared, 
         }
         error => Status::internal(error),
     })?;
-    // A trace needs no tests.
-    let tests = Key::from(ResourceKey::prefix(Kind::PolicyTest, None));
-    records.retain(|record| !record.key.starts_with(&tests));
-    queries::calculate(move || Prepared::new(revision, records, None)).await
+    queries::calculate(move || Prepared::new(revision, records, &current)).await
 }
 
 /// What the open trial changes.

@@ -162,14 +162,8 @@ pub(super) fn read(case: &Value) -> Option<Scenario> {
     }
     let mut scenario = recorded::read(&case.to_string()).ok()?;
     if case["alwaysOpen"] == true {
-        scenario.host.always_open = AlwaysOpen {
-            neighbour_discovery: true,
-            inbound: [8055].into(),
-            outbound: ["10.0.0.10:2379", "[fd00:b::10]:8056"]
-                .map(|text| text.parse().expect("an address"))
-                .into(),
-            workloads_without_endpoints: true,
-        };
+        let members = ["10.0.0.10:2379", "[fd00:b::10]:8056"].map(|text| text.parse().expect("an address"));
+        scenario.host.always_open = AlwaysOpen::for_node([8055].into(), members.into());
     }
     if case["reportsAddresses"] == true {
         let reported = reported(&scenario);

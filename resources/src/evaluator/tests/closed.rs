@@ -32,7 +32,7 @@ fn neighbour_discovery_is_open_only_on_request() {
 fn connections_of_the_cluster_stay_open() {
     let always_open = AlwaysOpen {
         inbound: [7443].into(),
-        outbound: ["10.0.0.2:7444".parse().unwrap()].into(),
+        outbound: std::sync::Arc::new(["10.0.0.2:7444".parse().unwrap()].into()),
         ..AlwaysOpen::default()
     };
     let evaluator = Evaluator::new(
