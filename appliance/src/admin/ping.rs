@@ -1,6 +1,5 @@
 //! `POST /cluster/ping`: asks every node to answer, and names those that do not.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use appliance_resources::Reason;
@@ -13,9 +12,9 @@ use super::decode;
 use crate::api::call::Call;
 use crate::api::respond::{self, ApiError, unavailable};
 use crate::api::{Answer, Api};
+use crate::members::ask_nodes::AskNodes;
 use crate::members::feature_level::{self, REPLICAS};
 use crate::members::questions::Question;
-use crate::members::records::MemberId;
 
 /// The path of the request.
 const PATH: &str = "/cluster/ping";
@@ -50,15 +49,12 @@ pub(super) async fn ping(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         let answer: Value = cluster.ask_group(&cluster.client_tls(), PATH, body, time_limit * 2).await?;
         return Ok(respond::json(StatusCode::OK, &answer));
     }
-    let members = cluster.records.members_local()?;
-    let ids: BTreeSet<u64> = members.iter().map(|member| member.id.0).collect();
-    let start = Instant::now();
-    let answers = cluster.transport.ask_all(Question::Ping.encode(), &ids, time_limit).await;
-    let is_missing = |id: &MemberId| !answers.contains_key(&id.0);
-    let missing = members.iter().filter(|member| is_missing(&member.id)).map(|member| &member.name);
+    let nodes = cluster.records.members_local()?.into_iter().map(|member| member.name).collect();
+    let (ask, start) = (AskNodes { question: Question::Ping, nodes, time_limit }, Instant::now());
+    let answers = ask.send_directly(cluster).await?;
     let answer = json!({
-        "answered": ids.iter().filter(|id| answers.contains_key(id)).count(),
-        "missing": missing.collect::<Vec<_>>(),
+        "answered": answers.len(),
+        "missing": ask.nodes.iter().filter(|node| !answers.contains_key(*node)).collect::<Vec<_>>(),
         "milliseconds": u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX),
     });
     Ok(respond::json(StatusCode::OK, &answer))

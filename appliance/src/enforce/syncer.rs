@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::enforce::translator::{self, POLICY_PREFIX, Refusals, Translator};
-use crate::enforce::trial_events::{TrialEvents, is_trial};
+use crate::enforce::trial_events::TrialEvents;
 use crate::members::feature_level;
 use crate::members::records::ADDRESSES;
 
@@ -217,7 +217,7 @@ impl Syncer {
 /// Whether the dataplane gets the revision that changes this key. `ctl --wait` needs the revision of each object that a client writes.
 pub(crate) fn is_needed(key: &Key) -> bool {
     let kind = || key.as_str().and_then(ResourceKey::parse).map(|key| key.kind);
-    translator::is_policy(key) || is_trial(key) || kind().is_some_and(Kind::is_stored)
+    translator::is_policy(key) || kind().is_some_and(Kind::is_stored)
 }
 
 /// Whether policy at `revision` may be enforced without a leader. If it is older than the last enforced policy, it

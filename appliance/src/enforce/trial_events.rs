@@ -51,7 +51,7 @@ pub(super) struct TrialEvents<S = (Raft, Reader)> {
 }
 
 /// Whether a key is that of a trial.
-pub(super) fn is_trial(key: &Key) -> bool {
+fn is_trial(key: &Key) -> bool {
     key.starts_with(&Key::from(ResourceKey::prefix(Kind::Trial, None)))
 }
 

@@ -36,11 +36,22 @@ impl AskNodes {
             let body = serde_json::to_vec(&self).unwrap_or_default();
             return cluster.ask_group(&cluster.client_tls(), PATH, &body, self.time_limit * 2).await;
         }
+        let answers = self.send_directly(cluster).await?.into_iter();
+        Ok(answers.filter_map(|(node, answer)| Some((node, serde_json::from_slice(&answer).ok()?))).collect())
+    }
+
+    /// The same for a member of the Raft group. The answers are not decoded.
+    pub(crate) async fn send_directly(
+        &self,
+        cluster: &ClusterHandle,
+    ) -> Result<BTreeMap<String, Vec<u8>>, RequestError> {
         let mut members = cluster.records.members_local()?;
         members.retain(|member| self.nodes.contains(&member.name));
         let ids = members.iter().map(|member| member.id.0).collect();
-        let answers = cluster.transport.ask_all(self.question.encode(), &ids, self.time_limit).await;
-        let answer = |id| serde_json::from_slice(answers.get(&id)?).ok();
-        Ok(members.into_iter().filter_map(|member| Some((member.name, answer(member.id.0)?))).collect())
+        let mut answers = cluster.transport.ask_all(self.question.encode(), &ids, self.time_limit).await;
+        Ok(members
+            .into_iter()
+            .filter_map(|member| Some((member.name, answers.remove(&member.id.0)?)))
+            .collect())
     }
 }
