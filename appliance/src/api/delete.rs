@@ -1,6 +1,6 @@
 //! DELETE of one object, with its dependents. An object with finalizers stays until they are removed.
 
-use appliance_resources::{Kind, ResourceKey, Status};
+use appliance_resources::{ResourceKey, Status};
 use appliance_storage::Record;
 use bytes::Bytes;
 use http::StatusCode;
@@ -47,12 +47,7 @@ pub(crate) async fn remove(
 ) -> Result<Deleted, ApiError> {
     admission::protect(key.kind, &key.name, Operation::Delete)?;
     if !options.dry_run {
-        api.check_required_trial(call, key)?;
-    }
-    if key.kind == Kind::Node && !options.dry_run {
-        let with_node = dependents(api.registry.reader(), key)?.dependents;
-        let mut keys = with_node.iter().filter_map(|record| ResourceKey::parse(record.key.as_str()?));
-        keys.try_for_each(|dependent| api.check_required_trial(call, &dependent))?;
+        api.check_required_trial_of_deletion(call, key)?;
     }
     let registry = api.registry.with_tests(&call.tests);
     registry.delete(call.author_with_request_id()?, key, options, |reader| dependents(reader, key)).await

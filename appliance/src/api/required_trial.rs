@@ -6,9 +6,25 @@ use appliance_storage::Key;
 
 use super::Api;
 use super::call::Call;
+use super::registry::dependents::dependents;
 use super::respond::ApiError;
 
 impl Api {
+    /// Checks the deletion of an object, and of the endpoints that are deleted with a Node. A deletion can need several
+    /// transactions, so this comes before the first one.
+    pub(super) fn check_required_trial_of_deletion(
+        &self,
+        call: &Call<'_>,
+        deleted: &ResourceKey,
+    ) -> Result<(), ApiError> {
+        if deleted.kind != Kind::Node {
+            return self.check_required_trial(call, deleted);
+        }
+        let records = dependents(self.registry.reader(), deleted)?.dependents;
+        let mut keys = records.iter().filter_map(|record| ResourceKey::parse(record.key.as_str()?));
+        keys.try_for_each(|dependent| self.check_required_trial(call, &dependent))
+    }
+
     /// Checks a write of this object. Staged policies need no trial, because they have no effect on packets.
     pub(super) fn check_required_trial(
         &self,
@@ -34,7 +50,7 @@ impl Api {
             return Ok(());
         }
         let why = "the SafetySettings require a trial for changes of policy: add --confirm 60s to \"appliance ctl\" \
-                   apply, patch or delete, use rollback without --now, or create a Trial";
+                   apply, patch, label or delete, use rollback without --now, or create a Trial";
         Err(Status::forbidden(changed.kind, &changed.name, why).into())
     }
 }
@@ -43,7 +59,7 @@ impl Api {
 mod tests {
     use serde_json::{Value, json};
 
-    use crate::api::harness::{Harness, Reply, policy};
+    use crate::api::harness::{Harness, Reply, endpoint, policy};
     use crate::auth::role::Role;
 
     const TRANSACTIONS: &str = "/apis/appliance/v1/transactions";
@@ -66,6 +82,10 @@ mod tests {
     async fn direct_changes_are_refused_if_a_trial_is_required() {
         let api = Harness::start_upgraded().await;
         api.post("globalnetworkpolicies", policy("p", "default")).await;
+        let mut of_node = endpoint("e");
+        of_node["spec"]["node"] = "n9".into();
+        assert_eq!(api.post("hostendpoints", of_node).await.code, 201);
+        assert_eq!(api.post("nodes", json!({"metadata": {"name": "n9"}})).await.code, 201);
         let settings = json!({"metadata": {"name": "default"},
             "spec": {"requireTrial": true, "exemptUsers": ["deploy-bot"]}});
         let path = "/apis/appliance/v1/safetysettings";
@@ -74,6 +94,8 @@ mod tests {
             assert_eq!(refused.code, 403, "{}", refused.summary());
             assert!(refused.summary().contains("add --confirm 60s"), "{}", refused.summary());
         }
+        let with_endpoint = api.delete("nodes/n9", Value::Null).await.summary();
+        assert!(with_endpoint.contains("require a trial"), "{with_endpoint}");
         let dry_run = api.post("globalnetworkpolicies?dryRun=All", policy("new", "default")).await;
         assert_eq!(dry_run.code, 201, "{}", dry_run.summary());
         let staged = api.post("stagedglobalnetworkpolicies", policy("staged", "default")).await;

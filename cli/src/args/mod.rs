@@ -473,6 +473,8 @@ pub(crate) struct Label {
     pub(crate) namespace: Option<String>,
     #[command(flatten)]
     pub(crate) write: WriteFlags,
+    #[command(flatten)]
+    pub(crate) trial: TrialFlags,
 }
 
 #[derive(Debug, Default, clap::Args)]

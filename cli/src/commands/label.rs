@@ -6,6 +6,8 @@ use crate::api_path::object_path;
 use crate::args::{DryRun, Label};
 use crate::commands::batch::dry_run_suffix;
 use crate::commands::kind;
+use crate::commands::transaction::Change;
+use crate::commands::trial::start;
 use crate::commands::writer::Writer;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -39,7 +41,11 @@ pub(super) async fn run(args: &Label, env: &mut Environment) -> Result<ExitStatu
         result => result?,
     };
     let done = success_message(&what, key, change, &stored);
-    change_label(&what, key, change, &stored)?;
+    let object = change_label(&what, key, change, &stored)?;
+    if let Some(duration) = args.trial.confirm {
+        return start::run(env, &args.trial, duration, &[Change { operation: "replace", target, object }])
+            .await;
+    }
     let mut revision = 0;
     if args.write.dry_run != Some(DryRun::Client) {
         let change = |stored: &Value| change_label(&what, key, change, stored);

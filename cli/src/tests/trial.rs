@@ -130,7 +130,7 @@ fn confirmation_without_an_answer_may_still_take_effect() {
 }
 
 #[test]
-fn deletions_and_patches_can_be_tried() {
+fn deletions_patches_and_labels_can_be_tried() {
     let (node, _) = node();
     assert_eq!(node.ctl("create -f -", HEP2).status, 0);
     let deleted = in_session(&node, "delete hep endpoint2 --confirm 5m", "y\n");
@@ -148,4 +148,10 @@ fn deletions_and_patches_can_be_tried() {
         (&object["spec"]["node"], &object["metadata"]["resourceVersion"]),
         (&json!("n9"), &json!("2"))
     );
+
+    let (node, _) = self::node();
+    assert_eq!(node.ctl("create -f -", HEP2).status, 0);
+    let labelled = in_session(&node, "label hep endpoint2 zone=a --confirm 60s", "y\n");
+    assert_eq!(labelled.status, 0, "{labelled:?}");
+    assert_eq!(node.stored("trial t-1")["spec"]["put"][0]["metadata"]["labels"]["zone"], "a");
 }
