@@ -1,12 +1,15 @@
-//! Trials while clocks jump, hosts hang or reboot, the quorum is lost, or a snapshot is restored.
+//! Trials while clocks jump, hosts hang or reboot, the quorum is lost, two members end them at once, or a snapshot is restored.
 
-use appliance_tests::cluster::Options;
+use std::thread;
+
+use appliance_tests::cluster::{Options, PEER_PORT};
+use appliance_tests::ctl::CommandOutput;
 use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::packets;
 use appliance_tests::rng::seed;
 
 use crate::cluster_clocks::{adjustable_cluster, set_clock_offset};
-use crate::cluster_trials::{Hosts, TRIED};
+use crate::cluster_trials::{Hosts, TRIED, trial_name};
 use crate::testbed::{BARE, Testbed, object, policy};
 use crate::{disaster, units};
 
@@ -43,20 +46,29 @@ fn clocks_jump_and_a_daemon_hangs() {
     hosts.wait_phase(&trial, "Confirmed");
 }
 
+/// A change with so much text that each write of its trial needs large packets.
+fn large_change() -> String {
+    let padding: String = (0..2_000).map(|number| number.to_string()).collect();
+    TRIED.replace("name: access", &format!("name: access, annotations: {{padding: '{padding}'}}"))
+}
+
+/// Drops and counts the large packets to the peer port of a member, until `restore_port` is called for it.
+fn drop_large_packets(hosts: &Hosts, from: usize, to: usize) {
+    let source = hosts.cluster.hosts[from].ipv4;
+    let rule = format!("ip saddr {source} tcp dport {PEER_PORT} meta length > 1000 counter drop");
+    let cut =
+        format!("nft 'table inet cut {{ chain in {{ type filter hook input priority -200; {rule}; }}; }}'");
+    assert_eq!(hosts.cluster.hosts[to].namespace.shell(&cut), "");
+}
+
 #[test]
 fn quorum_lost_between_check_and_commit() {
     let hosts = Hosts::new();
     let leader = hosts.cluster.wait_leader(&[0, 1, 2]);
-    let padding: String = (0..2_000).map(|number| number.to_string()).collect();
-    let large =
-        TRIED.replace("name: access", &format!("name: access, annotations: {{padding: '{padding}'}}"));
-    let trial = hosts.start_with(leader, "1h", &large);
+    let trial = hosts.start_with(leader, "1h", &large_change());
     // The checks need only small packets. The entry with the confirmation is lost, and blocks its connection.
-    let cut = "nft 'table inet cut { chain in { type filter hook input priority -200; meta length > 1000 drop; }; }'";
     let followers = hosts.cluster.others(&[leader]);
-    for follower in &followers {
-        assert_eq!(hosts.cluster.hosts[*follower].namespace.shell(cut), "");
-    }
+    followers.iter().for_each(|follower| drop_large_packets(&hosts, leader, *follower));
     let lost = hosts.cluster.ctl(leader, &["trial", "confirm", "--at-console"]);
     assert!(lost.code == 4 && lost.err.contains("The confirmation may still take effect"), "{lost:?}");
     followers.iter().for_each(|follower| hosts.cluster.restore_port(*follower));
@@ -68,6 +80,81 @@ fn quorum_lost_between_check_and_commit() {
     };
     let phase = hosts.cluster.eventually("the end", end, |phase| phase == "Aborted" || phase == "Confirmed");
     hosts.wait_open([phase == "Aborted"; 3]);
+}
+
+/// A trial whose time is over at one follower, while the other one still accepts a confirmation.
+struct Race {
+    hosts: Hosts,
+    trial: String,
+}
+
+impl Race {
+    const LEADER: usize = 0;
+    const EXPIRES: usize = 1;
+    const CONFIRMS: usize = 2;
+
+    /// Each member measures the time from the moment when it learns of the trial. So the leader restarts, and one follower is cut off.
+    fn new() -> Race {
+        let mut hosts = Hosts::new();
+        hosts.cluster.make_leader(Race::LEADER);
+        hosts.cluster.partition(&[Race::CONFIRMS], &[Race::LEADER, Race::EXPIRES]);
+        let arguments = ["apply", "-f", "-", "--confirm", "15s", "--detach"];
+        let trial =
+            trial_name(&hosts.cluster.nodes[Race::LEADER].ctl_with(&arguments, &large_change()).success());
+        hosts.cluster.nodes[Race::LEADER].kill();
+        hosts.wait_open([true; 3]);
+        // As the leader, this member would end the trial by itself.
+        hosts.cluster.pause_process(Race::EXPIRES);
+        hosts.cluster.network.heal();
+        hosts.cluster.restart(Race::LEADER);
+        hosts.wait_open([true, true, false]);
+        hosts.cluster.resume(Race::EXPIRES);
+        hosts.cluster.make_leader(Race::LEADER);
+        Race { hosts, trial }
+    }
+
+    /// Both followers propose the end of the trial. The transaction of `second` is on its way while that of `first` commits.
+    fn run(&self, first: usize, second: usize) -> [CommandOutput; 2] {
+        let cluster = &self.hosts.cluster;
+        drop_large_packets(&self.hosts, second, Race::LEADER);
+        thread::scope(|scope| {
+            let delayed = scope.spawn(|| self.end_at(second));
+            let rules = || cluster.hosts[Race::LEADER].namespace.shell("nft list table inet cut");
+            eventually("the proposal", rules, |rules| !rules.contains("packets 0 "));
+            let committed = self.end_at(first);
+            cluster.restore_port(Race::LEADER);
+            [committed, delayed.join().expect("ctl has run")]
+        })
+    }
+
+    /// A write of the object on trial makes a member propose the expiry.
+    fn end_at(&self, member: usize) -> CommandOutput {
+        match member {
+            Race::CONFIRMS => {
+                self.hosts.cluster.ctl(member, &["trial", "confirm", &self.trial, "--at-console"])
+            }
+            _ => self.hosts.cluster.ctl(member, &["label", "gnp", "access", "written=later"]),
+        }
+    }
+}
+
+#[test]
+fn expiry_commits_while_the_confirmation_is_on_its_way() {
+    let race = Race::new();
+    let [write, confirmation] = race.run(Race::EXPIRES, Race::CONFIRMS);
+    assert_eq!(write.code, 0, "{write:?}");
+    assert!(confirmation.code == 1 && confirmation.err.contains("has ended (Expired)"), "{confirmation:?}");
+    race.hosts.wait_phase(&race.trial, "Expired");
+    race.hosts.wait_open([true; 3]);
+}
+
+#[test]
+fn confirmation_commits_while_the_expiry_is_on_its_way() {
+    let race = Race::new();
+    let [confirmation, write] = race.run(Race::CONFIRMS, Race::EXPIRES);
+    assert_eq!((confirmation.code, write.code), (0, 0), "{confirmation:?} {write:?}");
+    race.hosts.wait_phase(&race.trial, "Confirmed");
+    race.hosts.wait_open([false; 3]);
 }
 
 /// Starts a trial that opens all ports of h1, with a policy in this tier.

@@ -77,8 +77,7 @@ impl Hosts {
         assert!(started.contains("1 object, in force on 3 of 3 nodes"), "{started}");
         self.wait_open([false; 3]);
         assert_eq!(reached(&self.outsider, &self.addresses, OPEN), [true; 3], "failsafe ports stay open");
-        let (_, name) = started.split_once("Trial ").expect("a trial");
-        name.split(':').next().expect("a name").to_owned()
+        trial_name(&started)
     }
 
     /// Begins `appliance ctl apply --confirm` on a terminal of the outside host, and waits for its question.
@@ -101,6 +100,14 @@ impl Hosts {
         Operator { terminal, output }
     }
 
+    /// Runs `appliance ctl apply --confirm` on a host, with a probe of this port of h3.
+    fn apply_with_probe(&self, client: &Host, port: u16) -> CommandOutput {
+        let mut command = client.namespace.command(prerequisites::appliance().to_str().expect("a path"));
+        command.args(["ctl", "--kubeconfig"]).arg(self.cluster.nodes[1].kubeconfig());
+        command.args(["apply", "-f", "-", "--confirm", "1h", "--probe"]);
+        run(command.arg(format!("{}:{port}", self.addresses[2])), TRIED)
+    }
+
     pub(crate) fn wait_phase(&self, trial: &str, phase: &str) {
         let read = || self.trial(trial)["status"]["phase"].clone();
         let _ = self.cluster.eventually("the trial to end", read, |found| found == phase);
@@ -120,6 +127,12 @@ impl Hosts {
         command.arg("ctl").arg("--socket").arg(self.cluster.nodes[at].socket()).args(arguments);
         run(command.env("SSH_CONNECTION", variable), "")
     }
+}
+
+/// The name of the trial in the output of `--confirm`.
+pub(crate) fn trial_name(started: &str) -> String {
+    let (_, name) = started.split_once("Trial ").expect("a trial");
+    name.split(':').next().expect("a name").to_owned()
 }
 
 /// An operator who has to answer the question of `--confirm`.
@@ -168,25 +181,9 @@ fn operator_keeps_or_ends_the_change() {
 #[test]
 fn probes_of_the_operator_decide() {
     let hosts = Hosts::new();
-    let kubeconfig = hosts.cluster.nodes[1].kubeconfig().display().to_string();
-    let apply = |port: u16| {
-        let probe = format!("{}:{port}", hosts.addresses[2]);
-        let mut command =
-            hosts.outsider.namespace.command(prerequisites::appliance().to_str().expect("a path"));
-        command.args([
-            "ctl",
-            "--kubeconfig",
-            &kubeconfig,
-            "apply",
-            "-f",
-            "-",
-            "--confirm",
-            "1h",
-            "--probe",
-            &probe,
-        ]);
-        run(&mut command, TRIED)
-    };
+    let apply = |port| hosts.apply_with_probe(&hosts.outsider, port);
+    let own = hosts.apply_with_probe(&hosts.cluster.hosts[2], CLOSED);
+    assert!(own.code == 1 && own.err.contains("is this machine, so policy does not apply"), "{own:?}");
     let ended = apply(CLOSED);
     assert!(ended.code == 3 && ended.err.contains("no TCP connection to 172.17.0.4:8055"), "{ended:?}");
     hosts.wait_open([true; 3]);
@@ -200,6 +197,9 @@ fn node_reconnects() {
     let hosts = Hosts::new();
     hosts.cluster.partition(&[2], &[0, 1]);
     hosts.cluster.wait_leader(&[0, 1]);
+    // This probe works only because h3 does not know the change.
+    let probed = hosts.apply_with_probe(&hosts.outsider, CLOSED);
+    assert!(probed.code == 3 && probed.err.contains("a node that did not answer"), "{probed:?}");
     let arguments = ["apply", "-f", "-", "--confirm", "1h", "--detach"];
     let started = hosts.cluster.nodes[0].ctl_with(&arguments, TRIED).success();
     assert!(started.contains("in force on 2 of 3 nodes; h3 did not answer"), "{started}");

@@ -126,6 +126,7 @@ fn rolling_upgrade_keeps_data_and_policy() {
                 }
                 if upgraded < 2 {
                     assert_eq!(feature_level(&cluster, upgraded), Some(0), "older members are left");
+                    check_impact_names_old_members(&cluster);
                 }
             }
             drop(writing);
@@ -141,6 +142,13 @@ fn rolling_upgrade_keeps_data_and_policy() {
     let found: BTreeSet<&str> = items.iter().filter_map(|item| item["metadata"]["name"].as_str()).collect();
     let lost: Vec<&String> = expected.iter().filter(|name| !found.contains(name.as_str())).collect();
     assert!(expected.len() > 50 && lost.is_empty(), "{lost:?} of {}", expected.len());
+}
+
+/// A member of the previous version cannot list its connections, so it must not count as unaffected.
+fn check_impact_names_old_members(cluster: &Cluster) {
+    let impact = cluster.nodes[0].ctl_with(&["diff", "--impact", "--strict", "-f", "-"], &toggle("Allow"));
+    let named = "h3 was not asked, because some members have an old version";
+    assert!(impact.code == 2 && impact.out.contains(named), "{impact:?}");
 }
 
 /// The member id and the certificate of a node.

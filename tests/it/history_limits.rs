@@ -1,10 +1,14 @@
-//! The limits of the history: its length, clocks that jump, and rollbacks that are refused.
+//! The limits of the history: its length, compaction and snapshots, clocks that jump, and rollbacks that are refused.
 
-use appliance_tests::api::Api;
+use appliance_tests::api::{Api, Response};
+use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::eventually::{eventually, eventually_true};
+use appliance_tests::rng::{Rng, seed};
 use appliance_tests::sets::{self, SETS};
+use serde_json::Value;
 
 use crate::cluster_clocks::set_clock_offset;
+use crate::cluster_divergence::SNAPSHOT_RECEIVED;
 use crate::stored_data::{put, put_all};
 use crate::testbed::{BARE, Testbed, object, policy};
 
@@ -16,6 +20,8 @@ const KEPT: u64 = 10_000;
 const REMOVED: u64 = 1_100;
 /// Newer changes of other records.
 const OTHERS: u64 = 200;
+/// Writes whose results are compared with the history.
+const RANDOM_WRITES: u64 = 200;
 
 impl Testbed {
     /// The current revision of the store.
@@ -25,8 +31,7 @@ impl Testbed {
 
     /// Waits until a revision is refused with 410. Returns the oldest revision that the error names.
     pub(crate) fn oldest_revision_after(&self, gone: u64) -> u64 {
-        let path = format!("{SETS}?resourceVersion={gone}&resourceVersionMatch=Exact");
-        let ask = || Api::new(self.node.socket()).ask("GET", &path, None).expect("an answer");
+        let ask = || sets_at(&Api::new(self.node.socket()), gone);
         eventually("the status 410", ask, |answer| answer.status == 410);
         let error = self.node.ctl(&["rollback", &gone.to_string(), "--now"]).failure();
         let oldest = error.rsplit(['(', ')']).nth(1).unwrap_or_else(|| panic!("no revision in {error}"));
@@ -35,15 +40,23 @@ impl Testbed {
     }
 }
 
+fn sets_at(api: &Api, revision: u64) -> Response {
+    api.ask("GET", &format!("{SETS}?resourceVersion={revision}&resourceVersionMatch=Exact"), None)
+        .expect("an answer")
+}
+
+/// The key and the value for a change of the network set `a`.
+fn set_record(number: u64) -> (String, String) {
+    (format!("{PREFIX}/globalnetworksets/a"), sets::object("a", None, number, &[]).to_string())
+}
+
 #[test]
 fn compaction_keeps_ten_thousand_changes_of_policy() {
     let mut testbed = Testbed::new();
     testbed.node.stop();
-    let set =
-        |number| (format!("{PREFIX}/globalnetworksets/a"), sets::object("a", None, number, &[]).to_string());
     let other = |number: u64| ("/other".to_owned(), number.to_string());
     // These revisions have the time 0, so their age does not protect them.
-    put_all(&testbed.node, (0..REMOVED + KEPT).map(set).chain((0..OTHERS).map(other)));
+    put_all(&testbed.node, (0..REMOVED + KEPT).map(set_record).chain((0..OTHERS).map(other)));
     testbed.node.run();
     let first = sets::revision(&testbed.node.object("globalnetworkset", "a")) + 1 - (REMOVED + KEPT);
     assert_eq!(testbed.oldest_revision_after(first), first + REMOVED);
@@ -54,6 +67,59 @@ fn compaction_keeps_ten_thousand_changes_of_policy() {
     let pages = testbed.node.ctl(&["history", "globalnetworkset/a", "--limit", "600"]);
     assert_eq!(pages.out.matches("GlobalNetworkSet/a").count(), 600);
     assert!(pages.err.contains("There are older revisions"), "{}", pages.err);
+}
+
+#[test]
+fn each_revision_equals_its_copy_after_a_kill_a_compaction_and_a_snapshot() {
+    let (seed, arguments) = (seed(), ["--retained-entries", "5"].map(str::to_owned).to_vec());
+    let mut cluster = Cluster::form_with(1, Options { seed, arguments, ..Options::default() });
+    let api = Api::new(cluster.nodes[0].socket());
+    let list = || api.ask("GET", SETS, None).expect("a list").body;
+    let first = sets::revision(&list());
+    cluster.nodes[0].stop();
+    // Only the random writes make the history long enough for a compaction.
+    put_all(&cluster.nodes[0], (0..REMOVED + KEPT - RANDOM_WRITES).map(set_record));
+    cluster.nodes[0].run();
+    assert_eq!(sets_at(&api, first).status, 200);
+    let (mut rng, mut copies) = (Rng::new(seed), vec![list()]);
+    for number in 0..RANDOM_WRITES {
+        write_at_random(&api, &mut rng, number);
+        copies.push(list());
+    }
+    check_copies(&api, &copies);
+
+    cluster.nodes[0].kill();
+    cluster.nodes[0].run();
+    eventually("the compaction", || sets_at(&api, first).status, |status| *status == 410);
+    check_copies(&api, &copies);
+
+    let joined = cluster.add_host();
+    cluster.begin_join(joined, 0);
+    cluster.wait_healthy();
+    let _ = cluster.nodes[joined].logged(SNAPSHOT_RECEIVED);
+    check_copies(&cluster.apis()[joined], &copies);
+}
+
+/// Creates, replaces or deletes a network set. Some names begin with others.
+fn write_at_random(api: &Api, rng: &mut Rng, number: u64) {
+    let name = rng.choose(&["a", "ab", "abc", "b", "c"]);
+    let path = format!("{SETS}/{name}");
+    let stored = api.ask("GET", &path, None).expect("an answer");
+    let written = match stored.status {
+        404 => api.ask("POST", SETS, Some(&sets::object(name, None, number, &[]))),
+        _ if rng.percent(30) => api.ask("DELETE", &path, None),
+        _ => {
+            api.ask("PUT", &path, Some(&sets::object(name, Some(sets::revision(&stored.body)), number, &[])))
+        }
+    };
+    assert!(written.as_ref().is_ok_and(|answer| answer.status < 300), "{written:?}");
+}
+
+#[track_caller]
+fn check_copies(api: &Api, copies: &[Value]) {
+    for copy in copies {
+        assert_eq!(sets_at(api, sets::revision(copy)).body, *copy);
+    }
 }
 
 #[test]

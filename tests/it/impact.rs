@@ -6,6 +6,7 @@ use std::process::Command;
 
 use appliance_tests::cluster::name;
 use appliance_tests::ctl::{CommandOutput, run};
+use appliance_tests::eventually::eventually;
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
 use appliance_tests::packets::{self, ATTEMPT};
@@ -239,7 +240,7 @@ fn every_node_answers_or_is_named() {
     let counts = viewer(&IMPACT);
     assert_prints(&counts, 1, &[&format!("  {}: 1", name(0))]);
     assert!(!counts.out.contains("172.17.0.99"), "{counts:?}");
-    assert!(viewer(&["sever"]).failure().contains("forbidden"));
+    assert!(viewer(&["sever"]).failure().contains("this needs the role operator"));
 
     cluster.pause_process(replica);
     let silent = format!("  {} did not answer within 3s", name(replica));
@@ -252,6 +253,27 @@ fn every_node_answers_or_is_named() {
     let ended = kubectl_at(&cluster, 1, &sever, "apiVersion: appliance/v1\nkind: Sever").success();
     assert_eq!(ended, "1 1 1 1", "the connections of the cluster stay");
     assert!(connections.iter().all(|connection| connection.carries_data() == [false; 2]));
+}
+
+#[test]
+fn node_that_cannot_read_conntrack_is_named() {
+    let testbed = Testbed::enforcing(ALLOWING);
+    let impact = || testbed.node.ctl_with(&[&IMPACT[..], &["--strict"]].concat(), BARE);
+    assert_prints(&impact(), 1, &["Open connections that cannot reconnect: 0"]);
+    // A test cannot remove a module from the kernel, so strace gives the node the answer of a kernel without it.
+    let mut strace = Command::new("strace")
+        .args(["--follow-forks", "--quiet=all", "--output=/dev/null", "--trace=socket"])
+        .args(["--inject=socket:error=EPROTONOSUPPORT", "--attach"])
+        .arg(testbed.node.pid().expect("a running node").to_string())
+        .spawn()
+        .expect("start strace");
+    let incomplete = eventually("the error", impact, |output| output.code != 1);
+    assert_prints(
+        &incomplete,
+        2,
+        &["  h1 cannot read its connections: Protocol not supported (os error 93)"],
+    );
+    strace.kill().and_then(|()| strace.wait()).expect("stop strace");
 }
 
 #[test]

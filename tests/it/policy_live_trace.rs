@@ -138,6 +138,7 @@ fn translated_packets_are_followed_through_the_host() {
     );
     let way = ["translated to 10.0.1.2:8055/tcp, in eth0, out eth1", "table ip nat", "stage forward-ingress"];
     check(from_x(&bed, "h1:80", || assert!(bed.reaches(80))), ALLOWED, &way);
+    check(from_x(&bed, "h1:80 --dnat 10.0.1.2:8055", || assert!(bed.reaches(80))), ALLOWED, &way);
     let _ = bed.h1.namespace.shell("echo 0 >/proc/sys/net/ipv4/ip_forward");
     check(from_x(&bed, "h1:80", || assert!(!bed.reaches(80))), NO_ANSWER, &["ended outside of nftables"]);
 }

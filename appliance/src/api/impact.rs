@@ -56,8 +56,18 @@ struct UnknownNode {
 }
 
 /// Only a caller who may change policy sees the addresses of connections, and can end them.
-pub(super) fn authorise_connections(call: &Call<'_>) -> Result<(), ApiError> {
+fn may_change_policy(call: &Call<'_>) -> bool {
     call.authorise(Verb::Update, &Scope { kind: Kind::GlobalNetworkPolicy, namespace: None, name: None })
+        .is_ok()
+}
+
+pub(super) fn authorise_sever(call: &Call<'_>) -> Result<(), ApiError> {
+    if may_change_policy(call) {
+        return Ok(());
+    }
+    let message =
+        format!("User {:?} cannot end connections: this needs the role operator", call.caller.name());
+    Err(Status::forbidden_path(message).into())
 }
 
 pub(super) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
@@ -80,7 +90,7 @@ pub(super) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     });
     let connections = ask_nodes(api, call, revision, Purpose::Preview { objects, delete });
     let ((rules, tests), mut connections) = tokio::try_join!(calculation, connections)?;
-    if authorise_connections(call).is_err() {
+    if !may_change_policy(call) {
         connections.nodes.iter_mut().for_each(|node| node.found.examples.clear());
     }
     let status = json!({"revision": revision, "rules": rules, "connections": connections, "tests": tests?});

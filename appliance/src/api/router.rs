@@ -117,7 +117,7 @@ impl Api {
                 impact::impact(self, call, &body::read(body).await?).await
             }
             Target::Sever => {
-                impact::authorise_connections(call)?;
+                impact::authorise_sever(call)?;
                 impact::sever(self, call, &body::read(body).await?).await
             }
             Target::Cluster(target) => admin::respond(self, call, target, body).await,
