@@ -144,6 +144,12 @@ pub(crate) fn cause(operation: &str, target: &ResourceKey, error: &ClientError) 
             "the node cannot serve this now: {}; `appliance ctl cluster status` shows why",
             api.message
         ),
+        504 if api.message.contains("Too large resource version") => {
+            format!(
+                "this node does not have the revision ({}); `appliance ctl history` lists them",
+                api.message
+            )
+        }
         504 => format!(
             "the outcome is unknown: {}; the change may or may not have been made, check with `get` before you try again",
             api.message

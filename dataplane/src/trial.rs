@@ -9,6 +9,8 @@ use appliance_resources::{AnyResource, ResourceKey};
 pub struct Trial {
     /// The name of the trial, for the report.
     pub name: String,
+    /// The revision that created the trial, for the report. A later trial can have the same name.
+    pub revision: u64,
     /// The objects that the trial creates or replaces.
     pub put: Vec<AnyResource>,
     /// The objects that the trial deletes.

@@ -2,11 +2,13 @@
 
 use std::thread;
 
+use appliance_tests::api::Api;
 use appliance_tests::cluster::{Options, PEER_PORT};
 use appliance_tests::ctl::CommandOutput;
 use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::packets;
 use appliance_tests::rng::seed;
+use serde_json::json;
 
 use crate::cluster_clocks::{adjustable_cluster, set_clock_offset};
 use crate::cluster_trials::{Hosts, TRIED, trial_name};
@@ -35,7 +37,7 @@ fn clocks_jump_and_a_daemon_hangs() {
     hosts.cluster.wait_healthy();
     // The expiry was first, so the confirmation fails.
     let late = hosts.cluster.ctl(0, &["trial", "confirm", &trial, "--at-console"]);
-    assert_eq!(late.code, 1, "{late:?}");
+    assert!(late.code == 1 && late.err.contains("has ended (Expired)"), "{late:?}");
     hosts.wait_open([true; 3]);
 
     // Clocks that jump forward do not end a trial.
@@ -131,7 +133,7 @@ impl Race {
     fn end_at(&self, member: usize) -> CommandOutput {
         match member {
             Race::CONFIRMS => {
-                self.hosts.cluster.ctl(member, &["trial", "confirm", &self.trial, "--at-console"])
+                self.hosts.cluster.ctl(member, &["trial", "confirm", &self.trial, "--at-console", "--force"])
             }
             _ => self.hosts.cluster.ctl(member, &["label", "gnp", "access", "written=later"]),
         }
@@ -207,4 +209,53 @@ fn reboot_and_restore_end_a_trial() {
     assert_eq!(testbed.node.ctl(&["trial", "status"]).failure(), "there is no trial\n");
     assert!(testbed.oldest_revision_after(revision) > revision, "the history begins at the restore");
     try_open(&testbed, "default");
+}
+
+#[test]
+fn each_command_can_try_its_change() {
+    let open = policy("web", "ingress: [{action: Allow}]");
+    let testbed = Testbed::enforcing(&(BARE.to_owned() + &open));
+    for (command, opens) in [
+        (r#"patch gnp web -p {"spec":{"selector":"has(web)"}}"#, false),
+        ("label hep h1-eth0 web=yes", true),
+        ("delete gnp web", false),
+        ("create -f -", true),
+        ("replace -f -", false),
+    ] {
+        let words: Vec<&str> = command.split(' ').chain(["--confirm", "1h", "--detach"]).collect();
+        let manifest = if opens { open.clone() } else { open.replace("Allow", "Deny") };
+        let _ = testbed.node.ctl_with(&words, &manifest).success();
+        assert_eq!(testbed.reaches(8055), opens, "on trial: {command}");
+        let _ = testbed.node.ctl(&["trial", "confirm", "--at-console"]).success();
+        testbed.node.wait_enforced();
+        assert_eq!(testbed.reaches(8055), opens, "confirmed: {command}");
+    }
+}
+
+#[test]
+fn empty_namespace_names_the_stored_object() {
+    let testbed =
+        Testbed::enforcing(&(BARE.to_owned() + &policy("web", "order: 1, ingress: [{action: Allow}]")));
+    let (kind, metadata) = ("GlobalNetworkPolicy", json!({"name": "web", "namespace": ""}));
+    let put = json!({"apiVersion": "projectcalico.org/v3", "kind": kind, "metadata": metadata, "spec": {}});
+    for (field, item) in [("put", put), ("delete", json!({"kind": kind, "name": "web", "namespace": ""}))] {
+        eventually_true("the stored policy", || testbed.reaches(8055));
+        let trial = json!({"metadata": {"name": field}, "spec": {"duration": "1h", field: [item]}});
+        let created = Api::new(testbed.node.socket()).ask("POST", "/apis/appliance/v1/trials", Some(&trial));
+        assert!(created.as_ref().is_ok_and(|answer| answer.status == 201), "{created:?}");
+        eventually_true("the trial", || !testbed.reaches(8055));
+        let _ = testbed.node.ctl(&["trial", "abort"]).success();
+    }
+}
+
+#[test]
+fn misspelled_interface_is_not_confirmed() {
+    let testbed = Testbed::enforcing(BARE);
+    let problem = "h1 cannot enforce HostEndpoint h1-eth0: there is no interface eht0";
+    let misspelled = BARE.replace("Name: eth0", "Name: eht0");
+    let started =
+        testbed.node.ctl_with(&["apply", "-f", "-", "--confirm", "1h", "--detach"], &misspelled).success();
+    assert!(started.contains(problem), "{started}");
+    let refused = testbed.node.ctl(&["trial", "confirm", "--at-console"]).failure();
+    assert!(refused.contains(problem), "{refused}");
 }

@@ -32,6 +32,14 @@ metadata: {name: access}
 spec: {selector: all(), types: [Ingress, Egress], egress: [{action: Allow}]}
 ";
 
+/// An `nft` that sends the rules of a trial with jumps to missing chains, so that the kernel refuses them.
+const REFUSING_NFT: &str = r#"#!/bin/sh
+case "$*" in
+*-f*) sed 's|"target":"trial/|"target":"missing/|g' | nft "$@" ;;
+*) exec nft "$@" ;;
+esac
+"#;
+
 const QUESTION: &str = "Keep this change? [y/N] ";
 
 /// The port of the outside host in the network.
@@ -211,10 +219,12 @@ fn node_reconnects() {
 #[test]
 fn node_never_heard_the_confirm() {
     let hosts = Hosts::new();
+    hosts.cluster.make_leader(0);
     let _ = hosts.start(0, "10s");
     hosts.cluster.partition(&[2], &[0, 1]);
     let confirm = || hosts.cluster.ctl(0, &["trial", "confirm", "--at-console"]);
-    let _ = hosts.cluster.eventually("the confirmation", confirm, |printed| printed.code == 0);
+    let kept = hosts.cluster.eventually("the confirmation", confirm, |printed| printed.code == 0);
+    assert!(kept.err.contains("Warning: no answer from h3"), "{kept:?}");
     hosts.wait_open([false, false, true]);
     let status = || hosts.cluster.ctl(0, &["cluster", "status"]).out;
     let names_it =
@@ -222,6 +232,19 @@ fn node_never_heard_the_confirm() {
     let _ = hosts.cluster.eventually("the status to name the node", status, names_it);
     hosts.cluster.network.heal();
     hosts.wait_open([false; 3]);
+}
+
+#[test]
+fn minority_cut() {
+    let hosts = Hosts::new();
+    hosts.cluster.make_leader(0);
+    let trial = hosts.start(0, "10s");
+    hosts.cluster.partition(&[2], &[0, 1]);
+    let aborted = hosts.cluster.ctl(0, &["trial", "abort", &trial]);
+    assert!(aborted.code == 0 && aborted.err.contains("no answer from h3"), "{aborted:?}");
+    hosts.wait_open([true; 3]);
+    let trace = hosts.cluster.ctl(2, &["trace", "--from", "192.0.2.1", "--to", "h1:80"]).success();
+    assert!(trace.contains("Note: h3 cannot reach a leader, so its policy may be old"), "{trace}");
 }
 
 #[test]
@@ -234,7 +257,9 @@ fn all_links_cut() {
     assert!(refused.code != 0 && refused.out.is_empty(), "{refused:?}");
     // No member has a quorum, so nothing can be written.
     hosts.wait_open([true; 3]);
+    // A majority is enough to record the end.
     hosts.cluster.network.heal();
+    hosts.cluster.partition(&[2], &[0, 1]);
     hosts.wait_phase(&trial, "Expired");
     hosts.wait_open([true; 3]);
 }
@@ -265,6 +290,11 @@ fn daemon_restarts() {
         .cluster
         .eventually("the report of the new process", status, |printed| printed.contains(expected));
     hosts.wait_open([false, false, true]);
+    let refused = hosts.cluster.ctl(0, &["trial", "confirm", "--at-console"]).failure();
+    assert!(
+        refused.contains("not all hosts have tried the change: h3 enforces the stored policy"),
+        "{refused}"
+    );
     let aborted = hosts.cluster.ctl(2, &["trial", "abort", &trial]).success();
     assert!(aborted.is_empty(), "{aborted}");
     hosts.wait_open([true; 3]);
@@ -278,7 +308,7 @@ fn leader_dies() {
     let trial = hosts.start(others[0], "1h");
     hosts.cluster.nodes[leader].kill();
     hosts.cluster.wait_leader(&others);
-    let confirm = || hosts.cluster.ctl(others[1], &["trial", "confirm", "--at-console"]);
+    let confirm = || hosts.cluster.ctl(others[1], &["trial", "confirm", &trial, "--at-console"]);
     let kept = hosts.cluster.eventually("the confirmation", confirm, |printed| printed.code == 0);
     assert!(kept.out.starts_with("Kept as revision "), "{kept:?}");
     hosts.cluster.nodes[leader].spawn();
@@ -302,6 +332,10 @@ fn old_connection_confirms() {
     assert!(packets::carries_data(&mut old), "open connections continue");
     let refused = hosts.in_session(0, &old, &["trial", "confirm"]).failure();
     assert_eq!(refused, "This connection is older than the change. Log in again.\n");
+    let to_itself =
+        packets::open(&hosts.cluster.hosts[0].namespace, hosts.addresses[0], OPEN).expect("a session");
+    let refused = hosts.in_session(0, &to_itself, &["trial", "confirm"]).failure();
+    assert!(refused.contains("comes from the host itself"), "{refused}");
     let kept = hosts.in_session(0, &log_in(), &["trial", "confirm"]).success();
     assert!(kept.starts_with("Kept as revision "), "{kept}");
     hosts.wait_open([false; 3]);
@@ -317,16 +351,19 @@ fn other_object_written_and_second_trial() {
     let same = write(1, TRIED, &[]).failure();
     assert!(same.contains(&format!("part of trial {trial} of root")), "{same}");
     let second = write(2, &TRIED.replace("access", "other"), &["--confirm", "10s", "--detach"]).failure();
-    assert!(second.contains(&format!("trial {trial} of root is open")), "{second}");
-    // In force at once on top of the trial, and also after it.
+    assert!(second.contains(&format!("trial {trial} of root is open, and ends within 3")), "{second}");
+    // In force at once on top of the trial, and also after an abort and a confirmation.
     let other = format!(
         "apiVersion: projectcalico.org/v3\nkind: GlobalNetworkPolicy\nmetadata: {{name: other}}\n\
          spec: {{order: 1, selector: all(), ingress: [{{action: Allow, protocol: TCP, destination: {{ports: [{CLOSED}]}}}}]}}\n"
     );
     let _ = write(1, &other, &[]).success();
     hosts.wait_open([true; 3]);
+    let _ = hosts.cluster.ctl(1, &["trial", "abort"]).success();
+    let _ = write(1, TRIED, &["--confirm", "1h", "--detach"]).success();
     let kept = hosts.cluster.ctl(1, &["trial", "confirm", "--at-console"]).success();
     assert!(kept.starts_with("Kept as revision "), "{kept}");
+    hosts.wait_open([true; 3]);
     let _ = hosts.cluster.ctl(0, &["delete", "gnp", "other"]).success();
     hosts.wait_open([false; 3]);
 }
@@ -338,6 +375,13 @@ fn kubectl_confirms_only_from_another_host() {
     let patch = ["patch", "trial", &trial, "--type", "merge", "-p", r#"{"spec":{"decision":"Confirm"}}"#];
     let refused = kubectl_at(&hosts.cluster, 1, &patch, "").failure();
     assert!(refused.contains("does not prove that you can log in"), "{refused}");
+    let mut of_admin = hosts.outsider.namespace.command(prerequisites::appliance().to_str().expect("a path"));
+    of_admin
+        .args(["ctl", "--kubeconfig"])
+        .arg(hosts.cluster.nodes[1].kubeconfig())
+        .args(["trial", "confirm"]);
+    let unnamed = run(&mut of_admin, "").failure();
+    assert!(unnamed.contains("the open trial is that of root"), "{unnamed}");
     let _ = kubectl_from(&hosts.outsider, &hosts.cluster.nodes[1], &patch, "").success();
     hosts.wait_phase(&trial, "Confirmed");
     hosts.wait_open([false; 3]);
@@ -363,7 +407,23 @@ fn same_object_written() {
 
 #[test]
 fn kernel_refuses_the_trial() {
-    let hosts = Hosts::new();
+    let mut hosts = Hosts::new();
+    let nft = hosts.cluster.nodes[2].data_dir().with_file_name("nft");
+    let install = ["-c", "cat >$0 && chmod +x $0", &nft.display().to_string()];
+    let _ = run(Command::new("sh").args(install), REFUSING_NFT).success();
+    hosts.cluster.nodes[2].set_argument("--nft", &nft.display().to_string());
+    hosts.cluster.restart(2);
+    hosts.cluster.wait_healthy();
+    hosts.cluster.nodes[2].wait_enforced();
+    let probed = hosts.apply_with_probe(&hosts.outsider, CLOSED);
+    assert!(probed.code == 3 && probed.out.contains("on 2 of 3 nodes; h3 refused it"), "{probed:?}");
+    let _ = hosts.cluster.nodes[0]
+        .ctl_with(&["apply", "-f", "-", "--confirm", "1h", "--detach"], TRIED)
+        .success();
+    hosts.wait_open([false, false, true]);
+    let _ = hosts.cluster.ctl(0, &["trial", "abort"]).success();
+
+    // No kernel can change this setting back by itself.
     let settings = "
 apiVersion: projectcalico.org/v3
 kind: FelixConfiguration
@@ -375,13 +435,6 @@ spec: {chainInsertMode: Append}
     assert!(refused.contains("in force on 0 of 3 nodes; h1 refused it: "), "{refused}");
     assert!(refused.contains("the trial was ended, and nothing was changed"), "{refused}");
     hosts.wait_open([true; 3]);
-
-    // If one host refuses the trial, a probe that succeeds does not confirm it.
-    let server = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    let probe = server.local_addr().expect("an address").to_string();
-    let arguments = ["apply", "-f", "-", "--confirm", "1h", "--at-console", "--probe", &probe];
-    let ended = hosts.cluster.nodes[0].ctl_with(&arguments, &settings.replace("default", "node.h3"));
-    assert!(ended.code == 3 && ended.out.contains("on 2 of 3 nodes; h3 refused it"), "{ended:?}");
 }
 
 #[test]
@@ -404,8 +457,10 @@ fn recover() {
 #[test]
 fn node_joins() {
     let mut hosts = Hosts::new();
+    let _ = hosts.cluster.nodes[0].ctl_with(&["apply", "-f", "-"], &endpoints(4)).success();
     let trial = hosts.start(0, "1h");
     let number = hosts.cluster.add_host();
+    let _listeners = Listeners::new(&hosts.cluster.hosts[number].namespace, &[CLOSED]);
     hosts.cluster.join(number, 0);
     let printed = hosts.cluster.ctl(number, &["trial", "status"]).success();
     assert!(
@@ -414,8 +469,9 @@ fn node_joins() {
     );
     let refused = hosts.cluster.ctl(number, &["trial", "confirm", &trial, "--at-console"]).failure();
     assert!(refused.contains("does not enforce the change"), "{refused}");
-    let _ = hosts.cluster.ctl(1, &["trial", "confirm", "--at-console"]).success();
-    let policy = || hosts.cluster.ctl(number, &["get", "gnp", "access", "-o", "json"]).out;
-    let _ =
-        hosts.cluster.eventually("the confirmed policy", policy, |policy| !policy.contains("\"ingress\""));
+    hosts.cluster.nodes[number].wait_enforced();
+    let is_open = || reached(&hosts.outsider, &[hosts.cluster.hosts[number].ipv4.into()], CLOSED);
+    assert_eq!(is_open(), [true], "the new host skips the trial");
+    let _ = hosts.cluster.ctl(1, &["trial", "confirm", "--at-console", "--force"]).success();
+    let _ = hosts.cluster.eventually("the confirmed policy", is_open, |open| *open == [false]);
 }

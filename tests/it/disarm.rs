@@ -5,6 +5,7 @@
 use std::fs;
 use std::process::Command;
 
+use appliance_tests::api::Api;
 use appliance_tests::ctl::{CommandOutput, run};
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::tmpfs::Tmpfs;
@@ -207,6 +208,7 @@ fn disarmed_host_accepts_no_confirmation() {
         .success();
     let _ = testbed.disarm("locked out").success();
     eventually_true("the report", || node.ctl(&["trial", "status"]).out.contains("Disarmed"));
+    assert_eq!(Api::new(node.socket()).metric("appliance_disarmed").expect("metrics"), Some(1.0));
     let confirm = || node.ctl(&["trial", "confirm", "--at-console"]);
     assert!(confirm().failure().contains("appliance arm"));
     let _ = testbed.emergency(&["arm"]).success();

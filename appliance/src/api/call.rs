@@ -16,7 +16,7 @@ use super::decode;
 use super::options::{WriteOptions, apply_options, write_options};
 use super::representation::Renderer;
 use super::request::{Scope, Verb};
-use super::respond::ApiError;
+use super::respond::{ApiError, Warnings};
 use super::test_check::TestCheck;
 use super::write_request;
 use crate::auth::caller::{Caller, Identity};
@@ -46,13 +46,22 @@ pub(crate) struct Call<'a> {
     pub(crate) query: &'a str,
     pub(crate) now: OffsetDateTime,
     pub(crate) tests: TestCheck,
+    pub(crate) warnings: Warnings,
     head: &'a Parts,
 }
 
 impl<'a> Call<'a> {
     pub(crate) fn new(caller: &'a Caller, head: &'a Parts) -> Call<'a> {
-        let tests = TestCheck::new(head.headers.contains_key(SKIP_TESTS_HEADER));
-        Call { caller, query: head.uri.query().unwrap_or(""), now: OffsetDateTime::now_utc(), tests, head }
+        let warnings = Warnings::default();
+        let tests = TestCheck::new(head.headers.contains_key(SKIP_TESTS_HEADER), warnings.clone());
+        Call {
+            caller,
+            query: head.uri.query().unwrap_or(""),
+            now: OffsetDateTime::now_utc(),
+            tests,
+            warnings,
+            head,
+        }
     }
 
     pub(crate) fn header(&self, name: &HeaderName) -> Option<&'a str> {

@@ -3,6 +3,8 @@
 //! 503 with `Retry-After` means that nothing was done, and clients repeat such a request automatically. A write that may
 //! still take effect gets 504, never 503.
 
+use std::sync::{Arc, Mutex, PoisonError};
+
 use appliance_consensus::{ProposeError, ReadError};
 use appliance_resources::{Reason, Status, StatusCause, StatusDetails};
 use appliance_storage::{Compacted, Fatal};
@@ -199,6 +201,20 @@ pub(crate) fn too_new(asked: u64, current: u64) -> Status {
     details.causes =
         vec![StatusCause { reason: "ResourceVersionTooLarge".to_owned(), message, field: String::new() }];
     status
+}
+
+/// The warnings for the response to one request. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Warnings(Arc<Mutex<Vec<String>>>);
+
+impl Warnings {
+    pub(super) fn add(&self, warnings: impl IntoIterator<Item = String>) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(warnings);
+    }
+
+    pub(super) fn take(&self) -> Vec<String> {
+        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
 }
 
 pub(crate) fn answer(code: StatusCode, format: Format, body: Vec<u8>) -> Response<ApiBody> {

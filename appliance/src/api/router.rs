@@ -51,9 +51,7 @@ impl Api {
         let target = request::parse(&head.method, head.uri.path(), call.query);
         let mut body = pin!(body);
         let mut response = match self.route(&call, target.as_ref(), body.as_mut()).await {
-            Ok(response) => {
-                compression::compress(&head.headers, warn(response, &call.tests.warnings())).await
-            }
+            Ok(response) => compression::compress(&head.headers, warn(response, &call.warnings.take())).await,
             Err(error) => {
                 body::discard(body, call.drain_limit()).await;
                 error_response(&error)

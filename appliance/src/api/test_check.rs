@@ -1,41 +1,33 @@
 //! What broken PolicyTests mean for a request: a refusal, or warnings.
 
-use std::sync::{Arc, Mutex, PoisonError};
-
 use appliance_resources::policy_tests::CaseReport;
 use appliance_resources::{OnFailure, Reason, ResourceKey, Status, StatusCause, StatusDetails};
 
-use super::respond::ApiError;
+use super::respond::{ApiError, Warnings};
 
 /// Maximum number of cases in an answer. The others are counted.
 const LISTED_MAX: usize = 20;
 
-/// The check of the writes of one request. Clones share the warnings.
-#[derive(Clone, Debug, Default)]
+/// The check of the writes of one request.
+#[derive(Clone, Debug)]
 pub(crate) struct TestCheck {
     /// The client has asked to write without the tests.
     pub(super) is_skipped: bool,
-    warnings: Arc<Mutex<Vec<String>>>,
+    warnings: Warnings,
 }
 
 impl TestCheck {
-    pub(super) fn new(is_skipped: bool) -> TestCheck {
-        TestCheck { is_skipped, ..TestCheck::default() }
+    pub(super) fn new(is_skipped: bool, warnings: Warnings) -> TestCheck {
+        TestCheck { is_skipped, warnings }
     }
 
     /// Adds a warning for each case.
     pub(super) fn warn(&self, broken: &[CaseReport]) {
-        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
         let listed = broken.iter().take(LISTED_MAX);
-        warnings.extend(listed.map(|case| format!("PolicyTest {} fails: {}", case.name(), case.message)));
+        self.warnings.add(listed.map(|case| format!("PolicyTest {} fails: {}", case.name(), case.message)));
         if broken.len() > LISTED_MAX {
-            warnings.push(format!("PolicyTest cases that fail, too: {}", broken.len() - LISTED_MAX));
+            self.warnings.add([format!("PolicyTest cases that fail, too: {}", broken.len() - LISTED_MAX)]);
         }
-    }
-
-    /// The warnings for the response.
-    pub(super) fn warnings(&self) -> Vec<String> {
-        self.warnings.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 

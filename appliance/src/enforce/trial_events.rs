@@ -28,7 +28,6 @@ pub(super) trait LocalStore: Clone + 'static {
 /// A trial that waits until this node is up to date.
 struct Waiting {
     trial: Trial,
-    created: Revision,
     /// Whether the node is up to date. False if this took longer than the trial.
     caught_up: JoinHandle<bool>,
 }
@@ -99,7 +98,7 @@ impl<S: LocalStore> TrialEvents<S> {
             self.skip_until = revision;
         }
         let Some(record) = record.filter(|record| record.create_revision > self.skip_until) else { return };
-        let trial = match read(&record.value) {
+        let trial = match read(record) {
             Ok(trial) => trial,
             Err(error) => {
                 tracing::warn!("this host cannot try a change, and keeps the stored policy: {error}");
@@ -109,7 +108,7 @@ impl<S: LocalStore> TrialEvents<S> {
         let wait = self.store.clone().wait_until_current();
         let in_time = tokio::time::timeout(trial.duration, wait);
         let caught_up = tokio::spawn(async { matches!(in_time.await, Ok(Some(_))) });
-        self.waiting = Some(Waiting { trial, created: record.create_revision, caught_up });
+        self.waiting = Some(Waiting { trial, caught_up });
     }
 
     /// `None` stands for a deleted trial.
@@ -131,10 +130,10 @@ impl<S: LocalStore> TrialEvents<S> {
             let Some(waiting) = &mut self.waiting else { return std::future::pending().await };
             let caught_up = (&mut waiting.caught_up).await.unwrap_or(false);
             let Some(waiting) = self.waiting.take() else { continue };
-            let trial = waiting.trial.clone();
+            let (trial, created) = (waiting.trial.clone(), Revision(waiting.trial.revision));
             // The event about its end may not have been read yet.
-            if caught_up && self.stored_phase(&trial.name, waiting.created) == Some(TrialPhase::Open) {
-                self.running = Some((trial.name.clone(), waiting.created));
+            if caught_up && self.stored_phase(&trial.name, created) == Some(TrialPhase::Open) {
+                self.running = Some((trial.name.clone(), created));
                 return TrialChange::Started(Box::new(trial));
             }
         }
@@ -173,21 +172,18 @@ fn phase(record: Option<&Record>) -> Option<TrialPhase> {
 }
 
 /// Reads a trial. Its objects get the same defaults as stored ones.
-fn read(value: &[u8]) -> Result<Trial, String> {
-    let trial: TrialObject = serde_json::from_slice(value).map_err(|error| error.to_string())?;
+fn read(record: &Record) -> Result<Trial, String> {
+    let trial: TrialObject = serde_json::from_slice(&record.value).map_err(|error| error.to_string())?;
     let TrialSpec { put, delete, .. } = &trial.spec;
     let put = put.iter().map(|object| translator::decode_unstored(Value::Object(object.clone())));
-    let delete = delete.iter().map(|deletion| {
-        let kind =
-            Kind::from_name(&deletion.kind).ok_or_else(|| format!("unknown kind {}", deletion.kind))?;
-        let (namespace, name) = (deletion.namespace.clone(), deletion.name.clone());
-        Ok(ResourceKey { kind, namespace, name })
-    });
+    let delete =
+        delete.iter().map(|deletion| deletion.key().ok_or_else(|| format!("unknown kind {}", deletion.kind)));
     Ok(Trial {
         put: put.collect::<Result<_, _>>()?,
         delete: delete.collect::<Result<_, String>>()?,
         duration: trial.spec.duration(),
         name: trial.metadata.name,
+        revision: record.create_revision.0,
     })
 }
 

@@ -1,12 +1,14 @@
 //! Questions that a member asks every node, and their answers.
 
 use appliance_consensus::transport::NodeQuestion;
+use appliance_resources::NodeReportStatus;
 use serde::{Deserialize, Serialize};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use crate::connections::local::LocalConnections;
 use crate::connections::messages::Search;
 use crate::live_trace::local::{LocalTracer, TraceRequest};
+use crate::trials::in_force;
 
 /// Questions that may wait.
 pub(crate) const WAITING_MAX: usize = 64;
@@ -21,6 +23,8 @@ pub(crate) enum Question {
     Connections(Search),
     /// A command for a live trace. Only the nodes that it names answer.
     LiveTrace(TraceRequest),
+    /// Does the node enforce the trial that this revision created? If not, the answer is the reason.
+    Trial(u64),
 }
 
 impl Question {
@@ -35,12 +39,17 @@ pub(crate) async fn run(
     mut questions: mpsc::Receiver<NodeQuestion>,
     connections: LocalConnections,
     tracer: LocalTracer,
+    report: watch::Receiver<NodeReportStatus>,
 ) {
     while let Some(NodeQuestion { content, answer }) = questions.recv().await {
         match serde_json::from_slice(&content) {
             Ok(Question::Ping) => answer(Vec::new()),
             Ok(Question::Connections(search)) => connections.answer(search, answer),
             Ok(Question::LiveTrace(request)) => tracer.answer(request, answer),
+            Ok(Question::Trial(created)) => {
+                let why = in_force::why_not_tried(&report.borrow(), created);
+                answer(serde_json::to_vec(&why).unwrap_or_default());
+            }
             Err(error) => tracing::debug!("this version does not know a question: {error}"),
         }
     }

@@ -154,7 +154,10 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         report: enforcer.report(),
     };
     let mut tasks = Vec::from_iter(
-        member.questions.take().map(|asked| tokio::spawn(questions::run(asked, connections, tracer))),
+        member
+            .questions
+            .take()
+            .map(|asked| tokio::spawn(questions::run(asked, connections, tracer, enforcer.report()))),
     );
     if identity.has_log || identity.joined.is_some() {
         // An existing cluster may have no leader now, and the start does not wait for one.

@@ -1,7 +1,7 @@
 //! Reads a change that is not stored: from the objects in a request, or from the operations of a write.
 
 use appliance_resources::evaluator::Changes;
-use appliance_resources::{AnyResource, Kind, ResourceKey, Status, TrialDeletion, Unknown};
+use appliance_resources::{AnyResource, Status, TrialDeletion, Unknown};
 use appliance_storage::Op;
 use serde_json::Value;
 
@@ -20,11 +20,9 @@ pub(crate) fn of_request(objects: &[Value], deletions: &[TrialDeletion]) -> Resu
         object.validate().map_err(|errors| Status::invalid(key.kind, &key.name, &errors))?;
         changes.insert(key, Some(object));
     }
-    for TrialDeletion { kind, namespace, name } in deletions {
-        let kind = Kind::from_name(kind)
-            .ok_or_else(|| Status::bad_request(format!("spec.delete: there is no kind {kind:?}")))?;
-        let namespace = kind.namespaced().then(|| namespace.clone().unwrap_or_else(|| "default".to_owned()));
-        changes.insert(ResourceKey { kind, namespace, name: name.clone() }, None);
+    for deletion in deletions {
+        let unknown = || Status::bad_request(format!("spec.delete: there is no kind {:?}", deletion.kind));
+        changes.insert(deletion.key().ok_or_else(unknown)?, None);
     }
     changes.retain(|key, _| kinds().any(|kind| kind == key.kind));
     Ok(changes)

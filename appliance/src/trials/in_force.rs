@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use appliance_resources::evaluator::AlwaysOpen;
-use appliance_resources::{EnforcementState, NodeReportStatus, TrialState};
+use appliance_resources::{EnforcementState, NodeReportStatus, TrialReport, TrialState};
+use appliance_storage::Revision;
 use tokio::sync::watch;
 
 use super::tcp_connections::{self, TcpConnection};
@@ -14,6 +15,8 @@ use super::tcp_connections::{self, TcpConnection};
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct TrialInForce {
     pub(crate) name: String,
+    /// The revision that created it. An earlier trial can have the same name.
+    pub(crate) revision: u64,
     /// Connections that were accepted later were accepted under the change.
     pub(crate) since: Instant,
     /// The connections of that time. `None` if they could not be listed.
@@ -30,9 +33,10 @@ pub(crate) async fn follow(
     let mut left = None;
     loop {
         let mut status = report.borrow_and_update().clone();
-        let name = enforced_trial(&status);
-        if in_force.borrow().as_ref().map(|trial| &trial.name) != name.as_ref() {
-            let ended = in_force.send_replace(name.map(|name| Arc::new(TrialInForce::now(name))));
+        let enforced = enforced_trial(&status);
+        if in_force.borrow().as_ref().map(|trial| trial.revision) != enforced.and_then(|trial| trial.revision)
+        {
+            let ended = in_force.send_replace(enforced.map(|trial| Arc::new(TrialInForce::now(trial))));
             left = ended.map(|ended| (ended.name.clone(), ended.new_connections(&always_open.borrow())));
         }
         if let (Some(trial), Some((name, count))) = (&mut status.trial, &left)
@@ -49,26 +53,43 @@ pub(crate) async fn follow(
 }
 
 /// A disarmed host accepts each login, so it cannot check a confirmation.
-fn enforced_trial(report: &NodeReportStatus) -> Option<String> {
+fn enforced_trial(report: &NodeReportStatus) -> Option<&TrialReport> {
     let trial = report.trial.as_ref().filter(|trial| trial.state == TrialState::InForce);
-    trial.filter(|_| report.state != EnforcementState::Disarmed).map(|trial| trial.name.clone())
+    trial.filter(|_| report.state != EnforcementState::Disarmed)
+}
+
+/// Why a login at this host proves nothing about the trial that a revision created. `None` if the host has tried the whole
+/// change, or never enforces policy.
+pub(crate) fn why_not_tried(report: &NodeReportStatus, created: u64) -> Option<String> {
+    match (enforced_trial(report).filter(|trial| trial.revision == Some(created)), &report.state) {
+        (_, EnforcementState::Disabled) => None,
+        (Some(trial), _) => (!trial.reason.is_empty()).then(|| format!("cannot enforce {}", trial.reason)),
+        (None, EnforcementState::Disarmed) => Some("is disarmed".to_owned()),
+        (None, _) => Some("enforces the stored policy".to_owned()),
+    }
 }
 
 impl TrialInForce {
-    fn now(name: String) -> TrialInForce {
+    /// Whether this is the trial with this name, and not one from before its creation.
+    pub(crate) fn is(&self, name: &str, created: Revision) -> bool {
+        self.name == name && self.revision >= created.0
+    }
+
+    fn now(trial: &TrialReport) -> TrialInForce {
         let connections = tcp_connections::established();
         let connections =
             connections.inspect_err(|error| tracing::warn!("cannot list TCP connections: {error}"));
-        TrialInForce { name, since: Instant::now(), connections: connections.ok() }
+        let (name, revision) = (trial.name.clone(), trial.revision.unwrap_or_default());
+        TrialInForce { name, revision, since: Instant::now(), connections: connections.ok() }
     }
 
     /// Counts the connections that are newer than the trial, except those inside of the host and those of the cluster.
     fn new_connections(&self, cluster: &AlwaysOpen) -> Option<u64> {
         let now = tcp_connections::established().ok()?;
-        let new = now.difference(self.connections.as_ref()?).filter(|TcpConnection { local, remote }| {
-            local.ip() != remote.ip()
-                && !cluster.inbound.contains(&local.port())
-                && !cluster.outbound.contains(remote)
+        let new = now.difference(self.connections.as_ref()?).filter(|connection| {
+            !connection.is_internal()
+                && !cluster.inbound.contains(&connection.local.port())
+                && !cluster.outbound.contains(&connection.remote)
         });
         new.count().try_into().ok()
     }
@@ -76,8 +97,6 @@ impl TrialInForce {
 
 #[cfg(test)]
 mod tests {
-    use appliance_resources::TrialReport;
-
     use super::*;
 
     #[tokio::test]
@@ -90,19 +109,24 @@ mod tests {
             sender,
             watch::Sender::default(),
         ));
-        let mut set = async |name: &str, state| {
-            let trial = Some(TrialReport { name: name.to_owned(), state, ..TrialReport::default() });
+        let mut set = async |revision: u64, state| {
+            let trial = Some(TrialReport {
+                name: "t".to_owned(),
+                revision: Some(revision),
+                state,
+                ..TrialReport::default()
+            });
             report.send_replace(NodeReportStatus { trial, ..NodeReportStatus::default() });
             let is_expected = |now: &Option<Arc<TrialInForce>>| match state {
-                TrialState::InForce => now.as_ref().is_some_and(|now| now.name == name),
+                TrialState::InForce => now.as_ref().is_some_and(|now| now.revision == revision),
                 _ => now.is_none(),
             };
             in_force.wait_for(is_expected).await.expect("follows").clone()
         };
-        let first = set("a", TrialState::InForce).await.expect("in force");
+        let first = set(1, TrialState::InForce).await.expect("in force");
         assert!(first.connections.is_some());
-        let second = set("b", TrialState::InForce).await.expect("in force");
+        let second = set(2, TrialState::InForce).await.expect("in force");
         assert!(second.since > first.since);
-        set("b", TrialState::Returned).await;
+        set(2, TrialState::Returned).await;
     }
 }

@@ -7,15 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use appliance_resources::kinds::trial::RETURN_DELAY;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Fatal, Key, Reader, Revision};
 use serde::{Deserialize, Serialize};
 
 use crate::members::record_store::Versioned;
 use crate::members::records::{self, OPEN_TRIAL, Other};
-
-/// The hosts end a trial this long after its duration, so that a confirmation in the last moment reaches them in time.
-pub(crate) const RETURN_DELAY: Duration = Duration::from_secs(5);
 
 /// The open trial.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

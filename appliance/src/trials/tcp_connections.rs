@@ -20,6 +20,13 @@ pub(crate) struct TcpConnection {
     pub(crate) remote: SocketAddr,
 }
 
+impl TcpConnection {
+    /// Whether both ends are on this host. Such a connection does not meet the policy of an interface to the network.
+    pub(crate) fn is_internal(&self) -> bool {
+        self.local.ip() == self.remote.ip() || self.remote.ip().is_loopback()
+    }
+}
+
 /// Parses the value of `SSH_CONNECTION`: address and port of the client, then those of the server.
 impl FromStr for TcpConnection {
     type Err = String;

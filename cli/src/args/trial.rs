@@ -55,4 +55,7 @@ pub(crate) struct TrialConfirm {
     /// You are at the console of this host, so the change cannot lock you out
     #[arg(long)]
     pub(crate) at_console: bool,
+    /// Keep the change although some hosts do not enforce it; they get it without a trial
+    #[arg(long)]
+    pub(crate) force: bool,
 }

@@ -6,6 +6,7 @@ use serde_json::json;
 use super::*;
 
 const DRY_RUN: &str = "POST /apis/appliance/v1/transactions?fieldValidation=Strict&dryRun=All";
+const WHO_AM_I: &str = "POST /apis/authentication.k8s.io/v1/selfsubjectreviews";
 const STARTED: &str = "Trial t-1: 1 object, in force on 1 of 1 nodes. All return in 60s.\n";
 const QUESTION: &str = "Keep this change? [y/N] ";
 
@@ -15,6 +16,7 @@ fn node() -> (TestNode, String) {
     let effect = json!({"metadata": {}, "results": [{"result": "created"}]});
     node.answers(DRY_RUN, 200, effect);
     node.answers("GET /cluster/status", 200, json!({"node": "1", "members": [{"id": "1", "name": "n1"}]}));
+    node.answers(WHO_AM_I, 201, json!({"status": {"userInfo": {"username": "root"}}}));
     let report = json!({"metadata": {"name": "n1"}, "status": {"state": "Enforcing",
         "trial": {"name": "t-1", "state": "InForce"}}});
     node.api.state().put(Kind::NodeReport, report);
@@ -104,6 +106,11 @@ fn detached_trial_is_decided_later() {
         "Trial t-1: 1 object, in force on 1 of 1 nodes, started by root at 2026-01-01T00:00:00Z for 60s\n";
     assert_eq!(status, expected);
     assert_eq!(node.ctl("trial confirm", ""), result(0, "Kept as revision 3.\n", ""));
+    let again = node.ctl("trial confirm", "");
+    assert!(
+        again.status == 1 && again.err.starts_with("no trial is open: t-1 has ended (Confirmed)"),
+        "{again:?}"
+    );
     let missing = node.ctl("trial abort other", "");
     assert_eq!(missing.err, "there is no trial 'other'; `appliance ctl get trials` lists them\n");
 }
@@ -123,7 +130,7 @@ fn confirmation_without_an_answer_may_still_take_effect() {
     let (node, file) = node();
     assert_eq!(node.ctl(&format!("apply -f {file} --confirm 60s --detach"), "").status, 0);
     node.api.state().uncertain = true;
-    let unknown = node.ctl("trial confirm", "");
+    let unknown = node.ctl("trial confirm t-1", "");
     let expected = "No member answers. Every node returns by itself within 65s.\n\
                     The confirmation may still take effect: check with `appliance ctl trial status t-1`.\n";
     assert_eq!(unknown, result(4, "", expected));

@@ -15,7 +15,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_resources::{AnyResource, ResourceKey, TrialReport, TrialState};
+use appliance_resources::kinds::trial::{DURATION_MAX, RETURN_DELAY};
+use appliance_resources::{AnyResource, EndpointState, ResourceKey, TrialReport, TrialState};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -28,10 +29,6 @@ use crate::rule_renderer::trial_rules::{self, PREFIX, SWITCH};
 use crate::rule_renderer::{RenderOptions, refresh, render};
 use crate::trial::{Trial, TrialChange};
 
-/// The longest trial.
-const DURATION_MAX: Duration = Duration::from_secs(60 * 60);
-/// The kernel returns this long after the time for a decision, so that a late decision still arrives.
-pub(super) const DECISION_DELAY: Duration = Duration::from_secs(5);
 /// How long a confirmed trial stays in force at least, until the kernel has the new stored policy.
 pub(super) const CONFIRMED_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -54,6 +51,7 @@ pub(super) struct Trials {
 
 struct RunningTrial {
     name: String,
+    revision: u64,
     duration: Duration,
     phase: Phase,
     ends: Deadline,
@@ -62,6 +60,8 @@ struct RunningTrial {
     calculator: Calculator,
     /// The structure and its rules; `None` as long as the trial changes nothing on this node.
     rendered: Option<(Arc<Structure>, Ruleset)>,
+    /// An endpoint that has an error only with the trial, and the reason.
+    failed_endpoint: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -158,7 +158,7 @@ impl Trials {
         // First, the kernel must have the stored policy with the objects of the trial before.
         let is_free = self.running.as_ref().is_none_or(|running| running.phase != Phase::Confirmed);
         let Some(trial) = self.waiting.take_if(|_| is_free) else { return };
-        let ends = self.deadline(trial.duration.min(DURATION_MAX) + DECISION_DELAY);
+        let ends = self.deadline(trial.duration.min(DURATION_MAX) + RETURN_DELAY);
         match stored {
             Some(stored) => self.running = Some(RunningTrial::new(trial, stored.clone(), ends)),
             None => {
@@ -167,7 +167,7 @@ impl Trials {
                     name: trial.name,
                     state: TrialState::Refused,
                     reason,
-                    connections: None,
+                    ..TrialReport::default()
                 });
             }
         }
@@ -178,7 +178,8 @@ impl Trials {
     fn end(&mut self, state: TrialState, reason: &str) {
         if let Some(RunningTrial { name, .. }) = self.running.take() {
             info!("trial {name} has ended with the state {state:?}");
-            self.report = Some(TrialReport { name, state, reason: reason.to_owned(), connections: None });
+            self.report =
+                Some(TrialReport { name, state, reason: reason.to_owned(), ..TrialReport::default() });
         }
     }
 
@@ -229,6 +230,7 @@ impl Trials {
             self.refuse(&reason);
             return true;
         }
+        running.failed_endpoint = failed_endpoint(stored, desired);
         running.render(stored, options);
         true
     }
@@ -299,7 +301,7 @@ impl Trials {
         };
         let is_starting = running.phase == Phase::Starting;
         let timeout =
-            if is_starting { running.duration + DECISION_DELAY } else { self.remaining(running.ends) };
+            if is_starting { running.duration + RETURN_DELAY } else { self.remaining(running.ends) };
         // Before the kernel starts its timer: with a later deadline, a repair would fill the expired set again.
         let ends = self.deadline(timeout);
         if running.rendered.is_some() && (is_starting || !enforcer.was_filled(SWITCH)) && !timeout.is_zero() {
@@ -310,8 +312,13 @@ impl Trials {
         if is_starting && let Some(running) = &mut self.running {
             (running.phase, running.ends) = (Phase::InForce, ends);
             info!("trial {} is in force for {timeout:?}", running.name);
-            let name = running.name.clone();
-            self.report = Some(TrialReport { name, state: TrialState::InForce, ..TrialReport::default() });
+            self.report = Some(TrialReport {
+                name: running.name.clone(),
+                state: TrialState::InForce,
+                revision: Some(running.revision),
+                reason: running.failed_endpoint.clone().unwrap_or_default(),
+                connections: None,
+            });
         }
         Ok(())
     }
@@ -343,12 +350,22 @@ impl Trials {
 
 impl RunningTrial {
     fn new(trial: Trial, mut calculator: Calculator, ends: Deadline) -> RunningTrial {
-        let Trial { name, put, delete, duration } = trial;
+        let Trial { name, revision, put, delete, duration } = trial;
         let keys = put.iter().map(AnyResource::key).chain(delete.iter().cloned()).collect();
         delete.into_iter().for_each(|key| calculator.on_update(Update::Deleted(key)));
         put.into_iter().for_each(|resource| calculator.on_update(Update::Set(Box::new(resource))));
         let duration = duration.min(DURATION_MAX);
-        RunningTrial { name, duration, phase: Phase::Starting, ends, keys, calculator, rendered: None }
+        RunningTrial {
+            name,
+            revision,
+            duration,
+            phase: Phase::Starting,
+            ends,
+            keys,
+            calculator,
+            rendered: None,
+            failed_endpoint: None,
+        }
     }
 
     /// Whether packets meet the rules of the trial.
@@ -370,6 +387,13 @@ impl RunningTrial {
             }
         }
     }
+}
+
+/// A misspelled interface leaves the real one open, so each login and each probe would work.
+fn failed_endpoint(stored: &Desired, trial: &Desired) -> Option<String> {
+    let mut failed = trial.report.endpoints.iter().filter(|endpoint| endpoint.state == EndpointState::Error);
+    let new = failed.find(|endpoint| !stored.report.endpoints.contains(endpoint))?;
+    Some(format!("{} {}: {}", new.kind, new.name, new.reason))
 }
 
 fn with_prefix(options: &RenderOptions) -> RenderOptions {

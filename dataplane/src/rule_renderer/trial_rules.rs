@@ -35,7 +35,7 @@ pub(crate) fn all_packets() -> Elements {
 /// Why the kernel cannot return from `trial` to `stored` by itself. `None` if it can.
 pub(crate) fn obstacle(stored: &Settings, trial: &Settings) -> Option<String> {
     let reason = "the trial changes chainInsertMode of FelixConfiguration, and the kernel cannot change the order of firewalls \
-                  back by itself; change this setting without a trial";
+                  back by itself; change this setting without a trial, as one of the exemptUsers if trials are required";
     (stored.append != trial.append).then(|| reason.to_owned())
 }
 

@@ -59,7 +59,7 @@ fn start(put: &str, delete: Vec<ResourceKey>) -> TrialChange {
         _ => None,
     });
     let (name, duration) = ("t".to_owned(), Duration::from_secs(1));
-    TrialChange::Started(Box::new(Trial { name, put: resources.collect(), delete, duration }))
+    TrialChange::Started(Box::new(Trial { name, revision: 1, put: resources.collect(), delete, duration }))
 }
 
 /// A sender outside, this host, and a host behind it.

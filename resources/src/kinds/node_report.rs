@@ -84,7 +84,9 @@ object! {
         /// The state of the trial: InForce, Returned (the time ended without a decision, and the stored policy is in force again),
         /// Refused (the host cannot try the change), Confirmed or Ended.
         "state" => state: TrialState,
-        /// Why the host cannot try the change.
+        /// The revision that created the trial, while it is in force.
+        "revision" => revision: Option<u64>,
+        /// Why the host cannot try the change. With InForce: an endpoint that the host cannot enforce because of the change.
         "reason" => reason: String,
         /// The TCP connections of the host that were opened during an unconfirmed trial, and were still open at its end. They continue.
         "connections" => connections: Option<u64>,

@@ -12,6 +12,7 @@ use super::{
     kind,
 };
 use crate::{
+    Kind, ResourceKey,
     duration::parse_duration,
     schema::{FieldType, Shape, object},
     validate::Checker,
@@ -27,7 +28,13 @@ const BYTES_MAX: usize = 1024 * 1024;
 const DURATION_MIN: Duration = Duration::from_secs(5);
 
 /// The longest duration. Until the end, other clients cannot write the objects of the trial.
-const DURATION_MAX: Duration = Duration::from_secs(60 * 60);
+pub const DURATION_MAX: Duration = Duration::from_secs(60 * 60);
+
+/// The hosts end a trial this long after its duration, so that a confirmation in the last moment reaches them in time.
+pub const RETURN_DELAY: Duration = Duration::from_secs(5);
+
+/// The session of an operator at the console of a host, which needs no network.
+pub const AT_CONSOLE: &str = "console";
 
 kind! {
     /// A change of policy that all hosts enforce for a limited time. Without a confirmation, each host returns to the stored policy
@@ -76,6 +83,18 @@ impl Definition for Trial {
             checker.required("spec.put", "the trial must put or delete an object");
         }
         checker.at_most("spec.put", count, OBJECTS_MAX);
+        // With `generateName`, the hosts would try another object than the confirmation writes.
+        for (index, object) in spec.put.iter().enumerate() {
+            if object
+                .get("metadata")
+                .is_some_and(|metadata| metadata["name"].as_str().is_none_or(str::is_empty))
+            {
+                checker.required(
+                    &format!("spec.put[{index}].metadata.name"),
+                    "each object of a trial needs a name",
+                );
+            }
+        }
         let bytes = serde_json::to_vec(&spec.put).map_or(usize::MAX, |json| json.len());
         if bytes > BYTES_MAX {
             let reason = format!("the objects have {bytes} bytes, the limit is {BYTES_MAX}");
@@ -118,6 +137,8 @@ object! {
         "delete" => delete: Vec<TrialDeletion>,
         /// Confirm writes the objects, and Abort ends the trial. Set it while the trial is open.
         "decision" => decision: Option<TrialDecision>,
+        /// Confirms also if a host answers that it does not enforce the change. That host gets the change without a trial.
+        "force" => force: bool,
     }
 
     /// An object that a trial deletes.
@@ -154,6 +175,16 @@ impl TrialSpec {
     pub fn duration(&self) -> Duration {
         // The duration was checked before the trial was stored.
         parse_duration(&self.duration).unwrap_or_default()
+    }
+}
+
+impl TrialDeletion {
+    /// The key of the object. `None` if the kind is unknown.
+    pub fn key(&self) -> Option<ResourceKey> {
+        let kind = Kind::from_name(&self.kind)?;
+        let namespace = self.namespace.clone().filter(|namespace| !namespace.is_empty());
+        let namespace = namespace.or_else(|| kind.namespaced().then(|| "default".to_owned()));
+        Some(ResourceKey { kind, namespace, name: self.name.clone() })
     }
 }
 

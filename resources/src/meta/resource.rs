@@ -39,6 +39,7 @@ macro_rules! any_resource {
 
             /// Sets omitted fields to their defaults. Doing it twice changes nothing.
             pub fn set_defaults(&mut self) {
+                self.meta_mut().namespace.take_if(|namespace| namespace.is_empty());
                 match self { $(AnyResource::$kind(resource) => resource.set_defaults()),+ }
             }
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    ends::{End, Ends},
+    ends::{End, Ends, version},
     outcome::{Failure, Outcome},
 };
 use crate::{
@@ -186,7 +186,29 @@ impl<'a> Case<'a> {
             return Some(Outcome::Unknown(reason));
         }
         let reason = "no client has an address of the same IP version as a server on another host";
-        self.connections().next().is_none().then(|| Outcome::Empty(reason.to_owned()))
+        self.connections()
+            .next()
+            .is_none()
+            .then(|| reason.to_owned())
+            .or_else(|| self.untested_version())
+            .map(Outcome::Empty)
+    }
+
+    /// A case that denies `::/0` must not pass for an endpoint with only an IPv4 address: its interface can have IPv6, too.
+    fn untested_version(&self) -> Option<String> {
+        if self.spec.expect == Verdict::Allow
+            || (self.spec.from.nets.is_empty() && self.spec.to.nets.is_empty())
+        {
+            return None;
+        }
+        [(&self.clients, &self.servers), (&self.servers, &self.clients)].into_iter().find_map(|(nets, other)| {
+            let mut versions = nets.addresses.iter().map(version);
+            let (version, endpoint) = versions.find_map(|version| other.without_version.get_key_value(&version))?;
+            Some(format!(
+                "IPv{version} is not tested, because no such address of {endpoint} is known; add it to expectedIPs, or remove \
+                 the IPv{version} networks from the case"
+            ))
+        })
     }
 
     fn failure(&self, connection: Connection) -> Outcome {

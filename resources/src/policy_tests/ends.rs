@@ -36,6 +36,8 @@ pub(super) struct End {
     pub(super) addresses: BTreeSet<IpAddr>,
     /// A selected endpoint whose addresses are not known.
     pub(super) unknown: Option<ResourceKey>,
+    /// For the IP versions 4 and 6: a selected endpoint without a known address of this version.
+    pub(super) without_version: BTreeMap<u8, ResourceKey>,
 }
 
 impl<'a> Ends<'a> {
@@ -72,7 +74,7 @@ impl<'a> Ends<'a> {
             let nets = end.nets.iter().filter_map(|net| parse_net(net));
             return End {
                 addresses: nets.flat_map(|net| self.boundaries.parts(net)).collect(),
-                unknown: None,
+                ..End::default()
             };
         }
         if !end.endpoint.is_empty() {
@@ -90,8 +92,20 @@ impl<'a> Ends<'a> {
             if endpoint.nets.is_empty() {
                 end.unknown = Some(endpoint.key.clone());
             }
-            end.addresses.extend(endpoint.nets.iter().filter_map(|net| parse_net(net)).map(|net| net.addr()));
+            let addresses: Vec<IpAddr> =
+                endpoint.nets.iter().filter_map(|net| parse_net(net)).map(|net| net.addr()).collect();
+            for missing in
+                [4, 6].into_iter().filter(|wanted| addresses.iter().all(|found| version(found) != *wanted))
+            {
+                end.without_version.entry(missing).or_insert_with(|| endpoint.key.clone());
+            }
+            end.addresses.extend(addresses);
         }
         end
     }
+}
+
+/// The IP version: 4 or 6.
+pub(super) fn version(address: &IpAddr) -> u8 {
+    if address.is_ipv4() { 4 } else { 6 }
 }

@@ -68,6 +68,14 @@ fn every_part_of_a_network_is_tried() {
 }
 
 #[test]
+fn ip_version_without_an_address_does_not_pass() {
+    let case = "{from: {nets: [198.51.100.0/24, '::/0']}, to: {endpoint: web1}, ports: [80], expect: Deny}";
+    check(case, "passed");
+    let found = run(&cluster(HOSTS, &case.replace("web1", "prometheus"))).remove(0);
+    assert!(!found.passed && found.message.starts_with("IPv6 is not tested"), "{found:?}");
+}
+
+#[test]
 fn unknown_verdict_has_a_reason() {
     let from =
         |end: &str| format!("{{from: {{{end}}}, to: {{endpoint: web1}}, ports: [9100], expect: Deny}}");

@@ -38,6 +38,9 @@ use crate::{
     kinds::host_endpoint::ANY_INTERFACE,
 };
 
+const NO_COMMON_VERSION: &str =
+    "the ends have no known addresses of the same IP version; add them to expectedIPs";
+
 /// The policy of a whole cluster, prepared for many questions.
 #[derive(Default)]
 pub struct Tracer {
@@ -122,7 +125,7 @@ impl Tracer {
             })?;
         }
         if routes.is_empty() {
-            let reason = "the ends have no addresses of the same IP version".to_owned();
+            let reason = NO_COMMON_VERSION.to_owned();
             return Err(QuestionError { field: "to", reason });
         }
         Ok(routes)
@@ -231,7 +234,8 @@ impl Tracer {
         let mut notes = self.notes(verdicts[0], &halves);
         if routes.iter().all(|route| route.hops.is_empty()) {
             notes.push(
-                "no host is known to have one of these addresses; if one has, ask with its name".to_owned(),
+                "no host is known to have one of these addresses; if one has, add it to expectedIPs"
+                    .to_owned(),
             );
         }
         Answer { verdict: Some(verdicts[0]), halves, notes, choices: Vec::new() }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, net::SocketAddr};
 
-use super::{Peer, Question, QuestionError, Tracer, question::CLIENT_PORT};
+use super::{NO_COMMON_VERSION, Peer, Question, QuestionError, Tracer, question::CLIENT_PORT};
 
 /// The hosts and the addresses for a live trace.
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ impl Tracer {
         }
         places.nodes.retain(|node| self.topology.is_member(node));
         let (field, reason) = match (places.pairs.is_empty(), places.nodes.is_empty()) {
-            (true, _) => ("to", "the ends have no addresses of the same IP version"),
+            (true, _) => ("to", NO_COMMON_VERSION),
             (_, true) => (
                 "via",
                 "name the host that sees the packets, because no member of the cluster is known to have one of the addresses",

@@ -137,7 +137,7 @@ fn connection_without_a_policed_end_is_allowed() {
         "10.0.0.5 > 10.0.0.9:443/tcp",
         "Allow
         not policed
-        no host is known to have one of these addresses; if one has, ask with its name",
+        no host is known to have one of these addresses; if one has, add it to expectedIPs",
     );
     check(
         &tracer,
@@ -310,7 +310,7 @@ fn router_is_asked_with_via() {
         "192.0.2.1 > 198.51.100.1:80/tcp",
         "Allow
         not policed
-        no host is known to have one of these addresses; if one has, ask with its name",
+        no host is known to have one of these addresses; if one has, add it to expectedIPs",
     );
     check(
         &tracer,

@@ -84,6 +84,7 @@ impl Registry {
             if options.dry_run {
                 return Ok(Written { key, value: value.into(), revision: Revision::ZERO, dry_run: true });
             }
+            write.use_change_cause(&self.reader, &[Op::Put { key: key.clone(), value: value.clone() }]);
             let (compare, ops) = self.first_revision(&trial, value, changes, plan)?;
             if let Some(revision) = self.bulk(&mut write, compare, ops).await? {
                 return Ok(self.written_at(key, revision).await?);
@@ -330,7 +331,8 @@ impl Registry {
         None
     }
 
-    fn already_ended(&self, name: &str) -> ApiError {
+    /// The error for a decision about a trial that is not open.
+    pub(crate) fn already_ended(&self, name: &str) -> ApiError {
         let ended = self.current(&ResourceKey::global(Kind::Trial, name)).ok().and_then(|current| {
             match current.resource {
                 AnyResource::Trial(trial) => trial.status.phase,

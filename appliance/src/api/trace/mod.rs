@@ -13,6 +13,7 @@ mod state;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use appliance_resources::Status;
 use appliance_resources::tracer::{Answer as TraceAnswer, Question, QuestionError};
@@ -20,14 +21,19 @@ use appliance_storage::Reader;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tokio::time::timeout;
 
 use self::changes::Changes;
 use super::call::Call;
+use super::options::Freshness;
 use super::respond::ApiError;
 use super::{Answer, Api, queries};
 use crate::preview::{self, prepared::Prepared};
 
 const KIND: &str = "Trace";
+
+/// How long a trace waits for the leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The question, as clients write it.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -77,10 +83,17 @@ pub(super) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     if spec.live || spec.duration.is_some() {
         return queries::created(KIND, &spec, &live::trace(api, call, &spec, &question).await?);
     }
+    let is_current = spec.revision.is_none() && spec.time.is_none();
+    let may_be_old = is_current && !catch_up(api).await;
     let prepared = prepare(api, &spec).await?;
     let reader = api.registry.reader().clone();
     let mut status = queries::calculate(move || answer(&reader, &prepared, &question)).await??;
-    let is_current = spec.revision.is_none() && spec.time.is_none();
+    if may_be_old {
+        status
+            .answer
+            .notes
+            .push(format!("{} cannot reach a leader, so its policy may be old", api.options.node_name));
+    }
     if let Some(trial) = api.registry.trial_in_force()?.filter(|_| is_current) {
         status.answer.notes.push(match spec.trial {
             true => format!("this includes the changes of trial {trial}"),
@@ -90,6 +103,11 @@ pub(super) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         });
     }
     queries::created(KIND, &Spec { objects: Vec::new(), ..spec }, &status)
+}
+
+/// Waits for the newest revision. Returns false without a leader: operators need a trace especially when the network fails.
+async fn catch_up(api: &Api) -> bool {
+    matches!(timeout(LEADER_TIMEOUT, api.registry.wait_until_fresh(Freshness::Latest)).await, Ok(Ok(())))
 }
 
 fn question(spec: &Spec) -> Result<Question, QuestionError> {

@@ -1,55 +1,74 @@
 //! The conditions for the confirmation of a trial. Each refusal says what the operator can do.
 //!
 //! A confirmation must prove that the operator can still log in, and that the members of the cluster still reach each other. So the
-//! connection of the request must be newer than the trial on this host.
+//! connection of the request must be newer than the trial on this host, and no host may answer that it enforces something else.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use appliance_resources::kinds::trial::AT_CONSOLE;
 use appliance_resources::{Kind, Status, Trial};
+use futures_util::future::select_ok;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::hosts::Hosts;
 use crate::api::Api;
 use crate::api::call::Call;
 use crate::api::options::Freshness;
 use crate::api::respond::ApiError;
 use crate::auth::role::Role;
 use crate::members::cluster_handle::ClusterHandle;
+use crate::members::record_store::Versioned;
 use crate::members::records::{self, MemberId, MemberRecord};
 use crate::trials::in_force::TrialInForce;
+use crate::trials::open_trial::OpenTrial;
 use crate::trials::tcp_connections::{self, TcpConnection};
-
-/// The operator has said that this is the console of the host, which needs no network.
-const AT_CONSOLE: &str = "console";
 
 /// Time limit for new connections to the other voters.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Checks whether this request may confirm a trial. Returns a note for the status of the trial.
-pub(super) async fn check(api: &Api, call: &Call<'_>, trial: &Trial) -> Result<String, ApiError> {
+pub(super) async fn check(
+    api: &Api,
+    call: &Call<'_>,
+    trial: &Trial,
+    open: &Versioned<OpenTrial>,
+) -> Result<String, ApiError> {
     let refused = |why: &str| ApiError::from(Status::forbidden(Kind::Trial, &trial.metadata.name, why));
     if trial.status.started_by != call.caller.name() && call.caller.role() != Some(&Role::Admin) {
         let why = format!("only {} or an admin can confirm it", trial.status.started_by);
         return Err(refused(&why));
     }
-    let here = enforced_here(api, trial)?;
+    let here = enforced_here(api, trial, open)?;
     let note = check_connection(call, &here).map_err(|why| refused(&why))?;
-    check_voters(api.cluster()).await.map_err(|why| refused(&why))?;
+    let (voters, hosts) = tokio::join!(check_voters(api.cluster()), Hosts::ask(api.cluster(), open.revision));
+    voters.map_err(|why| refused(&why))?;
+    let hosts = hosts?;
+    if let Some(why) = hosts.refusal().filter(|_| !trial.spec.force) {
+        return Err(Status::conflict_because(Kind::Trial, &trial.metadata.name, &why).into());
+    }
+    call.warnings.add(hosts.warning("may not have tried the change, and gets it when it is back"));
     api.registry.wait_until_fresh(Freshness::Latest).await?;
     Ok(note)
 }
 
 /// The trial on this host. Fails if the host does not enforce it, because then the request proves nothing.
-fn enforced_here(api: &Api, trial: &Trial) -> Result<Arc<TrialInForce>, ApiError> {
+fn enforced_here(
+    api: &Api,
+    trial: &Trial,
+    open: &Versioned<OpenTrial>,
+) -> Result<Arc<TrialInForce>, ApiError> {
     let name = &trial.metadata.name;
-    let here = api.options.trial.borrow().clone().filter(|here| here.name == *name);
+    let here = api.options.trial.borrow().clone().filter(|here| here.is(name, open.revision));
+    let age = here.as_ref().map_or_else(|| api.registry.trial_clock().age(open), |here| here.since.elapsed());
     let why = match here {
-        Some(here) if here.since.elapsed() < trial.spec.duration() => return Ok(here),
-        Some(_) => {
-            "its time is over, and the hosts return to the stored policy; create a new trial".to_owned()
+        _ if age >= trial.spec.duration() => {
+            "the time of the trial is over, and the hosts return to the stored policy; start a new trial"
+                .to_owned()
         }
+        Some(here) => return Ok(here),
         None => format!(
             "{} does not enforce the change, so it cannot check your access; try again in a moment, after \"appliance arm\" if it is \
              disarmed, or at another node",
@@ -75,6 +94,9 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Stri
             .to_owned()),
         Some(session) => {
             let session: TcpConnection = session.parse()?;
+            if session.is_internal() {
+                return Err("This SSH session comes from the host itself. Log in from another machine.".to_owned());
+            }
             let now = tcp_connections::established();
             let now = now.map_err(|error| format!("cannot check your SSH connection: {error}"))?;
             if !now.contains(&session) {
@@ -118,11 +140,8 @@ async fn check_voters(cluster: &ClusterHandle) -> Result<(), String> {
     ))
 }
 
+/// Tries all addresses at once, because one without an answer would use the whole time.
 async fn reaches_one(addresses: Vec<String>) -> bool {
-    for address in addresses {
-        if TcpStream::connect(address.as_str()).await.is_ok() {
-            return true;
-        }
-    }
-    false
+    !addresses.is_empty()
+        && select_ok(addresses.into_iter().map(TcpStream::connect).map(Box::pin)).await.is_ok()
 }

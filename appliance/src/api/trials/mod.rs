@@ -4,14 +4,16 @@
 //! [`conditions`] protects operators from the confirmation of a change that has locked them out.
 
 mod conditions;
+mod hosts;
 
 use std::time::Duration;
 
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status, Trial, TrialDecision, TrialSpec};
-use appliance_storage::Author;
+use appliance_storage::{Author, Revision};
 use serde_json::json;
 use tokio::time::timeout;
 
+use self::hosts::Hosts;
 use super::body::ApiBody;
 use super::call::Call;
 use super::options::{FieldValidation, Freshness, WriteOptions};
@@ -22,7 +24,7 @@ use super::{Answer, Api, transaction};
 use crate::members::record_store::Versioned;
 use crate::trials::open_trial;
 
-/// Objects that a warning names before it counts the others.
+/// Objects or hosts that a message names before it counts the others.
 const NAMED_MAX: usize = 3;
 
 /// How long the answer to a new trial waits for the dataplane of this host. It needs less than a second.
@@ -52,7 +54,7 @@ impl Api {
         match self.registry.with_tests(&call.tests).start_trial(author, trial, &changes, options).await {
             Ok(written) => {
                 if !written.dry_run {
-                    self.wait_in_force(&name).await;
+                    self.wait_in_force(&name, written.revision).await;
                 }
                 Ok(written)
             }
@@ -96,23 +98,20 @@ impl Api {
         let is_read = |key: &&String| *key == path || (path.ends_with('/') && key.starts_with(path));
         let changed: Vec<ResourceKey> =
             open.value.objects.keys().filter(is_read).filter_map(|key| ResourceKey::parse(key)).collect();
-        if changed.is_empty() || self.registry.trial_clock().time_left(&open).is_zero() {
+        let Some(named) =
+            first_of(&changed).filter(|_| !self.registry.trial_clock().time_left(&open).is_zero())
+        else {
             return Ok(response);
-        }
-        let named = changed.iter().take(NAMED_MAX).map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        let more = match changed.len().saturating_sub(NAMED_MAX) {
-            0 => String::new(),
-            more => format!(" and {more} more"),
         };
         let name = &open.value.name;
-        let warning = format!("this is the stored policy; trial {name} is open, and changes {named}{more}");
+        let warning = format!("this is the stored policy; trial {name} is open, and changes {named}");
         Ok(respond::warn(response, &[warning]))
     }
 
     /// Waits until this host enforces a trial, so that the next connection of the client can confirm it.
-    async fn wait_in_force(&self, trial: &str) {
+    async fn wait_in_force(&self, trial: &str, created: Revision) {
         let mut here = self.options.trial.clone();
-        let in_force = here.wait_for(|here| here.as_ref().is_some_and(|here| here.name == trial));
+        let in_force = here.wait_for(|here| here.as_ref().is_some_and(|here| here.is(trial, created)));
         // A host that does not enforce the trial refuses the confirmation.
         drop(timeout(BEGIN_TIMEOUT, in_force).await);
     }
@@ -125,10 +124,18 @@ impl Api {
         decision: TrialDecision,
         options: &WriteOptions,
     ) -> Result<Written, ApiError> {
+        let name = &next.value.metadata.name;
+        let open = open_trial::read(self.registry.reader())?.filter(|open| open.value.name == *name);
+        let open = open.ok_or_else(|| self.registry.already_ended(name))?;
         if decision == TrialDecision::Abort {
-            return self.registry.decide_trial(author, next, &[], options).await;
+            let written = self.registry.decide_trial(author, next, &[], options).await?;
+            if let Ok(hosts) = Hosts::ask(self.cluster(), open.revision).await {
+                call.warnings
+                    .add(hosts.warning("may enforce the change until the time of the trial is over"));
+            }
+            return Ok(written);
         }
-        next.value.status.reason = conditions::check(self, call, &next.value).await?;
+        next.value.status.reason = conditions::check(self, call, &next.value, &open).await?;
         let changes = changes(call, options, &next.value.spec)?;
         self.registry.with_tests(&call.tests).decide_trial(author, next, &changes, options).await
     }
@@ -138,9 +145,10 @@ impl Api {
 fn changes(call: &Call<'_>, options: &WriteOptions, spec: &TrialSpec) -> Result<Vec<Change>, ApiError> {
     let put = spec.put.iter().map(|object| json!({"operation": "apply", "object": object}));
     let delete = spec.delete.iter().map(|deletion| {
-        let api_version = Kind::from_name(&deletion.kind).map(Kind::api_version);
+        let (api_version, namespace) =
+            deletion.key().map(|key| (key.kind.api_version(), key.namespace)).unzip();
         json!({"operation": "delete", "object": {"apiVersion": api_version, "kind": deletion.kind,
-            "metadata": {"name": deletion.name, "namespace": deletion.namespace}}})
+            "metadata": {"name": deletion.name, "namespace": namespace}}})
     });
     // A warning for one of many objects would be overlooked.
     let options = WriteOptions { field_validation: FieldValidation::Strict, ..options.clone() };
@@ -148,10 +156,23 @@ fn changes(call: &Call<'_>, options: &WriteOptions, spec: &TrialSpec) -> Result<
     let changes = transaction::changes(call, &options, put.chain(delete).collect(), &place)?;
     if let Some(other) = changes.iter().find(|change| !Kind::POLICY.contains(&change.key.kind)) {
         let names = Kind::POLICY.map(Kind::name).join(", ");
-        let message = format!("a trial cannot change {}; it can change the kinds {names}", other.key);
+        let message = format!(
+            "a trial cannot change {}, so write this object before the trial; it can change the kinds {names}",
+            other.key
+        );
         return Err(Status::bad_request(message).into());
     }
     Ok(changes)
+}
+
+/// `a, b, c and 2 more`. `None` if there are no items.
+fn first_of(items: &[impl ToString]) -> Option<String> {
+    let named =
+        items.iter().take(NAMED_MAX).map(ToString::to_string).reduce(|all, next| all + ", " + &next)?;
+    Some(match items.len().saturating_sub(NAMED_MAX) {
+        0 => named,
+        more => format!("{named} and {more} more"),
+    })
 }
 
 /// The path of a change in the trial, which has this number of objects in `spec.put`.

@@ -31,7 +31,12 @@ fn trial(name: &str, put: Vec<Value>, delete: &[(&str, &str)]) -> Value {
 async fn start(api: &Harness, trial: Value) -> Reply {
     let name = trial["metadata"]["name"].as_str().expect("a name").to_owned();
     let connections = Some(Default::default());
-    api.in_force.send_replace(Some(Arc::new(TrialInForce { name, since: Instant::now(), connections })));
+    api.in_force.send_replace(Some(Arc::new(TrialInForce {
+        name,
+        revision: u64::MAX,
+        since: Instant::now(),
+        connections,
+    })));
     api.post(TRIALS, trial).await
 }
 
@@ -229,11 +234,14 @@ async fn each_refused_confirmation_says_what_to_do() {
         assert!(refused.contains(expected), "{expected}: {refused}");
     };
     check(&admin(&api), "n1 does not enforce the change").await;
-    let in_force = |since| {
+    let in_force = |revision, since| {
         let (name, connections) = ("t".to_owned(), Some(Default::default()));
-        api.in_force.send_replace(Some(Arc::new(TrialInForce { name, since, connections })));
+        api.in_force.send_replace(Some(Arc::new(TrialInForce { name, revision, since, connections })));
     };
-    in_force(Instant::now());
+    let created: u64 = started.version().parse().expect("a revision");
+    in_force(created - 1, Instant::now());
+    check(&admin(&api), "n1 does not enforce the change").await;
+    in_force(created, Instant::now());
     check(&early, "This connection is older than the change. Log in again.").await;
     check(&api.as_role("olga", Role::Operator), "only root or an admin can confirm it").await;
     check(&api, "add --at-console").await;
@@ -248,38 +256,14 @@ async fn each_refused_confirmation_says_what_to_do() {
             .contains("does not exist any more. Log in again.")
     );
     assert!(session("x").await.summary().contains("not a value of SSH_CONNECTION"));
-    in_force(Instant::now().checked_sub(Duration::from_secs(60)).expect("the host has run for longer"));
-    check(&admin(&api), "its time is over").await;
-    in_force(Instant::now());
+    in_force(
+        created,
+        Instant::now().checked_sub(Duration::from_secs(60)).expect("the host has run for longer"),
+    );
+    check(&admin(&api), "the time of the trial is over").await;
+    in_force(created, Instant::now());
     let confirmed = session("console").await;
     assert_eq!(confirmed.value()["status"]["reason"], "confirmed at the console of the host");
-}
-
-#[tokio::test]
-async fn ssh_session_must_be_newer_than_the_trial() {
-    let api = Harness::start_upgraded().await;
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("bound");
-    let open = || {
-        let client =
-            std::net::TcpStream::connect(listener.local_addr().expect("an address")).expect("connected");
-        let (from, to) = (client.local_addr().expect("an address"), client.peer_addr().expect("an address"));
-        (client, format!("{} {} {} {}", from.ip(), from.port(), to.ip(), to.port()))
-    };
-    let (_old, old) = open();
-    assert_eq!(
-        api.post(TRIALS, trial("t", vec![object("HostEndpoint", endpoint("a"))], &[])).await.code,
-        201
-    );
-    let connections = Some(crate::trials::tcp_connections::established().expect("a list"));
-    let here = TrialInForce { name: "t".to_owned(), since: Instant::now(), connections };
-    api.in_force.send_replace(Some(Arc::new(here)));
-    let confirm = async |session: &str| {
-        let headers = [("content-type", "application/merge-patch+json"), ("appliance-session", session)];
-        api.send("PATCH", &format!("{TRIALS}/t"), &headers, r#"{"spec":{"decision":"Confirm"}}"#).await
-    };
-    assert!(confirm(&old).await.summary().contains("older than the change"));
-    let (_new, new) = open();
-    assert_eq!(confirm(&new).await.code, 200);
 }
 
 #[tokio::test]

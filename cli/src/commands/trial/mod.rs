@@ -10,7 +10,8 @@ mod running;
 pub(super) mod start;
 
 use appliance_resources::Kind;
-use serde_json::Value;
+use appliance_resources::kinds::trial::AT_CONSOLE;
+use serde_json::{Value, json};
 
 use self::running::{Ended, RunningTrial};
 use crate::api_path::{collection_path, with_query};
@@ -20,21 +21,24 @@ use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::{self, text};
 
-/// The value of the session header for `--at-console`.
-const AT_CONSOLE: &str = "console";
+const WHO_AM_I: &str = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
 
 pub(super) async fn run(command: Trial, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match command {
         Trial::Status(args) => status(&args, env).await,
         Trial::Confirm(args) => {
             let client = client(env, args.at_console)?;
-            let trial = find(&client, &args.trial).await?;
+            let trial = find_for_decision(&client, &args.trial).await?;
+            if args.trial.name.is_none() {
+                check_own(&client, &trial).await?;
+            }
             let trial = RunningTrial::new(&client, &trial);
-            Ok(report(env, &trial, trial.confirm().await?))
+            let ended = if args.force { trial.force().await? } else { trial.confirm().await? };
+            Ok(report(env, &trial, ended))
         }
         Trial::Abort(args) => {
             let client = env.client()?;
-            let trial = find(&client, &args).await?;
+            let trial = find_for_decision(&client, &args).await?;
             let trial = RunningTrial::new(&client, &trial);
             let ended = trial.abort().await?;
             let is_aborted = matches!(ended, Ended::NotConfirmed { .. });
@@ -49,6 +53,30 @@ fn client(env: &mut Environment, at_console: bool) -> Result<Client, CommandErro
     let mut client = env.client()?;
     client.set_session(if at_console { Some(AT_CONSOLE.to_string()) } else { (env.ssh_connection)() });
     Ok(client)
+}
+
+/// The named trial, or the open one.
+async fn find_for_decision(client: &Client, args: &TrialName) -> Result<Value, CommandError> {
+    let trial = find(client, args).await?;
+    let phase = text(&trial, "/status/phase");
+    if args.name.is_some() || phase == "Open" {
+        return Ok(trial);
+    }
+    let advice = match phase.as_str() {
+        "Confirmed" => "`appliance ctl rollback` restores an earlier policy",
+        _ => "repeat its command to try the change again",
+    };
+    Err(format!("no trial is open: {} has ended ({phase}); {advice}", object::name(&trial)).into())
+}
+
+/// The trial of the operator may have ended, and another user may have started the open one.
+async fn check_own(client: &Client, trial: &Value) -> Result<(), CommandError> {
+    let user = text(&client.create(WHO_AM_I, &json!({})).await?, "/status/userInfo/username");
+    let (name, started_by) = (object::name(trial), text(trial, "/status/startedBy"));
+    if user == started_by {
+        return Ok(());
+    }
+    Err(format!("the open trial is that of {started_by}; to keep that change, run `appliance ctl trial confirm {name}`").into())
 }
 
 /// The named trial, or the newest one. An open trial is always the newest.

@@ -26,7 +26,7 @@ const NAMED_MAX: usize = 3;
 pub(super) struct Nodes {
     total: usize,
     pub(super) in_force: usize,
-    /// The nodes that cannot enforce the change, with their reasons.
+    /// The nodes that cannot enforce the whole change, with their reasons.
     pub(super) refused: Vec<String>,
     pub(super) silent: Vec<String>,
 }
@@ -79,15 +79,16 @@ fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[Value], trial: &str
         let report = reports.iter().find(|report| object::name(report) == name).filter(is_current);
         let of_trial = report.filter(|report| text(report, "/status/trial/name") == trial);
         let state = of_trial.map(|report| text(report, "/status/trial/state")).unwrap_or_default();
+        let reason = of_trial.map(|report| text(report, "/status/trial/reason")).unwrap_or_default();
         match (state.as_str(), report.map(|report| text(report, "/status/state")).as_deref()) {
-            ("Refused", _) => {
-                let reason = of_trial.map(|report| text(report, "/status/trial/reason")).unwrap_or_default();
-                nodes.refused.push(format!("{name} refused it: {reason}"));
-            }
+            ("Refused", _) => nodes.refused.push(format!("{name} refused it: {reason}")),
             (_, Some(state @ ("Disabled" | "Disarmed"))) => {
                 nodes.refused.push(format!("{name} enforces no policy ({state})"));
             }
-            ("InForce", _) => nodes.in_force += 1,
+            ("InForce", _) => {
+                nodes.in_force += 1;
+                nodes.refused.extend((!reason.is_empty()).then(|| format!("{name} cannot enforce {reason}")));
+            }
             ("Returned", _) => nodes.refused.push(format!("its time is over on {name}")),
             _ => nodes.silent.push(name.to_string()),
         }

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use appliance_resources::kinds::trial::RETURN_DELAY;
 use appliance_resources::{Kind, ResourceKey, parse_duration};
 use serde_json::{Value, json};
 
@@ -22,9 +23,6 @@ const SILENT_READS_MAX: u32 = 3;
 
 /// Between two reads.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Nodes return this long after the duration of the trial.
-const RETURN_DELAY: Duration = Duration::from_secs(5);
 
 /// The leader marks the trial as expired within this time after the nodes have returned.
 const EXPIRY_DELAY: Duration = Duration::from_secs(10);
@@ -62,17 +60,22 @@ impl<'a> RunningTrial<'a> {
 
     /// Confirms the trial. A refusal is an error, and the trial goes on.
     pub(super) async fn confirm(&self) -> Result<Ended, CommandError> {
-        self.decide("Confirm").await
+        self.decide(json!({"decision": "Confirm"})).await
+    }
+
+    /// Confirms the trial, also if some hosts do not enforce it.
+    pub(super) async fn force(&self) -> Result<Ended, CommandError> {
+        self.decide(json!({"decision": "Confirm", "force": true})).await
     }
 
     pub(super) async fn abort(&self) -> Result<Ended, CommandError> {
-        self.decide("Abort").await
+        self.decide(json!({"decision": "Abort"})).await
     }
 
-    async fn decide(&self, decision: &str) -> Result<Ended, CommandError> {
+    async fn decide(&self, spec: Value) -> Result<Ended, CommandError> {
         self.client.disconnect().await;
-        let (path, patch) = (self.path(), json!({"spec": {"decision": decision}}));
-        let confirms = decision == "Confirm";
+        let (path, patch) = (self.path(), json!({"spec": spec}));
+        let confirms = spec["decision"] == "Confirm";
         let answer = match confirms {
             // The refusal of a second member would hide that the first request may still take effect.
             true => tokio::time::timeout(DECISION_TIMEOUT, self.client.merge_once(&path, &patch)).await,
@@ -104,9 +107,9 @@ impl<'a> RunningTrial<'a> {
                     if let Some(ended) = ended(&trial) {
                         return ended;
                     }
-                    // Without a quorum nothing is written, but all nodes have returned.
+                    // This member has no quorum, so it cannot know of a confirmation at the others.
                     if Instant::now() > self.end + EXPIRY_DELAY {
-                        return Ended::NotConfirmed { revision: object::version(&trial).to_string() };
+                        return Ended::NoAnswer { may_be_confirmed: true };
                     }
                 }
                 Ok(Err(_)) | Err(_) => silent += 1,

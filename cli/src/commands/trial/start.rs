@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use appliance_resources::Kind;
+use appliance_resources::kinds::trial::AT_CONSOLE;
 use serde_json::{Value, json};
 
 use super::running::{Ended, RunningTrial, refusal};
@@ -81,7 +82,7 @@ fn check_decision(env: &Environment, client: &Client, flags: &TrialFlags) -> Res
                      are at the console of this host, or run the command on another machine with --kubeconfig; nothing was \
                      changed"
             .into()),
-        Some(session) if session != super::AT_CONSOLE && !flags.probe.is_empty() => {
+        Some(session) if session != AT_CONSOLE && !flags.probe.is_empty() => {
             Err("--probe cannot confirm a change over this SSH session, which is older than the change: run the command on \
                  another machine with --kubeconfig, or use --detach; nothing was changed"
                 .into())

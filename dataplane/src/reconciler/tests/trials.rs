@@ -2,11 +2,12 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use appliance_resources::kinds::trial::RETURN_DELAY;
 use appliance_resources::{AnyResource, Kind, ResourceKey, TrialReport, TrialState};
 
 use super::*;
 use crate::nft::Elements;
-use crate::reconciler::trials::{CONFIRMED_TIMEOUT, DECISION_DELAY};
+use crate::reconciler::trials::CONFIRMED_TIMEOUT;
 use crate::rule_renderer::trial_rules::{PREFIX, SWITCH, all_packets};
 use crate::trial::{Trial, TrialChange};
 
@@ -30,7 +31,7 @@ fn resources(yaml: &str) -> Vec<AnyResource> {
 
 fn started(name: &str, put: &str) -> TrialChange {
     let (name, put) = (name.to_owned(), resources(put));
-    TrialChange::Started(Box::new(Trial { name, put, delete: Vec::new(), duration: DURATION }))
+    TrialChange::Started(Box::new(Trial { name, revision: 1, put, delete: Vec::new(), duration: DURATION }))
 }
 
 fn confirmed() -> TrialChange {
@@ -91,7 +92,7 @@ async fn trial_begins_after_its_rules_are_in_the_kernel_and_returns() {
     running.until_trial(TrialState::InForce).await;
     let start = Instant::now();
     let last = running.fake.with(|fake| fake.log.last().unwrap().clone());
-    let (name, kind, timeout) = (SWITCH.to_owned(), crate::nft::SetKind::Families, DURATION + DECISION_DELAY);
+    let (name, kind, timeout) = (SWITCH.to_owned(), crate::nft::SetKind::Families, DURATION + RETURN_DELAY);
     assert_eq!(last, [Operation::FillTimedSet { name, kind, members: all_packets(), timeout }]);
     assert!(running.table().chains.contains_key(&format!("{PREFIX}gnp/fine/ingress")));
     assert_eq!(running.fillings(before).len(), 1);
@@ -264,7 +265,7 @@ async fn trial_without_an_effect_on_this_host_needs_no_transaction() {
 async fn trial_of_a_deleted_endpoint_opens_its_interface() {
     let mut running = Running::enforcing(Shared::default()).await;
     let delete = vec![ResourceKey::global(Kind::HostEndpoint, "bad")];
-    let trial = Trial { name: "t".to_owned(), put: Vec::new(), delete, duration: DURATION };
+    let trial = Trial { name: "t".to_owned(), revision: 1, put: Vec::new(), delete, duration: DURATION };
     running.send("", vec![TrialChange::Started(Box::new(trial))]).await;
     running.until_trial(TrialState::InForce).await;
     let interfaces = |prefix: &str| {
@@ -306,7 +307,7 @@ async fn expired_members_are_no_drift_and_a_deleted_table_is_restored_with_the_t
     running.until(|report| report.drift.repairs == 1).await;
     let [(members, timeout)] = running.fillings(before)[..] else { panic!("one filling") };
     assert_eq!(members, 2);
-    assert!(timeout <= DURATION + DECISION_DELAY - Duration::from_secs(20), "only the rest: {timeout:?}");
+    assert!(timeout <= DURATION + RETURN_DELAY - Duration::from_secs(20), "only the rest: {timeout:?}");
 }
 
 #[tokio::test(start_paused = true)]
