@@ -18,6 +18,7 @@ mod enforce;
 mod faults;
 #[cfg(fuzzing)]
 mod fuzz;
+mod history;
 mod join;
 mod live_trace;
 mod members;

@@ -1,9 +1,8 @@
 //! The process of a node: start-up, shutdown and restart.
 //!
 //! [`startup`] starts all parts in order, and [`running_node`] stops them in the reverse order. The other files serve the
-//! process itself, such as signals, logging and metrics, or the store, such as the periodic compaction.
+//! process itself, such as signals, logging and metrics.
 
-pub(crate) mod compaction;
 pub(crate) mod default_objects;
 pub(crate) mod gauges;
 pub(crate) mod host;

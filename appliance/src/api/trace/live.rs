@@ -9,7 +9,7 @@ use appliance_resources::tracer::{Origin, Places, Question};
 use appliance_resources::{Reason, Status, parse_duration};
 use serde_json::{Value, json};
 
-use super::changes::Changes;
+use super::authors::Authors;
 use super::{Spec, prepare};
 use crate::api::Api;
 use crate::api::call::Call;
@@ -98,8 +98,8 @@ async fn add_changes(api: &Api, hosts: &mut [Host]) -> Result<(), ApiError> {
         let (origins, steps): (Vec<Origin>, Vec<&mut Step>) = rules.into_iter().unzip();
         let reader = api.registry.reader().clone();
         let found = tokio::task::spawn_blocking(move || {
-            let mut changes = Changes::new(&reader, &prepared.records);
-            origins.iter().map(|origin| changes.of(origin)).collect::<Result<Vec<_>, _>>()
+            let mut authors = Authors::new(&reader, &prepared.records);
+            origins.iter().map(|origin| authors.of(origin)).collect::<Result<Vec<_>, _>>()
         });
         let found = found.await.map_err(Status::internal)??;
         steps.into_iter().zip(found).for_each(|(step, change)| step.change = change);

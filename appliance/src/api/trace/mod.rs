@@ -4,10 +4,10 @@
 //! {"kind": "Trace", "apiVersion": "appliance/v1", "spec": {"from": "10.0.0.5", "to": "host1:443/tcp"}}
 //! ```
 //!
-//! [`state`] finds the policy that the question is about, `appliance_resources::tracer` answers, and [`changes`] finds the author
+//! [`state`] finds the policy that the question is about, `appliance_resources::tracer` answers, and [`authors`] finds the author
 //! of each rule. With [`live`], the hosts trace real packets instead.
 
-mod changes;
+mod authors;
 mod live;
 mod state;
 
@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::timeout;
 
-use self::changes::Changes;
+use self::authors::Authors;
 use super::call::Call;
 use super::options::Freshness;
 use super::respond::ApiError;
@@ -134,7 +134,7 @@ async fn prepare(api: &Api, spec: &Spec) -> Result<Arc<Prepared>, ApiError> {
 fn answer(reader: &Reader, prepared: &Prepared, question: &Question) -> Result<TraceStatus, ApiError> {
     let answer = prepared.tracer.answer(question);
     let mut answer = answer.map_err(|error| Status::bad_request(format!("spec.{error}")))?;
-    Changes::new(reader, &prepared.records).add_to(&mut answer)?;
+    Authors::new(reader, &prepared.records).add_to(&mut answer)?;
     Ok(TraceStatus { revision: prepared.revision.0, answer })
 }
 

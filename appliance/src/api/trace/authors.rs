@@ -14,16 +14,16 @@ use crate::preview::prepared::Records;
 /// Earlier versions of an object in which a rule is searched.
 const VERSIONS_MAX: usize = 100;
 
-pub(super) struct Changes<'a> {
+pub(super) struct Authors<'a> {
     reader: &'a Reader,
     records: &'a Records,
     /// Many objects can have the same revision.
     known: BTreeMap<Revision, Option<Change>>,
 }
 
-impl<'a> Changes<'a> {
-    pub(super) fn new(reader: &'a Reader, records: &'a Records) -> Changes<'a> {
-        Changes { reader, records, known: BTreeMap::new() }
+impl<'a> Authors<'a> {
+    pub(super) fn new(reader: &'a Reader, records: &'a Records) -> Authors<'a> {
+        Authors { reader, records, known: BTreeMap::new() }
     }
 
     /// Adds the change to each step that has an object. Objects of the request have none.

@@ -1,0 +1,3 @@
+//! The past of the store.
+
+pub(crate) mod compaction;
