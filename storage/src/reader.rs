@@ -71,16 +71,30 @@ impl Reader {
         self.shared.read().index.range(prefix).next().is_some()
     }
 
+    /// Lists the keys under a prefix. It reads only the index.
+    pub fn keys(&self, prefix: &Key) -> Vec<Key> {
+        self.shared.read().index.range(prefix).map(|(key, _)| key.clone()).collect()
+    }
+
     /// Lists all records under a prefix as they were at an earlier revision. It reads the history since then, so it takes
     /// longer for an old revision.
     pub async fn list_at(&self, prefix: &Key, revision: Revision) -> Result<Vec<Record>, WatchClosed> {
-        let changes = self.watch(prefix, revision).map_err(|Compacted { after, compacted }| {
+        self.list_several_at(std::slice::from_ref(prefix), revision).await
+    }
+
+    /// The same for several prefixes, in the order of the keys. It reads the history only once.
+    pub async fn list_several_at(
+        &self,
+        prefixes: &[Key],
+        revision: Revision,
+    ) -> Result<Vec<Record>, WatchClosed> {
+        let changes = self.watch(&Key::all(), revision).map_err(|Compacted { after, compacted }| {
             WatchClosed::Compacted { delivered: after, compacted }
         })?;
-        let (now, records) = self.list(prefix)?;
+        let (now, records) = self.list_several(prefixes)?;
         let mut state: BTreeMap<Key, Record> =
             records.into_iter().map(|record| (record.key.clone(), record)).collect();
-        for (key, before) in changes.records_before(now).await? {
+        for (key, before) in changes.records_before(prefixes, now).await? {
             match before {
                 Some(record) => state.insert(key, record),
                 None => state.remove(&key),

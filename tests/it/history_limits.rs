@@ -50,13 +50,16 @@ fn set_record(number: u64) -> (String, String) {
     (format!("{PREFIX}/globalnetworksets/a"), sets::object("a", None, number, &[]).to_string())
 }
 
+fn other_record(number: u64) -> (String, String) {
+    ("/other".to_owned(), number.to_string())
+}
+
 #[test]
 fn compaction_keeps_ten_thousand_changes_of_policy() {
     let mut testbed = Testbed::new();
     testbed.node.stop();
-    let other = |number: u64| ("/other".to_owned(), number.to_string());
     // These revisions have the time 0, so their age does not protect them.
-    put_all(&testbed.node, (0..REMOVED + KEPT).map(set_record).chain((0..OTHERS).map(other)));
+    put_all(&testbed.node, (0..REMOVED + KEPT).map(set_record).chain((0..OTHERS).map(other_record)));
     testbed.node.run();
     let first = sets::revision(&testbed.node.object("globalnetworkset", "a")) + 1 - (REMOVED + KEPT);
     assert_eq!(testbed.oldest_revision_after(first), first + REMOVED);
@@ -67,6 +70,36 @@ fn compaction_keeps_ten_thousand_changes_of_policy() {
     let pages = testbed.node.ctl(&["history", "globalnetworkset/a", "--limit", "600"]);
     assert_eq!(pages.out.matches("GlobalNetworkSet/a").count(), 600);
     assert!(pages.err.contains("There are older revisions"), "{}", pages.err);
+}
+
+#[test]
+fn other_changes_do_not_remove_old_policy() {
+    let mut testbed = Testbed::enforcing(BARE);
+    let write = |action: &str| {
+        let manifest = policy("web", &format!("ingress: [{{action: {action}}}]"));
+        let _ = testbed
+            .node
+            .ctl_with(&["apply", "-f", "-", "--reason", &format!("to {action}")], &manifest)
+            .success();
+        testbed.revision()
+    };
+    let [allowed, _] = ["Allow", "Deny"].map(write);
+    testbed.node.stop();
+    put_all(&testbed.node, (0..REMOVED + KEPT).map(other_record));
+    testbed.node.run();
+    let ctl = |command: String| testbed.node.ctl(&command.split(' ').collect::<Vec<_>>());
+    eventually_true("the compaction", || ctl(format!("get nodes --at {allowed}")).err.contains("too old"));
+    for (command, expected) in [
+        ("history gnp web".to_owned(), "to Allow"),
+        ("blame gnp web".to_owned(), "to Allow"),
+        (format!("trace --from 192.0.2.1 --to h1:80 --at {allowed}"), "to Allow"),
+        (format!("diff --from {allowed}"), "-  - action: Allow"),
+        (format!("rollback {allowed} --now"), "restore GlobalNetworkPolicy(web)"),
+    ] {
+        let printed = ctl(command);
+        assert!(printed.out.contains(expected), "{printed:?}");
+    }
+    eventually_true("the old policy", || testbed.reaches(8055));
 }
 
 #[test]

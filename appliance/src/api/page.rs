@@ -4,7 +4,7 @@
 //! the history, until that is compacted.
 
 use appliance_resources::{Kind, ResourceKey, Status};
-use appliance_storage::{Key, Record, Revision, WatchClosed};
+use appliance_storage::{Fatal, Key, Reader, Record, Revision, WatchClosed};
 
 use super::continue_token::ContinueToken;
 use super::options::{Freshness, ListOptions};
@@ -13,6 +13,7 @@ use super::representation::ListMetadata;
 use super::request::Scope;
 use super::respond::{ApiError, expired};
 use super::selection::Selection;
+use crate::history;
 
 /// The objects of a response, and its metadata.
 pub(crate) struct Page {
@@ -35,7 +36,8 @@ pub(crate) async fn read(
         (None, Freshness::Exact(wanted)) => {
             let revision = Revision(wanted);
             let records = records_at(registry, scope, options, revision).await?;
-            (revision, records.ok_or_else(|| expired(wanted, registry.reader().compacted().0))?)
+            let oldest = oldest(registry.reader(), scope.kind)?;
+            (revision, records.ok_or_else(|| expired(wanted, oldest.0))?)
         }
         (None, freshness) => select(registry, scope, &options.selection, freshness).await?,
     };
@@ -65,7 +67,12 @@ async fn records_at(
     revision: Revision,
 ) -> Result<Option<Vec<Record>>, ApiError> {
     registry.wait_until_fresh(Freshness::Exact(revision.0)).await?;
-    match registry.reader().list_at(&prefix(scope, &options.selection), revision).await {
+    let (reader, prefix) = (registry.reader(), prefix(scope, &options.selection));
+    let listed = match Kind::POLICY.contains(&scope.kind) {
+        true => history::list_at(reader, &[prefix], revision).await,
+        false => reader.list_at(&prefix, revision).await,
+    };
+    match listed {
         Ok(mut records) => {
             records.retain(|record| options.selection.selects(record));
             Ok(Some(records))
@@ -73,6 +80,11 @@ async fn records_at(
         Err(WatchClosed::Compacted { .. }) => Ok(None),
         Err(error) => Err(Status::internal(error).into()),
     }
+}
+
+/// The oldest revision of a kind that can be read. Policy is kept longer.
+fn oldest(reader: &Reader, kind: Kind) -> Result<Revision, Fatal> {
+    if Kind::POLICY.contains(&kind) { history::oldest(reader) } else { Ok(reader.compacted()) }
 }
 
 /// The selected records in key order, and the revision of the list.

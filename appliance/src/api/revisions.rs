@@ -9,6 +9,7 @@ use appliance_resources::{
 use appliance_storage::{Event, Key, PastChange, Reader, Record, Revision};
 use http::StatusCode;
 use serde_json::{Map, Value};
+use tokio::task::coop::consume_budget;
 
 use super::call::Call;
 use super::continue_token::ContinueToken;
@@ -18,9 +19,7 @@ use super::representation::{ListMetadata, Stored};
 use super::request::{Scope, Verb};
 use super::respond::{self, ApiError};
 use super::{Answer, Api};
-
-/// Revisions that are read before other tasks can run.
-const READ_AT_ONCE: usize = 128;
+use crate::history;
 
 pub(crate) async fn respond(api: &Api, call: &Call<'_>, verb: Verb, scope: &Scope) -> Answer {
     match verb {
@@ -43,20 +42,20 @@ async fn get(api: &Api, call: &Call<'_>, scope: &Scope) -> Answer {
     let reader = api.registry.reader();
     let key = scope.key();
     let change = match key.name.parse() {
-        Ok(revision) => reader.past_change(Revision(revision))?,
+        Ok(revision) => history::change(reader, Revision(revision))?,
         Err(_) => None,
     };
-    let change = change.ok_or_else(|| not_found(reader, &key))?;
+    let Some(change) = change else { return Err(not_found(reader, &key)?.into()) };
     let record = record(&change, Objects::Whole)?;
     let body = renderer.object(Stored::of(Kind::Revision, &record))?;
     Ok(respond::answer(StatusCode::OK, renderer.representation.format, body))
 }
 
-fn not_found(reader: &Reader, key: &ResourceKey) -> Status {
+fn not_found(reader: &Reader, key: &ResourceKey) -> Result<Status, ApiError> {
     let mut status = Status::not_found(key.kind, &key.name);
-    let oldest = reader.compacted().max(Revision::FIRST.next());
+    let oldest = history::oldest(reader)?.max(Revision::FIRST.next());
     status.message.push_str(&format!(": the history has the revisions {oldest} to {}", reader.revision()));
-    status
+    Ok(status)
 }
 
 async fn list(api: &Api, call: &Call<'_>, scope: &Scope) -> Answer {
@@ -75,9 +74,8 @@ async fn page(reader: &Reader, options: &ListOptions) -> Result<(ListMetadata, V
     let limit = options.limit.unwrap_or(usize::MAX);
     let mut records: Vec<Record> = Vec::new();
     let mut next = None;
-    let mut revision = before.previous();
-    for read in 1.. {
-        let Some(change) = reader.past_change(revision)? else { break };
+    for revision in history::revisions(reader)?.into_iter().rev().filter(|revision| *revision < before) {
+        let Some(change) = history::change(reader, revision)? else { continue };
         let record = has_objects(&change).then(|| record(&change, Objects::Names)).transpose()?;
         if let Some(record) = record.filter(|record| options.selection.selects(record)) {
             if records.len() == limit {
@@ -87,10 +85,7 @@ async fn page(reader: &Reader, options: &ListOptions) -> Result<(ListMetadata, V
             }
             records.push(record);
         }
-        revision = revision.previous();
-        if read % READ_AT_ONCE == 0 {
-            tokio::task::yield_now().await;
-        }
+        consume_budget().await;
     }
     let next = next.map(|next| next.to_string());
     Ok((ListMetadata { revision: newest, next, remaining: None }, records))

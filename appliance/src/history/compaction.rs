@@ -1,135 +1,113 @@
 //! Compacts the history of the store once a minute.
 //!
-//! The leader proposes the revision, so that all members compact to the same one. The history keeps a number of changes of policy,
-//! however many other changes there are, for example of members and workloads.
+//! The leader proposes the revision, so that all members compact to the same one. Before that, it copies the changes of policy that
+//! must stay to the archive.
 
-use std::collections::VecDeque;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use appliance_consensus::Raft;
 use appliance_resources::{Kind, ResourceKey};
-use appliance_storage::{Command, Event, Fatal, HistoryBounds, Reader, Revision};
+use appliance_storage::{Command, Event, Fatal, Revision};
+use tokio::task::coop::consume_budget;
 
+use super::archive;
 use crate::members::author;
+use crate::members::record_store::{RecordStore, RecordStoreError};
 
 /// The history can exceed its limits by the writes of one interval.
 const INTERVAL: Duration = Duration::from_secs(60);
 
-/// Changes of policy that the history keeps.
+/// Changes of policy that are kept.
 const POLICY_CHANGES: usize = 10_000;
 
-/// Revisions that are read before other tasks can run.
-const READ_AT_ONCE: u64 = 128;
-
 /// Runs until it is aborted.
-pub(crate) async fn run(raft: Raft, reader: Reader) {
+pub(crate) async fn run(store: RecordStore, node_name: String) {
     // Only a leader compacts, so the first round waits for the election.
-    let _ = raft.wait_status(|status| status.leader.is_some()).await;
+    let _ = store.raft().wait_status(|status| status.leader.is_some()).await;
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut policy = PolicyChanges::default();
+    let mut compactor = Compactor::new(store, node_name, POLICY_CHANGES);
     loop {
         ticks.tick().await;
-        if raft.status().is_leader() {
-            compact(&raft, &reader, &mut policy).await;
+        match compactor.compact_if_due().await {
+            Ok(()) => {}
+            Err(error) if error.is_temporary() => tracing::debug!("cannot compact the history now: {error}"),
+            Err(error) => tracing::warn!("cannot compact the history, will try again: {error}"),
         }
     }
 }
 
-async fn compact(raft: &Raft, reader: &Reader, policy: &mut PolicyChanges) {
-    let before = match compact_to(reader, policy).await {
-        Ok(Some(before)) => before,
-        Ok(None) => return,
-        Err(error) => return tracing::warn!("cannot read the size of the history: {error}"),
-    };
-    match raft.propose(Command::Compact { before }.encode()).await {
-        Ok(_) => tracing::debug!("compacted the history before revision {before}"),
-        Err(error) => {
-            tracing::debug!("cannot compact the history before revision {before}, will try again: {error}")
-        }
-    }
-}
-
-/// The revision to compact to, if there is enough to remove.
-async fn compact_to(reader: &Reader, policy: &mut PolicyChanges) -> Result<Option<Revision>, Fatal> {
-    let Some(due) = reader.compaction_due(author::now_ms())? else { return Ok(None) };
-    let bounds = HistoryBounds::default();
-    policy.read(reader, POLICY_CHANGES).await?;
-    let oldest_possible = Revision((reader.revision().0 + 1).saturating_sub(bounds.revisions_max));
-    let before = due.min(policy.oldest()).max(oldest_possible);
-    // Each compaction costs every member some work.
-    let removed = before.0.saturating_sub(reader.compacted().0);
-    Ok((removed > bounds.revisions / 10).then_some(before))
-}
-
-/// The newest revisions that changed policy, in ascending order.
-#[derive(Default)]
-struct PolicyChanges {
-    revisions: VecDeque<Revision>,
-    /// The last revision that was read.
+pub(super) struct Compactor {
+    store: RecordStore,
+    node_name: String,
+    /// How many changes of policy are kept.
+    kept: usize,
+    /// The newest revisions that changed policy.
+    policy: BTreeSet<Revision>,
+    /// The last revision that was read for them.
     read: Revision,
 }
 
-impl PolicyChanges {
-    /// Reads the revisions since the last call, and keeps the newest ones.
-    async fn read(&mut self, reader: &Reader, kept: usize) -> Result<(), Fatal> {
-        let first = self.read.next().max(reader.compacted());
-        for revision in first.0..=reader.revision().0 {
-            let revision = Revision(revision);
-            let change = reader.past_change(revision)?;
-            if change.is_some_and(|change| change.events.iter().any(|event| is_policy(event))) {
-                self.revisions.push_back(revision);
-            }
-            if self.revisions.len() > kept {
-                self.revisions.pop_front();
-            }
-            self.read = revision;
-            if revision.0.is_multiple_of(READ_AT_ONCE) {
-                tokio::task::yield_now().await;
-            }
+impl Compactor {
+    pub(super) fn new(store: RecordStore, node_name: String, kept: usize) -> Compactor {
+        Compactor { store, node_name, kept, policy: BTreeSet::new(), read: Revision::ZERO }
+    }
+
+    async fn compact_if_due(&mut self) -> Result<(), RecordStoreError> {
+        if !self.store.raft().status().is_leader() {
+            return Ok(());
         }
+        self.store.catch_up().await?;
+        match self.store.reader().compaction_due(author::now_ms())? {
+            Some(before) => self.compact(before).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Removes the revisions before this one from the history of the store.
+    pub(super) async fn compact(&mut self, before: Revision) -> Result<(), RecordStoreError> {
+        let store = self.store.clone();
+        let reader = store.reader();
+        let mut writer = archive::Writer::new(&store, author::node(&self.node_name, "compaction"))?;
+        let archived = archive::range(reader)?;
+        self.policy.extend(archive::revisions(reader, &archived));
+        self.find_new_changes().await?;
+        for revision in self.policy.range(archived.end.min(before)..before) {
+            let Some(change) = reader.past_change(*revision)? else { break };
+            writer.add(change).await?;
+        }
+        if reader.compacted() != archived.end {
+            // Another leader has compacted meanwhile, so some changes may not have been copied.
+            return Ok(());
+        }
+        let oldest_kept = self.policy.first().copied().filter(|_| self.policy.len() == self.kept);
+        writer.finish(archived.start.max(oldest_kept.unwrap_or_default())..before).await?;
+        store.raft().propose(Command::Compact { before }.encode()).await?;
+        tracing::debug!("compacted the history before revision {before}");
         Ok(())
     }
 
-    /// The oldest change to keep. Without any, everything may be removed.
-    fn oldest(&self) -> Revision {
-        self.revisions.front().copied().unwrap_or(self.read)
+    /// Reads the revisions since the last call, and keeps the newest changes of policy.
+    async fn find_new_changes(&mut self) -> Result<(), Fatal> {
+        let reader = self.store.reader();
+        for revision in (self.read.next().max(reader.compacted()).0..=reader.revision().0).map(Revision) {
+            if reader
+                .past_change(revision)?
+                .is_some_and(|change| change.events.iter().any(|event| is_policy(event)))
+            {
+                self.policy.insert(revision);
+            }
+            self.read = revision;
+            consume_budget().await;
+        }
+        while self.policy.len() > self.kept {
+            self.policy.pop_first();
+        }
+        Ok(())
     }
 }
 
 fn is_policy(event: &Event) -> bool {
     let key = event.key.as_str().and_then(ResourceKey::parse);
     key.is_some_and(|key| Kind::POLICY.contains(&key.kind))
-}
-
-#[cfg(test)]
-mod tests {
-    use appliance_storage::{Author, Op, Store, StoreOptions};
-
-    use super::*;
-
-    #[tokio::test]
-    async fn changes_of_policy_outlast_others() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let mut store = Store::open(folder.path(), StoreOptions::default()).expect("opened");
-        let mut index = 0;
-        let mut put = |kind: Kind, value: u8| {
-            index += 1;
-            let key = ResourceKey::global(kind, "a").path().into();
-            let put = Op::Put { key, value: vec![value] };
-            let author = Author::default();
-            let txn = Command::Txn { author, compare: Vec::new(), then: vec![put], otherwise: Vec::new() };
-            store.apply(&[(index, Some(txn))]).expect("applied");
-        };
-        (0..4).for_each(|value| put(Kind::Tier, value));
-        (0..200).for_each(|value| put(Kind::Node, value));
-        put(Kind::Tier, 9);
-        let reader = store.reader();
-        let mut policy = PolicyChanges::default();
-        policy.read(&reader, 3).await.expect("read");
-        let newest = reader.revision().0;
-        let expected: Vec<Revision> = [newest - 202, newest - 201, newest].map(Revision).into();
-        assert_eq!(policy.revisions, expected);
-        assert_eq!((policy.oldest(), policy.read), (expected[0], reader.revision()));
-    }
 }

@@ -43,6 +43,9 @@ pub(crate) const OPEN_TRIAL: &str = "/appliance/v1/open-trial";
 /// Changes with each write of policy while there are PolicyTests.
 pub(crate) const TEST_GUARD: &str = "/appliance/v1/test-guard";
 
+/// The prefix of old changes of policy; see [`crate::history`].
+pub(crate) const ARCHIVE: &str = "/appliance/v1/archive/";
+
 /// The feature level of the cluster; see [`crate::members::feature_level`].
 pub(crate) const FEATURE_LEVEL: &str = "/appliance/v1/feature-level";
 

@@ -171,7 +171,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         node_identity::save(data_dir.path(), &identity)?;
     }
     member.start_tasks(&cluster);
-    tasks.extend(start_store_tasks(&config, &data_dir, &member));
+    tasks.extend(start_store_tasks(&config, &data_dir, &cluster));
     if !identity.removed {
         tasks.push(tokio::spawn(successor::run(cluster.clone(), identity.clone())));
         tasks.push(tokio::spawn(address_reporter::run(cluster.clone(), config.report_addresses)));
@@ -305,11 +305,15 @@ fn request_reseed(
 }
 
 /// Starts the compaction of the store, and the periodic snapshots.
-fn start_store_tasks(config: &Config, data_dir: &DataDir, member: &Member) -> Vec<JoinHandle<()>> {
-    let mut tasks = vec![tokio::spawn(compaction::run(member.raft.clone(), member.reader.clone()))];
+fn start_store_tasks(config: &Config, data_dir: &DataDir, cluster: &ClusterHandle) -> Vec<JoinHandle<()>> {
+    let mut tasks = vec![tokio::spawn(compaction::run(cluster.records.clone(), cluster.node_name.clone()))];
     if let Some(schedule) = config.snapshots {
         let directory = data_dir.path().to_owned();
-        tasks.push(tokio::spawn(periodic_snapshots::run(directory, member.reader.clone(), schedule)));
+        tasks.push(tokio::spawn(periodic_snapshots::run(
+            directory,
+            cluster.records.reader().clone(),
+            schedule,
+        )));
     }
     tasks
 }

@@ -34,9 +34,7 @@ pub(crate) type Records = BTreeMap<ResourceKey, Record>;
 impl Prepared {
     /// Reads the current state. Objects that are the same as in an `earlier` state are not prepared again.
     pub(crate) fn read(reader: &Reader, earlier: &Prepared) -> Result<Prepared, Fatal> {
-        let objects = kinds().map(|kind| Key::from(ResourceKey::prefix(kind, None)));
-        let prefixes: Vec<Key> = objects.chain([MEMBERS, ADDRESSES].map(Key::from)).collect();
-        let (revision, records) = reader.list_several(&prefixes)?;
+        let (revision, records) = reader.list_several(&prefixes())?;
         Ok(Prepared::new(revision, records, earlier))
     }
 
@@ -91,6 +89,12 @@ impl Prepared {
 /// The kinds that decide about packets, and the tests.
 pub(crate) fn kinds() -> impl Iterator<Item = Kind> {
     KINDS.into_iter().chain([Kind::PolicyTest])
+}
+
+/// The prefixes of all records that [`Prepared`] needs.
+pub(crate) fn prefixes() -> Vec<Key> {
+    let objects = kinds().map(|kind| Key::from(ResourceKey::prefix(kind, None)));
+    objects.chain([MEMBERS, ADDRESSES].map(Key::from)).collect()
 }
 
 /// The object with this key, if it has one of the [`kinds`].

@@ -148,10 +148,10 @@ fn check_node_exists(store: &Store, name: &str) -> Result<(), OperatorError> {
 fn left_out(is_backup: bool) -> Vec<Key> {
     let tokens = [records::TOKENS, records::CREDENTIALS].into_iter().filter(|_| is_backup);
     let members = [records::MEMBERS, records::NAMES].into_iter().chain(tokens).map(Key::from);
-    // No host enforces the open trial of the old cluster.
+    // No host enforces the open trial of the old cluster, and the history begins again.
     let old = [Kind::NodeReport, Kind::ClusterInformation, Kind::Trial];
     let old = old.map(|kind| Key::from(ResourceKey::prefix(kind, None)));
-    members.chain([Key::from(records::OPEN_TRIAL)]).chain(old).collect()
+    members.chain([records::OPEN_TRIAL, records::ARCHIVE].map(Key::from)).chain(old).collect()
 }
 
 #[cfg(test)]

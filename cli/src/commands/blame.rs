@@ -14,7 +14,7 @@ use crate::object::{self, array, text};
 use crate::output::table::Table;
 use crate::past;
 
-/// Earlier versions that are compared. Lines that are older belong to the oldest of them.
+/// Earlier versions that are compared. Lines that are older have no author.
 const VERSIONS_MAX: usize = 200;
 
 /// A version of the object, and the revision that wrote it. The first version can be older than the history.
@@ -29,10 +29,12 @@ pub(super) async fn run(args: &Blame, env: &mut Environment) -> Result<ExitStatu
     };
     let client = env.client()?;
     let failed = |error| CommandError(cause("get", &target, &error));
-    let current = client.get(&object_path(&target)).await.map_err(failed)?;
+    // The version before those that were found. Null if they begin with the creation.
+    let mut older = client.get(&object_path(&target)).await.map_err(failed)?;
     let mut versions = Vec::new();
     let mut revisions = past::Revisions::new(&client);
     while versions.len() < VERSIONS_MAX
+        && !older.is_null()
         && let Some(revision) = revisions.next().await?
     {
         if !past::changes(&revision, &target) {
@@ -45,12 +47,10 @@ pub(super) async fn run(args: &Blame, env: &mut Environment) -> Result<ExitStatu
             continue;
         };
         versions.push(Version { object: change["after"].clone(), revision: Some(revision) });
-        if change["before"].is_null() {
-            break;
-        }
+        older = change["before"].clone();
     }
-    if versions.is_empty() {
-        versions.push(Version { object: current, revision: None });
+    if !older.is_null() {
+        versions.push(Version { object: older, revision: None });
     }
     versions.reverse();
     env.console.out(&table(&versions).render());

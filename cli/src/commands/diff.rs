@@ -48,14 +48,21 @@ async fn between_revisions(
         }
     };
     let mut status = ExitStatus::Success;
+    let mut only_policy = false;
     for kind in Kind::ALL.iter().copied().filter(|kind| kind.is_stored() && *kind != Kind::Trial) {
-        let texts = async |revision: u64| -> Result<BTreeMap<ResourceKey, String>, CommandError> {
-            let failed = |error| CommandError(cause("list", &ResourceKey::global(kind, ""), &error));
-            let list = past::list_at(&client, kind, None, revision, &[]).await.map_err(failed)?;
+        let texts = async |revision: u64| -> Result<BTreeMap<ResourceKey, String>, ClientError> {
+            let list = past::list_at(&client, kind, None, revision, &[]).await?;
             let text = |item: &Value| yaml::write(&object::without_volatile_fields(item.clone()));
             Ok(object::items(&list).iter().map(|item| (object::key(kind, item), text(item))).collect())
         };
-        let (before, after) = (texts(from).await?, texts(to).await?);
+        let (before, after) = match async { Ok((texts(from).await?, texts(to).await?)) }.await {
+            Ok(both) => both,
+            Err(ClientError::Api(error)) if error.code == 410 && !Kind::POLICY.contains(&kind) => {
+                only_policy = true;
+                continue;
+            }
+            Err(error) => return Err(CommandError(cause("list", &ResourceKey::global(kind, ""), &error))),
+        };
         for target in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
             let text =
                 |objects: &BTreeMap<ResourceKey, String>| objects.get(target).cloned().unwrap_or_default();
@@ -65,6 +72,9 @@ async fn between_revisions(
                 status = ExitStatus::Differs;
             }
         }
+    }
+    if only_policy {
+        env.console.err("Only policy was compared: other objects are not kept for so long.\n");
     }
     Ok(status)
 }

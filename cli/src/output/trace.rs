@@ -92,6 +92,9 @@ fn label(step: &Value) -> String {
 
 /// `revision 4702, ana, 2026-12-01: ticket 88`.
 fn change(step: &Value) -> String {
+    if step["author"] == "" {
+        return format!("revision {} or earlier", step["revision"]);
+    }
     let date: String = text(step, "/time").chars().take_while(|letter| *letter != 'T').collect();
     let reason = match text(step, "/reason") {
         reason if reason.is_empty() => reason,

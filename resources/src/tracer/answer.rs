@@ -79,11 +79,11 @@ pub struct Step {
 }
 
 /// A change in the store.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     /// Its revision.
     pub revision: u64,
-    /// The user who made it.
+    /// The user who made it. Empty if the change is too old to be found; then its revision can be earlier.
     pub author: String,
     /// When, as in RFC 3339.
     pub time: String,

@@ -9,6 +9,7 @@ use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use crate::history;
 use crate::preview::prepared::Records;
 
 /// Earlier versions of an object in which a rule is searched.
@@ -18,7 +19,7 @@ pub(super) struct Authors<'a> {
     reader: &'a Reader,
     records: &'a Records,
     /// Many objects can have the same revision.
-    known: BTreeMap<Revision, Option<Change>>,
+    known: BTreeMap<Revision, Change>,
 }
 
 impl<'a> Authors<'a> {
@@ -38,56 +39,53 @@ impl<'a> Authors<'a> {
 
     /// The last change of an object or of its rule.
     pub(super) fn of(&mut self, origin: &Origin) -> Result<Option<Change>, Fatal> {
-        self.revision(origin)?.map_or(Ok(None), |revision| self.change(revision))
-    }
-
-    fn revision(&self, origin: &Origin) -> Result<Option<Revision>, Fatal> {
         let Some(record) = self.records.get(&origin.key) else { return Ok(None) };
-        let found =
-            origin.rule.map(|(list, index)| self.last_change_of_rule(record, list, index)).transpose()?;
-        Ok(Some(found.flatten().unwrap_or(record.mod_revision)))
+        match origin.rule {
+            Some((list, index)) => self.of_rule(record, list, index).map(Some),
+            None => self.change(record.mod_revision).map(Some),
+        }
     }
 
-    /// The revision since which the policy has this rule, at any position. `None` if the history does not have it any more.
-    fn last_change_of_rule(
-        &self,
-        record: &Record,
-        list: PolicyType,
-        index: usize,
-    ) -> Result<Option<Revision>, Fatal> {
+    /// The change since which the policy has this rule, at any position.
+    fn of_rule(&mut self, record: &Record, list: PolicyType, index: usize) -> Result<Change, Fatal> {
         let rules = |record: &Record| -> Vec<Value> {
             let object: Value = serde_json::from_slice(&record.value).unwrap_or_default();
             object["spec"][list.as_str().to_lowercase()].as_array().cloned().unwrap_or_default()
         };
-        let Some(rule) = rules(record).into_iter().nth(index) else { return Ok(None) };
+        let rule = rules(record).into_iter().nth(index).unwrap_or_default();
         let mut oldest = record.clone();
         for _ in 0..VERSIONS_MAX {
+            if oldest.version == 1 {
+                return self.change(oldest.mod_revision);
+            }
             match self.previous(&oldest)? {
                 Some(earlier) if rules(&earlier).contains(&rule) => oldest = earlier,
-                Some(_) => return Ok(Some(oldest.mod_revision)),
+                Some(_) => return self.change(oldest.mod_revision),
                 None => break,
             }
         }
-        Ok((oldest.version == 1).then_some(oldest.mod_revision))
+        // The author of this version may have changed another rule.
+        Ok(Change { revision: oldest.mod_revision.0, ..Change::default() })
     }
 
     /// The record that another one has replaced. `None` if there was none, or if the history does not have it any more.
     fn previous(&self, record: &Record) -> Result<Option<Record>, Fatal> {
-        let change = self.reader.past_change(record.mod_revision)?;
+        let change = history::change(self.reader, record.mod_revision)?;
         // A transaction can write a key twice. Its first event has the record of an earlier revision.
         let mut events = change.iter().flat_map(|change| &change.events);
         Ok(events.find(|event| event.key == record.key).and_then(|event| event.before.clone()))
     }
 
-    fn change(&mut self, revision: Revision) -> Result<Option<Change>, Fatal> {
+    fn change(&mut self, revision: Revision) -> Result<Change, Fatal> {
         if let Some(change) = self.known.get(&revision) {
             return Ok(change.clone());
         }
-        let change = self.reader.author(revision)?.map(|author| {
+        let change = history::author(self.reader, revision)?.map(|author| {
             let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(author.time) * 1_000_000);
             let time = time.ok().and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_default();
             Change { revision: revision.0, author: author.name, time, reason: author.reason }
         });
+        let change = change.unwrap_or(Change { revision: revision.0, ..Change::default() });
         self.known.insert(revision, change.clone());
         Ok(change)
     }

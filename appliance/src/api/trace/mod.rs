@@ -28,6 +28,7 @@ use super::call::Call;
 use super::options::Freshness;
 use super::respond::ApiError;
 use super::{Answer, Api, queries};
+use crate::history;
 use crate::preview::{self, prepared::Prepared};
 
 const KIND: &str = "Trace";
@@ -135,6 +136,11 @@ fn answer(reader: &Reader, prepared: &Prepared, question: &Question) -> Result<T
     let answer = prepared.tracer.answer(question);
     let mut answer = answer.map_err(|error| Status::bad_request(format!("spec.{error}")))?;
     Authors::new(reader, &prepared.records).add_to(&mut answer)?;
+    if history::is_compacted(reader, prepared.revision) {
+        answer.notes.push(
+            "only the policy of this revision is kept; nodes, addresses and workloads are newer".to_owned(),
+        );
+    }
     Ok(TraceStatus { revision: prepared.revision.0, answer })
 }
 
@@ -142,7 +148,7 @@ fn answer(reader: &Reader, prepared: &Prepared, question: &Question) -> Result<T
 mod tests {
     use serde_json::{Value, json};
 
-    use crate::api::harness::{Harness, endpoint};
+    use crate::api::harness::{Harness, endpoint, policy};
     use crate::auth::role::Role;
 
     const PATH: &str = "/apis/appliance/v1/traces";
@@ -178,6 +184,25 @@ mod tests {
         let mut past = question;
         past["revision"] = before.into();
         assert_eq!(ask(&api, past).await["verdict"], "Allow");
+    }
+
+    #[tokio::test]
+    async fn later_editor_is_not_the_author_of_an_old_rule() {
+        let api = Harness::start().await;
+        api.post("hostendpoints", endpoint("a")).await;
+        api.merge("hostendpoints/a", json!({"spec": {"expectedIPs": ["10.0.0.1"]}})).await;
+        api.post("globalnetworkpolicies", policy("p", "default")).await;
+        let author = async || {
+            let status = ask(&api, json!({"from": "192.0.2.1", "to": "10.0.0.1:443"})).await;
+            status["halves"][0]["steps"].as_array().unwrap().last().unwrap()["author"].clone()
+        };
+        let bob = api.as_role("bob", Role::Operator);
+        for (orders, expected) in [(0..3, "root"), (3..101, "")] {
+            for order in orders {
+                bob.merge("globalnetworkpolicies/p", json!({"spec": {"order": order}})).await;
+            }
+            assert_eq!(author().await, expected);
+        }
     }
 
     #[tokio::test]

@@ -2,15 +2,16 @@
 
 use appliance_resources::evaluator::Changes;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
-use appliance_storage::{Key, Reader, Revision, WatchClosed};
+use appliance_storage::{Reader, Revision, WatchClosed};
 use time::OffsetDateTime;
 
 use crate::api::options::Freshness;
 use crate::api::queries;
 use crate::api::registry::Registry;
 use crate::api::respond::ApiError;
+use crate::history;
 use crate::preview::changes;
-use crate::preview::prepared::Prepared;
+use crate::preview::prepared::{Prepared, prefixes};
 
 /// The revision that a client asks for. `None` stands for the current one.
 pub(super) fn revision(
@@ -26,24 +27,23 @@ pub(super) fn revision(
     }
 }
 
-/// The last revision before a time. If clocks were set back, there can be several; the result is one of them.
+/// The last revision until a time, in whole seconds as the history shows them. If clocks were set back, there can be several; the
+/// result is one of them.
 fn revision_at(reader: &Reader, time: OffsetDateTime) -> Result<Revision, ApiError> {
-    let wanted = u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0);
-    let oldest = reader.compacted().0.max(Revision::FIRST.0 + 1);
-    let (mut first, mut end) = (oldest, reader.revision().0 + 1);
+    let wanted = u64::try_from(time.unix_timestamp()).unwrap_or(0);
+    let revisions = history::revisions(reader)?;
+    let (mut first, mut end) = (0, revisions.len());
     while first < end {
-        let middle = first + (end - first) / 2;
-        match reader.author(Revision(middle))? {
-            Some(author) if author.time > wanted => end = middle,
+        let middle = first.midpoint(end);
+        match history::author(reader, revisions[middle])? {
+            Some(author) if author.time / 1_000 > wanted => end = middle,
             _ => first = middle + 1,
         }
     }
-    if first == oldest {
-        return Err(
-            Status::expired(format!("the history begins after this time, at revision {oldest}")).into()
-        );
-    }
-    Ok(Revision(first - 1))
+    revisions[..first].last().copied().ok_or_else(|| {
+        let oldest = revisions.first().copied().unwrap_or_default();
+        Status::expired(format!("the history begins after this time, at revision {oldest}")).into()
+    })
 }
 
 /// The policy of an earlier revision. Most of its objects are those of the current one, and are prepared already.
@@ -56,15 +56,16 @@ pub(super) async fn at(registry: &Registry, revision: Revision) -> Result<Prepar
         let message = format!("there is no revision {revision}; the newest one is {}", current.revision);
         return Err(Status::bad_request(message).into());
     }
-    let records = registry.reader().list_at(&Key::all(), revision).await.map_err(|error| match error {
-        WatchClosed::Compacted { compacted, .. } => {
-            let oldest = compacted.previous();
-            Status::expired(format!(
-                "the history does not have revision {revision}; it begins at revision {oldest}"
-            ))
-        }
-        error => Status::internal(error),
-    })?;
+    let records =
+        history::list_at(registry.reader(), &prefixes(), revision).await.map_err(|error| match error {
+            WatchClosed::Compacted { compacted, .. } => {
+                let oldest = compacted.previous();
+                Status::expired(format!(
+                    "the history does not have revision {revision}; it begins at revision {oldest}"
+                ))
+            }
+            error => Status::internal(error),
+        })?;
     queries::calculate(move || Prepared::new(revision, records, &current)).await
 }
 
