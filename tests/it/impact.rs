@@ -180,6 +180,8 @@ fn connections_that_are_older_than_the_node_keep_their_direction() {
 #[test]
 fn connection_is_not_severed_if_its_interface_is_uncertain() {
     let routed = Routed::new();
+    // The first rules switch connection tracking on.
+    routed.node.wait_enforced();
     // The answers leave at eth0, but eth1 has the address and no policy.
     let connection = Connection::open(&routed.p0, &routed.r1, [198, 51, 100, 1], 7001);
     let named = "  h1 has a connection to port 7001 whose verdict depends on the interface where it arrives";

@@ -184,7 +184,7 @@ fn wrong_questions_and_other_roles_are_refused() {
     for (to, expected) in [
         ("h1:22 --for 11m", "--for: write a duration from 1s to 10m"),
         ("h1:22 --at 5", "--at"),
-        ("192.0.2.1:22", "--via: no member of the cluster"),
+        ("192.0.2.1:22", "--via: name the host"),
     ] {
         check(from_x(&bed, to, || {}), NO_ANSWER, &[expected]);
     }

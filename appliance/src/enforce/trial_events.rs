@@ -176,8 +176,9 @@ fn read(record: &Record) -> Result<Trial, String> {
     let trial: TrialObject = serde_json::from_slice(&record.value).map_err(|error| error.to_string())?;
     let TrialSpec { put, delete, .. } = &trial.spec;
     let put = put.iter().map(|object| translator::decode_unstored(Value::Object(object.clone())));
-    let delete =
-        delete.iter().map(|deletion| deletion.key().ok_or_else(|| format!("unknown kind {}", deletion.kind)));
+    let delete = delete.iter().map(|deletion| {
+        ResourceKey::of_deletion(deletion).ok_or_else(|| format!("unknown kind {}", deletion.kind))
+    });
     Ok(Trial {
         put: put.collect::<Result<_, _>>()?,
         delete: delete.collect::<Result<_, String>>()?,

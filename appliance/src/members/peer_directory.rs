@@ -277,7 +277,8 @@ pub(crate) fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T)
 }
 
 fn read(reader: &Reader) -> Result<(Revision, Peers), Fatal> {
-    let (revision, found) = reader.list(&Key::from(records::PREFIX))?;
+    let (revision, found) =
+        reader.list_several(&[records::MEMBERS, records::REMOVED, records::FEATURE_LEVEL].map(Key::from))?;
     Ok((revision, decode(&found)))
 }
 

@@ -1,7 +1,7 @@
 //! Reads a change that is not stored: from the objects in a request, or from the operations of a write.
 
 use appliance_resources::evaluator::Changes;
-use appliance_resources::{AnyResource, Status, TrialDeletion, Unknown};
+use appliance_resources::{AnyResource, ResourceKey, Status, TrialDeletion, Unknown};
 use appliance_storage::Op;
 use serde_json::Value;
 
@@ -22,7 +22,7 @@ pub(crate) fn of_request(objects: &[Value], deletions: &[TrialDeletion]) -> Resu
     }
     for deletion in deletions {
         let unknown = || Status::bad_request(format!("spec.delete: there is no kind {:?}", deletion.kind));
-        changes.insert(deletion.key().ok_or_else(unknown)?, None);
+        changes.insert(ResourceKey::of_deletion(deletion).ok_or_else(unknown)?, None);
     }
     changes.retain(|key, _| kinds().any(|kind| kind == key.kind));
     Ok(changes)

@@ -174,7 +174,9 @@ impl FakeApi {
             return Some(reply);
         }
         let path = parts.uri.path();
-        if path.starts_with("/cluster/") || path.ends_with("/transactions") || path == "/version" {
+        if path.starts_with("/cluster/")
+            || ["/transactions", "/selfsubjectreviews", "/version"].iter().any(|end| path.ends_with(end))
+        {
             return Some(state.answer_cluster(format!("{} {}", parts.method, parts.uri), body));
         }
         let Some(scope) = scope(&parts.uri) else {

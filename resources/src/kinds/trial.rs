@@ -12,7 +12,6 @@ use super::{
     kind,
 };
 use crate::{
-    Kind, ResourceKey,
     duration::parse_duration,
     schema::{FieldType, Shape, object},
     validate::Checker,
@@ -175,16 +174,6 @@ impl TrialSpec {
     pub fn duration(&self) -> Duration {
         // The duration was checked before the trial was stored.
         parse_duration(&self.duration).unwrap_or_default()
-    }
-}
-
-impl TrialDeletion {
-    /// The key of the object. `None` if the kind is unknown.
-    pub fn key(&self) -> Option<ResourceKey> {
-        let kind = Kind::from_name(&self.kind)?;
-        let namespace = self.namespace.clone().filter(|namespace| !namespace.is_empty());
-        let namespace = namespace.or_else(|| kind.namespaced().then(|| "default".to_owned()));
-        Some(ResourceKey { kind, namespace, name: self.name.clone() })
     }
 }
 

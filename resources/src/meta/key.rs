@@ -3,7 +3,10 @@
 //! The paths are those of Calico in etcd, so that data can move in both directions.
 
 use crate::{
-    kinds::definition::{APPLIANCE, CALICO},
+    kinds::{
+        definition::{APPLIANCE, CALICO},
+        trial::TrialDeletion,
+    },
     meta::kind::Kind,
 };
 
@@ -21,6 +24,14 @@ pub struct ResourceKey {
 }
 
 impl ResourceKey {
+    /// The object that a trial deletes. `None` if its kind is unknown.
+    pub fn of_deletion(deletion: &TrialDeletion) -> Option<ResourceKey> {
+        let kind = Kind::from_name(&deletion.kind)?;
+        let namespace = deletion.namespace.clone().filter(|namespace| !namespace.is_empty());
+        let namespace = namespace.or_else(|| kind.namespaced().then(|| "default".to_owned()));
+        Some(ResourceKey { kind, namespace, name: deletion.name.clone() })
+    }
+
     /// The key of an object without a namespace.
     pub fn global(kind: Kind, name: impl Into<String>) -> ResourceKey {
         ResourceKey { kind, namespace: None, name: name.into() }

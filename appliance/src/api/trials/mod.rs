@@ -146,7 +146,7 @@ fn changes(call: &Call<'_>, options: &WriteOptions, spec: &TrialSpec) -> Result<
     let put = spec.put.iter().map(|object| json!({"operation": "apply", "object": object}));
     let delete = spec.delete.iter().map(|deletion| {
         let (api_version, namespace) =
-            deletion.key().map(|key| (key.kind.api_version(), key.namespace)).unzip();
+            ResourceKey::of_deletion(deletion).map(|key| (key.kind.api_version(), key.namespace)).unzip();
         json!({"operation": "delete", "object": {"apiVersion": api_version, "kind": deletion.kind,
             "metadata": {"name": deletion.name, "namespace": namespace}}})
     });
