@@ -176,6 +176,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         tasks.push(tokio::spawn(successor::run(cluster.clone(), identity.clone())));
         tasks.push(tokio::spawn(address_reporter::run(cluster.clone(), config.report_addresses)));
         tasks.push(tokio::spawn(expiry::run(registry.clone(), identity.node_name.clone())));
+        tasks.push(tokio::spawn(registry.clone().prepare_for_writes()));
         let reporter = DisarmReporter {
             registry: registry.clone(),
             node_name: identity.node_name.clone(),

@@ -3,8 +3,9 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use appliance_resources::{Status, policy_tests};
-use appliance_storage::Reader;
+use appliance_consensus::Raft;
+use appliance_resources::{Kind, ResourceKey, Status, policy_tests};
+use appliance_storage::{Key, Reader};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -14,6 +15,9 @@ use crate::api::respond::ApiError;
 /// After this time without a request, the memory is released: about 10 MB for 1,000 policies. A policy with tests stays,
 /// because each write needs it.
 const KEPT: Duration = Duration::from_secs(600);
+
+/// How often a member prepares the changes that other members have accepted.
+const PREPARE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The prepared policy of the last request. Clones share it.
 #[derive(Clone, Default)]
@@ -42,6 +46,23 @@ impl PolicyCache {
             tokio::spawn(release_when_idle(Arc::downgrade(&self.0)));
         }
         Ok(prepared)
+    }
+
+    /// Keeps the policy prepared while there are tests, so that no write waits for that. Runs until it is aborted.
+    ///
+    /// A replica waits for its first write instead: most replicas never get one, and have little memory.
+    pub(crate) async fn prepare_for_writes(self, raft: Raft, reader: Reader) {
+        let tests = Key::from(ResourceKey::prefix(Kind::PolicyTest, None));
+        loop {
+            if reader.has_any(&tests)
+                && !raft.status().is_replica
+                && let Ok(prepared) = self.current(&reader).await
+            {
+                // After an error, the next write does the same, and reports it.
+                let _ = tokio::task::spawn_blocking(move || prepared.tracer.prepare_rules()).await;
+            }
+            tokio::time::sleep(PREPARE_INTERVAL).await;
+        }
     }
 }
 

@@ -63,6 +63,13 @@ impl ClusterPolicy {
         ClusterPolicy { objects, members, policies }
     }
 
+    /// Prepares the rules of all policies now, and not for the first endpoint that needs them.
+    pub(crate) fn prepare_rules(&self) {
+        for policy in &self.policies {
+            self.rules(policy);
+        }
+    }
+
     /// The rules of a policy. The error is the key of an object that cannot be used.
     pub(super) fn rules<'p>(&self, policy: &'p TieredPolicy) -> &'p Result<Arc<Rules>, ResourceKey> {
         policy.rules.get_or_init(|| {

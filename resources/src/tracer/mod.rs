@@ -77,6 +77,11 @@ impl Tracer {
         Tracer { policy, topology, evaluators }
     }
 
+    /// Does work in advance that the first questions would have to do.
+    pub fn prepare_rules(&self) {
+        self.policy.prepare_rules();
+    }
+
     /// The policy for a host whose interfaces the caller knows.
     pub fn evaluator_for(&self, host: Host) -> Evaluator {
         Evaluator::in_cluster(host, &self.policy)

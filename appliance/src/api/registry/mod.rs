@@ -112,6 +112,11 @@ impl Registry {
         self.policy.current(&self.reader).await
     }
 
+    /// The task that keeps this policy prepared.
+    pub(crate) async fn prepare_for_writes(self) {
+        self.policy.prepare_for_writes(self.raft, self.reader).await;
+    }
+
     /// A registry for the `NodeReport` objects that this leader has received.
     pub(crate) fn of_reports(&self, reports: Reader) -> Registry {
         Registry { reader: reports, has_reports: true, ..self.clone() }
