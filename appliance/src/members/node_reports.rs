@@ -15,7 +15,7 @@ use appliance_resources::{
     AnyResource, EnforcementState, Kind, NodeReport, NodeReportStatus, ObjectMeta, ResourceKey,
 };
 use appliance_storage::{
-    ClusterId, Command, HistoryBounds, Key, NewCluster, Op, Reader, Revision, Store, StoreOptions,
+    ClusterId, Command, HistoryBounds, Key, NewCluster, Op, Outcome, Reader, Revision, Store, StoreOptions,
     write_new_cluster,
 };
 use serde::{Deserialize, Serialize};
@@ -36,6 +36,9 @@ pub(crate) const WAITING_MAX: usize = 16 * 1024;
 
 /// Reports in one transaction.
 const BATCH_MAX: usize = 256;
+
+/// The size of the reports in one transaction, well below the limit of the store.
+const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
 /// How often the reports of removed nodes are deleted.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
@@ -84,7 +87,7 @@ struct ReceivedReports {
 
 impl ReceivedReports {
     /// Writes the latest reports of some nodes as objects, if their store is open.
-    fn write_objects(&mut self, nodes: Vec<MemberId>, records: &Reader) -> Result<(), OperatorError> {
+    fn write_objects(&mut self, nodes: BTreeSet<MemberId>, records: &Reader) -> Result<(), OperatorError> {
         let Some(store) = &mut self.objects else { return Ok(()) };
         let mut puts = Vec::new();
         for id in nodes {
@@ -94,7 +97,10 @@ impl ReceivedReports {
                 None => drop(self.without_record.insert(id)),
             }
         }
-        puts.chunks(BATCH_MAX).try_for_each(|batch| write(store, batch.to_vec()))
+        let size = |op: &Op| if let Op::Put { value, .. } = op { value.len() } else { 0 };
+        let largest = puts.iter().map(size).fold(1, usize::max);
+        puts.chunks((BATCH_BYTES_MAX / largest).clamp(1, BATCH_MAX))
+            .try_for_each(|batch| write(store, batch.to_vec()))
     }
 }
 
@@ -215,7 +221,8 @@ impl NodeReports {
     fn receive(&self, batch: Vec<ReceivedReport>, records: &Reader) -> Result<(), OperatorError> {
         let mut received = lock(&self.received);
         let latest = &mut received.latest;
-        let mut changed = Vec::new();
+        // The store refuses a transaction that writes a key twice.
+        let mut changed = BTreeSet::new();
         for ReceivedReport { node, report } in batch {
             let id = MemberId(node);
             match report.as_deref().map(serde_json::from_slice::<NodeReportStatus>) {
@@ -237,7 +244,7 @@ impl NodeReports {
                     None => continue,
                 },
             }
-            changed.push(id);
+            changed.insert(id);
         }
         received.write_objects(changed, records)
     }
@@ -246,7 +253,7 @@ impl NodeReports {
     fn write_missing(&self, records: &Reader) -> Result<(), OperatorError> {
         let mut received = lock(&self.received);
         let nodes = std::mem::take(&mut received.without_record);
-        received.write_objects(nodes.into_iter().collect(), records)
+        received.write_objects(nodes, records)
     }
 
     fn delete_removed(&self, records: &Reader) -> Result<(), OperatorError> {
@@ -297,7 +304,9 @@ fn write(store: &mut Store, then: Vec<Op>) -> Result<(), OperatorError> {
     }
     let first = store.applied_index() + 1;
     let batch: Vec<_> = (first..).zip(commands.into_iter().map(Some)).collect();
-    store.apply(&batch)?;
+    if let Some(Outcome::Refused { reason }) = store.apply(&batch)?.first() {
+        tracing::warn!("cannot store some reports of the nodes: {reason}");
+    }
     Ok(())
 }
 
@@ -373,6 +382,28 @@ mod tests {
         wait_for(&[7]).await;
         lead(3);
         wait_for(&[]).await;
+    }
+
+    #[tokio::test]
+    async fn batch_can_have_large_reports_and_several_of_one_node() {
+        let (api, directory) = (Harness::start().await, tempfile::tempdir().expect("a directory"));
+        let (store, nodes) = (&api.cluster.records, 2..6);
+        let members = nodes
+            .clone()
+            .map(|id| MemberRecord::new(MemberId(id), &format!("n{id}"), OffsetDateTime::UNIX_EPOCH));
+        let puts = members
+            .map(|member| record_store::put(records::member_key(member.id), &member).expect("encodes"));
+        store.txn(author::node("n1", "test"), Vec::new(), puts.collect()).await.expect("written");
+        let reports = NodeReports::new(directory.path(), MemberId(1));
+        let objects = reports.reader(store.reader()).expect("a store");
+        let report = |node, revision| {
+            let status =
+                NodeReportStatus { revision, message: "x".repeat(450_000), ..NodeReportStatus::default() };
+            ReceivedReport { node, report: Some(serde_json::to_vec(&status).expect("encodes")) }
+        };
+        let batch = nodes.flat_map(|node| [report(node, 1), report(node, 2)]).collect();
+        reports.receive(batch, store.reader()).expect("received");
+        assert_eq!(objects.records(), 4);
     }
 
     #[tokio::test]
