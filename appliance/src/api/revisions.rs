@@ -55,6 +55,9 @@ fn not_found(reader: &Reader, key: &ResourceKey) -> Result<Status, ApiError> {
     let mut status = Status::not_found(key.kind, &key.name);
     let oldest = history::oldest(reader)?.max(Revision::FIRST.next());
     status.message.push_str(&format!(": the history has the revisions {oldest} to {}", reader.revision()));
+    if oldest < reader.compacted() {
+        status.message.push_str(&format!(", but before {} only the changes of policy", reader.compacted()));
+    }
     Ok(status)
 }
 

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::members::record_store::{self, RecordStore, RecordStoreError, TxnResult};
 use crate::members::records::{self, ARCHIVE};
 
-/// Maximum size of a record. A transaction has less than twice as much.
+/// Maximum size of a record. A transaction ends when its records reach this size.
 const PART_BYTES_MAX: usize = 256 * 1024;
 
 /// Maximum number of records in a transaction.
@@ -45,7 +45,8 @@ struct RangeRecord {
 pub(super) fn range(reader: &Reader) -> Result<Range<Revision>, Fatal> {
     let compacted = reader.compacted();
     let (RangeRecord { start, end }, _) = read_range(reader)?;
-    Ok(if end < compacted.0 { compacted } else { compacted.min(Revision(start)) }..compacted)
+    let start = if end < compacted.0 { compacted } else { compacted.min(Revision(start)) };
+    Ok(start..compacted)
 }
 
 /// The revisions in a range that have changed policy, in ascending order.
@@ -86,7 +87,7 @@ impl Writer<'_> {
         Ok(Writer { store, author, range, range_revision, batch: Vec::new(), batch_bytes: 0 })
     }
 
-    /// Adds a change. It counts after [`Writer::finish`].
+    /// Adds a change. Readers use it only after [`Writer::finish`].
     pub(super) async fn add(&mut self, change: PastChange) -> Result<(), RecordStoreError> {
         let prefix = change_prefix(change.revision);
         let encoded = tokio::task::spawn_blocking(move || encode(change))

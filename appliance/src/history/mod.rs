@@ -17,7 +17,6 @@ mod tests;
 use std::collections::BTreeMap;
 
 use appliance_storage::{Author, Fatal, Key, PastChange, Reader, Record, Revision, WatchClosed};
-use tokio::task::coop::consume_budget;
 
 /// The oldest revision whose change of policy is known. 0 if nothing was removed.
 pub(crate) fn oldest(reader: &Reader) -> Result<Revision, Fatal> {
@@ -75,7 +74,7 @@ pub(crate) async fn list_at(
         let wanted =
             events.iter().rev().filter(|event| prefixes.iter().any(|prefix| event.key.starts_with(prefix)));
         state.extend(wanted.map(|event| (event.key.clone(), event.before.clone())));
-        consume_budget().await;
+        tokio::task::yield_now().await;
     }
     // A compaction may have removed changes before they were listed.
     if revision.next() < oldest(reader)? {

@@ -10,7 +10,7 @@ const THREADS_MAX: usize = 4;
 /// Fewer items are not worth a thread.
 const ITEMS_PER_THREAD_MIN: usize = 100;
 
-/// The question reads several files, so it is asked only once.
+/// The number of cores. It is kept, because `available_parallelism` reads several files.
 static CORES: LazyLock<usize> = LazyLock::new(|| thread::available_parallelism().map_or(1, usize::from));
 
 /// Calls `work` for consecutive parts of `0..items`, and returns the results in their order.

@@ -51,6 +51,7 @@ impl Prepared {
                 hosts.push(record);
             }
         }
+        hosts.sort_by(|one, other| one.key.cmp(&other.key));
         let tracer = if earlier.hosts != hosts {
             let (reported, members) = decode_hosts(&hosts);
             let changes = changes(&earlier.records, &records, Some(Kind::HostEndpoint));

@@ -312,6 +312,8 @@ impl Trials {
         if is_starting && let Some(running) = &mut self.running {
             (running.phase, running.ends) = (Phase::InForce, ends);
             info!("trial {} is in force for {timeout:?}", running.name);
+        }
+        if let Some(running) = self.running.as_ref().filter(|running| running.phase == Phase::InForce) {
             self.report = Some(TrialReport {
                 name: running.name.clone(),
                 state: TrialState::InForce,

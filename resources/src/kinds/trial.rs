@@ -103,6 +103,9 @@ impl Definition for Trial {
 
     /// A running change cannot be replaced by another one, and a decision is final.
     fn check_write(&self, old: Option<&Trial>, checker: &mut Checker) {
+        if self.spec.force && self.spec.decision.is_none() {
+            checker.forbidden("spec.force", "can be set only together with the decision");
+        }
         let Some(old) = old.map(|old| &old.spec) else {
             if self.spec.decision.is_some() {
                 checker.forbidden("spec.decision", "can be set only after the trial has begun");

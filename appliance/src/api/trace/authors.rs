@@ -71,7 +71,6 @@ impl<'a> Authors<'a> {
     /// The record that another one has replaced. `None` if there was none, or if the history does not have it any more.
     fn previous(&self, record: &Record) -> Result<Option<Record>, Fatal> {
         let change = history::change(self.reader, record.mod_revision)?;
-        // A transaction can write a key twice. Its first event has the record of an earlier revision.
         let mut events = change.iter().flat_map(|change| &change.events);
         Ok(events.find(|event| event.key == record.key).and_then(|event| event.before.clone()))
     }

@@ -46,9 +46,14 @@ pub(super) async fn check(
     let (voters, hosts) = tokio::join!(check_voters(api.cluster()), Hosts::ask(api.cluster(), open.revision));
     voters.map_err(|why| refused(&why))?;
     let hosts = hosts?;
-    if let Some(why) = hosts.refusal().filter(|_| !trial.spec.force) {
+    if let Some(why) = hosts.not_tried().filter(|_| !trial.spec.force) {
+        let why = format!(
+            "{why}; if this is still so in a moment, abort the trial and correct the cause, or keep the change with \"appliance \
+             ctl trial confirm --force\" (spec.force)"
+        );
         return Err(Status::conflict_because(Kind::Trial, &trial.metadata.name, &why).into());
     }
+    call.warnings.add(hosts.not_tried());
     call.warnings.add(hosts.warning("may not have tried the change, and gets it when it is back"));
     api.registry.wait_until_fresh(Freshness::Latest).await?;
     Ok(note)

@@ -229,6 +229,8 @@ async fn each_refused_confirmation_says_what_to_do() {
     let put = vec![object("HostEndpoint", endpoint("a"))];
     let started = api.post(TRIALS, trial("t", put, &[])).await;
     assert_eq!(started.code, 201, "{}", started.summary());
+    let in_advance = api.merge(&format!("{TRIALS}/t"), json!({"spec": {"force": true}})).await.summary();
+    assert!(in_advance.contains("only together with the decision"), "{in_advance}");
     let check = async |api: &Harness, expected: &str| {
         let refused = decide(api, "t", "Confirm").await.summary();
         assert!(refused.contains(expected), "{expected}: {refused}");
