@@ -67,6 +67,8 @@ impl Api {
     }
 
     /// Checks the caller first: an unauthenticated client must not learn which paths exist.
+    ///
+    /// Large handlers are boxed. Otherwise the future of each request has the size of the largest one, and hyper copies it.
     async fn route<B: RequestBody>(
         &self,
         call: &Call<'_>,
@@ -89,7 +91,7 @@ impl Api {
             Target::Version => discovery::version(),
             Target::CoreVersions => discovery::core_versions(call),
             Target::CoreResources => discovery::core_resources(),
-            Target::Core(target) => core_v1::respond(self, call, target).await,
+            Target::Core(target) => Box::pin(core_v1::respond(self, call, target)).await,
             Target::Groups => discovery::groups(call),
             Target::Group(group) => discovery::group(group),
             Target::GroupVersion(group) => discovery::resources(group),
@@ -100,11 +102,11 @@ impl Api {
             Target::Transaction => {
                 transaction::authorise(call)?;
                 let body = body::read_up_to(body, transaction::BODY_BYTES_MAX).await?;
-                transaction::transact(self, call, &body).await
+                Box::pin(transaction::transact(self, call, &body)).await
             }
             Target::Trace => {
                 queries::authorise(call)?;
-                trace::trace(self, call, &body::read(body).await?).await
+                Box::pin(trace::trace(self, call, &body::read(body).await?)).await
             }
             Target::TestRun => {
                 queries::authorise(call)?;
@@ -112,13 +114,13 @@ impl Api {
             }
             Target::Impact => {
                 queries::authorise(call)?;
-                impact::impact(self, call, &body::read(body).await?).await
+                Box::pin(impact::impact(self, call, &body::read(body).await?)).await
             }
             Target::Sever => {
                 impact::authorise_sever(call)?;
-                impact::sever(self, call, &body::read(body).await?).await
+                Box::pin(impact::sever(self, call, &body::read(body).await?)).await
             }
-            Target::Cluster(target) => admin::respond(self, call, target, body).await,
+            Target::Cluster(target) => Box::pin(admin::respond(self, call, target, body)).await,
             Target::Resource(verb, scope) => {
                 call.authorise(*verb, scope)?;
                 self.resource(call, *verb, scope, body).await
@@ -126,10 +128,12 @@ impl Api {
             Target::ObjectStatus(verb, scope) => {
                 call.authorise(*verb, scope)?;
                 match verb {
-                    Verb::Patch => patch::patch_status(self, call, scope, &body::read(body).await?).await,
+                    Verb::Patch => {
+                        Box::pin(patch::patch_status(self, call, scope, &body::read(body).await?)).await
+                    }
                     Verb::Update => {
                         let body = body::read(body).await?;
-                        replace::replace(self, call, scope, &body, admission::update_status).await
+                        Box::pin(replace::replace(self, call, scope, &body, admission::update_status)).await
                     }
                     _ => get::get(self, call, scope).await,
                 }
@@ -144,7 +148,7 @@ impl Api {
             }
             let status = self.registry.raft().status();
             if !status.is_leader() && status.leader.is_some() {
-                return leader_proxy::forward(self, call).await;
+                return Box::pin(leader_proxy::forward(self, call)).await;
             }
         }
         if scope.kind == Kind::Revision {
@@ -155,11 +159,13 @@ impl Api {
             Verb::Get => get::get(self, call, scope).await,
             Verb::List => list::list(self, call, scope).await,
             Verb::Watch => watch::watch(self, call, scope).await,
-            Verb::Create => create::create(self, call, scope, &body).await,
-            Verb::Update => replace::replace(self, call, scope, &body, admission::update).await,
-            Verb::Patch => patch::patch(self, call, scope, &body).await,
-            Verb::Delete => delete::delete(self, call, scope, &body).await,
-            Verb::DeleteCollection => delete_collection::delete_collection(self, call, scope, &body).await,
+            Verb::Create => Box::pin(create::create(self, call, scope, &body)).await,
+            Verb::Update => Box::pin(replace::replace(self, call, scope, &body, admission::update)).await,
+            Verb::Patch => Box::pin(patch::patch(self, call, scope, &body)).await,
+            Verb::Delete => Box::pin(delete::delete(self, call, scope, &body)).await,
+            Verb::DeleteCollection => {
+                Box::pin(delete_collection::delete_collection(self, call, scope, &body)).await
+            }
         }
     }
 }

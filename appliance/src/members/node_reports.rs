@@ -390,7 +390,7 @@ mod tests {
         let (store, nodes) = (&api.cluster.records, 2..6);
         let members = nodes
             .clone()
-            .map(|id| MemberRecord::new(MemberId(id), &format!("n{id}"), OffsetDateTime::UNIX_EPOCH));
+            .map(|id| MemberRecord::new(MemberId(id), format!("n{id}"), OffsetDateTime::UNIX_EPOCH));
         let puts = members
             .map(|member| record_store::put(records::member_key(member.id), &member).expect("encodes"));
         store.txn(author::node("n1", "test"), Vec::new(), puts.collect()).await.expect("written");

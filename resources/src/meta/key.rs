@@ -52,16 +52,12 @@ impl ResourceKey {
 
     /// The path of the object in the store.
     pub fn path(&self) -> String {
-        format!("{}{}", ResourceKey::prefix(self.kind, self.namespace.as_deref()), self.name)
+        path(self.kind, self.namespace.as_deref(), &self.name)
     }
 
     /// The common prefix of all objects of a kind, or of a kind in a namespace. It ends with `/`.
     pub fn prefix(kind: Kind, namespace: Option<&str>) -> String {
-        let root = kind.info().group.store_prefix;
-        match namespace {
-            Some(namespace) => format!("{root}{}/{namespace}/", kind.plural()),
-            None => format!("{root}{}/", kind.plural()),
-        }
+        path(kind, namespace, "")
     }
 
     /// Parses a path of the store. `None` if it is not the path of an object.
@@ -74,6 +70,15 @@ impl ResourceKey {
         let key = ResourceKey { kind, namespace, name: parts.next()?.to_owned() };
         let whole = parts.next().is_none() && !key.name.is_empty() && key.namespace.as_deref() != Some("");
         (whole && key.path() == path).then_some(key)
+    }
+}
+
+/// Each write needs many paths, and `concat` allocates only once.
+fn path(kind: Kind, namespace: Option<&str>, name: &str) -> String {
+    let (root, plural) = (kind.info().group.store_prefix, kind.plural());
+    match namespace {
+        Some(namespace) => [root, plural, "/", namespace, "/", name].concat(),
+        None => [root, plural, "/", name].concat(),
     }
 }
 

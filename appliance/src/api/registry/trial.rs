@@ -42,7 +42,8 @@ impl Registry {
         let Some(key) = ops.iter().map(Op::key).find(|key| trial.value.changes(key)) else { return Ok(()) };
         let left = self.trial_clock.time_left(&trial);
         if left.is_zero() {
-            return self.expire_trial(author, &trial).await;
+            // This is rare, and must not make the future of each write larger.
+            return Box::pin(self.expire_trial(author, &trial)).await;
         }
         let left = left.as_secs() + 1;
         let OpenTrial { name, started_by, .. } = &trial.value;

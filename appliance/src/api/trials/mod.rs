@@ -51,7 +51,9 @@ impl Api {
             .map_err(|errors| Status::invalid(Kind::Trial, &trial.metadata.name, &errors))?;
         let (name, put) = (trial.metadata.name.clone(), trial.spec.put.len());
         let changes = changes(call, options, &trial.spec)?;
-        match self.registry.with_tests(&call.tests).start_trial(author, trial, &changes, options).await {
+        match Box::pin(self.registry.with_tests(&call.tests).start_trial(author, trial, &changes, options))
+            .await
+        {
             Ok(written) => {
                 if !written.dry_run {
                     self.wait_in_force(&name, written.revision).await;
@@ -82,7 +84,7 @@ impl Api {
             {
                 let next =
                     Versioned { value: next, key: current.record.key, revision: current.record.mod_revision };
-                return self.decide(call, author, next, decision, options).await;
+                return Box::pin(self.decide(call, author, next, decision, options)).await;
             }
         }
         if !options.dry_run {
