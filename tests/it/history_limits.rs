@@ -3,13 +3,13 @@
 use appliance_tests::api::{Api, Response};
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::eventually::{eventually, eventually_true};
+use appliance_tests::records::{put, put_all};
 use appliance_tests::rng::{Rng, seed};
 use appliance_tests::sets::{self, SETS};
 use serde_json::Value;
 
 use crate::cluster_clocks::set_clock_offset;
 use crate::cluster_divergence::SNAPSHOT_RECEIVED;
-use crate::stored_data::{put, put_all};
 use crate::testbed::{BARE, Testbed, object, policy};
 
 const PREFIX: &str = "/calico/resources/v3/projectcalico.org";

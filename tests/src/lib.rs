@@ -19,6 +19,7 @@ pub mod netns;
 pub mod node;
 pub mod packets;
 pub mod prerequisites;
+pub mod records;
 pub mod rng;
 pub mod sets;
 pub mod slow_disk;
