@@ -4,11 +4,14 @@
 
 use std::time::{Duration, Instant};
 
+use appliance_storage::StoreOptions;
 use appliance_tests::bench::process::rss;
 use appliance_tests::bench::targets::{print_heading, print_ratio, print_row};
+use appliance_tests::eventually::eventually_true;
 use appliance_tests::netns::Lan;
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;
+use appliance_tests::records::put_all;
 use serde_json::{Value, json};
 
 const HOSTS: usize = 50;
@@ -20,6 +23,12 @@ const ROLES: usize = 10;
 const POLICIES: usize = 1_000;
 
 const CASES_PER_TEST: usize = 100;
+
+/// The changes of policy that the history keeps.
+const HISTORY: usize = 10_000;
+
+/// The policies that most of these changes concern.
+const OFTEN_CHANGED: usize = 100;
 
 /// The number of commands for each median.
 const ROUNDS: usize = 21;
@@ -51,6 +60,7 @@ fn main() {
     writes(&node);
     questions(&node);
     after_start(&mut node);
+    long_history(&mut node);
 }
 
 fn writes(node: &Node) {
@@ -66,8 +76,7 @@ fn writes(node: &Node) {
 }
 
 fn questions(node: &Node) {
-    let past =
-        node.object("gnp", "p0")["metadata"]["resourceVersion"].as_str().expect("a revision").to_owned();
+    let past = revision_of(node, 0).to_string();
     let trace = median(|round| {
         apply(node, &policy(0, 20_000 + round), &[]);
         command(node, &TRACE)
@@ -96,6 +105,58 @@ fn after_start(node: &mut Node) {
         command(node, &TRACE)
     });
     print_row("first ctl trace, which decodes all policies, ms", trace, Some(TARGET_MS));
+}
+
+/// Reads the oldest revisions: first from the history of the store, then from the archive.
+fn long_history(node: &mut Node) {
+    let change = |round: usize| {
+        let number = if round < POLICIES { round } else { round % OFTEN_CHANGED };
+        let key = format!("/calico/resources/v3/projectcalico.org/globalnetworkpolicies/p{number}");
+        (key, policy(number, 40_000 + round).to_string())
+    };
+    node.stop();
+    put_all(node, (0..HISTORY).map(change));
+    node.run();
+    let newest = revision_of(node, OFTEN_CHANGED - 1);
+    old_questions(node, "store", newest + 1 - HISTORY);
+
+    node.stop();
+    put_all(node, (0..HISTORY).map(|round| ("/other".to_owned(), round.to_string())));
+    node.run();
+    let compacted = (newest - 1).to_string();
+    eventually_true("the compaction", || {
+        node.ctl(&["get", "nodes", "--at", &compacted]).err.contains("too old")
+    });
+    old_questions(node, "archive", newest + 1 - HISTORY);
+
+    node.stop();
+    let store = node.open_store(&StoreOptions::default());
+    let (_, archive) = store.reader().list(&"/appliance/v1/archive/".into()).expect("list the archive");
+    let bytes: usize = archive.iter().map(|record| record.key.as_bytes().len() + record.value.len()).sum();
+    print_row("records of the archive, MB", bytes as f64 / 1e6, None);
+}
+
+fn old_questions(node: &Node, source: &str, oldest: usize) {
+    let at = |words: &[&str], revision: usize| {
+        median(|_| command(node, &[words, &["--at", &revision.to_string()]].concat()))
+    };
+    for (changed, revision) in [(OFTEN_CHANGED, oldest + POLICIES), (POLICIES, oldest)] {
+        let trace = at(&TRACE, revision);
+        print_row(
+            &format!("ctl trace --at, {source}, {changed} policies differ, ms"),
+            trace,
+            Some(TARGET_MS),
+        );
+        print_ratio("the same for the current revision, ms", median(|_| command(node, &TRACE)), trace);
+    }
+    print_row(&format!("ctl get --at, {source}, ms"), at(&["get", "gnp", "p1"], oldest), None);
+    let history = median(|_| command(node, &["history", "gnp", "p999"]));
+    print_row(&format!("ctl history of one policy, {source}, ms"), history, None);
+}
+
+fn revision_of(node: &Node, policy: usize) -> usize {
+    let policy = node.object("gnp", &format!("p{policy}"));
+    policy["metadata"]["resourceVersion"].as_str().and_then(|digits| digits.parse().ok()).expect("a revision")
 }
 
 fn restart(node: &mut Node) {
