@@ -23,6 +23,7 @@ mod join;
 mod live_trace;
 mod members;
 mod node;
+mod parallel;
 mod pki;
 mod preview;
 mod recovery;

@@ -5,6 +5,5 @@
 
 pub(crate) mod cache;
 pub(crate) mod changes;
-mod parallel;
 pub(crate) mod prepared;
 pub(crate) mod test_runs;

@@ -9,10 +9,10 @@ use appliance_resources::tracer::{KINDS, Member, Tracer};
 use appliance_resources::{Kind, ReportedAddresses, ResourceKey};
 use appliance_storage::{Fatal, Key, Reader, Record, Revision};
 
-use super::parallel::in_parts;
 use crate::enforce::translator;
 use crate::members::records::{self, ADDRESSES, MEMBERS, MemberRecord};
 use crate::members::reported_addresses;
+use crate::parallel::in_parts;
 
 /// The policy and its tests, prepared for many questions. The default is an empty store.
 #[derive(Default)]

@@ -11,8 +11,8 @@ use appliance_resources::tracer::Tracer;
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 
-use super::parallel::in_parts;
 use super::prepared::Prepared;
+use crate::parallel::in_parts;
 
 /// How long a request waits for a run.
 const WAIT_MAX: Duration = Duration::from_millis(500);

@@ -14,7 +14,7 @@ const ITEMS_PER_THREAD_MIN: usize = 100;
 static CORES: LazyLock<usize> = LazyLock::new(|| thread::available_parallelism().map_or(1, usize::from));
 
 /// Calls `work` for consecutive parts of `0..items`, and returns the results in their order.
-pub(super) fn in_parts<T: Send>(items: usize, work: impl Fn(Range<usize>) -> T + Sync) -> Vec<T> {
+pub(crate) fn in_parts<T: Send>(items: usize, work: impl Fn(Range<usize>) -> T + Sync) -> Vec<T> {
     let parts = (items / ITEMS_PER_THREAD_MIN).clamp(1, CORES.min(THREADS_MAX));
     let run = &|part: usize| work(items * part / parts..items * (part + 1) / parts);
     thread::scope(|scope| {
