@@ -36,6 +36,7 @@ use crate::{
     AnyResource, HostEndpoint, Kind, ReportedAddresses, ResourceKey,
     evaluator::{Changes, ClusterPolicy, Evaluation, Evaluator, Host, Objects, StageTrace, Steps, Verdict},
     kinds::host_endpoint::ANY_INTERFACE,
+    stage::InterfaceSide,
 };
 
 const NO_COMMON_VERSION: &str =
@@ -115,7 +116,6 @@ impl Tracer {
 
     /// All ways that the packet can take: at least one.
     fn routes(&self, question: &Question, steps: Steps) -> Result<Vec<Route<'_>>, QuestionError> {
-        self.check_names(question)?;
         let clients = self.ends("from", &question.from, question)?;
         let servers = self.ends("to", &question.to, question)?;
         let has_same_version =
@@ -133,21 +133,30 @@ impl Tracer {
             let reason = NO_COMMON_VERSION.to_owned();
             return Err(QuestionError { field: "to", reason });
         }
+        self.check_names(question, &routes)?;
         Ok(routes)
     }
 
-    /// Refuses misspelled names. A packet at an unknown interface would be allowed.
-    fn check_names(&self, question: &Question) -> Result<(), QuestionError> {
+    /// Refuses misspelled names, and interfaces that the hosts on these routes do not have. A packet there would be allowed.
+    fn check_names(&self, question: &Question, routes: &[Route<'_>]) -> Result<(), QuestionError> {
         if let (Some(via), None) = (&question.via, self.via(question)) {
             return Err(QuestionError { field: "via", reason: unknown_host(via) });
         }
-        let given = [("interface", &question.interface), ("outInterface", &question.out_interface)];
-        for (field, name) in given.into_iter().filter_map(|(field, name)| Some((field, name.as_deref()?))) {
-            if name != ANY_INTERFACE && !self.topology.has_interface(name) {
-                let reason =
-                    format!("no endpoint has the interface {name:?}; '*' is one without an endpoint");
-                return Err(QuestionError { field, reason });
-            }
+        for (field, name, side) in [
+            ("interface", &question.interface, InterfaceSide::Arriving),
+            ("outInterface", &question.out_interface, InterfaceSide::Leaving),
+        ] {
+            let Some(name) = name.as_deref().filter(|name| *name != ANY_INTERFACE) else { continue };
+            let lacks_it = |node: &&str| !self.topology.has_interface(node, name);
+            let hops = routes.iter().flat_map(|route| &route.hops);
+            let mut users = hops.filter(|hop| hop.path.interface(side) == Some(name)).map(|hop| hop.node);
+            let endpoints = match users.find(lacks_it) {
+                _ if self.topology.nodes().all(|node| lacks_it(&node)) => "no endpoint".to_owned(),
+                Some(node) => format!("no endpoint of {node}"),
+                None => continue,
+            };
+            let reason = format!("{endpoints} has the interface {name:?}; '*' is one without an endpoint");
+            return Err(QuestionError { field, reason });
         }
         Ok(())
     }

@@ -16,7 +16,7 @@ pub struct Places {
 impl Tracer {
     /// The hosts and addresses of a question: at least one of each.
     pub fn places(&self, question: &Question) -> Result<Places, QuestionError> {
-        self.check_names(question)?;
+        self.check_names(question, &[])?;
         let message = question.message;
         let client_port = if message.source_port == CLIENT_PORT { 0 } else { message.source_port };
         let clients = self.ends("from", &question.from, question)?;

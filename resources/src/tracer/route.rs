@@ -177,9 +177,12 @@ impl<'t, 'q> Search<'t, 'q> {
             None => interfaces(&question.out_interface, sender),
         };
         let is_forwarded = matches!(entry, Entry::Network) && target.is_none();
+        // A router can send a packet back through the same interface. This is rare, so the question must name it twice.
+        let may_return =
+            !is_forwarded || (is_asked && question.interface.is_some() && question.out_interface.is_some());
         let pairs = arriving.iter().flat_map(|from| leaving.iter().map(move |to| (from.clone(), to.clone())));
         pairs
-            .filter(|(from, to)| !is_forwarded || from != to || from.as_deref() == Some(ANY_INTERFACE))
+            .filter(|(from, to)| may_return || from != to || from.as_deref() == Some(ANY_INTERFACE))
             .take(ROUTES_MAX + 1)
             .map(|pair| match pair {
                 (None, None) => Path::Loopback,

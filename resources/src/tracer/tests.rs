@@ -207,6 +207,9 @@ fn several_addresses_need_a_choice_only_if_the_verdict_differs() {
 fn misspelled_interface_is_refused() {
     let expected = "interface: no endpoint has the interface \"eht0\"; '*' is one without an endpoint";
     check(&tracer(HOSTS), "10.0.0.5 > host1:443/tcp | interface=eht0", expected);
+    let of_other_host =
+        "interface: no endpoint of host1 has the interface \"eth1\"; '*' is one without an endpoint";
+    check(&tracer(HOSTS), "10.0.0.5 > host1:443/tcp | interface=eth1", of_other_host);
     check(
         &tracer(HOSTS),
         "10.0.0.5 > host1:443/tcp | interface=*",
@@ -324,6 +327,12 @@ fn router_is_asked_with_via() {
         "none
         192.0.2.1 > 198.51.100.1:80/tcp eth0 eth1: Allow
         192.0.2.1 > 198.51.100.1:80/tcp eth1 eth0: Deny",
+    );
+    check(
+        &tracer,
+        "192.0.2.1 > 198.51.100.1:443/tcp | via=host4 interface=eth0 out=eth0",
+        "Deny
+        host4 eth0 Ingress: Deny by end of tier",
     );
     check(
         &tracer,

@@ -162,10 +162,10 @@ impl Topology {
         self.interfaces.get(node).into_iter().flatten().map(String::as_str)
     }
 
-    /// Whether any host or workload has an interface with this name.
-    pub(super) fn has_interface(&self, name: &str) -> bool {
-        self.interfaces.values().any(|names| names.contains(name))
-            || self.sites.iter().any(|site| site.interface.as_deref() == Some(name))
+    /// Whether a node has an interface with this name, also for a workload.
+    pub(super) fn has_interface(&self, node: &str, name: &str) -> bool {
+        self.interfaces(node).any(|known| known == name)
+            || self.sites.iter().any(|site| site.node == node && site.interface.as_deref() == Some(name))
     }
 
     /// What the evaluator needs to know about a node.
