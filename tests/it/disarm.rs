@@ -92,6 +92,13 @@ fn host_opens_and_closes_without_a_node() {
 }
 
 #[test]
+fn long_reason_is_recorded() {
+    let testbed = Testbed::enforcing(BARE);
+    let _ = testbed.disarm(&"ü".repeat(1_000)).success();
+    eventually_true("the record", || testbed.node.ctl(&["history", "disarm"]).out.contains("disarm: üü"));
+}
+
+#[test]
 fn clock_jumps_change_nothing_and_connections_continue() {
     let mut testbed = Testbed::enforcing(BARE);
     let clock = testbed.adjustable_clock();

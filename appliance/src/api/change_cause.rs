@@ -1,7 +1,9 @@
 //! The reason for a write in the annotation `kubernetes.io/change-cause`, because `kubectl` cannot send a header.
 
-use appliance_storage::{AUTHOR_FIELD_BYTES_MAX, Op, Reader};
+use appliance_storage::{Op, Reader};
 use serde_json::Value;
+
+use crate::members::author;
 
 const ANNOTATION: &str = "kubernetes.io/change-cause";
 
@@ -10,8 +12,7 @@ pub(super) fn of_write(reader: &Reader, ops: &[Op]) -> Option<String> {
     let [Op::Put { key, value }] = ops else { return None };
     let cause = annotation(value)?;
     let stored = reader.get(key).ok()?.and_then(|record| annotation(&record.value));
-    let end = (0..=AUTHOR_FIELD_BYTES_MAX).rfind(|end| cause.is_char_boundary(*end))?;
-    (stored.as_ref() != Some(&cause)).then(|| cause[..end].to_owned())
+    (stored.as_ref() != Some(&cause)).then(|| author::shortened(&cause))
 }
 
 fn annotation(object: &[u8]) -> Option<String> {
