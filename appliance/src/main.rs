@@ -28,6 +28,10 @@ mod pki;
 mod preview;
 mod recovery;
 mod retry;
+#[cfg(test)]
+#[path = "../../tests/src/rng.rs"]
+#[expect(unreachable_pub, reason = "the file belongs to the library of the end-to-end tests")]
+mod rng;
 mod serve;
 mod trials;
 mod version;

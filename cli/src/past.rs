@@ -11,7 +11,7 @@ use crate::duration;
 use crate::environment::Environment;
 use crate::error::{ApiError, ClientError, cause};
 use crate::exit::CommandError;
-use crate::object::{self, array, text};
+use crate::object::{self, text};
 
 /// Revisions in one request.
 const PAGE_REVISIONS: &str = "250";
@@ -26,18 +26,15 @@ pub(crate) async fn find_revision(
     if let Ok(revision) = wanted.parse() {
         return Ok(revision);
     }
-    let until = parse_time(wanted, env.now)?;
-    let (mut revisions, mut made) = (Revisions::new(client), String::new());
-    while let Some(revision) = revisions.next().await? {
-        made = text(&revision, "/spec/time");
-        if let Ok(number) = object::name(&revision).parse()
-            && parse_time(&made, env.now).is_ok_and(|made| made <= until)
-        {
-            env.console.err(&format!("Using revision {number} of {made}.\n"));
-            return Ok(number);
-        }
-    }
-    Err(format!("the history begins at {made}, after {wanted}").into())
+    let until =
+        parse_time(wanted, env.now)?.format(&Rfc3339).map_err(|error| format!("{wanted}: {error}"))?;
+    let list = list_revisions(client, &[("limit", Some("1")), ("until", Some(&until))]).await?;
+    let found = object::items(&list).first();
+    let found =
+        found.and_then(|revision| Some((object::name(revision).parse().ok()?, text(revision, "/spec/time"))));
+    let (number, made) = found.ok_or_else(|| format!("the history has no change until {until}"))?;
+    env.console.err(&format!("Using revision {number} of {made}.\n"));
+    Ok(number)
 }
 
 /// Parses a time, or a duration before now.
@@ -52,25 +49,40 @@ pub(crate) fn parse_time(text: &str, now: OffsetDateTime) -> Result<OffsetDateTi
     })
 }
 
+/// The objects whose changes are wanted.
+pub(crate) enum Subject {
+    All,
+    Kind(Kind),
+    Object(ResourceKey),
+}
+
 /// The revisions of the history without their objects, the newest first. A page is read when it is needed.
 pub(crate) struct Revisions<'a> {
     client: &'a Client,
+    field_selector: Option<String>,
     page: std::vec::IntoIter<Value>,
     /// The continue token of the next page; empty for the first page, `None` after the last one.
     token: Option<String>,
 }
 
 impl Revisions<'_> {
-    pub(crate) fn new(client: &Client) -> Revisions<'_> {
-        Revisions { client, page: Vec::new().into_iter(), token: Some(String::new()) }
+    pub(crate) fn new<'a>(client: &'a Client, subject: &Subject) -> Revisions<'a> {
+        let field_selector = match subject {
+            Subject::All => None,
+            Subject::Kind(kind) => Some(format!("spec.changes={kind}")),
+            Subject::Object(key) => Some(format!("spec.changes={}/{}", key.kind, key.full_name())),
+        };
+        Revisions { client, field_selector, page: Vec::new().into_iter(), token: Some(String::new()) }
     }
 
     pub(crate) async fn next(&mut self) -> Result<Option<Value>, CommandError> {
         if let Some(token) = self.token.take_if(|_| self.page.as_slice().is_empty()) {
-            let query = [("limit", Some(PAGE_REVISIONS)), ("continue", Some(token.as_str()))];
-            let list = self.client.get(&with_query(&collection_path(Kind::Revision, None), &query)).await;
-            let target = ResourceKey::global(Kind::Revision, "");
-            let list = list.map_err(|error| CommandError(cause("list", &target, &error)))?;
+            let query = [
+                ("limit", Some(PAGE_REVISIONS)),
+                ("continue", Some(token.as_str())),
+                ("fieldSelector", self.field_selector.as_deref()),
+            ];
+            let list = list_revisions(self.client, &query).await?;
             self.token = Some(text(&list, "/metadata/continue")).filter(|token| !token.is_empty());
             self.page = Vec::from(object::items(&list)).into_iter();
         }
@@ -78,9 +90,9 @@ impl Revisions<'_> {
     }
 }
 
-/// Whether a revision has changed an object.
-pub(crate) fn changes(revision: &Value, target: &ResourceKey) -> bool {
-    array(revision, "/spec/changes").iter().any(|change| is_change_of(change, target))
+async fn list_revisions(client: &Client, query: &[(&str, Option<&str>)]) -> Result<Value, CommandError> {
+    let list = client.get(&with_query(&collection_path(Kind::Revision, None), query)).await;
+    list.map_err(|error| CommandError(cause("list", &ResourceKey::global(Kind::Revision, ""), &error)))
 }
 
 /// Whether a change in a revision is that of an object.

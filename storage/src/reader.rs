@@ -7,12 +7,13 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     author::Author,
-    compaction::retention,
+    compaction::{pins::Pin, retention},
+    database::db::Db,
     error::Fatal,
     event::{Change, PastChange},
     key::Key,
     mvcc::{
-        history::{read_change, read_current, read_first_entry},
+        history::{read_change, read_changed_keys, read_current, read_first_entry},
         history_hash::{HistoryHash, RevisionHash},
         index::IndexEntry,
     },
@@ -79,22 +80,13 @@ impl Reader {
     /// Lists all records under a prefix as they were at an earlier revision. It reads the history since then, so it takes
     /// longer for an old revision.
     pub async fn list_at(&self, prefix: &Key, revision: Revision) -> Result<Vec<Record>, WatchClosed> {
-        self.list_several_at(std::slice::from_ref(prefix), revision).await
-    }
-
-    /// The same for several prefixes, in the order of the keys. It reads the history only once.
-    pub async fn list_several_at(
-        &self,
-        prefixes: &[Key],
-        revision: Revision,
-    ) -> Result<Vec<Record>, WatchClosed> {
-        let changes = self.watch(&Key::all(), revision).map_err(|Compacted { after, compacted }| {
+        let changes = self.watch(prefix, revision).map_err(|Compacted { after, compacted }| {
             WatchClosed::Compacted { delivered: after, compacted }
         })?;
-        let (now, records) = self.list_several(prefixes)?;
+        let (now, records) = self.list(prefix)?;
         let mut state: BTreeMap<Key, Record> =
             records.into_iter().map(|record| (record.key.clone(), record)).collect();
-        for (key, before) in changes.records_before(prefixes, now).await? {
+        for (key, before) in changes.records_before(now).await? {
             match before {
                 Some(record) => state.insert(key, record),
                 None => state.remove(&key),
@@ -177,17 +169,15 @@ impl Reader {
 
     /// A change of the retained history. `None` if the revision does not exist or was compacted.
     pub fn past_change(&self, revision: Revision) -> Result<Option<PastChange>, Fatal> {
-        let (db, _pin) = {
-            let core = self.shared.read();
-            let state = &core.state;
-            if revision <= Revision::FIRST || revision < state.compacted || revision > state.revision {
-                return Ok(None);
-            }
-            (core.db.clone(), core.pin())
-        };
+        let Some((db, _pin)) = self.pin_retained(revision) else { return Ok(None) };
         let author = read_first_entry(&db, revision)?.map(|first| first.head.author).unwrap_or_default();
         let Change { events, .. } = read_change(&db, revision)?;
         Ok(Some(PastChange { revision, author, events }))
+    }
+
+    /// The keys of a [`past_change`](Self::past_change). This is faster, because it does not read the records before the change.
+    pub fn changed_keys(&self, revision: Revision) -> Result<Option<Vec<Key>>, Fatal> {
+        self.pin_retained(revision).map(|(db, _pin)| read_changed_keys(&db, revision)).transpose()
     }
 
     /// The author of a revision. `None` if the revision was purged. The revisions of current records are never purged.
@@ -206,5 +196,12 @@ impl Reader {
             // A revision that is missing was compacted in the meantime. Then its time does not matter.
             Ok(self.shared.first_entry(revision)?.map_or(0, |first| first.head.author.time))
         })
+    }
+
+    /// The database with a pin, if it has all entries of this revision.
+    fn pin_retained(&self, revision: Revision) -> Option<(Arc<Db>, Pin)> {
+        let core = self.shared.read();
+        let retained = core.state.first_retained()..=core.state.revision;
+        retained.contains(&revision).then(|| (core.db.clone(), core.pin()))
     }
 }

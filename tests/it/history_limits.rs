@@ -93,6 +93,7 @@ fn other_changes_do_not_remove_old_policy() {
         ("history gnp web".to_owned(), "to Allow"),
         ("blame gnp web".to_owned(), "to Allow"),
         (format!("trace --from 192.0.2.1 --to h1:80 --at {allowed}"), "to Allow"),
+        (format!("trace --from 192.0.2.1 --to h1:80 --at {allowed}"), "addresses and workloads are newer"),
         (format!("diff --from {allowed}"), "-  - action: Allow"),
         (format!("rollback {allowed} --now"), "restore GlobalNetworkPolicy(web)"),
     ] {
@@ -164,11 +165,18 @@ fn time_names_its_revision_although_the_clock_was_set_back() {
         testbed.node.apply(&policy("web", &format!("ingress: [{{action: {action}}}]")));
         testbed.revision()
     };
-    let [before, after, _] = [write(7_200, "Deny"), write(-600, "Allow"), write(7_200, "Deny")];
-    let past = testbed.node.ctl(&["get", "gnp", "web", "--at", "1m", "-o", "yaml"]);
-    let names = |revision| past.err.starts_with(&format!("Using revision {revision} of 2"));
-    assert!((before + 1..=after).any(names), "{past:?}");
-    assert!(past.out.contains("action: Allow"), "{past:?}");
+    let [_, first, _, second, _] =
+        [(3_600, "Deny"), (7_200, "Allow"), (-600, "Deny"), (7_260, "Allow"), (20_000, "Deny")]
+            .map(|(offset, action)| write(offset, action));
+    let time = testbed.node.object("revision", &first.to_string())["spec"]["time"].clone();
+    let time = time.as_str().expect("a time");
+    // Two writes are not later than this time, and the write with the wrong clock is the newer one.
+    let past = testbed.node.ctl(&["get", "gnp", "web", "--at", time, "-o", "json"]);
+    let used =
+        (first..second).find(|revision| past.err.starts_with(&format!("Using revision {revision} of 2")));
+    assert!(used.is_some_and(|used| used > first) && past.out.contains("Deny"), "{past:?}");
+    let trace = testbed.node.ctl(&["trace", "--from", "192.0.2.1", "--to", "h1:80", "--at", time]);
+    assert!(trace.out.starts_with(&format!("Deny at revision {}", used.unwrap_or_default())), "{trace:?}");
 }
 
 #[test]
@@ -192,6 +200,10 @@ fn refused_rollback_changes_nothing() {
     let error = rollback(&["--detach"]).failure();
     assert!(error.contains("at most 300") && error.contains("--only"), "{error}");
     assert!(!testbed.reaches(8055));
+
+    testbed.node.apply(&object("HostEndpoint", "name: new", "node: h2, interfaceName: eth0"));
+    let warned = rollback(&["--dry-run", "--only", "hep/new"]).err;
+    assert!(warned.contains("HostEndpoint(new) did not exist") && warned.contains("accepts all"), "{warned}");
 
     let started = rollback(&["--detach", "--only", "gnp/web"]).success();
     assert!(started.contains("1 object, in force on 1 of 1 nodes. All return in 60s."), "{started}");

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use appliance_resources::Kind;
 use serde::Deserialize;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 use super::continue_token::ContinueToken;
 use super::request::is_true;
@@ -51,6 +53,8 @@ pub(crate) struct ListOptions {
     pub(crate) limit: Option<usize>,
     /// The page to return; without it, the first one.
     pub(crate) next: Option<ContinueToken>,
+    /// Only for revisions: later ones are omitted.
+    pub(crate) until: Option<OffsetDateTime>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -213,11 +217,16 @@ pub(crate) fn list_options(kind: Kind, query: &str) -> Result<ListOptions, Optio
     let exact = query.exact(version)?;
     let next = query.next(version)?;
     let limit = query.integer("limit")?.and_then(|limit| usize::try_from(limit).ok());
+    let until = query.get("until").filter(|_| kind == Kind::Revision).map(|text| {
+        let detail = "must be a time such as 2026-12-24T18:00:00Z";
+        OffsetDateTime::parse(&text, &Rfc3339).map_err(|_| list_invalid("until", Rule::Forbidden, detail))
+    });
     Ok(ListOptions {
         selection: query.selection(kind)?,
         freshness: freshness(version, exact),
         limit: limit.filter(|limit| *limit > 0),
         next,
+        until: until.transpose()?,
     })
 }
 

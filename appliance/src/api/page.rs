@@ -4,7 +4,7 @@
 //! the history, until that is compacted.
 
 use appliance_resources::{Kind, ResourceKey, Status};
-use appliance_storage::{Fatal, Key, Reader, Record, Revision, WatchClosed};
+use appliance_storage::{Fatal, Key, Record, Revision, WatchClosed};
 
 use super::continue_token::ContinueToken;
 use super::options::{Freshness, ListOptions};
@@ -13,7 +13,7 @@ use super::representation::ListMetadata;
 use super::request::Scope;
 use super::respond::{ApiError, expired};
 use super::selection::Selection;
-use crate::history;
+use crate::history::ListError;
 
 /// The objects of a response, and its metadata.
 pub(crate) struct Page {
@@ -36,7 +36,7 @@ pub(crate) async fn read(
         (None, Freshness::Exact(wanted)) => {
             let revision = Revision(wanted);
             let records = records_at(registry, scope, options, revision).await?;
-            let oldest = oldest(registry.reader(), scope.kind)?;
+            let oldest = oldest(registry, scope.kind)?;
             (revision, records.ok_or_else(|| expired(wanted, oldest.0))?)
         }
         (None, freshness) => select(registry, scope, &options.selection, freshness).await?,
@@ -67,24 +67,25 @@ async fn records_at(
     revision: Revision,
 ) -> Result<Option<Vec<Record>>, ApiError> {
     registry.wait_until_fresh(Freshness::Exact(revision.0)).await?;
-    let (reader, prefix) = (registry.reader(), prefix(scope, &options.selection));
-    let listed = match Kind::POLICY.contains(&scope.kind) {
-        true => history::list_at(reader, &[prefix], revision).await,
-        false => reader.list_at(&prefix, revision).await,
-    };
-    match listed {
-        Ok(mut records) => {
-            records.retain(|record| options.selection.selects(record));
-            Ok(Some(records))
+    let prefix = prefix(scope, &options.selection);
+    let mut records = if Kind::POLICY.contains(&scope.kind) {
+        match registry.history().list_at(vec![prefix], revision).await {
+            Err(ListError::TooOld { .. }) => return Ok(None),
+            listed => listed.map_err(Status::internal)?,
         }
-        Err(WatchClosed::Compacted { .. }) => Ok(None),
-        Err(error) => Err(Status::internal(error).into()),
-    }
+    } else {
+        match registry.reader().list_at(&prefix, revision).await {
+            Err(WatchClosed::Compacted { .. }) => return Ok(None),
+            listed => listed.map_err(Status::internal)?,
+        }
+    };
+    records.retain(|record| options.selection.selects(record));
+    Ok(Some(records))
 }
 
 /// The oldest revision of a kind that can be read. Policy is kept longer.
-fn oldest(reader: &Reader, kind: Kind) -> Result<Revision, Fatal> {
-    if Kind::POLICY.contains(&kind) { history::oldest(reader) } else { Ok(reader.compacted()) }
+fn oldest(registry: &Registry, kind: Kind) -> Result<Revision, Fatal> {
+    if Kind::POLICY.contains(&kind) { registry.history().oldest() } else { Ok(registry.reader().compacted()) }
 }
 
 /// The selected records in key order, and the revision of the list.

@@ -1,25 +1,27 @@
 //! `Revision` objects: the changes of the past with their authors, made from the history of the store.
 //!
-//! A list has the newest revision first. It contains only the changes of objects, not those of the cluster's own records.
+//! A list has the newest revision first. It contains only the changes of objects, not those of the cluster's own records. The
+//! field selector `spec.changes` finds those of one kind or one object, and the parameter `until` omits those after a time.
 
 use appliance_resources::{
     ChangeOperation, Kind, ObjectChange, ObjectMeta, Reason, ResourceKey, Revision as Object, RevisionSpec,
     Status,
 };
-use appliance_storage::{Event, Key, PastChange, Reader, Record, Revision};
+use appliance_storage::{Event, Key, PastChange, Record, Revision};
 use http::StatusCode;
 use serde_json::{Map, Value};
+use time::OffsetDateTime;
 use tokio::task::coop::consume_budget;
 
 use super::call::Call;
 use super::continue_token::ContinueToken;
 use super::options::{ListOptions, get_options, list_options};
-use super::registry::creation_time;
+use super::registry::{Registry, creation_time};
 use super::representation::{ListMetadata, Stored};
 use super::request::{Scope, Verb};
 use super::respond::{self, ApiError};
 use super::{Answer, Api};
-use crate::history;
+use crate::history::History;
 
 pub(crate) async fn respond(api: &Api, call: &Call<'_>, verb: Verb, scope: &Scope) -> Answer {
     match verb {
@@ -35,25 +37,37 @@ pub(crate) fn read_only() -> ApiError {
     ApiError::new(405, Some(Reason::MethodNotAllowed), message)
 }
 
+/// The last revision until a time, in whole seconds as the history shows them.
+pub(super) fn revision_at(history: &History, time: OffsetDateTime) -> Result<Revision, ApiError> {
+    if let Some(revision) = history.last_until(u64::try_from(time.unix_timestamp()).unwrap_or(0))? {
+        return Ok(revision);
+    }
+    let oldest = history.oldest()?.max(Revision::FIRST.next());
+    let began = history.author(oldest)?.map(|author| format!(" of {}", creation_time(author.time)));
+    let message =
+        format!("the history begins after this time, at revision {oldest}{}", began.unwrap_or_default());
+    Err(Status::expired(message).into())
+}
+
 async fn get(api: &Api, call: &Call<'_>, scope: &Scope) -> Answer {
     let freshness = get_options(call.query)?;
     let renderer = call.renderer()?;
     api.registry.wait_until_fresh(freshness).await?;
-    let reader = api.registry.reader();
     let key = scope.key();
     let change = match key.name.parse() {
-        Ok(revision) => history::change(reader, Revision(revision))?,
+        Ok(revision) => api.registry.history().change(Revision(revision))?,
         Err(_) => None,
     };
-    let Some(change) = change else { return Err(not_found(reader, &key)?.into()) };
+    let Some(change) = change else { return Err(not_found(&api.registry, &key)?.into()) };
     let record = record(&change, Objects::Whole)?;
     let body = renderer.object(Stored::of(Kind::Revision, &record))?;
     Ok(respond::answer(StatusCode::OK, renderer.representation.format, body))
 }
 
-fn not_found(reader: &Reader, key: &ResourceKey) -> Result<Status, ApiError> {
+fn not_found(registry: &Registry, key: &ResourceKey) -> Result<Status, ApiError> {
+    let reader = registry.reader();
     let mut status = Status::not_found(key.kind, &key.name);
-    let oldest = history::oldest(reader)?.max(Revision::FIRST.next());
+    let oldest = registry.history().oldest()?.max(Revision::FIRST.next());
     status.message.push_str(&format!(": the history has the revisions {oldest} to {}", reader.revision()));
     if oldest < reader.compacted() {
         status.message.push_str(&format!(", but before {} only the changes of policy", reader.compacted()));
@@ -65,20 +79,31 @@ async fn list(api: &Api, call: &Call<'_>, scope: &Scope) -> Answer {
     let options = list_options(scope.kind, call.query)?;
     let renderer = call.renderer()?;
     api.registry.wait_until_fresh(options.freshness).await?;
-    let (metadata, records) = page(api.registry.reader(), &options).await?;
+    let (metadata, records) = page(&api.registry, &options).await?;
     let body = renderer.list(scope.kind, &metadata, &records)?;
     Ok(respond::answer(StatusCode::OK, renderer.representation.format, body))
 }
 
-async fn page(reader: &Reader, options: &ListOptions) -> Result<(ListMetadata, Vec<Record>), ApiError> {
-    let newest = options.next.as_ref().map_or(reader.revision(), |token| Revision(token.revision));
+async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadata, Vec<Record>), ApiError> {
+    let history = registry.history();
+    let newest = match (&options.next, options.until) {
+        (Some(token), _) => Revision(token.revision),
+        (None, Some(time)) => revision_at(history, time)?,
+        (None, None) => registry.reader().revision(),
+    };
     let before =
         options.next.as_ref().and_then(|token| token.after.parse().ok()).map_or(newest.next(), Revision);
     let limit = options.limit.unwrap_or(usize::MAX);
     let mut records: Vec<Record> = Vec::new();
     let mut next = None;
-    for revision in history::revisions(reader)?.into_iter().rev().filter(|revision| *revision < before) {
-        let Some(change) = history::change(reader, revision)? else { continue };
+    let revisions = match options.selection.changed().cloned() {
+        Some(objects) => {
+            history.revisions_of(vec![objects.prefix()], move |key| objects.contain(key)).await?
+        }
+        None => history.revisions()?,
+    };
+    for revision in revisions.into_iter().rev().filter(|revision| *revision < before) {
+        let Some(change) = history.change(revision)? else { continue };
         let record = has_objects(&change).then(|| record(&change, Objects::Names)).transpose()?;
         if let Some(record) = record.filter(|record| options.selection.selects(record)) {
             if records.len() == limit {
@@ -204,6 +229,32 @@ mod tests {
         }
         assert_eq!(found, names(&whole));
         assert!(found.len() >= 5, "{found:?}");
+    }
+
+    #[tokio::test]
+    async fn field_selector_finds_the_changes_of_a_kind_or_an_object() {
+        let api = Harness::start_upgraded().await;
+        let created = api.post("hostendpoints", endpoint("a")).await.version();
+        let other = api.post("hostendpoints", endpoint("ab")).await.version();
+        let in_shop =
+            api.post("namespaces/shop/networkpolicies", json!({"metadata": {"name": "a"}})).await.version();
+        let changed =
+            api.merge("hostendpoints/a", json!({"spec": {"interfaceName": "eth1"}})).await.version();
+        for (selector, expected) in [
+            ("HostEndpoint/a", vec![&changed, &created]),
+            ("HostEndpoint", vec![&changed, &other, &created]),
+            ("NetworkPolicy/shop/a", vec![&in_shop]),
+            ("NetworkPolicy/default/a", vec![]),
+        ] {
+            let list = api.get(&format!("{PATH}?fieldSelector=spec.changes={selector}")).await.value();
+            assert_eq!(names(&list), expected, "{selector}");
+        }
+        for wrong in
+            ["=hep/a", "=NetworkPolicy/a", "=Tier/a/b", "=Tier/", "!=Tier", "=Tier,spec.changes=Node"]
+        {
+            let refused = api.get(&format!("{PATH}?fieldSelector=spec.changes{wrong}")).await.summary();
+            assert!(refused.starts_with("400 ") && refused.contains("spec.changes"), "{wrong}: {refused}");
+        }
     }
 
     #[tokio::test]

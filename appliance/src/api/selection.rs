@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use appliance_resources::{Kind, ResourceKey};
-use appliance_storage::Record;
+use appliance_storage::{Key, Record};
 use serde::Deserialize;
 
 /// The fields of a stored object that selectors read. Others are skipped.
@@ -34,6 +34,17 @@ struct SpecView {
 pub(crate) struct Selection {
     labels: Vec<LabelRequirement>,
     fields: Vec<FieldRequirement>,
+    changed: Option<ChangedObjects>,
+}
+
+/// The field of revisions that selects them by the objects that they changed.
+const CHANGES: &str = "spec.changes";
+
+/// The value of the field [`CHANGES`].
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum ChangedObjects {
+    OfKind(Kind),
+    One(ResourceKey),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -63,12 +74,26 @@ enum Field {
     Name,
     Namespace,
     Tier,
+    Changes,
 }
 
 impl Selection {
     /// Parses both query parameters. The error is the message of a 400.
     pub(crate) fn parse(kind: Kind, labels: &str, fields: &str) -> Result<Selection, String> {
-        Ok(Selection { labels: parse_labels(labels)?, fields: parse_fields(kind, fields)? })
+        let labels = parse_labels(labels)?;
+        let (changes, fields): (Vec<_>, _) =
+            parse_fields(kind, fields)?.into_iter().partition(|found| found.field == Field::Changes);
+        let changed = match changes.as_slice() {
+            [] => None,
+            [FieldRequirement { equal: true, value, .. }] => Some(ChangedObjects::parse(value)?),
+            _ => return Err(format!("the field selector can have {CHANGES} only once, and only with =")),
+        };
+        Ok(Selection { labels, fields, changed })
+    }
+
+    /// The objects that a revision must have changed. The other methods ignore this, because the history has an index for it.
+    pub(crate) fn changed(&self) -> Option<&ChangedObjects> {
+        self.changed.as_ref()
     }
 
     pub(crate) fn is_everything(&self) -> bool {
@@ -118,12 +143,44 @@ impl Selection {
     }
 }
 
+impl ChangedObjects {
+    fn parse(text: &str) -> Result<ChangedObjects, String> {
+        let parts: Vec<&str> = text.split('/').collect();
+        let kind = parts.first().and_then(|name| Kind::from_name(name)).filter(|_| !parts.contains(&""));
+        match (kind, parts.as_slice()) {
+            (Some(kind), [_]) => Ok(ChangedObjects::OfKind(kind)),
+            (Some(kind), [_, name]) if !kind.namespaced() => {
+                Ok(ChangedObjects::One(ResourceKey::global(kind, *name)))
+            }
+            (Some(kind), [_, namespace, name]) if kind.namespaced() => {
+                Ok(ChangedObjects::One(ResourceKey::namespaced(kind, *namespace, *name)))
+            }
+            _ => Err(format!(
+                "{CHANGES}: {text:?} is no kind and no object; examples are Tier, Tier/default and NetworkPolicy/shop/web"
+            )),
+        }
+    }
+
+    /// The keys of the objects begin with this prefix.
+    pub(crate) fn prefix(&self) -> Key {
+        match self {
+            ChangedObjects::OfKind(kind) => ResourceKey::prefix(*kind, None).into(),
+            ChangedObjects::One(key) => key.path().into(),
+        }
+    }
+
+    /// Whether a key with the [`prefix`](Self::prefix) is that of one of the objects.
+    pub(crate) fn contain(&self, key: &Key) -> bool {
+        matches!(self, ChangedObjects::OfKind(_)) || *key == self.prefix()
+    }
+}
+
 impl FieldRequirement {
     fn holds_for_key(&self, namespace: Option<&str>, name: &str) -> bool {
         match self.field {
             Field::Name => (self.value == name) == self.equal,
             Field::Namespace => (self.value == namespace.unwrap_or("")) == self.equal,
-            Field::Tier => true,
+            Field::Tier | Field::Changes => true,
         }
     }
 }
@@ -158,6 +215,7 @@ fn field(kind: Kind, term: &str) -> Result<FieldRequirement, String> {
         "metadata.name" => Field::Name,
         "metadata.namespace" => Field::Namespace,
         "spec.tier" if has_tier(kind) => Field::Tier,
+        CHANGES if kind == Kind::Revision => Field::Changes,
         other => return Err(format!("field label not supported: {other}")),
     };
     Ok(FieldRequirement { field, equal, value: value.trim().to_owned() })

@@ -2,15 +2,17 @@
 //!
 //! The leader proposes the revision, so that all members compact to the same one. Before that, it copies the changes of policy that
 //! must stay to the archive.
+//!
+//! At the same times, voters and learners update the index of the history. A replica waits for a request that needs the index:
+//! most replicas never get one, and have little memory.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use appliance_resources::{Kind, ResourceKey};
-use appliance_storage::{Command, Event, Fatal, Revision};
-use tokio::task::coop::consume_budget;
+use appliance_storage::{Command, Key, Revision};
 
 use super::archive;
+use super::past::History;
 use crate::members::author;
 use crate::members::record_store::{RecordStore, RecordStoreError};
 
@@ -21,12 +23,12 @@ const INTERVAL: Duration = Duration::from_secs(60);
 const POLICY_CHANGES: usize = 10_000;
 
 /// Runs until it is aborted.
-pub(crate) async fn run(store: RecordStore, node_name: String) {
+pub(crate) async fn run(store: RecordStore, history: History, node_name: String) {
     // Only a leader compacts, so the first round waits for the election.
     let _ = store.raft().wait_status(|status| status.leader.is_some()).await;
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut compactor = Compactor::new(store, node_name, POLICY_CHANGES);
+    let compactor = Compactor { store, history, node_name, kept: POLICY_CHANGES };
     loop {
         ticks.tick().await;
         match compactor.compact_if_due().await {
@@ -38,22 +40,18 @@ pub(crate) async fn run(store: RecordStore, node_name: String) {
 }
 
 pub(super) struct Compactor {
-    store: RecordStore,
-    node_name: String,
+    pub(super) store: RecordStore,
+    pub(super) history: History,
+    pub(super) node_name: String,
     /// How many changes of policy are kept.
-    kept: usize,
-    /// The newest revisions that changed policy.
-    policy: BTreeSet<Revision>,
-    /// The last revision that was read for them.
-    read: Revision,
+    pub(super) kept: usize,
 }
 
 impl Compactor {
-    pub(super) fn new(store: RecordStore, node_name: String, kept: usize) -> Compactor {
-        Compactor { store, node_name, kept, policy: BTreeSet::new(), read: Revision::ZERO }
-    }
-
-    async fn compact_if_due(&mut self) -> Result<(), RecordStoreError> {
+    async fn compact_if_due(&self) -> Result<(), RecordStoreError> {
+        if !self.store.raft().status().is_replica {
+            self.history.prepare().await?;
+        }
         if !self.store.raft().status().is_leader() {
             return Ok(());
         }
@@ -65,14 +63,14 @@ impl Compactor {
     }
 
     /// Removes the revisions before this one from the history of the store.
-    pub(super) async fn compact(&mut self, before: Revision) -> Result<(), RecordStoreError> {
-        let store = self.store.clone();
-        let reader = store.reader();
-        let mut writer = archive::Writer::new(&store, author::node(&self.node_name, "compaction"))?;
+    pub(super) async fn compact(&self, before: Revision) -> Result<(), RecordStoreError> {
+        let (store, reader) = (&self.store, self.store.reader());
+        let mut writer = archive::Writer::new(store, author::node(&self.node_name, "compaction"))?;
         let archived = archive::range(reader)?;
-        self.policy.extend(archive::revisions(reader, &archived));
-        self.find_new_changes().await?;
-        for revision in self.policy.range(archived.end.min(before)..before) {
+        let prefixes = Kind::POLICY.map(|kind| Key::from(ResourceKey::prefix(kind, None)));
+        let policy = self.history.revisions_of(prefixes.into(), |_| true).await?;
+        let kept = &policy[policy.len().saturating_sub(self.kept)..];
+        for revision in kept.iter().filter(|revision| (archived.end..before).contains(revision)) {
             let Some(change) = reader.past_change(*revision)? else { break };
             writer.add(change).await?;
         }
@@ -80,34 +78,10 @@ impl Compactor {
             // Another leader has compacted meanwhile, so some changes may not have been copied.
             return Ok(());
         }
-        let oldest_kept = self.policy.first().copied().filter(|_| self.policy.len() == self.kept);
+        let oldest_kept = kept.first().copied().filter(|_| kept.len() == self.kept);
         writer.finish(archived.start.max(oldest_kept.unwrap_or_default())..before).await?;
         store.raft().propose(Command::Compact { before }.encode()).await?;
         tracing::debug!("compacted the history before revision {before}");
         Ok(())
     }
-
-    /// Reads the revisions since the last call, and keeps the newest changes of policy.
-    async fn find_new_changes(&mut self) -> Result<(), Fatal> {
-        let reader = self.store.reader();
-        for revision in (self.read.next().max(reader.compacted()).0..=reader.revision().0).map(Revision) {
-            if reader
-                .past_change(revision)?
-                .is_some_and(|change| change.events.iter().any(|event| is_policy(event)))
-            {
-                self.policy.insert(revision);
-            }
-            self.read = revision;
-            consume_budget().await;
-        }
-        while self.policy.len() > self.kept {
-            self.policy.pop_first();
-        }
-        Ok(())
-    }
-}
-
-fn is_policy(event: &Event) -> bool {
-    let key = event.key.as_str().and_then(ResourceKey::parse);
-    key.is_some_and(|key| Kind::POLICY.contains(&key.kind))
 }

@@ -27,7 +27,7 @@ use crate::data_dir::{DataDir, layout};
 use crate::disarm::reporter::DisarmReporter;
 use crate::enforce::address_reporter;
 use crate::enforce::enforcer::{Enforcer, EnforcerContext};
-use crate::history::compaction;
+use crate::history::{History, compaction};
 use crate::join::client::JoiningNode;
 use crate::join::service::JoinService;
 use crate::live_trace::local::LocalTracer;
@@ -171,7 +171,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         node_identity::save(data_dir.path(), &identity)?;
     }
     member.start_tasks(&cluster);
-    tasks.extend(start_store_tasks(&config, &data_dir, &cluster));
+    tasks.extend(start_store_tasks(&config, &data_dir, &cluster, registry.history()));
     if !identity.removed {
         tasks.push(tokio::spawn(successor::run(cluster.clone(), identity.clone())));
         tasks.push(tokio::spawn(address_reporter::run(cluster.clone(), config.report_addresses)));
@@ -306,8 +306,14 @@ fn request_reseed(
 }
 
 /// Starts the compaction of the store, and the periodic snapshots.
-fn start_store_tasks(config: &Config, data_dir: &DataDir, cluster: &ClusterHandle) -> Vec<JoinHandle<()>> {
-    let mut tasks = vec![tokio::spawn(compaction::run(cluster.records.clone(), cluster.node_name.clone()))];
+fn start_store_tasks(
+    config: &Config,
+    data_dir: &DataDir,
+    cluster: &ClusterHandle,
+    history: &History,
+) -> Vec<JoinHandle<()>> {
+    let compaction = compaction::run(cluster.records.clone(), history.clone(), cluster.node_name.clone());
+    let mut tasks = vec![tokio::spawn(compaction)];
     if let Some(schedule) = config.snapshots {
         let directory = data_dir.path().to_owned();
         tasks.push(tokio::spawn(periodic_snapshots::run(

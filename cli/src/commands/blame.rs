@@ -6,13 +6,13 @@ use similar::{DiffOp, TextDiff};
 
 use crate::api_path::object_path;
 use crate::args::Blame;
-use crate::commands::history::Subject;
+use crate::commands::history::parse_subject;
 use crate::environment::Environment;
 use crate::error::cause;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::{self, array, text};
 use crate::output::table::Table;
-use crate::past;
+use crate::past::{self, Revisions, Subject};
 
 /// Earlier versions that are compared. Lines that are older have no author.
 const VERSIONS_MAX: usize = 200;
@@ -24,7 +24,7 @@ struct Version {
 }
 
 pub(super) async fn run(args: &Blame, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let Subject::Object(target) = Subject::parse(&args.words, args.namespace.as_deref())? else {
+    let Subject::Object(target) = parse_subject(&args.words, args.namespace.as_deref())? else {
         return Err("blame needs a kind and a name".into());
     };
     let client = env.client()?;
@@ -32,14 +32,11 @@ pub(super) async fn run(args: &Blame, env: &mut Environment) -> Result<ExitStatu
     // The version before those that were found. Null if they begin with the creation.
     let mut older = client.get(&object_path(&target)).await.map_err(failed)?;
     let mut versions = Vec::new();
-    let mut revisions = past::Revisions::new(&client);
+    let mut revisions = Revisions::new(&client, &Subject::Object(target.clone()));
     while versions.len() < VERSIONS_MAX
         && !older.is_null()
         && let Some(revision) = revisions.next().await?
     {
-        if !past::changes(&revision, &target) {
-            continue;
-        }
         let key = ResourceKey::global(appliance_resources::Kind::Revision, object::name(&revision));
         let whole = client.get(&object_path(&key)).await.map_err(failed)?;
         let changes = array(&whole, "/spec/changes");

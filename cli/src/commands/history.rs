@@ -1,27 +1,24 @@
 //! `history`: shows the changes of the past, with their authors and reasons.
 
-use appliance_resources::{Kind, ResourceKey};
-use serde_json::Value;
+use appliance_resources::Kind;
 
 use crate::args::History;
 use crate::commands::{get, kind};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::object::{NamespaceFlags, array, text};
+use crate::object::NamespaceFlags;
 use crate::output::Format;
-use crate::past;
+use crate::past::{Revisions, Subject};
 
 pub(super) async fn run(args: &History, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let format = Format::parse(&args.output)?;
-    let subject = Subject::parse(&args.words, args.namespace.as_deref())?;
+    let subject = parse_subject(&args.words, args.namespace.as_deref())?;
     let client = env.client()?;
-    let (mut history, mut revisions) = (past::Revisions::new(&client), Vec::new());
+    let (mut history, mut revisions) = (Revisions::new(&client, &subject), Vec::new());
     while revisions.len() <= args.limit
         && let Some(revision) = history.next().await?
     {
-        if array(&revision, "/spec/changes").iter().any(|change| subject.has(change)) {
-            revisions.push(revision);
-        }
+        revisions.push(revision);
     }
     let has_older = revisions.len() > args.limit;
     revisions.truncate(args.limit);
@@ -32,31 +29,14 @@ pub(super) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
     Ok(ExitStatus::Success)
 }
 
-/// The objects whose changes are shown.
-pub(super) enum Subject {
-    All,
-    Kind(Kind),
-    Object(ResourceKey),
-}
-
-impl Subject {
-    /// Reads `KIND`, `KIND NAME` or `KIND/NAME`.
-    pub(super) fn parse(words: &[String], namespace: Option<&str>) -> Result<Subject, CommandError> {
-        let words: Vec<&str> = words.iter().flat_map(|word| word.splitn(2, '/')).collect();
-        let namespaces = NamespaceFlags::without_all(namespace);
-        match words.as_slice() {
-            [] => Ok(Subject::All),
-            [word] => Ok(Subject::Kind(kind(word)?)),
-            [word, name] => Ok(Subject::Object(namespaces.target_of_name(kind(word)?, name)?)),
-            _ => Err("expected one kind, or one kind and one name".into()),
-        }
-    }
-
-    fn has(&self, change: &Value) -> bool {
-        match self {
-            Subject::All => true,
-            Subject::Kind(kind) => text(change, "/kind") == kind.name(),
-            Subject::Object(key) => past::is_change_of(change, key),
-        }
+/// Reads `KIND`, `KIND NAME` or `KIND/NAME`.
+pub(super) fn parse_subject(words: &[String], namespace: Option<&str>) -> Result<Subject, CommandError> {
+    let words: Vec<&str> = words.iter().flat_map(|word| word.splitn(2, '/')).collect();
+    let namespaces = NamespaceFlags::without_all(namespace);
+    match words.as_slice() {
+        [] => Ok(Subject::All),
+        [word] => Ok(Subject::Kind(kind(word)?)),
+        [word, name] => Ok(Subject::Object(namespaces.target_of_name(kind(word)?, name)?)),
+        _ => Err("expected one kind, or one kind and one name".into()),
     }
 }

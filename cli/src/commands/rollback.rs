@@ -3,6 +3,8 @@
 //! It changes the kinds that operators write. Objects that other programs write, such as nodes and workload endpoints, stay as they
 //! are.
 
+use std::collections::BTreeMap;
+
 use appliance_resources::kinds::trial::OBJECTS_MAX;
 use appliance_resources::{Kind, ResourceKey};
 use serde_json::Value;
@@ -33,6 +35,7 @@ pub(super) async fn run(args: &Rollback, env: &mut Environment) -> Result<ExitSt
         let effect = if change.operation == "delete" { "delete" } else { "restore" };
         env.console.out(&format!("{effect} {}\n", change.target));
     }
+    warn_of_deleted_endpoints(env, &changes, revision);
     env.default_reason(format!("rollback to revision {revision}"));
     if !args.now && !args.dry_run {
         if changes.len() > OBJECTS_MAX {
@@ -64,6 +67,16 @@ pub(super) async fn run(args: &Rollback, env: &mut Environment) -> Result<ExitSt
     }
 }
 
+/// A trial cannot show this danger, because each login works on an open host.
+fn warn_of_deleted_endpoints(env: &mut Environment, changes: &[Change], revision: u64) {
+    let deleted = changes.iter().filter(|change| change.operation == "delete").map(|change| &change.target);
+    for endpoint in deleted.filter(|key| key.kind == Kind::HostEndpoint) {
+        env.console.err(&format!(
+            "Warning: {endpoint} did not exist at revision {revision}; an interface without an endpoint accepts all traffic\n"
+        ));
+    }
+}
+
 /// Reads `KIND/NAME`.
 fn parse_key(text: &str, args: &Rollback) -> Result<ResourceKey, CommandError> {
     let (word, name) = text.split_once('/').ok_or_else(|| format!("{text:?} is not KIND/NAME"))?;
@@ -78,28 +91,22 @@ async fn changes(client: &Client, revision: u64, only: &[ResourceKey]) -> Result
         let failed = |error| CommandError(cause("list", &ResourceKey::global(kind, ""), &error));
         let now = client.get(&collection_path(kind, None)).await.map_err(failed)?;
         let past = past::list_at(client, kind, None, revision, &[]).await.map_err(failed)?;
-        let find = |list: &Value, key: &ResourceKey| {
-            object::items(list).iter().find(|item| object::key(kind, item) == *key).cloned()
-        };
-        unknown.retain(|key| find(&now, key).or_else(|| find(&past, key)).is_none());
-        for old in object::items(&past) {
-            let target = object::key(kind, old);
-            let current = find(&now, &target);
+        let (now, past) = (by_key(kind, &now), by_key(kind, &past));
+        unknown.retain(|key| !now.contains_key(key) && !past.contains_key(key));
+        for (target, &old) in &past {
+            let current = now.get(target).copied();
             let mut object = object::without_server_fields(old.clone());
             object::take_version(&mut object);
-            let is_same = current.as_ref().is_some_and(|current| is_same(current, old));
-            if let Some(current) = &current {
+            let is_same = current.is_some_and(|current| is_same(current, old));
+            if let Some(current) = current {
                 object::set_version(&mut object, object::version(current));
             }
             if !is_same {
-                restored.push(Change { operation: "apply", target, object });
+                restored.push(Change { operation: "apply", target: target.clone(), object });
             }
         }
-        for current in object::items(&now) {
-            let target = object::key(kind, current);
-            if find(&past, &target).is_none() {
-                deleted.push(Change { operation: "delete", target, object: current.clone() });
-            }
+        for (target, current) in now.into_iter().filter(|(key, _)| !past.contains_key(key)) {
+            deleted.push(Change { operation: "delete", target, object: current.clone() });
         }
     }
     match unknown.first() {
@@ -122,6 +129,10 @@ async fn changes(client: &Client, revision: u64, only: &[ResourceKey]) -> Result
         .chain(deleted)
         .filter(|change| only.is_empty() || only.contains(&change.target))
         .collect())
+}
+
+fn by_key(kind: Kind, list: &Value) -> BTreeMap<ResourceKey, &Value> {
+    object::items(list).iter().map(|item| (object::key(kind, item), item)).collect()
 }
 
 fn is_same(one: &Value, other: &Value) -> bool {

@@ -53,8 +53,7 @@ pub(crate) fn read_current(db: &Db, key: &Key, entry: &IndexEntry) -> Result<Rec
 
 /// Reads all events of a retained revision.
 pub(crate) fn read_change(db: &Db, revision: Revision) -> Result<Change, Fatal> {
-    let first = read_first_entry(db, revision)?;
-    let first = first.ok_or_else(|| db.fail(Fatal::Damaged(format!("revision {revision} is missing"))))?;
+    let first = read_retained(db, revision)?;
     let events = (0..first.head.entries).map(|sub| {
         let (key, before, after) = read_entry(db, Location { revision, sub }, |entry| {
             (Key::from(entry.key), entry.before, entry.record(revision))
@@ -64,6 +63,17 @@ pub(crate) fn read_change(db: &Db, revision: Revision) -> Result<Change, Fatal> 
     });
     let events = events.collect::<Result<_, Fatal>>()?;
     Ok(Change { revision, history_hash: first.history_hash, events })
+}
+
+/// Reads the keys of all events of a retained revision.
+pub(crate) fn read_changed_keys(db: &Db, revision: Revision) -> Result<Vec<Key>, Fatal> {
+    let key = |sub| read_entry(db, Location { revision, sub }, |entry| Key::from(entry.key));
+    (0..read_retained(db, revision)?.head.entries).map(key).collect()
+}
+
+fn read_retained(db: &Db, revision: Revision) -> Result<FirstEntry, Fatal> {
+    let first = read_first_entry(db, revision)?;
+    first.ok_or_else(|| db.fail(Fatal::Damaged(format!("revision {revision} is missing"))))
 }
 
 /// The rows that delete entries. With the last entry of a revision, its head is deleted too.

@@ -110,15 +110,13 @@ impl Watcher {
     /// The keys that change between the start of this watch and revision `until`, and their records at the start.
     pub(crate) async fn records_before(
         mut self,
-        prefixes: &[Key],
         until: Revision,
     ) -> Result<BTreeMap<Key, Option<Record>>, WatchClosed> {
-        let is_wanted = |key: &Key| prefixes.iter().any(|prefix| key.starts_with(prefix));
         let mut records = BTreeMap::new();
         while self.delivered < until
             && let Some(events) = self.next_page()?
         {
-            for event in events.iter().filter(|event| event.revision <= until && is_wanted(&event.key)) {
+            for event in events.iter().filter(|event| event.revision <= until) {
                 records.entry(event.key.clone()).or_insert_with(|| event.before.clone());
             }
             tokio::task::yield_now().await;

@@ -30,6 +30,7 @@ use super::respond::{ApiError, expired, too_new, unavailable};
 use super::test_check::TestCheck;
 use super::write_request::{Proposal, Txn, WriteRequest};
 use crate::faults;
+use crate::history::History;
 use crate::members::feature_level;
 use crate::preview::cache::PolicyCache;
 use crate::preview::prepared::Prepared;
@@ -51,6 +52,7 @@ pub(crate) struct Registry {
     reader: Reader,
     /// It reads the reports of the nodes, which are only on the leader and always current.
     has_reports: bool,
+    history: History,
     trial_clock: TrialClock,
     policy: PolicyCache,
     test_runs: TestRuns,
@@ -92,6 +94,7 @@ impl Registry {
     pub(crate) fn new(raft: Raft, reader: Reader) -> Registry {
         Registry {
             raft,
+            history: History::new(reader.clone()),
             reader,
             has_reports: false,
             trial_clock: TrialClock::default(),
@@ -125,6 +128,11 @@ impl Registry {
     /// The state of this node.
     pub(crate) fn reader(&self) -> &Reader {
         &self.reader
+    }
+
+    /// The past of the replicated store.
+    pub(crate) fn history(&self) -> &History {
+        &self.history
     }
 
     pub(crate) fn raft(&self) -> &Raft {

@@ -4,27 +4,27 @@ use std::collections::BTreeMap;
 
 use appliance_resources::PolicyType;
 use appliance_resources::tracer::{Answer, Change, Origin};
-use appliance_storage::{Fatal, Reader, Record, Revision};
+use appliance_storage::{Fatal, Record, Revision};
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::history;
+use crate::history::History;
 use crate::preview::prepared::Records;
 
 /// Earlier versions of an object in which a rule is searched.
 const VERSIONS_MAX: usize = 100;
 
 pub(super) struct Authors<'a> {
-    reader: &'a Reader,
+    history: &'a History,
     records: &'a Records,
     /// Many objects can have the same revision.
     known: BTreeMap<Revision, Change>,
 }
 
 impl<'a> Authors<'a> {
-    pub(super) fn new(reader: &'a Reader, records: &'a Records) -> Authors<'a> {
-        Authors { reader, records, known: BTreeMap::new() }
+    pub(super) fn new(history: &'a History, records: &'a Records) -> Authors<'a> {
+        Authors { history, records, known: BTreeMap::new() }
     }
 
     /// Adds the change to each step that has an object. Objects of the request have none.
@@ -70,7 +70,7 @@ impl<'a> Authors<'a> {
 
     /// The record that another one has replaced. `None` if there was none, or if the history does not have it any more.
     fn previous(&self, record: &Record) -> Result<Option<Record>, Fatal> {
-        let change = history::change(self.reader, record.mod_revision)?;
+        let change = self.history.change(record.mod_revision)?;
         let mut events = change.iter().flat_map(|change| &change.events);
         Ok(events.find(|event| event.key == record.key).and_then(|event| event.before.clone()))
     }
@@ -79,7 +79,7 @@ impl<'a> Authors<'a> {
         if let Some(change) = self.known.get(&revision) {
             return Ok(change.clone());
         }
-        let change = history::author(self.reader, revision)?.map(|author| {
+        let change = self.history.author(revision)?.map(|author| {
             let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(author.time) * 1_000_000);
             let time = time.ok().and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_default();
             Change { revision: revision.0, author: author.name, time, reason: author.reason }

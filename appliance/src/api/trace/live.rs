@@ -96,9 +96,9 @@ async fn add_changes(api: &Api, hosts: &mut [Host]) -> Result<(), ApiError> {
         // The packets are worth an answer even if this member does not have the revision.
         let Ok(prepared) = policy(api, Some(revision)).await else { continue };
         let (origins, steps): (Vec<Origin>, Vec<&mut Step>) = rules.into_iter().unzip();
-        let reader = api.registry.reader().clone();
+        let history = api.registry.history().clone();
         let found = tokio::task::spawn_blocking(move || {
-            let mut authors = Authors::new(&reader, &prepared.records);
+            let mut authors = Authors::new(&history, &prepared.records);
             origins.iter().map(|origin| authors.of(origin)).collect::<Result<Vec<_>, _>>()
         });
         let found = found.await.map_err(Status::internal)??;

@@ -17,7 +17,6 @@ use std::time::Duration;
 
 use appliance_resources::Status;
 use appliance_resources::tracer::{Answer as TraceAnswer, Question, QuestionError};
-use appliance_storage::Reader;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -28,7 +27,7 @@ use super::call::Call;
 use super::options::Freshness;
 use super::respond::ApiError;
 use super::{Answer, Api, queries};
-use crate::history;
+use crate::history::History;
 use crate::preview::{self, prepared::Prepared};
 
 const KIND: &str = "Trace";
@@ -87,8 +86,8 @@ pub(super) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let is_current = spec.revision.is_none() && spec.time.is_none();
     let may_be_old = is_current && !catch_up(api).await;
     let prepared = prepare(api, &spec).await?;
-    let reader = api.registry.reader().clone();
-    let mut status = queries::calculate(move || answer(&reader, &prepared, &question)).await??;
+    let history = api.registry.history().clone();
+    let mut status = queries::calculate(move || answer(&history, &prepared, &question)).await??;
     if may_be_old {
         status
             .answer
@@ -119,10 +118,10 @@ fn question(spec: &Spec) -> Result<Question, QuestionError> {
 
 /// The policy for an answer.
 async fn prepare(api: &Api, spec: &Spec) -> Result<Arc<Prepared>, ApiError> {
-    let (registry, reader) = (&api.registry, api.registry.reader());
+    let registry = &api.registry;
     let mut changes = if spec.trial { state::trial_changes(registry)? } else { Default::default() };
     changes.extend(preview::changes::of_request(&spec.objects, &[])?);
-    let stored = match state::revision(reader, spec.revision, spec.time)? {
+    let stored = match state::revision(registry.history(), spec.revision, spec.time)? {
         None => registry.policy().await?,
         Some(revision) => Arc::new(state::at(registry, revision).await?),
     };
@@ -132,11 +131,11 @@ async fn prepare(api: &Api, spec: &Spec) -> Result<Arc<Prepared>, ApiError> {
     queries::calculate(move || Arc::new(stored.with_changes(changes))).await
 }
 
-fn answer(reader: &Reader, prepared: &Prepared, question: &Question) -> Result<TraceStatus, ApiError> {
+fn answer(history: &History, prepared: &Prepared, question: &Question) -> Result<TraceStatus, ApiError> {
     let answer = prepared.tracer.answer(question);
     let mut answer = answer.map_err(|error| Status::bad_request(format!("spec.{error}")))?;
-    Authors::new(reader, &prepared.records).add_to(&mut answer)?;
-    if history::is_compacted(reader, prepared.revision) {
+    Authors::new(history, &prepared.records).add_to(&mut answer)?;
+    if history.is_compacted(prepared.revision) {
         answer.notes.push(
             "only the policy of this revision is kept; nodes, addresses and workloads are newer".to_owned(),
         );

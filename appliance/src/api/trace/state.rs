@@ -2,48 +2,30 @@
 
 use appliance_resources::evaluator::Changes;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
-use appliance_storage::{Reader, Revision, WatchClosed};
+use appliance_storage::Revision;
 use time::OffsetDateTime;
 
 use crate::api::options::Freshness;
 use crate::api::queries;
 use crate::api::registry::Registry;
 use crate::api::respond::ApiError;
-use crate::history;
+use crate::api::revisions::revision_at;
+use crate::history::{History, ListError};
 use crate::preview::changes;
 use crate::preview::prepared::{Prepared, prefixes};
 
 /// The revision that a client asks for. `None` stands for the current one.
 pub(super) fn revision(
-    reader: &Reader,
+    history: &History,
     revision: Option<u64>,
     time: Option<OffsetDateTime>,
 ) -> Result<Option<Revision>, ApiError> {
     match (revision, time) {
         (None, None) => Ok(None),
         (Some(revision), None) => Ok(Some(Revision(revision))),
-        (None, Some(time)) => Ok(Some(revision_at(reader, time)?)),
+        (None, Some(time)) => Ok(Some(revision_at(history, time)?)),
         (Some(_), Some(_)) => Err(Status::bad_request("spec: set revision or time, not both").into()),
     }
-}
-
-/// The last revision until a time, in whole seconds as the history shows them. If clocks were set back, there can be several; the
-/// result is one of them.
-fn revision_at(reader: &Reader, time: OffsetDateTime) -> Result<Revision, ApiError> {
-    let wanted = u64::try_from(time.unix_timestamp()).unwrap_or(0);
-    let revisions = history::revisions(reader)?;
-    let (mut first, mut end) = (0, revisions.len());
-    while first < end {
-        let middle = first.midpoint(end);
-        match history::author(reader, revisions[middle])? {
-            Some(author) if author.time / 1_000 > wanted => end = middle,
-            _ => first = middle + 1,
-        }
-    }
-    revisions[..first].last().copied().ok_or_else(|| {
-        let oldest = revisions.first().copied().unwrap_or_default();
-        Status::expired(format!("the history begins after this time, at revision {oldest}")).into()
-    })
 }
 
 /// The policy of an earlier revision. Most of its objects are those of the current one, and are prepared already.
@@ -56,16 +38,10 @@ pub(super) async fn at(registry: &Registry, revision: Revision) -> Result<Prepar
         let message = format!("there is no revision {revision}; the newest one is {}", current.revision);
         return Err(Status::bad_request(message).into());
     }
-    let records =
-        history::list_at(registry.reader(), &prefixes(), revision).await.map_err(|error| match error {
-            WatchClosed::Compacted { compacted, .. } => {
-                let oldest = compacted.previous();
-                Status::expired(format!(
-                    "the history does not have revision {revision}; it begins at revision {oldest}"
-                ))
-            }
-            error => Status::internal(error),
-        })?;
+    let records = registry.history().list_at(prefixes(), revision).await.map_err(|error| match error {
+        ListError::TooOld { .. } => Status::expired(error.to_string()),
+        ListError::Fatal(error) => Status::internal(error),
+    })?;
     queries::calculate(move || Prepared::new(revision, records, &current)).await
 }
 

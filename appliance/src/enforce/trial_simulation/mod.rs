@@ -11,9 +11,6 @@ mod checker;
 mod cluster;
 mod daemon;
 mod host;
-#[path = "../../../../tests/src/rng.rs"]
-#[expect(dead_code, unreachable_pub, reason = "the file belongs to the library of the end-to-end tests")]
-mod rng;
 mod schedule;
 
 use std::panic::catch_unwind;

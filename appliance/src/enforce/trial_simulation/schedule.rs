@@ -11,7 +11,7 @@ use super::checker::{Checker, SUSPENDED};
 use super::cluster::{Cluster, Link, Request};
 use super::daemon;
 use super::host::{Fault, Host};
-use super::rng::Rng;
+use crate::rng::Rng;
 
 /// The steps of a schedule after the beginning of its first trial.
 const LATER_STEPS: usize = 5;

@@ -1,0 +1,102 @@
+//! For each key, the revisions that changed it. With this index, a read of the past needs only one change for each key.
+//!
+//! The index is only in memory. It covers a range of revisions, and grows at both ends when a read needs more.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use appliance_storage::{Fatal, Key, Reader, Revision};
+
+use super::archive;
+use crate::members::records::ARCHIVE;
+
+#[derive(Default)]
+pub(super) struct Index {
+    changes: BTreeMap<Key, BTreeSet<Revision>>,
+    /// The index has all changes that the store and the archive have of these revisions.
+    covered: Range<Revision>,
+    /// The compacted revision of the store at the last update.
+    compacted: Revision,
+}
+
+impl Index {
+    /// Reads the new revisions, and the old ones back to `first`. It stops before a change of the archive that cannot be read.
+    pub(super) fn update(&mut self, reader: &Reader, first: Revision) -> Result<(), Fatal> {
+        self.remove_compacted(reader)?;
+        self.add_newer(reader)?;
+        self.add_older(reader, first)
+    }
+
+    /// The oldest revision that the index covers.
+    pub(super) fn first(&self) -> Revision {
+        self.covered.start
+    }
+
+    /// The keys with a prefix, and the revisions that changed each of them.
+    pub(super) fn under<'a>(
+        &'a self,
+        prefix: &'a Key,
+    ) -> impl Iterator<Item = (&'a Key, &'a BTreeSet<Revision>)> {
+        self.changes.range(prefix..).take_while(move |(key, _)| key.starts_with(prefix))
+    }
+
+    fn remove_compacted(&mut self, reader: &Reader) -> Result<(), Fatal> {
+        if self.compacted == reader.compacted() {
+            return Ok(());
+        }
+        let archived = archive::range(reader)?;
+        self.compacted = archived.end;
+        if self.covered.start >= archived.end {
+            return Ok(());
+        }
+        let kept = archive::revisions(reader, &archived);
+        self.changes.retain(|_, revisions| {
+            revisions.retain(|revision| *revision >= archived.end || kept.binary_search(revision).is_ok());
+            !revisions.is_empty()
+        });
+        Ok(())
+    }
+
+    fn add_newer(&mut self, reader: &Reader) -> Result<(), Fatal> {
+        let end = reader.revision().next();
+        while self.covered.end < end {
+            match reader.changed_keys(self.covered.end)? {
+                Some(keys) => {
+                    self.add(self.covered.end, keys);
+                    self.covered.end = self.covered.end.next();
+                }
+                // The index is new, or the store has compacted revisions that the index has not read.
+                None => (self.changes, self.covered) = (BTreeMap::new(), end..end),
+            }
+        }
+        Ok(())
+    }
+
+    fn add_older(&mut self, reader: &Reader, first: Revision) -> Result<(), Fatal> {
+        while self.covered.start > first
+            && let Some(keys) = reader.changed_keys(self.covered.start.previous())?
+        {
+            self.covered.start = self.covered.start.previous();
+            self.add(self.covered.start, keys);
+        }
+        let missing = first.max(archive::range(reader)?.start)..self.covered.start;
+        if missing.is_empty() {
+            return Ok(());
+        }
+        for revision in archive::revisions(reader, &missing).into_iter().rev() {
+            let Some(change) = archive::read(reader, revision)? else {
+                self.covered.start = revision.next();
+                return Ok(());
+            };
+            self.add(revision, change.events.iter().map(|event| event.key.clone()));
+        }
+        self.covered.start = missing.start;
+        Ok(())
+    }
+
+    fn add(&mut self, revision: Revision, keys: impl IntoIterator<Item = Key>) {
+        for key in keys.into_iter().filter(|key| !key.as_bytes().starts_with(ARCHIVE.as_bytes())) {
+            self.changes.entry(key).or_default().insert(revision);
+        }
+    }
+}

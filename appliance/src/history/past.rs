@@ -1,0 +1,188 @@
+//! Reads past changes and past states, from the history of the store and from the archive.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::resume_unwind;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use appliance_storage::{Author, Fatal, Key, PastChange, Reader, Record, Revision};
+
+use super::archive;
+use super::index::Index;
+use crate::parallel::in_parts;
+
+/// The past of this member's store. Clones share the index.
+#[derive(Clone)]
+pub(crate) struct History {
+    reader: Reader,
+    index: Arc<Mutex<Index>>,
+}
+
+/// Why the records of a revision cannot be listed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ListError {
+    #[error("the history does not have revision {wanted}; it begins at revision {oldest}")]
+    TooOld { wanted: Revision, oldest: Revision },
+    #[error(transparent)]
+    Fatal(#[from] Fatal),
+}
+
+/// Keys, and their records in the past. `None` if the key did not exist.
+type PastRecords = Vec<(Key, Option<Record>)>;
+
+impl History {
+    pub(crate) fn new(reader: Reader) -> History {
+        History { reader, index: Arc::default() }
+    }
+
+    /// The oldest revision whose change of policy is known. 0 if nothing was removed.
+    pub(crate) fn oldest(&self) -> Result<Revision, Fatal> {
+        Ok(archive::range(&self.reader)?.start)
+    }
+
+    /// Whether only the policy of a revision can be known.
+    pub(crate) fn is_compacted(&self, revision: Revision) -> bool {
+        revision < self.reader.compacted().previous()
+    }
+
+    /// The revisions whose changes are known, in ascending order.
+    pub(crate) fn revisions(&self) -> Result<Vec<Revision>, Fatal> {
+        let archived = archive::range(&self.reader)?;
+        let recent = archived.end.max(Revision::FIRST.next()).0..=self.reader.revision().0;
+        Ok(archive::revisions(&self.reader, &archived).into_iter().chain(recent.map(Revision)).collect())
+    }
+
+    /// The last revision until a time, in whole seconds since 1970. `None` if the history begins later. If clocks were set back,
+    /// there can be several such revisions; the result is one of them.
+    pub(crate) fn last_until(&self, seconds: u64) -> Result<Option<Revision>, Fatal> {
+        let revisions = self.revisions()?;
+        let (mut first, mut end) = (0, revisions.len());
+        while first < end {
+            let middle = first.midpoint(end);
+            match self.author(revisions[middle])? {
+                Some(author) if author.time / 1_000 > seconds => end = middle,
+                _ => first = middle + 1,
+            }
+        }
+        Ok(revisions[..first].last().copied())
+    }
+
+    /// The revisions that changed a wanted key under one of these prefixes, in ascending order.
+    pub(crate) async fn revisions_of(
+        &self,
+        prefixes: Vec<Key>,
+        is_wanted: impl Fn(&Key) -> bool + Send + 'static,
+    ) -> Result<Vec<Revision>, Fatal> {
+        self.on_thread(move |history| {
+            let index = history.index_from(Revision::ZERO)?;
+            let keys = prefixes.iter().flat_map(|prefix| index.under(prefix));
+            let revisions = keys.filter(|(key, _)| is_wanted(key)).flat_map(|(_, revisions)| revisions);
+            Ok(revisions.copied().collect::<BTreeSet<_>>().into_iter().collect())
+        })
+        .await
+    }
+
+    /// The change of a revision. `None` if it is not known.
+    pub(crate) fn change(&self, revision: Revision) -> Result<Option<PastChange>, Fatal> {
+        match self.reader.past_change(revision)? {
+            None => archive::read(&self.reader, revision),
+            recent => Ok(recent),
+        }
+    }
+
+    /// The author of a revision. `None` if it is not known.
+    pub(crate) fn author(&self, revision: Revision) -> Result<Option<Author>, Fatal> {
+        match self.reader.author(revision)? {
+            None => Ok(archive::read(&self.reader, revision)?.map(|change| change.author)),
+            recent => Ok(recent),
+        }
+    }
+
+    /// The records under these prefixes at a revision, in the order of their keys. If the revision
+    /// [is compacted](Self::is_compacted), other records than policy can have a later state.
+    pub(crate) async fn list_at(
+        &self,
+        prefixes: Vec<Key>,
+        revision: Revision,
+    ) -> Result<Vec<Record>, ListError> {
+        self.on_thread(move |history| {
+            loop {
+                // A compaction during the read can remove a change that the index has named.
+                let compacted = history.reader.compacted();
+                match history.read_state(&prefixes, revision) {
+                    Err(ListError::TooOld { .. }) if history.reader.compacted() != compacted => {}
+                    result => return result,
+                }
+            }
+        })
+        .await
+    }
+
+    /// Reads the whole history into the index, so that no request waits for that.
+    pub(super) async fn prepare(&self) -> Result<(), Fatal> {
+        self.on_thread(|history| history.index_from(Revision::ZERO).map(drop)).await
+    }
+
+    /// Lists the current records, and undoes the first change of each key after the revision.
+    fn read_state(&self, prefixes: &[Key], revision: Revision) -> Result<Vec<Record>, ListError> {
+        let first = revision.next();
+        let check = |known_from: Revision| match first < known_from {
+            true => Err(ListError::TooOld { wanted: revision, oldest: known_from.previous() }),
+            false => Ok(()),
+        };
+        check(self.oldest()?)?;
+        // The index is updated after the list, so it has each change that the list contains.
+        let (_, current) = self.reader.list_several(prefixes)?;
+        let mut undone: BTreeMap<Revision, BTreeSet<Key>> = BTreeMap::new();
+        let index = self.index_from(first)?;
+        // A compaction may have deleted changes of the archive before the index has read them.
+        check(index.first().max(self.oldest()?))?;
+        for (key, revisions) in prefixes.iter().flat_map(|prefix| index.under(prefix)) {
+            if let Some(changed) = revisions.range(first..).next() {
+                undone.entry(*changed).or_default().insert(key.clone());
+            }
+        }
+        drop(index);
+        let undone = Vec::from_iter(undone);
+        let read = |(changed, keys): &(Revision, BTreeSet<Key>)| {
+            self.records_before(*changed, keys)?
+                .ok_or(ListError::TooOld { wanted: revision, oldest: *changed })
+        };
+        let mut state: BTreeMap<_, _> =
+            current.into_iter().map(|record| (record.key.clone(), Some(record))).collect();
+        for part in
+            in_parts(undone.len(), |part| undone[part].iter().map(read).collect::<Result<Vec<_>, _>>())
+        {
+            state.extend(part?.into_iter().flatten());
+        }
+        Ok(state.into_values().flatten().collect())
+    }
+
+    /// The records that these keys had before a revision. `None` if its change is not known.
+    fn records_before(&self, revision: Revision, keys: &BTreeSet<Key>) -> Result<Option<PastRecords>, Fatal> {
+        Ok(self.change(revision)?.map(|change| {
+            let events = change.events.iter().rev().filter(|event| keys.contains(&event.key));
+            events.map(|event| (event.key.clone(), event.before.clone())).collect()
+        }))
+    }
+
+    fn index_from(&self, first: Revision) -> Result<MutexGuard<'_, Index>, Fatal> {
+        // The index is valid after each step of an update, so also after a panic.
+        let mut index = self.index.lock().unwrap_or_else(PoisonError::into_inner);
+        index.update(&self.reader, first)?;
+        Ok(index)
+    }
+
+    /// Runs work that reads many changes on a thread of its own.
+    async fn on_thread<T: Send + 'static>(&self, work: impl FnOnce(&History) -> T + Send + 'static) -> T {
+        let history = self.clone();
+        match tokio::task::spawn_blocking(move || work(&history))
+            .await
+            .map_err(|error| error.try_into_panic())
+        {
+            Ok(result) => result,
+            Err(Ok(panic)) => resume_unwind(panic),
+            // The runtime shuts down, and drops this task too.
+            Err(Err(_cancelled)) => std::future::pending().await,
+        }
+    }
+}
