@@ -43,6 +43,11 @@ fn clocks_jump_and_a_daemon_hangs() {
     // Clocks that jump forward do not end a trial.
     let trial = hosts.start(0, "1h");
     set_days([3, 2, 1]);
+    // A write would end a trial whose time is over.
+    for member in &hosts.cluster.nodes {
+        let second = member.ctl_with(&["apply", "-f", "-", "--confirm", "1h", "--detach"], TRIED).failure();
+        assert!(second.contains("ends within 3"), "{second}");
+    }
     hosts.wait_open([false; 3]);
     let _ = hosts.cluster.ctl(1, &["trial", "confirm", "--at-console"]).success();
     hosts.wait_phase(&trial, "Confirmed");

@@ -5,7 +5,8 @@ use std::io::{Read, Write};
 use std::net::IpAddr;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-use appliance_tests::cluster::{Cluster, name, port};
+use appliance_resources::yaml;
+use appliance_tests::cluster::{Cluster, PEER_PORT, name, port};
 use appliance_tests::ctl::{CommandOutput, run};
 use appliance_tests::netns::Host;
 use appliance_tests::packets::{self, Listeners};
@@ -222,7 +223,7 @@ fn node_never_heard_the_confirm() {
     hosts.cluster.make_leader(0);
     let _ = hosts.start(0, "10s");
     hosts.cluster.partition(&[2], &[0, 1]);
-    let confirm = || hosts.cluster.ctl(0, &["trial", "confirm", "--at-console"]);
+    let confirm = || hosts.cluster.ctl(0, &["trial", "confirm", "--at-console", "--force"]);
     let kept = hosts.cluster.eventually("the confirmation", confirm, |printed| printed.code == 0);
     assert!(kept.err.contains("Warning: no answer from h3"), "{kept:?}");
     hosts.wait_open([false, false, true]);
@@ -232,6 +233,41 @@ fn node_never_heard_the_confirm() {
     let _ = hosts.cluster.eventually("the status to name the node", status, names_it);
     hosts.cluster.network.heal();
     hosts.wait_open([false; 3]);
+}
+
+#[test]
+fn only_a_host_that_is_lost_during_the_trial_blocks_the_confirmation() {
+    let hosts = Hosts::new();
+    hosts.cluster.make_leader(0);
+    let _ = hosts.start(0, "1h");
+    hosts.cluster.partition(&[2], &[0, 1]);
+    let confirm = || hosts.cluster.ctl(0, &["trial", "confirm", "--at-console"]);
+    let refused = confirm().failure();
+    assert!(refused.contains("the change may have cut off h3") && refused.contains("--force"), "{refused}");
+    let _ = hosts.cluster.ctl(0, &["trial", "abort"]).success();
+
+    let arguments = ["apply", "-f", "-", "--confirm", "1h", "--detach"];
+    let _ = hosts.cluster.nodes[0].ctl_with(&arguments, TRIED).success();
+    let kept = confirm();
+    assert!(kept.code == 0 && kept.err.contains("Warning: no answer from h3"), "{kept:?}");
+}
+
+#[test]
+fn majority_cut() {
+    let hosts = Hosts::new();
+    let trial = hosts.start(0, "15s");
+    // The members stay connected, as under a policy that closes their ports. Only new connections fail.
+    let rule = format!("tcp dport {PEER_PORT} tcp flags syn drop");
+    let cut =
+        format!("nft 'table inet cut {{ chain out {{ type filter hook output priority 0; {rule}; }}; }}'");
+    assert_eq!(hosts.cluster.hosts[0].namespace.shell(&cut), "");
+    let refused = hosts.cluster.ctl(0, &["trial", "confirm", "--at-console", "--force"]).failure();
+    assert!(refused.contains("h1 reaches only 1 of 2 voters that a majority needs"), "{refused}");
+    hosts.cluster.partition(&[0], &[1, 2]);
+    hosts.wait_open([true; 3]);
+    hosts.cluster.network.heal();
+    hosts.cluster.restore_port(0);
+    hosts.wait_phase(&trial, "Expired");
 }
 
 #[test]
@@ -285,7 +321,7 @@ fn daemon_restarts() {
     hosts.wait_open([false, false, true]);
     hosts.cluster.wait_healthy();
     let status = || hosts.cluster.ctl(0, &["trial", "status"]).out;
-    let expected = "in force on 2 of 3 nodes; h3 did not answer";
+    let expected = "in force on 2 of 3 nodes; h3 did not begin it";
     let _ = hosts
         .cluster
         .eventually("the report of the new process", status, |printed| printed.contains(expected));
@@ -296,7 +332,7 @@ fn daemon_restarts() {
         "{refused}"
     );
     let aborted = hosts.cluster.ctl(2, &["trial", "abort", &trial]).success();
-    assert!(aborted.is_empty(), "{aborted}");
+    assert!(aborted.starts_with(&format!("Trial {trial} has ended. Revision ")), "{aborted}");
     hosts.wait_open([true; 3]);
 }
 
@@ -308,7 +344,7 @@ fn leader_dies() {
     let trial = hosts.start(others[0], "1h");
     hosts.cluster.nodes[leader].kill();
     hosts.cluster.wait_leader(&others);
-    let confirm = || hosts.cluster.ctl(others[1], &["trial", "confirm", &trial, "--at-console"]);
+    let confirm = || hosts.cluster.ctl(others[1], &["trial", "confirm", &trial, "--at-console", "--force"]);
     let kept = hosts.cluster.eventually("the confirmation", confirm, |printed| printed.code == 0);
     assert!(kept.out.starts_with("Kept as revision "), "{kept:?}");
     hosts.cluster.nodes[leader].spawn();
@@ -330,8 +366,10 @@ fn old_connection_confirms() {
     assert!(packets::carries_data(&mut old));
     let _ = hosts.start(0, "1h");
     assert!(packets::carries_data(&mut old), "open connections continue");
-    let refused = hosts.in_session(0, &old, &["trial", "confirm"]).failure();
-    assert_eq!(refused, "This connection is older than the change. Log in again.\n");
+    for command in [&["trial", "confirm"][..], &["trial", "confirm", "--at-console"]] {
+        let refused = hosts.in_session(0, &old, command).failure();
+        assert_eq!(refused, "This connection is older than the change. Log in again.\n");
+    }
     let to_itself =
         packets::open(&hosts.cluster.hosts[0].namespace, hosts.addresses[0], OPEN).expect("a session");
     let refused = hosts.in_session(0, &to_itself, &["trial", "confirm"]).failure();
@@ -339,6 +377,37 @@ fn old_connection_confirms() {
     let kept = hosts.in_session(0, &log_in(), &["trial", "confirm"]).success();
     assert!(kept.starts_with("Kept as revision "), "{kept}");
     hosts.wait_open([false; 3]);
+}
+
+#[test]
+fn old_tls_connection_confirms() {
+    let hosts = Hosts::new();
+    let file = hosts.cluster.nodes[0].data_dir().with_file_name("ana.kubeconfig").display().to_string();
+    let create = ["kubeconfig", "--role", "operator", "--user", "ana", "--ttl", "1h", "--token", "-o", &file];
+    let _ = hosts.cluster.ctl(0, &create).success();
+    let kubeconfig = yaml::to_value(&std::fs::read_to_string(file).expect("a kubeconfig")).expect("YAML");
+    let token = kubeconfig["users"][0]["user"]["token"].as_str().expect("a token");
+    let request = |method: &str, path: &str, content_type: &str, body: &Value| {
+        format!(
+            "--silent --insecure --oauth2-bearer {token} -X {method} -H 'Content-Type: application/{content_type}' -d '{body}' \
+             https://{}:6443/apis/appliance/v1/trials{path}",
+            hosts.addresses[0]
+        )
+    };
+    let put = [yaml::to_value(TRIED).expect("YAML")];
+    let start = request(
+        "POST",
+        "",
+        "json",
+        &json!({"metadata": {"name": "t"}, "spec": {"duration": "1h", "put": put}}),
+    );
+    let confirm = request("PATCH", "/t", "merge-patch+json", &json!({"spec": {"decision": "Confirm"}}));
+    // One curl uses one connection for both requests.
+    let refused = hosts.outsider.namespace.shell(&format!("curl {start} --next {confirm}"));
+    assert!(refused.contains("This connection is older than the change"), "{refused}");
+    hosts.wait_open([false; 3]);
+    let kept = hosts.outsider.namespace.shell(&format!("curl {confirm}"));
+    assert!(kept.contains(r#""phase":"Confirmed""#), "{kept}");
 }
 
 #[test]
@@ -462,11 +531,10 @@ fn node_joins() {
     let number = hosts.cluster.add_host();
     let _listeners = Listeners::new(&hosts.cluster.hosts[number].namespace, &[CLOSED]);
     hosts.cluster.join(number, 0);
-    let printed = hosts.cluster.ctl(number, &["trial", "status"]).success();
-    assert!(
-        printed.contains(&format!("in force on 3 of 4 nodes; {} did not answer", name(number))),
-        "{printed}"
-    );
+    let status = || hosts.cluster.ctl(number, &["trial", "status"]).out;
+    let expected = format!("in force on 3 of 4 nodes; {} did not begin it", name(number));
+    let _ =
+        hosts.cluster.eventually("the report of the new host", status, |printed| printed.contains(&expected));
     let refused = hosts.cluster.ctl(number, &["trial", "confirm", &trial, "--at-console"]).failure();
     assert!(refused.contains("does not enforce the change"), "{refused}");
     hosts.cluster.nodes[number].wait_enforced();

@@ -39,6 +39,7 @@ mod incoming;
 pub(crate) mod leader_proxy;
 mod list;
 pub(crate) mod load;
+mod object_write;
 mod openapi;
 pub(crate) mod options;
 mod page;

@@ -50,7 +50,7 @@ impl Api {
             return Ok(());
         }
         let why = "the SafetySettings require a trial for changes of policy: add --confirm 60s to \"appliance ctl\" \
-                   apply, patch, label or delete, use rollback without --now, or create a Trial";
+                   apply, patch, edit, label or delete, use rollback without --now, or create a Trial";
         Err(Status::forbidden(changed.kind, &changed.name, why).into())
     }
 }

@@ -1,4 +1,4 @@
-//! Marks a trial as expired when its time is over. All hosts have returned to the stored policy before, without a write.
+//! Marks a trial as expired when its time is over. The hosts do not need this: each has its own timer.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::trials::open_trial;
 /// Between two looks at the open trial. The age of a trial is measured from the first one.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long the leader waits after the hosts have returned, for a confirmation that is on its way.
+/// How long the leader waits after the time limit, for a confirmation that is on its way.
 const LEADER_DELAY: Duration = Duration::from_secs(5);
 
 /// Runs on every member, so that a new leader knows the age of the trial. Only the leader writes.

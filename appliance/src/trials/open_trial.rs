@@ -3,7 +3,7 @@
 //! The record exists only while a trial is open. So a write without a trial finds nothing in the index of the store, and reads nothing
 //! from disk.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -25,6 +25,8 @@ pub(crate) struct OpenTrial {
     pub(crate) duration_ms: u64,
     /// The keys of the objects that the trial changes, and their revisions when it began. 0: the object did not exist.
     pub(crate) objects: BTreeMap<String, u64>,
+    /// The hosts that did not answer before the trial. So the change is not the reason if they do not answer later.
+    pub(crate) absent: BTreeSet<String>,
     #[serde(flatten)]
     pub(crate) other: Other,
 }
@@ -34,7 +36,7 @@ impl OpenTrial {
         key.as_str().is_some_and(|key| self.objects.contains_key(key))
     }
 
-    /// The time after which all hosts have returned to the stored policy.
+    /// How long each host enforces the trial at most, from the moment when it learns of it.
     pub(crate) fn time_limit(&self) -> Duration {
         Duration::from_millis(self.duration_ms) + RETURN_DELAY
     }
@@ -82,7 +84,7 @@ impl TrialClock {
         *since = since.checked_sub(time).expect("the host has run for longer");
     }
 
-    /// The time until all hosts have returned to the stored policy.
+    /// The rest of the time limit. It begins again when this member restarts, so it never ends too early.
     pub(crate) fn time_left(&self, trial: &Versioned<OpenTrial>) -> Duration {
         trial.value.time_limit().saturating_sub(self.age(trial))
     }

@@ -333,7 +333,7 @@ pub(crate) struct Input {
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct WriteFlags {
     /// Only check: `client` without contacting a node, `server` with all checks of the node
-    #[arg(long, value_name = "WHERE")]
+    #[arg(long, value_name = "WHERE", conflicts_with = "confirm")]
     pub(crate) dry_run: Option<DryRun>,
     /// One line per object: created, configured, unchanged, deleted or failed
     #[arg(short = 'v', long)]
@@ -342,13 +342,13 @@ pub(crate) struct WriteFlags {
     #[arg(long)]
     pub(crate) atomic: bool,
     /// Wait until every node has reported that it enforces the change
-    #[arg(long)]
+    #[arg(long, conflicts_with = "confirm")]
     pub(crate) wait: bool,
     /// Time limit for --wait
     #[arg(long, value_name = "DURATION", default_value = "1m", requires = "wait", value_parser = duration::parse_timeout)]
     pub(crate) timeout: Duration,
     /// After the change, end the open connections that the policy denies
-    #[arg(long, conflicts_with = "dry_run")]
+    #[arg(long, conflicts_with_all = ["dry_run", "confirm"])]
     pub(crate) sever: bool,
 }
 
@@ -455,6 +455,8 @@ pub(crate) struct Edit {
     /// Namespace of namespaced kinds
     #[arg(short = 'n', long, value_name = "NS")]
     pub(crate) namespace: Option<String>,
+    #[command(flatten)]
+    pub(crate) trial: TrialFlags,
 }
 
 #[derive(Debug, clap::Args)]

@@ -11,7 +11,7 @@ use crate::duration;
 #[command(next_help_heading = "Trial")]
 pub(crate) struct TrialFlags {
     /// Enforce the change only for this time (5s to 1h), unless you confirm it
-    #[arg(long, value_name = "DURATION", value_parser = duration::parse, conflicts_with_all = ["dry_run", "wait", "sever"])]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     pub(crate) confirm: Option<Duration>,
     /// Confirm without a question if new TCP connections to this address work; can be repeated
     #[arg(long, value_name = "HOST:PORT", requires = "confirm")]

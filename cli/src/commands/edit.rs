@@ -12,6 +12,8 @@ use tempfile::NamedTempFile;
 use crate::api_path::object_path;
 use crate::args::Edit;
 use crate::commands::kind;
+use crate::commands::transaction::Change;
+use crate::commands::trial::start;
 use crate::commands::writer::{WriteError, Writer};
 use crate::environment::Environment;
 use crate::error::own_cause;
@@ -31,7 +33,8 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
     let target = NamespaceFlags::without_all(args.namespace.as_deref()).target_of_name(kind(word)?, name)?;
     let client = env.client()?;
     let stored = client.get(&object_path(&target)).await;
-    let mut text = editable(stored.map_err(|error| own_cause("edit", &target, &error))?);
+    let stored = stored.map_err(|error| own_cause("edit", &target, &error))?;
+    let mut text = editable(stored.clone());
     let file = tempfile::Builder::new().prefix("appliance-").suffix(".yaml").tempfile();
     let file = file.map_err(|error| format!("cannot create a file for the editor: {error}"))?;
     let mut refusal = String::new();
@@ -44,12 +47,23 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
             env.console.out("Edit cancelled, no changes made.\n");
             return Ok(ExitStatus::Success);
         }
-        let result = match parse(&edited, &target) {
-            Ok(object) => {
+        let result = match (parse(&edited, &target), args.trial.confirm) {
+            (Ok(object), Some(duration)) => {
+                let change = Change { operation: "replace", target, object: with_status(object, &stored) };
+                return match start::run(env, &args.trial, duration, &[change]).await {
+                    Ok(ExitStatus::Success) => Ok(ExitStatus::Success),
+                    Ok(not_kept) => {
+                        env.console.err(&keep(file).map(|place| format!("{place}\n")).unwrap_or_default());
+                        Ok(not_kept)
+                    }
+                    Err(CommandError(error)) => Err(unsaved(&error, file)),
+                };
+            }
+            (Ok(object), None) => {
                 let change = |stored: &Value| Ok(with_status(object.clone(), stored));
                 Writer::new(&client, None).change("edit", &target, &change).await
             }
-            Err(error) => Err(WriteError::Refused(error)),
+            (Err(error), _) => Err(WriteError::Refused(error)),
         };
         match result {
             Ok(_) => {
@@ -114,12 +128,12 @@ fn advise(cause: String) -> String {
     }
 }
 
-/// Keeps the text of the operator.
 fn unsaved(error: &str, file: NamedTempFile) -> CommandError {
-    match file.keep() {
-        Ok((_, path)) => {
-            CommandError(format!("{error}\nthe object was not changed; your text is in {}", path.display()))
-        }
-        Err(_) => CommandError(format!("{error}\nthe object was not changed")),
-    }
+    let place = keep(file).map(|place| format!("; {place}")).unwrap_or_default();
+    CommandError(format!("{error}\nthe object was not changed{place}"))
+}
+
+/// Keeps the text of the operator, and says where it is.
+fn keep(file: NamedTempFile) -> Option<String> {
+    file.keep().ok().map(|(_, path)| format!("your text is in {}", path.display()))
 }

@@ -9,6 +9,8 @@ const DRY_RUN: &str = "POST /apis/appliance/v1/transactions?fieldValidation=Stri
 const WHO_AM_I: &str = "POST /apis/authentication.k8s.io/v1/selfsubjectreviews";
 const STARTED: &str = "Trial t-1: 1 object, in force on 1 of 1 nodes. All return in 60s.\n";
 const QUESTION: &str = "Keep this change? [y/N] ";
+const HINT: &str = "To keep the change, run `appliance ctl trial confirm t-1` after a new login.\n";
+const WAITING: &str = "Waiting for the confirmation. Press Enter to end the trial. ";
 
 /// A node that enforces the next trial, and a manifest.
 fn node() -> (TestNode, String) {
@@ -44,7 +46,7 @@ fn answer_decides_about_the_change() {
         ("", 3, "", "Not confirmed. Revision 3 is in force.\n"),
     ] {
         let (node, file) = node();
-        let decided = in_session(&node, &format!("apply -f {file} --confirm 60s"), typed);
+        let decided = node.ctl_interactive(&format!("apply -f {file} --confirm 60s --at-console"), typed);
         assert_eq!(decided, result(status, &format!("{STARTED}{QUESTION}{out}"), err), "{typed:?}");
         let trial = node.stored("trial t-1");
         assert_eq!(trial["spec"]["duration"], "60s");
@@ -56,9 +58,9 @@ fn answer_decides_about_the_change() {
 fn old_session_cannot_confirm_but_is_asked_again() {
     let (node, file) = node();
     node.api.state().refused_decisions = vec!["This connection is older than the change. Log in again."];
-    let decided = in_session(&node, &format!("create -f {file} --confirm 60s"), "y\nn\n");
+    let decided = in_session(&node, &format!("create -f {file} --confirm 60s"), "y\n\n");
     assert_eq!(decided.status, 3, "{decided:?}");
-    assert_eq!(decided.out, format!("{STARTED}{QUESTION}{QUESTION}"));
+    assert_eq!(decided.out, format!("{STARTED}{HINT}{WAITING}{WAITING}"));
     let expected = "This connection is older than the change. Log in again.\n\
                     To keep the change, run `appliance ctl trial confirm t-1` after a new login.\n";
     assert!(decided.err.starts_with(expected), "{decided:?}");
@@ -99,8 +101,7 @@ fn probes_decide_without_a_question() {
 fn detached_trial_is_decided_later() {
     let (node, file) = node();
     let started = node.ctl(&format!("apply -f {file} --confirm 60s --detach"), "");
-    let hint = "To keep the change, run `appliance ctl trial confirm t-1` after a new login.\n";
-    assert_eq!(started, result(0, &format!("{STARTED}{hint}"), ""));
+    assert_eq!(started, result(0, &format!("{STARTED}{HINT}"), ""));
     let status = node.ctl("trial status", "").out;
     let expected =
         "Trial t-1: 1 object, in force on 1 of 1 nodes, started by root at 2026-01-01T00:00:00Z for 60s\n";
@@ -121,7 +122,7 @@ fn operator_without_a_connection_learns_that_the_nodes_return() {
     // The dry run, the trial, the status and the reports are answered.
     node.api.state().quorum_lost_after = Some(4);
     let lost = in_session(&node, &format!("apply -f {file} --confirm 60s"), "y\n");
-    assert_eq!((lost.status, lost.out), (4, format!("{STARTED}{QUESTION}")));
+    assert_eq!((lost.status, lost.out), (4, format!("{STARTED}{HINT}{WAITING}")));
     assert_eq!(lost.err, "No member answers. Every node returns by itself within 65s.\n");
 }
 
@@ -161,4 +162,20 @@ fn deletions_patches_and_labels_can_be_tried() {
     let labelled = in_session(&node, "label hep endpoint2 zone=a --confirm 60s", "y\n");
     assert_eq!(labelled.status, 0, "{labelled:?}");
     assert_eq!(node.stored("trial t-1")["spec"]["put"][0]["metadata"]["labels"]["zone"], "a");
+}
+
+#[test]
+fn edit_can_be_tried_and_its_text_is_not_lost() {
+    let (node, _) = node();
+    assert_eq!(node.ctl("create -f -", HEP2).status, 0);
+    let ended = node.ctl_in("edit hep endpoint2 --confirm 60s --at-console", "n\n", |env| {
+        env.interactive = true;
+        env.editor = "sed -i 's/node: .*/node: n9/'".to_string();
+    });
+    assert_eq!(ended.status, 3, "{ended:?}");
+    assert_eq!(node.stored("trial t-1")["spec"]["put"][0]["spec"]["node"], "n9");
+    assert_ne!(node.stored("hep endpoint2")["spec"]["node"], "n9");
+    let (_, path) = ended.err.trim_end().split_once("your text is in ").expect("a file");
+    assert!(std::fs::read_to_string(path).unwrap().contains("node: n9"));
+    std::fs::remove_file(path).unwrap();
 }

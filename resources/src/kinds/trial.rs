@@ -32,7 +32,7 @@ pub const DURATION_MAX: Duration = Duration::from_secs(60 * 60);
 /// The hosts end a trial this long after its duration, so that a confirmation in the last moment reaches them in time.
 pub const RETURN_DELAY: Duration = Duration::from_secs(5);
 
-/// The session of an operator at the console of a host, which needs no network.
+/// The session of an operator at the console of a host, which needs no network. If the shell has an `SSH_CONNECTION`, it follows this word.
 pub const AT_CONSOLE: &str = "console";
 
 kind! {

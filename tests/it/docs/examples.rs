@@ -41,11 +41,14 @@ const READS: [&str; 7] = [
     "curl ",
 ];
 
+/// The end of a question. The page shows the answer after it.
+const QUESTION: &str = "[y/N] ";
+
 /// The beginning of each join token.
 const TOKEN: &str = "at1.";
 
 /// Blocks that cannot run here must stay few.
-const SKIPPED_MAX: usize = 12;
+const SKIPPED_MAX: usize = 9;
 
 #[test]
 fn commands_print_what_the_pages_show() {
@@ -92,6 +95,11 @@ impl Network {
     fn play(&mut self, page: &Page) -> Result<(), String> {
         for (name, ..) in BEHIND.iter().filter(|(name, ..)| page.text.contains(&format!("\n{name}$ "))) {
             self.machine(name);
+        }
+        if page.text.contains("\nclient$ ssh ") {
+            let server = self.machine(HOSTS[0].0);
+            server.run_node("appliance run");
+            server.serve_ssh();
         }
         for block in blocks(&page.text).iter().filter(|block| !block.is_skipped()) {
             let played = match block.language.as_str() {
@@ -175,8 +183,8 @@ impl Network {
         for name in hosts {
             self.machine("client");
             let (host, client) = (&self.machines[&name].host, &self.machines["client"].host);
-            let _ssh = Listeners::new(&host.namespace, &[22]);
-            if !packets::tcp(&client.namespace, IpAddr::V4(host.ipv4), 22) {
+            let _ssh = (!self.machines[&name].has_ssh).then(|| Listeners::new(&host.namespace, &[22]));
+            if packets::open(&client.namespace, IpAddr::V4(host.ipv4), 22).is_err() {
                 return Err(format!("the SSH port of {name} is closed after the examples"));
             }
         }
@@ -189,6 +197,10 @@ fn is_behind(name: &str) -> bool {
 }
 
 fn run_until_accepted(machine: &mut Machine, block: &Block, step: &Step, command: &str) -> Printed {
+    if let Some((_, answer)) = step.output.iter().find_map(|line| line.split_once(QUESTION)) {
+        let printed = machine.run_with_answer(command, answer);
+        return Printed { text: printed.text.replace(QUESTION, &format!("{QUESTION}{answer}\n")), ..printed };
+    }
     let start = Instant::now();
     loop {
         let printed = machine.run(command);

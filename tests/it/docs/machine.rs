@@ -31,6 +31,7 @@ pub(super) struct Machine {
     output: BufReader<ChildStdout>,
     directory: TempDir,
     pub(super) has_node: bool,
+    pub(super) has_ssh: bool,
 }
 
 impl Machine {
@@ -54,7 +55,7 @@ impl Machine {
         let input = shell.stdin.take().expect("a piped standard input");
         let output = BufReader::new(shell.stdout.take().expect("a piped standard output"));
         let directory = TempDir::new().expect("a temporary directory");
-        let mut machine = Machine { host, shell, input, output, directory, has_node: false };
+        let mut machine = Machine { host, shell, input, output, directory, has_node: false, has_ssh: false };
         machine.set_up(name);
         machine
     }
@@ -74,6 +75,7 @@ impl Machine {
              ln -s {} /run/bin/kubectl
              ln -s appliance /run/bin/calicoctl
              export PATH=/run/bin:$PATH:/usr/sbin:/sbin HOME=$PWD/home
+             ssh() {{ dbclient -y -y \"$@\" 2>&1 | grep -v '^dbclient:\\|^$'; return $PIPESTATUS; }}
              echo 'It works!' >web/index.html
              python3 -m http.server --directory web --bind :: 80 >/dev/null 2>&1 &
              cd home
@@ -100,6 +102,27 @@ impl Machine {
             }
             text += &line;
         }
+    }
+
+    /// Runs a command with a terminal as its standard input, where the operator has typed this answer.
+    pub(super) fn run_with_answer(&mut self, command: &str, answer: &str) -> Printed {
+        let terminal = "import os, subprocess, sys; keyboard, terminal = os.openpty(); \
+                        os.write(keyboard, sys.argv[1].encode() + bytes([10])); \
+                        sys.exit(subprocess.call(sys.argv[2:], stdin=terminal))";
+        self.run(&format!("python3 -c '{terminal}' {answer} {command}"))
+    }
+
+    /// Starts an SSH server at which root needs no password. The changed accounts exist only on this machine.
+    pub(super) fn serve_ssh(&mut self) {
+        let started = self.run(
+            "echo \"root::0:0::$HOME:/bin/bash\" >/run/passwd && mount --bind /run/passwd /etc/passwd &&
+             echo root::1:::::: >/run/shadow && mount --bind /run/shadow /etc/shadow &&
+             echo \"export PATH=$PATH\" >~/.bashrc &&
+             dropbearkey -t ed25519 -f /run/host_key &&
+             { dropbear -F -B -r /run/host_key -P /run/dropbear.pid >/dev/null 2>&1 & }",
+        );
+        assert_eq!(started.code, 0, "cannot start the SSH server: {started:?}");
+        self.has_ssh = true;
     }
 
     /// Starts a node with an `appliance run` command, and waits until it serves.

@@ -130,6 +130,12 @@ impl Registry {
         &self.reader
     }
 
+    /// Reads one object of this node's state.
+    pub(crate) fn current(&self, key: &ResourceKey) -> Result<Current, ApiError> {
+        let record = self.reader.get(&Key::from(key.path()))?;
+        Current::of(key.kind, record.ok_or_else(|| Status::not_found(key.kind, &key.name))?)
+    }
+
     /// The past of the replicated store.
     pub(crate) fn history(&self) -> &History {
         &self.history

@@ -86,7 +86,7 @@ impl Registry {
         }
         let policy = self.policy().await?;
         self.test_runs.broken(&policy, changes::of_write(ops)).await.ok_or_else(|| {
-            let why = "the PolicyTests for this change still run; nothing was written, so repeat the request";
+            let why = "the PolicyTests for this change still run; nothing was written, so repeat the request, or skip the tests in an emergency";
             unavailable(why).with_cause(StatusCause::TESTS_RUNNING).into()
         })
     }

@@ -31,7 +31,7 @@ const RETRY_SECONDS_MAX: u64 = 10;
 
 impl Registry {
     /// The name of the open trial, unless its time is over.
-    pub(crate) fn trial_in_force(&self) -> Result<Option<String>, ApiError> {
+    pub(crate) fn open_trial(&self) -> Result<Option<String>, ApiError> {
         let open = open_trial::read(&self.reader)?;
         Ok(open.filter(|open| !self.trial_clock.time_left(open).is_zero()).map(|open| open.value.name))
     }
@@ -57,12 +57,13 @@ impl Registry {
         }
     }
 
-    /// Stores a new trial. `changes` are its objects, which must be acceptable now.
+    /// Stores a new trial. `changes` are its objects, which must be acceptable now. `absent` are the hosts that do not answer.
     pub(crate) async fn start_trial(
         &self,
         author: Author,
         trial: Trial,
         changes: &[Change],
+        absent: &BTreeSet<String>,
         options: &WriteOptions,
     ) -> Result<Written, Refused> {
         let trial = opened(trial, &author)?;
@@ -86,7 +87,7 @@ impl Registry {
                 return Ok(Written { key, value: value.into(), revision: Revision::ZERO, dry_run: true });
             }
             write.use_change_cause(&self.reader, &[Op::Put { key: key.clone(), value: value.clone() }]);
-            let (compare, ops) = self.first_revision(&trial, value, changes, plan)?;
+            let (compare, ops) = self.first_revision(&trial, value, changes, absent, plan)?;
             if let Some(revision) = self.bulk(&mut write, compare, ops).await? {
                 return Ok(self.written_at(key, revision).await?);
             }
@@ -136,7 +137,7 @@ impl Registry {
         }
         let (OpenTrial { name, started_by, .. }, left) = (&open.value, left.as_secs() + 1);
         let why = format!(
-            "trial {name} of {started_by} is open, and ends within {left} s; only one trial can be open at a time"
+            "trial {name} of {started_by} is open, and ends within {left} s; only one trial can be open at a time, so wait or abort it"
         );
         Err(Status::conflict_because(Kind::Trial, next, &why).into())
     }
@@ -147,6 +148,7 @@ impl Registry {
         trial: &Trial,
         value: Vec<u8>,
         changes: &[Change],
+        absent: &BTreeSet<String>,
         plan: Plan,
     ) -> Result<(Vec<Compare>, Vec<Op>), ApiError> {
         let changed: BTreeSet<String> = changes.iter().map(|change| change.key.path()).collect();
@@ -159,6 +161,7 @@ impl Registry {
             started_by: trial.status.started_by.clone(),
             duration_ms: u64::try_from(trial.spec.duration().as_millis()).unwrap_or(u64::MAX),
             objects: revisions.filter(|(key, _)| changed.contains(key)).collect(),
+            absent: absent.clone(),
             other: Other::new(),
         };
         let (key, record) = (open.object(), Key::from(OPEN_TRIAL));
@@ -175,12 +178,6 @@ impl Registry {
         trials.sort_by_key(|trial| trial.create_revision);
         let surplus = (trials.len() + 1).saturating_sub(ENDED_KEPT);
         Ok(trials.into_iter().take(surplus).map(|trial| trial.key).collect())
-    }
-
-    /// Reads one object of this node's state.
-    pub(crate) fn current(&self, key: &ResourceKey) -> Result<Current, ApiError> {
-        let record = self.reader.get(&Key::from(key.path()))?;
-        Current::of(key.kind, record.ok_or_else(|| Status::not_found(key.kind, &key.name))?)
     }
 
     /// Ends the open trial by the decision in `next`, its new state. `changes` are the objects that a confirmation writes.

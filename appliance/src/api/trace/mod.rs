@@ -94,7 +94,7 @@ pub(super) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
             .notes
             .push(format!("{} cannot reach a leader, so its policy may be old", api.options.node_name));
     }
-    if let Some(trial) = api.registry.trial_in_force()?.filter(|_| is_current) {
+    if let Some(trial) = api.registry.open_trial()?.filter(|_| is_current) {
         status.answer.notes.push(match spec.trial {
             true => format!("this includes the changes of trial {trial}"),
             false => {

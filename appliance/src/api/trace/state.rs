@@ -48,7 +48,7 @@ pub(super) async fn at(registry: &Registry, revision: Revision) -> Result<Prepar
 /// What the open trial changes.
 pub(super) fn trial_changes(registry: &Registry) -> Result<Changes, ApiError> {
     let none = || Status::bad_request("spec.trial: no trial is open");
-    let key = ResourceKey::global(Kind::Trial, registry.trial_in_force()?.ok_or_else(none)?);
+    let key = ResourceKey::global(Kind::Trial, registry.open_trial()?.ok_or_else(none)?);
     let AnyResource::Trial(trial) = registry.current(&key)?.resource else { return Err(none().into()) };
     let objects: Vec<_> = trial.spec.put.into_iter().map(Into::into).collect();
     changes::of_request(&objects, &trial.spec.delete)

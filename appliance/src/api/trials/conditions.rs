@@ -1,7 +1,8 @@
 //! The conditions for the confirmation of a trial. Each refusal says what the operator can do.
 //!
 //! A confirmation must prove that the operator can still log in, and that the members of the cluster still reach each other. So the
-//! connection of the request must be newer than the trial on this host, and no host may answer that it enforces something else.
+//! connection of the request must be newer than the trial on this host, no host may answer that it enforces something else, and no
+//! host may have stopped answering.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,10 +44,10 @@ pub(super) async fn check(
     }
     let here = enforced_here(api, trial, open)?;
     let note = check_connection(call, &here).map_err(|why| refused(&why))?;
-    let (voters, hosts) = tokio::join!(check_voters(api.cluster()), Hosts::ask(api.cluster(), open.revision));
+    let (voters, hosts) = tokio::join!(check_voters(api.cluster()), Hosts::ask(api.cluster(), open));
     voters.map_err(|why| refused(&why))?;
     let hosts = hosts?;
-    if let Some(why) = hosts.not_tried().filter(|_| !trial.spec.force) {
+    if let Some(why) = hosts.not_tried().or_else(|| hosts.lost()).filter(|_| !trial.spec.force) {
         let why = format!(
             "{why}; if this is still so in a moment, abort the trial and correct the cause, or keep the change with \"appliance \
              ctl trial confirm --force\" (spec.force)"
@@ -91,8 +92,12 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Stri
             false => Err(TOO_OLD.to_owned()),
         };
     }
-    match call.session() {
-        Some(AT_CONSOLE) => Ok("confirmed at the console of the host".to_owned()),
+    let session = match call.session().and_then(|session| session.strip_prefix(AT_CONSOLE)).map(str::trim) {
+        Some(ssh) if is_remote_login(ssh) => Some(ssh),
+        Some(_) => return Ok("confirmed at the console of the host".to_owned()),
+        None => call.session(),
+    };
+    match session {
         None => Err("the request comes from this host and not from an SSH session, so it does not prove that you can log in; \
                      confirm on the machine from which you log in, or with \"appliance ctl trial confirm\" after a new login; add \
                      --at-console if you are at the console of this host"
@@ -114,6 +119,14 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Stri
             }
         }
     }
+}
+
+/// Whether an operator who claims to be at the console uses an SSH session. The variable alone does not prove that: a shell in tmux
+/// keeps it after the session has ended.
+fn is_remote_login(ssh_connection: &str) -> bool {
+    ssh_connection.parse().is_ok_and(|session: TcpConnection| {
+        !session.is_internal() && tcp_connections::established().is_ok_and(|now| now.contains(&session))
+    })
 }
 
 /// An open connection works under any policy, so it proves nothing.

@@ -1,5 +1,6 @@
 //! Asks all hosts whether they enforce a trial. Their reports can be some seconds old, so a decision does not use them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use appliance_storage::Revision;
@@ -10,6 +11,8 @@ use crate::api::respond::ApiError;
 use crate::members::ask_nodes::AskNodes;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::questions::Question;
+use crate::members::record_store::Versioned;
+use crate::trials::open_trial::OpenTrial;
 
 /// Time limit for the answers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -22,20 +25,31 @@ pub(super) struct Hosts {
     /// Each host that does not enforce the whole change, with its reason.
     not_tried: Vec<String>,
     silent: Vec<String>,
+    /// The silent hosts that answered before the trial.
+    lost: Vec<String>,
 }
 
 impl Hosts {
-    /// Asks about the trial that a revision created.
-    pub(super) async fn ask(cluster: &ClusterHandle, created: Revision) -> Result<Hosts, ApiError> {
-        let mut silent: Vec<String> =
-            cluster.records.members_local()?.into_iter().map(|member| member.name).collect();
-        let (question, nodes) = (Question::Trial(created.0), silent.iter().cloned().collect());
-        let ask = AskNodes { question, nodes, time_limit: ANSWER_TIMEOUT }.send::<Option<String>>(cluster);
-        let answers = timeout(TOTAL_TIMEOUT, ask).await.ok().and_then(Result::ok).unwrap_or_default();
-        silent.retain(|node| !answers.contains_key(node));
-        let not_tried =
-            answers.into_iter().filter_map(|(node, why)| Some(format!("{node} {}", why?))).collect();
-        Ok(Hosts { not_tried, silent })
+    pub(super) async fn ask(
+        cluster: &ClusterHandle,
+        trial: &Versioned<OpenTrial>,
+    ) -> Result<Hosts, ApiError> {
+        let (answers, silent) = ask(cluster, trial.revision).await?;
+        let not_tried = answers
+            .unwrap_or_default()
+            .into_iter()
+            .filter_map(|(node, why)| Some(format!("{node} {}", why?)))
+            .collect();
+        let lost = silent.difference(&trial.value.absent).cloned().collect();
+        Ok(Hosts { not_tried, silent: silent.into_iter().collect(), lost })
+    }
+
+    /// Names the hosts that the change may have cut off, for example from their VPN. After a confirmation, no timer would help them.
+    pub(super) fn lost(&self) -> Option<String> {
+        let hosts = first_of(&self.lost)?;
+        Some(format!(
+            "the change may have cut off {hosts}: there was an answer before the trial, but there is none now"
+        ))
     }
 
     /// Names the hosts that do not enforce the whole change. A login at one of them proves nothing.
@@ -43,8 +57,31 @@ impl Hosts {
         Some(format!("not all hosts have tried the change: {}", first_of(&self.not_tried)?))
     }
 
-    /// The warning about hosts without an answer. They must not block a decision: in a large cluster, some are always off.
+    /// The warning about hosts without an answer. In a large cluster, some are always off.
     pub(super) fn warning(&self, consequence: &str) -> Option<String> {
         Some(format!("no answer from {}; such a host {consequence}", first_of(&self.silent)?))
     }
+}
+
+/// The hosts that do not answer before a trial begins. Empty if the question fails, because then nothing is known.
+pub(super) async fn absent(cluster: &ClusterHandle) -> Result<BTreeSet<String>, ApiError> {
+    let (answers, silent) = ask(cluster, Revision::ZERO).await?;
+    Ok(if answers.is_some() { silent } else { BTreeSet::new() })
+}
+
+/// For each host that answers, why it does not enforce the trial.
+type Answers = BTreeMap<String, Option<String>>;
+
+/// Asks about the trial that a revision created. Returns the answers unless the question fails, and the hosts without an answer.
+async fn ask(
+    cluster: &ClusterHandle,
+    created: Revision,
+) -> Result<(Option<Answers>, BTreeSet<String>), ApiError> {
+    let mut nodes: BTreeSet<String> =
+        cluster.records.members_local()?.into_iter().map(|member| member.name).collect();
+    let ask =
+        AskNodes { question: Question::Trial(created.0), nodes: nodes.clone(), time_limit: ANSWER_TIMEOUT };
+    let answers: Option<Answers> = timeout(TOTAL_TIMEOUT, ask.send(cluster)).await.ok().and_then(Result::ok);
+    nodes.retain(|node| answers.as_ref().is_none_or(|answers| !answers.contains_key(node)));
+    Ok((answers, nodes))
 }

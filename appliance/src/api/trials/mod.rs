@@ -6,6 +6,7 @@
 mod conditions;
 mod hosts;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status, Trial, TrialDecision, TrialSpec};
@@ -16,9 +17,9 @@ use tokio::time::timeout;
 use self::hosts::Hosts;
 use super::body::ApiBody;
 use super::call::Call;
-use super::options::{FieldValidation, Freshness, WriteOptions};
+use super::options::{FieldValidation, WriteOptions};
+use super::registry::Written;
 use super::registry::transaction::{Change, Refused};
-use super::registry::{Current, Written};
 use super::respond::{self, ApiError};
 use super::{Answer, Api, transaction};
 use crate::members::record_store::Versioned;
@@ -31,27 +32,25 @@ const NAMED_MAX: usize = 3;
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Api {
-    /// Stores a new object. A new trial begins.
-    pub(super) async fn create(
+    /// Checks and stores a new trial. The hosts begin to enforce it.
+    pub(super) async fn start_trial(
         &self,
         call: &Call<'_>,
         author: Author,
-        resource: AnyResource,
+        trial: Trial,
         options: &WriteOptions,
     ) -> Result<Written, ApiError> {
-        let AnyResource::Trial(trial) = resource else {
-            if !options.dry_run {
-                self.check_required_trial(call, &resource.key())?;
-            }
-            return self.registry.with_tests(&call.tests).create(author, resource, options.dry_run).await;
-        };
         // An invalid trial must not be reported as an invalid object in it.
         AnyResource::from(trial.clone())
             .validate_write(None)
             .map_err(|errors| Status::invalid(Kind::Trial, &trial.metadata.name, &errors))?;
         let (name, put) = (trial.metadata.name.clone(), trial.spec.put.len());
         let changes = changes(call, options, &trial.spec)?;
-        match Box::pin(self.registry.with_tests(&call.tests).start_trial(author, trial, &changes, options))
+        let absent = if options.dry_run { BTreeSet::new() } else { hosts::absent(self.cluster()).await? };
+        match self
+            .registry
+            .with_tests(&call.tests)
+            .start_trial(author, trial, &changes, &absent, options)
             .await
         {
             Ok(written) => {
@@ -65,32 +64,6 @@ impl Api {
                 Err(transaction::refused(changes.len(), errors, &|index| place(put, index)))
             }
         }
-    }
-
-    /// Changes an object. `plan` is that of [`super::registry::Registry::update`]. The first decision about a trial ends it.
-    pub(super) async fn update(
-        &self,
-        call: &Call<'_>,
-        author: Author,
-        key: &ResourceKey,
-        options: &WriteOptions,
-        mut plan: impl FnMut(&Current) -> Result<AnyResource, ApiError>,
-    ) -> Result<Written, ApiError> {
-        if key.kind == Kind::Trial && !options.dry_run {
-            self.registry.wait_until_fresh(Freshness::Latest).await?;
-            let current = self.registry.current(key)?;
-            if let (AnyResource::Trial(old), AnyResource::Trial(next)) = (&current.resource, plan(&current)?)
-                && let (None, Some(decision)) = (old.spec.decision, next.spec.decision)
-            {
-                let next =
-                    Versioned { value: next, key: current.record.key, revision: current.record.mod_revision };
-                return Box::pin(self.decide(call, author, next, decision, options)).await;
-            }
-        }
-        if !options.dry_run {
-            self.check_required_trial(call, key)?;
-        }
-        self.registry.with_tests(&call.tests).update(author, key, options, plan).await
     }
 
     /// Warns a client that reads stored objects if the hosts enforce others now. `path` is the key of an object, or the prefix of a
@@ -118,7 +91,8 @@ impl Api {
         drop(timeout(BEGIN_TIMEOUT, in_force).await);
     }
 
-    async fn decide(
+    /// Ends the open trial. `next` is its object with the decision.
+    pub(super) async fn decide_trial(
         &self,
         call: &Call<'_>,
         author: Author,
@@ -131,7 +105,7 @@ impl Api {
         let open = open.ok_or_else(|| self.registry.already_ended(name))?;
         if decision == TrialDecision::Abort {
             let written = self.registry.decide_trial(author, next, &[], options).await?;
-            if let Ok(hosts) = Hosts::ask(self.cluster(), open.revision).await {
+            if let Ok(hosts) = Hosts::ask(self.cluster(), &open).await {
                 call.warnings
                     .add(hosts.warning("may enforce the change until the time of the trial is over"));
             }

@@ -8,13 +8,20 @@ use super::running::{Ended, RunningTrial};
 use crate::environment::{Environment, LINE_BYTES_MAX};
 use crate::exit::CommandError;
 
-const QUESTION: &str = "Keep this change? [y/N] ";
+pub(super) const QUESTION: &str = "Keep this change? [y/N] ";
+
+/// In place of the question, for a session that cannot confirm.
+pub(super) const WAITING: &str = "Waiting for the confirmation. Press Enter to end the trial. ";
 
 /// Asks until there is an end. An answer that the node refuses changes nothing: the operator can confirm from a new login.
-pub(super) async fn ask(env: &mut Environment, trial: &RunningTrial<'_>) -> Result<Ended, CommandError> {
+pub(super) async fn ask(
+    env: &mut Environment,
+    trial: &RunningTrial<'_>,
+    prompt: &str,
+) -> Result<Ended, CommandError> {
     let mut answers = read_lines(std::mem::replace(&mut env.stdin, Box::new(io::empty())));
     loop {
-        env.console.out(QUESTION);
+        env.console.out(prompt);
         let answer = tokio::select! {
             answer = answers.recv() => answer.unwrap_or_default(),
             ended = trial.ended() => {

@@ -40,10 +40,16 @@ pub(super) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
             let client = env.client()?;
             let trial = find_for_decision(&client, &args).await?;
             let trial = RunningTrial::new(&client, &trial);
-            let ended = trial.abort().await?;
-            let is_aborted = matches!(ended, Ended::NotConfirmed { .. });
-            let status = report(env, &trial, ended);
-            Ok(if is_aborted { ExitStatus::Success } else { status })
+            match trial.abort().await? {
+                Ended::NotConfirmed { revision } => {
+                    env.console.out(&format!(
+                        "Trial {} has ended. Revision {revision} is in force.\n",
+                        trial.name()
+                    ));
+                    Ok(ExitStatus::Success)
+                }
+                other => Ok(report(env, &trial, other)),
+            }
         }
     }
 }
@@ -51,8 +57,17 @@ pub(super) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
 /// A client that tells the node about the terminal of the operator.
 fn client(env: &mut Environment, at_console: bool) -> Result<Client, CommandError> {
     let mut client = env.client()?;
-    client.set_session(if at_console { Some(AT_CONSOLE.to_string()) } else { (env.ssh_connection)() });
+    client.set_session(match ((env.ssh_connection)(), at_console) {
+        (Some(ssh), true) => Some(format!("{AT_CONSOLE} {ssh}")),
+        (None, true) => Some(AT_CONSOLE.to_string()),
+        (ssh, false) => ssh,
+    });
     Ok(client)
+}
+
+/// Whether the operator runs the command on the host, in an SSH session. Such a session cannot confirm a trial that it has started.
+fn is_ssh_session(client: &Client) -> bool {
+    client.is_local() && client.session().is_some_and(|session| !session.starts_with(AT_CONSOLE))
 }
 
 /// The named trial, or the open one.
@@ -104,7 +119,7 @@ async fn status(args: &TrialName, env: &mut Environment) -> Result<ExitStatus, C
     let started = format!("started by {} at {}", status("startedBy"), status("startedAt"));
     let line = match status("phase").as_str() {
         "Open" => {
-            let nodes = nodes::read(&client, name).await?;
+            let nodes = nodes::read(&client, &trial).await?;
             format!("{}, {started} for {}", nodes, text(&trial, "/spec/duration"))
         }
         phase => {

@@ -28,18 +28,24 @@ pub(super) struct Nodes {
     pub(super) in_force: usize,
     /// The nodes that cannot enforce the whole change, with their reasons.
     pub(super) refused: Vec<String>,
+    /// The nodes that know the trial, but have not begun it, for example after a restart.
+    pub(super) skipped: Vec<String>,
+    /// The nodes that never enforce policy.
+    disabled: Vec<String>,
     pub(super) silent: Vec<String>,
 }
 
 /// Waits until all nodes have answered, but not longer than [`BEGIN_TIMEOUT`]. Fails if no member answers in this time.
-pub(super) async fn wait(client: &Client, trial: &str) -> Result<Nodes, CommandError> {
+pub(super) async fn wait(client: &Client, trial: &Value) -> Result<Nodes, CommandError> {
     let started = Instant::now();
     let activity = client.progress().begin("");
     loop {
         let is_late = started.elapsed() >= BEGIN_TIMEOUT;
         match tokio::time::timeout(BEGIN_TIMEOUT, read(client, trial)).await {
-            Ok(Ok(nodes)) if nodes.silent.is_empty() || is_late => return Ok(nodes),
-            Ok(Ok(nodes)) => activity.update(format_args!("trial {trial}: {nodes}")),
+            Ok(Ok(nodes)) if (nodes.silent.is_empty() && nodes.skipped.is_empty()) || is_late => {
+                return Ok(nodes);
+            }
+            Ok(Ok(nodes)) => activity.update(format_args!("trial {}: {nodes}", object::name(trial))),
             Ok(Err(error)) if is_late => return Err(error),
             Err(_) if is_late => return Err("no member answers".into()),
             // The change may have ended this connection.
@@ -50,7 +56,7 @@ pub(super) async fn wait(client: &Client, trial: &str) -> Result<Nodes, CommandE
 }
 
 /// Reads the reports of all nodes.
-pub(super) async fn read(client: &Client, trial: &str) -> Result<Nodes, CommandError> {
+pub(super) async fn read(client: &Client, trial: &Value) -> Result<Nodes, CommandError> {
     let status = ClusterStatus::read(&client.get("/cluster/status").await?)?;
     let reports = client.get(&collection_path(Kind::NodeReport, None)).await?;
     let members = status.members.iter().filter(|member| member.role != "removed");
@@ -70,7 +76,8 @@ pub(super) async fn connections(client: &Client, trial: &str) -> Option<String> 
     Some(counts.collect::<Vec<_>>().join(", ")).filter(|counts| !counts.is_empty())
 }
 
-fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[Value], trial: &str) -> Nodes {
+fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[Value], trial: &Value) -> Nodes {
+    let (created, trial) = (object::version(trial).parse().unwrap_or(u64::MAX), object::name(trial));
     let mut nodes = Nodes::default();
     for name in members {
         nodes.total += 1;
@@ -82,14 +89,16 @@ fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[Value], trial: &str
         let reason = of_trial.map(|report| text(report, "/status/trial/reason")).unwrap_or_default();
         match (state.as_str(), report.map(|report| text(report, "/status/state")).as_deref()) {
             ("Refused", _) => nodes.refused.push(format!("{name} refused it: {reason}")),
-            (_, Some(state @ ("Disabled" | "Disarmed"))) => {
-                nodes.refused.push(format!("{name} enforces no policy ({state})"));
-            }
+            (_, Some("Disarmed")) => nodes.refused.push(format!("{name} enforces no policy (Disarmed)")),
+            (_, Some("Disabled")) => nodes.disabled.push(name.to_string()),
             ("InForce", _) => {
                 nodes.in_force += 1;
                 nodes.refused.extend((!reason.is_empty()).then(|| format!("{name} cannot enforce {reason}")));
             }
             ("Returned", _) => nodes.refused.push(format!("its time is over on {name}")),
+            _ if report.is_some_and(|report| report["status"]["revision"].as_u64() >= Some(created)) => {
+                nodes.skipped.push(name.to_string());
+            }
             _ => nodes.silent.push(name.to_string()),
         }
     }
@@ -110,11 +119,17 @@ impl fmt::Display for Nodes {
         if self.refused.len() > NAMED_MAX {
             write!(formatter, ";{} cannot enforce it", more(self.refused.len()))?;
         }
-        if self.silent.is_empty() {
-            return Ok(());
+        for (nodes, state) in [
+            (&self.disabled, "cannot enforce any policy (Disabled)"),
+            (&self.skipped, "did not begin it"),
+            (&self.silent, "did not answer"),
+        ] {
+            if !nodes.is_empty() {
+                let named = nodes[..nodes.len().min(NAMED_MAX)].join(", ");
+                write!(formatter, "; {named}{} {state}", more(nodes.len()))?;
+            }
         }
-        let named = self.silent.iter().take(NAMED_MAX).map(String::as_str).collect::<Vec<_>>().join(", ");
-        write!(formatter, "; {named}{} did not answer", more(self.silent.len()))
+        Ok(())
     }
 }
 
@@ -132,15 +147,24 @@ mod tests {
         let disabled = json!({"metadata": {"name": "e"}, "status": {"state": "Disabled"}});
         let mut lost = report("x", in_force("t"));
         lost["status"]["disconnected"] = json!("2026-01-01T00:00:00Z");
-        let reports =
-            [report("a", in_force("t")), report("b", in_force("old")), report("c", refused), disabled, lost];
+        let restarted = json!({"metadata": {"name": "r"}, "status": {"state": "Enforcing", "revision": 7}});
+        let trial = json!({"metadata": {"name": "t", "resourceVersion": "7"}});
+        let reports = [
+            restarted,
+            report("a", in_force("t")),
+            report("b", in_force("old")),
+            report("c", refused),
+            disabled,
+            lost,
+        ];
         let check = |members: &[&str], expected: &str| {
-            assert_eq!(of(members.iter().copied(), &reports, "t").to_string(), expected);
+            assert_eq!(of(members.iter().copied(), &reports, &trial).to_string(), expected);
         };
         check(&["a"], "in force on 1 of 1 nodes");
         check(&["a", "b"], "in force on 1 of 2 nodes; b did not answer");
         check(&["a", "c"], "in force on 1 of 2 nodes; c refused it: too many rules");
-        check(&["a", "e"], "in force on 1 of 2 nodes; e enforces no policy (Disabled)");
+        check(&["a", "e"], "in force on 1 of 2 nodes; e cannot enforce any policy (Disabled)");
+        check(&["a", "r"], "in force on 1 of 2 nodes; r did not begin it");
         check(&["a", "b", "x", "y", "z"], "in force on 1 of 5 nodes; b, x, y and 1 more did not answer");
     }
 }

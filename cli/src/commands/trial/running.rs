@@ -84,10 +84,9 @@ impl<'a> RunningTrial<'a> {
         match answer {
             Ok(Ok(trial)) => Ok(ended(&trial).unwrap_or(Ended::NoAnswer { may_be_confirmed: confirms })),
             Err(_late) => Ok(Ended::NoAnswer { may_be_confirmed: confirms }),
-            Ok(Err(ClientError::Api(error))) if error.code == 504 => {
+            Ok(Err(error)) if is_outcome_unknown(&error) => {
                 Ok(Ended::NoAnswer { may_be_confirmed: confirms })
             }
-            Ok(Err(ClientError::OutcomeUnknown(_))) => Ok(Ended::NoAnswer { may_be_confirmed: confirms }),
             Ok(Err(ClientError::Api(error))) if error.code != 503 => Err(refusal(ClientError::Api(error))),
             Ok(Err(_)) => Ok(Ended::NoAnswer { may_be_confirmed: false }),
         }
@@ -132,6 +131,14 @@ fn ended(trial: &Value) -> Option<Ended> {
         "Open" => None,
         "Confirmed" => Some(Ended::Confirmed { revision }),
         _ => Some(Ended::NotConfirmed { revision }),
+    }
+}
+
+/// Whether a write may have taken effect despite this error.
+pub(super) fn is_outcome_unknown(error: &ClientError) -> bool {
+    match error {
+        ClientError::Api(error) => error.code == 504,
+        error => matches!(error, ClientError::OutcomeUnknown(_)),
     }
 }
 

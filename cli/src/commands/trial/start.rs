@@ -5,11 +5,10 @@
 use std::time::Duration;
 
 use appliance_resources::Kind;
-use appliance_resources::kinds::trial::AT_CONSOLE;
 use serde_json::{Value, json};
 
-use super::running::{Ended, RunningTrial, refusal};
-use super::{client, count, decision, nodes, probe, report};
+use super::running::{Ended, RunningTrial, is_outcome_unknown, refusal};
+use super::{client, count, decision, is_ssh_session, nodes, probe, report};
 use crate::api_path::{collection_path, with_query};
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
@@ -38,9 +37,17 @@ pub(crate) async fn run(
         return Ok(ExitStatus::Success);
     }
     let path = with_query(&collection_path(Kind::Trial, None), &[("fieldValidation", Some("Strict"))]);
-    let created = client.create(&path, &trial(duration, changes)).await.map_err(refusal)?;
+    let created = match client.create(&path, &trial(duration, changes)).await {
+        Err(error) if is_outcome_unknown(&error) => {
+            env.console.err(&format!(
+                "{error}\nThe trial may have begun. If it has, every node returns by itself.\n"
+            ));
+            return Ok(ExitStatus::NoAnswer);
+        }
+        created => created.map_err(refusal)?,
+    };
     let trial = RunningTrial::new(&client, &created);
-    let Ok(nodes) = nodes::wait(&client, trial.name()).await else {
+    let Ok(nodes) = nodes::wait(&client, &created).await else {
         return Ok(report(env, &trial, Ended::NoAnswer { may_be_confirmed: false }));
     };
     if nodes.in_force == 0 {
@@ -49,15 +56,20 @@ pub(crate) async fn run(
     }
     let (name, seconds) = (trial.name(), duration.as_secs());
     env.console.out(&format!("Trial {name}: {}, {nodes}. All return in {seconds}s.\n", count(&created)));
-    if flags.detach {
+    if flags.detach || is_ssh_session(&client) {
         env.console.out(&format!(
             "To keep the change, run `appliance ctl trial confirm {name}` after a new login.\n"
         ));
+    }
+    if flags.detach {
         return Ok(ExitStatus::Success);
     }
     let ended = match flags.probe.as_slice() {
-        [] => decision::ask(env, &trial).await?,
-        _ if !nodes.refused.is_empty() => abort(env, &trial, "not all nodes can enforce the change").await?,
+        [] if is_ssh_session(&client) => decision::ask(env, &trial, decision::WAITING).await?,
+        [] => decision::ask(env, &trial, decision::QUESTION).await?,
+        _ if !nodes.refused.is_empty() || !nodes.skipped.is_empty() => {
+            abort(env, &trial, "not all nodes can enforce the change").await?
+        }
         _ if !nodes.silent.is_empty() => {
             abort(env, &trial, "a probe proves nothing about a node that did not answer").await?
         }
@@ -82,7 +94,7 @@ fn check_decision(env: &Environment, client: &Client, flags: &TrialFlags) -> Res
                      are at the console of this host, or run the command on another machine with --kubeconfig; nothing was \
                      changed"
             .into()),
-        Some(session) if session != AT_CONSOLE && !flags.probe.is_empty() => {
+        Some(_) if is_ssh_session(client) && !flags.probe.is_empty() => {
             Err("--probe cannot confirm a change over this SSH session, which is older than the change: run the command on \
                  another machine with --kubeconfig, or use --detach; nothing was changed"
                 .into())
