@@ -13,7 +13,7 @@ use crate::{
     event::{Change, PastChange},
     key::Key,
     mvcc::{
-        history::{read_change, read_changed_keys, read_current, read_first_entry},
+        history::{read_change, read_changed_keys, read_current},
         history_hash::{HistoryHash, RevisionHash},
         index::IndexEntry,
     },
@@ -54,6 +54,15 @@ impl Reader {
 
     /// Lists the records under several prefixes, all at the same revision.
     pub fn list_several(&self, prefixes: &[Key]) -> Result<(Revision, Vec<Record>), Fatal> {
+        self.list_again(prefixes, |_| None)
+    }
+
+    /// The same for a caller that has an earlier list. Its records that are still current are not read from disk.
+    pub fn list_again<'a>(
+        &self,
+        prefixes: &[Key],
+        earlier: impl Fn(&Key) -> Option<&'a Record>,
+    ) -> Result<(Revision, Vec<Record>), Fatal> {
         let (revision, entries, db, _pin) = {
             let core = self.shared.read();
             core.db.failure()?;
@@ -62,9 +71,12 @@ impl Reader {
                 entries.map(|(key, entry)| (key.clone(), entry.clone())).collect();
             (core.state.revision, entries, core.db.clone(), core.pin())
         };
-        let records: Result<Vec<Record>, Fatal> =
-            entries.iter().map(|(key, entry)| read_current(&db, key, entry)).collect();
-        Ok((revision, records?))
+        let read =
+            |(key, entry): &(Key, IndexEntry)| match entry.value.is_none().then(|| earlier(key)).flatten() {
+                Some(record) if record.mod_revision == entry.counters.at.revision => Ok(record.clone()),
+                _ => read_current(&db, key, entry),
+            };
+        Ok((revision, entries.iter().map(read).collect::<Result<_, _>>()?))
     }
 
     /// Whether there is a record under a prefix. It reads only the index.
@@ -170,8 +182,7 @@ impl Reader {
     /// A change of the retained history. `None` if the revision does not exist or was compacted.
     pub fn past_change(&self, revision: Revision) -> Result<Option<PastChange>, Fatal> {
         let Some((db, _pin)) = self.pin_retained(revision) else { return Ok(None) };
-        let author = read_first_entry(&db, revision)?.map(|first| first.head.author).unwrap_or_default();
-        let Change { events, .. } = read_change(&db, revision)?;
+        let (author, Change { events, .. }) = read_change(&db, revision)?;
         Ok(Some(PastChange { revision, author, events }))
     }
 

@@ -104,11 +104,22 @@ impl History {
         prefixes: Vec<Key>,
         revision: Revision,
     ) -> Result<Vec<Record>, ListError> {
+        let (_, current) = self.reader.list_several(&prefixes)?;
+        self.rewind(current, prefixes, revision).await
+    }
+
+    /// The same for a caller that has the list of a `later` revision.
+    pub(crate) async fn rewind(
+        &self,
+        later: Vec<Record>,
+        prefixes: Vec<Key>,
+        revision: Revision,
+    ) -> Result<Vec<Record>, ListError> {
         self.on_thread(move |history| {
             loop {
                 // A compaction during the read can remove a change that the index has named.
                 let compacted = history.reader.compacted();
-                match history.read_state(&prefixes, revision) {
+                match history.undo(&later, &prefixes, revision) {
                     Err(ListError::TooOld { .. }) if history.reader.compacted() != compacted => {}
                     result => return result,
                 }
@@ -122,17 +133,16 @@ impl History {
         self.on_thread(|history| history.index_from(Revision::ZERO).map(drop)).await
     }
 
-    /// Lists the current records, and undoes the first change of each key after the revision.
-    fn read_state(&self, prefixes: &[Key], revision: Revision) -> Result<Vec<Record>, ListError> {
+    /// Undoes the first change of each key after the revision.
+    fn undo(&self, later: &[Record], prefixes: &[Key], revision: Revision) -> Result<Vec<Record>, ListError> {
         let first = revision.next();
         let check = |known_from: Revision| match first < known_from {
             true => Err(ListError::TooOld { wanted: revision, oldest: known_from.previous() }),
             false => Ok(()),
         };
         check(self.oldest()?)?;
-        // The index is updated after the list, so it has each change that the list contains.
-        let (_, current) = self.reader.list_several(prefixes)?;
         let mut undone: BTreeMap<Revision, BTreeSet<Key>> = BTreeMap::new();
+        // The index is updated after the list was read, so it has each change that the list contains.
         let index = self.index_from(first)?;
         // A compaction may have deleted changes of the archive before the index has read them.
         check(index.first().max(self.oldest()?))?;
@@ -148,7 +158,7 @@ impl History {
                 .ok_or(ListError::TooOld { wanted: revision, oldest: *changed })
         };
         let mut state: BTreeMap<_, _> =
-            current.into_iter().map(|record| (record.key.clone(), Some(record))).collect();
+            later.iter().map(|record| (record.key.clone(), Some(record.clone()))).collect();
         for part in
             in_parts(undone.len(), |part| undone[part].iter().map(read).collect::<Result<Vec<_>, _>>())
         {

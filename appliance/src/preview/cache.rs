@@ -42,8 +42,9 @@ impl PolicyCache {
                 Arc::new(read.await.map_err(Status::internal)??)
             }
         };
-        if kept.replace(Kept { prepared: prepared.clone(), until: Instant::now() + KEPT }).is_none() {
-            tokio::spawn(release_when_idle(Arc::downgrade(&self.0)));
+        match kept.replace(Kept { prepared: prepared.clone(), until: Instant::now() + KEPT }) {
+            None => drop(tokio::spawn(release_when_idle(Arc::downgrade(&self.0)))),
+            Some(earlier) => release(earlier.prepared),
         }
         Ok(prepared)
     }
@@ -63,6 +64,13 @@ impl PolicyCache {
             }
             tokio::time::sleep(PREPARE_INTERVAL).await;
         }
+    }
+}
+
+/// Drops a policy. If this frees its memory, which takes some milliseconds, another thread does it, so that no client waits.
+pub(crate) fn release(prepared: Arc<Prepared>) {
+    if let Some(last) = Arc::into_inner(prepared) {
+        tokio::task::spawn_blocking(move || drop(last));
     }
 }
 

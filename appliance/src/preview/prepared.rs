@@ -34,7 +34,8 @@ pub(crate) type Records = BTreeMap<ResourceKey, Record>;
 impl Prepared {
     /// Reads the current state. Objects that are the same as in an `earlier` state are not prepared again.
     pub(crate) fn read(reader: &Reader, earlier: &Prepared) -> Result<Prepared, Fatal> {
-        let (revision, records) = reader.list_several(&prefixes())?;
+        let (revision, records) =
+            reader.list_again(&prefixes(), |key| earlier.records.get(&object_key(key)?))?;
         Ok(Prepared::new(revision, records, earlier))
     }
 
@@ -63,6 +64,11 @@ impl Prepared {
             earlier.tracer.clone()
         };
         Prepared { revision, tracer, records, hosts, last_change: Mutex::default() }
+    }
+
+    /// All records of this state.
+    pub(crate) fn list(&self) -> Vec<Record> {
+        self.records.values().chain(&self.hosts).cloned().collect()
     }
 
     /// The same state with changes that are not stored.

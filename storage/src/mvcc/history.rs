@@ -6,6 +6,7 @@ use std::{
 };
 
 use crate::{
+    author::Author,
     database::{
         chunk,
         db::Db,
@@ -51,29 +52,37 @@ pub(crate) fn read_current(db: &Db, key: &Key, entry: &IndexEntry) -> Result<Rec
     entry.record(key).map_or_else(|| read_record(db, entry.counters.at), Ok)
 }
 
-/// Reads all events of a retained revision.
-pub(crate) fn read_change(db: &Db, revision: Revision) -> Result<Change, Fatal> {
-    let first = read_retained(db, revision)?;
-    let events = (0..first.head.entries).map(|sub| {
-        let (key, before, after) = read_entry(db, Location { revision, sub }, |entry| {
-            (Key::from(entry.key), entry.before, entry.record(revision))
-        })?;
+/// Reads the author and all events of a retained revision.
+pub(crate) fn read_change(db: &Db, revision: Revision) -> Result<(Author, Change), Fatal> {
+    let (first, entries) =
+        read_entries(db, revision, |entry| (Key::from(entry.key), entry.before, entry.record(revision)))?;
+    let events = entries.into_iter().map(|(key, before, after)| {
         let before = before.map(|at| read_record(db, at)).transpose()?;
         Ok(Arc::new(Event { revision, key, before, after }))
     });
     let events = events.collect::<Result<_, Fatal>>()?;
-    Ok(Change { revision, history_hash: first.history_hash, events })
+    Ok((first.head.author, Change { revision, history_hash: first.history_hash, events }))
 }
 
 /// Reads the keys of all events of a retained revision.
 pub(crate) fn read_changed_keys(db: &Db, revision: Revision) -> Result<Vec<Key>, Fatal> {
-    let key = |sub| read_entry(db, Location { revision, sub }, |entry| Key::from(entry.key));
-    (0..read_retained(db, revision)?.head.entries).map(key).collect()
+    read_entries(db, revision, |entry| Key::from(entry.key)).map(|(_, keys)| keys)
 }
 
-fn read_retained(db: &Db, revision: Revision) -> Result<FirstEntry, Fatal> {
-    let first = read_first_entry(db, revision)?;
-    first.ok_or_else(|| db.fail(Fatal::Damaged(format!("revision {revision} is missing"))))
+/// Reads the head and all entries of a retained revision.
+fn read_entries<T>(
+    db: &Db,
+    revision: Revision,
+    read: impl Fn(Entry<'_>) -> T,
+) -> Result<(FirstEntry, Vec<T>), Fatal> {
+    let damaged = |text: String| db.fail(Fatal::Damaged(format!("revision {revision} {text}")));
+    let first = read_first_entry(db, revision)?.ok_or_else(|| damaged("is missing".to_owned()))?;
+    let entry = |sub| match sub {
+        0 => Entry::decode(&first.entry_bytes).map(&read).map_err(|text| damaged(format!("entry 0: {text}"))),
+        _ => read_entry(db, Location { revision, sub }, &read),
+    };
+    let entries = (0..first.head.entries).map(entry).collect::<Result<_, _>>()?;
+    Ok((first, entries))
 }
 
 /// The rows that delete entries. With the last entry of a revision, its head is deleted too.

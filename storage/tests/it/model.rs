@@ -213,6 +213,8 @@ fn check(fixture: &Fixture, model: &Model) {
         let past = now_or_never(reader.list_at(&Key::all(), Revision(*revision)));
         let past = past.expect("no wait").expect("the history is there");
         assert_eq!(&past.iter().map(show_record).collect::<Vec<_>>(), expected, "at revision {revision}");
+        let again = reader.list_again(&[Key::all()], |key| past.iter().find(|record| record.key == *key));
+        assert_eq!(again.unwrap().1, records, "with the list of revision {revision}");
     }
 }
 

@@ -87,7 +87,12 @@ pub(super) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let may_be_old = is_current && !catch_up(api).await;
     let prepared = prepare(api, &spec).await?;
     let history = api.registry.history().clone();
-    let mut status = queries::calculate(move || answer(&history, &prepared, &question)).await??;
+    let mut status = queries::calculate(move || {
+        let status = answer(&history, &prepared, &question);
+        preview::cache::release(prepared);
+        status
+    })
+    .await??;
     if may_be_old {
         status
             .answer

@@ -38,10 +38,13 @@ pub(super) async fn at(registry: &Registry, revision: Revision) -> Result<Prepar
         let message = format!("there is no revision {revision}; the newest one is {}", current.revision);
         return Err(Status::bad_request(message).into());
     }
-    let records = registry.history().list_at(prefixes(), revision).await.map_err(|error| match error {
-        ListError::TooOld { .. } => Status::expired(error.to_string()),
-        ListError::Fatal(error) => Status::internal(error),
-    })?;
+    let records =
+        registry.history().rewind(current.list(), prefixes(), revision).await.map_err(
+            |error| match error {
+                ListError::TooOld { .. } => Status::expired(error.to_string()),
+                ListError::Fatal(error) => Status::internal(error),
+            },
+        )?;
     queries::calculate(move || Prepared::new(revision, records, &current)).await
 }
 
