@@ -71,6 +71,22 @@ impl AnyResource {
     pub fn from_value(value: Value, unknown: Unknown) -> Result<AnyResource, DecodeError> {
         decode(value, unknown, Spelling::Exact)
     }
+
+    /// Decodes a policy as this version writes it, with the same result as [`AnyResource::from_value`] in less time. `None` for all
+    /// other texts. Only policies are so many that the time matters.
+    pub fn from_stored_policy(kind: Kind, json: &[u8]) -> Option<AnyResource> {
+        let decode: fn(&str) -> serde_json::Result<AnyResource> = match kind {
+            Kind::GlobalNetworkPolicy => {
+                |text| serde_json::from_str(text).map(AnyResource::GlobalNetworkPolicy)
+            }
+            Kind::NetworkPolicy => |text| serde_json::from_str(text).map(AnyResource::NetworkPolicy),
+            _ => return None,
+        };
+        let text = str::from_utf8(json).ok()?;
+        let head = [r#"{"kind":""#, kind.name(), r#"","apiVersion":""#, kind.api_version(), "\""];
+        head.into_iter().try_fold(text, |rest, part| rest.strip_prefix(part))?;
+        schema::is_correct_text(text, AnyResource::fields(kind)).then(|| decode(text).ok())?
+    }
 }
 
 /// Decodes a resource from JSON.
@@ -167,6 +183,52 @@ mod tests {
 
     fn host_endpoint(spec: Value) -> Value {
         json!({"apiVersion": "projectcalico.org/v3", "kind": "HostEndpoint", "metadata": {"name": "a"}, "spec": spec})
+    }
+
+    /// Each value of a policy is replaced by wrong ones, and each field is renamed.
+    #[test]
+    fn fast_decoding_accepts_nothing_that_the_check_would_change() {
+        let kind = Kind::GlobalNetworkPolicy;
+        let policy = json!({"kind": kind.name(), "apiVersion": kind.api_version(), "metadata": {"name": "a", "labels": {"a": "b"}},
+            "spec": {"order": 1.5, "selector": "a == \"b\"", "types": ["Ingress"], "preDNAT": true, "ingress": [
+                {"action": "Allow", "ipVersion": 4, "protocol": "TCP", "icmp": {"type": 8}, "destination": {"ports": [80, "1:2"]}}]}});
+        let is_fast = |text: &str| {
+            let fast = AnyResource::from_stored_policy(kind, text.as_bytes());
+            let usual = serde_json::from_str(text).map(|value| AnyResource::from_value(value, Unknown::Keep));
+            assert!(fast.is_none() || fast == usual.ok().and_then(Result::ok), "{text}");
+            fast.is_some()
+        };
+        assert!(is_fast(&policy.to_string()));
+        for pointer in pointers(&policy, "") {
+            for wrong in [
+                json!(null),
+                json!("x"),
+                json!(70_000),
+                json!(-1),
+                json!(true),
+                json!([]),
+                json!({}),
+                json!({"x": 1}),
+            ] {
+                let mut changed = policy.clone();
+                *changed.pointer_mut(&pointer).unwrap() = wrong;
+                is_fast(&changed.to_string());
+            }
+        }
+        for (end, _) in policy.to_string().match_indices("\":") {
+            let mut renamed = policy.to_string();
+            renamed.insert(end, 'x');
+            is_fast(&renamed);
+        }
+    }
+
+    /// The JSON pointers of a value and of all values in it.
+    fn pointers(value: &Value, own: &str) -> Vec<String> {
+        let fields = value.as_object().into_iter().flatten().map(|(name, inner)| (name.clone(), inner));
+        let items =
+            value.as_array().into_iter().flatten().enumerate().map(|(at, item)| (at.to_string(), item));
+        let inner = fields.chain(items).flat_map(|(name, inner)| pointers(inner, &format!("{own}/{name}")));
+        inner.chain([own.to_owned()]).collect()
     }
 
     #[test]

@@ -131,21 +131,28 @@ pub(crate) enum Unreadable {
 
 /// Decodes a record, and sets defaults that older versions did not know.
 pub(crate) fn decode(key: &ResourceKey, value: &[u8]) -> Result<AnyResource, Unreadable> {
-    let object = serde_json::from_slice(value).map_err(Unreadable::Json)?;
-    let decoded = AnyResource::from_value(object, Unknown::Keep).or_else(|error| match &error {
-        DecodeError::Invalid { errors, .. }
-            if matches!(key.kind, Kind::GlobalNetworkPolicy | Kind::NetworkPolicy) =>
-        {
-            policy_without_rules(value, errors).ok_or(error)
-        }
-        _ => Err(error),
-    });
-    let mut resource = decoded.map_err(|error| Unreadable::Resource(error.to_string()))?;
+    let mut resource = match AnyResource::from_stored_policy(key.kind, value) {
+        Some(policy) => policy,
+        None => decode_any(key.kind, value)?,
+    };
     if resource.key() != *key {
         return Err(Unreadable::Resource(format!("the record describes {}", resource.key())));
     }
     resource.set_defaults();
     Ok(resource)
+}
+
+fn decode_any(kind: Kind, value: &[u8]) -> Result<AnyResource, Unreadable> {
+    let object = serde_json::from_slice(value).map_err(Unreadable::Json)?;
+    let decoded = AnyResource::from_value(object, Unknown::Keep).or_else(|error| match &error {
+        DecodeError::Invalid { errors, .. }
+            if matches!(kind, Kind::GlobalNetworkPolicy | Kind::NetworkPolicy) =>
+        {
+            policy_without_rules(value, errors).ok_or(error)
+        }
+        _ => Err(error),
+    });
+    decoded.map_err(|error| Unreadable::Resource(error.to_string()))
 }
 
 /// Decodes an object that is not in the store, and sets the same defaults.

@@ -8,10 +8,14 @@
 //! allows it, and replaces wrong values by placeholders.
 
 mod field_type;
+mod text_check;
 
 use serde_json::{Map, Value};
 
-pub(crate) use self::field_type::{FieldType, Missing, is_omitted, object};
+pub(crate) use self::{
+    field_type::{FieldType, Missing, is_omitted, object},
+    text_check::is_correct_text,
+};
 use crate::{
     field_error::{Cause, FieldErrors, ValueError, quoted_list},
     meta::unknown_fields::UnknownField,
