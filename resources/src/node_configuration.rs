@@ -60,6 +60,13 @@ pub fn for_node<'a>(
     }
 }
 
+/// Whether an object applies to a node, but not to all nodes.
+pub(crate) fn is_specific(configuration: &FelixConfiguration, node: &str, labels: &Labels) -> bool {
+    let name = configuration.metadata.name.as_str();
+    name != DEFAULT_NAME
+        && name.strip_prefix(NODE_PREFIX).map_or_else(|| selects(configuration, labels), |own| own == node)
+}
+
 /// Whether the selector of an object matches these labels. An object without a selector matches no node.
 fn selects(configuration: &FelixConfiguration, labels: &Labels) -> bool {
     let selector = configuration.spec.node_selector.as_deref().unwrap_or_default();

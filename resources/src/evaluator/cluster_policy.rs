@@ -2,16 +2,19 @@
 
 use std::{
     cmp::Ordering,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, OnceLock},
 };
 
 use super::{
+    address_set::AddressSet,
+    host::Settings,
     members::Members,
     objects::{AllLabels, Changes, Objects},
     policies::Rules,
     selectors::policy_selector,
 };
-use crate::{AnyResource, Kind, ResourceKey, Selector, TierAction, stage::Stage};
+use crate::{AnyResource, Kind, ResourceKey, Selector, TierAction, node_configuration, stage::Stage};
 
 /// The policies that are enforced.
 const POLICY_KINDS: [Kind; 2] = [Kind::GlobalNetworkPolicy, Kind::NetworkPolicy];
@@ -22,7 +25,11 @@ pub(crate) struct ClusterPolicy {
     pub(crate) objects: Objects,
     pub(super) members: Arc<Members>,
     /// All policies in the order of their evaluation.
-    pub(super) policies: Vec<Arc<TieredPolicy>>,
+    policies: Vec<Arc<TieredPolicy>>,
+    /// For each policy, the position of the first one with the same selector. So each selector is evaluated only once.
+    same_selector: Vec<usize>,
+    /// The settings of the hosts that have no FelixConfiguration of their own.
+    common_settings: OnceLock<Arc<Settings>>,
 }
 
 /// A policy with its tier.
@@ -40,27 +47,58 @@ pub(super) struct TieredPolicy {
     id: String,
     /// `None` if the selector has an error.
     selector: Option<Selector>,
+    selector_text: Option<String>,
     /// Prepared for the first endpoint that needs them.
     rules: OnceLock<Result<Arc<Rules>, ResourceKey>>,
 }
 
 impl ClusterPolicy {
-    /// The state after a change. If only policies change, all other policies stay prepared.
+    /// The state after a change. The policies that do not depend on the changed objects stay prepared.
     pub(crate) fn with_changes(&self, changes: Changes) -> ClusterPolicy {
         let changed: Vec<ResourceKey> = changes.keys().cloned().collect();
         let mut objects = self.objects.clone();
         objects.change(changes);
-        let prepare = |key| TieredPolicy::new(key, &objects).map(Arc::new);
-        let (members, mut policies): (_, Vec<_>) = if changed.iter().any(affects_other_policies) {
-            let all = POLICY_KINDS.into_iter().flat_map(|kind| objects.of_kind(kind));
-            (Arc::new(Members::new(&objects)), all.filter_map(|(key, _)| prepare(key)).collect())
+        let (mut kept, mut outdated): (Vec<_>, Vec<_>) = (
+            self.policies.iter().filter(|policy| changed.binary_search(&policy.key).is_err()).collect(),
+            Vec::new(),
+        );
+        let members = if changed.iter().any(affects_other_policies) {
+            let members = Members::new(&objects);
+            let unchanged = members.take_over(&self.members);
+            let unchanged: BTreeSet<_> = unchanged.iter().map(Arc::as_ptr).collect();
+            let has_same_tiers = changed.iter().all(|key| key.kind != Kind::Tier);
+            (kept, outdated) =
+                kept.into_iter().partition(|policy| has_same_tiers && policy.uses_only(&unchanged));
+            Arc::new(members)
         } else {
             self.members.remove_unused();
-            let kept = self.policies.iter().filter(|policy| changed.binary_search(&policy.key).is_err());
-            (Arc::clone(&self.members), kept.cloned().chain(changed.iter().filter_map(prepare)).collect())
+            Arc::clone(&self.members)
         };
+        let new = outdated.into_iter().map(|policy| &policy.key).chain(&changed);
+        let new = new.filter_map(|key| TieredPolicy::new(key, &objects).map(Arc::new));
+        let mut policies: Vec<_> = kept.into_iter().cloned().chain(new).collect();
         policies.sort_by(|left, right| left.compare(right));
-        ClusterPolicy { objects, members, policies }
+        let same_selector = first_with_same_selector(&policies);
+        ClusterPolicy { objects, members, policies, same_selector, common_settings: OnceLock::new() }
+    }
+
+    /// The policies that apply to an endpoint, in their order.
+    pub(super) fn selecting(&self, labels: &AllLabels<'_>) -> impl Iterator<Item = &TieredPolicy> {
+        let mut selects: Vec<bool> = Vec::with_capacity(self.policies.len());
+        for (policy, first) in self.policies.iter().zip(&self.same_selector) {
+            selects.push(selects.get(*first).copied().unwrap_or_else(|| policy.selects(labels)));
+        }
+        self.policies.iter().zip(selects).filter(|(_, selects)| *selects).map(|(policy, _)| &**policy)
+    }
+
+    /// The settings of a host.
+    pub(super) fn settings(&self, node: &str) -> Arc<Settings> {
+        let (labels, all) = (self.objects.node_labels(node), || self.objects.configurations());
+        let merge = || Arc::new(Settings::new(&node_configuration::for_node(node, &labels, all()).spec));
+        match all().any(|configuration| node_configuration::is_specific(configuration, node, &labels)) {
+            true => merge(),
+            false => Arc::clone(self.common_settings.get_or_init(merge)),
+        }
     }
 
     /// Prepares the rules of all policies now, and not for the first endpoint that needs them.
@@ -82,6 +120,12 @@ impl ClusterPolicy {
     }
 }
 
+fn first_with_same_selector(policies: &[Arc<TieredPolicy>]) -> Vec<usize> {
+    let mut first = BTreeMap::new();
+    let positions = policies.iter().enumerate();
+    positions.map(|(position, policy)| *first.entry(&policy.selector_text).or_insert(position)).collect()
+}
+
 /// Whether the prepared form of a policy can depend on this object.
 fn affects_other_policies(key: &ResourceKey) -> bool {
     let is_unrelated = matches!(key.kind, Kind::FelixConfiguration | Kind::Node | Kind::PolicyTest);
@@ -91,12 +135,13 @@ fn affects_other_policies(key: &ResourceKey) -> bool {
 impl TieredPolicy {
     /// `None` if the object does not exist, or is no policy.
     fn new(key: &ResourceKey, objects: &Objects) -> Option<TieredPolicy> {
-        let spec = objects.get(key)?.policy()?;
+        let spec = objects.get(key).filter(|_| POLICY_KINDS.contains(&key.kind))?.policy()?;
         let (tier_order, default_action) = objects.tier(&spec.tier).unzip();
         let applies = |stage: &Stage| {
             let info = stage.info();
             (spec.types.is_empty() || spec.types.contains(&info.direction())) && info.policies.contains(spec)
         };
+        let selector = policy_selector(spec, key.namespace.as_deref()).ok();
         Some(TieredPolicy {
             stages: Stage::ALL.into_iter().filter(applies).collect(),
             apply_on_forward: spec.apply_on_forward,
@@ -106,16 +151,24 @@ impl TieredPolicy {
             tier_order,
             order: spec.order,
             id: format!("{}/{}/{}", key.name, key.namespace.as_deref().unwrap_or_default(), key.kind),
-            selector: policy_selector(spec, key.namespace.as_deref()).ok(),
+            selector_text: selector.as_ref().map(Selector::canonical),
+            selector,
             rules: OnceLock::new(),
         })
     }
 
     /// Whether the policy applies to an endpoint. A selector with an error could stand for every endpoint.
-    pub(super) fn selects(&self, labels: &AllLabels<'_>) -> bool {
+    fn selects(&self, labels: &AllLabels<'_>) -> bool {
         self.selector
             .as_ref()
             .is_none_or(|selector| selector.matches_with(&|label| labels.get(label).copied()))
+    }
+
+    /// Whether the rules are prepared, and need no other members than those of these sets.
+    fn uses_only(&self, sets: &BTreeSet<*const AddressSet>) -> bool {
+        let Some(Ok(rules)) = self.rules.get() else { return false };
+        let mut rules = rules.ingress.iter().chain(&rules.egress);
+        rules.all(|rule| rule.uses_only(|set| sets.contains(&Arc::as_ptr(set))))
     }
 
     /// Policies whose tier does not exist are the last.

@@ -56,7 +56,7 @@ impl Endpoint {
             Ok(profiles) => endpoint.profiles = profiles,
             Err(unusable) => endpoint.close(&unusable, false),
         }
-        for policy in cluster.policies.iter().filter(|policy| policy.selects(&labels)) {
+        for policy in cluster.selecting(&labels) {
             match cluster.rules(policy) {
                 Ok(rules) => endpoint.add(policy, rules),
                 Err(unusable) => endpoint.close(unusable, policy.apply_on_forward),

@@ -28,7 +28,7 @@ pub(super) struct Members {
 
 /// The sets that rules use, by their selector.
 #[derive(Default)]
-struct SharedSets<Set>(Mutex<BTreeMap<String, Weak<Set>>>);
+struct SharedSets<Set>(Mutex<BTreeMap<String, (Selector, Weak<Set>)>>);
 
 /// The members of a selector, or the key of one that cannot be used.
 type Found<Set> = Result<Arc<Set>, ResourceKey>;
@@ -57,13 +57,25 @@ impl Members {
 
     /// The addresses of all objects that the selector matches.
     pub(super) fn addresses(&self, selector: &Selector) -> Found<AddressSet> {
-        self.addresses.get_or_add(selector.canonical(), || self.collect(selector, |found| found.nets.clone()))
+        self.addresses
+            .get_or_add(selector.canonical(), selector, || self.collect(selector, |found| found.nets.clone()))
     }
 
     /// The ports with this name of all endpoints that the selector matches.
     pub(super) fn ports(&self, selector: &Selector, name: &str) -> Found<PortSet> {
         let id = format!("{name} {}", selector.canonical());
-        self.ports.get_or_add(id, || self.collect(selector, |found| found.named_ports(name)))
+        self.ports.get_or_add(id, selector, || self.collect(selector, |found| found.named_ports(name)))
+    }
+
+    /// Takes over the address sets of an earlier state that still have the same members, and returns them.
+    pub(super) fn take_over(&self, earlier: &Members) -> Vec<Arc<AddressSet>> {
+        let used = earlier.addresses.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let unchanged = used.into_iter().filter_map(|(id, (selector, set))| {
+            let set = set.upgrade()?;
+            let now: Arc<AddressSet> = self.collect(&selector, |found| found.nets.clone()).ok()?;
+            (now == set).then(|| self.addresses.get_or_add(id, &selector, || Ok(set)).ok())?
+        });
+        unchanged.collect()
     }
 
     /// Removes the selectors of rules that do not exist any more.
@@ -105,18 +117,18 @@ impl Members {
 }
 
 impl<Set> SharedSets<Set> {
-    fn get_or_add(&self, id: String, find: impl FnOnce() -> Found<Set>) -> Found<Set> {
+    fn get_or_add(&self, id: String, selector: &Selector, find: impl FnOnce() -> Found<Set>) -> Found<Set> {
         let mut sets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = sets.get(&id).and_then(Weak::upgrade) {
+        if let Some(known) = sets.get(&id).and_then(|(_, set)| set.upgrade()) {
             return Ok(known);
         }
         let found = find()?;
-        sets.insert(id, Arc::downgrade(&found));
+        sets.insert(id, (selector.clone(), Arc::downgrade(&found)));
         Ok(found)
     }
 
     fn remove_unused(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, set| set.strong_count() > 0);
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, (_, set)| set.strong_count() > 0);
     }
 }
 

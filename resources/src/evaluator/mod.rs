@@ -33,7 +33,7 @@ mod stages;
 mod trace;
 mod visit;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 pub(crate) use self::{
     area::{Area, Dimension},
@@ -59,12 +59,12 @@ pub use self::{
         Verdict,
     },
 };
-use crate::{AnyResource, ResourceKey, node_configuration, stage::Stage};
+use crate::{AnyResource, ResourceKey, stage::Stage};
 
 /// The policy of one host, prepared for many packets.
 pub struct Evaluator {
     host: Host,
-    settings: Settings,
+    settings: Arc<Settings>,
     interfaces: Interfaces,
     endpoints: BTreeMap<ResourceKey, Endpoint>,
     has_untracked_policy: bool,
@@ -82,11 +82,8 @@ impl Evaluator {
 
     /// The same for one of many hosts, which share most of the preparation.
     pub(crate) fn in_cluster(host: Host, cluster: &ClusterPolicy) -> Evaluator {
-        let objects = &cluster.objects;
-        let labels = objects.node_labels(&host.name);
-        let configuration = node_configuration::for_node(&host.name, &labels, objects.configurations());
-        let settings = Settings::new(&configuration.spec);
-        let interfaces = Interfaces::new(&host, &settings, objects);
+        let settings = cluster.settings(&host.name);
+        let interfaces = Interfaces::new(&host, &settings, &cluster.objects);
         let prepare = |key: ResourceKey| Some((key.clone(), Endpoint::new(key, cluster)?));
         let endpoints: BTreeMap<_, _> = interfaces.endpoints().into_iter().filter_map(prepare).collect();
         let has_untracked_policy = endpoints.values().any(|endpoint| {

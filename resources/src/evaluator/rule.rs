@@ -90,6 +90,14 @@ impl Rule {
         })
     }
 
+    /// Whether the rule depends on other objects only through address sets that pass this test.
+    pub(super) fn uses_only(&self, is_unchanged: impl Fn(&Arc<AddressSet>) -> bool) -> bool {
+        [&self.source, &self.destination].into_iter().all(|entity| {
+            entity.selected.iter().chain(&entity.not_selected).all(&is_unchanged)
+                && entity.ports.iter().chain(&entity.not_ports).all(|ports| ports.named.is_empty())
+        })
+    }
+
     /// Whether the destination port alone excludes a match. This is much faster than [`Rule::mismatch`], and true for most rules.
     pub(super) fn excludes_port(&self, port: u16) -> bool {
         port < self.port_span.0 || self.port_span.1 < port

@@ -117,7 +117,7 @@ object! {
     }
 
     /// One end of the connections. Exactly one field must be specified.
-    #[derive(Eq, PartialOrd, Ord)]
+    #[derive(Eq)]
     pub struct PolicyTestEnd {
         /// All endpoints that this selector matches. At least one must exist.
         "selector" => selector: String,

@@ -36,7 +36,7 @@ struct Connection {
 }
 
 impl<'a> Case<'a> {
-    pub(super) fn new(spec: &'a PolicyTestCase, tracer: &'a Tracer, ends: &Ends<'_>) -> Case<'a> {
+    pub(super) fn new(spec: &'a PolicyTestCase, tracer: &'a Tracer, ends: &Ends<'a>) -> Case<'a> {
         let ports = if spec.ports.is_empty() { &[0][..] } else { &spec.ports };
         let mut messages: Vec<Message> =
             ports.iter().map(|port| Message::new(spec.protocol, *port)).collect();

@@ -20,7 +20,15 @@ pub(super) struct Ends<'a> {
     endpoints: Vec<Endpoint<'a>>,
     pub(super) boundaries: &'a Boundaries,
     /// Many cases have the same ends.
-    known: RefCell<BTreeMap<PolicyTestEnd, Rc<End>>>,
+    known: RefCell<BTreeMap<Wanted<'a>, Rc<End>>>,
+}
+
+/// The one field of a [`PolicyTestEnd`] that is set.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Wanted<'a> {
+    Nets(&'a [String]),
+    Endpoint(&'a str),
+    Selector(&'a str),
 }
 
 struct Endpoint<'a> {
@@ -61,29 +69,36 @@ impl<'a> Ends<'a> {
         }
     }
 
-    pub(super) fn get(&self, end: &PolicyTestEnd) -> Rc<End> {
-        let mut known = self.known.borrow_mut();
-        known
-            .get(end)
-            .cloned()
-            .unwrap_or_else(|| known.entry(end.clone()).or_insert(Rc::new(self.find(end))).clone())
+    pub(super) fn get(&self, end: &'a PolicyTestEnd) -> Rc<End> {
+        let wanted = match end {
+            _ if !end.nets.is_empty() => Wanted::Nets(&end.nets),
+            _ if !end.endpoint.is_empty() => Wanted::Endpoint(&end.endpoint),
+            _ => Wanted::Selector(&end.selector),
+        };
+        self.known.borrow_mut().entry(wanted).or_insert_with(|| Rc::new(self.find(wanted))).clone()
     }
 
-    fn find(&self, end: &PolicyTestEnd) -> End {
-        if !end.nets.is_empty() {
-            let nets = end.nets.iter().filter_map(|net| parse_net(net));
-            return End {
-                addresses: nets.flat_map(|net| self.boundaries.parts(net)).collect(),
-                ..End::default()
-            };
+    /// The addresses of all these ends.
+    pub(super) fn addresses(&self, ends: impl Iterator<Item = &'a PolicyTestEnd>) -> BTreeSet<IpAddr> {
+        let different: BTreeMap<_, _> =
+            ends.map(|end| self.get(end)).map(|end| (Rc::as_ptr(&end), end)).collect();
+        different.values().flat_map(|end| &end.addresses).copied().collect()
+    }
+
+    fn find(&self, wanted: Wanted<'_>) -> End {
+        match wanted {
+            Wanted::Nets(nets) => {
+                let nets = nets.iter().filter_map(|net| parse_net(net));
+                End { addresses: nets.flat_map(|net| self.boundaries.parts(net)).collect(), ..End::default() }
+            }
+            Wanted::Endpoint(name) => {
+                self.of_endpoints(|found| found.key.kind == Kind::HostEndpoint && found.key.name == name)
+            }
+            Wanted::Selector(text) => {
+                let Ok(selector) = Selector::from_str(text) else { return End::default() };
+                self.of_endpoints(|found| selector.matches_with(&|label| found.labels.get(label).copied()))
+            }
         }
-        if !end.endpoint.is_empty() {
-            return self.of_endpoints(|found| {
-                found.key.kind == Kind::HostEndpoint && found.key.name == end.endpoint
-            });
-        }
-        let Ok(selector) = Selector::from_str(&end.selector) else { return End::default() };
-        self.of_endpoints(|found| selector.matches_with(&|label| found.labels.get(label).copied()))
     }
 
     fn of_endpoints(&self, is_selected: impl Fn(&Endpoint<'a>) -> bool) -> End {

@@ -54,8 +54,15 @@ pub fn broken_among(
 ) -> Option<Vec<CaseReport>> {
     let (boundaries, comparison) = (boundaries(&[before, after]), Comparison::new(before, after));
     let [ends_before, ends_after] = [before, after].map(|state| Ends::new(state.objects(), &boundaries));
+    let own_cases = || cases(after).take(positions.end).skip(positions.start);
+    // Each host is prepared only once. The threads begin at different hosts, so that they do not wait for each other.
+    let addresses = ends_after.addresses(own_cases().flat_map(|(.., spec)| [&spec.from, &spec.to]));
+    let first = addresses.len() * positions.start / count(after).max(1);
+    for address in addresses.iter().skip(first).take_while(|_| may_continue()) {
+        comparison.at(*address);
+    }
     let mut reports = Vec::new();
-    for (test, index, spec) in cases(after).take(positions.end).skip(positions.start) {
+    for (test, index, spec) in own_cases() {
         if !may_continue() {
             return None;
         }

@@ -2,7 +2,7 @@
 
 use super::{host, random::RandomPolicy};
 use crate::{
-    Kind,
+    AnyResource, Kind,
     evaluator::{
         Area, Budget, ClusterPolicy, Difference, Dimension, Evaluator, Path, area::number, changed_verdicts,
         changed_verdicts::paths,
@@ -79,4 +79,24 @@ fn search_finds_exactly_the_packets_with_another_verdict() {
         }
     }
     assert!(seeds_with_changes > SEEDS / 4, "only {seeds_with_changes} seeds change a verdict");
+}
+
+#[test]
+fn policy_after_many_changes_equals_one_that_is_prepared_at_once() {
+    let prepare = |objects: Vec<AnyResource>| {
+        ClusterPolicy::default()
+            .with_changes(objects.into_iter().map(|object| (object.key(), Some(object))).collect())
+    };
+    let objects =
+        |cluster: &ClusterPolicy| Vec::from_iter(cluster.objects.all().map(|(_, object)| object.clone()));
+    for seed in 0..SEEDS {
+        let mut random = RandomPolicy::new(seed);
+        let mut cluster = prepare(random.cluster());
+        for round in 0..40 {
+            cluster = cluster.with_changes(random.changes(&objects(&cluster)));
+            let [changed, new] =
+                [&cluster, &prepare(objects(&cluster))].map(|state| Evaluator::in_cluster(host(), state));
+            assert!(Difference::of_host(&changed, &new).is_empty(), "seed {seed}, round {round}");
+        }
+    }
 }
