@@ -4,6 +4,7 @@
 
 use std::time::{Duration, Instant};
 
+use appliance_resources::{AnyResource, Unknown};
 use appliance_storage::StoreOptions;
 use appliance_tests::bench::process::rss;
 use appliance_tests::bench::targets::{print_heading, print_ratio, print_row};
@@ -54,7 +55,8 @@ fn main() {
     prerequisites::check();
     let lan = Lan::new();
     let host = lan.host(2);
-    let mut node = Node::start_with(&host, "h1", &["--no-enforce"]);
+    // The node is one of the hosts, so it also enforces each change.
+    let mut node = Node::start_with(&host, "host5", &[]);
     apply(&node, &cluster(), &["--atomic", "--skip-tests", "benchmark"]);
     print_heading();
     writes(&node);
@@ -112,7 +114,7 @@ fn long_history(node: &mut Node) {
     let change = |round: usize| {
         let number = if round < POLICIES { round } else { round % OFTEN_CHANGED };
         let key = format!("/calico/resources/v3/projectcalico.org/globalnetworkpolicies/p{number}");
-        (key, policy(number, 40_000 + round).to_string())
+        (key, as_stored(policy(number, 40_000 + round)))
     };
     node.stop();
     put_all(node, (0..HISTORY).map(change));
@@ -134,6 +136,15 @@ fn long_history(node: &mut Node) {
     let (_, archive) = store.reader().list(&"/appliance/v1/archive/".into()).expect("list the archive");
     let bytes: usize = archive.iter().map(|record| record.key.as_bytes().len() + record.value.len()).sum();
     print_row("records of the archive, MB", bytes as f64 / 1e6, None);
+}
+
+/// The text that the API stores for an object.
+fn as_stored(mut object: Value) -> String {
+    object["metadata"]["uid"] = "8b5c3f0e-6d1a-4c7e-9f42-0a1b2c3d4e5f".into();
+    object["metadata"]["creationTimestamp"] = "2026-01-01T00:00:00Z".into();
+    let mut resource = AnyResource::from_value(object, Unknown::Refuse).expect("a valid object");
+    resource.set_defaults();
+    resource.to_value().to_string()
 }
 
 fn old_questions(node: &Node, source: &str, oldest: usize) {
