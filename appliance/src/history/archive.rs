@@ -3,15 +3,13 @@
 //! Each change is compressed, and divided into records with the keys `changes/REVISION/PART`. The record `range` names the revisions
 //! for which the archive is complete. It is written after their changes, and before older ones are deleted.
 
-use std::io::{self, BufReader, Write};
+use std::io::{self, Read};
 use std::ops::Range;
 use std::sync::Arc;
 
 use appliance_storage::{Author, Compare, Event, Fatal, Key, Op, PastChange, Reader, Record, Revision};
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
-use flate2::Compression;
 use flate2::bufread::ZlibDecoder;
-use flate2::write::ZlibEncoder;
 use serde::{Deserialize, Serialize};
 
 use crate::members::record_store::{self, RecordStore, RecordStoreError, TxnResult};
@@ -25,6 +23,9 @@ const BATCH_RECORDS_MAX: usize = 500;
 
 /// Maximum size of a decoded change. It protects the memory from a damaged record.
 const CHANGE_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// The first byte of a change that is compressed with LZ4. Earlier versions used zlib, which needs much longer for small changes.
+const LZ4: u8 = 4;
 
 const ENCODING: Configuration<LittleEndian, Varint, Limit<CHANGE_BYTES_MAX>> =
     bincode::config::standard().with_limit();
@@ -61,10 +62,8 @@ pub(super) fn revisions(reader: &Reader, range: &Range<Revision>) -> Vec<Revisio
 pub(super) fn read(reader: &Reader, revision: Revision) -> Result<Option<PastChange>, Fatal> {
     let (_, parts) = reader.list(&Key::from(change_prefix(revision)))?;
     let compressed = parts.into_iter().map(|part| part.value).collect::<Vec<_>>().concat();
-    let decoded =
-        bincode::decode_from_std_read(&mut BufReader::new(ZlibDecoder::new(&compressed[..])), ENCODING);
     let event = |(key, before, after)| Arc::new(Event { revision, key, before, after });
-    Ok(decoded.ok().map(|(author, events): StoredChange| PastChange {
+    Ok(decode(&compressed).map(|(author, events)| PastChange {
         revision,
         author,
         events: events.into_iter().map(event).collect(),
@@ -150,9 +149,19 @@ fn encode(change: PastChange) -> io::Result<Vec<u8>> {
     let events =
         change.events.iter().map(|event| (event.key.clone(), event.before.clone(), event.after.clone()));
     let stored: StoredChange = (change.author, events.collect());
-    let mut encoder = ZlibEncoder::new(Vec::new(), Compression::default());
-    encoder.write_all(&bincode::encode_to_vec(stored, ENCODING).map_err(io::Error::other)?)?;
-    encoder.finish()
+    let encoded = bincode::encode_to_vec(stored, ENCODING).map_err(io::Error::other)?;
+    Ok([&[LZ4][..], &lz4_flex::compress_prepend_size(&encoded)].concat())
+}
+
+fn decode(compressed: &[u8]) -> Option<StoredChange> {
+    let mut encoded = Vec::new();
+    if let [LZ4, block @ ..] = compressed {
+        let (size, block) = lz4_flex::block::uncompressed_size(block).ok()?;
+        encoded = lz4_flex::decompress(block, size.min(CHANGE_BYTES_MAX)).ok()?;
+    } else {
+        ZlibDecoder::new(compressed).take(CHANGE_BYTES_MAX as u64).read_to_end(&mut encoded).ok()?;
+    }
+    bincode::decode_from_slice(&encoded, ENCODING).ok().map(|(change, _)| change)
 }
 
 /// The record of the range, and its revision. A record that cannot be read is an empty range.
@@ -175,4 +184,16 @@ fn change_prefix(revision: Revision) -> String {
 
 fn range_key() -> Key {
     Key::from(format!("{ARCHIVE}range"))
+}
+
+#[test]
+fn change_of_an_earlier_version_can_be_read() {
+    let change: StoredChange =
+        (Author { name: "ana".into(), ..Author::default() }, vec![("a".into(), None, None)]);
+    let (encoded, mut zlib) = (bincode::encode_to_vec(&change, ENCODING).unwrap(), Vec::new());
+    flate2::read::ZlibEncoder::new(&encoded[..], flate2::Compression::default())
+        .read_to_end(&mut zlib)
+        .unwrap();
+    assert_eq!(decode(&zlib), Some(change));
+    assert_eq!(decode(&[LZ4, 9, 0, 0, 0, 255]), None);
 }

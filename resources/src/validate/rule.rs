@@ -124,7 +124,8 @@ fn check_icmp(checker: &mut Checker, path: &str, rule: &Rule) {
 }
 
 fn check_nets(checker: &mut Checker, path: &str, entity: &EntityRule, version: Option<u8>) {
-    for (field, nets) in [("nets", &entity.nets), ("notNets", &entity.not_nets)] {
+    let lists = [("nets", &entity.nets), ("notNets", &entity.not_nets)];
+    for (field, nets) in lists.into_iter().filter(|(_, nets)| !nets.is_empty()) {
         let path = format!("{path}.{field}");
         checker.at_most(&path, nets.len(), NETS_MAX);
         checker.unique_texts(&path, nets, |text| {
@@ -176,6 +177,10 @@ fn check_families(checker: &mut Checker, path: &str, rule: &Rule) {
 }
 
 fn check_selectors(checker: &mut Checker, path: &str, entity: &EntityRule) {
+    let selectors = [&entity.selector, &entity.not_selector, &entity.namespace_selector];
+    if selectors.iter().all(|text| text.is_empty()) && entity.service_accounts.is_none() {
+        return;
+    }
     checker.selector_without_global(&format!("{path}.selector"), &entity.selector, ONLY_IN_RULES);
     // Like Calico, this allows `notSelector: global()`, which is evaluated as `all()`.
     checker.selector(&format!("{path}.notSelector"), &entity.not_selector);
@@ -208,7 +213,8 @@ fn has_global(expr: &Expr) -> bool {
 }
 
 fn check_ports(checker: &mut Checker, path: &str, entity: &EntityRule, protocol: Option<Protocol>) {
-    for (field, ports) in [("ports", &entity.ports), ("notPorts", &entity.not_ports)] {
+    let lists = [("ports", &entity.ports), ("notPorts", &entity.not_ports)];
+    for (field, ports) in lists.into_iter().filter(|(_, ports)| !ports.is_empty()) {
         let path = format!("{path}.{field}");
         checker.at_most(&path, ports.len(), PORTS_MAX);
         let reason = match protocol {
