@@ -26,12 +26,14 @@ pub(crate) async fn find_revision(
     if let Ok(revision) = wanted.parse() {
         return Ok(revision);
     }
-    let until =
-        parse_time(wanted, env.now)?.format(&Rfc3339).map_err(|error| format!("{wanted}: {error}"))?;
+    let time = parse_time(wanted, env.now)?;
+    let until = time.format(&Rfc3339).map_err(|error| format!("{wanted}: {error}"))?;
     let list = list_revisions(client, &[("limit", Some("1")), ("until", Some(&until))]).await?;
     let found = object::items(&list).first();
     let found =
         found.and_then(|revision| Some((object::name(revision).parse().ok()?, text(revision, "/spec/time"))));
+    // An older member ignores the parameter.
+    let found = found.filter(|(_, made)| parse_time(made, env.now).is_ok_and(|made| made <= time));
     let (number, made) = found.ok_or_else(|| format!("the history has no change until {until}"))?;
     env.console.err(&format!("Using revision {number} of {made}.\n"));
     Ok(number)

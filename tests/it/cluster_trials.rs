@@ -15,6 +15,8 @@ use serde_json::{Value, json};
 
 use crate::cluster_enforcement::{enforcing_cluster, kubectl_at, kubectl_from, reached};
 use crate::cluster_policy::{CLOSED, OPEN, endpoints, outside_host};
+use crate::cluster_replica_connections::REPLICA_ONLY;
+use crate::testbed::{BARE, Testbed, object};
 
 /// Allows all traffic.
 const STORED: &str = "
@@ -42,6 +44,8 @@ esac
 "#;
 
 const QUESTION: &str = "Keep this change? [y/N] ";
+
+const CONTROL_C: &str = "\u{3}";
 
 /// The port of the outside host in the network.
 const OUTSIDER: u8 = 99;
@@ -95,7 +99,8 @@ impl Hosts {
         std::fs::write(&file, TRIED).expect("write the manifest");
         let (program, kubeconfig) = (prerequisites::appliance(), self.cluster.nodes[0].kubeconfig());
         let (program, kubeconfig, file) = (program.display(), kubeconfig.display(), file.display());
-        let command = format!("{program} ctl --kubeconfig {kubeconfig} apply -f {file} --confirm {duration}");
+        let command =
+            format!("exec {program} ctl --kubeconfig {kubeconfig} apply -f {file} --confirm {duration}");
         let mut script = self.outsider.namespace.command("script");
         script.args(["--quiet", "--return", "--command", &command, "/dev/null"]);
         let mut terminal = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("start script");
@@ -182,6 +187,9 @@ fn operator_keeps_or_ends_the_change() {
     let (code, printed) = operator.answer("n");
     assert!(code == Some(3) && printed.contains("Not confirmed. Revision "), "{code:?} {printed}");
     hosts.wait_open([true; 3]);
+    let (code, printed) = hosts.ask_operator("1h").answer(CONTROL_C);
+    assert!(code == Some(3) && printed.contains("Not confirmed. Revision "), "{code:?} {printed}");
+    hosts.wait_open([true; 3]);
     let (code, printed) = hosts.ask_operator("1h").answer("y");
     assert!(code == Some(0) && printed.contains("Kept as revision "), "{code:?} {printed}");
     hosts.wait_open([false; 3]);
@@ -250,6 +258,51 @@ fn only_a_host_that_is_lost_during_the_trial_blocks_the_confirmation() {
     let _ = hosts.cluster.nodes[0].ctl_with(&arguments, TRIED).success();
     let kept = confirm();
     assert!(kept.code == 0 && kept.err.contains("Warning: no answer from h3"), "{kept:?}");
+}
+
+#[test]
+fn replica_confirms_although_the_api_of_two_members_is_silent() {
+    let mut hosts = Hosts::new();
+    let cluster = &mut hosts.cluster;
+    let replica = cluster.add_host();
+    cluster.nodes[replica].set_environment(REPLICA_ONLY, "true");
+    cluster.begin_join(replica, 0);
+    cluster.wait_role(replica, "replica");
+    cluster.nodes[replica].wait_enforced();
+    // The members are stored in the order of their ids.
+    let id = |number: &usize| cluster.status(*number).expect("a status")["node"].to_string();
+    let leader = (0..3).max_by_key(id).expect("a member");
+    cluster.make_leader(leader);
+    (0..3).filter(|number| *number != leader).for_each(|number| cluster.cut_port(number, 6443));
+    let _ = cluster.nodes[replica]
+        .ctl_with(&["apply", "-f", "-", "--confirm", "1h", "--detach"], TRIED)
+        .success();
+    let kept = cluster.ctl(replica, &["trial", "confirm", "--at-console"]);
+    assert!(kept.code == 0 && kept.err.is_empty(), "{kept:?}");
+}
+
+#[test]
+fn misspelled_node_blocks_the_confirmation_and_a_trace_names_the_past_trial() {
+    let testbed = Testbed::enforcing(BARE);
+    let misspelled = object("HostEndpoint", "name: h1-eth0", "node: host1, interfaceName: eth0");
+    let _ =
+        testbed.node.ctl_with(&["apply", "-f", "-", "--confirm", "1h", "--detach"], &misspelled).success();
+    let refused = testbed.node.ctl(&["trial", "confirm", "--at-console"]).failure();
+    assert!(refused.contains(r#"names the node "host1", but the cluster has no member"#), "{refused}");
+    let during = testbed.revision();
+    let _ = testbed.node.ctl(&["trial", "abort"]).success();
+    for (revision, has_note) in [(during, true), (testbed.revision(), false)] {
+        let trace = testbed.node.ctl(&[
+            "trace",
+            "--from",
+            "192.0.2.1",
+            "--to",
+            "h1:80",
+            "--at",
+            &revision.to_string(),
+        ]);
+        assert_eq!(trace.out.contains("was open at this revision"), has_note, "{trace:?}");
+    }
 }
 
 #[test]
@@ -344,6 +397,9 @@ fn leader_dies() {
     let trial = hosts.start(others[0], "1h");
     hosts.cluster.nodes[leader].kill();
     hosts.cluster.wait_leader(&others);
+    let status = || hosts.cluster.ctl(others[0], &["trial", "status"]).out;
+    let silent = format!("{} did not answer", name(leader));
+    let _ = hosts.cluster.eventually("the status to name the dead node", status, |out| out.contains(&silent));
     let confirm = || hosts.cluster.ctl(others[1], &["trial", "confirm", &trial, "--at-console", "--force"]);
     let kept = hosts.cluster.eventually("the confirmation", confirm, |printed| printed.code == 0);
     assert!(kept.out.starts_with("Kept as revision "), "{kept:?}");
@@ -368,7 +424,7 @@ fn old_connection_confirms() {
     assert!(packets::carries_data(&mut old), "open connections continue");
     for command in [&["trial", "confirm"][..], &["trial", "confirm", "--at-console"]] {
         let refused = hosts.in_session(0, &old, command).failure();
-        assert_eq!(refused, "This connection is older than the change. Log in again.\n");
+        assert!(refused.starts_with("This connection is older than the change. Log in again."), "{refused}");
     }
     let to_itself =
         packets::open(&hosts.cluster.hosts[0].namespace, hosts.addresses[0], OPEN).expect("a session");

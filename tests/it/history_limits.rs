@@ -205,6 +205,7 @@ fn refused_rollback_changes_nothing() {
     let warned = rollback(&["--dry-run", "--only", "hep/new"]).err;
     assert!(warned.contains("HostEndpoint(new) did not exist") && warned.contains("accepts all"), "{warned}");
 
+    let _ = testbed.node.ctl(&["rollback", "2", "--dry-run"]).success();
     let started = rollback(&["--detach", "--only", "gnp/web"]).success();
     assert!(started.contains("1 object, in force on 1 of 1 nodes. All return in 60s."), "{started}");
     eventually_true("the old policy", || testbed.reaches(8055));

@@ -49,8 +49,13 @@ impl Api {
                 return Box::pin(self.decide_trial(call, author, next, decision, options)).await;
             }
         }
-        if !options.dry_run {
-            self.check_required_trial(call, key)?;
+        if !options.dry_run
+            && let Err(refused) = self.check_required_trial(call, key)
+        {
+            // Programs apply the same files regularly. A write that changes nothing needs no trial.
+            let dry_run = WriteOptions { dry_run: true, ..options.clone() };
+            let written = Box::pin(self.registry.update(author, key, &dry_run, plan)).await?;
+            return if written.dry_run { Err(refused) } else { Ok(written) };
         }
         self.registry.with_tests(&call.tests).update(author, key, options, plan).await
     }

@@ -94,6 +94,8 @@ mod tests {
             assert_eq!(refused.code, 403, "{}", refused.summary());
             assert!(refused.summary().contains("add --confirm 60s"), "{}", refused.summary());
         }
+        let unchanged = api.merge("globalnetworkpolicies/p", json!({"spec": {"tier": "default"}})).await;
+        assert_eq!(unchanged.code, 200, "{}", unchanged.summary());
         let with_endpoint = api.delete("nodes/n9", Value::Null).await.summary();
         assert!(with_endpoint.contains("require a trial"), "{with_endpoint}");
         let dry_run = api.post("globalnetworkpolicies?dryRun=All", policy("new", "default")).await;

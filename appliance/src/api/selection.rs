@@ -156,7 +156,7 @@ impl ChangedObjects {
                 Ok(ChangedObjects::One(ResourceKey::namespaced(kind, *namespace, *name)))
             }
             _ => Err(format!(
-                "{CHANGES}: {text:?} is no kind and no object; examples are Tier, Tier/default and NetworkPolicy/shop/web"
+                "{CHANGES}: {text:?} is neither a kind nor an object; examples are Tier, Tier/default and NetworkPolicy/shop/web"
             )),
         }
     }

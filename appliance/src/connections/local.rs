@@ -73,7 +73,7 @@ impl LocalConnections {
 
     /// Waits until the kernel enforces the stored policy. Otherwise a client could connect again, or lose an allowed connection.
     async fn wait_enforced(&mut self, search: &Search) -> Result<(), String> {
-        if let Some(trial) = self.registry.open_trial().map_err(|error| error.to_string())? {
+        if let Some(trial) = self.registry.open_trial_name().map_err(|error| error.to_string())? {
             return Err(format!("enforces trial {trial}; confirm or abort it first"));
         }
         // A report does not follow the revisions that have no effect on the kernel.

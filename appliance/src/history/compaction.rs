@@ -3,7 +3,7 @@
 //! The leader proposes the revision, so that all members compact to the same one. Before that, it copies the changes of policy that
 //! must stay to the archive.
 //!
-//! At the same times, voters and learners update the index of the history. A replica waits for a request that needs the index:
+//! Once a minute, voters and learners update the index of the history. A replica waits for a request that needs the index:
 //! most replicas never get one, and have little memory.
 
 use std::time::Duration;

@@ -5,16 +5,21 @@ use std::panic::resume_unwind;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use appliance_storage::{Author, Fatal, Key, PastChange, Reader, Record, Revision};
+use tokio::sync::Semaphore;
 
 use super::archive;
 use super::index::Index;
 use crate::parallel::in_parts;
+
+/// Reads of many changes that run at the same time. Others wait.
+const READS_MAX: usize = 2;
 
 /// The past of this member's store. Clones share the index.
 #[derive(Clone)]
 pub(crate) struct History {
     reader: Reader,
     index: Arc<Mutex<Index>>,
+    reads: Arc<Semaphore>,
 }
 
 /// Why the records of a revision cannot be listed.
@@ -31,7 +36,7 @@ type PastRecords = Vec<(Key, Option<Record>)>;
 
 impl History {
     pub(crate) fn new(reader: Reader) -> History {
-        History { reader, index: Arc::default() }
+        History { reader, index: Arc::default(), reads: Arc::new(Semaphore::new(READS_MAX)) }
     }
 
     /// The oldest revision whose change of policy is known. 0 if nothing was removed.
@@ -184,11 +189,13 @@ impl History {
 
     /// Runs work that reads many changes on a thread of its own.
     async fn on_thread<T: Send + 'static>(&self, work: impl FnOnce(&History) -> T + Send + 'static) -> T {
-        let history = self.clone();
-        match tokio::task::spawn_blocking(move || work(&history))
-            .await
-            .map_err(|error| error.try_into_panic())
-        {
+        let (history, permit) = (self.clone(), self.reads.clone().acquire_owned().await);
+        let read = move || {
+            // The thread keeps the permit, because it continues if the client leaves.
+            let _permit = permit;
+            work(&history)
+        };
+        match tokio::task::spawn_blocking(read).await.map_err(|error| error.try_into_panic()) {
             Ok(result) => result,
             Err(Ok(panic)) => resume_unwind(panic),
             // The runtime shuts down, and drops this task too.

@@ -68,10 +68,12 @@ impl ClusterHandle {
         member.api.into_iter().map(|address| Server { address, identity }).collect()
     }
 
-    /// Each address of the APIs of the other members of the Raft group.
+    /// Each address of the APIs of the other members of the Raft group. The leader is the first, because it is known to run.
     fn group_servers(&self) -> Result<Vec<Server>, RecordStoreError> {
-        let members = self.records.group_local()?.into_iter();
+        let (mut members, leader) = (self.records.group_local()?, self.records.raft().status().leader);
+        members.sort_by_key(|member| Some(member.id.0) != leader);
         Ok(members
+            .into_iter()
             .filter(|member| member.id != self.member)
             .flat_map(|member| self.servers(member))
             .collect())

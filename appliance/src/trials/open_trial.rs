@@ -25,7 +25,7 @@ pub(crate) struct OpenTrial {
     pub(crate) duration_ms: u64,
     /// The keys of the objects that the trial changes, and their revisions when it began. 0: the object did not exist.
     pub(crate) objects: BTreeMap<String, u64>,
-    /// The hosts that did not answer before the trial. So the change is not the reason if they do not answer later.
+    /// The hosts that did not answer before the trial. Their silence does not block a confirmation.
     pub(crate) absent: BTreeSet<String>,
     #[serde(flatten)]
     pub(crate) other: Other,

@@ -160,7 +160,8 @@ pub(crate) enum Command {
         after_help = "Examples:\n  \
         appliance ctl edit gnp allow-http\n  \
         EDITOR='code --wait' appliance ctl edit gnp allow-http\n\n\
-        The editor is $VISUAL, $EDITOR or vi. If the node refuses the change, the editor opens again with the error."
+        The editor is $VISUAL, $EDITOR or vi. If the node refuses the change, the editor opens again with the error.\n\
+        With --confirm, your text stays in a file unless the change is kept."
     )]
     Edit(Edit),
     /// Set or remove one label of one resource
@@ -333,7 +334,7 @@ pub(crate) struct Input {
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct WriteFlags {
     /// Only check: `client` without contacting a node, `server` with all checks of the node
-    #[arg(long, value_name = "WHERE", conflicts_with = "confirm")]
+    #[arg(long, value_name = "WHERE", conflicts_with_all = trial::TRIAL_FLAGS)]
     pub(crate) dry_run: Option<DryRun>,
     /// One line per object: created, configured, unchanged, deleted or failed
     #[arg(short = 'v', long)]
@@ -342,13 +343,13 @@ pub(crate) struct WriteFlags {
     #[arg(long)]
     pub(crate) atomic: bool,
     /// Wait until every node has reported that it enforces the change
-    #[arg(long, conflicts_with = "confirm")]
+    #[arg(long, conflicts_with_all = trial::TRIAL_FLAGS)]
     pub(crate) wait: bool,
     /// Time limit for --wait
-    #[arg(long, value_name = "DURATION", default_value = "1m", requires = "wait", value_parser = duration::parse_timeout)]
+    #[arg(long, value_name = "DURATION", default_value = "1m", requires = "wait", conflicts_with = "confirm", value_parser = duration::parse_timeout)]
     pub(crate) timeout: Duration,
     /// After the change, end the open connections that the policy denies
-    #[arg(long, conflicts_with_all = ["dry_run", "confirm"])]
+    #[arg(long, conflicts_with = "dry_run", conflicts_with_all = trial::TRIAL_FLAGS)]
     pub(crate) sever: bool,
 }
 

@@ -6,6 +6,10 @@ use clap::{Args, Subcommand};
 
 use crate::duration;
 
+/// The options of [`TrialFlags`]. An option that conflicts with `--confirm` must name all of them: otherwise clap accepts the
+/// others without `--confirm`.
+pub(super) const TRIAL_FLAGS: [&str; 4] = ["confirm", "probe", "detach", "at_console"];
+
 /// Options of the commands that can try a change.
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Trial")]
@@ -55,7 +59,7 @@ pub(crate) struct TrialConfirm {
     /// You are at the console of this host, so the change cannot lock you out
     #[arg(long)]
     pub(crate) at_console: bool,
-    /// Keep the change although some hosts do not enforce it; they get it without a trial
+    /// Keep the change although hosts do not enforce it or have stopped answering; it may cut them off
     #[arg(long)]
     pub(crate) force: bool,
 }

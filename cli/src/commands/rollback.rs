@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
+use appliance_resources::kinds::tier::built_in_values;
 use appliance_resources::kinds::trial::OBJECTS_MAX;
 use appliance_resources::{Kind, ResourceKey};
 use serde_json::Value;
@@ -105,7 +107,9 @@ async fn changes(client: &Client, revision: u64, only: &[ResourceKey]) -> Result
                 restored.push(Change { operation: "apply", target: target.clone(), object });
             }
         }
-        for (target, current) in now.into_iter().filter(|(key, _)| !past.contains_key(key)) {
+        for (target, current) in
+            now.into_iter().filter(|(key, _)| !past.contains_key(key) && !is_built_in(key))
+        {
             deleted.push(Change { operation: "delete", target, object: current.clone() });
         }
     }
@@ -129,6 +133,15 @@ async fn changes(client: &Client, revision: u64, only: &[ResourceKey]) -> Result
         .chain(deleted)
         .filter(|change| only.is_empty() || only.contains(&change.target))
         .collect())
+}
+
+/// A new cluster creates these objects in its first revisions. They cannot be deleted.
+fn is_built_in(key: &ResourceKey) -> bool {
+    match key.kind {
+        Kind::Tier => built_in_values(&key.name).is_some(),
+        Kind::Profile => key.name == DEFAULT_ALLOW_PROFILE,
+        _ => false,
+    }
 }
 
 fn by_key(kind: Kind, list: &Value) -> BTreeMap<ResourceKey, &Value> {

@@ -179,3 +179,15 @@ fn edit_can_be_tried_and_its_text_is_not_lost() {
     assert!(std::fs::read_to_string(path).unwrap().contains("node: n9"));
     std::fs::remove_file(path).unwrap();
 }
+
+#[test]
+fn options_of_a_trial_never_cause_a_direct_write() {
+    for other in ["", "--wait", "--sever", "--dry-run=server"] {
+        for option in ["--probe=host:22", "--detach", "--at-console"] {
+            let words =
+                ["ctl", "apply", "-f", "-", option, other].into_iter().filter(|word| !word.is_empty());
+            assert!(Calicoctl::try_parse_from(words).is_err(), "{option} {other}");
+        }
+    }
+    assert!(Calicoctl::try_parse_from(["ctl", "apply", "-f", "-", "--confirm=5s", "--detach"]).is_ok());
+}

@@ -64,7 +64,7 @@ impl ClusterPolicy {
         );
         let members = if changed.iter().any(affects_other_policies) {
             let members = Members::new(&objects);
-            let unchanged = members.take_over(&self.members);
+            let unchanged = members.reuse_unchanged(&self.members);
             let unchanged: BTreeSet<_> = unchanged.iter().map(Arc::as_ptr).collect();
             let has_same_tiers = changed.iter().all(|key| key.kind != Kind::Tier);
             (kept, outdated) =

@@ -67,8 +67,8 @@ impl Members {
         self.ports.get_or_add(id, selector, || self.collect(selector, |found| found.named_ports(name)))
     }
 
-    /// Takes over the address sets of an earlier state that still have the same members, and returns them.
-    pub(super) fn take_over(&self, earlier: &Members) -> Vec<Arc<AddressSet>> {
+    /// Reuses the address sets of an earlier state that still have the same members, and returns them.
+    pub(super) fn reuse_unchanged(&self, earlier: &Members) -> Vec<Arc<AddressSet>> {
         let used = earlier.addresses.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let unchanged = used.into_iter().filter_map(|(id, (selector, set))| {
             let set = set.upgrade()?;

@@ -139,7 +139,8 @@ object! {
         "delete" => delete: Vec<TrialDeletion>,
         /// Confirm writes the objects, and Abort ends the trial. Set it while the trial is open.
         "decision" => decision: Option<TrialDecision>,
-        /// Confirms also if a host answers that it does not enforce the change. That host gets the change without a trial.
+        /// Confirms also if a host does not enforce the change, or has stopped answering. That host gets the change without a time
+        /// limit, even if the change cuts it off.
         "force" => force: bool,
     }
 

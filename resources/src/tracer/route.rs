@@ -178,11 +178,11 @@ impl<'t, 'q> Search<'t, 'q> {
         };
         let is_forwarded = matches!(entry, Entry::Network) && target.is_none();
         // A router can send a packet back through the same interface. This is rare, so the question must name it twice.
-        let may_return =
+        let allows_same =
             !is_forwarded || (is_asked && question.interface.is_some() && question.out_interface.is_some());
         let pairs = arriving.iter().flat_map(|from| leaving.iter().map(move |to| (from.clone(), to.clone())));
         pairs
-            .filter(|(from, to)| may_return || from != to || from.as_deref() == Some(ANY_INTERFACE))
+            .filter(|(from, to)| allows_same || from != to || from.as_deref() == Some(ANY_INTERFACE))
             .take(ROUTES_MAX + 1)
             .map(|pair| match pair {
                 (None, None) => Path::Loopback,

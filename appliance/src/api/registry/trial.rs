@@ -31,7 +31,7 @@ const RETRY_SECONDS_MAX: u64 = 10;
 
 impl Registry {
     /// The name of the open trial, unless its time is over.
-    pub(crate) fn open_trial(&self) -> Result<Option<String>, ApiError> {
+    pub(crate) fn open_trial_name(&self) -> Result<Option<String>, ApiError> {
         let open = open_trial::read(&self.reader)?;
         Ok(open.filter(|open| !self.trial_clock.time_left(open).is_zero()).map(|open| open.value.name))
     }

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use appliance_resources::Status;
 use appliance_resources::tracer::{Answer as TraceAnswer, Question, QuestionError};
+use appliance_storage::Revision;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -99,13 +100,21 @@ pub(super) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
             .notes
             .push(format!("{} cannot reach a leader, so its policy may be old", api.options.node_name));
     }
-    if let Some(trial) = api.registry.open_trial()?.filter(|_| is_current) {
+    if let Some(trial) = api.registry.open_trial_name()?.filter(|_| is_current) {
         status.answer.notes.push(match spec.trial {
             true => format!("this includes the changes of trial {trial}"),
             false => {
                 format!("this is the stored policy, but the hosts enforce trial {trial}; ask with --trial")
             }
         });
+    }
+    if !is_current
+        && let Some(trial) = state::trial_at(api.registry.history(), Revision(status.revision)).await
+    {
+        status
+            .answer
+            .notes
+            .push(format!("trial {trial} was open at this revision; its changes are not included"));
     }
     queries::created(KIND, &Spec { objects: Vec::new(), ..spec }, &status)
 }

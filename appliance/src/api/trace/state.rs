@@ -11,8 +11,10 @@ use crate::api::registry::Registry;
 use crate::api::respond::ApiError;
 use crate::api::revisions::revision_at;
 use crate::history::{History, ListError};
+use crate::members::records::{self, OPEN_TRIAL};
 use crate::preview::changes;
 use crate::preview::prepared::{Prepared, prefixes};
+use crate::trials::open_trial::OpenTrial;
 
 /// The revision that a client asks for. `None` stands for the current one.
 pub(super) fn revision(
@@ -48,10 +50,17 @@ pub(super) async fn at(registry: &Registry, revision: Revision) -> Result<Prepar
     queries::calculate(move || Prepared::new(revision, records, &current)).await
 }
 
+/// The name of the trial that was open at an earlier revision. The archive does not know it.
+pub(super) async fn trial_at(history: &History, revision: Revision) -> Option<String> {
+    let found = history.list_at(vec![OPEN_TRIAL.into()], revision).await.ok()?;
+    let record = found.first().filter(|_| !history.is_compacted(revision))?;
+    records::decode::<OpenTrial>(&record.value).ok().map(|trial| trial.name)
+}
+
 /// What the open trial changes.
 pub(super) fn trial_changes(registry: &Registry) -> Result<Changes, ApiError> {
     let none = || Status::bad_request("spec.trial: no trial is open");
-    let key = ResourceKey::global(Kind::Trial, registry.open_trial()?.ok_or_else(none)?);
+    let key = ResourceKey::global(Kind::Trial, registry.open_trial_name()?.ok_or_else(none)?);
     let AnyResource::Trial(trial) = registry.current(&key)?.resource else { return Err(none().into()) };
     let objects: Vec<_> = trial.spec.put.into_iter().map(Into::into).collect();
     changes::of_request(&objects, &trial.spec.delete)

@@ -47,17 +47,35 @@ pub(super) async fn check(
     let (voters, hosts) = tokio::join!(check_voters(api.cluster()), Hosts::ask(api.cluster(), open));
     voters.map_err(|why| refused(&why))?;
     let hosts = hosts?;
-    if let Some(why) = hosts.not_tried().or_else(|| hosts.lost()).filter(|_| !trial.spec.force) {
+    let objections = [hosts.objections(), endpoint_without_host(api.cluster(), trial)?];
+    let objections = objections.into_iter().flatten().reduce(|one, other| format!("{one}; and {other}"));
+    if let Some(why) = objections.as_ref().filter(|_| !trial.spec.force) {
         let why = format!(
             "{why}; if this is still so in a moment, abort the trial and correct the cause, or keep the change with \"appliance \
              ctl trial confirm --force\" (spec.force)"
         );
         return Err(Status::conflict_because(Kind::Trial, &trial.metadata.name, &why).into());
     }
-    call.warnings.add(hosts.not_tried());
+    call.warnings.add(objections);
     call.warnings.add(hosts.warning("may not have tried the change, and gets it when it is back"));
     api.registry.wait_until_fresh(Freshness::Latest).await?;
     Ok(note)
+}
+
+/// A misspelled node leaves the real host open, so each login and each probe would work.
+fn endpoint_without_host(cluster: &ClusterHandle, trial: &Trial) -> Result<Option<String>, ApiError> {
+    let members = cluster.records.members_local()?;
+    let endpoints = trial
+        .spec
+        .put
+        .iter()
+        .filter(|object| object.get("kind").is_some_and(|kind| kind == Kind::HostEndpoint.name()));
+    let mut nodes = endpoints.filter_map(|endpoint| endpoint.get("spec")?["node"].as_str());
+    let unknown =
+        nodes.find(|node| *node != cluster.node_name && members.iter().all(|member| member.name != *node));
+    Ok(unknown.map(|node| {
+        format!("a HostEndpoint names the node {node:?}, but the cluster has no member with this name")
+    }))
 }
 
 /// The trial on this host. Fails if the host does not enforce it, because then the request proves nothing.
@@ -92,7 +110,8 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Stri
             false => Err(TOO_OLD.to_owned()),
         };
     }
-    let session = match call.session().and_then(|session| session.strip_prefix(AT_CONSOLE)).map(str::trim) {
+    let at_console = call.session().and_then(|session| session.strip_prefix(AT_CONSOLE)).map(str::trim);
+    let session = match at_console {
         Some(ssh) if is_remote_login(ssh) => Some(ssh),
         Some(_) => return Ok("confirmed at the console of the host".to_owned()),
         None => call.session(),
@@ -114,6 +133,10 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Stri
             }
             match &here.connections {
                 Some(before) if !before.contains(&session) => Ok(String::new()),
+                Some(_) if at_console.is_some() => Err(format!(
+                    "{TOO_OLD} --at-console does not apply, because this shell belongs to an SSH session; at the console, leave \
+                     tmux or screen."
+                )),
                 Some(_) => Err(TOO_OLD.to_owned()),
                 None => Err("this host could not list its connections when the trial began; confirm at another node".to_owned()),
             }
@@ -125,7 +148,7 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Stri
 /// keeps it after the session has ended.
 fn is_remote_login(ssh_connection: &str) -> bool {
     ssh_connection.parse().is_ok_and(|session: TcpConnection| {
-        !session.is_internal() && tcp_connections::established().is_ok_and(|now| now.contains(&session))
+        !session.is_internal() && tcp_connections::established().map_or(true, |now| now.contains(&session))
     })
 }
 

@@ -25,8 +25,8 @@ pub(super) struct Hosts {
     /// Each host that does not enforce the whole change, with its reason.
     not_tried: Vec<String>,
     silent: Vec<String>,
-    /// The silent hosts that answered before the trial.
-    lost: Vec<String>,
+    /// The silent hosts that were not absent before the trial. `None` if the question has failed.
+    lost: Option<Vec<String>>,
 }
 
 impl Hosts {
@@ -35,26 +35,26 @@ impl Hosts {
         trial: &Versioned<OpenTrial>,
     ) -> Result<Hosts, ApiError> {
         let (answers, silent) = ask(cluster, trial.revision).await?;
+        let lost = answers.is_some().then(|| silent.difference(&trial.value.absent).cloned().collect());
         let not_tried = answers
             .unwrap_or_default()
             .into_iter()
             .filter_map(|(node, why)| Some(format!("{node} {}", why?)))
             .collect();
-        let lost = silent.difference(&trial.value.absent).cloned().collect();
         Ok(Hosts { not_tried, silent: silent.into_iter().collect(), lost })
     }
 
-    /// Names the hosts that the change may have cut off, for example from their VPN. After a confirmation, no timer would help them.
-    pub(super) fn lost(&self) -> Option<String> {
-        let hosts = first_of(&self.lost)?;
-        Some(format!(
-            "the change may have cut off {hosts}: there was an answer before the trial, but there is none now"
-        ))
-    }
-
-    /// Names the hosts that do not enforce the whole change. A login at one of them proves nothing.
-    pub(super) fn not_tried(&self) -> Option<String> {
-        Some(format!("not all hosts have tried the change: {}", first_of(&self.not_tried)?))
+    /// All reasons against a confirmation. A login proves nothing at a host that does not enforce the whole change. A host that
+    /// the change has cut off, for example from its VPN, would be cut off again by the confirmed policy, without a time limit.
+    pub(super) fn objections(&self) -> Option<String> {
+        let not_tried =
+            first_of(&self.not_tried).map(|hosts| format!("not all hosts have tried the change: {hosts}"));
+        let lost = match &self.lost {
+            Some(lost) => first_of(lost)
+                .map(|hosts| format!("the change may have cut off {hosts}: no answer during the trial")),
+            None => Some("this node cannot ask the other hosts; another node may be able to".to_owned()),
+        };
+        not_tried.into_iter().chain(lost).reduce(|one, other| format!("{one}; and {other}"))
     }
 
     /// The warning about hosts without an answer. In a large cluster, some are always off.

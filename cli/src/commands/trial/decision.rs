@@ -2,6 +2,7 @@
 
 use std::io::{self, BufRead, Read};
 
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use super::running::{Ended, RunningTrial};
@@ -20,10 +21,16 @@ pub(super) async fn ask(
     prompt: &str,
 ) -> Result<Ended, CommandError> {
     let mut answers = read_lines(std::mem::replace(&mut env.stdin, Box::new(io::empty())));
+    let mut interrupts =
+        signal(SignalKind::interrupt()).map_err(|error| format!("cannot handle Ctrl-C: {error}"))?;
     loop {
         env.console.out(prompt);
         let answer = tokio::select! {
             answer = answers.recv() => answer.unwrap_or_default(),
+            _ = interrupts.recv() => {
+                env.console.out("\n");
+                return trial.abort().await;
+            }
             ended = trial.ended() => {
                 env.console.out("\n");
                 return Ok(ended);

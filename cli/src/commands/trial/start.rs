@@ -27,8 +27,7 @@ pub(crate) async fn run(
     duration: Duration,
     changes: &[Change],
 ) -> Result<ExitStatus, CommandError> {
-    let client = client(env, flags.at_console)?;
-    check_decision(env, &client, flags)?;
+    let client = checked_client(env, flags)?;
     let unreachable =
         |why| format!("{why}; nothing was changed, because this probe must work before the change too");
     probe::connect(&flags.probe).await.map_err(unreachable)?;
@@ -78,7 +77,13 @@ pub(crate) async fn run(
     Ok(report(env, &trial, ended))
 }
 
-/// Refuses a trial that the operator could not confirm.
+/// The client for a trial. Fails if the operator could not decide about it.
+pub(crate) fn checked_client(env: &mut Environment, flags: &TrialFlags) -> Result<Client, CommandError> {
+    let client = client(env, flags.at_console)?;
+    check_decision(env, &client, flags)?;
+    Ok(client)
+}
+
 fn check_decision(env: &Environment, client: &Client, flags: &TrialFlags) -> Result<(), CommandError> {
     if flags.detach {
         return Ok(());
