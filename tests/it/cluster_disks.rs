@@ -95,6 +95,8 @@ pub(crate) enum Damage {
     DatabaseAndNewestSnapshot,
     DatabaseAndSnapshots,
     Log,
+    /// Only the alignment in the header of each log file, which has no checksum.
+    LogHeader,
 }
 
 /// The log lines of a member that rebuilds its database from a snapshot and its log.
@@ -115,7 +117,7 @@ impl Damage {
             Damage::Database => vec![database],
             Damage::DatabaseAndNewestSnapshot => vec![database, snapshots.pop().expect("a snapshot")],
             Damage::DatabaseAndSnapshots => [snapshots, vec![database]].concat(),
-            Damage::Log => listed(&data_dir.join("wal"), "raftlog"),
+            Damage::Log | Damage::LogHeader => listed(&data_dir.join("wal"), "raftlog"),
         }
     }
 
@@ -131,7 +133,7 @@ impl Damage {
                 vec![damaged, "cannot use a snapshot", "the store starts empty", fetched, again],
                 vec![rebuilt],
             ),
-            Damage::Log => (vec![fetched, again], vec![damaged]),
+            Damage::Log | Damage::LogHeader => (vec![fetched, again], vec![damaged]),
         }
     }
 
@@ -178,7 +180,10 @@ fn damage_follower(cluster: &mut Cluster, damage: Damage, rng: &mut Rng) {
     cluster.nodes[victim].kill();
     let logged_before = cluster.nodes[victim].log().len();
     for file in damage.files(&cluster.nodes[victim].data_dir()) {
-        flip_bits(&file, rng);
+        match damage {
+            Damage::LogHeader => flip_alignment(&file),
+            _ => flip_bits(&file, rng),
+        }
     }
     thread::sleep(Duration::from_millis(300));
     cluster.nodes[victim].spawn();
@@ -206,9 +211,13 @@ fn member_with_damaged_files_is_repaired() {
     let mut rng = Rng::new(seed);
     let plan = Plan { retries: true, pause: Duration::from_millis(2), ..Plan::of(seed, 3) };
     let recorded = record(&cluster.apis(), &plan, || {
-        for damage in
-            [Damage::Database, Damage::DatabaseAndNewestSnapshot, Damage::DatabaseAndSnapshots, Damage::Log]
-        {
+        for damage in [
+            Damage::Database,
+            Damage::DatabaseAndNewestSnapshot,
+            Damage::DatabaseAndSnapshots,
+            Damage::Log,
+            Damage::LogHeader,
+        ] {
             damage_follower(&mut cluster, damage, &mut rng);
         }
         reseed_follower(&cluster);
@@ -228,6 +237,14 @@ fn reseed_follower(cluster: &Cluster) {
         member.as_ref().is_some_and(|(id, votes)| *id != before && *votes)
     });
     cluster.wait_healthy();
+}
+
+/// The offset of the highest byte of the alignment in a log file.
+const ALIGNMENT_OFFSET: u64 = 61;
+
+fn flip_alignment(path: &Path) {
+    let file = OpenOptions::new().write(true).open(path).expect("open the file");
+    file.write_all_at(&[1], ALIGNMENT_OFFSET).expect("flip a bit");
 }
 
 /// One byte of each block with this length is damaged. Every record, page and frame is longer.

@@ -27,6 +27,9 @@ use crate::{
 /// Small files, so that a few hundred entries fill several.
 const FILE_BYTES: u64 = 32 * 1_024;
 
+/// Bytes before the first record of a file.
+const FILE_HEADER_BYTES: usize = 69;
+
 /// Writes a log with the entries 2 to `last`, each with its own fsync.
 fn written(last: u64) -> (TempDir, Config) {
     let folder = TempDir::new().unwrap();
@@ -114,6 +117,35 @@ fn last_write_cut_at_any_byte_loses_only_its_own_entry() {
     }
 }
 
+/// A random bit is seldom in the header of a file, so this test tries all of them.
+#[test]
+fn flipped_bit_in_the_header_of_a_file_is_refused() {
+    let (_folder, config) = written(5);
+    let file = files(&config).pop().unwrap();
+    // After a crash, the file ends with zeros.
+    let whole = [fs::read(&file).unwrap(), vec![0; 4_096]].concat();
+    for (at, bit) in (0..FILE_HEADER_BYTES).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
+        fs::write(&file, &whole).unwrap();
+        change(&file, |bytes| bytes[at] ^= 1 << bit);
+        let opened = open(&config, 1);
+        let is_refused = opened.as_ref().is_err_and(|error| error.to_string().contains("is damaged at byte"));
+        assert!(is_refused, "bit {bit} of byte {at}: {opened:?}");
+    }
+}
+
+#[test]
+fn record_that_seems_compressed_is_refused() {
+    let (_folder, config) = written(5);
+    let file = files(&config).pop().unwrap();
+    let compression = fs::read(&file).unwrap().len() + 7;
+    append(&mut Log::open(&config, &[1], 1).unwrap(), 6);
+    change(&file, |bytes| bytes[compression] = 1);
+
+    let error = open(&config, 1).unwrap_err();
+
+    assert!(error.to_string().contains(&format!("is damaged at byte {compression}")), "{error}");
+}
+
 #[test]
 fn log_continues_after_an_incomplete_write() {
     let (_folder, config) = written(5);
@@ -123,6 +155,17 @@ fn log_continues_after_an_incomplete_write() {
 
     append(&mut Log::open(&config, &[1], 1).unwrap(), 5);
     assert_eq!(open(&config, 1).unwrap(), 5);
+}
+
+/// raft-engine continues such a file with the header of its version 1, which has no alignment.
+#[test]
+fn log_continues_in_a_file_that_lost_its_header() {
+    let (_folder, config) = written(5);
+    fs::write(config.wal_dir().join("0000000000000002.raftlog"), [0; 4_096]).unwrap();
+
+    append(&mut Log::open(&config, &[1], 1).unwrap(), 6);
+
+    assert_eq!(open(&config, 1).unwrap(), 6);
 }
 
 #[test]

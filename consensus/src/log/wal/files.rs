@@ -1,7 +1,7 @@
-//! The file system of raft-engine, with one additional check.
+//! The file system of raft-engine, with two additional checks at its start.
 //!
-//! At its start raft-engine truncates the last file at the first record that it cannot read. The check allows this
-//! only for an incomplete last write, see [`super::tail`].
+//! Before raft-engine reads a file, [`super::headers`] checks the fields that have no checksum. Then raft-engine truncates
+//! the last file at the first record that it cannot read. [`super::tail`] allows this only for an incomplete last write.
 
 use std::{
     io::{Error, ErrorKind, Read as _, Result},
@@ -13,17 +13,26 @@ use std::{
 use raft_engine::env::DefaultFileSystem as BaseFiles;
 use raft_engine::env::{FileSystem, Handle, Permission};
 
-use super::tail;
+use super::{headers, tail};
 #[cfg(test)]
 use crate::sim::TestFiles as BaseFiles;
 
-/// raft-engine's file system with the check.
+/// raft-engine's file system with the checks.
 pub(crate) struct WalFiles;
 
 /// One file of the log.
 pub(crate) struct WalFile {
     base: Arc<<BaseFiles as FileSystem>::Handle>,
     path: PathBuf,
+}
+
+impl WalFile {
+    fn damaged(&self, offset: usize, detail: &str) -> Error {
+        let path = self.path.display();
+        let message =
+            format!("{path} is damaged at byte {offset}, {detail}; restore the data directory from a backup");
+        Error::new(ErrorKind::InvalidData, message)
+    }
 }
 
 impl FileSystem for WalFiles {
@@ -36,7 +45,12 @@ impl FileSystem for WalFiles {
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> Result<WalFile> {
-        Ok(WalFile { base: BaseFiles.open(&path, permission)?.into(), path: path.as_ref().to_owned() })
+        let file =
+            WalFile { base: BaseFiles.open(&path, permission)?.into(), path: path.as_ref().to_owned() };
+        match headers::damaged_field(BaseFiles.new_reader(file.base.clone())?, file.file_size()?)? {
+            Some(offset) => Err(file.damaged(offset, "in a header")),
+            None => Ok(file),
+        }
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> Result<()> {
@@ -62,14 +76,7 @@ impl Handle for WalFile {
         let mut bytes = Vec::new();
         BaseFiles.new_reader(self.base.clone())?.read_to_end(&mut bytes)?;
         if let Some(valid) = tail::valid_record_after(&bytes, offset) {
-            let path = self.path.display();
-            return Err(Error::new(
-                ErrorKind::InvalidData,
-                format!(
-                    "{path} is damaged at byte {offset}, and valid entries follow at byte {valid}; restore the data \
-                     directory from a backup"
-                ),
-            ));
+            return Err(self.damaged(offset, &format!("and valid entries follow at byte {valid}")));
         }
         self.base.truncate(offset)
     }

@@ -4,6 +4,7 @@
 //! nothing is retried, because after a failed write or sync the content of the disk is unknown.
 
 mod files;
+mod headers;
 mod tail;
 
 use std::{
@@ -111,7 +112,7 @@ impl Wal {
             dir: dir.to_str().ok_or_else(|| refuse("its name is not UTF-8".to_owned()))?.to_owned(),
             recovery_mode: RecoveryMode::TolerateTailCorruption,
             recovery_threads: 1,
-            // Measured: compression takes more time than it saves (docs/design/store.md 4).
+            // Measured: compression takes more time than it saves (docs/design/store.md 4). `headers` refuses compressed records.
             batch_compression_threshold: ReadableSize(0),
             target_file_size: ReadableSize(file_bytes),
             purge_threshold: ReadableSize(file_bytes * PURGE_FILES),

@@ -4,11 +4,12 @@
 //! last file. If a valid record follows a damaged one, the log has lost acknowledged writes, and the member must not
 //! start.
 //!
-//! The record format of raft-engine 0.4: 8 bytes with length and compression, 8 bytes with the offset of the footer,
-//! then the entries, which end with a CRC-32 before the footer.
+//! The entries of a record follow its header, and end with a CRC-32 before the footer.
+
+use super::headers::RecordHeader;
 
 /// Bytes before the entries of a record.
-const HEADER: usize = 16;
+const HEADER: usize = RecordHeader::BYTES;
 
 /// Bytes of the checksum after the entries.
 const CHECKSUM: usize = 4;
@@ -20,20 +21,13 @@ pub(super) fn valid_record_after(file: &[u8], from: usize) -> Option<usize> {
 }
 
 fn is_valid_record(bytes: &[u8]) -> bool {
-    let (Some(length), Some(footer)) = (word(bytes, 0), word(bytes, 8)) else { return false };
-    let (compression, length) = (length as u8, length >> 8);
-    let (Ok(length), Ok(footer)) = (usize::try_from(length), usize::try_from(footer)) else { return false };
+    let Some(RecordHeader { footer, .. }) = RecordHeader::parse(bytes, bytes.len()) else { return false };
     // A record without entries has no checksum here, and no acknowledged write either.
-    if compression > 1 || length > bytes.len() || footer > length || footer <= HEADER + CHECKSUM {
+    if footer <= HEADER + CHECKSUM {
         return false;
     }
     let (entries, checksum) = bytes[HEADER..footer].split_at(footer - HEADER - CHECKSUM);
     crc32fast::hash(entries).to_le_bytes() == checksum
-}
-
-fn word(bytes: &[u8], at: usize) -> Option<u64> {
-    let word: [u8; 8] = bytes.get(at..at + 8)?.try_into().ok()?;
-    Some(u64::from_be_bytes(word))
 }
 
 #[cfg(test)]
