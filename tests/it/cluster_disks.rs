@@ -231,7 +231,12 @@ fn reseed_follower(cluster: &Cluster) {
     let leader = cluster.wait_leader(&[0, 1, 2]);
     let follower = cluster.others(&[leader])[0];
     let (before, _) = id_and_vote(cluster, leader, follower).expect("a member");
-    let _ = cluster.ctl(follower, &["node", "reseed", "--yes"]).success();
+    // The follower refuses while it has no contact with the member that has just joined again.
+    let reseed = || cluster.ctl(follower, &["node", "reseed", "--yes"]);
+    let printed = cluster.eventually("an answer of both other voters", reseed, |printed| {
+        !printed.err.contains("other voters answer")
+    });
+    let _ = printed.success();
     let current = || id_and_vote(cluster, leader, follower);
     let _ = cluster.eventually("a voter with the same name and a new id", current, |member| {
         member.as_ref().is_some_and(|(id, votes)| *id != before && *votes)

@@ -1,6 +1,8 @@
 //! `POST /cluster/recover` and `POST /cluster/reseed`. Both write a request to the data directory and restart the
 //! node. The node then recovers, or replaces its data, before it opens the store.
 
+use std::time::Duration;
+
 use appliance_consensus::Status as RaftStatus;
 use appliance_resources::{Reason, Status};
 use bytes::Bytes;
@@ -13,6 +15,7 @@ use crate::api::call::Call;
 use crate::api::respond::{self, ApiError};
 use crate::api::{Answer, Api};
 use crate::data_dir::node_identity;
+use crate::members::cluster_status::REACHABLE_WITHIN;
 use crate::recovery::{quorum_probe, recover, reseed};
 
 #[derive(Debug, Deserialize)]
@@ -40,7 +43,8 @@ pub(crate) async fn recover(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer 
             cluster.cluster_id, request.cluster
         )));
     }
-    check_quorum_lost(&cluster.records.raft().status(), cluster.member.0, request.force).map_err(conflict)?;
+    check_quorum_lost(&cluster.records.raft().status(), cluster.tick, cluster.member.0, request.force)
+        .map_err(conflict)?;
     // Raft's connections can fail while the API of the other members still answers.
     let identity = node_identity::load(&cluster.data_dir).map_err(Status::internal)?;
     let identity = identity.ok_or_else(|| Status::internal("this node has no identity file"))?;
@@ -61,8 +65,13 @@ pub(crate) fn reseed(api: &Api, call: &Call<'_>) -> Answer {
     if cluster.removed {
         return Err(conflict(reseed::REMOVED));
     }
-    check_others_have_majority(&cluster.records.raft().status(), cluster.member.0, &cluster.node_name)
-        .map_err(conflict)?;
+    check_others_have_majority(
+        &cluster.records.raft().status(),
+        cluster.tick,
+        cluster.member.0,
+        &cluster.node_name,
+    )
+    .map_err(conflict)?;
     let reason = requested_by(call);
     reseed::request(&cluster.data_dir, &reason).map_err(Status::internal)?;
     cluster.restart.request(format!("replacing the data of this member, {reason}"));
@@ -77,13 +86,14 @@ fn requested_by(call: &Call<'_>) -> String {
 
 /// Refuses a recovery unless the quorum is lost for good. During an election the cluster has no quorum either, and a
 /// recovery would split a healthy cluster.
-fn check_quorum_lost(status: &RaftStatus, own: u64, force: bool) -> Result<(), String> {
+fn check_quorum_lost(status: &RaftStatus, tick: Duration, own: u64, force: bool) -> Result<(), String> {
     if status.has_quorum() {
         return Err("the cluster has a quorum; to remove lost members, use \"appliance ctl member remove\""
             .to_owned());
     }
-    let answering =
-        |voters: &[u64]| voters.iter().filter(|voter| **voter == own || is_alive(status, **voter)).count();
+    let answering = |voters: &[u64]| {
+        voters.iter().filter(|voter| **voter == own || is_alive(status, tick, **voter)).count()
+    };
     let suffices = |voters: &[u64]| voters.is_empty() || answering(voters) > voters.len() / 2;
     if force || !(suffices(&status.voters) && suffices(&status.outgoing_voters)) {
         return Ok(());
@@ -97,22 +107,28 @@ fn check_quorum_lost(status: &RaftStatus, own: u64, force: bool) -> Result<(), S
     ))
 }
 
-/// Whether the member has sent a message within two election timeouts.
-fn is_alive(status: &RaftStatus, member: u64) -> bool {
-    let election_ticks = appliance_consensus::Config::new(1, "").election_ticks;
-    status.peers.get(&member).is_some_and(|peer| peer.last_contact_ticks <= 2 * election_ticks)
+/// Whether the cluster status shows the member as reachable, or the member has sent a message within two election timeouts.
+fn is_alive(status: &RaftStatus, tick: Duration, member: u64) -> bool {
+    let election_timeout = tick.saturating_mul(appliance_consensus::Config::new(1, "").election_ticks);
+    let limit = REACHABLE_WITHIN.max(election_timeout.saturating_mul(2));
+    status.peers.get(&member).is_some_and(|peer| tick.saturating_mul(peer.last_contact_ticks) <= limit)
 }
 
 /// Refuses to replace the data of this member unless the other members have a copy and can add a member. This member
 /// still counts as a voter then, but does not vote, so the others need a majority without it.
-fn check_others_have_majority(status: &RaftStatus, own: u64, name: &str) -> Result<(), String> {
+fn check_others_have_majority(
+    status: &RaftStatus,
+    tick: Duration,
+    own: u64,
+    name: &str,
+) -> Result<(), String> {
     let others: Vec<u64> = status.voters.iter().copied().filter(|voter| *voter != own).collect();
     if others.is_empty() {
         return Err(
             "this member has the only copy of the data; use \"appliance ctl snapshot restore\"".to_owned()
         );
     }
-    let reachable = others.iter().filter(|voter| is_alive(status, **voter)).count();
+    let reachable = others.iter().filter(|voter| is_alive(status, tick, **voter)).count();
     let needed = status.voters.len() / 2 + 1;
     if others.len() < needed {
         return Err(format!(
@@ -146,6 +162,8 @@ mod tests {
 
     use super::*;
 
+    const TICK: Duration = Duration::from_millis(100);
+
     fn status(answering: &[(u64, u32)]) -> RaftStatus {
         let peer = |(id, last_contact_ticks): &(u64, u32)| {
             (*id, PeerStatus { last_contact_ticks: *last_contact_ticks, ..PeerStatus::default() })
@@ -161,23 +179,36 @@ mod tests {
     #[test]
     fn recovery_needs_a_lost_quorum_or_force() {
         let electing = |answering: &[(u64, u32)]| RaftStatus { leader: None, ..status(answering) };
-        assert!(check_quorum_lost(&status(&[(2, 1), (3, 5)]), 1, true).unwrap_err().contains("has a quorum"));
-        let election = check_quorum_lost(&electing(&[(2, 1), (3, 500)]), 1, false).unwrap_err();
+        assert!(
+            check_quorum_lost(&status(&[(2, 1), (3, 5)]), TICK, 1, true)
+                .unwrap_err()
+                .contains("has a quorum")
+        );
+        let election = check_quorum_lost(&electing(&[(2, 1), (3, 500)]), TICK, 1, false).unwrap_err();
         assert!(election.starts_with("2 of 3 voters answer") && election.contains("election"), "{election}");
-        assert!(check_quorum_lost(&electing(&[(2, 1), (3, 500)]), 1, true).is_ok());
-        assert!(check_quorum_lost(&electing(&[(2, 500), (3, u32::MAX)]), 1, false).is_ok());
+        assert!(check_quorum_lost(&electing(&[(2, 1), (3, 500)]), TICK, 1, true).is_ok());
+        assert!(check_quorum_lost(&electing(&[(2, 500), (3, u32::MAX)]), TICK, 1, false).is_ok());
         let learner = RaftStatus { voters: vec![2, 3, 4], ..electing(&[(2, 1), (3, 500), (4, 500)]) };
-        assert!(check_quorum_lost(&learner, 1, false).is_ok(), "this member is a learner");
+        assert!(check_quorum_lost(&learner, TICK, 1, false).is_ok(), "this member is a learner");
         let joint = RaftStatus { outgoing_voters: vec![1, 7, 8], ..electing(&[(2, 1), (3, 1)]) };
         assert!(
-            check_quorum_lost(&joint, 1, false).is_ok(),
+            check_quorum_lost(&joint, TICK, 1, false).is_ok(),
             "both voter sets of a membership change need a majority"
         );
     }
 
+    /// Followers report to each other once a second, whatever the heartbeat interval is.
+    #[test]
+    fn member_that_the_status_shows_as_reachable_is_alive() {
+        let is_alive_after = |ticks, tick| is_alive(&status(&[(2, ticks)]), Duration::from_millis(tick), 2);
+        assert!(is_alive_after(30, 100) && !is_alive_after(31, 100));
+        assert!(is_alive_after(100, 10), "one second, but ten election timeouts");
+        assert!(is_alive_after(20, 1_000) && !is_alive_after(21, 1_000));
+    }
+
     #[test]
     fn reseed_needs_a_quorum_of_other_members() {
-        let check = |status: &RaftStatus| check_others_have_majority(status, 1, "n1");
+        let check = |status: &RaftStatus| check_others_have_majority(status, TICK, 1, "n1");
         assert!(check(&status(&[(2, 1), (3, 5)])).is_ok());
         assert!(check(&status(&[(2, 1), (3, 500)])).unwrap_err().contains("only 1 of the 2"));
         assert!(check(&status(&[])).unwrap_err().contains("the only copy"));
@@ -187,7 +218,7 @@ mod tests {
 
     #[test]
     fn reseed_needs_a_majority_without_this_member() {
-        let check = |status: &RaftStatus| check_others_have_majority(status, 1, "n1");
+        let check = |status: &RaftStatus| check_others_have_majority(status, TICK, 1, "n1");
         let two = check(&status(&[(2, 1)])).unwrap_err();
         assert!(two.contains("no majority of the 2 voters") && two.contains("member demote n1"), "{two}");
         assert!(check(&status(&[(2, 1), (3, 1), (4, 500)])).unwrap_err().contains("but 3 are needed"));
