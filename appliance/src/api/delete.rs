@@ -46,11 +46,11 @@ pub(crate) async fn remove(
     options: &DeleteOptions,
 ) -> Result<Deleted, ApiError> {
     admission::protect(key.kind, &key.name, Operation::Delete)?;
+    let (registry, author) = (api.registry.for_client(&call.tests), call.author_with_request_id()?);
     if !options.dry_run {
-        api.check_required_trial_of_deletion(call, key)?;
+        registry.check_required_trial_of_deletion(&author, key)?;
     }
-    let registry = api.registry.with_tests(&call.tests);
-    registry.delete(call.author_with_request_id()?, key, options, |reader| dependents(reader, key)).await
+    registry.delete(author, key, options, |reader| dependents(reader, key)).await
 }
 
 #[cfg(test)]

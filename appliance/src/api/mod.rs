@@ -51,7 +51,6 @@ pub(crate) mod registry;
 mod replace;
 mod representation;
 pub(crate) mod request;
-mod required_trial;
 pub(crate) mod respond;
 mod reviews;
 mod revisions;

@@ -23,10 +23,7 @@ impl Api {
             // Trials are rare, and must not make the future of each write larger.
             return Box::pin(self.start_trial(call, author, trial, options)).await;
         }
-        if !options.dry_run {
-            self.check_required_trial(call, &resource.key())?;
-        }
-        self.registry.with_tests(&call.tests).create(author, resource, options.dry_run).await
+        self.registry.for_client(&call.tests).create(author, resource, options.dry_run).await
     }
 
     /// Changes an object. `plan` is that of [`super::registry::Registry::update`]. The first decision about a trial ends it.
@@ -49,14 +46,6 @@ impl Api {
                 return Box::pin(self.decide_trial(call, author, next, decision, options)).await;
             }
         }
-        if !options.dry_run
-            && let Err(refused) = self.check_required_trial(call, key)
-        {
-            // Programs apply the same files regularly. A write that changes nothing needs no trial.
-            let dry_run = WriteOptions { dry_run: true, ..options.clone() };
-            let written = Box::pin(self.registry.update(author, key, &dry_run, plan)).await?;
-            return if written.dry_run { Err(refused) } else { Ok(written) };
-        }
-        self.registry.with_tests(&call.tests).update(author, key, options, plan).await
+        self.registry.for_client(&call.tests).update(author, key, options, plan).await
     }
 }

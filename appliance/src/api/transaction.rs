@@ -60,10 +60,7 @@ pub(crate) async fn transact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         return Err(Status::bad_request(format!("strict decoding error: {duplicate}")).into());
     }
     let changes = changes(call, &options, operations(body.value)?, &place)?;
-    if !options.dry_run {
-        changes.iter().try_for_each(|change| api.check_required_trial(call, &change.key))?;
-    }
-    let registry = api.registry.with_tests(&call.tests);
+    let registry = api.registry.for_client(&call.tests);
     let committed = registry.transact(call.author_with_request_id()?, &changes, &options).await;
     match committed {
         Ok(Committed { revision, effects, unstored }) => {

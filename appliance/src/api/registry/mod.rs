@@ -10,6 +10,7 @@
 pub(crate) mod deletion;
 pub(crate) mod dependents;
 pub(crate) mod finalizers;
+mod required_trial;
 mod tested_write;
 pub(crate) mod transaction;
 pub(crate) mod trial;
@@ -58,7 +59,7 @@ pub(crate) struct Registry {
     test_runs: TestRuns,
     /// Held during each tested write, because only one of two concurrent ones could succeed.
     tested_writes: Arc<tokio::sync::Mutex<()>>,
-    /// `None` for the writes of the node itself, which no test can refuse.
+    /// `None` for the writes of the node itself, which need neither the tests nor a trial.
     test_check: Option<TestCheck>,
 }
 
@@ -105,9 +106,13 @@ impl Registry {
         }
     }
 
-    /// A registry for the writes of a client, which must pass the PolicyTests.
-    pub(super) fn with_tests(&self, check: &TestCheck) -> Registry {
+    /// A registry for the writes of a client, which must pass the PolicyTests and may need a trial.
+    pub(super) fn for_client(&self, check: &TestCheck) -> Registry {
         Registry { test_check: Some(check.clone()), ..self.clone() }
+    }
+
+    fn is_for_client(&self) -> bool {
+        self.test_check.is_some()
     }
 
     /// The policy in the state of this node, prepared for the evaluator.
@@ -238,6 +243,7 @@ impl Registry {
             self.test_unstored(&[Op::Put { key: key.clone(), value: value.clone() }]).await?;
             return Ok(Written { key, value: value.into(), revision: Revision::ZERO, dry_run: true });
         }
+        self.check_required_trial(&author, &resource.key())?;
         let mut write = WriteRequest::new(&self.raft, author, &key);
         if let Err(error) = self.check_requirements(&resource, &required) {
             // The required object may exist, although this node has not applied its creation yet.

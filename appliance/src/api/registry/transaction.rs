@@ -107,7 +107,13 @@ impl Registry {
             let state = if options.dry_run { Freshness::Latest } else { state };
             self.wait_until_fresh(state).await?;
             let revision = self.reader.revision();
-            let Plan { compare, ops, effects } = match self.plan(changes, &author, &options.manager) {
+            let plan = self.plan(changes, &author, &options.manager).and_then(|plan| {
+                if !options.dry_run {
+                    self.check_required_trial_of_ops(&author, &plan.ops)?;
+                }
+                Ok(plan)
+            });
+            let Plan { compare, ops, effects } = match plan {
                 Ok(plan) => plan,
                 Err(_) if state == Freshness::Any => continue,
                 Err(refused) if options.dry_run => return Err(refused),

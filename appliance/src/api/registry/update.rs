@@ -55,7 +55,11 @@ impl Registry {
         let mut write = WriteRequest::new(&self.raft, author.clone(), &Key::from(key.path()));
         for state in ATTEMPTS {
             self.wait_until_fresh(state).await?;
-            match self.plan_update(key, writer, &mut plan) {
+            let planned = self.plan_update(key, writer, &mut plan).and_then(|planned| match planned {
+                UpdatePlan::Unchanged(_) => Ok(planned),
+                _ => self.check_required_trial(&author, key).map(|()| planned),
+            });
+            match planned {
                 Ok(UpdatePlan::Write { value, record, required }) => {
                     let (key, equals) = (record.key, record.mod_revision);
                     let mut compare = vec![Compare::ModRevision { key: key.clone(), equals }];

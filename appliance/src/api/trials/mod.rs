@@ -49,7 +49,7 @@ impl Api {
         let absent = if options.dry_run { BTreeSet::new() } else { hosts::absent(self.cluster()).await? };
         match self
             .registry
-            .with_tests(&call.tests)
+            .for_client(&call.tests)
             .start_trial(author, trial, &changes, &absent, options)
             .await
         {
@@ -113,7 +113,7 @@ impl Api {
         }
         next.value.status.reason = conditions::check(self, call, &next.value, &open).await?;
         let changes = changes(call, options, &next.value.spec)?;
-        self.registry.with_tests(&call.tests).decide_trial(author, next, &changes, options).await
+        self.registry.for_client(&call.tests).decide_trial(author, next, &changes, options).await
     }
 }
 

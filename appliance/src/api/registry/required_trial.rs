@@ -1,52 +1,61 @@
-//! Refuses direct changes of policy if the `SafetySettings` require a trial.
+//! Refuses direct changes of policy by clients if the `SafetySettings` require a trial.
+//!
+//! Programs apply the same files regularly, so a write that changes nothing needs no trial.
 
 use appliance_resources::kinds::safety_settings::SAFETY_SETTINGS;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
-use appliance_storage::Key;
+use appliance_storage::{Author, Key, Op};
 
-use super::Api;
-use super::call::Call;
-use super::registry::dependents::dependents;
-use super::respond::ApiError;
+use super::Registry;
+use super::dependents::dependents;
+use crate::api::respond::ApiError;
 
-impl Api {
+impl Registry {
     /// Checks the deletion of an object, and of the endpoints that are deleted with a Node. A deletion can need several
     /// transactions, so this comes before the first one.
-    pub(super) fn check_required_trial_of_deletion(
+    pub(crate) fn check_required_trial_of_deletion(
         &self,
-        call: &Call<'_>,
+        author: &Author,
         deleted: &ResourceKey,
     ) -> Result<(), ApiError> {
         if deleted.kind != Kind::Node {
-            return self.check_required_trial(call, deleted);
+            return self.check_required_trial(author, deleted);
         }
-        let records = dependents(self.registry.reader(), deleted)?.dependents;
-        let mut keys = records.iter().filter_map(|record| ResourceKey::parse(record.key.as_str()?));
-        keys.try_for_each(|dependent| self.check_required_trial(call, &dependent))
+        let records = dependents(&self.reader, deleted)?.dependents;
+        self.check_keys(author, records.iter().map(|record| &record.key))
     }
 
-    /// Checks a write of this object. Staged policies need no trial, because they have no effect on packets.
+    /// Checks the operations of a transaction.
+    pub(super) fn check_required_trial_of_ops(&self, author: &Author, ops: &[Op]) -> Result<(), ApiError> {
+        self.check_keys(author, ops.iter().map(Op::key))
+    }
+
+    fn check_keys<'a>(&self, author: &Author, keys: impl Iterator<Item = &'a Key>) -> Result<(), ApiError> {
+        let mut objects = keys.filter_map(|key| ResourceKey::parse(key.as_str()?));
+        objects.try_for_each(|changed| self.check_required_trial(author, &changed))
+    }
+
+    /// Checks a change of this object. Staged policies need no trial, because they have no effect on packets.
     pub(super) fn check_required_trial(
         &self,
-        call: &Call<'_>,
+        author: &Author,
         changed: &ResourceKey,
     ) -> Result<(), ApiError> {
         let is_staged = matches!(
             changed.kind,
             Kind::StagedGlobalNetworkPolicy | Kind::StagedNetworkPolicy | Kind::StagedKubernetesNetworkPolicy
         );
-        if is_staged || !Kind::POLICY.contains(&changed.kind) {
+        if !self.is_for_client() || is_staged || !Kind::POLICY.contains(&changed.kind) {
             return Ok(());
         }
         let key = ResourceKey::global(Kind::SafetySettings, SAFETY_SETTINGS);
-        if self.registry.reader().get(&Key::from(key.path()))?.is_none() {
+        if self.reader.get(&Key::from(key.path()))?.is_none() {
             return Ok(());
         }
-        let AnyResource::SafetySettings(settings) = self.registry.current(&key)?.resource else {
+        let AnyResource::SafetySettings(settings) = self.current(&key)?.resource else {
             return Ok(());
         };
-        let user = call.caller.name();
-        if !settings.spec.require_trial || settings.spec.exempt_users.iter().any(|exempt| exempt == user) {
+        if !settings.spec.require_trial || settings.spec.exempt_users.contains(&author.name) {
             return Ok(());
         }
         let why = "the SafetySettings require a trial for changes of policy: add --confirm 60s to \"appliance ctl\" \
@@ -64,16 +73,20 @@ mod tests {
 
     const TRANSACTIONS: &str = "/apis/appliance/v1/transactions";
 
+    fn transaction(mut policy: Value) -> Value {
+        policy["kind"] = "GlobalNetworkPolicy".into();
+        policy["apiVersion"] = "projectcalico.org/v3".into();
+        json!({"operations": [{"operation": "apply", "object": policy}]})
+    }
+
     /// Writes the same policy in each way that the API offers.
     async fn writes(api: &Harness) -> Vec<Reply> {
-        let mut object = policy("p", "default");
-        object["kind"] = "GlobalNetworkPolicy".into();
-        object["apiVersion"] = "projectcalico.org/v3".into();
-        let operation = json!({"operations": [{"operation": "apply", "object": object}]});
+        let mut changed = policy("p", "default");
+        changed["spec"]["order"] = 7.into();
         vec![
             api.post("globalnetworkpolicies", policy("new", "default")).await,
             api.merge("globalnetworkpolicies/p", json!({"spec": {"order": 5}})).await,
-            api.post(TRANSACTIONS, operation).await,
+            api.post(TRANSACTIONS, transaction(changed)).await,
             api.delete("globalnetworkpolicies/p", Value::Null).await,
         ]
     }
@@ -96,6 +109,8 @@ mod tests {
         }
         let unchanged = api.merge("globalnetworkpolicies/p", json!({"spec": {"tier": "default"}})).await;
         assert_eq!(unchanged.code, 200, "{}", unchanged.summary());
+        let unchanged = api.post(TRANSACTIONS, transaction(policy("p", "default"))).await;
+        assert_eq!(unchanged.value()["results"][0]["result"], "unchanged", "{}", unchanged.summary());
         let with_endpoint = api.delete("nodes/n9", Value::Null).await.summary();
         assert!(with_endpoint.contains("require a trial"), "{with_endpoint}");
         let dry_run = api.post("globalnetworkpolicies?dryRun=All", policy("new", "default")).await;
