@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 
 use appliance_tests::api::Api;
-use appliance_tests::cluster::{Cluster, Options, name};
+use appliance_tests::cluster::{Cluster, Options, TIMEOUT, name};
 use appliance_tests::ctl::{CommandOutput, program, run};
 use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::netns::Host;
@@ -224,4 +224,26 @@ fn member_without_its_log_fetches_a_new_copy() {
     cluster.wait_healthy();
     let status = cluster.status(0).expect("a status");
     assert_eq!(status["members"].as_array().map(Vec::len), Some(3), "{status}");
+}
+
+/// The test only watches, because a read would cause the leader to check its contacts.
+#[test]
+fn report_of_a_lost_voter_says_that_it_is_disconnected() {
+    let mut cluster = enforcing_cluster();
+    cluster.make_leader(0);
+    let _ = cluster.eventually("the report of h3", || cluster.nodes[2].report(), |report| !report.is_null());
+    let path = "/apis/appliance/v1/nodereports?watch=1&fieldSelector=metadata.name=h3";
+    let mut events = Api::new(cluster.nodes[0].socket()).with_timeout(TIMEOUT).watch(path).expect("a watch");
+    let mut wait_disconnected = |expected: bool| {
+        while events.next_event().expect("an event")["object"]["status"].get("disconnected").is_some()
+            != expected
+        {}
+    };
+    wait_disconnected(false);
+
+    cluster.nodes[2].kill();
+    wait_disconnected(true);
+
+    cluster.nodes[2].spawn();
+    wait_disconnected(false);
 }

@@ -16,12 +16,12 @@ use crate::api::respond::{ApiError, json, unavailable};
 use crate::api::{Answer, Api};
 use crate::auth::role::Role;
 use crate::members::cluster_handle::ClusterHandle;
-use crate::members::cluster_status::{ClusterStatus, REACHABLE_WITHIN, StatusInputs};
+use crate::members::cluster_status::{ClusterStatus, StatusInputs};
 use crate::members::feature_level::{self, REPLICAS};
-use crate::members::member_client;
 use crate::members::node_reports::HostStatus;
 use crate::members::peers_file::{self, MemberAddresses};
 use crate::members::records::MemberId;
+use crate::members::{lost_nodes, member_client};
 
 /// The path of [`received_hosts`].
 const HOSTS_PATH: &str = "/cluster/hosts";
@@ -107,24 +107,10 @@ async fn hosts(api: &Api) -> Result<Hosts, ApiError> {
     Ok(received_hosts(cluster))
 }
 
-/// What this node has received as the leader. Raft knows best which of its members are connected. A replica is connected as long as a
-/// member that it follows is.
+/// What this node has received as the leader.
 pub(super) fn received_hosts(cluster: &ClusterHandle) -> Hosts {
-    let raft = cluster.records.raft().status();
-    let is_connected = |id: &u64| match raft.peers.get(id) {
-        Some(peer) => cluster.tick.saturating_mul(peer.last_contact_ticks) <= REACHABLE_WITHIN,
-        None => *id == cluster.member.0,
-    };
-    let followed = cluster.transport.report_senders();
-    let mut hosts = cluster.reports.hosts();
-    for (id, host) in &mut hosts {
-        if raft.peers.contains_key(&id.0) {
-            host.connected = is_connected(&id.0);
-        } else if let Some(members) = followed.get(&id.0).filter(|members| !members.is_empty()) {
-            host.connected &= members.iter().any(is_connected);
-        }
-    }
-    hosts
+    lost_nodes::mark(cluster);
+    cluster.reports.hosts()
 }
 
 /// The reports in the store, in a cluster with older members.

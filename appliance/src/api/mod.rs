@@ -79,6 +79,7 @@ use self::representation::{Renderer, Stored};
 use self::respond::ApiError;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::feature_level;
+use crate::members::lost_nodes;
 use crate::node::metrics::Metrics;
 use crate::trials::in_force::TrialInForce;
 
@@ -115,6 +116,7 @@ impl Api {
         if kind != Kind::NodeReport || !self.has_live_reports()? {
             return Ok(self.registry.clone());
         }
+        lost_nodes::mark(self.cluster());
         let reports = &self.cluster().reports;
         // Without a leader, this node shows its own report and those that it has received as an earlier leader.
         let objects = reports.reader(self.registry.reader()).map_err(Status::internal)?;

@@ -73,6 +73,14 @@ struct LatestReport {
     received: Instant,
     /// When its connection ended.
     disconnected: Option<Instant>,
+    /// When the leader lost contact with it, or with the members that it follows.
+    lost: Option<Instant>,
+}
+
+impl LatestReport {
+    fn disconnected_since(&self) -> Option<Instant> {
+        self.disconnected.or(self.lost)
+    }
 }
 
 #[derive(Default)]
@@ -166,10 +174,23 @@ impl NodeReports {
         let host = |report: &LatestReport| HostStatus {
             state: report.state,
             revision: report.revision,
-            connected: report.disconnected.is_none(),
-            age_ms: milliseconds(report.disconnected.unwrap_or(report.received).elapsed()),
+            connected: report.disconnected_since().is_none(),
+            age_ms: milliseconds(report.disconnected_since().unwrap_or(report.received).elapsed()),
         };
         lock(&self.received).latest.iter().map(|(id, report)| (*id, host(report))).collect()
+    }
+
+    /// Sets the nodes with which the leader has no contact now.
+    pub(crate) fn set_lost(&self, lost: &BTreeSet<MemberId>, records: &Reader) -> Result<(), OperatorError> {
+        let mut received = lock(&self.received);
+        let mut changed = BTreeSet::new();
+        for (id, report) in &mut received.latest {
+            if lost.contains(id) != report.lost.is_some() {
+                report.lost = lost.contains(id).then(Instant::now);
+                changed.insert(*id);
+            }
+        }
+        received.write_objects(changed, records)
     }
 
     /// Stores the received reports until the node stops. `records` has the members' names, `peers` the feature level, and `roles` the
@@ -233,7 +254,10 @@ impl NodeReports {
                         continue;
                     }
                     let received = Instant::now();
-                    latest.insert(id, LatestReport { state, revision, status, received, disconnected: None });
+                    latest.insert(
+                        id,
+                        LatestReport { state, revision, status, received, disconnected: None, lost: None },
+                    );
                 }
                 Some(Err(error)) => {
                     tracing::warn!("the report of member {id} is not readable: {error}");
@@ -285,7 +309,7 @@ fn put(id: MemberId, report: &LatestReport, records: &Reader) -> Result<Option<O
     let time = |at: Instant| (OffsetDateTime::now_utc() - at.elapsed()).format(&Rfc3339).ok();
     let mut status = NodeReportStatus {
         reported: time(report.received),
-        disconnected: report.disconnected.and_then(time),
+        disconnected: report.disconnected_since().and_then(time),
         ..serde_json::from_slice(&report.status)?
     };
     if member.supported_level() >= SETTINGS {

@@ -34,6 +34,7 @@ use crate::live_trace::local::LocalTracer;
 use crate::members::alarms::Alarms;
 use crate::members::author;
 use crate::members::cluster_handle::ClusterHandle;
+use crate::members::lost_nodes;
 use crate::members::member::{Member, MemberError, MemberOptions, OpenMember};
 use crate::members::node_reports::NodeReports;
 use crate::members::own_addresses::OwnAddresses;
@@ -175,6 +176,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     if !identity.removed {
         tasks.push(tokio::spawn(successor::run(cluster.clone(), identity.clone())));
         tasks.push(tokio::spawn(address_reporter::run(cluster.clone(), config.report_addresses)));
+        tasks.push(tokio::spawn(lost_nodes::run(cluster.clone())));
         tasks.push(tokio::spawn(expiry::run(registry.clone(), identity.node_name.clone())));
         tasks.push(tokio::spawn(registry.clone().prepare_for_writes()));
         let reporter = DisarmReporter {

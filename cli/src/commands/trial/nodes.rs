@@ -1,6 +1,5 @@
 //! Which nodes enforce a trial.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::time::{Duration, Instant};
 
@@ -9,7 +8,7 @@ use serde_json::Value;
 
 use crate::api_path::collection_path;
 use crate::client::Client;
-use crate::cluster_status::{ClusterStatus, MemberStatus};
+use crate::cluster_status::ClusterStatus;
 use crate::exit::CommandError;
 use crate::object::{self, text};
 
@@ -61,16 +60,7 @@ pub(super) async fn read(client: &Client, trial: &Value) -> Result<Nodes, Comman
     let status = ClusterStatus::read(&client.get("/cluster/status").await?)?;
     let reports = client.get(&collection_path(Kind::NodeReport, None)).await?;
     let members = status.members.iter().filter(|member| member.role != "removed");
-    // The report of a member of the Raft group does not say that its connection has ended.
-    let is_lost =
-        |member: &&MemberStatus| !member.reachable && !status.is_answering(member) && !status.is_uninformed();
-    let lost: BTreeSet<&str> = members.clone().filter(is_lost).map(|member| member.name.as_str()).collect();
-    let current: Vec<Value> = object::items(&reports)
-        .iter()
-        .filter(|report| !lost.contains(object::name(report)))
-        .cloned()
-        .collect();
-    Ok(of(members.map(|member| member.name.as_str()), &current, trial))
+    Ok(of(members.map(|member| member.name.as_str()), object::items(&reports), trial))
 }
 
 /// The connections that an ended trial has left, as in `2 on host1, 5 on host2`. `None` if no node reports any in time.
