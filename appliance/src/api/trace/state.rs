@@ -52,9 +52,11 @@ pub(super) async fn at(registry: &Registry, revision: Revision) -> Result<Prepar
 
 /// The name of the trial that was open at an earlier revision. The archive does not know it.
 pub(super) async fn trial_at(history: &History, revision: Revision) -> Option<String> {
+    if history.is_compacted(revision) {
+        return None;
+    }
     let found = history.list_at(vec![OPEN_TRIAL.into()], revision).await.ok()?;
-    let record = found.first().filter(|_| !history.is_compacted(revision))?;
-    records::decode::<OpenTrial>(&record.value).ok().map(|trial| trial.name)
+    records::decode::<OpenTrial>(&found.first()?.value).ok().map(|trial| trial.name)
 }
 
 /// What the open trial changes.

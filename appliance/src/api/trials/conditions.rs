@@ -47,9 +47,10 @@ pub(super) async fn check(
     let (voters, hosts) = tokio::join!(check_voters(api.cluster()), Hosts::ask(api.cluster(), open));
     voters.map_err(|why| refused(&why))?;
     let hosts = hosts?;
-    let objections = [hosts.objections(), endpoint_without_host(api.cluster(), trial)?];
-    let objections = objections.into_iter().flatten().reduce(|one, other| format!("{one}; and {other}"));
-    if let Some(why) = objections.as_ref().filter(|_| !trial.spec.force) {
+    let mut objections = hosts.objections();
+    objections.extend(endpoint_without_host(api.cluster(), trial)?);
+    if !objections.is_empty() && !trial.spec.force {
+        let why = objections.join("; and ");
         let why = format!(
             "{why}; if this is still so in a moment, abort the trial and correct the cause, or keep the change with \"appliance \
              ctl trial confirm --force\" (spec.force)"
@@ -110,46 +111,52 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Stri
             false => Err(TOO_OLD.to_owned()),
         };
     }
-    let at_console = call.session().and_then(|session| session.strip_prefix(AT_CONSOLE)).map(str::trim);
-    let session = match at_console {
-        Some(ssh) if is_remote_login(ssh) => Some(ssh),
-        Some(_) => return Ok("confirmed at the console of the host".to_owned()),
-        None => call.session(),
-    };
-    match session {
-        None => Err("the request comes from this host and not from an SSH session, so it does not prove that you can log in; \
-                     confirm on the machine from which you log in, or with \"appliance ctl trial confirm\" after a new login; add \
-                     --at-console if you are at the console of this host"
-            .to_owned()),
-        Some(session) => {
-            let session: TcpConnection = session.parse()?;
-            if session.is_internal() {
-                return Err("This SSH session comes from the host itself. Log in from another machine.".to_owned());
-            }
-            let now = tcp_connections::established();
-            let now = now.map_err(|error| format!("cannot check your SSH connection: {error}"))?;
-            if !now.contains(&session) {
-                return Err("the SSH connection of this shell does not exist any more. Log in again.".to_owned());
-            }
-            match &here.connections {
-                Some(before) if !before.contains(&session) => Ok(String::new()),
-                Some(_) if at_console.is_some() => Err(format!(
-                    "{TOO_OLD} --at-console does not apply, because this shell belongs to an SSH session; at the console, leave \
-                     tmux or screen."
-                )),
-                Some(_) => Err(TOO_OLD.to_owned()),
-                None => Err("this host could not list its connections when the trial began; confirm at another node".to_owned()),
-            }
+    let session = call.session().ok_or(
+        "the request comes from this host and not from an SSH session, so it does not prove that you can log in; confirm on the \
+         machine from which you log in, or with \"appliance ctl trial confirm\" after a new login; add --at-console if you are at \
+         the console of this host",
+    )?;
+    let at_console = session.strip_prefix(AT_CONSOLE).map(str::trim);
+    let session = match remote_login(at_console.unwrap_or(session)) {
+        Ok(session) => session,
+        // The variable alone does not prove an SSH session: a shell in tmux keeps it after the session has ended.
+        Err(NoLogin::Disproved(_)) if at_console.is_some() => {
+            return Ok("confirmed at the console of the host".to_owned());
         }
+        Err(NoLogin::Disproved(why) | NoLogin::Unknown(why)) => return Err(why),
+    };
+    match &here.connections {
+        Some(before) if !before.contains(&session) => Ok(String::new()),
+        Some(_) if at_console.is_some() => Err(format!(
+            "{TOO_OLD} --at-console does not apply, because this shell belongs to an SSH session; at the console, leave tmux or \
+             screen."
+        )),
+        Some(_) => Err(TOO_OLD.to_owned()),
+        None => Err("this host could not list its connections when the trial began; confirm at another node"
+            .to_owned()),
     }
 }
 
-/// Whether an operator who claims to be at the console uses an SSH session. The variable alone does not prove that: a shell in tmux
-/// keeps it after the session has ended.
-fn is_remote_login(ssh_connection: &str) -> bool {
-    ssh_connection.parse().is_ok_and(|session: TcpConnection| {
-        !session.is_internal() && tcp_connections::established().map_or(true, |now| now.contains(&session))
-    })
+/// Why the value of `SSH_CONNECTION` proves no login.
+enum NoLogin {
+    /// It is no open connection from another machine.
+    Disproved(String),
+    /// This host cannot list its connections.
+    Unknown(String),
+}
+
+/// The open connection from another machine that the value of `SSH_CONNECTION` names.
+fn remote_login(ssh_connection: &str) -> Result<TcpConnection, NoLogin> {
+    let session: TcpConnection = ssh_connection.parse().map_err(NoLogin::Disproved)?;
+    let why = match tcp_connections::established() {
+        _ if session.is_internal() => {
+            "This SSH session comes from the host itself. Log in from another machine."
+        }
+        Ok(now) if now.contains(&session) => return Ok(session),
+        Ok(_) => "the SSH connection of this shell does not exist any more. Log in again.",
+        Err(error) => return Err(NoLogin::Unknown(format!("cannot check your SSH connection: {error}"))),
+    };
+    Err(NoLogin::Disproved(why.to_owned()))
 }
 
 /// An open connection works under any policy, so it proves nothing.

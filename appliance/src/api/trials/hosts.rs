@@ -46,7 +46,7 @@ impl Hosts {
 
     /// All reasons against a confirmation. A login proves nothing at a host that does not enforce the whole change. A host that
     /// the change has cut off, for example from its VPN, would be cut off again by the confirmed policy, without a time limit.
-    pub(super) fn objections(&self) -> Option<String> {
+    pub(super) fn objections(&self) -> Vec<String> {
         let not_tried =
             first_of(&self.not_tried).map(|hosts| format!("not all hosts have tried the change: {hosts}"));
         let lost = match &self.lost {
@@ -54,7 +54,7 @@ impl Hosts {
                 .map(|hosts| format!("the change may have cut off {hosts}: no answer during the trial")),
             None => Some("this node cannot ask the other hosts; another node may be able to".to_owned()),
         };
-        not_tried.into_iter().chain(lost).reduce(|one, other| format!("{one}; and {other}"))
+        not_tried.into_iter().chain(lost).collect()
     }
 
     /// The warning about hosts without an answer. In a large cluster, some are always off.
