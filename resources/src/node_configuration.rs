@@ -32,13 +32,11 @@ pub fn for_node<'a>(
 ) -> NodeConfiguration {
     let (mut own, mut selected, mut default) = (None, Vec::new(), None);
     for configuration in configurations {
-        let name = configuration.metadata.name.as_str();
-        if name == DEFAULT_NAME {
-            default = Some(configuration);
-        } else if let Some(name) = name.strip_prefix(NODE_PREFIX) {
-            own = own.or((name == node).then_some(configuration));
-        } else if selects(configuration, labels) {
-            selected.push(configuration);
+        match reach(configuration, node, labels) {
+            Some(Reach::OneNode) => own = own.or(Some(configuration)),
+            Some(Reach::SelectedNodes) => selected.push(configuration),
+            Some(Reach::AllNodes) => default = Some(configuration),
+            None => {}
         }
     }
     selected.sort_by_key(|found| (&found.metadata.creation_timestamp, &found.metadata.name));
@@ -62,9 +60,24 @@ pub fn for_node<'a>(
 
 /// Whether an object applies to a node, but not to all nodes.
 pub(crate) fn is_specific(configuration: &FelixConfiguration, node: &str, labels: &Labels) -> bool {
+    matches!(reach(configuration, node, labels), Some(Reach::OneNode | Reach::SelectedNodes))
+}
+
+/// The nodes to which an object applies.
+enum Reach {
+    OneNode,
+    SelectedNodes,
+    AllNodes,
+}
+
+/// `None` if the object does not apply to this node.
+fn reach(configuration: &FelixConfiguration, node: &str, labels: &Labels) -> Option<Reach> {
     let name = configuration.metadata.name.as_str();
-    name != DEFAULT_NAME
-        && name.strip_prefix(NODE_PREFIX).map_or_else(|| selects(configuration, labels), |own| own == node)
+    match name.strip_prefix(NODE_PREFIX) {
+        Some(own) => (own == node).then_some(Reach::OneNode),
+        None if name == DEFAULT_NAME => Some(Reach::AllNodes),
+        None => selects(configuration, labels).then_some(Reach::SelectedNodes),
+    }
 }
 
 /// Whether the selector of an object matches these labels. An object without a selector matches no node.

@@ -52,34 +52,56 @@ pub(super) struct TieredPolicy {
     rules: OnceLock<Result<Arc<Rules>, ResourceKey>>,
 }
 
+/// Which of the unchanged policies stay prepared after a change.
+enum Reusable {
+    All,
+    /// Those that need no other members than those of these sets.
+    WithSets(BTreeSet<*const AddressSet>),
+    None,
+}
+
+impl Reusable {
+    fn contains(&self, policy: &TieredPolicy) -> bool {
+        match self {
+            Reusable::All => true,
+            Reusable::WithSets(sets) => policy.uses_only(sets),
+            Reusable::None => false,
+        }
+    }
+}
+
 impl ClusterPolicy {
     /// The state after a change. The policies that do not depend on the changed objects stay prepared.
     pub(crate) fn with_changes(&self, changes: Changes) -> ClusterPolicy {
         let changed: Vec<ResourceKey> = changes.keys().cloned().collect();
         let mut objects = self.objects.clone();
         objects.change(changes);
-        let (mut kept, mut outdated): (Vec<_>, Vec<_>) = (
-            self.policies.iter().filter(|policy| changed.binary_search(&policy.key).is_err()).collect(),
-            Vec::new(),
-        );
-        let members = if changed.iter().any(affects_other_policies) {
-            let members = Members::new(&objects);
-            let unchanged = members.reuse_unchanged(&self.members);
-            let unchanged: BTreeSet<_> = unchanged.iter().map(Arc::as_ptr).collect();
-            let has_same_tiers = changed.iter().all(|key| key.kind != Kind::Tier);
-            (kept, outdated) =
-                kept.into_iter().partition(|policy| has_same_tiers && policy.uses_only(&unchanged));
-            Arc::new(members)
-        } else {
-            self.members.remove_unused();
-            Arc::clone(&self.members)
-        };
+        let (members, reusable) = self.members_after(&changed, &objects);
+        let unchanged = self.policies.iter().filter(|policy| changed.binary_search(&policy.key).is_err());
+        let (kept, outdated): (Vec<_>, Vec<_>) = unchanged.partition(|policy| reusable.contains(policy));
         let new = outdated.into_iter().map(|policy| &policy.key).chain(&changed);
         let new = new.filter_map(|key| TieredPolicy::new(key, &objects).map(Arc::new));
         let mut policies: Vec<_> = kept.into_iter().cloned().chain(new).collect();
         policies.sort_by(|left, right| left.compare(right));
         let same_selector = first_with_same_selector(&policies);
         ClusterPolicy { objects, members, policies, same_selector, common_settings: OnceLock::new() }
+    }
+
+    /// The members of sets after a change, and the unchanged policies that stay prepared with them.
+    fn members_after(&self, changed: &[ResourceKey], objects: &Objects) -> (Arc<Members>, Reusable) {
+        if !changed.iter().any(affects_other_policies) {
+            self.members.remove_unused();
+            return (Arc::clone(&self.members), Reusable::All);
+        }
+        let members = Members::new(objects);
+        let sets = members.reuse_unchanged(&self.members);
+        let has_new_tiers = changed.iter().any(|key| key.kind == Kind::Tier);
+        let reusable = if has_new_tiers {
+            Reusable::None
+        } else {
+            Reusable::WithSets(sets.iter().map(Arc::as_ptr).collect())
+        };
+        (Arc::new(members), reusable)
     }
 
     /// The policies that apply to an endpoint, in their order.
