@@ -31,10 +31,8 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
         return Err(format!("accepts 2 arg(s), received {}", args.words.len()).into());
     };
     let target = NamespaceFlags::without_all(args.namespace.as_deref()).target_of_name(kind(word)?, name)?;
-    if args.trial.confirm.is_some() {
-        start::checked_client(env, &args.trial)?;
-    }
-    let client = env.client()?;
+    let client =
+        if args.trial.confirm.is_some() { start::checked_client(env, &args.trial)? } else { env.client()? };
     let stored = client.get(&object_path(&target)).await;
     let stored = stored.map_err(|error| own_cause("edit", &target, &error))?;
     let mut text = editable(stored.clone());
@@ -53,7 +51,7 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
         let result = match (parse(&edited, &target), args.trial.confirm) {
             (Ok(object), Some(duration)) => {
                 let change = Change { operation: "replace", target, object: with_status(object, &stored) };
-                return match start::run(env, &args.trial, duration, &[change]).await {
+                return match start::run_with(env, client, &args.trial, duration, &[change]).await {
                     Ok(ExitStatus::Success) if !args.trial.detach => Ok(ExitStatus::Success),
                     Ok(not_kept) => {
                         env.console.err(&keep(file).map(|place| format!("{place}\n")).unwrap_or_default());

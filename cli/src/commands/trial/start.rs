@@ -28,6 +28,17 @@ pub(crate) async fn run(
     changes: &[Change],
 ) -> Result<ExitStatus, CommandError> {
     let client = checked_client(env, flags)?;
+    run_with(env, client, flags, duration, changes).await
+}
+
+/// The same for a command that has a [`checked_client`] already.
+pub(crate) async fn run_with(
+    env: &mut Environment,
+    client: Client,
+    flags: &TrialFlags,
+    duration: Duration,
+    changes: &[Change],
+) -> Result<ExitStatus, CommandError> {
     let unreachable =
         |why| format!("{why}; nothing was changed, because this probe must work before the change too");
     probe::connect(&flags.probe).await.map_err(unreachable)?;
