@@ -35,6 +35,7 @@ mod cluster_renewal;
 mod cluster_replica_connections;
 mod cluster_replicas;
 mod cluster_transactions;
+mod cluster_trial_confirmations;
 mod cluster_trial_faults;
 mod cluster_trials;
 mod cluster_upgrade;
