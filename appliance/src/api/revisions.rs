@@ -258,6 +258,19 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn until_must_be_a_time() {
+        let api = Harness::start().await;
+        let created = api.post("hostendpoints", endpoint("a")).await.version();
+        let list = api.get(&format!("{PATH}?until=2999-01-01T00:00:00Z")).await.value();
+        assert_eq!(names(&list)[0], created);
+        let refused = api.get(&format!("{PATH}?until=yesterday")).await.summary();
+        assert!(
+            refused.starts_with("422 ") && refused.contains("until") && refused.contains("must be a time"),
+            "{refused}"
+        );
+    }
+
+    #[tokio::test]
     async fn revisions_are_read_only_and_missing_ones_name_the_history() {
         let api = Harness::start().await;
         api.post("hostendpoints", endpoint("a")).await;

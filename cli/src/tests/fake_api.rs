@@ -45,6 +45,8 @@ pub(super) struct State {
     pub(super) conflicts: u32,
     /// The next write fails with 504.
     pub(super) uncertain: bool,
+    /// The same for the next creation of a trial.
+    pub(super) uncertain_trial: bool,
     /// The next write closes the connection without a response.
     pub(super) hang_up: bool,
     /// The responses to each `METHOD /cluster/…`, to transactions and to `GET /version`, in order. The last one is repeated.
@@ -250,6 +252,9 @@ impl State {
 
     fn create(&mut self, scope: &Scope, mut body: Value, dry_run: bool) -> Result<Value, Refusal> {
         if scope.kind == Kind::Trial {
+            if std::mem::take(&mut self.uncertain_trial) {
+                return Err(Status::timeout("leadership moved").into());
+            }
             body["metadata"]["name"] = json!("t-1");
             body["status"] =
                 json!({"phase": "Open", "startedBy": "root", "startedAt": "2026-01-01T00:00:00Z"});

@@ -98,6 +98,28 @@ fn probes_decide_without_a_question() {
 }
 
 #[test]
+fn member_that_never_enforces_does_not_prevent_a_probe() {
+    let (node, file) = node();
+    let members = json!({"node": "1", "members": [{"id": "1", "name": "n1"}, {"id": "2", "name": "n2"}]});
+    node.api.state().cluster.insert("GET /cluster/status".to_string(), vec![(200, members)]);
+    node.api
+        .state()
+        .put(Kind::NodeReport, json!({"metadata": {"name": "n2"}, "status": {"state": "Disabled"}}));
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let probe = listener.local_addr().unwrap();
+    let kept = node.ctl(&format!("apply -f {file} --confirm 60s --at-console --probe {probe}"), "");
+    assert!(kept.status == 0 && kept.out.contains("n2 cannot enforce any policy (Disabled)"), "{kept:?}");
+}
+
+#[test]
+fn start_without_an_answer_may_have_begun_the_trial() {
+    let (node, file) = node();
+    node.api.state().uncertain_trial = true;
+    let unknown = node.ctl(&format!("apply -f {file} --confirm 60s --detach"), "");
+    assert!(unknown.status == 4 && unknown.err.contains("The trial may have begun."), "{unknown:?}");
+}
+
+#[test]
 fn detached_trial_is_decided_later() {
     let (node, file) = node();
     let started = node.ctl(&format!("apply -f {file} --confirm 60s --detach"), "");
