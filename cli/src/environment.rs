@@ -6,6 +6,8 @@
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::Path;
 
+use rustix::termios::{QueueSelector, tcflush};
+
 use crate::args::{Args, Command, ConnectionFlags};
 use crate::client::{Client, ClientOptions};
 use crate::config::{self, EnvironmentVariables};
@@ -47,6 +49,8 @@ pub(crate) struct Environment {
     pub(crate) now: time::OffsetDateTime,
     /// Standard input is a terminal, so the command can ask questions.
     pub(crate) interactive: bool,
+    /// Discards what the operator has typed so far.
+    pub(crate) discard_typed: fn(),
     /// Returns the SSH connection of this shell.
     pub(crate) ssh_connection: fn() -> Option<String>,
     /// The command that opens a file for editing.
@@ -72,6 +76,8 @@ impl Environment {
             offline,
             now: time::OffsetDateTime::now_utc(),
             interactive: io::stdin().is_terminal(),
+            // This fails if standard input is no terminal, and then nothing was typed.
+            discard_typed: || _ = tcflush(io::stdin(), QueueSelector::IFlush),
             ssh_connection,
             editor: variable("VISUAL").or_else(|| variable("EDITOR")).unwrap_or_else(|| "vi".to_string()),
             variables: variables(),
@@ -103,6 +109,7 @@ impl Environment {
             offline,
             now,
             interactive: false,
+            discard_typed: || (),
             ssh_connection: || None,
             editor: "false".to_string(),
             variables: EnvironmentVariables::default(),

@@ -90,7 +90,8 @@ impl Hosts {
         trial_name(&started)
     }
 
-    /// Begins `appliance ctl apply --confirm` on a terminal of the outside host, and waits for its question.
+    /// Begins `appliance ctl apply --confirm` on a terminal of the outside host, and waits for its question. The operator
+    /// types `y` too early, which must have no effect.
     fn ask_operator(&self, duration: &str) -> Operator {
         let file = self.cluster.nodes[0].data_dir().with_file_name("tried.yaml");
         std::fs::write(&file, TRIED).expect("write the manifest");
@@ -101,6 +102,7 @@ impl Hosts {
         let mut script = self.outsider.namespace.command("script");
         script.args(["--quiet", "--return", "--command", &command, "/dev/null"]);
         let mut terminal = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("start script");
+        writeln!(terminal.stdin.as_mut().expect("a piped standard input"), "y").expect("type an answer");
         let mut output = terminal.stdout.take().expect("a piped standard output");
         let (mut printed, mut byte) = (Vec::new(), [0]);
         while !printed.ends_with(QUESTION.as_bytes()) {

@@ -198,7 +198,7 @@ fn is_behind(name: &str) -> bool {
 
 fn run_until_accepted(machine: &mut Machine, block: &Block, step: &Step, command: &str) -> Printed {
     if let Some((_, answer)) = step.output.iter().find_map(|line| line.split_once(QUESTION)) {
-        let printed = machine.run_with_answer(command, answer);
+        let printed = machine.run_with_answer(command, QUESTION, answer);
         return Printed { text: printed.text.replace(QUESTION, &format!("{QUESTION}{answer}\n")), ..printed };
     }
     let start = Instant::now();

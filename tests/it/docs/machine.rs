@@ -104,12 +104,20 @@ impl Machine {
         }
     }
 
-    /// Runs a command with a terminal as its standard input, where the operator has typed this answer.
-    pub(super) fn run_with_answer(&mut self, command: &str, answer: &str) -> Printed {
-        let terminal = "import os, subprocess, sys; keyboard, terminal = os.openpty(); \
-                        os.write(keyboard, sys.argv[1].encode() + bytes([10])); \
-                        sys.exit(subprocess.call(sys.argv[2:], stdin=terminal))";
-        self.run(&format!("python3 -c '{terminal}' {answer} {command}"))
+    /// Runs a command with a terminal as its standard input, where the operator types an answer after the question.
+    pub(super) fn run_with_answer(&mut self, command: &str, question: &str, answer: &str) -> Printed {
+        let terminal = "
+import os, subprocess, sys
+question, answer, *command = sys.argv[1:]
+keyboard, terminal = os.openpty()
+process, printed = subprocess.Popen(command, stdin=terminal, stdout=subprocess.PIPE), bytes()
+while byte := process.stdout.read(1):
+    os.write(1, byte)
+    printed += byte
+    if printed.endswith(question.encode()):
+        os.write(keyboard, answer.encode() + bytes([10]))
+sys.exit(process.wait())";
+        self.run(&format!("python3 -c '{terminal}' '{question}' {answer} {command}"))
     }
 
     /// Starts an SSH server at which root needs no password. The changed accounts exist only on this machine.

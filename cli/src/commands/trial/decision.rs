@@ -20,6 +20,8 @@ pub(super) async fn ask(
     trial: &RunningTrial<'_>,
     prompt: &str,
 ) -> Result<Ended, CommandError> {
+    // An answer from before the change does not say that the change works.
+    (env.discard_typed)();
     let mut answers = read_lines(std::mem::replace(&mut env.stdin, Box::new(io::empty())));
     let mut interrupts =
         signal(SignalKind::interrupt()).map_err(|error| format!("cannot handle Ctrl-C: {error}"))?;
