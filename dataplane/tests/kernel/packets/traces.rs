@@ -45,6 +45,7 @@ impl Traces<'_> {
             packet.path.interface(InterfaceSide::Arriving).filter(|_| packet.path != Path::Loopback);
         let is_usual = arriving.is_none_or(|from| from == route(packet.source.ip()))
             && packet.leaves_untranslated.is_none()
+            && !self.stays_on_another_host(packet)
             && ends.iter().all(|end| !end.ip().is_loopback() && !self.is_claimed(end.ip()));
         let question = Question {
             from: Peer::Address(packet.source.ip()),
@@ -65,6 +66,18 @@ impl Traces<'_> {
         let own = |half: &&appliance_resources::tracer::Half| half.node == self.scenario.host.name;
         answer.verdict?;
         Some(answer.halves.iter().filter(own).all(|half| half.verdict == Verdict::Allow))
+    }
+
+    /// Whether another host has both addresses. Such a packet never comes to this host.
+    fn stays_on_another_host(&self, packet: &Packet) -> bool {
+        let ends = [packet.source, packet.destination].map(|end| end.ip().to_string());
+        self.scenario.objects.iter().any(|object| match object {
+            AnyResource::HostEndpoint(endpoint) => {
+                endpoint.spec.node != self.scenario.host.name
+                    && ends.iter().all(|end| endpoint.spec.expected_ips.contains(end))
+            }
+            _ => false,
+        })
     }
 
     /// Whether an endpoint has the address of another host.
