@@ -243,7 +243,6 @@ impl Registry {
             self.test_unstored(&[Op::Put { key: key.clone(), value: value.clone() }]).await?;
             return Ok(Written { key, value: value.into(), revision: Revision::ZERO, dry_run: true });
         }
-        self.check_required_trial(&author, &resource.key())?;
         let mut write = WriteRequest::new(&self.raft, author, &key);
         if let Err(error) = self.check_requirements(&resource, &required) {
             // The required object may exist, although this node has not applied its creation yet.
@@ -294,6 +293,7 @@ impl Registry {
         if let Some(replies) = faults::lost_write(&then, self.reader.revision()) {
             return Ok(Txn::Done(replies));
         }
+        self.check_required_trial_of_ops(write.author(), &then)?;
         self.check_open_trial(write.author(), &then).await?;
         write.use_change_cause(&self.reader, &then);
         Ok(match self.propose_tested(write, Proposal { compare, then, otherwise: Some(otherwise) }).await? {

@@ -72,6 +72,7 @@ mod tests {
     use crate::auth::role::Role;
 
     const TRANSACTIONS: &str = "/apis/appliance/v1/transactions";
+    const SETTINGS: &str = "/apis/appliance/v1/safetysettings";
 
     fn transaction(mut policy: Value) -> Value {
         policy["kind"] = "GlobalNetworkPolicy".into();
@@ -92,6 +93,29 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn last_finalizer_of_a_node_does_not_delete_its_endpoints_without_a_trial() {
+        let api = Harness::start_upgraded().await;
+        let mut of_node = endpoint("e");
+        of_node["spec"]["node"] = "n9".into();
+        (of_node["apiVersion"], of_node["kind"]) = ("projectcalico.org/v3".into(), "HostEndpoint".into());
+        assert_eq!(api.post("hostendpoints", of_node.clone()).await.code, 201);
+        let metadata = json!({"name": "n9", "finalizers": ["example.com/wait"]});
+        assert_eq!(api.post("nodes", json!({"metadata": metadata})).await.code, 201);
+        let settings = json!({"metadata": {"name": "default"}, "spec": {"requireTrial": true}});
+        assert_eq!(api.post(SETTINGS, settings).await.code, 201);
+        let node = json!({"apiVersion": "projectcalico.org/v3", "kind": "Node", "metadata": {"name": "n9"}});
+        let operations =
+            json!([{"operation": "apply", "object": of_node}, {"operation": "delete", "object": node}]);
+        let marked = api.post(TRANSACTIONS, json!({"operations": operations})).await;
+        assert_eq!(marked.value()["results"][1]["result"], "deleting", "{}", marked.summary());
+
+        let refused = api.merge("nodes/n9", json!({"metadata": {"finalizers": null}})).await.summary();
+
+        assert!(refused.contains("require a trial"), "{refused}");
+        assert_eq!(api.get("hostendpoints/e").await.code, 200);
+    }
+
+    #[tokio::test]
     async fn direct_changes_are_refused_if_a_trial_is_required() {
         let api = Harness::start_upgraded().await;
         api.post("globalnetworkpolicies", policy("p", "default")).await;
@@ -101,8 +125,7 @@ mod tests {
         assert_eq!(api.post("nodes", json!({"metadata": {"name": "n9"}})).await.code, 201);
         let settings = json!({"metadata": {"name": "default"},
             "spec": {"requireTrial": true, "exemptUsers": ["deploy-bot"]}});
-        let path = "/apis/appliance/v1/safetysettings";
-        assert_eq!(api.post(path, settings).await.code, 201);
+        assert_eq!(api.post(SETTINGS, settings).await.code, 201);
         for refused in writes(&api.as_role("ana", Role::Operator)).await {
             assert_eq!(refused.code, 403, "{}", refused.summary());
             assert!(refused.summary().contains("add --confirm 60s"), "{}", refused.summary());
@@ -121,6 +144,6 @@ mod tests {
             assert!(accepted.code < 300, "{}", accepted.summary());
         }
         let other = json!({"metadata": {"name": "other"}, "spec": {}});
-        assert_eq!(api.post(path, other).await.code, 422, "there is only one object");
+        assert_eq!(api.post(SETTINGS, other).await.code, 422, "there is only one object");
     }
 }

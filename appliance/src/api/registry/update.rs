@@ -57,7 +57,10 @@ impl Registry {
             self.wait_until_fresh(state).await?;
             let planned = self.plan_update(key, writer, &mut plan).and_then(|planned| match planned {
                 UpdatePlan::Unchanged(_) => Ok(planned),
-                _ => self.check_required_trial(&author, key).map(|()| planned),
+                UpdatePlan::Write { .. } => self.check_required_trial(&author, key).map(|()| planned),
+                UpdatePlan::Delete { .. } => {
+                    self.check_required_trial_of_deletion(&author, key).map(|()| planned)
+                }
             });
             match planned {
                 Ok(UpdatePlan::Write { value, record, required }) => {
