@@ -41,6 +41,8 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
     let mut refusal = String::new();
     loop {
         let edited = edit(&env.editor, file.path(), &refusal, &text)?;
+        // The node closes a connection that is idle for as long as editing can take.
+        client.disconnect().await;
         if edited == text && !refusal.is_empty() {
             return Err(unsaved(&refusal, file));
         }
