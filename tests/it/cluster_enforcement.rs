@@ -234,10 +234,12 @@ fn report_of_a_lost_voter_says_that_it_is_disconnected() {
     let _ = cluster.eventually("the report of h3", || cluster.nodes[2].report(), |report| !report.is_null());
     let path = "/apis/appliance/v1/nodereports?watch=1&fieldSelector=metadata.name=h3";
     let mut events = Api::new(cluster.nodes[0].socket()).with_timeout(TIMEOUT).watch(path).expect("a watch");
-    let mut wait_disconnected = |expected: bool| {
-        while events.next_event().expect("an event")["object"]["status"].get("disconnected").is_some()
-            != expected
-        {}
+    let mut wait_disconnected = |expected: bool| loop {
+        let report = events.next_event().expect("an event")["object"].take();
+        assert_eq!(report["metadata"]["name"], "h3", "{report}");
+        if report["status"].get("disconnected").is_some() == expected {
+            return;
+        }
     };
     wait_disconnected(false);
 

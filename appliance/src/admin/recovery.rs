@@ -15,7 +15,7 @@ use crate::api::call::Call;
 use crate::api::respond::{self, ApiError};
 use crate::api::{Answer, Api};
 use crate::data_dir::node_identity;
-use crate::members::cluster_status::REACHABLE_WITHIN;
+use crate::members::cluster_status::reachable_within;
 use crate::recovery::{quorum_probe, recover, reseed};
 
 #[derive(Debug, Deserialize)]
@@ -110,7 +110,7 @@ fn check_quorum_lost(status: &RaftStatus, tick: Duration, own: u64, force: bool)
 /// Whether the cluster status shows the member as reachable, or the member has sent a message within two election timeouts.
 fn is_alive(status: &RaftStatus, tick: Duration, member: u64) -> bool {
     let election_timeout = tick.saturating_mul(appliance_consensus::Config::new(1, "").election_ticks);
-    let limit = REACHABLE_WITHIN.max(election_timeout.saturating_mul(2));
+    let limit = reachable_within(tick).max(election_timeout.saturating_mul(2));
     status.peers.get(&member).is_some_and(|peer| tick.saturating_mul(peer.last_contact_ticks) <= limit)
 }
 

@@ -16,8 +16,10 @@ use crate::members::node_reports::HostStatus;
 use crate::members::own_addresses::only_loopback;
 use crate::members::records::{MemberId, MemberRecord};
 
-/// A member that has not reported for longer is not reachable. Members report every second.
-pub(crate) const REACHABLE_WITHIN: Duration = Duration::from_millis(3_000);
+/// A member that has not reported for longer is not reachable. Members report every second, or with each tick if ticks are longer.
+pub(crate) fn reachable_within(tick: Duration) -> Duration {
+    tick.max(Duration::from_secs(1)).saturating_mul(3)
+}
 
 /// The response for users.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -245,7 +247,7 @@ impl StatusInputs<'_> {
             version: record.map(|record| record.version.clone()).unwrap_or_default(),
             site: record.map(|record| record.site.clone()).unwrap_or_default(),
             feature_level: record.map_or(0, MemberRecord::supported_level),
-            reachable: is_connected || since_contact.is_some_and(|time| time <= REACHABLE_WITHIN),
+            reachable: is_connected || since_contact.is_some_and(|time| time <= reachable_within(self.tick)),
             failure: self
                 .connections
                 .get(&id.0)

@@ -1,13 +1,13 @@
 //! Marks the reports of the nodes with which the leader has lost contact.
 //!
-//! A member tells the leader when the connection of one of its replicas ends. Nobody tells it when a member of the Raft group is
-//! lost, together with the replicas that follow it. The leader learns that from Raft.
+//! A member tells the leader when the connection of one of its replicas ends. The leader gets no such message if a member of
+//! the Raft group is lost, together with the replicas that follow it. So the leader checks its contacts in Raft.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::cluster_handle::ClusterHandle;
-use super::cluster_status::REACHABLE_WITHIN;
+use super::cluster_status::reachable_within;
 use super::records::MemberId;
 
 /// How often the leader checks its contacts, for clients that watch the reports.
@@ -29,16 +29,24 @@ pub(crate) fn mark(cluster: &ClusterHandle) {
     }
 }
 
-fn lost(cluster: &ClusterHandle) -> BTreeSet<MemberId> {
+/// The lost nodes, with the time since the last contact.
+fn lost(cluster: &ClusterHandle) -> BTreeMap<MemberId, Duration> {
     let peers = cluster.records.raft().status().peers;
-    let is_connected = |id: &u64| match peers.get(id) {
-        Some(peer) => cluster.tick.saturating_mul(peer.last_contact_ticks) <= REACHABLE_WITHIN,
-        None => *id == cluster.member.0,
+    let limit = reachable_within(cluster.tick);
+    let silence = |id: &u64| match peers.get(id) {
+        Some(peer) if peer.last_contact_ticks != u32::MAX => {
+            cluster.tick.saturating_mul(peer.last_contact_ticks)
+        }
+        None if *id == cluster.member.0 => Duration::ZERO,
+        // The leader has never had contact with this member, or the member has left the group.
+        _ => limit + CHECK_INTERVAL,
     };
-    let members = peers.keys().copied().filter(|id| !is_connected(id));
-    let replicas = cluster.transport.report_senders().into_iter().filter_map(|(id, sources)| {
-        let is_lost = !peers.contains_key(&id) && !sources.is_empty() && !sources.iter().any(is_connected);
-        is_lost.then_some(id)
-    });
-    members.chain(replicas).map(MemberId).collect()
+    let members = peers.keys().map(|id| (*id, silence(id)));
+    let replicas = cluster.transport.report_senders().into_iter().filter(|(id, _)| !peers.contains_key(id));
+    let replicas = replicas.filter_map(|(id, sources)| Some((id, sources.iter().map(silence).min()?)));
+    members
+        .chain(replicas)
+        .filter(|(_, silence)| *silence > limit)
+        .map(|(id, silence)| (MemberId(id), silence))
+        .collect()
 }

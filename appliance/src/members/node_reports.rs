@@ -180,13 +180,17 @@ impl NodeReports {
         lock(&self.received).latest.iter().map(|(id, report)| (*id, host(report))).collect()
     }
 
-    /// Sets the nodes with which the leader has no contact now.
-    pub(crate) fn set_lost(&self, lost: &BTreeSet<MemberId>, records: &Reader) -> Result<(), OperatorError> {
+    /// Sets the nodes with which the leader has no contact now, and the time since the last contact.
+    pub(crate) fn set_lost(
+        &self,
+        lost: &BTreeMap<MemberId, Duration>,
+        records: &Reader,
+    ) -> Result<(), OperatorError> {
         let mut received = lock(&self.received);
-        let mut changed = BTreeSet::new();
+        let (now, mut changed) = (Instant::now(), BTreeSet::new());
         for (id, report) in &mut received.latest {
-            if lost.contains(id) != report.lost.is_some() {
-                report.lost = lost.contains(id).then(Instant::now);
+            if lost.contains_key(id) != report.lost.is_some() {
+                report.lost = lost.get(id).map(|silence| now.checked_sub(*silence).unwrap_or(now));
                 changed.insert(*id);
             }
         }
