@@ -76,7 +76,7 @@ impl Environment {
             offline,
             now: time::OffsetDateTime::now_utc(),
             interactive: io::stdin().is_terminal(),
-            // This fails if standard input is no terminal, and then nothing was typed.
+            // This fails if standard input is not a terminal, and then nothing was typed.
             discard_typed: || _ = tcflush(io::stdin(), QueueSelector::IFlush),
             ssh_connection,
             editor: variable("VISUAL").or_else(|| variable("EDITOR")).unwrap_or_else(|| "vi".to_string()),

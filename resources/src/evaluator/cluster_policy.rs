@@ -55,7 +55,7 @@ pub(super) struct TieredPolicy {
 /// Which of the unchanged policies stay prepared after a change.
 enum Reusable {
     All,
-    /// Those that need no other members than those of these sets.
+    /// The policies that use only these sets.
     WithSets(BTreeSet<*const AddressSet>),
     None,
 }
@@ -95,8 +95,8 @@ impl ClusterPolicy {
         }
         let members = Members::new(objects);
         let sets = members.reuse_unchanged(&self.members);
-        let has_new_tiers = changed.iter().any(|key| key.kind == Kind::Tier);
-        let reusable = if has_new_tiers {
+        let has_changed_tiers = changed.iter().any(|key| key.kind == Kind::Tier);
+        let reusable = if has_changed_tiers {
             Reusable::None
         } else {
             Reusable::WithSets(sets.iter().map(Arc::as_ptr).collect())

@@ -139,7 +139,7 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Stri
 
 /// Why the value of `SSH_CONNECTION` proves no login.
 enum NoLogin {
-    /// It is no open connection from another machine.
+    /// The value does not name an open connection from another machine.
     Disproved(String),
     /// This host cannot list its connections.
     Unknown(String),
