@@ -61,24 +61,18 @@ impl MemberError {
     pub(crate) fn is_data_loss(&self) -> bool {
         match self {
             MemberError::LogMissing { .. } => true,
-            MemberError::Raft(error) => {
-                matches!(
-                    error,
-                    StartError::LogCompacted { .. }
-                        | StartError::LogBehindState { .. }
-                        | StartError::LogBehindCommit { .. }
-                ) || is_damaged_log(error)
-            }
+            // An error of the operating system, such as a full disk, is not damage: a new copy would fail in the same way.
+            MemberError::Raft(error) => matches!(
+                error,
+                StartError::LogCompacted { .. }
+                    | StartError::LogBehindState { .. }
+                    | StartError::LogBehindCommit { .. }
+                    | StartError::Wal(WalError::Open { .. } | WalError::Read { .. })
+            ),
             // The store repairs itself, or Raft reports one of the errors above.
             MemberError::Store(_) | MemberError::Thread => false,
         }
     }
-}
-
-/// An error of the operating system, such as a full disk, is not damage: a new copy would fail in the same way.
-fn is_damaged_log(error: &StartError) -> bool {
-    matches!(error, StartError::Wal(WalError::Open { reason, .. } | WalError::Read { reason, .. })
-        if !reason.contains("(os error"))
 }
 
 /// An open store and log, before Raft runs.
@@ -325,10 +319,10 @@ mod tests {
 
     #[test]
     fn damaged_log_is_data_loss_and_full_disk_is_not() {
-        let wal = |reason: &str| WalError::Open { dir: PathBuf::from("wal"), reason: reason.to_owned() };
         let error = |wal| MemberError::Raft(StartError::Wal(wal));
-        assert!(error(wal("corruption: checksum of block 3")).is_data_loss());
-        assert!(!error(wal("No space left on device (os error 28)")).is_data_loss());
+        let dir = || PathBuf::from("wal");
+        assert!(error(WalError::Open { dir: dir(), reason: "wrong checksum".to_owned() }).is_data_loss());
+        assert!(!error(WalError::System { dir: dir(), reason: "no space left".to_owned() }).is_data_loss());
         assert!(!MemberError::Thread.is_data_loss());
     }
 

@@ -17,7 +17,10 @@ use tempfile::TempDir;
 use crate::{
     config::Config,
     error::StartError,
-    log::{Log, wal::Wal},
+    log::{
+        Log,
+        wal::{Wal, WalError},
+    },
     sim::{
         disk::{Disk, Image},
         rng::Rng,
@@ -219,6 +222,22 @@ fn file_in_place_of_the_directory_is_named_in_the_error() {
     let error = Wal::open(&blocked, FILE_BYTES).err().unwrap();
 
     assert!(error.to_string().contains("blocked"), "{error}");
+}
+
+#[test]
+fn error_of_the_operating_system_is_no_damage() {
+    let (_folder, config) = written(5);
+    let open = || Wal::open(&config.wal_dir(), FILE_BYTES);
+    let first = open().unwrap();
+    let locked = open().err().unwrap();
+    assert!(matches!(locked, WalError::System { .. }), "{locked}");
+    drop(first);
+
+    let lock = config.wal_dir().join("LOCK");
+    fs::remove_file(&lock).unwrap();
+    fs::create_dir(&lock).unwrap();
+    let refused = open().err().unwrap();
+    assert!(matches!(refused, WalError::System { .. }), "{refused}");
 }
 
 #[test]

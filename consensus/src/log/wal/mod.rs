@@ -10,6 +10,7 @@ mod tail;
 use std::{
     fmt::Display,
     fs::{self, File},
+    io::ErrorKind,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
 };
@@ -56,7 +57,7 @@ impl Record {
 /// An error of the log's disk.
 #[derive(Debug, thiserror::Error)]
 pub enum WalError {
-    /// The log could not be created or opened, or it is damaged.
+    /// The log is damaged or missing.
     #[error("cannot open the log in {}: {reason}", .dir.display())]
     Open {
         /// The log's directory.
@@ -64,7 +65,15 @@ pub enum WalError {
         /// The cause.
         reason: String,
     },
-    /// Existing entries cannot be read.
+    /// The operating system has refused a call, for example because the disk is full. The log may be valid.
+    #[error("cannot use the log in {}: {reason}", .dir.display())]
+    System {
+        /// The log's directory.
+        dir: PathBuf,
+        /// The cause.
+        reason: String,
+    },
+    /// Existing entries are damaged.
     #[error(
         "cannot read the log in {}: {reason}; put the log directory back as it was, or restore the data directory from a \
          backup", .dir.display()
@@ -106,10 +115,11 @@ impl MessageExt for Entries {
 impl Wal {
     /// Opens the log in `dir`, or creates it. An incomplete last write is removed. Any other damage is an error.
     pub(crate) fn open(dir: &Path, file_bytes: u64) -> Result<Wal, WalError> {
-        let refuse = |reason: String| WalError::Open { dir: dir.to_owned(), reason };
-        fs::create_dir_all(dir).map_err(|error| refuse(error.to_string()))?;
+        let damaged = |reason: String| WalError::Open { dir: dir.to_owned(), reason };
+        let system = |reason: String| WalError::System { dir: dir.to_owned(), reason };
+        fs::create_dir_all(dir).map_err(|error| system(error.to_string()))?;
         let config = raft_engine::Config {
-            dir: dir.to_str().ok_or_else(|| refuse("its name is not UTF-8".to_owned()))?.to_owned(),
+            dir: dir.to_str().ok_or_else(|| system("its name is not UTF-8".to_owned()))?.to_owned(),
             recovery_mode: RecoveryMode::TolerateTailCorruption,
             recovery_threads: 1,
             // Measured: compression takes more time than it saves (docs/design/store.md 4). `headers` refuses compressed records.
@@ -123,10 +133,10 @@ impl Wal {
         // raft-engine panics if the sync of a new file fails.
         let engine =
             catch_unwind(AssertUnwindSafe(|| Engine::open_with_file_system(config, WalFiles.into())))
-                .map_err(|panic| refuse(panics::message(&*panic)))?
-                .map_err(|error| refuse(error.to_string()))?;
+                .map_err(|panic| damaged(panics::message(&*panic)))?
+                .map_err(|error| engine_error(dir, error, damaged))?;
         let wal = Wal { engine, staged: LogBatch::with_capacity(64), dir: dir.to_owned() };
-        wal.sync_directories().map_err(|error| refuse(error.to_string()))?;
+        wal.sync_directories().map_err(|error| system(error.to_string()))?;
         Ok(wal)
     }
 
@@ -153,7 +163,7 @@ impl Wal {
 
     /// Reads a record.
     pub(crate) fn get<M: Message>(&self, record: Record) -> Result<Option<M>, WalError> {
-        self.engine.get_message(GROUP, record.key()).map_err(|error| self.unreadable(error))
+        self.engine.get_message(GROUP, record.key()).map_err(|error| self.read_error(error))
     }
 
     /// Reads the entries `low..high`. Returns fewer if they exceed `max_bytes`, but at least one.
@@ -167,7 +177,7 @@ impl Wal {
         let max_bytes = max_bytes.map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
         self.engine
             .fetch_entries_to::<Entries>(GROUP, low, high, max_bytes, &mut entries)
-            .map_err(|error| self.unreadable(error))?;
+            .map_err(|error| self.read_error(error))?;
         Ok(entries)
     }
 
@@ -209,11 +219,34 @@ impl Wal {
         self.engine.purge_expired_files().map(|_| ()).map_err(|error| self.unwritable(error))
     }
 
+    fn read_error(&self, error: raft_engine::Error) -> WalError {
+        engine_error(&self.dir, error, |reason| self.unreadable(reason))
+    }
+
     pub(crate) fn unreadable(&self, reason: impl Display) -> WalError {
         WalError::Read { dir: self.dir.clone(), reason: reason.to_string() }
     }
 
     fn unwritable(&self, reason: impl Display) -> WalError {
         WalError::Write { dir: self.dir.clone(), reason: reason.to_string() }
+    }
+}
+
+/// Distinguishes damage from errors of the operating system. `damaged` creates the error for damage.
+fn engine_error(dir: &Path, error: raft_engine::Error, damaged: impl FnOnce(String) -> WalError) -> WalError {
+    let system = |reason| WalError::System { dir: dir.to_owned(), reason };
+    match error {
+        // These come from our own checks in `files`.
+        raft_engine::Error::Io(error) if error.kind() == ErrorKind::InvalidData => damaged(error.to_string()),
+        // raft-engine replaces the message of most errors by the name of the system call.
+        raft_engine::Error::Io(error) if error.raw_os_error().is_none() => {
+            system(format!("{error}: {}", error.kind()))
+        }
+        raft_engine::Error::Io(error) => system(error.to_string()),
+        // Another process has the lock.
+        raft_engine::Error::Other(error) if error.to_string().contains("(os error") => {
+            system(error.to_string())
+        }
+        error => damaged(error.to_string()),
     }
 }
