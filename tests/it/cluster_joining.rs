@@ -10,6 +10,8 @@ use appliance_tests::prerequisites;
 use appliance_tests::rng::{Rng, seed};
 use appliance_tests::sets::{self, SETS};
 
+use crate::cluster_replica_connections::REPLICA_ONLY;
+
 fn prepared(size: usize) -> Cluster {
     Cluster::prepare(size, Options { seed: seed(), ..Options::default() })
 }
@@ -85,6 +87,39 @@ fn removed_node_refuses_writes_and_can_join_again() {
     fs::remove_dir_all(cluster.nodes[2].data_dir()).expect("delete its data");
     cluster.join(2, 1);
     cluster.wait_healthy();
+}
+
+#[test]
+fn reseed_is_refused_at_once_after_another_voter_has_stopped() {
+    let mut cluster = Cluster::form(3, seed());
+    cluster.make_leader(0);
+    let logged_before = cluster.nodes[2].log().len();
+    cluster.nodes[1].kill();
+    let log = || cluster.nodes[2].log().split_off(logged_before);
+    let _ = cluster.eventually("h3 to notice it", log, |log| log.contains("cannot connect to member"));
+
+    let refused = cluster.ctl(2, &["node", "reseed", "--yes"]).failure();
+
+    assert!(refused.contains("only 1 of the 2 other voters answer"), "{refused}");
+}
+
+#[test]
+fn replica_is_reseeded() {
+    let mut cluster = Cluster::form(1, seed());
+    let replica = cluster.add_host();
+    cluster.nodes[replica].set_environment(REPLICA_ONLY, "true");
+    cluster.begin_join(replica, 0);
+    cluster.wait_role(replica, "replica");
+    let id = || cluster.member_seen_by(0, replica).map(|member| member["id"].clone());
+    let serves = || cluster.ctl(replica, &["get", "nodes"]).code;
+    let _ = cluster.eventually("the replica to serve", serves, |code| *code == 0);
+    let before = id();
+
+    let reseed = || cluster.ctl(replica, &["node", "reseed", "--yes"]);
+    let _ = cluster.eventually("the reseed", reseed, |printed| printed.code == 0);
+
+    let _ = cluster.eventually("a new id", id, |id| id.is_some() && *id != before);
+    let _ = cluster.eventually("the replica to serve again", serves, |code| *code == 0);
 }
 
 #[test]

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use appliance_consensus::Status as RaftStatus;
+use appliance_consensus::transport::OutboundState;
 use appliance_resources::{Reason, Status};
 use bytes::Bytes;
 use http::StatusCode;
@@ -65,13 +66,13 @@ pub(crate) fn reseed(api: &Api, call: &Call<'_>) -> Answer {
     if cluster.removed {
         return Err(conflict(reseed::REMOVED));
     }
-    check_others_have_majority(
-        &cluster.records.raft().status(),
-        cluster.tick,
-        cluster.member.0,
-        &cluster.node_name,
-    )
-    .map_err(conflict)?;
+    let (mut status, connections) = (cluster.records.raft().status(), cluster.transport.connections());
+    // A voter that has just stopped still has a recent contact, but no connection.
+    status.peers.retain(|id, _| {
+        connections.get(id).is_some_and(|peer| matches!(peer.outbound, OutboundState::Connected { .. }))
+    });
+    check_others_have_majority(&status, cluster.tick, cluster.member.0, &cluster.node_name)
+        .map_err(conflict)?;
     let reason = requested_by(call);
     reseed::request(&cluster.data_dir, &reason).map_err(Status::internal)?;
     cluster.restart.request(format!("replacing the data of this member, {reason}"));
@@ -138,7 +139,8 @@ fn check_others_have_majority(
             status.voters.len()
         ));
     }
-    if reachable < needed {
+    // A replica has no contact with the voters, and never has the only copy.
+    if reachable < needed && !status.is_replica {
         return Err(format!(
             "only {reachable} of the {} other voters answer, but {needed} are needed: this member may have the \
              only copy of the newest data",
