@@ -23,6 +23,9 @@ fn expr(expr: &Expr) -> String {
             format!("{}{}@{set}", address_key(*family, *side), operator(*op))
         }
         Expr::Port { side, op, ports } => {
+            if let Some(port) = port_as_range(*side, *op, ports) {
+                return format!("{}{}{port}-{port}", port_key(*side), operator(*op));
+            }
             let ports: Vec<String> = ports.iter().map(port_range).collect();
             format!("{}{}{}", port_key(*side), operator(*op), any_of(&ports))
         }
@@ -112,6 +115,17 @@ pub(crate) fn icmp(family: Family) -> &'static str {
     match family {
         Family::V4 => "icmp",
         Family::V6 => "icmpv6",
+    }
+}
+
+/// Returns the port of a match that must be written as a range, such as `th sport != 80-80`.
+///
+/// nft 1.0.6 joins `th sport != 80 th dport != 53` into one comparison of both ports. Such a rule also matches a packet that has
+/// only one of the two ports. nft does not join ranges.
+pub(crate) fn port_as_range(side: Side, op: Op, ports: &[PortRange]) -> Option<u16> {
+    match (side, op, ports) {
+        (Side::Source, Op::NotEq, [only]) if only.min == only.max => Some(only.min),
+        _ => None,
     }
 }
 

@@ -57,7 +57,11 @@ fn statement(expr: &Expr) -> Statement<'static> {
             compare(payload(address_key(*family, *side)), *op, set_name(set))
         }
         Expr::Port { side, op, ports } => {
-            compare(payload(port_key(*side)), *op, any_of(ports.iter().map(port_range)))
+            let ports = match rule_text::port_as_range(*side, *op, ports) {
+                Some(port) => range(port, port),
+                None => any_of(ports.iter().map(port_range)),
+            };
+            compare(payload(port_key(*side)), *op, ports)
         }
         Expr::AddressPortSet { side, op, family, set } => {
             let (address, port) = (payload(address_key(*family, *side)), payload(port_key(*side)));
@@ -193,11 +197,12 @@ fn net(net: &IpNet) -> Expression<'static> {
     Expression::Named(NamedExpression::Prefix(prefix))
 }
 
-fn port_range(range: &PortRange) -> Expression<'static> {
-    if range.min == range.max {
-        return number(range.min);
-    }
-    Expression::Range(Box::new(Range { range: [number(range.min), number(range.max)] }))
+fn port_range(ports: &PortRange) -> Expression<'static> {
+    if ports.min == ports.max { number(ports.min) } else { range(ports.min, ports.max) }
+}
+
+fn range(min: u16, max: u16) -> Expression<'static> {
+    Expression::Range(Box::new(Range { range: [number(min), number(max)] }))
 }
 
 fn concat(fields: Vec<Expression<'static>>) -> Expression<'static> {

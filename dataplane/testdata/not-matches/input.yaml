@@ -13,3 +13,4 @@ spec:
   - {action: Allow, notProtocol: TCP}
   - {action: Allow, protocol: UDP, notProtocol: 17, source: {notNets: [10.0.0.0/8, 10.255.0.0/16]}}
   - {action: Allow, protocol: TCP, source: {notPorts: [1, 2, "5:9"]}, destination: {notSelector: has(role), notPorts: [3]}}
+  - {action: Allow, protocol: UDP, source: {notPorts: [80]}, destination: {notPorts: [53]}}
