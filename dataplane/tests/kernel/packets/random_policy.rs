@@ -253,9 +253,11 @@ fn rule(rng: &mut Rng) -> Value {
         // No proxy exists, so a policy with such a condition closes its endpoints.
         rule["http"] = json!({"methods": ["GET"]});
     }
-    let has_source_ports = has_ports && rng.percent(30);
-    rule["source"] = entity(rng, family, has_source_ports);
-    rule["destination"] = entity(rng, family, has_ports);
+    // nft can join matches, so some rules must have negations on both sides.
+    let negations = if rng.percent(15) { 6 } else { 1 };
+    let has_source_ports = has_ports && (negations > 1 || rng.percent(30));
+    rule["source"] = entity(rng, family, has_source_ports, negations);
+    rule["destination"] = entity(rng, family, has_ports, negations);
     rule
 }
 
@@ -264,9 +266,10 @@ fn icmp(rng: &mut Rng) -> Value {
     if rng.percent(40) { json!({"type": kind, "code": rng.below(2)}) } else { json!({"type": kind}) }
 }
 
-fn entity(rng: &mut Rng, family: usize, has_ports: bool) -> Value {
+/// `negations` multiplies the probability of excluded networks and ports, and divides that of required ones.
+fn entity(rng: &mut Rng, family: usize, has_ports: bool, negations: u8) -> Value {
     let mut entity = json!({});
-    for (field, percent) in [("nets", 30), ("notNets", 10)] {
+    for (field, percent) in [("nets", 30 / negations), ("notNets", 10 * negations)] {
         if rng.percent(percent) {
             // The API refuses to exclude all addresses, which are the first of the list.
             let nets = if field == "nets" { NETS[family] } else { &NETS[family][1..] };
@@ -284,7 +287,7 @@ fn entity(rng: &mut Rng, family: usize, has_ports: bool) -> Value {
     if rng.percent(4) {
         entity["serviceAccounts"] = json!({"names": ["robot"]});
     }
-    for (field, percent) in [("ports", 80), ("notPorts", 15)] {
+    for (field, percent) in [("ports", 80 / negations), ("notPorts", 15 * negations)] {
         if has_ports && rng.percent(percent) {
             entity[field] = some(rng, 3, port).into();
         } else if has_ports && rng.percent(4) {
