@@ -120,6 +120,18 @@ fn start_without_an_answer_may_have_begun_the_trial() {
 }
 
 #[test]
+fn unchanged_node_in_the_file_is_no_part_of_the_trial() {
+    let (node, _) = node();
+    let effects = json!({"metadata": {}, "results": [{"result": "unchanged"}, {"result": "created"}]});
+    node.api.state().cluster.insert(DRY_RUN.to_string(), vec![(200, effects)]);
+    let manifest =
+        format!("apiVersion: projectcalico.org/v3\nkind: Node\nmetadata: {{name: n1}}\n---\n{HEP1}");
+    let started = node.ctl("apply -f - --confirm 60s --detach", &manifest);
+    assert_eq!(started, result(0, &format!("{STARTED}{HINT}"), ""));
+    assert_eq!(node.stored("trial t-1")["spec"]["put"][0]["kind"], "HostEndpoint");
+}
+
+#[test]
 fn detached_trial_is_decided_later() {
     let (node, file) = node();
     let started = node.ctl(&format!("apply -f {file} --confirm 60s --detach"), "");

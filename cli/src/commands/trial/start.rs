@@ -42,12 +42,13 @@ pub(crate) async fn run_with(
     let unreachable =
         |why| format!("{why}; nothing was changed, because this probe must work before the change too");
     probe::connect(&flags.probe).await.map_err(unreachable)?;
-    if !differ(&client, changes).await? {
+    let changes = to_try(&client, changes).await?;
+    if changes.is_empty() {
         env.console.out("Nothing differs from the stored objects, so there is nothing to try.\n");
         return Ok(ExitStatus::Success);
     }
     let path = with_query(&collection_path(Kind::Trial, None), &[("fieldValidation", Some("Strict"))]);
-    let created = match client.create(&path, &trial(duration, changes)).await {
+    let created = match client.create(&path, &trial(duration, &changes)).await {
         Err(error) if is_outcome_unknown(&error) => {
             env.console.err(&format!(
                 "{error}\nThe trial may have begun. If it has, every node returns by itself.\n"
@@ -119,10 +120,19 @@ fn check_decision(env: &Environment, client: &Client, flags: &TrialFlags) -> Res
     }
 }
 
-/// Lets the node check all changes. Returns false if none of them has an effect.
-async fn differ(client: &Client, changes: &[Change]) -> Result<bool, CommandError> {
+/// Lets the node check all changes, and returns those for the trial. The list is empty if no change has an effect.
+async fn to_try<'a>(client: &Client, changes: &'a [Change]) -> Result<Vec<&'a Change>, CommandError> {
     match transaction::commit(client, changes, true).await {
-        Ok(results) => Ok(results.iter().any(|written| written.effect != Effect::Unchanged)),
+        Ok(results) if results.iter().all(|written| written.effect == Effect::Unchanged) => Ok(Vec::new()),
+        Ok(results) => {
+            // A trial cannot have other kinds than policy, but a file may have them unchanged.
+            let is_unchanged =
+                |index: usize| results.get(index).is_some_and(|written| written.effect == Effect::Unchanged);
+            let needed = changes.iter().enumerate().filter(|(index, change)| {
+                Kind::POLICY.contains(&change.target.kind) || !is_unchanged(*index)
+            });
+            Ok(needed.map(|(_, change)| change).collect())
+        }
         Err(TransactionError::Request(error)) => Err(error.into()),
         Err(TransactionError::Refused(refused)) => {
             let line = |index: usize, cause: &str| format!("{}: {cause}", changes[index].target);
@@ -131,9 +141,9 @@ async fn differ(client: &Client, changes: &[Change]) -> Result<bool, CommandErro
     }
 }
 
-fn trial(duration: Duration, changes: &[Change]) -> Value {
+fn trial(duration: Duration, changes: &[&Change]) -> Value {
     let (deletions, puts): (Vec<&Change>, Vec<&Change>) =
-        changes.iter().partition(|change| change.operation == "delete");
+        changes.iter().copied().partition(|change| change.operation == "delete");
     let put: Vec<&Value> = puts.iter().map(|change| &change.object).collect();
     let delete = deletions.iter().map(|change| {
         let target = &change.target;
