@@ -23,11 +23,9 @@ fn expr(expr: &Expr) -> String {
             format!("{}{}@{set}", address_key(*family, *side), operator(*op))
         }
         Expr::Port { side, op, ports } => {
-            if let Some(port) = port_as_range(*side, *op, ports) {
-                return format!("{}{}{port}-{port}", port_key(*side), operator(*op));
-            }
+            let mask = if needs_mask(*side, *op, ports) { " & 0xffff" } else { "" };
             let ports: Vec<String> = ports.iter().map(port_range).collect();
-            format!("{}{}{}", port_key(*side), operator(*op), any_of(&ports))
+            format!("{}{mask}{}{}", port_key(*side), operator(*op), any_of(&ports))
         }
         Expr::AddressPortSet { side, op, family, set } => {
             let (address, port) = (address_key(*family, *side), port_key(*side));
@@ -118,15 +116,12 @@ pub(crate) fn icmp(family: Family) -> &'static str {
     }
 }
 
-/// Returns the port of a match that must be written as a range, such as `th sport != 80-80`.
+/// Whether a match must be written with a mask that changes nothing: `th sport & 0xffff != 80`.
 ///
 /// nft 1.0.6 joins `th sport != 80 th dport != 53` into one comparison of both ports. Such a rule also matches a packet that has
-/// only one of the two ports. nft does not join ranges.
-pub(crate) fn port_as_range(side: Side, op: Op, ports: &[PortRange]) -> Option<u16> {
-    match (side, op, ports) {
-        (Side::Source, Op::NotEq, [only]) if only.min == only.max => Some(only.min),
-        _ => None,
-    }
+/// only one of the two ports. nft does not join a match with a mask.
+pub(crate) fn needs_mask(side: Side, op: Op, ports: &[PortRange]) -> bool {
+    matches!((side, op, ports), (Side::Source, Op::NotEq, [only]) if only.min == only.max)
 }
 
 fn port_range(range: &PortRange) -> String {

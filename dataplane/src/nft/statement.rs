@@ -57,11 +57,9 @@ fn statement(expr: &Expr) -> Statement<'static> {
             compare(payload(address_key(*family, *side)), *op, set_name(set))
         }
         Expr::Port { side, op, ports } => {
-            let ports = match rule_text::port_as_range(*side, *op, ports) {
-                Some(port) => range(port, port),
-                None => any_of(ports.iter().map(port_range)),
-            };
-            compare(payload(port_key(*side)), *op, ports)
+            let key = payload(port_key(*side));
+            let key = if rule_text::needs_mask(*side, *op, ports) { and(key, number(u16::MAX)) } else { key };
+            compare(key, *op, any_of(ports.iter().map(port_range)))
         }
         Expr::AddressPortSet { side, op, family, set } => {
             let (address, port) = (payload(address_key(*family, *side)), payload(port_key(*side)));
@@ -197,12 +195,11 @@ fn net(net: &IpNet) -> Expression<'static> {
     Expression::Named(NamedExpression::Prefix(prefix))
 }
 
-fn port_range(ports: &PortRange) -> Expression<'static> {
-    if ports.min == ports.max { number(ports.min) } else { range(ports.min, ports.max) }
-}
-
-fn range(min: u16, max: u16) -> Expression<'static> {
-    Expression::Range(Box::new(Range { range: [number(min), number(max)] }))
+fn port_range(range: &PortRange) -> Expression<'static> {
+    if range.min == range.max {
+        return number(range.min);
+    }
+    Expression::Range(Box::new(Range { range: [number(range.min), number(range.max)] }))
 }
 
 fn concat(fields: Vec<Expression<'static>>) -> Expression<'static> {
