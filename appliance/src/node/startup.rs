@@ -302,7 +302,7 @@ fn request_reseed(
     if identity.removed || peers_file::load_others(data_dir.path(), identity).is_empty() {
         return Err(error);
     }
-    tracing::error!("a new copy is fetched from the other members, so this error needs no action: {error}");
+    tracing::error!("a new copy is fetched from the other members, because of this error: {error}");
     reseed::request(data_dir.path(), &error.to_string())?;
     Ok(None)
 }

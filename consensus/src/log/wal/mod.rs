@@ -57,7 +57,7 @@ impl Record {
 /// An error of the log's disk.
 #[derive(Debug, thiserror::Error)]
 pub enum WalError {
-    /// The log is damaged or missing.
+    /// The log is damaged or missing, or it exists in place of a new one.
     #[error("cannot open the log in {}: {reason}", .dir.display())]
     Open {
         /// The log's directory.
@@ -133,7 +133,7 @@ impl Wal {
         // raft-engine panics if the sync of a new file fails.
         let engine =
             catch_unwind(AssertUnwindSafe(|| Engine::open_with_file_system(config, WalFiles.into())))
-                .map_err(|panic| damaged(panics::message(&*panic)))?
+                .map_err(|panic| panic_error(dir, panics::message(&*panic)))?
                 .map_err(|error| engine_error(dir, error, damaged))?;
         let wal = Wal { engine, staged: LogBatch::with_capacity(64), dir: dir.to_owned() };
         wal.sync_directories().map_err(|error| system(error.to_string()))?;
@@ -238,7 +238,10 @@ fn engine_error(dir: &Path, error: raft_engine::Error, damaged: impl FnOnce(Stri
     match error {
         // These come from our own checks in `files`.
         raft_engine::Error::Io(error) if error.kind() == ErrorKind::InvalidData => damaged(error.to_string()),
-        // raft-engine replaces the message of most errors by the name of the system call.
+        // raft-engine replaces the message of most errors by the name of the system call. A read fails at a damaged sector.
+        raft_engine::Error::Io(error) if error.to_string() == "pread" => {
+            damaged("the disk cannot read a file".to_owned())
+        }
         raft_engine::Error::Io(error) if error.raw_os_error().is_none() => {
             system(format!("{error}: {}", error.kind()))
         }
@@ -248,5 +251,38 @@ fn engine_error(dir: &Path, error: raft_engine::Error, damaged: impl FnOnce(Stri
             system(error.to_string())
         }
         error => damaged(error.to_string()),
+    }
+}
+
+/// raft-engine panics if it cannot start a thread or sync a new file. Other panics come from damaged data.
+fn panic_error(dir: &Path, reason: String) -> WalError {
+    let dir = dir.to_owned();
+    match reason.contains("Os {") || reason.contains("sync") {
+        true => WalError::System { dir, reason },
+        false => WalError::Open { dir, reason },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    #[test]
+    fn only_invalid_data_and_failed_reads_are_damage() {
+        let dir = Path::new("wal");
+        let is_damage = |error| {
+            let error = engine_error(dir, error, |reason| WalError::Open { dir: dir.to_owned(), reason });
+            matches!(error, WalError::Open { .. })
+        };
+        let of_call = |kind, call| raft_engine::Error::Io(io::Error::new(kind, call));
+        assert!(is_damage(raft_engine::Error::Corruption("wrong checksum".to_owned())));
+        assert!(is_damage(of_call(ErrorKind::InvalidData, "damaged at byte 61")));
+        assert!(is_damage(of_call(ErrorKind::Other, "pread")));
+        assert!(!is_damage(of_call(ErrorKind::StorageFull, "pwrite")));
+        assert!(!is_damage(of_call(ErrorKind::PermissionDenied, "open")));
+        assert!(matches!(panic_error(dir, "IOError(Os { code: 11 })".to_owned()), WalError::System { .. }));
+        assert!(matches!(panic_error(dir, "index out of bounds".to_owned()), WalError::Open { .. }));
     }
 }
