@@ -139,7 +139,7 @@ fn check_others_have_majority(
             status.voters.len()
         ));
     }
-    // A replica has no contact with the voters, and never has the only copy.
+    // A replica has no contact with the voters, so only the check of the quorum applies to it.
     if reachable < needed && !status.is_replica {
         return Err(format!(
             "only {reachable} of the {} other voters answer, but {needed} are needed: this member may have the \

@@ -38,7 +38,7 @@ fn lost(cluster: &ClusterHandle) -> BTreeMap<MemberId, Duration> {
             cluster.tick.saturating_mul(peer.last_contact_ticks)
         }
         None if *id == cluster.member.0 => Duration::ZERO,
-        // The leader has never had contact with this member, or the member has left the group.
+        // The leader has never had contact with this member, or the member has left the group. The real time is unknown.
         _ => limit + CHECK_INTERVAL,
     };
     let members = peers.keys().map(|id| (*id, silence(id)));

@@ -41,7 +41,7 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
     let mut refusal = String::new();
     loop {
         let edited = edit(&env.editor, file.path(), &refusal, &text)?;
-        // The node closes a connection that is idle for as long as editing can take.
+        // Editing can take longer than the node keeps an idle connection open.
         client.disconnect().await;
         if edited == text && !refusal.is_empty() {
             return Err(unsaved(&refusal, file));

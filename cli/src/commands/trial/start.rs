@@ -125,7 +125,7 @@ async fn to_try<'a>(client: &Client, changes: &'a [Change]) -> Result<Vec<&'a Ch
     match transaction::commit(client, changes, true).await {
         Ok(results) if results.iter().all(|written| written.effect == Effect::Unchanged) => Ok(Vec::new()),
         Ok(results) => {
-            // A trial cannot have other kinds than policy, but a file may have them unchanged.
+            // A trial can contain only policy, so unchanged objects of other kinds are left out.
             let is_unchanged =
                 |index: usize| results.get(index).is_some_and(|written| written.effect == Effect::Unchanged);
             let needed = changes.iter().enumerate().filter(|(index, change)| {
