@@ -151,11 +151,11 @@ fn check_impact_names_old_members(cluster: &Cluster) {
     assert!(impact.code == 2 && impact.out.contains(named), "{impact:?}");
 }
 
-/// The member id and the certificate of a node.
+/// The member id and the key of a node. The certificate does not count, because a new replica gets one with a longer lifetime.
 fn identity(cluster: &Cluster, number: usize) -> (Value, String) {
     let member = cluster.member_seen_by(number, number).expect("a member");
-    let certificate = cluster.nodes[number].data_dir().join("pki/node.crt");
-    (member["id"].clone(), fs::read_to_string(certificate).expect("a certificate"))
+    let key = cluster.nodes[number].data_dir().join("pki/node.key");
+    (member["id"].clone(), fs::read_to_string(key).expect("a key"))
 }
 
 #[test]
