@@ -2,13 +2,13 @@
 
 use std::{path::PathBuf, time::Duration};
 
-/// The size limit of a command. etcd has the same limit for a request.
-pub const COMMAND_BYTES_MAX: usize = 1_536 * 1_024;
+/// The size limit of a command. The state machine can have a lower one for some commands.
+pub const COMMAND_BYTES_MAX: usize = appliance_storage::WRITE_ENCODED_BYTES_MAX;
 
 /// Voters and learners of a large cluster: five voters, and two learners that can replace them. Further nodes are replicas.
 pub const GROUP_SIZE: usize = 7;
 
-/// Limit for the uncommitted commands of a leader: 16 of the largest ones. Further commands are refused with `Busy`.
+/// Limit for the uncommitted commands of a leader: several of the largest ones. Further commands are refused with `Busy`.
 pub(crate) const UNCOMMITTED_BYTES_MAX: u64 = 24 * 1_024 * 1_024;
 
 /// Limit for the committed entries in one Ready. So a member that catches up uses many short transactions.

@@ -58,7 +58,7 @@ pub trait StateMachine: Send + 'static {
 
 impl StateMachine for Store {
     fn check(command: &[u8]) -> Result<(), String> {
-        Command::decode(command)?.check()
+        Command::check_new(command)
     }
 
     fn applied_index(&self) -> u64 {

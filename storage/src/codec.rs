@@ -3,7 +3,7 @@
 //!
 //! bincode cannot decode a struct that has changed. So a changed struct needs a new format version, and a version
 //! refuses the formats that it does not know. Decoding is limited by `DECODED_BYTES_MAX`, whatever lengths the input
-//! claims, and by `INFLATED_BYTES_MAX` for compressed commands.
+//! claims.
 
 use std::io::{BufReader, Read as _};
 
@@ -13,11 +13,9 @@ use flate2::{Compression, read::DeflateDecoder, write::DeflateEncoder};
 /// The format version of all encoded structs.
 pub(crate) const FORMAT: u8 = 1;
 
-/// The maximum size of a decoded value: the largest command, and some space for its structure.
-pub(crate) const DECODED_BYTES_MAX: usize = 4 * 1024 * 1024;
-
-/// The maximum size of a decoded value that was compressed: the largest [`Command::Bulk`](crate::Command::Bulk).
-pub(crate) const INFLATED_BYTES_MAX: usize = 20 * 1024 * 1024;
+/// The maximum size of a decoded value: the largest command, and some space for its structure. Entries and outcomes are made from
+/// commands and must be decoded again, so they have no smaller limit.
+pub(crate) const DECODED_BYTES_MAX: usize = 20 * 1024 * 1024;
 
 type Config<const LIMIT: usize> =
     config::Configuration<config::LittleEndian, config::Fixint, config::Limit<LIMIT>>;
@@ -38,6 +36,7 @@ pub(crate) enum Kind {
     SnapshotRow = 8,
     ExpiredRequests = 9,
     CompressedCommand = 10,
+    Delta = 11,
 }
 
 /// Encodes a value with its header.
@@ -60,15 +59,14 @@ pub(crate) fn encode_compressed<T: Encode>(kind: Kind, value: &T) -> Vec<u8> {
 pub(crate) fn decode_compressed<T: Decode<()>>(kind: Kind, bytes: &[u8]) -> Result<T, String> {
     let body = body(kind, bytes)?;
     let mut inflated = Vec::new();
-    let limited = DeflateDecoder::new(body).take(INFLATED_BYTES_MAX as u64 + 1);
+    let limited = DeflateDecoder::new(body).take(DECODED_BYTES_MAX as u64 + 1);
     BufReader::new(limited)
         .read_to_end(&mut inflated)
         .map_err(|error| format!("malformed value: {error}"))?;
-    if inflated.len() > INFLATED_BYTES_MAX {
-        return Err(format!("more than {INFLATED_BYTES_MAX} bytes"));
+    if inflated.len() > DECODED_BYTES_MAX {
+        return Err(format!("more than {DECODED_BYTES_MAX} bytes"));
     }
-    let config = CONFIG.with_limit::<INFLATED_BYTES_MAX>();
-    let decoded = bincode::decode_from_slice(&inflated, config);
+    let decoded = bincode::decode_from_slice(&inflated, CONFIG);
     let (value, used) = decoded.map_err(|error| format!("malformed value: {error}"))?;
     all_used(value, inflated.len() - used)
 }
@@ -114,13 +112,14 @@ mod tests {
     use super::*;
     use crate::{
         apply::{
-            command::{Command, Compare, Op},
+            command::{Command, Compare, Edit, Op},
             expired_requests::ExpiredRequests,
             outcome::{Outcome, Reply},
             requests::Requests,
         },
         author::{Author, RequestId},
         database::chunk::BlobReader,
+        delta::{Delta, LARGE_VALUE_BYTES},
         key::Key,
         mvcc::{
             entry::{Entry, FirstEntry, Location, Mutation, RevisionHead, revision_rows},
@@ -166,6 +165,18 @@ mod tests {
         let put = |number| Op::Put { key: key(number), value: vec![b'v'; 2_000] };
         let compare = vec![Compare::Absent { key: key(0) }];
         Command::Bulk { author: author(), compare, ops: (0..operations).map(put).collect() }
+    }
+
+    fn delta() -> Delta {
+        let base = vec![b'v'; LARGE_VALUE_BYTES];
+        Delta::between(&base, &[&base[..], b"new"].concat()).unwrap()
+    }
+
+    fn write() -> Command {
+        let key = Key::from("k");
+        let patch = Edit::Patch { key: key.clone(), base: Revision(7), delta: delta() };
+        let then = vec![patch, Edit::Op(Op::Delete { key: Key::from("d") })];
+        Command::Write { author: author(), compare: Vec::new(), then, otherwise: vec![Op::Get { key }] }
     }
 
     fn record() -> Record {
@@ -221,7 +232,12 @@ mod tests {
         expired.add(RequestId(0xeeee_u128.to_be_bytes()));
         expired.add(RequestId(0x0102_u128.to_be_bytes()));
         let expired = expired.save(4, 2).remove(0);
+        let delta = encode(Kind::Delta, &delta());
+        let mutation =
+            Mutation::Delta { create_revision: Revision(2), version: 3, value_bytes: 8_195, delta: &delta };
         vec![
+            ("command-write", write().encode()),
+            ("entry-delta", encode(Kind::Entry, &Entry { mutation, ..put })),
             ("command-txn", command().encode()),
             ("command-compact", compact.encode()),
             ("command-none-newer", newer_command().encode()),
@@ -260,6 +276,7 @@ mod tests {
     fn encoded_values_decode_to_themselves() {
         assert_eq!(Command::decode(&command().encode()), Ok(command()));
         assert_eq!(Command::decode(&newer_command().encode()), Ok(newer_command()));
+        assert_eq!(Command::decode(&write().encode()), Ok(write()));
         assert_eq!(Command::decode(&bulk(300).encode()), Ok(bulk(300)));
         for outcome in outcomes() {
             assert_eq!(Outcome::decode(&outcome.encode()), Ok(outcome));
@@ -282,9 +299,9 @@ mod tests {
 
     #[test]
     fn compressed_value_has_a_maximum_size() {
-        let bytes = bulk(INFLATED_BYTES_MAX / 2_000).encode();
+        let bytes = bulk(DECODED_BYTES_MAX / 2_000).encode();
         assert!(bytes.len() < 1_000_000);
-        assert_eq!(Command::decode(&bytes).unwrap_err(), format!("more than {INFLATED_BYTES_MAX} bytes"));
+        assert_eq!(Command::decode(&bytes).unwrap_err(), format!("more than {DECODED_BYTES_MAX} bytes"));
         let damaged = [&bytes[..2], &[0xff; 20]].concat();
         assert!(Command::decode(&damaged).unwrap_err().starts_with("malformed value"));
     }
@@ -303,7 +320,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn decoders_do_not_panic_on_random_bytes(kind in 0u8..11, body in prop::collection::vec(any::<u8>(), 0..400)) {
+        fn decoders_do_not_panic_on_random_bytes(kind in 0u8..12, body in prop::collection::vec(any::<u8>(), 0..400)) {
             call_all_decoders(&body);
             call_all_decoders(&[[FORMAT, kind].as_slice(), &body].concat());
         }

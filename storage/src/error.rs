@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{codec::FORMAT, options::ClusterId, revision::Revision};
+use crate::{options::ClusterId, revision::Revision};
 
 /// The store has failed and cannot continue.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -80,7 +80,7 @@ pub enum OpenError {
         expected: ClusterId,
     },
     /// Another version of this software wrote the store.
-    #[error("it has format {0}, but this version reads format {FORMAT}; install the version that wrote it")]
+    #[error("it has format {0}, which this version cannot read; install the version that wrote it")]
     Format(u32),
     /// The disk is full or has failed.
     #[error(transparent)]

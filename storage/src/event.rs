@@ -30,6 +30,33 @@ pub struct PastChange {
     pub events: Vec<Arc<Event>>,
 }
 
+/// A revision of the retained history without its values.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outline {
+    /// The author of the revision.
+    pub author: Author,
+    /// All changes of the revision, in the order of its operations.
+    pub changes: Vec<KeyChange>,
+}
+
+/// An [`Event`] without its records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyChange {
+    /// The key.
+    pub key: Key,
+    /// Whether the key had a record before.
+    pub existed: bool,
+    /// The size of the new value; `None` if the revision deleted the record.
+    pub value_bytes: Option<usize>,
+}
+
+impl From<&Event> for KeyChange {
+    fn from(Event { key, before, after, .. }: &Event) -> KeyChange {
+        let value_bytes = after.as_ref().map(|record| record.value.len());
+        KeyChange { key: key.clone(), existed: before.is_some(), value_bytes }
+    }
+}
+
 /// All events of a revision, in the order of its operations. A watcher always receives complete revisions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Change {

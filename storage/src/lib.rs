@@ -13,6 +13,8 @@
 //! * **Revisions.** A [`Command::Txn`] is a transaction as in etcd. If it changes something, it makes one [`Revision`].
 //! * **History.** The tree `rev` has the author and the changes of each revision. Current records are the newest entries of
 //!   their keys there. An index in memory maps keys to entries, and every start rebuilds it. So a put writes one row.
+//! * **Large values.** A [`Command::Write`] can carry the [`Delta`] of a value, and the history stores the delta. So the log and
+//!   the history grow with what has changed. Readers always get whole values.
 //! * **Compaction.** [`Command::Compact`] removes old history. It is a command, because all members must compact to the same
 //!   revision. [`Reader::compaction_due`] returns the revision that the leader should propose.
 //! * **Durability.** A commit is atomic, but not durable. After a crash the store has an earlier state, and the raft log is
@@ -30,6 +32,7 @@ mod author;
 mod codec;
 mod compaction;
 mod database;
+mod delta;
 mod error;
 mod event;
 mod key;
@@ -46,15 +49,17 @@ mod watch;
 
 pub use apply::{
     batch::REPLIES_BYTES_MAX,
-    command::{
-        BULK_BYTES_MAX, BULK_OPS_MAX, COMMAND_BYTES_MAX, Command, Compare, Op, PREFIX_COMPARES_MAX,
-        TXN_OPS_MAX,
+    command::{Command, Compare, Edit, Op},
+    limits::{
+        BULK_BYTES_MAX, BULK_OPS_MAX, COMMAND_BYTES_MAX, PREFIX_COMPARES_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX,
+        WRITE_ENCODED_BYTES_MAX,
     },
     outcome::{Outcome, Reply},
 };
 pub use author::{AUTHOR_FIELD_BYTES_MAX, Author, RequestId};
+pub use delta::{DELTAS_MAX, Delta, LARGE_VALUE_BYTES, Rebuild};
 pub use error::{Fatal, OpenError, SnapshotError};
-pub use event::{Event, PastChange};
+pub use event::{Event, KeyChange, Outline, PastChange};
 pub use key::{KEY_BYTES_MAX, Key};
 pub use mvcc::history_hash::{HistoryHash, RevisionHash};
 pub use options::{ClusterId, HistoryBounds, StoreOptions};

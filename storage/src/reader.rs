@@ -10,10 +10,10 @@ use crate::{
     compaction::{pins::Pin, retention},
     database::db::Db,
     error::Fatal,
-    event::{Change, PastChange},
+    event::{Change, Outline, PastChange},
     key::Key,
     mvcc::{
-        history::{read_change, read_changed_keys, read_current},
+        history::{find_version, read_change, read_current, read_outline},
         history_hash::{HistoryHash, RevisionHash},
         index::IndexEntry,
     },
@@ -87,6 +87,23 @@ impl Reader {
     /// Lists the keys under a prefix. It reads only the index.
     pub fn keys(&self, prefix: &Key) -> Vec<Key> {
         self.shared.read().index.range(prefix).map(|(key, _)| key.clone()).collect()
+    }
+
+    /// Lists the keys under a prefix with the sizes of their values. It reads only the index.
+    pub fn sizes(&self, prefix: &Key) -> Vec<(Key, usize)> {
+        let core = self.shared.read();
+        core.index
+            .range(prefix)
+            .map(|(key, entry)| (key.clone(), entry.footprint.value_bytes as usize))
+            .collect()
+    }
+
+    /// The size of all keys and values under a prefix. It reads only the index.
+    pub fn bytes(&self, prefix: &Key) -> u64 {
+        let size = |(key, entry): (&Key, &IndexEntry)| {
+            key.as_bytes().len() as u64 + u64::from(entry.footprint.value_bytes)
+        };
+        self.shared.read().index.range(prefix).map(size).sum()
     }
 
     /// Lists all records under a prefix as they were at an earlier revision. It reads the history since then, so it takes
@@ -182,13 +199,41 @@ impl Reader {
     /// A change of the retained history. `None` if the revision does not exist or was compacted.
     pub fn past_change(&self, revision: Revision) -> Result<Option<PastChange>, Fatal> {
         let Some((db, _pin)) = self.pin_retained(revision) else { return Ok(None) };
-        let (author, Change { events, .. }) = read_change(&db, revision)?;
+        let (author, Change { events, .. }) = read_change(&db, revision, &Key::all())?;
         Ok(Some(PastChange { revision, author, events }))
     }
 
-    /// The keys of a [`past_change`](Self::past_change). This is faster, because it does not read the records before the change.
-    pub fn changed_keys(&self, revision: Revision) -> Result<Option<Vec<Key>>, Fatal> {
-        self.pin_retained(revision).map(|(db, _pin)| read_changed_keys(&db, revision)).transpose()
+    /// A [`past_change`](Self::past_change) without its records, which is much faster to read.
+    pub fn outline(&self, revision: Revision) -> Result<Option<Outline>, Fatal> {
+        self.pin_retained(revision).map(|(db, _pin)| read_outline(&db, revision)).transpose()
+    }
+
+    /// The record that a revision wrote under a key. It can be read at least while it is current, or while the revision that
+    /// replaced it is retained.
+    pub fn version(&self, key: &Key, revision: Revision) -> Result<Option<Record>, Fatal> {
+        let current = self.shared.read().index.get(key).map(|entry| entry.counters.at.revision);
+        if current == Some(revision)
+            && let Some(record) = self.get(key)?.filter(|record| record.mod_revision == revision)
+        {
+            return Ok(Some(record));
+        }
+        let (db, _pin) = {
+            // A purge that has chosen its entries already would not see the pin.
+            let _writing = self.shared.writing();
+            let core = self.shared.read();
+            (core.db.clone(), core.pins.pin_snapshot(revision))
+        };
+        find_version(&db, key, revision)
+    }
+
+    /// The size of the retained history from a revision on. The values of current records do not count.
+    pub fn history_bytes(&self, since: Revision) -> u64 {
+        self.shared.read().sizes.since(since)
+    }
+
+    /// The oldest retained revision from which on the history has at most this size, or else the newest revision.
+    pub fn first_revision_within(&self, bytes_max: u64) -> Revision {
+        self.shared.read().sizes.first_within(bytes_max)
     }
 
     /// The author of a revision. `None` if the revision was purged. The revisions of current records are never purged.

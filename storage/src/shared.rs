@@ -3,7 +3,10 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::{
-    compaction::pins::{Pin, Pins},
+    compaction::{
+        pins::{Pin, Pins},
+        sizes::HistorySizes,
+    },
     database::{db::Db, layout::Row},
     error::Fatal,
     mvcc::{entry::FirstEntry, history::read_first_entry, index::Index, state::State},
@@ -19,14 +22,21 @@ pub(crate) struct Core {
     pub(crate) db: Arc<Db>,
     pub(crate) state: State,
     pub(crate) index: Index,
+    pub(crate) sizes: HistorySizes,
     pub(crate) pins: Arc<Pins>,
     /// The cluster to which the store belongs.
     pub(crate) cluster: Option<ClusterId>,
 }
 
 impl Core {
-    pub(crate) fn new(db: Arc<Db>, state: State, index: Index, cluster: Option<ClusterId>) -> Core {
-        Core { db, state, index, pins: Arc::default(), cluster }
+    pub(crate) fn new(
+        db: Arc<Db>,
+        state: State,
+        index: Index,
+        sizes: HistorySizes,
+        cluster: Option<ClusterId>,
+    ) -> Core {
+        Core { db, state, index, sizes, pins: Arc::default(), cluster }
     }
 
     /// Returns a pin. While it exists, entries that are current or retained now are not purged.

@@ -13,7 +13,7 @@ use crate::{
     compaction::purge_queue::PurgeQueue,
     database::directory::Directory,
     error::{Fatal, OpenError, SnapshotError},
-    mvcc::{history::purge_rows, state::State},
+    mvcc::{chains::Chains, history::purge_rows, state::State, verify::CheckedHistory},
     options::{ClusterId, StoreOptions},
     reader::Reader,
     shared::{Core, Shared},
@@ -37,6 +37,7 @@ const PURGE_PER_BATCH: usize = 4;
 pub struct Store {
     shared: Arc<Shared>,
     requests: Requests,
+    chains: Chains,
     /// The entries that compaction deletes.
     purge_queue: PurgeQueue,
     directory: Directory,
@@ -49,12 +50,13 @@ impl Store {
     /// the newest valid exported snapshot; see [`Store::repair`].
     pub fn open(dir: &Path, options: StoreOptions) -> Result<Store, OpenError> {
         let Opened { directory, exports, db, loaded, repair } = open::open(dir, &options)?;
-        let Loaded { cluster, state, index, requests, superseded } = loaded;
+        let Loaded { cluster, state, history, requests } = loaded;
+        let CheckedHistory { index, superseded, chains, sizes } = history;
         let watch_cache = WatchCache::new(progress(&state), options.watch_cache_events);
-        let core = Core::new(db, state, index, cluster);
+        let core = Core::new(db, state, index, sizes, cluster);
         let shared = Arc::new(Shared::new(core, watch_cache, exports, &options));
         let purge_queue = PurgeQueue::new(superseded);
-        Ok(Store { shared, requests, purge_queue, directory, options, repair })
+        Ok(Store { shared, requests, chains, purge_queue, directory, options, repair })
     }
 
     /// The damage that `open` repaired, if any.
@@ -94,13 +96,14 @@ impl Store {
         let limit = PURGE_PER_BATCH + 2 * batch.len();
         let purge = self.purge_queue.take(core.state.compacted, core.pins.purge_limits(), limit);
         let removal = purge_rows(&core.db, &purge)?;
-        let mut applied_batch = Batch::new(&core.db, &core.index, &core.state, &mut self.requests);
+        let mut applied_batch =
+            Batch::new(&core.db, &core.index, &core.state, &mut self.requests, &mut self.chains);
         let outcomes: Result<Vec<Outcome>, Fatal> =
             batch.iter().map(|(index, command)| applied_batch.apply(*index, command.as_ref())).collect();
         let outcomes = outcomes?;
         let mut rows = applied_batch.finish();
         rows.extend(removal);
-        let Batch { state, writes, changes, superseded, .. } = applied_batch;
+        let Batch { state, writes, changes, superseded, sizes, .. } = applied_batch;
         self.shared.commit(&core.db, &rows, !purge.is_empty())?;
         drop(core);
 
@@ -110,10 +113,12 @@ impl Store {
             let mut core = self.shared.write();
             for (key, written) in writes {
                 match written {
-                    Some(current) => core.index.put(&current.record, current.at),
-                    None => drop(core.index.remove(&key)),
+                    Some(current) => core.index.put(&current.record, current.at, current.footprint),
+                    None => core.index.remove(&key),
                 }
             }
+            sizes.into_iter().for_each(|(revision, bytes)| core.sizes.add(revision, bytes));
+            core.sizes.compact(state.first_retained());
             core.state = state;
         }
         self.purge_queue.extend(superseded);
@@ -185,13 +190,14 @@ impl Store {
         let cluster = self.options.cluster.or(self.cluster());
         let options = StoreOptions { cluster, ..self.options.clone() };
         let (db, loaded) = build(&self.directory, stream, &options, self.applied_index())?;
-        let Loaded { cluster, state, index, requests, superseded } = loaded;
+        let Loaded { cluster, state, history, requests } = loaded;
+        let CheckedHistory { index, superseded, chains, sizes } = history;
         let progress = progress(&state);
         {
             let _writing = self.shared.writing();
-            *self.shared.write() = Core::new(Arc::new(db), state, index, cluster);
+            *self.shared.write() = Core::new(Arc::new(db), state, index, sizes, cluster);
         }
-        (self.requests, self.purge_queue) = (requests, PurgeQueue::new(superseded));
+        (self.requests, self.chains, self.purge_queue) = (requests, chains, PurgeQueue::new(superseded));
         self.shared.watch_cache.reset(progress);
         Ok(())
     }

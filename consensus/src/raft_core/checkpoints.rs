@@ -8,6 +8,10 @@ use crate::config::Config;
 /// A checkpoint is due after this many bytes of applied entries.
 const CHECKPOINT_BYTES: u64 = 64 * 1_024 * 1_024;
 
+/// If the log is larger than this, it keeps no entries before a checkpoint: [`Config::retained_entries`] of the largest
+/// commands would fill a disk.
+const RETAINED_BYTES: u64 = 2 * CHECKPOINT_BYTES;
+
 /// If the log is larger than this, it keeps no entries for a follower that lags.
 const LAG_BYTES: u64 = 512 * 1_024 * 1_024;
 
@@ -64,7 +68,7 @@ impl Checkpoints {
     /// slowest reachable member, which has the entries up to `slowest`. `log_bytes` is the size of the log.
     pub(crate) fn compact_index(&self, durable: u64, slowest: Option<u64>, log_bytes: u64) -> u64 {
         let Config { retained_entries, lag_entries, .. } = self.config;
-        let index = durable.saturating_sub(retained_entries);
+        let index = durable.saturating_sub(if log_bytes < RETAINED_BYTES { retained_entries } else { 0 });
         match slowest {
             Some(slowest) if log_bytes < LAG_BYTES => {
                 index.min(slowest.max(durable.saturating_sub(lag_entries.max(retained_entries))))
@@ -93,7 +97,9 @@ mod tests {
         assert_eq!(compact_index(1_000, Some(990), 300, 0), 950, "it needs less than is kept anyway");
         assert_eq!(compact_index(1_000, Some(800), 300, 0), 800);
         assert_eq!(compact_index(1_000, Some(100), 300, 0), 700, "it gets a snapshot");
-        assert_eq!(compact_index(1_000, Some(800), 300, LAG_BYTES), 950, "the log has too many bytes");
+        assert_eq!(compact_index(1_000, Some(800), 300, LAG_BYTES), 1_000, "the log has too many bytes");
+        assert_eq!(compact_index(1_000, None, 300, RETAINED_BYTES), 1_000, "its entries are large");
+        assert_eq!(compact_index(1_000, Some(990), 300, RETAINED_BYTES), 990);
         assert_eq!(compact_index(1_000, Some(100), 0, 0), 950, "never less than is kept anyway");
         assert_eq!(compact_index(10, Some(5), 300, 0), 0);
     }

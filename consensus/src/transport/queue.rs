@@ -30,7 +30,7 @@ const URGENT: Limit = Limit { items: 1_024, bytes: 1_024 * 1_024 };
 const APPENDS: Limit = Limit { items: 4_096, bytes: 16 * 1_024 * 1_024 };
 
 /// As many requests as one member may have in progress, and several of the largest ones.
-const COMMANDS: Limit = Limit { items: 4_096, bytes: 8 * 1_024 * 1_024 };
+const COMMANDS: Limit = Limit { items: 4_096, bytes: 16 * 1_024 * 1_024 };
 
 /// The limit for all classes together.
 #[cfg(test)]

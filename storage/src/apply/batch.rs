@@ -8,16 +8,19 @@ use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 use crate::{
     apply::{
-        command::{Command, Compare, Op},
+        command::{Command, Compare, Edit, Op},
         outcome::{Outcome, Reply},
         requests::Requests,
     },
     author::Author,
-    database::{db::Db, layout::Row},
+    codec::{self, Kind},
+    database::{db::Db, identity, layout::Row},
+    delta::{Delta, LARGE_VALUE_BYTES},
     error::Fatal,
     event::{Change, Event},
     key::Key,
     mvcc::{
+        chains::{Chains, Footprint, saturated},
         entry::{Entry, Location, Mutation, RevisionHead, Superseded, revision_rows},
         history::{read_current, read_first_entry},
         history_hash::HistoryHash,
@@ -28,7 +31,7 @@ use crate::{
     revision::Revision,
 };
 
-/// Maximum size of the replies to a transaction. The outcome is stored, and sent to the proposer in one message.
+/// Maximum size of the replies to a [`Command::Txn`], because the outcome is stored.
 pub const REPLIES_BYTES_MAX: usize = 3 * 1024 * 1024;
 
 /// A current record and the location of its entry.
@@ -36,6 +39,7 @@ pub const REPLIES_BYTES_MAX: usize = 3 * 1024 * 1024;
 pub(crate) struct Current {
     pub(crate) record: Record,
     pub(crate) at: Location,
+    pub(crate) footprint: Footprint,
 }
 
 impl Current {
@@ -50,12 +54,15 @@ pub(crate) struct Batch<'a> {
     db: &'a Db,
     index: &'a Index,
     requests: &'a mut Requests,
+    chains: &'a mut Chains,
     /// The state after the commands so far.
     pub(crate) state: State,
     /// The keys that the commands wrote, with their current records; `None` for deleted ones.
     pub(crate) writes: BTreeMap<Key, Option<Current>>,
     pub(crate) changes: Vec<Arc<Change>>,
     pub(crate) superseded: Vec<Superseded>,
+    /// What each new revision adds to the size of the history.
+    pub(crate) sizes: Vec<(Revision, u32)>,
     rows: Vec<Row>,
 }
 
@@ -63,21 +70,37 @@ pub(crate) struct Batch<'a> {
 struct Draft {
     revision: Revision,
     events: Vec<Arc<Event>>,
-    /// For each event, the entry of the record that it replaced or deleted.
-    superseded: Vec<Option<Location>>,
+    /// For each event, how it is stored.
+    storage: Vec<Storage>,
     writes: BTreeMap<Key, Option<Current>>,
 }
 
+/// What the entry of an event needs besides the event.
+struct Storage {
+    /// The entry of the record that it replaced or deleted.
+    before: Option<Location>,
+    /// The encoded delta that is stored instead of the value.
+    delta: Option<Vec<u8>>,
+}
+
 impl<'a> Batch<'a> {
-    pub(crate) fn new(db: &'a Db, index: &'a Index, state: &State, requests: &'a mut Requests) -> Batch<'a> {
+    pub(crate) fn new(
+        db: &'a Db,
+        index: &'a Index,
+        state: &State,
+        requests: &'a mut Requests,
+        chains: &'a mut Chains,
+    ) -> Batch<'a> {
         Batch {
             db,
             index,
             requests,
+            chains,
             state: state.clone(),
             writes: BTreeMap::new(),
             changes: Vec::new(),
             superseded: Vec::new(),
+            sizes: Vec::new(),
             rows: Vec::new(),
         }
     }
@@ -138,8 +161,43 @@ impl<'a> Batch<'a> {
                 self.add_revision(index, author, draft);
                 Ok(Outcome::Succeeded { revision: self.state.revision, replies })
             }
+            Command::Write { author, compare, then, otherwise } => {
+                let succeeded = self.compares_hold(compare)?;
+                let drafted = if succeeded { self.draft_edits(then)? } else { Ok(self.draft(otherwise)?) };
+                let (draft, replies) = match drafted {
+                    Ok(drafted) => drafted,
+                    Err(reason) => return Ok(Outcome::Refused { reason }),
+                };
+                self.add_revision(index, author, draft);
+                let replies = replies.into_iter().take(1).map(without_large_value).collect();
+                let revision = self.state.revision;
+                Ok(match succeeded {
+                    true => Outcome::Succeeded { revision, replies },
+                    false => Outcome::Failed { revision, replies },
+                })
+            }
             Command::Compact { before } => self.compact(*before),
         }
+    }
+
+    /// Like [`Batch::draft`]. The inner error is the reason to refuse the command.
+    fn draft_edits(&self, edits: &[Edit]) -> Result<Result<(Draft, Vec<Reply>), String>, Fatal> {
+        let mut draft = Draft::new(self.state.revision.next());
+        let mut replies = Vec::with_capacity(edits.len());
+        for edit in edits {
+            replies.push(match edit {
+                Edit::Op(op) => self.apply_op(&mut draft, op)?,
+                Edit::Patch { key, base, delta } => {
+                    let before = self.current(key)?.filter(|current| current.at.revision == *base);
+                    let Some(value) = before.as_ref().and_then(|before| delta.apply(&before.record.value))
+                    else {
+                        return Ok(Err(format!("the delta for {key} does not fit its record")));
+                    };
+                    draft.put(key, &value, before, Some(delta))
+                }
+            });
+        }
+        Ok(Ok((draft, replies)))
     }
 
     /// The changes of the operations, and the reply to each of them.
@@ -200,12 +258,7 @@ impl<'a> Batch<'a> {
         };
         Ok(match op {
             Op::Get { .. } => Reply::Get { record: before.map(|current| current.record) },
-            Op::Put { key, value } => match before {
-                Some(current) if *current.record.value == **value => {
-                    Reply::Put { record: current.record, changed: false }
-                }
-                before => Reply::Put { record: draft.put(key, value, before), changed: true },
-            },
+            Op::Put { key, value } => draft.put(key, value, before, None),
             Op::Delete { key } => match before {
                 None => Reply::Delete { before: None },
                 Some(current) => Reply::Delete { before: Some(draft.delete(key, current)) },
@@ -215,22 +268,22 @@ impl<'a> Batch<'a> {
 
     /// Adds a draft as the next revision. A draft without changes makes no revision.
     fn add_revision(&mut self, index: u64, author: &Author, draft: Draft) {
-        let Draft { revision, events, superseded, writes } = draft;
+        let Draft { revision, events, storage, writes } = draft;
         if events.is_empty() {
             return;
         }
         let entries: Vec<Entry<'_>> =
-            events.iter().zip(&superseded).map(|(event, before)| entry(event, *before)).collect();
+            events.iter().zip(&storage).map(|(event, how)| entry(event, how)).collect();
         let head = RevisionHead { author: author.clone(), index, entries: entries.len() as u32 };
         let (rows, history_hash) = revision_rows(self.state.history_hash, revision, &head, &entries);
         self.rows.extend(rows);
         self.state.history_hash = history_hash;
         self.state.revision = revision;
-        for (sub, entry) in (0..).zip(&entries) {
-            let deletion = (entry.mutation == Mutation::Delete).then_some(Location { revision, sub });
-            let superseded = entry.before.into_iter().chain(deletion);
-            self.superseded.extend(superseded.map(|entry| Superseded { by: revision, entry }));
+        let mut bytes = head.bytes();
+        for (sub, (event, entry)) in (0..).zip(events.iter().zip(&entries)) {
+            bytes += entry.overhead_bytes() + self.supersede(event, entry, sub);
         }
+        self.sizes.push((revision, saturated(bytes)));
         for (key, after) in writes {
             if let Some(before) = self.counters(&key) {
                 self.state.records.remove(&key, &before);
@@ -241,6 +294,22 @@ impl<'a> Batch<'a> {
             self.writes.insert(key, after);
         }
         self.changes.push(Arc::new(Change { revision, history_hash, events }));
+    }
+
+    /// Notes the entries that a new one supersedes. Returns the size of the whole value among them.
+    fn supersede(&mut self, event: &Event, entry: &Entry<'_>, sub: u32) -> usize {
+        let Event { revision, key, before, .. } = event;
+        let Some((replaced, record)) = entry.before.zip(before.as_ref()) else { return 0 };
+        if let Mutation::Delta { .. } = entry.mutation {
+            self.chains.extend(key, replaced);
+            self.rows.push(identity::format_row());
+            return 0;
+        }
+        self.superseded.extend(self.chains.end(key, replaced, *revision));
+        if entry.mutation == Mutation::Delete {
+            self.superseded.push(Superseded { by: *revision, entry: Location { revision: *revision, sub } });
+        }
+        record.value.len()
     }
 
     fn compact(&mut self, before: Revision) -> Result<Outcome, Fatal> {
@@ -282,50 +351,79 @@ impl<'a> Batch<'a> {
             return Ok(written.clone());
         }
         let Some(entry) = self.index.get(key) else { return Ok(None) };
-        Ok(Some(Current { record: read_current(self.db, key, entry)?, at: entry.counters.at }))
+        let record = read_current(self.db, key, entry)?;
+        Ok(Some(Current { record, at: entry.counters.at, footprint: entry.footprint }))
     }
 }
 
 impl Draft {
     fn new(revision: Revision) -> Draft {
-        Draft { revision, events: Vec::new(), superseded: Vec::new(), writes: BTreeMap::new() }
+        Draft { revision, events: Vec::new(), storage: Vec::new(), writes: BTreeMap::new() }
     }
 
-    fn put(&mut self, key: &Key, value: &[u8], before: Option<Current>) -> Record {
+    /// Writes a value. `delta` makes it from the value of `before`.
+    fn put(&mut self, key: &Key, value: &[u8], before: Option<Current>, delta: Option<&Delta>) -> Reply {
         let (create_revision, version) = match &before {
+            Some(Current { record, .. }) if *record.value == *value => {
+                return Reply::Put { record: record.clone(), changed: false };
+            }
             Some(Current { record, .. }) => (record.create_revision, record.version + 1),
             None => (self.revision, 1),
         };
+        let chained = before.as_ref().zip(delta).map(|(before, delta)| {
+            let delta = codec::encode(Kind::Delta, delta);
+            (before.footprint.with_delta(value.len(), delta.len()), Some(delta))
+        });
+        let (footprint, delta) = chained
+            .filter(|(footprint, _)| !footprint.is_chain_too_long())
+            .unwrap_or((Footprint::whole(value.len()), None));
         let (key, value, mod_revision) = (key.clone(), value.into(), self.revision);
         let record = Record { key, value, create_revision, mod_revision, version };
-        self.write(&record.key, before, Some(record.clone()));
-        record
+        let after = Current { record: record.clone(), at: self.next_location(), footprint };
+        self.write(&record.key, before, Some(after), delta);
+        Reply::Put { record, changed: true }
     }
 
     fn delete(&mut self, key: &Key, before: Current) -> Record {
         let record = before.record.clone();
-        self.write(key, Some(before), None);
+        self.write(key, Some(before), None, None);
         record
     }
 
-    fn write(&mut self, key: &Key, before: Option<Current>, after: Option<Record>) {
-        let at = Location { revision: self.revision, sub: self.events.len() as u32 };
-        self.superseded.push(before.as_ref().map(|current| current.at));
-        self.writes.insert(key.clone(), after.clone().map(|record| Current { record, at }));
-        let before = before.map(|current| current.record);
+    fn next_location(&self) -> Location {
+        Location { revision: self.revision, sub: self.events.len() as u32 }
+    }
+
+    fn write(&mut self, key: &Key, before: Option<Current>, after: Option<Current>, delta: Option<Vec<u8>>) {
+        self.storage.push(Storage { before: before.as_ref().map(|current| current.at), delta });
+        self.writes.insert(key.clone(), after.clone());
+        let [before, after] = [before, after].map(|current| current.map(|current| current.record));
         self.events.push(Arc::new(Event { revision: self.revision, key: key.clone(), before, after }));
     }
 }
 
-/// The entry for an event. `before` is the entry of the record that it replaced or deleted.
-fn entry(event: &Event, before: Option<Location>) -> Entry<'_> {
-    let mutation = match &event.after {
-        None => Mutation::Delete,
-        Some(Record { create_revision, version, value, .. }) => {
+fn entry<'a>(event: &'a Event, Storage { before, delta }: &'a Storage) -> Entry<'a> {
+    let mutation = match (&event.after, delta) {
+        (None, _) => Mutation::Delete,
+        (Some(Record { create_revision, version, value, .. }), None) => {
             Mutation::Put { create_revision: *create_revision, version: *version, value }
         }
+        (Some(Record { create_revision, version, value, .. }), Some(delta)) => Mutation::Delta {
+            create_revision: *create_revision,
+            version: *version,
+            value_bytes: saturated(value.len()),
+            delta,
+        },
     };
-    Entry { key: event.key.as_bytes(), mutation, before }
+    Entry { key: event.key.as_bytes(), mutation, before: *before }
+}
+
+/// A large value would push many other outcomes out of the store. [`Reader::version`](crate::Reader::version) reads it.
+fn without_large_value(mut reply: Reply) -> Reply {
+    if let Some(record) = reply.record_mut().filter(|record| record.value.len() >= LARGE_VALUE_BYTES) {
+        record.value = [].into();
+    }
+    reply
 }
 
 fn reply_bytes(reply: &Reply) -> usize {

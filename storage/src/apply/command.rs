@@ -4,36 +4,13 @@
 //! `otherwise`, in a single revision. The proposer chooses everything that could differ between members, such as times,
 //! uids and defaults, and puts it into the command.
 
-use std::collections::BTreeSet;
-
 use crate::{
-    author::{AUTHOR_FIELD_BYTES_MAX, Author},
+    author::Author,
     codec,
-    key::{KEY_BYTES_MAX, Key},
+    delta::{Delta, LARGE_VALUE_BYTES},
+    key::Key,
     revision::Revision,
 };
-
-/// Maximum size of a command. It is etcd's limit for a request.
-pub const COMMAND_BYTES_MAX: usize = 1_536 * 1_024;
-
-/// Maximum number of compares and operations in a transaction. A larger one would delay all other writes.
-pub const TXN_OPS_MAX: usize = 1_024;
-
-/// Maximum number of operations in a [`Command::Bulk`].
-pub const BULK_OPS_MAX: usize = 10_000;
-
-/// Maximum number of compares in a [`Command::Bulk`]: one for each operation, and some for other objects.
-pub(crate) const BULK_COMPARES_MAX: usize = BULK_OPS_MAX + 1_000;
-
-/// Maximum size of all keys and values in a [`Command::Bulk`]. It is compressed in the log, where [`COMMAND_BYTES_MAX`]
-/// applies.
-pub const BULK_BYTES_MAX: usize = 16 * 1_024 * 1_024;
-
-/// Maximum number of compares of a prefix in a [`Command::Bulk`].
-pub(crate) const BULK_PREFIX_COMPARES_MAX: usize = 8;
-
-/// Maximum number of compares of a prefix in a [`Command::Txn`]. Each reads all keys under the prefix, on the thread that applies all writes.
-pub const PREFIX_COMPARES_MAX: usize = 4;
 
 /// A command of the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, bincode::Encode, bincode::Decode)]
@@ -63,6 +40,18 @@ pub enum Command {
         compare: Vec<Compare>,
         /// Applied if all compares are true.
         ops: Vec<Op>,
+    },
+    /// A transaction for values of every size. The outcome has only the reply to the first operation, and a large value in it is
+    /// empty. Versions before feature level 7 do not know this command.
+    Write {
+        /// Who asked for the transaction.
+        author: Author,
+        /// The conditions for `then`.
+        compare: Vec<Compare>,
+        /// Applied if all compares are true.
+        then: Vec<Edit>,
+        /// Applied if a compare is false.
+        otherwise: Vec<Op>,
     },
 }
 
@@ -165,12 +154,34 @@ impl Op {
     }
 }
 
+/// One operation of a [`Command::Write`].
+#[derive(Clone, Debug, PartialEq, Eq, bincode::Encode, bincode::Decode)]
+pub enum Edit {
+    /// An operation that all transactions have.
+    Op(Op),
+    /// A put of the value that a delta makes from the current one. The command is refused if the record is not its base.
+    Patch {
+        /// The key of the record.
+        key: Key,
+        /// The `mod_revision` of the base.
+        base: Revision,
+        /// The difference.
+        delta: Delta,
+    },
+}
+
 impl Command {
     /// Encodes the command for the raft log.
     pub fn encode(&self) -> Vec<u8> {
+        let plain = || codec::encode(codec::Kind::Command, self);
+        let compressed = || codec::encode_compressed(codec::Kind::CompressedCommand, self);
         match self {
-            Command::Bulk { .. } => codec::encode_compressed(codec::Kind::CompressedCommand, self),
-            Command::Txn { .. } | Command::Compact { .. } => codec::encode(codec::Kind::Command, self),
+            Command::Txn { .. } | Command::Compact { .. } => plain(),
+            Command::Bulk { .. } => compressed(),
+            // To set up the compressor takes longer than to apply a small command.
+            Command::Write { .. } => {
+                Some(plain()).filter(|bytes| bytes.len() < LARGE_VALUE_BYTES).unwrap_or_else(compressed)
+            }
         }
     }
 
@@ -180,88 +191,5 @@ impl Command {
             true => codec::decode_compressed(codec::Kind::CompressedCommand, bytes),
             false => codec::decode(codec::Kind::Command, bytes),
         }
-    }
-
-    /// Checks the limits of a command, and returns the reason if it is invalid. A proposer calls this first, and
-    /// `Store::apply` refuses a command by the same check.
-    pub fn check(&self) -> Result<(), String> {
-        match self {
-            Command::Txn { author, compare, then, otherwise } => {
-                check_author(author)?;
-                let ops = compare.len() + then.len() + otherwise.len();
-                if ops > TXN_OPS_MAX {
-                    return Err(format!(
-                        "{ops} compares and operations; a transaction has at most {TXN_OPS_MAX}"
-                    ));
-                }
-                check_operations(compare, [then, otherwise], PREFIX_COMPARES_MAX, COMMAND_BYTES_MAX)
-            }
-            Command::Bulk { author, compare, ops } => {
-                check_author(author)?;
-                for (what, count, limit) in
-                    [("operations", ops.len(), BULK_OPS_MAX), ("compares", compare.len(), BULK_COMPARES_MAX)]
-                {
-                    if count > limit {
-                        return Err(format!("{count} {what}; a large transaction has at most {limit}"));
-                    }
-                }
-                check_operations(compare, [ops, &[]], BULK_PREFIX_COMPARES_MAX, BULK_BYTES_MAX)
-            }
-            Command::Compact { .. } => Ok(()),
-        }
-    }
-}
-
-fn check_author(author: &Author) -> Result<(), String> {
-    for (field, text) in [("name", &author.name), ("source", &author.source), ("reason", &author.reason)] {
-        let length = text.len();
-        if length > AUTHOR_FIELD_BYTES_MAX {
-            return Err(format!("author's {field} of {length} bytes; at most {AUTHOR_FIELD_BYTES_MAX}"));
-        }
-    }
-    Ok(())
-}
-
-/// Checks the keys, and the size of all keys and values.
-fn check_operations(
-    compare: &[Compare],
-    ops: [&[Op]; 2],
-    prefixes_max: usize,
-    bytes_max: usize,
-) -> Result<(), String> {
-    let prefixes = compare.iter().filter(|compare| matches!(compare, Compare::NoneNewer { .. })).count();
-    if prefixes > prefixes_max {
-        return Err(format!(
-            "{prefixes} compares of a whole prefix; a transaction has at most {prefixes_max}"
-        ));
-    }
-    let keys = compare.iter().map(Compare::key).chain(ops.into_iter().flatten().map(Op::key));
-    for length in keys.map(|key| key.as_bytes().len()) {
-        if length == 0 || length > KEY_BYTES_MAX {
-            return Err(format!("key of {length} bytes; a key has 1 to {KEY_BYTES_MAX}"));
-        }
-    }
-    ops.into_iter().try_for_each(check_written_once)?;
-    let compared = compare.iter().map(|compare| match compare {
-        Compare::Value { key, equals } => key.as_bytes().len() + equals.len(),
-        other => other.key().as_bytes().len(),
-    });
-    let operated = ops.into_iter().flatten().map(|op| match op {
-        Op::Put { key, value } => key.as_bytes().len() + value.len(),
-        other => other.key().as_bytes().len(),
-    });
-    let bytes: usize = compared.chain(operated).sum();
-    if bytes > bytes_max {
-        return Err(format!("command of {bytes} bytes; at most {bytes_max}"));
-    }
-    Ok(())
-}
-
-fn check_written_once(ops: &[Op]) -> Result<(), String> {
-    let mut written = BTreeSet::new();
-    let mut writes = ops.iter().filter(|op| !matches!(op, Op::Get { .. })).map(Op::key);
-    match writes.find(|key| !written.insert(*key)) {
-        Some(key) => Err(format!("key {key} is written twice in one transaction")),
-        None => Ok(()),
     }
 }

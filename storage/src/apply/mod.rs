@@ -1,11 +1,12 @@
 //! Applies committed log entries to the store.
 //!
-//! A log entry contains a [`command`]. A [`batch`] applies several of them and produces the rows to write, the new state and
+//! A log entry contains a [`command`] within its [`limits`]. A [`batch`] applies several of them and produces the rows to write, the new state and
 //! one [`outcome`] for each command. The stored [`requests`] and [`expired_requests`] prevent that a retried command is
 //! applied twice.
 
 pub(crate) mod batch;
 pub(crate) mod command;
 pub(crate) mod expired_requests;
+pub(crate) mod limits;
 pub(crate) mod outcome;
 pub(crate) mod requests;

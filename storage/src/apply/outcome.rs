@@ -57,6 +57,16 @@ pub enum Reply {
     },
 }
 
+impl Reply {
+    /// The record that was written, deleted or read.
+    pub fn record_mut(&mut self) -> Option<&mut Record> {
+        match self {
+            Reply::Put { record, .. } => Some(record),
+            Reply::Delete { before: record } | Reply::Get { record } => record.as_mut(),
+        }
+    }
+}
+
 impl Outcome {
     /// Encodes the outcome for the member that proposed the command.
     pub fn encode(&self) -> Vec<u8> {

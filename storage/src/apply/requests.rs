@@ -213,7 +213,8 @@ impl StoredOutcome {
         let (then, otherwise): (&[Op], &[Op]) = match command {
             Command::Txn { then, otherwise, .. } => (then, otherwise),
             Command::Bulk { ops, .. } => (ops, &[]),
-            Command::Compact { .. } => (&[], &[]),
+            // The proposer of a write reads missing values from the store.
+            Command::Write { .. } | Command::Compact { .. } => (&[], &[]),
         };
         match &mut self.outcome {
             Outcome::Succeeded { replies, .. } => restore_put_values(replies, then),
@@ -231,13 +232,15 @@ fn is_query(command: &Command) -> bool {
         Command::Txn { compare, then, otherwise, .. } => {
             compare.is_empty() && then.is_empty() && otherwise.is_empty()
         }
-        Command::Bulk { .. } | Command::Compact { .. } => false,
+        Command::Bulk { .. } | Command::Write { .. } | Command::Compact { .. } => false,
     }
 }
 
 fn request_id(command: &Command) -> Option<RequestId> {
     match command {
-        Command::Txn { author, .. } | Command::Bulk { author, .. } => author.request,
+        Command::Txn { author, .. } | Command::Bulk { author, .. } | Command::Write { author, .. } => {
+            author.request
+        }
         Command::Compact { .. } => None,
     }
 }
@@ -249,6 +252,9 @@ fn fingerprint(command: &Command) -> u32 {
             crc32fast::hash(&codec::encode(Kind::Command, &(compare, then, otherwise)))
         }
         Command::Bulk { compare, ops, .. } => crc32fast::hash(&codec::encode(Kind::Command, &(compare, ops))),
+        Command::Write { compare, then, otherwise, .. } => {
+            crc32fast::hash(&codec::encode(Kind::Command, &(compare, then, otherwise)))
+        }
         Command::Compact { .. } => 0,
     }
 }

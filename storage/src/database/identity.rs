@@ -1,7 +1,6 @@
 //! The rows that tell which format and which cluster a database belongs to.
 
 use crate::{
-    codec::FORMAT,
     database::{
         chunk,
         db::Db,
@@ -17,11 +16,20 @@ const FORMAT_KEY: &[u8] = b"format";
 /// Key of the cluster id in `meta`.
 const CLUSTER_KEY: &[u8] = b"cluster";
 
+/// The format of a database that may have deltas. One of format 1 has none, and gets this format with its first delta. Older
+/// versions then refuse to open it, and do not take it for damaged.
+pub(crate) const DATABASE_FORMAT: u32 = 2;
+
+/// The row of the format.
+pub(crate) fn format_row() -> Row {
+    let format = DATABASE_FORMAT.to_be_bytes();
+    let value = [format, crc32fast::hash(&format).to_be_bytes()].concat();
+    Row { tree: Tree::Meta, key: FORMAT_KEY.to_vec(), value: Some(value) }
+}
+
 /// The rows of a new database.
 pub(crate) fn rows(cluster: Option<ClusterId>) -> Vec<Row> {
-    let format = u32::from(FORMAT).to_be_bytes();
-    let value = [format, crc32fast::hash(&format).to_be_bytes()].concat();
-    let mut rows = vec![Row { tree: Tree::Meta, key: FORMAT_KEY.to_vec(), value: Some(value) }];
+    let mut rows = vec![format_row()];
     if let Some(ClusterId(id)) = cluster {
         rows.extend(chunk::put_rows(Tree::Meta, CLUSTER_KEY, &id));
     }

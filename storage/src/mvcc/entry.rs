@@ -15,11 +15,15 @@ use crate::{
         chunk,
         layout::{Row, Tree},
     },
-    key::Key,
     mvcc::history_hash::HistoryHash,
-    record::Record,
     revision::Revision,
 };
+
+/// The size of an entry's counters, and of the key and the header of its row.
+const ENTRY_BYTES: usize = 80;
+
+/// The size of a head without its texts.
+const HEAD_BYTES: usize = 100;
 
 /// The head of a revision.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -42,8 +46,19 @@ pub(crate) struct Entry<'a> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, BorrowDecode)]
 pub(crate) enum Mutation<'a> {
-    Put { create_revision: Revision, version: u64, value: &'a [u8] },
+    Put {
+        create_revision: Revision,
+        version: u64,
+        value: &'a [u8],
+    },
     Delete,
+    /// A put whose value is an encoded [`Delta`](crate::Delta) from the record that it replaced.
+    Delta {
+        create_revision: Revision,
+        version: u64,
+        value_bytes: u32,
+        delta: &'a [u8],
+    },
 }
 
 /// The location of an entry: its revision, and its number in the revision.
@@ -104,18 +119,10 @@ impl<'a> Entry<'a> {
         codec::decode(Kind::Entry, bytes)
     }
 
-    /// The record that the entry wrote; `None` for a deletion.
-    pub(crate) fn record(&self, revision: Revision) -> Option<Record> {
-        match self.mutation {
-            Mutation::Delete => None,
-            Mutation::Put { create_revision, version, value } => Some(Record {
-                key: Key::from(self.key),
-                value: value.into(),
-                create_revision,
-                mod_revision: revision,
-                version,
-            }),
-        }
+    /// The size of the entry without a whole value.
+    pub(crate) fn overhead_bytes(&self) -> usize {
+        let delta = if let Mutation::Delta { delta, .. } = self.mutation { delta.len() } else { 0 };
+        ENTRY_BYTES + self.key.len() + delta
     }
 }
 
@@ -177,6 +184,12 @@ impl<'a> FirstEntryView<'a> {
 }
 
 impl RevisionHead {
+    /// The size of the head in its row, with the history hash.
+    pub(crate) fn bytes(&self) -> usize {
+        let Author { name, source, reason, .. } = &self.author;
+        HEAD_BYTES + name.len() + source.len() + reason.len()
+    }
+
     pub(crate) fn decode(bytes: &[u8]) -> Result<RevisionHead, String> {
         codec::decode(Kind::RevisionHead, bytes)
     }

@@ -7,16 +7,18 @@ use std::{
 
 use crate::{
     author::Author,
+    codec::{self, Kind},
     database::{
         chunk,
         db::Db,
         layout::{Row, Tree},
     },
+    delta::{Delta, Rebuild},
     error::Fatal,
-    event::{Change, Event},
+    event::{Change, Event, KeyChange, Outline},
     key::Key,
     mvcc::{
-        entry::{Entry, FirstEntry, Location},
+        entry::{Entry, FirstEntry, Location, Mutation},
         index::IndexEntry,
     },
     record::Record,
@@ -30,21 +32,75 @@ pub(crate) fn read_first_entry(db: &Db, revision: Revision) -> Result<Option<Fir
     first.map_err(|text| db.fail(Fatal::Damaged(format!("revision {revision}: {text}"))))
 }
 
-/// Reads an entry that must exist, because the index or another entry names it.
-fn read_entry<T>(db: &Db, at: Location, read: impl FnOnce(Entry<'_>) -> T) -> Result<T, Fatal> {
-    let damaged = |text: String| db.fail(Fatal::Damaged(format!("{at}: {text}")));
+/// Reads an entry. `None` if it was purged.
+fn find_entry<T>(db: &Db, at: Location, read: impl FnOnce(Entry<'_>) -> T) -> Result<Option<T>, Fatal> {
     let bytes = match at.sub {
         0 => read_first_entry(db, at.revision)?.map(|first| first.entry_bytes),
         _ => db.get_blob(Tree::Rev, &at.prefix())?,
     };
-    let bytes = bytes.ok_or_else(|| damaged("it is missing".to_owned()))?;
-    Entry::decode(&bytes).map(read).map_err(damaged)
+    let entry = bytes.as_deref().filter(|bytes| !bytes.is_empty()).map(Entry::decode).transpose();
+    Ok(entry.map_err(|text| damaged(db, at, &text))?.map(read))
 }
 
-/// Reads the record that an entry wrote.
+fn damaged(db: &Db, at: Location, text: &str) -> Fatal {
+    db.fail(Fatal::Damaged(format!("{at}: {text}")))
+}
+
+/// An entry that has written a record.
+struct Put {
+    /// The value is empty if the entry is a delta.
+    record: Record,
+    /// The delta, and the entry of its base.
+    delta: Option<(Delta, Location)>,
+}
+
+impl Put {
+    /// `None` for a deletion.
+    fn of(entry: Entry<'_>, revision: Revision) -> Result<Option<Put>, String> {
+        let (create_revision, version, value, delta) = match entry.mutation {
+            Mutation::Delete => return Ok(None),
+            Mutation::Put { create_revision, version, value } => (create_revision, version, value, None),
+            Mutation::Delta { create_revision, version, value_bytes, delta } => {
+                let delta: Delta = codec::decode(Kind::Delta, delta)?;
+                let base = entry.before.filter(|base| base.revision < revision);
+                let base = base.filter(|_| delta.value_bytes() == value_bytes as usize);
+                (create_revision, version, &[][..], Some((delta, base.ok_or("invalid delta")?)))
+            }
+        };
+        let (key, value) = (Key::from(entry.key), value.into());
+        Ok(Some(Put {
+            record: Record { key, value, create_revision, mod_revision: revision, version },
+            delta,
+        }))
+    }
+
+    /// `None` if the entry was purged, or is a deletion.
+    fn find(db: &Db, at: Location) -> Result<Option<Put>, Fatal> {
+        let put = find_entry(db, at, |entry| Put::of(entry, at.revision))?;
+        put.unwrap_or(Ok(None)).map_err(|text| damaged(db, at, &text))
+    }
+}
+
+/// Reads the record that an entry wrote. `None` if an entry of its chain was purged.
+fn find_record(db: &Db, at: Location) -> Result<Option<Record>, Fatal> {
+    let Some(Put { record, delta }) = Put::find(db, at)? else { return Ok(None) };
+    let Some((delta, mut base)) = delta else { return Ok(Some(record)) };
+    let mut rebuild = Rebuild::new(&delta);
+    let value = loop {
+        match Put::find(db, base)? {
+            None => return Ok(None),
+            Some(Put { record: whole, delta: None }) => break rebuild.finish(&whole.value),
+            Some(Put { delta: Some((delta, _)), .. }) if !rebuild.through(&delta) => break None,
+            Some(Put { delta: Some((_, earlier)), .. }) => base = earlier,
+        }
+    };
+    let value = value.ok_or_else(|| damaged(db, base, "a delta does not fit it"))?;
+    Ok(Some(Record { value: value.into(), ..record }))
+}
+
+/// Reads a record that must exist, because the index or another entry names it.
 fn read_record(db: &Db, at: Location) -> Result<Record, Fatal> {
-    let record = read_entry(db, at, |entry| entry.record(at.revision))?;
-    record.ok_or_else(|| db.fail(Fatal::Damaged(format!("{at} wrote no record"))))
+    find_record(db, at)?.ok_or_else(|| damaged(db, at, "its record is missing"))
 }
 
 /// Reads a current record, from disk only if its value is not in memory.
@@ -52,21 +108,52 @@ pub(crate) fn read_current(db: &Db, key: &Key, entry: &IndexEntry) -> Result<Rec
     entry.record(key).map_or_else(|| read_record(db, entry.counters.at), Ok)
 }
 
-/// Reads the author and all events of a retained revision.
-pub(crate) fn read_change(db: &Db, revision: Revision) -> Result<(Author, Change), Fatal> {
-    let (first, entries) =
-        read_entries(db, revision, |entry| (Key::from(entry.key), entry.before, entry.record(revision)))?;
-    let events = entries.into_iter().map(|(key, before, after)| {
+/// Reads the record that a revision wrote under a key. `None` if there is none, or if it was purged.
+pub(crate) fn find_version(db: &Db, key: &Key, revision: Revision) -> Result<Option<Record>, Fatal> {
+    let Some(first) = read_first_entry(db, revision)? else { return Ok(None) };
+    for at in (0..first.head.entries).map(|sub| Location { revision, sub }) {
+        if find_entry(db, at, |entry| entry.key == key.as_bytes())? == Some(true) {
+            return find_record(db, at);
+        }
+    }
+    Ok(None)
+}
+
+/// Reads the author of a retained revision, and its events under a prefix.
+pub(crate) fn read_change(db: &Db, revision: Revision, prefix: &Key) -> Result<(Author, Change), Fatal> {
+    let wanted = |entry: Entry<'_>| {
+        let is_wanted = entry.key.starts_with(prefix.as_bytes());
+        is_wanted.then(|| (Key::from(entry.key), entry.before, Put::of(entry, revision)))
+    };
+    let (first, entries) = read_entries(db, revision, wanted)?;
+    let events = entries.into_iter().flatten().map(|(key, before, put)| {
+        let damaged = |text: &str| damaged(db, Location { revision, sub: 0 }, text);
         let before = before.map(|at| read_record(db, at)).transpose()?;
+        let after = match put.map_err(|text| damaged(&text))? {
+            Some(Put { record, delta: Some((delta, _)) }) => {
+                let value = before.as_ref().and_then(|base| delta.apply(&base.value));
+                let value = value.ok_or_else(|| damaged("a delta does not fit its base"))?;
+                Some(Record { value: value.into(), ..record })
+            }
+            put => put.map(|put| put.record),
+        };
         Ok(Arc::new(Event { revision, key, before, after }))
     });
     let events = events.collect::<Result<_, Fatal>>()?;
     Ok((first.head.author, Change { revision, history_hash: first.history_hash, events }))
 }
 
-/// Reads the keys of all events of a retained revision.
-pub(crate) fn read_changed_keys(db: &Db, revision: Revision) -> Result<Vec<Key>, Fatal> {
-    read_entries(db, revision, |entry| Key::from(entry.key)).map(|(_, keys)| keys)
+/// Reads a retained revision without its values.
+pub(crate) fn read_outline(db: &Db, revision: Revision) -> Result<Outline, Fatal> {
+    let (first, changes) = read_entries(db, revision, |entry| {
+        let value_bytes = match entry.mutation {
+            Mutation::Put { value, .. } => Some(value.len()),
+            Mutation::Delta { value_bytes, .. } => Some(value_bytes as usize),
+            Mutation::Delete => None,
+        };
+        KeyChange { key: Key::from(entry.key), existed: entry.before.is_some(), value_bytes }
+    })?;
+    Ok(Outline { author: first.head.author, changes })
 }
 
 /// Reads the head and all entries of a retained revision.
@@ -79,7 +166,8 @@ fn read_entries<T>(
     let first = read_first_entry(db, revision)?.ok_or_else(|| damaged("is missing".to_owned()))?;
     let entry = |sub| match sub {
         0 => Entry::decode(&first.entry_bytes).map(&read).map_err(|text| damaged(format!("entry 0: {text}"))),
-        _ => read_entry(db, Location { revision, sub }, &read),
+        _ => find_entry(db, Location { revision, sub }, &read)?
+            .ok_or_else(|| damaged(format!("entry {sub} is missing"))),
     };
     let entries = (0..first.head.entries).map(entry).collect::<Result<_, _>>()?;
     Ok((first, entries))

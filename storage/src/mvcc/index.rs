@@ -11,7 +11,7 @@ use std::{
 
 use crate::{
     key::Key,
-    mvcc::{entry::Location, state::Counters},
+    mvcc::{chains::Footprint, entry::Location, state::Counters},
     record::Record,
 };
 
@@ -19,6 +19,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(crate) struct IndexEntry {
     pub(crate) counters: Counters,
+    pub(crate) footprint: Footprint,
     pub(crate) value: Option<Arc<[u8]>>,
 }
 
@@ -58,9 +59,9 @@ impl Index {
     }
 
     /// Adds or replaces a record, and keeps its value in memory.
-    pub(crate) fn put(&mut self, record: &Record, at: Location) {
+    pub(crate) fn put(&mut self, record: &Record, at: Location, footprint: Footprint) {
         let counters = Counters { create_revision: record.create_revision, at, version: record.version };
-        let entry = IndexEntry { counters, value: Some(record.value.clone()) };
+        let entry = IndexEntry { counters, footprint, value: Some(record.value.clone()) };
         self.cached_bytes += record.value.len();
         self.cached.push_back((record.key.clone(), at));
         let replaced = self.entries.insert(record.key.clone(), entry);
@@ -68,22 +69,20 @@ impl Index {
         self.evict();
     }
 
-    /// Adds or replaces a record without its value. Returns the counters of the replaced record.
-    pub(crate) fn put_without_value(&mut self, key: Key, counters: Counters) -> Option<Counters> {
-        let replaced = self.entries.insert(key, IndexEntry { counters, value: None });
-        self.uncache(replaced)
+    /// Adds or replaces a record without its value.
+    pub(crate) fn put_without_value(&mut self, key: Key, counters: Counters, footprint: Footprint) {
+        let replaced = self.entries.insert(key, IndexEntry { counters, footprint, value: None });
+        self.uncache(replaced);
     }
 
-    /// Removes a record. Returns its counters.
-    pub(crate) fn remove(&mut self, key: &Key) -> Option<Counters> {
+    /// Removes a record.
+    pub(crate) fn remove(&mut self, key: &Key) {
         let removed = self.entries.remove(key);
-        self.uncache(removed)
+        self.uncache(removed);
     }
 
-    fn uncache(&mut self, removed: Option<IndexEntry>) -> Option<Counters> {
-        let IndexEntry { counters, value } = removed?;
-        self.cached_bytes -= value.map_or(0, |value| value.len());
-        Some(counters)
+    fn uncache(&mut self, removed: Option<IndexEntry>) {
+        self.cached_bytes -= removed.and_then(|removed| removed.value).map_or(0, |value| value.len());
     }
 
     fn evict(&mut self) {
@@ -111,7 +110,7 @@ mod tests {
         let (key, value) = (Key::from(key), vec![0; bytes].into());
         let mod_revision = Revision(revision);
         let record = Record { key, value, create_revision: mod_revision, mod_revision, version: 1 };
-        index.put(&record, Location { revision: mod_revision, sub: 0 });
+        index.put(&record, Location { revision: mod_revision, sub: 0 }, Footprint::whole(bytes));
     }
 
     #[test]
@@ -133,7 +132,8 @@ mod tests {
 
         assert_eq!(index.cached_bytes, 40);
         assert!(index.cached.len() <= 66, "{} names", index.cached.len());
-        assert_eq!(index.remove(&Key::from("a")).map(|counters| counters.at.revision), Some(Revision(9_999)));
+        assert_eq!(index.get(&Key::from("a")).map(|entry| entry.counters.at.revision), Some(Revision(9_999)));
+        index.remove(&Key::from("a"));
         assert_eq!(index.cached_bytes, 0);
     }
 

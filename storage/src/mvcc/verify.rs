@@ -7,11 +7,13 @@
 //! the range before it ends. It also checks which record an entry replaced, which needs the entries in order. Nothing
 //! may be used before [`HistoryCheck::finish`] has succeeded.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use crate::{
+    compaction::sizes::HistorySizes,
     key::Key,
     mvcc::{
+        chains::{Chains, Footprint, saturated},
         entry::{Entry, FirstEntryView, Location, Mutation, RevisionHead, Superseded},
         history_hash::{HistoryHash, RevisionHasher},
         index::Index,
@@ -41,9 +43,19 @@ impl Position {
 pub(crate) struct CheckedEntry {
     at: Location,
     key: Key,
-    /// The record that it wrote, with its hash; `None` for a deletion.
-    written: Option<(Counters, RecordHash)>,
+    /// The record that it wrote; `None` for a deletion.
+    written: Option<Written>,
     before: Option<Location>,
+    /// Its size without a whole value. The first entry of a revision includes the head.
+    overhead_bytes: u32,
+}
+
+#[derive(Debug)]
+struct Written {
+    counters: Counters,
+    hash: RecordHash,
+    value_bytes: u32,
+    delta_bytes: Option<u32>,
 }
 
 /// Verifies a range of revisions.
@@ -93,7 +105,7 @@ impl<'a> RangeCheck<'a> {
             return Err(format!("{at} begins with part {part}"));
         }
         if at.sub > 0 {
-            return self.add_entry(at, blob);
+            return self.add_entry(at, blob, 0);
         }
         self.close_revision()?;
         let with_revision = |text: String| format!("revision {}: {text}", at.revision);
@@ -109,10 +121,14 @@ impl<'a> RangeCheck<'a> {
         self.open = Some(OpenRevision { revision: at.revision, expected, entries: 0 });
         // A compaction may have removed the first entry of a revision and kept its head, because another entry of the
         // revision is still current.
-        if first.entry.is_empty() && !retained { Ok(()) } else { self.add_entry(at, first.entry) }
+        if first.entry.is_empty() && !retained {
+            Ok(())
+        } else {
+            self.add_entry(at, first.entry, head.bytes())
+        }
     }
 
-    fn add_entry(&mut self, at: Location, bytes: &[u8]) -> Result<(), String> {
+    fn add_entry(&mut self, at: Location, bytes: &[u8], head_bytes: usize) -> Result<(), String> {
         let open = self.open.as_mut().filter(|open| open.revision == at.revision);
         let open = open.ok_or_else(|| format!("{at} has no head"))?;
         let entry = Entry::decode(bytes).map_err(|text| format!("{at}: {text}"))?;
@@ -121,14 +137,21 @@ impl<'a> RangeCheck<'a> {
             expected.hasher.update(bytes);
         }
         let key = Key::from(entry.key);
+        let written = |create_revision, version, value_bytes, delta_bytes| {
+            let counters = Counters { create_revision, at, version };
+            Some(Written { counters, hash: RecordHash::of(&key, &counters), value_bytes, delta_bytes })
+        };
         let written = match entry.mutation {
             Mutation::Delete => None,
-            Mutation::Put { create_revision, version, .. } => {
-                let counters = Counters { create_revision, at, version };
-                Some((counters, RecordHash::of(&key, &counters)))
+            Mutation::Put { create_revision, version, value } => {
+                written(create_revision, version, saturated(value.len()), None)
+            }
+            Mutation::Delta { create_revision, version, value_bytes, delta } => {
+                written(create_revision, version, value_bytes, Some(saturated(delta.len())))
             }
         };
-        self.entries.push(CheckedEntry { at, key, written, before: entry.before });
+        let overhead_bytes = saturated(head_bytes + entry.overhead_bytes());
+        self.entries.push(CheckedEntry { at, key, written, before: entry.before, overhead_bytes });
         Ok(())
     }
 
@@ -165,17 +188,32 @@ impl<'a> RangeCheck<'a> {
 pub(crate) struct HistoryCheck<'a> {
     state: &'a State,
     position: Position,
-    index: Index,
+    history: CheckedHistory,
     /// The fingerprint of the records in the index.
     records: Fingerprint,
-    superseded: VecDeque<Superseded>,
+    /// The keys whose chain of deltas lacks an entry. The purge leaves such chains behind if it is interrupted.
+    broken_chains: BTreeSet<Key>,
+}
+
+/// What the store keeps in memory about a verified history.
+#[derive(Debug)]
+pub(crate) struct CheckedHistory {
+    pub(crate) index: Index,
+    pub(crate) superseded: VecDeque<Superseded>,
+    pub(crate) chains: Chains,
+    pub(crate) sizes: HistorySizes,
 }
 
 impl<'a> HistoryCheck<'a> {
     pub(crate) fn new(state: &'a State, cache_bytes: usize) -> HistoryCheck<'a> {
-        let (index, records) = (Index::new(cache_bytes), Fingerprint::default());
-        let (position, superseded) = (Position::first(state), VecDeque::new());
-        HistoryCheck { state, position, index, records, superseded }
+        let history = CheckedHistory {
+            index: Index::new(cache_bytes),
+            superseded: VecDeque::new(),
+            chains: Chains::default(),
+            sizes: HistorySizes::new(state.first_retained()),
+        };
+        let (position, records) = (Position::first(state), Fingerprint::default());
+        HistoryCheck { state, position, history, records, broken_chains: BTreeSet::new() }
     }
 
     /// Adds the next range.
@@ -193,28 +231,48 @@ impl<'a> HistoryCheck<'a> {
 
     /// Adds the next entry of a range, before the range itself is added.
     pub(crate) fn add_entry(&mut self, entry: CheckedEntry) -> Result<(), String> {
-        let CheckedEntry { at, key, written, before } = entry;
-        let replaced = match &written {
-            Some((counters, _)) => self.index.put_without_value(key.clone(), *counters),
-            None => self.index.remove(&key),
-        };
+        let CheckedEntry { at, key, written, before, overhead_bytes } = entry;
+        let CheckedHistory { index, superseded, chains, sizes } = &mut self.history;
+        let replaced = index.get(&key).map(|replaced| (replaced.counters, replaced.footprint));
+        let is_delta = written.as_ref().is_some_and(|written| written.delta_bytes.is_some());
+        let follows = replaced.map(|(counters, _)| counters.at) == before;
+        let is_broken = self.broken_chains.remove(&key) || !follows;
         // In the compacted part, the replaced record may be purged.
-        if at.revision >= self.state.first_retained() && replaced.map(|replaced| replaced.at) != before {
+        if is_broken && at.revision >= self.state.first_retained() {
             return Err(format!("{at} does not follow the record that it replaced"));
         }
-        if let Some(replaced) = replaced {
-            self.records.remove(&key, &replaced);
-            self.superseded.push_back(Superseded { by: at.revision, entry: replaced.at });
+        if is_delta && (is_broken || replaced.is_none()) {
+            self.broken_chains.insert(key.clone());
         }
-        match written {
-            Some((_, hash)) => self.records.add_hash(hash),
-            None => self.superseded.push_back(Superseded { by: at.revision, entry: at }),
+        sizes.add(at.revision, overhead_bytes);
+        if let Some((counters, footprint)) = replaced {
+            self.records.remove(&key, &counters);
+            if is_delta {
+                chains.extend(&key, counters.at);
+            } else {
+                superseded.extend(chains.end(&key, counters.at, at.revision));
+                sizes.add(at.revision, footprint.value_bytes);
+            }
         }
+        let Some(Written { counters, hash, value_bytes, delta_bytes }) = written else {
+            index.remove(&key);
+            superseded.push_back(Superseded { by: at.revision, entry: at });
+            return Ok(());
+        };
+        let footprint = match delta_bytes.zip(replaced) {
+            Some((delta_bytes, (_, base))) => base.with_delta(value_bytes as usize, delta_bytes as usize),
+            None => Footprint::whole(value_bytes as usize),
+        };
+        index.put_without_value(key, counters, footprint);
+        self.records.add_hash(hash);
         Ok(())
     }
 
-    /// Returns the index and the superseded entries. Fails if the history does not agree with the state.
-    pub(crate) fn finish(self) -> Result<(Index, VecDeque<Superseded>), String> {
+    /// Fails if the history does not agree with the state.
+    pub(crate) fn finish(self) -> Result<CheckedHistory, String> {
+        if let Some(key) = self.broken_chains.first() {
+            return Err(format!("an entry that the value of {key} needs is missing"));
+        }
         let Position { next, history_hash } = self.position;
         if next != self.state.revision.next() {
             let last = next.previous();
@@ -230,6 +288,6 @@ impl<'a> HistoryCheck<'a> {
             let (found, expected) = (self.records.count(), self.state.records.count());
             return Err(format!("wrong fingerprint: {found} current records, the state has {expected}"));
         }
-        Ok((self.index, self.superseded))
+        Ok(self.history)
     }
 }

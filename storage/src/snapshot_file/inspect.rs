@@ -12,8 +12,7 @@ use crate::{
     error::SnapshotError,
     mvcc::{
         history_hash::HistoryHash,
-        index::Index,
-        verify::{HistoryCheck, Position, RangeCheck},
+        verify::{CheckedHistory, HistoryCheck, Position, RangeCheck},
     },
     options::ClusterId,
     revision::Revision,
@@ -84,8 +83,7 @@ pub(crate) fn has_valid_hash(file: &Path) -> bool {
 pub(crate) struct CheckedSnapshot {
     pub(crate) head: SnapshotHead,
     pub(crate) bytes: u64,
-    /// The index of the current records.
-    pub(crate) index: Index,
+    pub(crate) history: CheckedHistory,
 }
 
 /// Reads and verifies a whole file.
@@ -114,9 +112,9 @@ pub(crate) fn read_and_verify(file: &Path) -> Result<CheckedSnapshot, SnapshotEr
         history.add_range(range.finish()?)?;
         history.finish()
     });
-    let (index, _) = verified.map_err(SnapshotError::Damaged)?;
+    let history = verified.map_err(SnapshotError::Damaged)?;
     let bytes = frames.bytes();
-    Ok(CheckedSnapshot { head, bytes, index })
+    Ok(CheckedSnapshot { head, bytes, history })
 }
 
 pub(crate) fn open(file: &Path) -> Result<BufReader<File>, SnapshotError> {

@@ -21,8 +21,8 @@ use crate::{
     key::Key,
     mvcc::{
         entry::{FirstEntry, Location},
-        index::Index,
         state::{Fingerprint, State},
+        verify::CheckedHistory,
     },
     options::ClusterId,
     revision::Revision,
@@ -53,9 +53,9 @@ pub struct NewCluster {
 
 /// Reads and verifies the snapshot `file`, and durably writes the first snapshot of the new cluster to `out`.
 pub fn write_new_cluster(file: &Path, out: &Path, to: &NewCluster) -> Result<SnapshotInfo, SnapshotError> {
-    let CheckedSnapshot { head, index, .. } = inspect::read_and_verify(file)?;
-    let (kept, records) = select(&index, &to.without);
-    drop(index);
+    let CheckedSnapshot { head, history, .. } = inspect::read_and_verify(file)?;
+    let (kept, records) = select(&history, &to.without);
+    drop(history);
     let head = SnapshotHead { cluster: Some(to.cluster), state: first_state(&head.state, to, records)? };
     let mut bytes = 0;
     write_atomically::<SnapshotError>(out, |out| {
@@ -66,11 +66,12 @@ pub fn write_new_cluster(file: &Path, out: &Path, to: &NewCluster) -> Result<Sna
 }
 
 /// The locations and the fingerprint of the records to copy.
-fn select(index: &Index, without: &[Key]) -> (BTreeSet<Location>, Fingerprint) {
+fn select(history: &CheckedHistory, without: &[Key]) -> (BTreeSet<Location>, Fingerprint) {
     let (mut kept, mut records) = (BTreeSet::new(), Fingerprint::default());
-    for (key, entry) in index.range(&Key::all()) {
+    for (key, entry) in history.index.range(&Key::all()) {
         if !without.iter().any(|prefix| key.starts_with(prefix)) {
             kept.insert(entry.counters.at);
+            kept.extend(history.chains.bases(key));
             records.add(key, &entry.counters);
         }
     }

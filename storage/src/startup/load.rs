@@ -6,7 +6,7 @@
 //! store is rebuilt.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::BTreeMap,
     num::NonZero,
     sync::{
         atomic::{AtomicUsize, Ordering},
@@ -17,7 +17,7 @@ use std::{
 
 use crate::{
     apply::requests::Requests,
-    codec::{self, FORMAT, Kind},
+    codec::{self, Kind},
     database::{
         chunk::BlobReader,
         db::Db,
@@ -26,11 +26,9 @@ use crate::{
     },
     error::{Fatal, OpenError},
     mvcc::{
-        entry::Superseded,
         history::read_first_entry,
-        index::Index,
         state::State,
-        verify::{CheckedRange, HistoryCheck, Position, RangeCheck},
+        verify::{CheckedHistory, CheckedRange, HistoryCheck, Position, RangeCheck},
     },
     options::ClusterId,
     startup::ranges::{self, RANGES_MAX, RevisionRange},
@@ -44,9 +42,8 @@ const THREADS_MAX: usize = 4;
 pub(crate) struct Loaded {
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) state: State,
-    pub(crate) index: Index,
+    pub(crate) history: CheckedHistory,
     pub(crate) requests: Requests,
-    pub(crate) superseded: VecDeque<Superseded>,
 }
 
 /// Whether a database may be empty.
@@ -72,19 +69,15 @@ pub(crate) fn load(
         }
         None => State::empty(),
     };
-    let (index, superseded) = verify_history(db, &state, cache_bytes)?;
+    let history = verify_history(db, &state, cache_bytes)?;
     let mut requests = Requests::default();
     db.scan_blobs::<Fatal>(Tree::Sm, REQUESTS_KEY, |blob| Ok(requests.load(blob)?))?;
-    Ok(Loaded { cluster, state, index, requests, superseded })
+    Ok(Loaded { cluster, state, history, requests })
 }
 
 /// Reads and verifies the whole history, in ranges that several threads read at the same time. The time of a start is mostly
 /// processor time.
-fn verify_history(
-    db: &Db,
-    state: &State,
-    cache_bytes: usize,
-) -> Result<(Index, VecDeque<Superseded>), Fatal> {
+fn verify_history(db: &Db, state: &State, cache_bytes: usize) -> Result<CheckedHistory, Fatal> {
     let ranges = ranges::split(db, state.revision)?;
     let threads = thread::available_parallelism().map_or(1, NonZero::get).min(ranges.len()).min(THREADS_MAX);
     let next = AtomicUsize::new(0);
@@ -157,7 +150,9 @@ fn verify_range(db: &Db, state: &State, range: RevisionRange) -> Result<CheckedR
 /// Checks the format and the cluster. Writes them into an empty database, and into one that belongs to no cluster yet.
 fn identify(db: &Db, expect: Expect, expected: Option<ClusterId>) -> Result<Option<ClusterId>, OpenError> {
     match identity::read_format(db)? {
-        Some(format) if format != u32::from(FORMAT) => return Err(OpenError::Format(format)),
+        Some(format) if !(1..=identity::DATABASE_FORMAT).contains(&format) => {
+            return Err(OpenError::Format(format));
+        }
         Some(_) => {}
         None if expect == Expect::Store => return Err(Fatal::Damaged("it is empty".to_owned()).into()),
         None if is_empty(db)? => {}
@@ -245,7 +240,7 @@ mod tests {
         let ranges = ranges::split(&db, state.revision).unwrap();
         assert!(ranges.len() > 3, "{ranges:?}");
         let loaded = load_all(&db).unwrap();
-        assert_eq!((loaded.superseded.len() as u64, loaded.state), (REVISIONS - 700, state));
+        assert_eq!((loaded.history.superseded.len() as u64, loaded.state), (REVISIONS - 700, state));
 
         for range in &ranges {
             for revision in [range.first, range.first.next(), range.last.min(Revision(REVISIONS + 1))] {

@@ -116,7 +116,8 @@ impl Changes {
         self.events += change.events.len();
         self.bytes += change.bytes();
         self.changes.push_back(change);
-        while self.events > self.events_max || self.bytes > BYTES_MAX {
+        // The newest change stays however large its values are. Otherwise each watcher would build its own copy from the disk.
+        while self.events > self.events_max || self.bytes > BYTES_MAX && self.changes.len() > 1 {
             let Some(oldest) = self.changes.pop_front() else { break };
             self.events -= oldest.events.len();
             self.bytes -= oldest.bytes();

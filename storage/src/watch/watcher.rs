@@ -167,7 +167,7 @@ impl Watcher {
         let until = until.0.min(from.0.saturating_add(DISK_PAGE_REVISIONS - 1));
         let (mut changes, mut bytes) = (Vec::new(), 0);
         for revision in from.0..=until {
-            let change = Arc::new(read_change(&db, Revision(revision))?.1);
+            let change = Arc::new(read_change(&db, Revision(revision), &self.prefix)?.1);
             bytes += change.bytes();
             changes.push(change);
             if bytes >= DISK_PAGE_BYTES {

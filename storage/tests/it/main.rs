@@ -2,6 +2,7 @@
 
 mod compaction;
 mod damage;
+mod large_values;
 mod model;
 mod new_cluster;
 mod requests;

@@ -45,6 +45,7 @@ impl Model {
                 let (word, ops) = if holds { ("succeeded", then) } else { ("failed", otherwise) };
                 self.execute(word, ops)
             }
+            Command::Write { .. } => unreachable!("`large_values` has a model for it"),
             Command::Bulk { compare, ops, .. } => match written_twice(ops) {
                 Some(key) => format!("refused: key {key} is written twice in one transaction"),
                 None if !compare.iter().all(|compare| self.holds(compare)) => {

@@ -16,8 +16,8 @@ const FORMAT: u8 = 1;
 /// The size of the header.
 pub(crate) const HEADER_BYTES: usize = 10;
 
-/// The largest body: twice the size of the largest command.
-pub(crate) const FRAME_BYTES_MAX: usize = 4 * 1_024 * 1_024;
+/// The largest body, with room for the largest command.
+pub(crate) const FRAME_BYTES_MAX: usize = 8 * 1_024 * 1_024;
 
 /// What a frame contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,9 +12,9 @@ use super::{
 };
 use crate::transport::{certificate::ClusterMember, options::Removed};
 
-/// The newest protocol version that this member supports. Version 2 has feature levels, and version 3 has replicas and the
-/// reports of nodes.
-pub const PROTOCOL: u32 = 3;
+/// The newest protocol version that this member supports. Version 2 has feature levels, version 3 has replicas and the
+/// reports of nodes, and version 4 has commands with large values and deltas.
+pub const PROTOCOL: u32 = 4;
 /// The oldest protocol version that this member supports. A cluster can require a newer one.
 pub const PROTOCOL_OLDEST: u32 = 1;
 
