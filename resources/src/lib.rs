@@ -88,7 +88,7 @@ pub use crate::{
         labels::{self, Labels},
         managed_fields::ManagedFields,
         object_meta::{ObjectMeta, OwnerReference},
-        resource::AnyResource,
+        resource::{AnyResource, OBJECT_BYTES_MAX},
         unknown_fields::UnknownFields,
     },
     openapi::{definition, field_definition},

@@ -49,6 +49,7 @@ mod history;
 mod history_limits;
 mod impact;
 mod imports;
+mod large_objects;
 mod node_errors;
 mod packet_checks;
 mod policy_cases;

@@ -8,6 +8,7 @@ use appliance_consensus::transport::OutboundState;
 use appliance_resources::{Kind, NodeReport, NodeReportStatus, ResourceKey};
 use appliance_storage::Key;
 use http::{Method, StatusCode};
+use serde::Serialize;
 use tokio::time::timeout;
 
 use crate::api::call::Call;
@@ -15,6 +16,7 @@ use crate::api::leader_proxy::leader_servers;
 use crate::api::respond::{ApiError, json, unavailable};
 use crate::api::{Answer, Api};
 use crate::auth::role::Role;
+use crate::history::Usage;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::cluster_status::{ClusterStatus, StatusInputs};
 use crate::members::feature_level::{self, REPLICAS};
@@ -32,13 +34,24 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// What each node has reported last.
 type Hosts = BTreeMap<MemberId, HostStatus>;
 
+/// The response for users.
+#[derive(Serialize)]
+struct Response {
+    #[serde(flatten)]
+    status: ClusterStatus,
+    history: Usage,
+}
+
 pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
     let status = status(api).await?;
     match call.caller.role() {
         Some(Role::Node(_)) => {
             Ok(json(StatusCode::OK, &status.quorum_status(api.cluster().recovered_from.clone())))
         }
-        _ => Ok(json(StatusCode::OK, &status)),
+        _ => {
+            let history = api.registry.history().usage()?;
+            Ok(json(StatusCode::OK, &Response { status, history }))
+        }
     }
 }
 

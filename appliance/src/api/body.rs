@@ -5,13 +5,14 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use appliance_resources::OBJECT_BYTES_MAX;
 use bytes::Bytes;
 use futures_util::Stream;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body, Frame, SizeHint};
 
-/// Limit for a request body, as in Kubernetes.
-pub(crate) const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
+/// Limit for a request body: the largest object, with indentation.
+pub(crate) const BODY_BYTES_MAX: usize = 2 * OBJECT_BYTES_MAX;
 
 /// Time limit for a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -28,9 +29,9 @@ impl DrainLimit {
     /// For unauthenticated clients, which must not hold a connection for long.
     pub(crate) const UNAUTHENTICATED: DrainLimit =
         DrainLimit { bytes: 16 * 1024, timeout: Duration::from_secs(1) };
-    /// Enough for the largest document of `ctl`, so that its user sees the error.
+    /// Enough for the largest input of `ctl`, so that its user sees the error.
     pub(crate) const AUTHENTICATED: DrainLimit =
-        DrainLimit { bytes: 16 * 1024 * 1024, timeout: Duration::from_secs(10) };
+        DrainLimit { bytes: 64 * 1024 * 1024, timeout: Duration::from_secs(10) };
 }
 
 /// The body of a request.
@@ -83,8 +84,9 @@ impl Body for ApiBody {
 
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub(crate) enum ReadBodyError {
+    /// `size` is the announced length, if there is one.
     #[error("the body is larger than {limit} bytes")]
-    TooLarge { limit: usize },
+    TooLarge { size: Option<u64>, limit: usize },
     #[error("the body ended early: {0}")]
     Broken(String),
     #[error("the body did not arrive within {} seconds", BODY_TIMEOUT.as_secs())]
@@ -99,12 +101,14 @@ pub(crate) async fn read<B: RequestBody>(body: B) -> Result<Bytes, ReadBodyError
 /// Like [`read`], with another limit.
 pub(crate) async fn read_up_to<B: RequestBody>(body: B, limit: usize) -> Result<Bytes, ReadBodyError> {
     if body.size_hint().lower() > limit as u64 {
-        return Err(ReadBodyError::TooLarge { limit });
+        return Err(ReadBodyError::TooLarge { size: Some(body.size_hint().lower()), limit });
     }
     let whole = Limited::new(body, limit).collect();
     match tokio::time::timeout(BODY_TIMEOUT, whole).await {
         Ok(Ok(collected)) => Ok(collected.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(ReadBodyError::TooLarge { limit }),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => {
+            Err(ReadBodyError::TooLarge { size: None, limit })
+        }
         Ok(Err(error)) => Err(ReadBodyError::Broken(error.to_string())),
         Err(_) => Err(ReadBodyError::TooSlow),
     }
@@ -144,14 +148,17 @@ mod tests {
         assert_eq!(read(Full::from(fits.clone())).await.map(|bytes| bytes.len()), Ok(BODY_BYTES_MAX));
         let mut over = fits;
         over.push(b'x');
-        assert_eq!(read(Full::from(over)).await, Err(ReadBodyError::TooLarge { limit: BODY_BYTES_MAX }));
+        assert_eq!(
+            read(Full::from(over)).await,
+            Err(ReadBodyError::TooLarge { size: Some(BODY_BYTES_MAX as u64 + 1), limit: BODY_BYTES_MAX })
+        );
     }
 
     #[tokio::test]
     async fn body_of_unknown_length_has_the_same_limit() {
         let chunk = || Ok::<_, Infallible>(Frame::data(Bytes::from(vec![b'x'; 1024 * 1024])));
         let endless = StreamBody::new(futures_util::stream::repeat_with(chunk));
-        assert_eq!(read(endless).await, Err(ReadBodyError::TooLarge { limit: BODY_BYTES_MAX }));
+        assert_eq!(read(endless).await, Err(ReadBodyError::TooLarge { size: None, limit: BODY_BYTES_MAX }));
     }
 
     /// The clock of the test jumps to the next timer.

@@ -45,6 +45,7 @@ pub(crate) mod options;
 mod page;
 mod patch;
 pub(crate) mod path;
+mod proposal;
 mod protobuf;
 mod queries;
 pub(crate) mod registry;

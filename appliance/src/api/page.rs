@@ -69,8 +69,15 @@ async fn records_at(
     registry.wait_until_fresh(Freshness::Exact(revision.0)).await?;
     let prefix = prefix(scope, &options.selection);
     let mut records = if Kind::POLICY.contains(&scope.kind) {
-        match registry.history().list_at(vec![prefix], revision).await {
+        // The key of one object is also the prefix of longer names, whose old versions may be missing.
+        let single = Some(prefix.clone()).filter(|prefix| !prefix.as_bytes().ends_with(b"/"));
+        let is_wanted = move |key: &Key| single.as_ref().is_none_or(|single| key == single);
+        match registry.history().list_at(prefix, is_wanted, revision).await {
             Err(ListError::TooOld { .. }) => return Ok(None),
+            Err(error @ ListError::Removed { oldest, .. }) => {
+                let message = format!("{}: {error}", expired(revision.0, oldest.0).message);
+                return Err(Status::expired(message).into());
+            }
             listed => listed.map_err(Status::internal)?,
         }
     } else {

@@ -112,9 +112,7 @@ fn patched(patch: &Patch, key: &ResourceKey, current: &Current) -> Result<Value,
 fn patch_error(key: &ResourceKey, error: &PatchError) -> ApiError {
     match error {
         PatchError::Malformed(_) => Status::bad_request(error.to_string()).into(),
-        PatchError::TooLong { .. } | PatchError::TooLarge { .. } => {
-            Status { message: format!("Request entity too large: {error}"), ..Status::too_large(0) }.into()
-        }
+        PatchError::TooLong { .. } | PatchError::TooLarge { .. } => Status::too_large(error).into(),
         PatchError::Failed { .. } => {
             let errors = FieldErrors(vec![FieldError {
                 path: "patch".to_owned(),

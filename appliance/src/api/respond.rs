@@ -6,7 +6,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use appliance_consensus::{ProposeError, ReadError};
-use appliance_resources::{Reason, Status, StatusCause, StatusDetails};
+use appliance_resources::{OBJECT_BYTES_MAX, Reason, Status, StatusCause, StatusDetails};
 use appliance_storage::{Compacted, Fatal};
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER, WARNING};
@@ -87,7 +87,12 @@ impl From<NotAcceptable> for ApiError {
 impl From<ReadBodyError> for ApiError {
     fn from(error: ReadBodyError) -> ApiError {
         match error {
-            ReadBodyError::TooLarge { limit } => Status::too_large(limit).into(),
+            ReadBodyError::TooLarge { size, limit } => {
+                let size = size.map_or_else(|| "more".to_owned(), |size| size.to_string());
+                let advice =
+                    format!("send fewer or smaller objects, each of at most {OBJECT_BYTES_MAX} bytes");
+                Status::too_large(format!("limit is {limit} bytes, the request has {size}; {advice}")).into()
+            }
             ReadBodyError::Broken(_) | ReadBodyError::TooSlow => {
                 Status::bad_request(error.to_string()).into()
             }
@@ -144,7 +149,10 @@ impl From<ProposeError> for ApiError {
             ProposeError::NoLeader => Status::no_quorum(error.to_string(), RETRY_SECONDS).into(),
             ProposeError::Busy | ProposeError::Removed | ProposeError::Stopped => unavailable(error).into(),
             ProposeError::Uncertain => Status::timeout(error).into(),
-            ProposeError::TooLarge { limit, .. } => Status::too_large(limit).into(),
+            ProposeError::TooLarge { size, limit } => Status::too_large(format!(
+                "limit is {limit} bytes after compression, the write has {size}; write fewer objects at once"
+            ))
+            .into(),
             ProposeError::Invalid { reason } => Status::bad_request(reason).into(),
         }
     }

@@ -7,9 +7,8 @@ use appliance_resources::{
     ChangeOperation, Kind, ObjectChange, ObjectMeta, Reason, ResourceKey, Revision as Object, RevisionSpec,
     Status,
 };
-use appliance_storage::{Event, Key, PastChange, Record, Revision};
+use appliance_storage::{Author, Event, Key, KeyChange, Record, Revision};
 use http::StatusCode;
-use serde_json::{Map, Value};
 use time::OffsetDateTime;
 use tokio::task::coop::consume_budget;
 
@@ -59,7 +58,8 @@ async fn get(api: &Api, call: &Call<'_>, scope: &Scope) -> Answer {
         Err(_) => None,
     };
     let Some(change) = change else { return Err(not_found(&api.registry, &key)?.into()) };
-    let record = record(&change, Objects::Whole)?;
+    let changes = change.events.iter().filter_map(|event| whole_change(event)).collect();
+    let record = record(change.revision, &change.author, changes)?;
     let body = renderer.object(Stored::of(Kind::Revision, &record))?;
     Ok(respond::answer(StatusCode::OK, renderer.representation.format, body))
 }
@@ -103,8 +103,9 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
         None => history.revisions()?,
     };
     for revision in revisions.into_iter().rev().filter(|revision| *revision < before) {
-        let Some(change) = history.change(revision)? else { continue };
-        let record = has_objects(&change).then(|| record(&change, Objects::Names)).transpose()?;
+        let Some(outline) = history.outline(revision)? else { continue };
+        let changes: Vec<ObjectChange> = outline.changes.iter().filter_map(named_change).collect();
+        let record = (!changes.is_empty()).then(|| record(revision, &outline.author, changes)).transpose()?;
         if let Some(record) = record.filter(|record| options.selection.selects(record)) {
             if records.len() == limit {
                 let after = revision.next().to_string();
@@ -119,25 +120,8 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
     Ok((ListMetadata { revision: newest, next, remaining: None }, records))
 }
 
-/// Whether an answer contains the changed objects.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Objects {
-    Whole,
-    Names,
-}
-
-fn has_objects(change: &PastChange) -> bool {
-    change.events.iter().any(|event| object_key(event).is_some())
-}
-
-fn object_key(event: &Event) -> Option<ResourceKey> {
-    event.key.as_str().and_then(ResourceKey::parse)
-}
-
 /// The object for a revision, as a record of the store.
-fn record(change: &PastChange, objects: Objects) -> Result<Record, ApiError> {
-    let PastChange { revision, author, events } = change;
-    let changes = events.iter().filter_map(|event| object_change(event, objects)).collect();
+fn record(revision: Revision, author: &Author, changes: Vec<ObjectChange>) -> Result<Record, ApiError> {
     let time = creation_time(author.time);
     let object = Object {
         metadata: ObjectMeta {
@@ -157,25 +141,31 @@ fn record(change: &PastChange, objects: Objects) -> Result<Record, ApiError> {
     Ok(Record {
         key: Key::from(key.path()),
         value: serde_json::to_vec(&object).map_err(Status::internal)?.into(),
-        create_revision: *revision,
-        mod_revision: *revision,
+        create_revision: revision,
+        mod_revision: revision,
         version: 1,
     })
 }
 
-fn object_change(event: &Event, objects: Objects) -> Option<ObjectChange> {
-    let ResourceKey { kind, namespace, name } = object_key(event)?;
-    let operation = match (&event.before, &event.after) {
-        (None, _) => ChangeOperation::Created,
-        (Some(_), Some(_)) => ChangeOperation::Updated,
-        (Some(_), None) => ChangeOperation::Deleted,
+/// A change without its objects. `None` for the cluster's own records.
+fn named_change(change: &KeyChange) -> Option<ObjectChange> {
+    let ResourceKey { kind, namespace, name } = ResourceKey::parse(change.key.as_str()?)?;
+    let operation = match (change.existed, change.value_bytes) {
+        (false, _) => ChangeOperation::Created,
+        (true, Some(_)) => ChangeOperation::Updated,
+        (true, None) => ChangeOperation::Deleted,
     };
-    let object = |record: &Option<Record>| -> Option<Map<String, Value>> {
-        let record = record.as_ref().filter(|_| objects == Objects::Whole)?;
-        serde_json::from_slice(&record.value).ok()
-    };
-    let (before, after) = (object(&event.before), object(&event.after));
-    Some(ObjectChange { operation, kind: kind.name().to_owned(), namespace, name, before, after })
+    Some(ObjectChange { operation, kind: kind.name().to_owned(), namespace, name, before: None, after: None })
+}
+
+/// A change with the objects that the history still has.
+fn whole_change(event: &Event) -> Option<ObjectChange> {
+    let object = |record: &Option<Record>| serde_json::from_slice(&record.as_ref()?.value).ok();
+    Some(ObjectChange {
+        before: object(&event.before),
+        after: object(&event.after),
+        ..named_change(&event.into())?
+    })
 }
 
 #[cfg(test)]

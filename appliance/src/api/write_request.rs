@@ -9,10 +9,11 @@
 
 use appliance_consensus::Raft;
 use appliance_resources::Status;
-use appliance_storage::{Author, Command, Compare, Key, Op, Outcome, Reader, Reply, RequestId, Revision};
+use appliance_storage::{Author, Command, Key, Op, Outcome, Reader, Record, Reply, RequestId, Revision};
 use sha2::{Digest, Sha256};
 
 use super::change_cause;
+use super::proposal::Proposal;
 use super::respond::ApiError;
 use crate::members::proposal::{self, WhenBusy};
 use crate::members::record_store::new_request_id;
@@ -20,21 +21,12 @@ use crate::members::record_store::new_request_id;
 /// Upper limit for the transactions of one write.
 const TRANSACTIONS_MAX: u32 = 32;
 
-/// The result of a transaction. For a repeated request, the replies to puts have no value.
+/// The result of a transaction. Only the first reply is certain to exist, and to have its value.
 pub(super) enum Txn {
     /// All compares held; the replies to `then`.
     Done(Vec<Reply>),
     /// A compare failed; the replies to `otherwise`.
     Failed(Vec<Reply>),
-}
-
-/// A command without its author: does `then` if every compare holds.
-#[derive(Clone)]
-pub(super) struct Proposal {
-    pub(super) compare: Vec<Compare>,
-    pub(super) then: Vec<Op>,
-    /// Done if a compare fails. `None` makes it a [`Command::Bulk`], which can have more operations.
-    pub(super) otherwise: Option<Vec<Op>>,
 }
 
 /// The revision with the replies to `then`, or the replies to `otherwise` if a compare has failed.
@@ -43,6 +35,7 @@ pub(super) type Proposed = Result<(Revision, Vec<Reply>), Vec<Reply>>;
 /// The transactions of a client's request that write one key.
 pub(super) struct WriteRequest<'a> {
     raft: &'a Raft,
+    reader: &'a Reader,
     author: Author,
     /// A hash of the request id and the key, if the client sent a request id.
     id_hash: Option<[u8; 32]>,
@@ -52,9 +45,9 @@ pub(super) struct WriteRequest<'a> {
 
 impl<'a> WriteRequest<'a> {
     /// A write to `key`. `author.request` is the request id.
-    pub(super) fn new(raft: &'a Raft, author: Author, key: &Key) -> WriteRequest<'a> {
+    pub(super) fn new(raft: &'a Raft, reader: &'a Reader, author: Author, key: &Key) -> WriteRequest<'a> {
         let id_hash = author.request.map(|id| digest(&[&id.0, key.as_bytes()]));
-        WriteRequest { raft, author, id_hash, transactions: 0 }
+        WriteRequest { raft, reader, author, id_hash, transactions: 0 }
     }
 
     pub(super) fn author(&self) -> &Author {
@@ -62,23 +55,18 @@ impl<'a> WriteRequest<'a> {
     }
 
     /// Takes the reason from the written object, if the request has none.
-    pub(super) fn use_change_cause(&mut self, reader: &Reader, ops: &[Op]) {
+    pub(super) fn use_change_cause(&mut self, ops: &[Op]) {
         if self.author.reason.is_empty() {
-            self.author.reason = change_cause::of_write(reader, ops).unwrap_or_default();
+            self.author.reason = change_cause::of_write(self.reader, ops).unwrap_or_default();
         }
     }
 
     /// Proposes a command, unless an earlier request with the same id has a result.
     pub(super) async fn send(&mut self, proposal: Proposal) -> Result<Proposed, ApiError> {
-        let command = |author| match proposal.clone() {
-            Proposal { compare, then, otherwise: Some(otherwise) } => {
-                Command::Txn { author, compare, then, otherwise }
-            }
-            Proposal { compare, then, otherwise: None } => Command::Bulk { author, compare, ops: then },
-        };
         loop {
             let id = self.next_id();
-            let outcome = match self.propose(id, &command).await? {
+            let command = proposal.clone().into_command(self.author_with(id), self.reader)?;
+            let outcome = match self.propose(command).await? {
                 // The store knows this id with other operations: an earlier request was first.
                 Outcome::Refused { .. } if self.id_hash.is_some() => self.earlier_outcome(id).await?,
                 outcome => outcome,
@@ -120,15 +108,26 @@ impl<'a> WriteRequest<'a> {
 
     /// Proposes an empty transaction, for which the store returns the result of an earlier one with this id.
     async fn earlier_outcome(&self, id: RequestId) -> Result<Outcome, ApiError> {
-        let query =
-            |author| Command::Txn { author, compare: Vec::new(), then: Vec::new(), otherwise: Vec::new() };
-        self.propose(id, query).await
+        let author = self.author_with(id);
+        self.propose(Command::Txn { author, compare: Vec::new(), then: Vec::new(), otherwise: Vec::new() })
+            .await
     }
 
-    async fn propose(&self, id: RequestId, command: impl Fn(Author) -> Command) -> Result<Outcome, ApiError> {
-        let command = command(Author { request: Some(id), ..self.author.clone() });
+    fn author_with(&self, id: RequestId) -> Author {
+        Author { request: Some(id), ..self.author.clone() }
+    }
+
+    async fn propose(&self, command: Command) -> Result<Outcome, ApiError> {
         let outcome = proposal::propose(self.raft, command.encode(), WhenBusy::Refuse).await?;
-        Ok(Outcome::decode(&outcome).map_err(Status::internal)?)
+        let mut outcome = Outcome::decode(&outcome).map_err(Status::internal)?;
+        if let Outcome::Succeeded { replies, .. } | Outcome::Failed { replies, .. } = &mut outcome
+            && let Some(record) = replies.first_mut().and_then(Reply::record_mut)
+            && record.value.is_empty()
+        {
+            // The store omits large values, and those of puts in the reply to a retry.
+            *record = read_version(self.reader, &record.key, record.mod_revision)?;
+        }
+        Ok(outcome)
     }
 
     fn next_id(&mut self) -> RequestId {
@@ -139,6 +138,16 @@ impl<'a> WriteRequest<'a> {
             None => new_request_id(),
         }
     }
+}
+
+/// The record that a request has written.
+pub(super) fn read_version(reader: &Reader, key: &Key, revision: Revision) -> Result<Record, ApiError> {
+    reader.version(key, revision)?.ok_or_else(|| {
+        let message = format!(
+            "the change was made, but its revision {revision} is no longer stored: read the object again"
+        );
+        Status::expired(message).into()
+    })
 }
 
 /// The store keeps ids longer than results. Only the id is left, so the result is unknown.

@@ -95,8 +95,8 @@ impl LocalConnections {
     /// The last of these revisions that changes a key of interest.
     fn last_change(&self, revisions: RangeInclusive<u64>, is_of_interest: fn(&Key) -> bool) -> Option<u64> {
         revisions.rev().find(|revision| {
-            let change = self.registry.reader().past_change(Revision(*revision)).ok().flatten();
-            change.is_some_and(|change| change.events.iter().any(|event| is_of_interest(&event.key)))
+            let outline = self.registry.reader().outline(Revision(*revision)).ok().flatten();
+            outline.is_some_and(|outline| outline.changes.iter().any(|change| is_of_interest(&change.key)))
         })
     }
 }

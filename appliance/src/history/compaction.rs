@@ -1,37 +1,44 @@
-//! Compacts the history of the store once a minute.
+//! Compacts the history of the store: once a minute by its length, and within seconds if it exceeds its limit in bytes.
 //!
-//! The leader proposes the revision, so that all members compact to the same one. Before that, it copies the changes of policy that
-//! must stay to the archive.
+//! The leader proposes the revision, so that all members compact to the same one. Before that, it copies the changes that must stay
+//! to the archive.
 //!
 //! Once a minute, voters and learners update the index of the history. A replica waits for a request that needs the index:
 //! most replicas never get one, and have little memory.
 
 use std::time::Duration;
 
-use appliance_resources::{Kind, ResourceKey};
-use appliance_storage::{Command, Key, Revision};
+use appliance_storage::{Command, Fatal, Key, Revision};
+use tokio::time::{MissedTickBehavior, interval};
 
-use super::archive;
+use super::archive::{self, Part};
+use super::limit::Limit;
 use super::past::History;
+use super::retention::{Class, Retained};
 use crate::members::author;
+use crate::members::feature_level::{self, LARGE_VALUES};
 use crate::members::record_store::{RecordStore, RecordStoreError};
+use crate::members::records::ARCHIVE;
 
-/// The history can exceed its limits by the writes of one interval.
-const INTERVAL: Duration = Duration::from_secs(60);
+/// The history can exceed its limit in bytes by the writes of one interval.
+const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Changes of policy that are kept.
+/// The length of the history is checked in one of this many intervals.
+const INTERVALS_FOR_LENGTH: usize = 12;
+
+/// Changes of policy that are kept, and as many rewrites of large objects.
 const POLICY_CHANGES: usize = 10_000;
 
 /// Runs until it is aborted.
 pub(crate) async fn run(store: RecordStore, history: History, node_name: String) {
     // Only a leader compacts, so the first round waits for the election.
     let _ = store.raft().wait_status(|status| status.leader.is_some()).await;
-    let mut ticks = tokio::time::interval(INTERVAL);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let compactor = Compactor { store, history, node_name, kept: POLICY_CHANGES };
-    loop {
+    for round in (0..INTERVALS_FOR_LENGTH).cycle() {
         ticks.tick().await;
-        match compactor.compact_if_due().await {
+        match compactor.compact_if_due(round == 0).await {
             Ok(()) => {}
             Err(error) if error.is_temporary() => tracing::debug!("cannot compact the history now: {error}"),
             Err(error) => tracing::warn!("cannot compact the history, will try again: {error}"),
@@ -43,43 +50,85 @@ pub(super) struct Compactor {
     pub(super) store: RecordStore,
     pub(super) history: History,
     pub(super) node_name: String,
-    /// How many changes of policy are kept.
+    /// How many changes of each class are kept.
     pub(super) kept: usize,
 }
 
 impl Compactor {
-    async fn compact_if_due(&self) -> Result<(), RecordStoreError> {
-        if !self.store.raft().status().is_replica {
+    pub(super) async fn compact_if_due(&self, checks_length: bool) -> Result<(), RecordStoreError> {
+        if checks_length && !self.store.raft().status().is_replica {
             self.history.prepare().await?;
         }
-        if !self.store.raft().status().is_leader() {
+        if !self.store.raft().status().is_leader() || !checks_length && self.due_by_size()?.is_none() {
             return Ok(());
         }
         self.store.catch_up().await?;
-        match self.store.reader().compaction_due(author::now_ms())? {
+        match self.store.reader().compaction_due(author::now_ms())?.max(self.due_by_size()?) {
             Some(before) => self.compact(before).await,
             None => Ok(()),
         }
     }
 
+    /// `None` while some members cannot read a history from which large changes are missing.
+    fn limit(&self) -> Result<Option<Limit>, Fatal> {
+        let reader = self.store.reader();
+        (feature_level::of_cluster(reader)? >= LARGE_VALUES).then(|| Limit::read(reader)).transpose()
+    }
+
+    /// The revision to compact to, if the store or the archive exceeds its half of the limit.
+    fn due_by_size(&self) -> Result<Option<Revision>, Fatal> {
+        let (reader, Some(Limit { bytes, since })) = (self.store.reader(), self.limit()?) else {
+            return Ok(None);
+        };
+        if reader.history_bytes(since) > bytes / 2 {
+            return Ok(Some(reader.first_revision_within(bytes / 4)));
+        }
+        // Only a lower limit makes the archive too large. The first sum is quick, and nearly always decides.
+        let counted = || archive::parts(reader).into_iter().filter(|part| part.revision >= since);
+        let is_full = reader.bytes(&Key::from(ARCHIVE)) > bytes / 2
+            && counted().map(|part| part.bytes as u64).sum::<u64>() > bytes / 2;
+        Ok(is_full.then(|| reader.compacted().next().min(reader.revision())))
+    }
+
     /// Removes the revisions before this one from the history of the store.
     pub(super) async fn compact(&self, before: Revision) -> Result<(), RecordStoreError> {
-        let (store, reader) = (&self.store, self.store.reader());
-        let mut writer = archive::Writer::new(store, author::node(&self.node_name, "compaction"))?;
+        let (store, reader, limit) = (&self.store, self.store.reader(), self.limit()?);
+        let mut writer =
+            archive::Writer::new(store, author::node(&self.node_name, "compaction"), limit.is_some())?;
         let archived = archive::range(reader)?;
-        let prefixes = Kind::POLICY.map(|kind| Key::from(ResourceKey::prefix(kind, None)));
-        let policy = self.history.revisions_of(prefixes.into(), |_| true).await?;
-        let kept = &policy[policy.len().saturating_sub(self.kept)..];
-        for revision in kept.iter().filter(|revision| (archived.end..before).contains(revision)) {
-            let Some(change) = reader.past_change(*revision)? else { break };
-            writer.add(change).await?;
+        let mut classes = self.history.classes().await?;
+        if limit.is_none() {
+            classes
+                .values_mut()
+                .filter(|class| **class == Class::LargePolicy)
+                .for_each(|class| *class = Class::Policy);
         }
+        let mut retained = Retained::newest(&classes, self.kept);
+        retained.policy = retained.policy.max(archived.start);
+        retained.large = retained.large.max(archive::large_start(reader)?);
+        for (revision, class) in classes.range(archived.end..before.max(archived.end)) {
+            if retained.keeps(*revision, *class) {
+                writer.add(*revision).await?;
+            }
+        }
+        writer.flush().await?;
         if reader.compacted() != archived.end {
             // Another leader has compacted meanwhile, so some changes may not have been copied.
             return Ok(());
         }
-        let oldest_kept = kept.first().copied().filter(|_| kept.len() == self.kept);
-        writer.finish(archived.start.max(oldest_kept.unwrap_or_default())..before).await?;
+        let class_of = |part: &Part| match part.is_value {
+            true => Class::LargePolicy,
+            false => classes.get(&part.revision).copied().unwrap_or(Class::Policy),
+        };
+        let mut parts = archive::parts(reader);
+        if let Some(Limit { bytes, since }) = limit {
+            let counted = parts.iter().filter(|part| part.revision >= since);
+            let sizes: Vec<_> =
+                counted.map(|part| (part.revision, class_of(part), part.bytes as u64)).collect();
+            retained = retained.within(&sizes, bytes / 2);
+        }
+        parts.retain(|part| !retained.keeps(part.revision, class_of(part)));
+        writer.finish(retained, before, parts).await?;
         store.raft().propose(Command::Compact { before }.encode()).await?;
         tracing::debug!("compacted the history before revision {before}");
         Ok(())

@@ -5,14 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use appliance_storage::{Fatal, Key, Reader, Revision};
+use appliance_storage::{Fatal, Key, KeyChange, Reader, Revision};
 
 use super::archive;
-use crate::members::records::ARCHIVE;
+use super::retention::{Class, is_archive};
 
 #[derive(Default)]
 pub(super) struct Index {
     changes: BTreeMap<Key, BTreeSet<Revision>>,
+    pub(super) classes: BTreeMap<Revision, Class>,
     /// The index has all changes that the store and the archive have of these revisions.
     covered: Range<Revision>,
     /// The compacted revision of the store at the last update.
@@ -50,8 +51,10 @@ impl Index {
             return Ok(());
         }
         let kept = archive::revisions(reader, &archived);
+        let is_kept = |revision: &Revision| *revision >= archived.end || kept.binary_search(revision).is_ok();
+        self.classes.retain(|revision, _| is_kept(revision));
         self.changes.retain(|_, revisions| {
-            revisions.retain(|revision| *revision >= archived.end || kept.binary_search(revision).is_ok());
+            revisions.retain(is_kept);
             !revisions.is_empty()
         });
         Ok(())
@@ -60,13 +63,13 @@ impl Index {
     fn add_newer(&mut self, reader: &Reader) -> Result<(), Fatal> {
         let end = reader.revision().next();
         while self.covered.end < end {
-            match reader.changed_keys(self.covered.end)? {
-                Some(keys) => {
-                    self.add(self.covered.end, keys);
+            match reader.outline(self.covered.end)? {
+                Some(outline) => {
+                    self.add(self.covered.end, outline.changes);
                     self.covered.end = self.covered.end.next();
                 }
                 // The index is new, or the store has compacted revisions that the index has not read.
-                None => (self.changes, self.covered) = (BTreeMap::new(), end..end),
+                None => *self = Index { covered: end..end, compacted: self.compacted, ..Index::default() },
             }
         }
         Ok(())
@@ -74,28 +77,29 @@ impl Index {
 
     fn add_older(&mut self, reader: &Reader, first: Revision) -> Result<(), Fatal> {
         while self.covered.start > first
-            && let Some(keys) = reader.changed_keys(self.covered.start.previous())?
+            && let Some(outline) = reader.outline(self.covered.start.previous())?
         {
             self.covered.start = self.covered.start.previous();
-            self.add(self.covered.start, keys);
+            self.add(self.covered.start, outline.changes);
         }
         let missing = first.max(archive::range(reader)?.start)..self.covered.start;
         if missing.is_empty() {
             return Ok(());
         }
         for revision in archive::revisions(reader, &missing).into_iter().rev() {
-            let Some(change) = archive::read(reader, revision)? else {
+            let Some(outline) = archive::outline(reader, revision)? else {
                 self.covered.start = revision.next();
                 return Ok(());
             };
-            self.add(revision, change.events.iter().map(|event| event.key.clone()));
+            self.add(revision, outline.changes);
         }
         self.covered.start = missing.start;
         Ok(())
     }
 
-    fn add(&mut self, revision: Revision, keys: impl IntoIterator<Item = Key>) {
-        for key in keys.into_iter().filter(|key| !key.as_bytes().starts_with(ARCHIVE.as_bytes())) {
+    fn add(&mut self, revision: Revision, changes: Vec<KeyChange>) {
+        self.classes.extend(Class::of(&changes).map(|class| (revision, class)));
+        for KeyChange { key, .. } in changes.into_iter().filter(|change| !is_archive(&change.key)) {
             self.changes.entry(key).or_default().insert(revision);
         }
     }

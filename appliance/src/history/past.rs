@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::panic::resume_unwind;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use appliance_storage::{Author, Fatal, Key, PastChange, Reader, Record, Revision};
+use appliance_resources::ResourceKey;
+use appliance_storage::{Author, Event, Fatal, Key, Outline, PastChange, Reader, Record, Revision};
 use tokio::sync::Semaphore;
 
 use super::archive;
 use super::index::Index;
+use super::retention::{Class, is_policy};
 use crate::parallel::in_parts;
 
 /// Reads of many changes that run at the same time. Others wait.
@@ -27,8 +29,19 @@ pub(crate) struct History {
 pub(crate) enum ListError {
     #[error("the history does not have revision {wanted}; it begins at revision {oldest}")]
     TooOld { wanted: Revision, oldest: Revision },
+    #[error("{}", removed_version(key, *wanted, *oldest))]
+    Removed { key: Key, wanted: Revision, oldest: Revision },
     #[error(transparent)]
     Fatal(#[from] Fatal),
+}
+
+fn removed_version(key: &Key, wanted: Revision, oldest: Revision) -> String {
+    let object =
+        key.as_str().and_then(ResourceKey::parse).map_or_else(|| key.to_string(), |key| key.to_string());
+    format!(
+        "the history does not have {object} at revision {wanted}: it has large objects from revision {oldest} on, and only small \
+         ones before"
+    )
 }
 
 /// Keys, and their records in the past. `None` if the key did not exist.
@@ -37,6 +50,10 @@ type PastRecords = Vec<(Key, Option<Record>)>;
 impl History {
     pub(crate) fn new(reader: Reader) -> History {
         History { reader, index: Arc::default(), reads: Arc::new(Semaphore::new(READS_MAX)) }
+    }
+
+    pub(super) fn reader(&self) -> &Reader {
+        &self.reader
     }
 
     /// The oldest revision whose change of policy is known. 0 if nothing was removed.
@@ -86,10 +103,28 @@ impl History {
         .await
     }
 
-    /// The change of a revision. `None` if it is not known.
+    /// What each known revision has changed.
+    pub(super) async fn classes(&self) -> Result<BTreeMap<Revision, Class>, Fatal> {
+        self.on_thread(|history| Ok(history.index_from(Revision::ZERO)?.classes.clone())).await
+    }
+
+    /// The change of a revision. `None` if it is not known. A large value that the history does not have any more is empty.
     pub(crate) fn change(&self, revision: Revision) -> Result<Option<PastChange>, Fatal> {
-        match self.reader.past_change(revision)? {
-            None => archive::read(&self.reader, revision),
+        if let Some(recent) = self.reader.past_change(revision)? {
+            return Ok(Some(recent));
+        }
+        let Some(mut change) = archive::read(&self.reader, revision)? else { return Ok(None) };
+        for event in &mut change.events {
+            let (before, after) = (self.with_value(&event.before)?, self.with_value(&event.after)?);
+            *event = Arc::new(Event { revision, key: event.key.clone(), before, after });
+        }
+        Ok(Some(change))
+    }
+
+    /// A [`change`](Self::change) without its records, which is much faster to read.
+    pub(crate) fn outline(&self, revision: Revision) -> Result<Option<Outline>, Fatal> {
+        match self.reader.outline(revision)? {
+            None => archive::outline(&self.reader, revision),
             recent => Ok(recent),
         }
     }
@@ -102,30 +137,34 @@ impl History {
         }
     }
 
-    /// The records under these prefixes at a revision, in the order of their keys. If the revision
+    /// The wanted records under a prefix at a revision, in the order of their keys. If the revision
     /// [is compacted](Self::is_compacted), other records than policy can have a later state.
     pub(crate) async fn list_at(
         &self,
-        prefixes: Vec<Key>,
+        prefix: Key,
+        is_wanted: impl Fn(&Key) -> bool + Send + 'static,
         revision: Revision,
     ) -> Result<Vec<Record>, ListError> {
-        let (_, current) = self.reader.list_several(&prefixes)?;
-        self.rewind(current, prefixes, revision).await
+        let (_, current) = self.reader.list(&prefix)?;
+        self.rewind(current, vec![prefix], is_wanted, revision).await
     }
 
     /// The same for a caller that has the list of a `later` revision.
     pub(crate) async fn rewind(
         &self,
-        later: Vec<Record>,
+        mut later: Vec<Record>,
         prefixes: Vec<Key>,
+        is_wanted: impl Fn(&Key) -> bool + Send + 'static,
         revision: Revision,
     ) -> Result<Vec<Record>, ListError> {
+        later.retain(|record| is_wanted(&record.key));
         self.on_thread(move |history| {
             loop {
                 // A compaction during the read can remove a change that the index has named.
                 let compacted = history.reader.compacted();
-                match history.undo(&later, &prefixes, revision) {
-                    Err(ListError::TooOld { .. }) if history.reader.compacted() != compacted => {}
+                match history.undo(&later, &prefixes, &is_wanted, revision) {
+                    Err(ListError::TooOld { .. } | ListError::Removed { .. })
+                        if history.reader.compacted() != compacted => {}
                     result => return result,
                 }
             }
@@ -139,7 +178,13 @@ impl History {
     }
 
     /// Undoes the first change of each key after the revision.
-    fn undo(&self, later: &[Record], prefixes: &[Key], revision: Revision) -> Result<Vec<Record>, ListError> {
+    fn undo(
+        &self,
+        later: &[Record],
+        prefixes: &[Key],
+        is_wanted: impl Fn(&Key) -> bool,
+        revision: Revision,
+    ) -> Result<Vec<Record>, ListError> {
         let first = revision.next();
         let check = |known_from: Revision| match first < known_from {
             true => Err(ListError::TooOld { wanted: revision, oldest: known_from.previous() }),
@@ -151,7 +196,9 @@ impl History {
         let index = self.index_from(first)?;
         // A compaction may have deleted changes of the archive before the index has read them.
         check(index.first().max(self.oldest()?))?;
-        for (key, revisions) in prefixes.iter().flat_map(|prefix| index.under(prefix)) {
+        for (key, revisions) in
+            prefixes.iter().flat_map(|prefix| index.under(prefix)).filter(|(key, _)| is_wanted(key))
+        {
             if let Some(changed) = revisions.range(first..).next() {
                 undone.entry(*changed).or_default().insert(key.clone());
             }
@@ -169,15 +216,33 @@ impl History {
         {
             state.extend(part?.into_iter().flatten());
         }
-        Ok(state.into_values().flatten().collect())
+        let mut records = Vec::from_iter(state.into_values().flatten());
+        // A record is too new if the change that replaced its predecessor was removed.
+        let is_missing = |record: &Record| record.value.is_empty() || record.mod_revision > revision;
+        if let Some(missing) = records.iter().find(|record| is_missing(record) && is_policy(&record.key)) {
+            let oldest = archive::large_start(&self.reader)?.previous();
+            return Err(ListError::Removed { key: missing.key.clone(), wanted: revision, oldest });
+        }
+        records.retain(|record| !record.value.is_empty());
+        Ok(records)
     }
 
     /// The records that these keys had before a revision. `None` if its change is not known.
     fn records_before(&self, revision: Revision, keys: &BTreeSet<Key>) -> Result<Option<PastRecords>, Fatal> {
-        Ok(self.change(revision)?.map(|change| {
-            let events = change.events.iter().rev().filter(|event| keys.contains(&event.key));
-            events.map(|event| (event.key.clone(), event.before.clone())).collect()
-        }))
+        let change = match self.reader.past_change(revision)? {
+            None => archive::read(&self.reader, revision)?,
+            recent => recent,
+        };
+        let Some(change) = change else { return Ok(None) };
+        let events = change.events.iter().rev().filter(|event| keys.contains(&event.key));
+        events
+            .map(|event| Ok((event.key.clone(), self.with_value(&event.before)?)))
+            .collect::<Result<_, _>>()
+            .map(Some)
+    }
+
+    fn with_value(&self, record: &Option<Record>) -> Result<Option<Record>, Fatal> {
+        record.as_ref().map(|record| archive::with_value(&self.reader, record)).transpose()
     }
 
     fn index_from(&self, first: Revision) -> Result<MutexGuard<'_, Index>, Fatal> {

@@ -157,6 +157,13 @@ impl StatusInputs<'_> {
         }));
         alarms.extend(members.iter().filter_map(|member| self.connection_problem(member)));
         alarms.extend(self.outdated_members());
+        alarms.extend(self.records.iter().filter(|record| record.disk_low).map(|record| {
+            format!(
+                "the disk of {} is nearly full, and a full disk stops its node: free some space, or lower historyLimitMiB in the \
+                 SafetySettings",
+                record.name
+            )
+        }));
         members.sort_by(|a, b| a.name.cmp(&b.name).then(a.id.cmp(&b.id)));
         ClusterStatus {
             cluster: self.cluster.to_owned(),

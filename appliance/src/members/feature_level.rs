@@ -18,7 +18,7 @@ use crate::members::records::{self, MEMBERS, MemberRecord, Other};
 
 /// The level that this version supports. Increase it, and add an entry to [`FEATURES`], when older versions must not
 /// ignore something new, such as a field below `spec`.
-const SUPPORTED: u32 = 6;
+const SUPPORTED: u32 = 7;
 
 /// From this level on, many objects can be written in one revision.
 pub(crate) const BULK_WRITES: u32 = 3;
@@ -28,6 +28,10 @@ pub(crate) const SETTINGS: u32 = 4;
 
 /// From this level on, nodes outside of the Raft group can be replicas.
 pub(crate) const REPLICAS: u32 = 2;
+
+/// From this level on, each object can have the full size, changes of large objects are deltas, and the history has a limit in
+/// bytes.
+pub(crate) const LARGE_VALUES: u32 = 7;
 
 /// What members below a level cannot enforce completely. The last entry is for tests.
 const FEATURES: &[Feature] = &[
@@ -54,7 +58,12 @@ const FEATURES: &[Feature] = &[
     // Older versions would accept changes without a trial.
     Feature { level: 6, name: "SafetySettings", used_by: |object| object.kind() == Kind::SafetySettings },
     Feature { level: 6, name: "a Disarm", used_by: |object| object.kind() == Kind::Disarm },
-    Feature { level: 7, name: "an annotation for tests", used_by: faults::uses_newer_feature },
+    Feature {
+        level: LARGE_VALUES,
+        name: "spec.historyLimitMiB",
+        used_by: |object| matches!(object, AnyResource::SafetySettings(settings) if settings.spec.history_limit_mib.is_some()),
+    },
+    Feature { level: SUPPORTED + 1, name: "an annotation for tests", used_by: faults::uses_newer_feature },
 ];
 
 struct Feature {
@@ -92,7 +101,8 @@ pub(crate) fn oldest_protocol(level: u32) -> u32 {
     match level {
         0 => transport::PROTOCOL_OLDEST,
         1 => records::PROTOCOL_WITH_LEVELS,
-        _ => records::PROTOCOL_WITH_REPLICAS,
+        2..LARGE_VALUES => records::PROTOCOL_WITH_REPLICAS,
+        _ => records::PROTOCOL_WITH_LARGE_VALUES,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Keeps this member's own record up to date: its addresses, version and certificate.
+//! Keeps this member's own record up to date: its addresses, version, certificate, and whether its disk is nearly full.
 //!
 //! The member that added this node has written the first record. The founder of a cluster writes its own here, and so
 //! does the only member of a cluster that was restored from a snapshot.
@@ -10,6 +10,7 @@ use time::OffsetDateTime;
 
 use crate::members::author;
 use crate::members::cluster_handle::ClusterHandle;
+use crate::members::disk_space::DiskSpace;
 use crate::members::feature_level;
 use crate::members::own_addresses::OwnAddresses;
 use crate::members::record_store::{self, RecordStoreError, TxnResult};
@@ -98,7 +99,11 @@ async fn update(cluster: &ClusterHandle, addresses: &OwnAddresses) -> Result<(),
         return Ok(());
     }
     let put = record_store::put(key, &record)?;
-    write(cluster, vec![old.unchanged()], vec![put]).await
+    write(cluster, vec![old.unchanged()], vec![put]).await?;
+    if record.disk_low && !old.value.disk_low {
+        tracing::warn!("the file system of {} is nearly full; free some space", cluster.data_dir.display());
+    }
+    Ok(())
 }
 
 /// Without `keys` the record keeps what it says about the certificate.
@@ -114,7 +119,9 @@ fn describe(
         record.issuer = keys.issuer;
         record.certificate_expires = Some(records::whole_seconds(keys.expires));
     }
+    let disk = DiskSpace::of(&cluster.data_dir, cluster.records.reader());
     MemberRecord {
+        disk_low: disk.is_some_and(|disk| disk.is_low(record.disk_low)),
         peer: addresses.peer().borrow().clone(),
         api: addresses.api(),
         version: version::VERSION.to_owned(),

@@ -4,9 +4,9 @@ use appliance_storage::{Author, Compare, Key, Revision};
 
 use crate::members::author;
 use crate::members::cluster_handle::ClusterHandle;
-use crate::members::feature_level::{LevelRecord, level_of, supported};
+use crate::members::feature_level::{LARGE_VALUES, LevelRecord, level_of, supported};
 use crate::members::record_store::{self, RecordStoreError, TxnResult};
-use crate::members::records::{FEATURE_LEVEL, MEMBERS, MemberId, Other};
+use crate::members::records::{FEATURE_LEVEL, HISTORY_LIMITED, MEMBERS, MemberId, Other};
 
 /// Raises the level to what all members support. The leader calls this every few seconds.
 pub(crate) async fn follow_members(cluster: &ClusterHandle) -> Result<(), RecordStoreError> {
@@ -108,7 +108,11 @@ impl Members {
         level: u32,
     ) -> Result<bool, RecordStoreError> {
         let put = record_store::put(Key::from(FEATURE_LEVEL), &LevelRecord { level, other: Other::new() })?;
-        let result = cluster.records.txn(author, self.unchanged.into(), vec![put]).await?;
+        let mut puts = vec![put];
+        if self.level < LARGE_VALUES && level >= LARGE_VALUES {
+            puts.push(record_store::put(Key::from(HISTORY_LIMITED), &true)?);
+        }
+        let result = cluster.records.txn(author, self.unchanged.into(), puts).await?;
         Ok(result != TxnResult::Conflict)
     }
 }

@@ -46,6 +46,9 @@ pub(crate) const TEST_GUARD: &str = "/appliance/v1/test-guard";
 /// The prefix of old changes of policy; see [`crate::history`].
 pub(crate) const ARCHIVE: &str = "/appliance/v1/archive/";
 
+/// Created by the upgrade that gave the history a limit in bytes. Older revisions do not count for the default limit.
+pub(crate) const HISTORY_LIMITED: &str = "/appliance/v1/history-limited";
+
 /// The feature level of the cluster; see [`crate::members::feature_level`].
 pub(crate) const FEATURE_LEVEL: &str = "/appliance/v1/feature-level";
 
@@ -57,6 +60,9 @@ pub(crate) const PROTOCOL_WITH_LEVELS: u32 = 2;
 
 /// Members that speak an older protocol know neither replicas nor the reports of nodes.
 pub(crate) const PROTOCOL_WITH_REPLICAS: u32 = 3;
+
+/// Members that speak an older protocol cannot apply a [`Write`](appliance_storage::Command::Write).
+pub(crate) const PROTOCOL_WITH_LARGE_VALUES: u32 = 4;
 
 /// Fields of newer versions.
 pub(crate) type Other = BTreeMap<String, serde_json::Value>;
@@ -151,6 +157,9 @@ pub(crate) struct MemberRecord {
     /// The site of its host. Replicas prefer to follow a member in their own site.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) site: String,
+    /// The file system of its data directory is nearly full.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) disk_low: bool,
     /// It is being removed. The leader finishes an interrupted removal.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) leaving: bool,
@@ -183,6 +192,7 @@ impl MemberRecord {
             demoted: false,
             replica_only: false,
             site: String::new(),
+            disk_low: false,
             leaving: false,
             other: Other::new(),
         }

@@ -1,6 +1,7 @@
 //! The values that `/metrics` reads from Raft, the store, enforcement and the process.
 
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -14,11 +15,15 @@ use prometheus_client::metrics::counter::ConstCounter;
 use tokio::sync::watch;
 
 use crate::api::load::Load;
+use crate::history::History;
+use crate::members::disk_space::DiskSpace;
 
 /// Reads all values each time that a client asks for the metrics.
 pub(crate) struct NodeGauges {
     pub(crate) raft: Raft,
     pub(crate) reader: Reader,
+    pub(crate) history: History,
+    pub(crate) data_dir: PathBuf,
     pub(crate) report: watch::Receiver<NodeReportStatus>,
     pub(crate) load: Arc<Load>,
     /// The length of one tick of Raft.
@@ -38,7 +43,9 @@ impl fmt::Debug for NodeGauges {
 impl Collector for NodeGauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let (status, report) = (self.raft.status(), self.report.borrow().clone());
-        let gauges = [raft(&status), self.node(), enforcement(&report), process()].concat();
+        let gauges =
+            [raft(&status), self.node(), self.history(), self.disk(), enforcement(&report), process()]
+                .concat();
         for (name, help, value) in gauges {
             encoder.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)?;
         }
@@ -66,6 +73,39 @@ impl NodeGauges {
                 "Start time of the process, in seconds since the Unix epoch",
                 start.as_secs_f64(),
             ),
+        ]
+    }
+
+    fn history(&self) -> Vec<Gauge> {
+        let Ok(usage) = self.history.usage() else { return Vec::new() };
+        let time = usage.oldest_time.map(|time| {
+            let seconds = u64::try_from(time.unix_timestamp()).unwrap_or(0);
+            (
+                "history_oldest_time_seconds",
+                "Time of the oldest change, in seconds since the Unix epoch",
+                number(seconds),
+            )
+        });
+        let gauges = [
+            ("history_bytes", "Size of the history", number(usage.bytes)),
+            ("history_limit_bytes", "Size above which old changes are removed", number(usage.limit_bytes)),
+            ("history_oldest_revision", "The oldest change in the history", number(usage.oldest_revision)),
+            (
+                "history_complete_revision",
+                "From this revision on, the history also has all versions of large objects",
+                number(usage.complete_revision),
+            ),
+        ];
+        gauges.into_iter().chain(time).collect()
+    }
+
+    fn disk(&self) -> Vec<Gauge> {
+        let Some(DiskSpace { free, needed }) = DiskSpace::of(&self.data_dir, &self.reader) else {
+            return Vec::new();
+        };
+        vec![
+            ("disk_free_bytes", "Free space in the file system of the data directory", number(free)),
+            ("disk_needed_bytes", "With less free space, the disk is nearly full", number(needed)),
         ]
     }
 }

@@ -136,6 +136,8 @@ impl ApiServers {
         let metrics = Metrics::new(Some(NodeGauges {
             raft: registry.raft().clone(),
             reader: registry.reader().clone(),
+            history: registry.history().clone(),
+            data_dir: cluster.data_dir.clone(),
             report: enforcer.report(),
             load: load.clone(),
             tick: cluster.tick,

@@ -10,8 +10,8 @@ use serde_json::Value;
 use super::{Body, next_data};
 use crate::error::ClientError;
 
-/// Upper limit for one event. The API limits an object to 3 MiB.
-const LINE_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Upper limit for one event. Older versions could store objects of 16 MiB.
+const LINE_BYTES_MAX: usize = 20 * 1024 * 1024;
 
 /// A watch that receives nothing for this long is closed. A working node sends a bookmark every minute.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(150);
@@ -31,16 +31,18 @@ impl EventStream {
 
     /// Returns the next event, or `None` if the node closed the stream.
     pub(crate) async fn next(&mut self) -> Result<Option<Value>, ClientError> {
+        let mut searched = 0;
         loop {
-            if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
-                let line = self.buffer.split_to(end + 1);
+            if let Some(end) = self.buffer[searched..].iter().position(|byte| *byte == b'\n') {
+                let line = self.buffer.split_to(std::mem::take(&mut searched) + end + 1);
                 if line.trim_ascii().is_empty() {
                     continue;
                 }
                 let event = serde_json::from_slice(&line);
                 return event.map(Some).map_err(|error| ClientError::InvalidResponse(error.to_string()));
             }
-            if self.buffer.len() > LINE_BYTES_MAX {
+            searched = self.buffer.len();
+            if searched > LINE_BYTES_MAX {
                 return Err(ClientError::InvalidResponse("an event of the watch is too long".to_string()));
             }
             match next_data(&mut self.body, IDLE_TIMEOUT).await? {

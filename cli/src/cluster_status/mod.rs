@@ -22,6 +22,20 @@ pub(crate) struct ClusterStatus {
     pub(crate) node: String,
     pub(crate) members: Vec<MemberStatus>,
     pub(crate) alarms: Vec<String>,
+    /// Members of older versions do not report it.
+    pub(crate) history: Option<History>,
+}
+
+/// The size of the history, and how far back it reaches.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct History {
+    pub(crate) bytes: u64,
+    pub(crate) limit_bytes: u64,
+    pub(crate) oldest_revision: u64,
+    pub(crate) oldest_time: Option<String>,
+    /// From this revision on, no version of a large object is missing.
+    pub(crate) complete_revision: u64,
 }
 
 /// One member, as the answering member sees it.

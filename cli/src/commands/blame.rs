@@ -43,6 +43,11 @@ pub(super) async fn run(args: &Blame, env: &mut Environment) -> Result<ExitStatu
         let Some(change) = changes.iter().find(|change| past::is_change_of(change, &target)) else {
             continue;
         };
+        // The history does not keep all versions of large objects.
+        let follows = if versions.is_empty() { !change["after"].is_null() } else { change["after"] == older };
+        if !follows || change["before"].is_null() && change["operation"] != "Created" {
+            break;
+        }
         versions.push(Version { object: change["after"].clone(), revision: Some(revision) });
         older = change["before"].clone();
     }

@@ -3,7 +3,7 @@
 //! It changes the kinds that operators write. Objects that other programs write, such as nodes and workload endpoints, stay as they
 //! are.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::kinds::tier::built_in_values;
@@ -11,7 +11,7 @@ use appliance_resources::kinds::trial::OBJECTS_MAX;
 use appliance_resources::{Kind, ResourceKey};
 use serde_json::Value;
 
-use crate::api_path::collection_path;
+use crate::api_path::{collection_path, with_query};
 use crate::args::Rollback;
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
@@ -85,14 +85,29 @@ fn parse_key(text: &str, args: &Rollback) -> Result<ResourceKey, CommandError> {
     Ok(NamespaceFlags::without_all(args.namespace.as_deref()).target_of_name(kind(word)?, name)?)
 }
 
+/// The kinds to list, with their field selectors. `--only` reads no other objects, because the history may lack old versions of
+/// large ones.
+fn lists(only: &[ResourceKey]) -> Vec<(Kind, Option<String>)> {
+    if only.is_empty() {
+        return Kind::POLICY.map(|kind| (kind, None)).into();
+    }
+    let of_kind = |kind| {
+        let names: BTreeSet<&str> =
+            only.iter().filter(|key| key.kind == kind).map(|key| key.name.as_str()).collect();
+        names.into_iter().map(move |name| (kind, Some(format!("metadata.name={name}"))))
+    };
+    Kind::POLICY.into_iter().flat_map(of_kind).collect()
+}
+
 /// The changes that lead from the current objects to those of the revision. An object that is changed meanwhile is a conflict.
 async fn changes(client: &Client, revision: u64, only: &[ResourceKey]) -> Result<Vec<Change>, CommandError> {
     let (mut restored, mut deleted) = (Vec::new(), Vec::new());
     let mut unknown = only.to_vec();
-    for kind in Kind::POLICY {
+    for (kind, selector) in lists(only) {
+        let parameters = [("fieldSelector", selector.as_deref())];
         let failed = |error| CommandError(cause("list", &ResourceKey::global(kind, ""), &error));
-        let now = client.get(&collection_path(kind, None)).await.map_err(failed)?;
-        let past = past::list_at(client, kind, None, revision, &[]).await.map_err(failed)?;
+        let now = client.get(&with_query(&collection_path(kind, None), &parameters)).await.map_err(failed)?;
+        let past = past::list_at(client, kind, None, revision, &parameters).await.map_err(failed)?;
         let (now, past) = (by_key(kind, &now), by_key(kind, &past));
         unknown.retain(|key| !now.contains_key(key) && !past.contains_key(key));
         for (target, &old) in &past {

@@ -4,7 +4,7 @@ use time::OffsetDateTime;
 
 use super::printable;
 use super::table::Table;
-use crate::cluster_status::{ClusterStatus, MemberStatus};
+use crate::cluster_status::{ClusterStatus, History, MemberStatus};
 use crate::duration;
 
 /// More replicas without a problem are only counted.
@@ -48,8 +48,20 @@ fn summary(status: &ClusterStatus) -> String {
         ("Revision", format!("{} on {}", number(status.revision), name(&status.node))),
     ];
     lines.extend(status.feature_level.map(|level| ("Features", format!("level {level}"))));
+    lines.extend(status.history.as_ref().map(|usage| ("History", history(usage))));
     let line = |(title, text): (&str, String)| format!("{:<10}{}\n", format!("{title}:"), printable(&text));
     lines.into_iter().map(line).collect()
+}
+
+fn history(history: &History) -> String {
+    let History { bytes, limit_bytes, oldest_revision, oldest_time, complete_revision } = history;
+    let (used, limit) = (bytes.div_ceil(1 << 20), limit_bytes >> 20);
+    let mut text = format!("{used} of {limit} MiB, since revision {oldest_revision}");
+    text.extend(oldest_time.as_ref().map(|time| format!(" of {time}")));
+    if complete_revision > oldest_revision {
+        text.push_str(&format!("; large objects since revision {complete_revision}"));
+    }
+    text
 }
 
 /// One row for each member. A cluster can have thousands of replicas, so those without a problem share one row.

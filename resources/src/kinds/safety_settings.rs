@@ -5,10 +5,16 @@ use super::{
     definition::{AGE, APPLIANCE, Cell, KindInfo, NAME, Writers, always},
     kind,
 };
-use crate::schema::object;
+use crate::{schema::object, validate::Checker};
 
 /// The name of the only object.
 pub const SAFETY_SETTINGS: &str = "default";
+
+/// The size of the history without a setting. A node also keeps copies of it, and needs up to eight times as much disk space.
+pub const HISTORY_MIB_DEFAULT: i64 = 128;
+
+/// The smallest limit for the history. One transaction can replace half as much.
+const HISTORY_MIB_MIN: i64 = 32;
 
 kind! {
     /// Rules for changes of policy. The only object has the name default.
@@ -29,6 +35,12 @@ impl Definition for SafetySettings {
         ctl_columns: &[NAME, always("REQUIRETRIAL", Cell::Value("/spec/requireTrial"))],
         ..KindInfo::DEFAULT
     };
+
+    fn check(&self, checker: &mut Checker) {
+        if let Some(limit) = self.spec.history_limit_mib.filter(|limit| *limit < HISTORY_MIB_MIN) {
+            checker.invalid("spec.historyLimitMiB", limit, format!("must be at least {HISTORY_MIB_MIN}"));
+        }
+    }
 }
 
 object! {
@@ -38,6 +50,9 @@ object! {
         "requireTrial" => require_trial: bool,
         /// The users that may change policy directly, for example those of automation.
         "exemptUsers" => exempt_users: Vec<String>,
+        /// The size of the history on each node, in MiB; at least 32. The default is 128. Old versions of large objects are removed
+        /// first.
+        "historyLimitMiB" => history_limit_mib: Option<i64>,
     }
 }
 

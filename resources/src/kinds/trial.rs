@@ -13,15 +13,13 @@ use super::{
 };
 use crate::{
     duration::parse_duration,
+    meta::resource::OBJECT_BYTES_MAX,
     schema::{FieldType, Shape, object},
     validate::Checker,
 };
 
 /// Maximum number of objects in a trial.
 pub const OBJECTS_MAX: usize = 300;
-
-/// Maximum size of all objects in a trial, as JSON.
-const BYTES_MAX: usize = 1024 * 1024;
 
 /// The shortest duration. Nodes need a moment to begin.
 const DURATION_MIN: Duration = Duration::from_secs(5);
@@ -95,8 +93,10 @@ impl Definition for Trial {
             }
         }
         let bytes = serde_json::to_vec(&spec.put).map_or(usize::MAX, |json| json.len());
-        if bytes > BYTES_MAX {
-            let reason = format!("the objects have {bytes} bytes, the limit is {BYTES_MAX}");
+        if bytes > OBJECT_BYTES_MAX {
+            let reason = format!(
+                "the objects have {bytes} bytes, the limit for a trial is {OBJECT_BYTES_MAX}; try them one after the other"
+            );
             checker.forbidden("spec.put", reason);
         }
     }

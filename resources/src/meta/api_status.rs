@@ -263,9 +263,8 @@ impl Status {
     }
 
     /// The body is too large.
-    pub fn too_large(limit: usize) -> Status {
-        let message = format!("Request entity too large: limit is {limit}");
-        Status::failure(413, Reason::RequestEntityTooLarge, message)
+    pub fn too_large(why: impl std::fmt::Display) -> Status {
+        Status::failure(413, Reason::RequestEntityTooLarge, format!("Request entity too large: {why}"))
     }
 
     /// The server does not support the media type of the body.

@@ -8,7 +8,7 @@ pub fn print_heading() {
 /// Prints a value, and whether it exceeds its target.
 pub fn print_row(name: &str, value: f64, target: Option<f64>) {
     let is_missed = target.is_some_and(|target| value > target);
-    let target = target.map_or_else(|| "-".to_owned(), |target| format!("≤ {target:.0}"));
+    let target = target.map_or_else(|| "-".to_owned(), |target| format!("≤ {target}"));
     println!("{name:<58} {value:>10.1} {target:>10}{}", if is_missed { "  missed" } else { "" });
 }
 

@@ -89,7 +89,7 @@ impl Registry {
                 DeletionStep::Mark(value) => Deleted::Waiting(Record { value: value.into(), ..object }),
             });
         }
-        let mut write = WriteRequest::new(&self.raft, author.clone(), &Key::from(key.path()));
+        let mut write = self.write_request(author.clone(), &Key::from(key.path()));
         let mut deletion = Deletion::new(self, author, &mut write);
         let result = deletion.run(key, options, cascade).await;
         result.map_err(|error| after_deleting(deletion.dependents_deleted, error))
@@ -194,7 +194,7 @@ impl<'a, 'r> Deletion<'a, 'r> {
                 Ok(Some(Deleted::Removed(deleted_object(replies).unwrap_or(object))))
             }
             Txn::Done(replies) => {
-                let Written { value, revision, .. } = self.registry.written(replies).await?;
+                let Written { value, revision, .. } = Written::of(replies)?;
                 Ok(Some(Deleted::Waiting(Record { value, mod_revision: revision, ..object })))
             }
         }
@@ -246,7 +246,7 @@ impl<'a, 'r> Deletion<'a, 'r> {
     }
 
     async fn write_without_request_id(&self, compare: Vec<Compare>, then: Vec<Op>) -> Result<Txn, ApiError> {
-        let mut write = WriteRequest::new(&self.registry.raft, self.batch_author.clone(), &Key::all());
+        let mut write = self.registry.write_request(self.batch_author.clone(), &Key::all());
         self.registry.txn(&mut write, compare, then, Vec::new()).await
     }
 

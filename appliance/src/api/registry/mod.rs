@@ -27,9 +27,10 @@ use time::macros::format_description;
 
 use super::admission::{self, NewMetadata};
 use super::options::Freshness;
+use super::proposal::{Proposal, check_object_size};
 use super::respond::{ApiError, expired, too_new, unavailable};
 use super::test_check::TestCheck;
-use super::write_request::{Proposal, Txn, WriteRequest};
+use super::write_request::{Txn, WriteRequest};
 use crate::faults;
 use crate::history::History;
 use crate::members::feature_level;
@@ -233,7 +234,7 @@ impl Registry {
         let (kind, name) = (resource.kind(), resource.meta().name.clone());
         let required = admission::required_objects(&resource);
         let key = Key::from(resource.key().path());
-        let value = encode(&resource)?;
+        let value = encode_within_limit(&resource)?;
         if dry_run {
             self.wait_until_fresh(Freshness::Latest).await?;
             self.check_requirements(&resource, &required)?;
@@ -243,7 +244,7 @@ impl Registry {
             self.test_unstored(&[Op::Put { key: key.clone(), value: value.clone() }]).await?;
             return Ok(Written { key, value: value.into(), revision: Revision::ZERO, dry_run: true });
         }
-        let mut write = WriteRequest::new(&self.raft, author, &key);
+        let mut write = self.write_request(author, &key);
         if let Err(error) = self.check_requirements(&resource, &required) {
             // The required object may exist, although this node has not applied its creation yet.
             self.wait_until_fresh(Freshness::Latest).await?;
@@ -255,7 +256,7 @@ impl Registry {
         compare.extend(all_exist(&required));
         let otherwise = vec![Op::Get { key: key.clone() }];
         match self.txn(&mut write, compare, vec![Op::Put { key, value }], otherwise).await? {
-            Txn::Done(replies) => self.written(replies).await,
+            Txn::Done(replies) => Written::of(replies),
             Txn::Failed(replies) => {
                 let error = match replies.first() {
                     Some(Reply::Get { record: Some(record) }) => already_exists(kind, &name, record).into(),
@@ -283,6 +284,10 @@ impl Registry {
         Ok(())
     }
 
+    fn write_request(&self, author: Author, key: &Key) -> WriteRequest<'_> {
+        WriteRequest::new(&self.raft, &self.reader, author, key)
+    }
+
     async fn txn(
         &self,
         write: &mut WriteRequest<'_>,
@@ -295,7 +300,7 @@ impl Registry {
         }
         self.check_required_trial_of_ops(write.author(), &then)?;
         self.check_open_trial(write.author(), &then).await?;
-        write.use_change_cause(&self.reader, &then);
+        write.use_change_cause(&then);
         Ok(match self.propose_tested(write, Proposal { compare, then, otherwise: Some(otherwise) }).await? {
             Ok((_, replies)) => Txn::Done(replies),
             Err(replies) => Txn::Failed(replies),
@@ -320,53 +325,21 @@ impl Registry {
         error: ApiError,
     ) -> Result<Written, ApiError> {
         match write.earlier().await? {
-            Some(replies) => self.written(replies).await,
+            Some(replies) => Written::of(replies),
             None => Err(error),
         }
-    }
-
-    /// The result of a transaction. The replies to a repeated request contain no values, so the value is read again.
-    async fn written(&self, replies: Vec<Reply>) -> Result<Written, ApiError> {
-        let record = match replies.first() {
-            Some(Reply::Put { record, .. }) => record.clone(),
-            // A repeated update: the first one has removed the last finalizer.
-            _ => {
-                let unexpected = || Status::internal("the store returned an unexpected reply to a write");
-                return Ok(Written::unchanged(deleted_object(replies).ok_or_else(unexpected)?));
-            }
-        };
-        let value = match record.value.is_empty() {
-            false => record.value,
-            true => self.value_at(&record.key, record.mod_revision).await?,
-        };
-        Ok(Written { key: record.key, value, revision: record.mod_revision, dry_run: false })
-    }
-
-    /// The value that a key had at a revision.
-    async fn value_at(&self, key: &Key, revision: Revision) -> Result<Arc<[u8]>, ApiError> {
-        if let Some(record) = self.reader.get(key)?.filter(|record| record.mod_revision == revision) {
-            return Ok(record.value);
-        }
-        let gone = || {
-            Status::expired(format!(
-                "the change was made, but its revision {revision} is no longer stored: read the object again"
-            ))
-        };
-        let mut history = self.reader.watch(key, Revision(revision.0.saturating_sub(1)))?;
-        // The watch also returns events of other keys that begin with `key`.
-        while let Ok(Ok(events)) = tokio::time::timeout(NEWER_REVISION_WAIT, history.next()).await {
-            let Some(event) = events.iter().find(|event| event.key == *key) else { continue };
-            return match &event.after {
-                Some(record) if event.revision == revision => Ok(record.value.clone()),
-                _ => Err(gone().into()),
-            };
-        }
-        Err(gone().into())
     }
 }
 
 impl Written {
-    fn unchanged(record: Record) -> Written {
+    /// The result of a transaction. A repeated update finds a deletion if the first one has removed the last finalizer.
+    fn of(replies: Vec<Reply>) -> Result<Written, ApiError> {
+        let record = replies.into_iter().next().and_then(|mut reply| reply.record_mut().cloned());
+        let unexpected = || Status::internal("the store returned an unexpected reply to a write");
+        Ok(Written::stored(record.ok_or_else(unexpected)?))
+    }
+
+    fn stored(record: Record) -> Written {
         let Record { key, value, mod_revision: revision, .. } = record;
         Written { key, value, revision, dry_run: false }
     }
@@ -397,6 +370,13 @@ fn all_exist(required: &[ResourceKey]) -> impl Iterator<Item = Compare> {
 /// The stored form: JSON without `resourceVersion`.
 fn encode(resource: &AnyResource) -> Result<Vec<u8>, ApiError> {
     serde_json::to_vec(resource).map_err(|error| Status::internal(error).into())
+}
+
+/// The stored form of an object that a client has changed.
+fn encode_within_limit(resource: &AnyResource) -> Result<Vec<u8>, ApiError> {
+    let value = encode(resource)?;
+    check_object_size(resource, value.len())?;
+    Ok(value)
 }
 
 /// The metadata of a new object, created at `millis`.

@@ -13,9 +13,10 @@ use appliance_storage::{Compare, Key, Op, Revision};
 use tokio::time::timeout;
 
 use super::Registry;
+use crate::api::proposal::Proposal;
 use crate::api::respond::{ApiError, unavailable};
 use crate::api::test_check::refusal;
-use crate::api::write_request::{Proposal, Proposed, WriteRequest};
+use crate::api::write_request::{Proposed, WriteRequest};
 use crate::members::records::TEST_GUARD;
 use crate::preview::changes;
 use crate::preview::prepared::object_key;

@@ -12,13 +12,12 @@ use appliance_storage::{Author, Compare, Key, Op, Record, Revision};
 
 use super::dependents::{After, remaining_dependents};
 use super::finalizers::{DeletionStep, deletion_step};
-use super::{ATTEMPTS, Current, Registry, creation_time, encode, new_metadata};
+use super::{ATTEMPTS, Current, Registry, creation_time, encode_within_limit, new_metadata};
 use crate::api::admission;
 use crate::api::incoming::Incoming;
 use crate::api::options::{DeleteOptions, Freshness, WriteOptions};
 use crate::api::replace::keep_unknown_fields;
 use crate::api::respond::ApiError;
-use crate::api::write_request::WriteRequest;
 use crate::members::feature_level::{self, BULK_WRITES};
 
 /// The change of one object.
@@ -102,7 +101,7 @@ impl Registry {
         {
             return Err(Refused::Whole(Status::forbidden_path(why).into()));
         }
-        let mut write = WriteRequest::new(&self.raft, author.clone(), &Key::from("transaction"));
+        let mut write = self.write_request(author.clone(), &Key::from("transaction"));
         for state in ATTEMPTS {
             let state = if options.dry_run { Freshness::Latest } else { state };
             self.wait_until_fresh(state).await?;
@@ -278,8 +277,10 @@ impl Planner<'_> {
             }
         }
         self.registry.check_requirements(&next, &[])?;
-        let op = (effect != Effect::Unchanged).then_some(Op::Put { key, value: encode(&next)? });
-        Ok((op, effect))
+        if effect == Effect::Unchanged {
+            return Ok((None, effect));
+        }
+        Ok((Some(Op::Put { key, value: encode_within_limit(&next)? }), effect))
     }
 
     /// The next state of an existing object. A `resourceVersion` in the request is a precondition. Finalizers and owners stay,

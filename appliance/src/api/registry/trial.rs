@@ -11,17 +11,22 @@ use appliance_resources::{
 use appliance_storage::{AUTHOR_FIELD_BYTES_MAX, Author, Compare, Key, Op, Revision};
 
 use super::transaction::{Action, Change, Effect, Plan, Refused};
-use super::{Current, NEWER_REVISION_WAIT, Registry, Written, creation_time, encode, new_metadata};
+use super::{
+    Current, NEWER_REVISION_WAIT, Registry, Written, creation_time, encode, encode_within_limit, new_metadata,
+};
 use crate::api::admission;
 use crate::api::options::{Freshness, WriteOptions};
 use crate::api::respond::ApiError;
-use crate::api::write_request::WriteRequest;
+use crate::api::write_request::{WriteRequest, read_version};
 use crate::members::record_store::{self, Versioned};
 use crate::members::records::{OPEN_TRIAL, Other};
 use crate::trials::open_trial::{self, OpenTrial};
 
 /// Ended trials that stay in the store, for the operator.
 const ENDED_KEPT: usize = 20;
+
+/// The size of the ended trials that stay. Each has a copy of its objects.
+const ENDED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Attempts while other clients write the same objects.
 const TRIAL_ATTEMPTS: usize = 4;
@@ -69,7 +74,7 @@ impl Registry {
         let trial = opened(trial, &author)?;
         let resource = AnyResource::from(trial.clone());
         let key = Key::from(resource.key().path());
-        let mut write = WriteRequest::new(&self.raft, author.clone(), &key);
+        let mut write = self.write_request(author.clone(), &key);
         for _ in 0..TRIAL_ATTEMPTS {
             self.wait_until_fresh(Freshness::Latest).await?;
             let plan = match self.plan_start(&author, &resource, changes, options).await {
@@ -77,19 +82,19 @@ impl Registry {
                 Err(Refused::Whole(error)) if error.is_temporary() => return Err(error.into()),
                 // A repeated request can be refused because of its own first effect.
                 Err(refused) if !options.dry_run => match write.earlier_result().await? {
-                    Some((revision, _)) => return Ok(self.written_at(key, revision).await?),
+                    Some((revision, _)) => return Ok(self.written_at(&key, revision)?),
                     None => return Err(refused),
                 },
                 Err(refused) => return Err(refused),
             };
-            let value = encode(&resource)?;
+            let value = encode_within_limit(&resource)?;
             if options.dry_run {
                 return Ok(Written { key, value: value.into(), revision: Revision::ZERO, dry_run: true });
             }
-            write.use_change_cause(&self.reader, &[Op::Put { key: key.clone(), value: value.clone() }]);
+            write.use_change_cause(&[Op::Put { key: key.clone(), value: value.clone() }]);
             let (compare, ops) = self.first_revision(&trial, value, changes, absent, plan)?;
             if let Some(revision) = self.bulk(&mut write, compare, ops).await? {
-                return Ok(self.written_at(key, revision).await?);
+                return Ok(self.written_at(&key, revision)?);
             }
         }
         Err(ApiError::from(Status::conflict(Kind::Trial, &trial.metadata.name)).into())
@@ -172,12 +177,17 @@ impl Registry {
         Ok((compare, ops))
     }
 
-    /// The oldest trials, if there are more than [`ENDED_KEPT`] with the next one.
+    /// The oldest trials, if there are more than [`ENDED_KEPT`] with the next one, or if they exceed [`ENDED_BYTES_MAX`].
     fn surplus_trials(&self) -> Result<Vec<Key>, ApiError> {
         let (_, mut trials) = self.reader.list(&Key::from(ResourceKey::prefix(Kind::Trial, None)))?;
-        trials.sort_by_key(|trial| trial.create_revision);
-        let surplus = (trials.len() + 1).saturating_sub(ENDED_KEPT);
-        Ok(trials.into_iter().take(surplus).map(|trial| trial.key).collect())
+        trials.sort_by_key(|trial| std::cmp::Reverse(trial.create_revision));
+        let mut bytes = 0;
+        let kept = trials.iter().take(ENDED_KEPT - 1).take_while(|trial| {
+            bytes += trial.value.len();
+            bytes <= ENDED_BYTES_MAX
+        });
+        let kept = kept.count();
+        Ok(trials.drain(kept..).rev().map(|trial| trial.key).collect())
     }
 
     /// Ends the open trial by the decision in `next`, its new state. `changes` are the objects that a confirmation writes.
@@ -195,11 +205,11 @@ impl Registry {
         });
         next.value.status.ended_by.clone_from(&author.name);
         let author = self.with_reason_of_start(author)?;
-        let mut write = WriteRequest::new(&self.raft, author.clone(), &key);
+        let mut write = self.write_request(author.clone(), &key);
         for _ in 0..TRIAL_ATTEMPTS {
             let Some(open) = open_trial::read(&self.reader)?.filter(|open| open.value.name == name) else {
                 return match write.earlier_result().await? {
-                    Some((revision, _)) => self.written_at(key, revision).await,
+                    Some((revision, _)) => self.written_at(&key, revision),
                     None => Err(self.already_ended(&name)),
                 };
             };
@@ -208,7 +218,7 @@ impl Registry {
                 changes => self.plan_confirmation(&author, &open, changes, options).await?,
             };
             if let Some(revision) = self.end_trial(&mut write, &open, next.clone(), plan).await? {
-                return self.written_at(key, revision).await;
+                return self.written_at(&key, revision);
             }
             self.wait_until_fresh(Freshness::Latest).await?;
         }
@@ -238,7 +248,7 @@ impl Registry {
     ) -> Result<(), ApiError> {
         let author = Author { request: None, ..author.clone() };
         let current = self.current(&ResourceKey::global(Kind::Trial, &open.value.name));
-        let mut write = WriteRequest::new(&self.raft, author, &open.key);
+        let mut write = self.write_request(author, &open.key);
         let Ok(Current { resource: AnyResource::Trial(mut trial), record }) = current else {
             // Without its object, the trial cannot be shown. It must still not block other clients.
             self.bulk(&mut write, vec![open.unchanged()], vec![Op::Delete { key: open.key.clone() }]).await?;
@@ -343,9 +353,8 @@ impl Registry {
     }
 
     /// The result of a write, with the value that the key had at this revision.
-    async fn written_at(&self, key: Key, revision: Revision) -> Result<Written, ApiError> {
-        let value = self.value_at(&key, revision).await?;
-        Ok(Written { key, value, revision, dry_run: false })
+    fn written_at(&self, key: &Key, revision: Revision) -> Result<Written, ApiError> {
+        read_version(&self.reader, key, revision).map(Written::stored)
     }
 }
 

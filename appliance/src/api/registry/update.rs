@@ -7,11 +7,13 @@ use appliance_storage::{Author, Compare, Key, Op, Record};
 
 use super::deletion::Cascade;
 use super::dependents::dependents;
-use super::{ATTEMPTS, Current, Registry, Written, all_exist, creation_time, encode, finalizers};
+use super::{
+    ATTEMPTS, Current, Registry, Written, all_exist, creation_time, encode, encode_within_limit, finalizers,
+};
 use crate::api::admission;
 use crate::api::options::{Freshness, WriteOptions};
 use crate::api::respond::ApiError;
-use crate::api::write_request::{Txn, WriteRequest};
+use crate::api::write_request::Txn;
 
 /// The write that an update needs.
 enum UpdatePlan {
@@ -44,7 +46,7 @@ impl Registry {
         if options.dry_run {
             self.wait_until_fresh(Freshness::Latest).await?;
             return Ok(match self.plan_update(key, writer, &mut plan)? {
-                UpdatePlan::Unchanged(record) => Written::unchanged(record),
+                UpdatePlan::Unchanged(record) => Written::stored(record),
                 UpdatePlan::Write { value, record, .. } | UpdatePlan::Delete { value, record, .. } => {
                     self.test_unstored(&[Op::Put { key: record.key.clone(), value: value.clone() }]).await?;
                     let revision = record.mod_revision;
@@ -52,7 +54,7 @@ impl Registry {
                 }
             });
         }
-        let mut write = WriteRequest::new(&self.raft, author.clone(), &Key::from(key.path()));
+        let mut write = self.write_request(author.clone(), &Key::from(key.path()));
         for state in ATTEMPTS {
             self.wait_until_fresh(state).await?;
             let planned = self.plan_update(key, writer, &mut plan).and_then(|planned| match planned {
@@ -69,7 +71,7 @@ impl Registry {
                     compare.extend(all_exist(&required));
                     let put = vec![Op::Put { key, value }];
                     if let Txn::Done(replies) = self.txn(&mut write, compare, put, Vec::new()).await? {
-                        return self.written(replies).await;
+                        return Written::of(replies);
                     }
                 }
                 Ok(UpdatePlan::Delete { value, record, cascade }) => {
@@ -80,7 +82,7 @@ impl Registry {
                     }
                 }
                 _ if state == Freshness::Any => {}
-                Ok(UpdatePlan::Unchanged(record)) => return Ok(Written::unchanged(record)),
+                Ok(UpdatePlan::Unchanged(record)) => return Ok(Written::stored(record)),
                 Err(error) => return self.earlier_result_or(&mut write, error).await,
             }
         }
@@ -112,7 +114,7 @@ impl Registry {
         }
         let required = admission::required_objects(&next);
         self.check_requirements(&next, &required)?;
-        Ok(UpdatePlan::Write { value: encode(&next)?, record, required })
+        Ok(UpdatePlan::Write { value: encode_within_limit(&next)?, record, required })
     }
 
     /// Creates or updates an object, for the node itself.

@@ -72,7 +72,8 @@ impl<'a> Authors<'a> {
     fn previous(&self, record: &Record) -> Result<Option<Record>, Fatal> {
         let change = self.history.change(record.mod_revision)?;
         let mut events = change.iter().flat_map(|change| &change.events);
-        Ok(events.find(|event| event.key == record.key).and_then(|event| event.before.clone()))
+        let before = events.find(|event| event.key == record.key).and_then(|event| event.before.clone());
+        Ok(before.filter(|before| !before.value.is_empty()))
     }
 
     fn change(&mut self, revision: Revision) -> Result<Change, Fatal> {

@@ -41,12 +41,12 @@ pub(super) async fn at(registry: &Registry, revision: Revision) -> Result<Prepar
         return Err(Status::bad_request(message).into());
     }
     let records =
-        registry.history().rewind(current.list(), prefixes(), revision).await.map_err(
-            |error| match error {
-                ListError::TooOld { .. } => Status::expired(error.to_string()),
+        registry.history().rewind(current.list(), prefixes(), |_| true, revision).await.map_err(|error| {
+            match error {
+                ListError::TooOld { .. } | ListError::Removed { .. } => Status::expired(error.to_string()),
                 ListError::Fatal(error) => Status::internal(error),
-            },
-        )?;
+            }
+        })?;
     queries::calculate(move || Prepared::new(revision, records, &current)).await
 }
 
@@ -55,7 +55,7 @@ pub(super) async fn trial_at(history: &History, revision: Revision) -> Option<St
     if history.is_compacted(revision) {
         return None;
     }
-    let found = history.list_at(vec![OPEN_TRIAL.into()], revision).await.ok()?;
+    let found = history.list_at(OPEN_TRIAL.into(), |_| true, revision).await.ok()?;
     records::decode::<OpenTrial>(&found.first()?.value).ok().map(|trial| trial.name)
 }
 
