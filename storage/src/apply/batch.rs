@@ -305,9 +305,13 @@ impl<'a> Batch<'a> {
             self.rows.push(identity::format_row());
             return 0;
         }
-        self.superseded.extend(self.chains.end(key, replaced, *revision));
+        self.superseded.extend(self.chains.end(key, replaced, *revision, saturated(record.value.len())));
         if entry.mutation == Mutation::Delete {
-            self.superseded.push(Superseded { by: *revision, entry: Location { revision: *revision, sub } });
+            self.superseded.push(Superseded {
+                by: *revision,
+                entry: Location { revision: *revision, sub },
+                bytes: 0,
+            });
         }
         record.value.len()
     }

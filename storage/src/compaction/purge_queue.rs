@@ -11,6 +11,9 @@ use crate::{
     revision::Revision,
 };
 
+/// No more entries are taken once they have this size. sled keeps all rows that a transaction deletes in memory.
+const TAKEN_BYTES_MAX: u64 = 2 * 1024 * 1024;
+
 /// Superseded entries that are not purged yet.
 ///
 /// * Both queues are sorted by the revision that superseded the entry. All entries of `pinned` were superseded before those
@@ -40,9 +43,9 @@ impl PurgeQueue {
                 self.queue.push_front(last);
             }
         }
-        let mut taken = Vec::new();
+        let (mut taken, mut bytes) = (Vec::new(), 0);
         for _ in 0..limit {
-            if !self.is_due(compacted, limits) {
+            if bytes >= TAKEN_BYTES_MAX || !self.is_due(compacted, limits) {
                 break;
             }
             let Some(next) = self.queue.pop_front() else { break };
@@ -52,6 +55,7 @@ impl PurgeQueue {
                 self.pinned.push_back(next);
             } else {
                 taken.push(next.entry);
+                bytes += u64::from(next.bytes);
             }
         }
         taken
@@ -75,6 +79,7 @@ mod tests {
         let superseded = entries.into_iter().map(|(written, by)| Superseded {
             by: Revision(by),
             entry: Location { revision: Revision(written), sub: 0 },
+            bytes: 0,
         });
         PurgeQueue::new(superseded.collect())
     }
@@ -89,6 +94,14 @@ mod tests {
         assert_eq!(take(&mut queue, 4, PurgeLimits::default()), [0; 0]);
         assert_eq!(take(&mut queue, 6, PurgeLimits::default()), [2, 3]);
         assert_eq!(take(&mut queue, 100, PurgeLimits::default()), [4, 6, 5]);
+    }
+
+    #[test]
+    fn large_entries_are_purged_a_few_at_a_time() {
+        let mut queue = queue();
+        queue.queue.iter_mut().for_each(|superseded| superseded.bytes = TAKEN_BYTES_MAX as u32 - 1);
+        assert_eq!(take(&mut queue, 100, PurgeLimits::default()), [2, 3]);
+        assert_eq!(take(&mut queue, 100, PurgeLimits::default()), [4, 6]);
     }
 
     #[test]

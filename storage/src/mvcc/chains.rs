@@ -3,7 +3,7 @@
 //! A chain is a whole value and the deltas after it. Its entries are superseded together, when the key is deleted or gets a whole
 //! value again. So each retained revision can be read, and the purge needs no knowledge of deltas.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, iter};
 
 use crate::{
     delta::DELTAS_MAX,
@@ -31,9 +31,15 @@ impl Chains {
         key: &Key,
         last: Location,
         by: Revision,
+        value_bytes: u32,
     ) -> impl Iterator<Item = Superseded> + use<> {
         let earlier = self.0.remove(key).unwrap_or_default();
-        earlier.into_iter().chain([last]).map(move |entry| Superseded { by, entry })
+        let sizes = iter::once(value_bytes).chain(iter::repeat(0));
+        earlier.into_iter().chain([last]).zip(sizes).map(move |(entry, bytes)| Superseded {
+            by,
+            entry,
+            bytes,
+        })
     }
 
     /// The entries before the newest one that a current record needs.

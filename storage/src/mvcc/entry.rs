@@ -73,6 +73,8 @@ pub(crate) struct Location {
 pub(crate) struct Superseded {
     pub(crate) by: Revision,
     pub(crate) entry: Location,
+    /// The size of its whole value, if it has one.
+    pub(crate) bytes: u32,
 }
 
 impl Location {

@@ -250,13 +250,13 @@ impl<'a> HistoryCheck<'a> {
             if is_delta {
                 chains.extend(&key, counters.at);
             } else {
-                superseded.extend(chains.end(&key, counters.at, at.revision));
+                superseded.extend(chains.end(&key, counters.at, at.revision, footprint.value_bytes));
                 sizes.add(at.revision, footprint.value_bytes);
             }
         }
         let Some(Written { counters, hash, value_bytes, delta_bytes }) = written else {
             index.remove(&key);
-            superseded.push_back(Superseded { by: at.revision, entry: at });
+            superseded.push_back(Superseded { by: at.revision, entry: at, bytes: 0 });
             return Ok(());
         };
         let footprint = match delta_bytes.zip(replaced) {
