@@ -3,6 +3,8 @@
 //! [`startup`] starts all parts in order, and [`running_node`] stops them in the reverse order. The other files serve the
 //! process itself, such as signals, logging and metrics.
 
+#[cfg(target_env = "gnu")]
+mod allocator;
 pub(crate) mod default_objects;
 pub(crate) mod gauges;
 pub(crate) mod host;

@@ -75,6 +75,8 @@ const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs a node until it stops.
 pub(crate) fn run(config: Config) -> Result<Ending, BoxError> {
+    #[cfg(target_env = "gnu")]
+    super::allocator::configure();
     logging::start(config.log.clone());
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(config.worker_threads)

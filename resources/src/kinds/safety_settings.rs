@@ -10,8 +10,8 @@ use crate::{schema::object, validate::Checker};
 /// The name of the only object.
 pub const SAFETY_SETTINGS: &str = "default";
 
-/// The size of the history without a setting. A node also keeps copies of it, and needs up to eight times as much disk space.
-pub const HISTORY_MIB_DEFAULT: i64 = 128;
+/// The size of the history without a setting. A node also keeps copies of it, and needs up to sixteen times as much disk space.
+pub const HISTORY_MIB_DEFAULT: i64 = 64;
 
 /// The smallest limit for the history. One transaction can replace half as much.
 const HISTORY_MIB_MIN: i64 = 32;
@@ -50,7 +50,7 @@ object! {
         "requireTrial" => require_trial: bool,
         /// The users that may change policy directly, for example those of automation.
         "exemptUsers" => exempt_users: Vec<String>,
-        /// The size of the history on each node, in MiB; at least 32. The default is 128. Old versions of large objects are removed
+        /// The size of the history on each node, in MiB; at least 32. The default is 64. Old versions of large objects are removed
         /// first.
         "historyLimitMiB" => history_limit_mib: Option<i64>,
     }
