@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::nft::NftError;
-use crate::nft::command::{NftCommand, is_dormant};
+use crate::nft::command::is_dormant;
 use crate::nft::fingerprint::Fingerprint;
+use crate::nft::{Kernel, Nft, NftError};
 use crate::rule_renderer::trial_rules;
 
 /// The label of a rule starts with this and the name of its endpoint.
@@ -16,7 +16,7 @@ const ENDPOINT: &str = "hep/";
 
 /// The endpoints whose packets `inet table` in the kernel filters. There are none if the table is missing or dormant.
 pub async fn in_kernel(nft: &Path, table: &str) -> Result<BTreeSet<String>, NftError> {
-    let listing = NftCommand::new(nft).list_terse(table).await?;
+    let listing = Kernel::open(nft, table).text().await?;
     Ok(listing.map(|listing| in_text(&listing)).unwrap_or_default())
 }
 

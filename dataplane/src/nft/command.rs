@@ -59,10 +59,24 @@ impl NftCommand {
         self.list_table(&["-t"], table).await
     }
 
+    /// Lists all `inet` tables without the members of sets and maps. For one table, nft 1.0.6 would still download them.
+    pub async fn list_all_terse(&self, options: &[&str]) -> Result<String, NftError> {
+        self.output(&[options, &["-t", "list", "ruleset", "inet"]].concat()).await
+    }
+
+    /// Lists one `set` or `map` as JSON.
+    pub async fn list_object(&self, kind: &str, table: &str, name: &str) -> Result<String, NftError> {
+        self.output(&["-j", "-n", "list", kind, "inet", table, name]).await
+    }
+
+    async fn output(&self, arguments: &[&str]) -> Result<String, NftError> {
+        Ok(String::from_utf8_lossy(&self.run_with(arguments, String::new()).await?.stdout).into_owned())
+    }
+
     async fn list_table(&self, options: &[&str], table: &str) -> Result<Option<String>, NftError> {
         let arguments = [options, &["list", "table", "inet", table]].concat();
-        match self.run_with(&arguments, String::new()).await {
-            Ok(output) => Ok(Some(String::from_utf8_lossy(&output.stdout).into_owned())),
+        match self.output(&arguments).await {
+            Ok(listing) => Ok(Some(listing)),
             Err(NftError::Stale(stderr)) if stderr.contains("No such file or directory") => Ok(None),
             Err(error) => Err(error),
         }

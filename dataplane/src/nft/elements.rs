@@ -40,6 +40,14 @@ pub enum Element {
 }
 
 impl Element {
+    /// The prefix, if it is one.
+    pub fn net(&self) -> Option<IpNet> {
+        match self {
+            Element::Net(net) => Some(*net),
+            Element::AddressPort { .. } | Element::ProtocolPort { .. } | Element::Family(_) => None,
+        }
+    }
+
     /// The member for one address.
     pub fn address(address: IpAddr) -> Element {
         Element::Net(IpNet::from(address))
@@ -113,6 +121,19 @@ impl Elements {
         self.chunks.iter().flat_map(|chunk| chunk.iter())
     }
 
+    /// The members from `first` on, in order.
+    pub fn iter_from(&self, first: Element) -> impl Iterator<Item = &Element> {
+        let mut chunks = self.chunks.iter().skip(self.chunk_of(&first));
+        let head = chunks.next().map(|chunk| &chunk[chunk.partition_point(|member| *member < first)..]);
+        head.into_iter().flatten().chain(chunks.flat_map(|chunk| chunk.iter()))
+    }
+
+    /// The last member that is not after `element`.
+    pub fn last_up_to(&self, element: &Element) -> Option<&Element> {
+        let chunk = self.chunks.get(self.chunk_of(element))?;
+        chunk[..chunk.partition_point(|member| member <= element)].last()
+    }
+
     /// Whether `element` is a member.
     pub fn contains(&self, element: &Element) -> bool {
         self.chunks.get(self.chunk_of(element)).is_some_and(|chunk| chunk.binary_search(element).is_ok())
@@ -133,6 +154,7 @@ impl Elements {
         chunk.insert(position, element);
         if chunk.len() > CHUNK_MAX {
             let upper = chunk.split_off(CHUNK_MAX / 2);
+            chunk.shrink_to_fit();
             chunks.insert(at + 1, Arc::new(upper));
         }
         self.len += 1;

@@ -50,6 +50,11 @@ pub struct ByFamily<T> {
 }
 
 impl<T> ByFamily<T> {
+    /// Calculates the value for each family.
+    pub fn from_fn(value: impl Fn(Family) -> T) -> ByFamily<T> {
+        ByFamily { v4: value(Family::V4), v6: value(Family::V6) }
+    }
+
     /// The value for one family.
     pub fn get(&self, family: Family) -> &T {
         match family {

@@ -14,8 +14,10 @@ use crate::nft::transaction::Operation;
 
 /// The document for one transaction.
 pub fn document(table: &str, transaction: &[Operation]) -> String {
+    // As a `Value`, a command needs twenty times the memory of its text, so there is only one at a time.
     let commands = transaction.iter().flat_map(|operation| commands(table, operation));
-    json!({ "nftables": commands.collect::<Vec<_>>() }).to_string()
+    let commands: Vec<String> = commands.map(|command| command.to_string()).collect();
+    format!(r#"{{"nftables":[{}]}}"#, commands.join(","))
 }
 
 fn commands(table: &str, operation: &Operation) -> Vec<Value> {

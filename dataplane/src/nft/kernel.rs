@@ -8,18 +8,20 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tracing::warn;
 
-use crate::nft::actual::Actual;
+use crate::nft::actual::{Actual, ActualSet};
 use crate::nft::command::NftCommand;
 use crate::nft::netlink::events::{Event, Events};
 use crate::nft::netlink::{Netlink, NetlinkError, SetChange};
 use crate::nft::transaction::{Operation, changes_only_members};
-use crate::nft::{Generations, Nft, NftError, json, listing};
+use crate::nft::{Generations, Nft, NftError, Set, SetKind, json, listing};
 
 /// Changes of this many members take some milliseconds and run on the async thread. Larger ones get their own thread.
 const INLINE_MEMBERS: usize = 1_000;
 /// A batch fails if another process commits between reading the generation and sending. After this many attempts, nft
 /// sends the batch, because it retries without limit.
 const STALE_ATTEMPTS: usize = 8;
+/// nft lists a table with up to this number of set members, for which it needs about 40 MB. Netlink reads those of a larger one.
+const LISTED_MEMBERS_MAX: usize = 25_000;
 
 /// The table in one network namespace.
 pub struct Kernel {
@@ -27,6 +29,8 @@ pub struct Kernel {
     netlink: Option<Arc<Netlink>>,
     events: Option<Events>,
     table: String,
+    /// At least the number of members that this process has put into the sets. `None` before the first listing.
+    members: Option<usize>,
 }
 
 impl Kernel {
@@ -46,7 +50,13 @@ impl Kernel {
 
     /// The same without netlink.
     pub fn without_netlink(nft: &Path, table: &str) -> Kernel {
-        Kernel { command: NftCommand::new(nft), netlink: None, events: None, table: table.to_owned() }
+        Kernel {
+            command: NftCommand::new(nft),
+            netlink: None,
+            events: None,
+            table: table.to_owned(),
+            members: None,
+        }
     }
 
     async fn change_members(
@@ -61,10 +71,7 @@ impl Kernel {
             } else {
                 let (netlink, table, transaction) =
                     (netlink.clone(), self.table.clone(), transaction.to_vec());
-                let (done, sent) = oneshot::channel();
-                // Other blocking work of the process cannot delay this thread.
-                std::thread::spawn(move || done.send(send(&netlink, &table, &transaction, generation)));
-                sent.await.map_err(std::io::Error::other)?
+                on_thread(move || send(&netlink, &table, &transaction, generation)).await?
             };
             match changed {
                 Err(NetlinkError::Stale) => {}
@@ -74,11 +81,73 @@ impl Kernel {
         Err(NetlinkError::Stale)
     }
 
+    /// Netlink, if the table has too many members for nft.
+    async fn netlink_for_members(&self) -> Option<Arc<Netlink>> {
+        let netlink = self.netlink.clone()?;
+        let is_large = match self.members {
+            Some(members) => members > LISTED_MEMBERS_MAX,
+            None => {
+                let (netlink, table) = (netlink.clone(), self.table.clone());
+                on_thread(move || netlink.has_more_members(&table, LISTED_MEMBERS_MAX)).await.ok()?.ok()?
+            }
+        };
+        is_large.then_some(netlink)
+    }
+
+    /// Lists the table without members, and then each set and map. `None` for a small table, and after an error.
+    async fn list_large(&self) -> Option<Actual> {
+        let netlink = self.netlink_for_members().await?;
+        let mut actual =
+            listing::parse(&self.table, &self.command.list_all_terse(&["-j", "-n"]).await.ok()?).ok()?;
+        for (name, listed) in &mut actual.sets {
+            let ActualSet::Known(empty) = listed.clone() else { continue };
+            *listed = if matches!(empty.kind, SetKind::Addresses(_) | SetKind::Nets(_)) && !empty.timed {
+                let (netlink, table, name) = (netlink.clone(), self.table.clone(), name.clone());
+                match on_thread(move || netlink.addresses(&table, &name, empty.kind.is_interval()))
+                    .await
+                    .ok()?
+                    .ok()?
+                {
+                    Some(elements) => ActualSet::Known(Set { elements, ..empty }),
+                    None => ActualSet::Unreadable(empty),
+                }
+            } else {
+                self.list_object("set", name).await?.sets.remove(name)?
+            };
+        }
+        for (name, listed) in actual.maps.iter_mut().filter(|(_, listed)| listed.is_some()) {
+            *listed = self.list_object("map", name).await?.maps.remove(name)?;
+        }
+        Some(actual)
+    }
+
+    async fn list_object(&self, kind: &str, name: &str) -> Option<Actual> {
+        listing::parse(&self.table, &self.command.list_object(kind, &self.table, name).await.ok()?).ok()
+    }
+
+    async fn list_whole(&self) -> Result<Actual, NftError> {
+        let Some(text) = self.command.list(&self.table).await? else { return Ok(Actual::default()) };
+        listing::parse(&self.table, &text).map_err(|error| NftError::Unavailable(error.to_string()))
+    }
+
     async fn run_nft(&mut self, transaction: &[Operation]) -> Result<Generations, NftError> {
         let before = self.generation()?;
         self.command.run(json::document(&self.table, transaction)).await?;
         Ok(Generations { before, after: self.generation()? })
     }
+}
+
+/// Other blocking work of the process cannot delay this thread.
+async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> std::io::Result<T> {
+    let (done, result) = oneshot::channel();
+    std::thread::spawn(move || drop(done.send(work())));
+    result.await.map_err(std::io::Error::other)
+}
+
+/// The block of `table` in a text listing of several.
+fn block<'a>(listing: &'a str, table: &str) -> Option<&'a str> {
+    let from_start = &listing[listing.find(&format!("table inet {table} {{\n"))?..];
+    from_start.split_inclusive("\n}\n").next()
 }
 
 fn send(
@@ -98,6 +167,7 @@ fn send(
 fn members(transaction: &[Operation]) -> usize {
     let members = |operation: &Operation| match operation {
         Operation::ChangeSet { delta, .. } => delta.added.len() + delta.removed.len(),
+        Operation::AddSet { set, .. } | Operation::RefillSet { set, .. } => set.elements.len(),
         _ => 0,
     };
     transaction.iter().map(members).sum()
@@ -105,9 +175,13 @@ fn members(transaction: &[Operation]) -> usize {
 
 impl Nft for Kernel {
     async fn list(&mut self) -> Result<Actual, NftError> {
-        let Some(text) = self.command.list(&self.table).await? else { return Ok(Actual::default()) };
-        let listed = listing::parse(&self.table, &text);
-        listed.map_err(|error| NftError::Unavailable(error.to_string()))
+        let actual = match self.list_large().await {
+            Some(actual) => actual,
+            None => self.list_whole().await?,
+        };
+        let members = |set: &ActualSet| if let ActualSet::Known(set) = set { set.elements.len() } else { 0 };
+        self.members = Some(actual.sets.values().map(members).sum());
+        Ok(actual)
     }
 
     async fn dormant(&mut self) -> Result<bool, NftError> {
@@ -118,10 +192,16 @@ impl Nft for Kernel {
     }
 
     async fn text(&mut self) -> Result<Option<String>, NftError> {
+        if self.netlink_for_members().await.is_some() {
+            return Ok(block(&self.command.list_all_terse(&[]).await?, &self.table).map(str::to_owned));
+        }
         self.command.list_terse(&self.table).await
     }
 
     async fn run(&mut self, transaction: &[Operation]) -> Result<Generations, NftError> {
+        self.members = self.members.map(|known| known.saturating_add(members(transaction)));
+        // The transactions that fill a large set cause more events than the buffer holds, and lost events cause an audit.
+        self.events.iter_mut().for_each(Events::empty_buffer);
         let Some(netlink) = self.netlink.clone().filter(|_| changes_only_members(transaction)) else {
             return self.run_nft(transaction).await;
         };
@@ -136,6 +216,7 @@ impl Nft for Kernel {
     }
 
     async fn load(&mut self, script: String) -> Result<Generations, NftError> {
+        self.members = None;
         let before = self.generation()?;
         self.command.load(script).await?;
         Ok(Generations { before, after: self.generation()? })

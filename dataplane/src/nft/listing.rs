@@ -3,9 +3,12 @@
 //! The types of the `nftables` crate cannot parse every table, for example none with a named verdict map. Here, an
 //! object that cannot be parsed is known to exist but has unknown content, so it is written again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use ipnet::IpNet;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
 use crate::nft::actual::{Actual, ActualHook, ActualRule, ActualSet};
@@ -32,27 +35,66 @@ const HOOKS: [HookPoint; 5] =
 #[error("cannot parse nft's listing: {0}")]
 pub struct ListingError(String);
 
-/// Parses `text`, the listing of `table`.
+#[derive(Deserialize)]
+struct Listing {
+    /// Each object under the name of its kind.
+    nftables: Vec<BTreeMap<String, Object>>,
+}
+
+/// Members and expressions are most of a listing. As `Value`s they would need twenty times the memory of their text.
+#[derive(Deserialize)]
+struct Object {
+    #[serde(default)]
+    elem: Vec<Member>,
+    #[serde(default, rename = "expr")]
+    _expr: IgnoredAny,
+    #[serde(flatten)]
+    fields: Map<String, Value>,
+}
+
+#[derive(Deserialize)]
+#[serde(from = "Value")]
+enum Member {
+    Address(IpAddr),
+    Prefix(IpNet),
+    Other(Box<Value>),
+}
+
+impl From<Value> for Member {
+    fn from(value: Value) -> Member {
+        let address = |value: &Value| value.as_str()?.parse().ok();
+        let prefix = |prefix: &Value| {
+            IpNet::new(address(&prefix["addr"])?, prefix["len"].as_u64()?.try_into().ok()?).ok()
+        };
+        let known =
+            address(&value).map(Member::Address).or_else(|| prefix(&value["prefix"]).map(Member::Prefix));
+        known.unwrap_or_else(|| Member::Other(Box::new(value)))
+    }
+}
+
+impl Member {
+    fn other(&self) -> Option<&Value> {
+        match self {
+            Member::Other(value) => Some(value),
+            Member::Address(_) | Member::Prefix(_) => None,
+        }
+    }
+}
+
+/// Parses `text`, a listing with `table`. Other tables are ignored.
 pub fn parse(table: &str, text: &str) -> Result<Actual, ListingError> {
-    let mut listing: Value = serde_json::from_str(text).map_err(|error| ListingError(error.to_string()))?;
-    let Some(Value::Array(objects)) = listing.get_mut("nftables").map(Value::take) else {
-        return Err(ListingError("it has no \"nftables\"".to_owned()));
-    };
+    let listing: Listing = serde_json::from_str(text).map_err(|error| ListingError(error.to_string()))?;
     let mut actual = Actual::default();
-    for object in objects {
-        let Value::Object(object) = object else { continue };
-        for (kind, fields) in &object {
-            let in_table =
-                |fields: &&Value| [&fields["table"], &fields["name"]].contains(&&Value::from(table));
-            if let Some(Value::Object(fields)) = Some(fields).filter(in_table) {
-                read(&mut actual, kind, fields);
-            }
+    for (kind, object) in listing.nftables.into_iter().flatten() {
+        if object.fields.get(if kind == "table" { "name" } else { "table" }).is_some_and(|name| name == table)
+        {
+            read(&mut actual, &kind, &object);
         }
     }
     Ok(actual)
 }
 
-fn read(actual: &mut Actual, kind: &str, fields: &Map<String, Value>) {
+fn read(actual: &mut Actual, kind: &str, Object { fields, elem, .. }: &Object) {
     let text = |field: &str| fields.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
     match kind {
         "table" => actual.table = true,
@@ -61,10 +103,10 @@ fn read(actual: &mut Actual, kind: &str, fields: &Map<String, Value>) {
         }
         "rule" => actual.chains.entry(text("chain")).or_default().rules.push(rule(fields)),
         "set" => {
-            actual.sets.insert(text("name"), set(fields));
+            actual.sets.insert(text("name"), set(fields, elem));
         }
         "map" => {
-            actual.maps.insert(text("name"), map(fields));
+            actual.maps.insert(text("name"), map(fields, elem));
         }
         other => {
             actual.foreign_objects.insert((other.to_owned(), text("name")));
@@ -95,16 +137,15 @@ fn rule(fields: &Map<String, Value>) -> ActualRule {
     }
 }
 
-fn set(fields: &Map<String, Value>) -> ActualSet {
+fn set(fields: &Map<String, Value>, members: &[Member]) -> ActualSet {
     let Some(empty) = empty_set(fields) else { return ActualSet::Unknown };
-    let members = list(fields, "elem").into_iter().map(|member| {
+    let members = members.iter().map(|member| {
+        if !empty.timed {
+            return element(empty.kind, member);
+        }
         // A member without a timeout does not belong into a timed set.
-        let value = if empty.timed {
-            member.get("elem").filter(|it| it.get("timeout").is_some())?.get("val")?
-        } else {
-            member
-        };
-        element(empty.kind, value)
+        let timed = member.other()?.get("elem").filter(|it| it.get("timeout").is_some())?;
+        element(empty.kind, &timed.get("val")?.clone().into())
     });
     match members.collect::<Option<Elements>>() {
         Some(elements) => ActualSet::Known(Set { elements, ..empty }),
@@ -114,7 +155,7 @@ fn set(fields: &Map<String, Value>) -> ActualSet {
 
 /// The set without its members; `None` if this program never creates such a set.
 fn empty_set(fields: &Map<String, Value>) -> Option<Set> {
-    let known = ["family", "name", "table", "type", "handle", "flags", "elem"];
+    let known = ["family", "name", "table", "type", "handle", "flags"];
     if fields.keys().any(|field| !known.contains(&&field[..])) {
         // This program never creates sets with a timeout for all members, a size or a comment.
         return None;
@@ -142,22 +183,17 @@ fn list<'a>(fields: &'a Map<String, Value>, field: &str) -> Vec<&'a Value> {
     }
 }
 
-fn element(kind: SetKind, member: &Value) -> Option<Element> {
+fn element(kind: SetKind, member: &Member) -> Option<Element> {
     match (kind, member) {
-        (SetKind::Families, _) => {
-            let is_family = |family: &Family| *member == family.nfproto() || *member == family.number();
+        (SetKind::Families, Member::Other(member)) => {
+            let is_family = |family: &Family| **member == family.nfproto() || **member == family.number();
             Family::ALL.into_iter().find(is_family).map(Element::Family)
         }
-        (SetKind::Addresses(_) | SetKind::Nets(_), Value::String(address)) => {
-            Some(Element::address(address.parse().ok()?))
+        (SetKind::Addresses(_) | SetKind::Nets(_), Member::Address(address)) => {
+            Some(Element::address(*address))
         }
-        (SetKind::Nets(_), Value::Object(_)) => {
-            let prefix = member.get("prefix")?;
-            let address = prefix.get("addr")?.as_str()?.parse().ok()?;
-            let length = u8::try_from(prefix.get("len")?.as_u64()?).ok()?;
-            Some(Element::Net(IpNet::new(address, length).ok()?))
-        }
-        (SetKind::AddressPorts(_) | SetKind::ProtocolPorts, _) => {
+        (SetKind::Nets(_), Member::Prefix(net)) => Some(Element::Net(*net)),
+        (SetKind::AddressPorts(_) | SetKind::ProtocolPorts, Member::Other(member)) => {
             concat(kind, member.get("concat")?.as_array()?)
         }
         _ => None,
@@ -177,18 +213,18 @@ fn concat(kind: SetKind, fields: &[Value]) -> Option<Element> {
     })
 }
 
-fn map(fields: &Map<String, Value>) -> Option<VerdictMap> {
+fn map(fields: &Map<String, Value>, members: &[Member]) -> Option<VerdictMap> {
     // This program never creates maps with a timeout, a size or flags.
-    let known = ["family", "name", "table", "type", "handle", "map", "elem"];
+    let known = ["family", "name", "table", "type", "handle", "map"];
     let plain = fields.keys().all(|field| known.contains(&&field[..]));
     if !plain || fields.get("type")? != "ifname" || fields.get("map")? != "verdict" {
         return None;
     }
-    let pair = |entry: &&Value| {
-        let [key, to] = &entry.as_array()?[..] else { return None };
+    let pair = |entry: &Member| {
+        let [key, to] = &entry.other()?.as_array()?[..] else { return None };
         Some((unescape_interface(key.as_str()?), verdict(to)?))
     };
-    list(fields, "elem").iter().map(pair).collect()
+    members.iter().map(pair).collect()
 }
 
 fn verdict(value: &Value) -> Option<Verdict> {

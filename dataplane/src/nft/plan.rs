@@ -23,11 +23,15 @@ use ipnet::IpNet;
 use crate::nft::actual::Actual;
 use crate::nft::diff::{Changes, diff};
 use crate::nft::interim::interim_ruleset;
-use crate::nft::ruleset::{Chain, Delta, Element, Expr, Rule, Ruleset, Set};
+use crate::nft::ruleset::{Chain, Delta, Element, Elements, Expr, Rule, Ruleset, Set, SetKind};
 use crate::nft::transaction::{Operation, Transaction};
 
 /// The end of the name of a temporary set. No other set has such a name.
 const TEMPORARY: &str = "_temporary";
+
+/// A new set with more members is created empty, and filled with this number in each transaction. Netlink is much faster
+/// than nft, which also needs more than 1 KB for each member.
+const FILL_MEMBERS: usize = 10_000;
 
 /// How an empty table is filled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,37 +66,58 @@ fn interim_first(wanted: &Ruleset, before: Option<Operation>) -> Vec<Transaction
 
 fn steps(changes: &Changes<'_>, actual: &Actual, wanted: &Ruleset) -> Vec<Transaction> {
     let copied = copied_sets(changes);
-    let (mut additions_first, mut removals_last) = (Transaction::new(), Transaction::new());
-    let mut copied_changes = Transaction::new();
-    for (name, (kind, delta)) in &changes.changed_sets {
-        let push = |step: &mut Transaction, delta: Delta| {
-            if !delta.is_empty() {
-                step.push(Operation::ChangeSet { name: (*name).to_owned(), kind: *kind, delta });
-            }
-        };
-        if copied.contains(name) {
-            push(&mut copied_changes, delta.clone());
-        } else {
-            let (additions, removals) = split(delta);
-            push(&mut additions_first, additions);
-            push(&mut removals_last, removals);
-        }
-    }
-    let (prepare, switch) = (prepare(changes, wanted, &copied), switch(changes, &copied));
+    let (copied_sets, other_sets) = changes.changed_sets.iter().partition(|(name, _)| copied.contains(*name));
+    let [additions_first, removals_last] = additions_and_removals(other_sets);
+    let copies = copied.iter().filter_map(|name| Some((temporary_name(name), wanted.sets.get(*name)?)));
+    let new_sets = changes.new_sets.iter().map(|(name, set)| ((*name).to_owned(), *set)).chain(copies);
+    let (large, small): (Vec<_>, Vec<_>) = new_sets.partition(|(_, set)| set.elements.len() > FILL_MEMBERS);
+    let (prepare, switch) = (prepare(changes, small, &copied), switch(changes, &copied));
     let separate = reaches_new_chain(changes)
         || changes.new_sets.values().any(|set| set.kind.is_interval())
         || copied.iter().any(|name| wanted.sets.get(*name).is_some_and(|set| set.kind.is_interval()));
     let refill =
         |(name, set): (&&str, &&Set)| Operation::RefillSet { name: (*name).to_owned(), set: (*set).clone() };
-    let mut plan = vec![changes.refilled_sets.iter().map(refill).collect(), additions_first];
+    let mut plan = vec![changes.refilled_sets.iter().map(refill).collect()];
+    plan.extend(fill(&large, changes.table_missing));
+    plan.push(additions_first);
     if separate {
         plan.extend([prepare, switch]);
     } else {
         plan.push([prepare, switch].concat());
     }
-    plan.extend([copied_changes, return_to_sets(changes, &copied), removals_last, clean_up(changes, actual)]);
+    // Unchanged chains use the originals, and an address can move between two sets of one selector.
+    plan.extend(additions_and_removals(copied_sets));
+    plan.extend([return_to_sets(changes, &copied), removals_last, clean_up(changes, actual)]);
     plan.retain(|transaction| !transaction.is_empty());
     plan
+}
+
+/// Creates large sets, which no rule uses yet.
+fn fill(sets: &[(String, &Set)], table_missing: bool) -> Vec<Transaction> {
+    if sets.is_empty() {
+        return Vec::new();
+    }
+    let mut plan = vec![Transaction::from_iter(table_missing.then_some(Operation::AddTable))];
+    for (name, Set { kind, elements, .. }) in sets {
+        plan[0].push(Operation::AddSet { name: name.clone(), set: Set::new(*kind, Elements::new()) });
+        let mut members = elements.iter().copied().peekable();
+        while members.peek().is_some() {
+            let delta = Delta { added: members.by_ref().take(FILL_MEMBERS).collect(), removed: Vec::new() };
+            plan.push(vec![Operation::ChangeSet { name: name.clone(), kind: *kind, delta }]);
+        }
+    }
+    plan
+}
+
+/// One transaction that adds members to these sets, and one that removes members.
+fn additions_and_removals(sets: Vec<(&&str, &(SetKind, Delta))>) -> [Transaction; 2] {
+    let mut steps = [Transaction::new(), Transaction::new()];
+    for (name, (kind, delta)) in sets {
+        for (step, delta) in steps.iter_mut().zip(split(delta)).filter(|(_, delta)| !delta.is_empty()) {
+            step.push(Operation::ChangeSet { name: (*name).to_owned(), kind: *kind, delta });
+        }
+    }
+    steps
 }
 
 /// Whether a map element of an active table points to a new chain.
@@ -111,24 +136,17 @@ fn copied_sets<'a>(changes: &Changes<'a>) -> BTreeSet<&'a str> {
 
 /// Splits a delta into additions, which come first, and removals, which come last. The kernel refuses overlaps, so a
 /// prefix that replaces narrower ones is added together with their removal, and the other way round.
-fn split(delta: &Delta) -> (Delta, Delta) {
-    let removed: BTreeSet<IpNet> = delta.removed.iter().filter_map(net).collect();
-    let added: BTreeSet<IpNet> = delta.added.iter().filter_map(net).collect();
+fn split(delta: &Delta) -> [Delta; 2] {
+    let removed: BTreeSet<IpNet> = delta.removed.iter().filter_map(Element::net).collect();
+    let added: BTreeSet<IpNet> = delta.added.iter().filter_map(Element::net).collect();
     let inside = |element: &Element, others: &BTreeSet<IpNet>| {
-        net(element).is_some_and(|net| supernets(net).any(|wider| others.contains(&wider)))
+        element.net().is_some_and(|net| supernets(net).any(|wider| others.contains(&wider)))
     };
     let (late_added, early_added) =
         delta.added.iter().copied().partition(|element| inside(element, &removed));
     let (early_removed, late_removed) =
         delta.removed.iter().copied().partition(|element| inside(element, &added));
-    (Delta { added: early_added, removed: early_removed }, Delta { added: late_added, removed: late_removed })
-}
-
-fn net(element: &Element) -> Option<IpNet> {
-    match element {
-        Element::Net(net) => Some(*net),
-        Element::AddressPort { .. } | Element::ProtocolPort { .. } | Element::Family(_) => None,
-    }
+    [Delta { added: early_added, removed: early_removed }, Delta { added: late_added, removed: late_removed }]
 }
 
 fn supernets(net: IpNet) -> impl Iterator<Item = IpNet> {
@@ -137,13 +155,10 @@ fn supernets(net: IpNet) -> impl Iterator<Item = IpNet> {
 
 /// Creates new sets, maps and regular chains. All chains are created before the first rule, because a rule may jump to
 /// any of them.
-fn prepare(changes: &Changes<'_>, wanted: &Ruleset, copied: &BTreeSet<&str>) -> Transaction {
-    let add_set = |name: String, set: &Set| Operation::AddSet { name, set: set.clone() };
-    let copies = copied.iter().filter_map(|name| wanted.sets.get_key_value(*name));
+fn prepare(changes: &Changes<'_>, sets: Vec<(String, &Set)>, copied: &BTreeSet<&str>) -> Transaction {
     let regular = || changes.new_chains.iter().filter(|(_, chain)| chain.hook.is_none());
     let mut step: Transaction = changes.table_missing.then_some(Operation::AddTable).into_iter().collect();
-    step.extend(changes.new_sets.iter().map(|(name, set)| add_set((*name).to_owned(), set)));
-    step.extend(copies.map(|(name, set)| add_set(temporary_name(name), set)));
+    step.extend(sets.into_iter().map(|(name, set)| Operation::AddSet { name, set: set.clone() }));
     step.extend(changes.new_maps.iter().map(|name| Operation::AddMap { name: (*name).to_owned() }));
     step.extend(regular().map(|(name, _)| Operation::AddChain { name: (*name).to_owned(), hook: None }));
     step.extend(regular().flat_map(|(name, chain)| add_rules(name, chain, copied)));
@@ -237,9 +252,8 @@ fn with_temporary_sets(rule: &Rule, copied: &BTreeSet<&str>) -> Rule {
 mod tests {
     use super::*;
     use crate::nft::actual::ActualSet;
-    use crate::nft::elements::Elements;
     use crate::nft::json;
-    use crate::nft::ruleset::{Family, Hook, HookPoint, Op, SetKind, Side, Verdict};
+    use crate::nft::ruleset::{Family, Hook, HookPoint, Op, Side, Verdict};
 
     /// input → ep (by map) → accepts members of `set`.
     fn ruleset(set: &str, kind: SetKind, members: &[&str]) -> Ruleset {
@@ -305,6 +319,21 @@ mod tests {
     }
 
     #[test]
+    fn large_set_is_filled_in_parts_before_a_rule_uses_it() {
+        let from = ruleset("a", SetKind::Nets(Family::V4), &["10.0.0.0/8"]);
+        let nets: Vec<String> =
+            (0..=FILL_MEMBERS).map(|n| format!("11.{}.{}.0/25", n / 256, n % 256)).collect();
+        let to =
+            ruleset("b", SetKind::Nets(Family::V4), &nets.iter().map(String::as_str).collect::<Vec<_>>());
+        let [all_but_one, last] =
+            [&nets[..FILL_MEMBERS], &nets[FILL_MEMBERS..]].map(|nets| format!("b +{} -", nets.join(",")));
+        assert_eq!(
+            between(&from, &to),
+            ["set b", &all_but_one, &last, "flush ep; rule ep; rule ep", "delete a"]
+        );
+    }
+
+    #[test]
     fn new_hash_set_and_its_rule_are_one_transaction() {
         let from = ruleset("a", SetKind::Addresses(Family::V4), &["10.0.0.1/32"]);
         let to = ruleset("b", SetKind::Addresses(Family::V4), &["10.0.0.1/32"]);
@@ -342,7 +371,8 @@ mod tests {
             [
                 "set a_temporary",
                 "flush ep; rule ep; rule ep",
-                "a +11.0.0.0/8 -10.0.0.0/8",
+                "a +11.0.0.0/8 -",
+                "a + -10.0.0.0/8",
                 "flush ep; rule ep; rule ep; delete a_temporary"
             ]
         );

@@ -444,7 +444,7 @@ impl Expr {
     }
 
     /// The name of the set, map or chain that it uses.
-    fn used_name(&mut self) -> Option<&mut String> {
+    pub(crate) fn used_name(&mut self) -> Option<&mut String> {
         match self {
             Expr::Dispatch { map: name, .. }
             | Expr::NfProtoSet { set: name }

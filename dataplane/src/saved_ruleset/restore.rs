@@ -5,8 +5,7 @@ use std::path::Path;
 use tracing::error;
 
 use crate::filtered_endpoints;
-use crate::nft::NftError;
-use crate::nft::command::NftCommand;
+use crate::nft::{Kernel, Nft, NftError};
 use crate::saved_ruleset::script_files::{self, ScriptFileError};
 
 /// What `restore` found.
@@ -39,8 +38,8 @@ pub enum RestoreError {
 pub async fn restore(nft: &Path, directory: &Path, table: &str) -> Result<Restored, RestoreError> {
     let scripts = script_files::read(directory)?;
     let Some(best) = scripts.first() else { return Ok(Restored::NothingSaved) };
-    let nft = NftCommand::new(nft);
-    let found = match nft.list_terse(table).await? {
+    let mut kernel = Kernel::open(nft, table);
+    let found = match kernel.text().await? {
         None => Restored::MissingTable,
         Some(listing)
             if filtered_endpoints::in_text(&best.text).is_empty()
@@ -53,8 +52,8 @@ pub async fn restore(nft: &Path, directory: &Path, table: &str) -> Result<Restor
     let mut last_error = RestoreError::from(ScriptFileError::Damaged { directory: directory.to_owned() });
     for script in scripts {
         script.log_problem();
-        match nft.load(script.text).await {
-            Ok(()) => return Ok(found),
+        match kernel.load(script.text).await {
+            Ok(_) => return Ok(found),
             // The script is damaged, so the other one is tried. After any other error it would fail too.
             Err(refused @ (NftError::Refused(_) | NftError::Stale(_))) => {
                 error!("{}: {refused}", script.path.display());

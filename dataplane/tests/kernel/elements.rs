@@ -1,6 +1,7 @@
-//! Changes of set members by netlink: large batches, and refused ones.
+//! Set members by netlink: large batches, refused ones, and the listing of a large table.
 
 use std::net::Ipv4Addr;
+use std::os::unix::fs::PermissionsExt;
 
 use appliance_dataplane::nft::diff::diff;
 use appliance_dataplane::nft::plan::{LoadMode, plan};
@@ -10,7 +11,7 @@ use appliance_dataplane::nft::{
 use ipnet::{IpNet, Ipv4Net};
 
 use crate::netns::{NFT, inside};
-use crate::rulesets::{TABLE, set};
+use crate::rulesets::{TABLE, everything, nets, set};
 
 const MANY: u32 = 100_000;
 
@@ -86,6 +87,33 @@ fn error_of_a_refused_batch_names_the_set() {
                 "{stale:?}"
             );
             assert!(diff(&kernel.list().await.unwrap(), &wanted).is_empty());
+        });
+    });
+}
+
+#[test]
+fn large_table_is_listed_by_an_nft_with_little_memory() {
+    let directory = tempfile::tempdir().unwrap();
+    let limited = directory.path().join("nft");
+    std::fs::write(&limited, format!("#!/bin/sh\nexec prlimit --data=20000000 {NFT} \"$@\"\n")).unwrap();
+    std::fs::set_permissions(&limited, std::fs::Permissions::from_mode(0o755)).unwrap();
+    inside(|namespace, runtime| {
+        runtime.block_on(async {
+            let mut wanted = everything();
+            wanted.sets.insert("large".into(), set(SetKind::Nets(Family::V4), prefixes(40_000)));
+            wanted.sets.insert("ends".into(), nets(Family::V6, &["::/1", "8000::1/128", "ff00::/8"]));
+            let mut kernel = Kernel::open(&limited, TABLE);
+            let mut known = kernel.list().await.unwrap();
+            change_to(&mut kernel, &mut known, &wanted).await;
+            namespace.nft(&format!("add table inet other; add chain inet other {TABLE}"));
+            assert!(diff(&kernel.list().await.unwrap(), &wanted).is_empty());
+            let mut whole = Kernel::without_netlink(NFT.as_ref(), TABLE);
+            assert_eq!(Kernel::open(&limited, TABLE).text().await.unwrap(), whole.text().await.unwrap());
+
+            namespace.nft(&format!("add element inet {TABLE} ends {{ 9000::1-9000::5 }}"));
+            let after_restart = Kernel::open(&limited, TABLE).list().await.unwrap();
+            assert!(after_restart == whole.list().await.unwrap());
+            assert_eq!(Vec::from_iter(diff(&after_restart, &wanted).refilled_sets.into_keys()), ["ends"]);
         });
     });
 }

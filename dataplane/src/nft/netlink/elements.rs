@@ -37,15 +37,15 @@ pub(super) const LIST_ELEMENTS: u16 = 3;
 /// `NFTA_LIST_ELEM`.
 const LIST_ELEMENT: u16 = 1;
 /// `NFTA_SET_ELEM_KEY`.
-const ELEMENT_KEY: u16 = 1;
+pub(super) const ELEMENT_KEY: u16 = 1;
 /// `NFTA_SET_ELEM_FLAGS`.
-const ELEMENT_FLAGS: u16 = 3;
+pub(super) const ELEMENT_FLAGS: u16 = 3;
 /// `NFTA_SET_ELEM_TIMEOUT`, in milliseconds.
 const ELEMENT_TIMEOUT: u16 = 4;
 /// `NFTA_DATA_VALUE`.
-const DATA_VALUE: u16 = 1;
+pub(super) const DATA_VALUE: u16 = 1;
 /// `NFT_SET_ELEM_INTERVAL_END`.
-const INTERVAL_END: u32 = 1;
+pub(super) const INTERVAL_END: u32 = 1;
 
 /// A list of members ends after this many bytes. Its length has 16 bits, and a member has at most 80 bytes.
 const LIST_BYTES_MAX: usize = 65_535 - 200;

@@ -103,6 +103,12 @@ impl Events {
 
     /// Returns the events that have arrived, without waiting.
     pub fn drain(&mut self) -> Vec<Event> {
+        self.empty_buffer();
+        self.take()
+    }
+
+    /// Makes room in the socket's buffer. The next call of `next` or `drain` returns the events.
+    pub fn empty_buffer(&mut self) {
         for _ in 0..DRAIN_MAX {
             match rustix::net::recvfrom(&self.socket, &mut self.buffer[..], RecvFlags::empty()) {
                 Ok((_, length, from)) => self.received(length, from.as_ref()),
@@ -112,7 +118,6 @@ impl Events {
                 Err(_) => break,
             }
         }
-        self.take()
     }
 
     /// Reads the datagram in the buffer, unless another process sent it.

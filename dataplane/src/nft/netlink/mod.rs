@@ -1,7 +1,7 @@
 //! The netlink interface to nf_tables, for what nft does too slowly.
 //!
-//! It changes set members (milliseconds for one member of 100,000, where nft needs a second), reads the generation
-//! and the handles of rules, and receives `events`. Everything else goes through nft, which also replaces netlink
+//! It changes set members (milliseconds for one member of 100,000, where nft needs a second), reads the generation,
+//! the members of large sets and the handles of rules, and receives `events`. Everything else goes through nft, which also replaces netlink
 //! where it is forbidden.
 //!
 //! Calls block as long as the kernel works. Each message of a batch has its own sequence number, so an error names the
@@ -9,6 +9,7 @@
 
 mod elements;
 pub mod events;
+mod members;
 mod other_tables;
 mod timed_set;
 pub(crate) mod trace;

@@ -1,0 +1,130 @@
+//! Reads the members of address sets. To list them, nft needs more than 1 KB of memory for each.
+
+use std::io;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use crate::nft::netlink::elements::{
+    DATA_VALUE, ELEMENT_FLAGS, ELEMENT_KEY, INET, INTERVAL_END, LIST_ELEMENTS, LIST_SET, LIST_TABLE,
+    NEW_ELEMENTS, SUBSYSTEM,
+};
+use crate::nft::netlink::wire::{Message, NLM_F_DUMP, Writer, attribute, attributes, be32, text};
+use crate::nft::netlink::{Netlink, name_table};
+use crate::nft::ruleset::{Element, Elements};
+
+/// `NFT_MSG_NEWSET`.
+const NEW_SET: u16 = SUBSYSTEM << 8 | 9;
+/// `NFT_MSG_GETSET`.
+const GET_SETS: u16 = SUBSYSTEM << 8 | 10;
+/// `NFT_MSG_GETSETELEM`.
+const GET_ELEMENTS: u16 = SUBSYSTEM << 8 | 13;
+/// `NFTA_SET_NAME`.
+const SET_NAME: u16 = 2;
+
+/// An address in a set, and whether a member begins there. Otherwise one has ended before it.
+type Edge = (IpAddr, bool);
+
+impl Netlink {
+    /// Whether the sets of `table` have more than `limit` members together.
+    pub(crate) fn has_more_members(&self, table: &str, limit: usize) -> io::Result<bool> {
+        let mut sets = Vec::new();
+        let each = |answer: Message<'_>| {
+            sets.extend(answer.attribute(SET_NAME).filter(|_| answer.kind == NEW_SET).map(text))
+        };
+        self.locked().ask(GET_SETS, NLM_F_DUMP, |request| name_table(request, table), each)?;
+        let mut members = 0;
+        for set in sets {
+            self.each_element(table, &set, |element| members += usize::from(flags(element) != INTERVAL_END))?;
+            if members > limit {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The members of a set of addresses or prefixes. `None` if it has other members, such as a range.
+    pub(crate) fn addresses(
+        &self,
+        table: &str,
+        set: &str,
+        is_interval: bool,
+    ) -> io::Result<Option<Elements>> {
+        let mut edges = Vec::new();
+        if !self.each_element(table, set, |element| edges.push(edge(element)))? {
+            return Err(io::Error::other("another process changed the ruleset during the listing"));
+        }
+        Ok(edges.into_iter().collect::<Option<Vec<Edge>>>().and_then(|edges| match is_interval {
+            true => prefixes(edges),
+            false => Some(edges.into_iter().map(|(address, _)| Element::address(address)).collect()),
+        }))
+    }
+
+    /// Calls `each` with the attributes of each element. Returns false if a change made the listing inconsistent.
+    pub(super) fn each_element(
+        &self,
+        table: &str,
+        set: &str,
+        mut each: impl FnMut(&[u8]),
+    ) -> io::Result<bool> {
+        let request = |request: &mut Writer| {
+            request.nfgen(INET, 0);
+            request.text(LIST_TABLE, table);
+            request.text(LIST_SET, set);
+        };
+        self.locked().ask(GET_ELEMENTS, NLM_F_DUMP, request, |answer| {
+            let list = answer.attribute(LIST_ELEMENTS).filter(|_| answer.kind == NEW_ELEMENTS);
+            list.into_iter().flat_map(attributes).for_each(|(_, element)| each(element));
+        })
+    }
+}
+
+fn flags(element: &[u8]) -> u32 {
+    attribute(element, ELEMENT_FLAGS).and_then(be32).unwrap_or_default()
+}
+
+fn edge(element: &[u8]) -> Option<Edge> {
+    let key = attribute(attribute(element, ELEMENT_KEY)?, DATA_VALUE)?;
+    let address =
+        <[u8; 4]>::try_from(key).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(key).map(IpAddr::from));
+    Some((address.ok()?, flags(element) != INTERVAL_END))
+}
+
+/// A member that includes the last address of its family has no end, and nft adds an end before the first member.
+fn prefixes(mut edges: Vec<Edge>) -> Option<Elements> {
+    edges.sort_unstable();
+    let number = |address: IpAddr| match address {
+        IpAddr::V4(address) => u128::from(address.to_bits()) << 96,
+        IpAddr::V6(address) => address.to_bits(),
+    };
+    let prefix = |(position, (first, _)): (usize, &Edge)| {
+        let end = edges.get(position + 1).map_or(0, |(end, _)| number(*end));
+        let host_part = end.wrapping_sub(number(*first)).wrapping_sub(1);
+        let net = IpNet::new(*first, u8::try_from(host_part.leading_zeros()).ok()?).ok()?;
+        let is_prefix = host_part & host_part.wrapping_add(1) == 0 && net.network() == *first;
+        is_prefix.then_some(Element::Net(net))
+    };
+    edges.iter().enumerate().filter(|(_, (_, begins))| *begins).map(prefix).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An end has `-` before its address.
+    fn check(edges: &str, expected: Option<&str>) {
+        let edge = |text: &str| (text.trim_start_matches('-').parse().unwrap(), !text.starts_with('-'));
+        let found = prefixes(edges.split(' ').map(edge).collect());
+        let found = found.map(|members| Vec::from_iter(members.iter().map(Element::to_string)).join(" "));
+        assert_eq!(found.as_deref(), expected, "{edges}");
+    }
+
+    #[test]
+    fn edges_become_prefixes() {
+        check("-10.0.1.1 10.0.1.0 -10.0.1.0 10.0.0.0 -0.0.0.0", Some("10.0.0.0/24 10.0.1.0"));
+        check("128.0.0.0 -128.0.0.0 0.0.0.0", Some("0.0.0.0/1 128.0.0.0/1"));
+        check("fd00::1 -fd00::2 ff00::", Some("fd00::1 ff00::/8"));
+        check("10.0.0.0 -10.0.0.3", None);
+        check("10.0.0.1 -10.0.0.3", None);
+    }
+}
