@@ -10,7 +10,7 @@ use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 
 use crate::nft::netlink::trace::{Outcome, TraceEvent};
 use crate::policy::Structure;
-use crate::rule_renderer::{failsafe_chains, names, trial_rules};
+use crate::rule_renderer::{failsafe_chains, names, shared_lookups, trial_rules};
 
 /// Steps of one packet. Beyond it, policies without a match are omitted first.
 const STEPS_MAX: usize = 64;
@@ -104,6 +104,7 @@ impl Steps {
         // The fingerprint is before the label.
         let label = comment.split_once(' ').map_or("a rule that was replaced since", |(_, label)| label);
         let step = match considered {
+            Some(_) if label.starts_with(shared_lookups::LABEL) => return,
             Some(step) => {
                 self.list.pop_if(|last| last.action.is_none());
                 matched(step, label)
@@ -143,7 +144,11 @@ impl Steps {
     }
 
     fn push_own(&mut self, step: Step) {
-        self.push(Step { stage: self.stage.clone(), endpoint: self.endpoint.clone(), ..step });
+        let step = Step { stage: self.stage.clone(), endpoint: self.endpoint.clone(), ..step };
+        // A packet can match several kernel rules of one Log rule.
+        if step.action != Some(Action::Log) || self.list.last() != Some(&step) {
+            self.push(step);
+        }
     }
 
     fn push(&mut self, step: Step) {

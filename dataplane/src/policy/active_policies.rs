@@ -162,7 +162,8 @@ pub(crate) fn prepare_profile(profile: &Profile) -> Prepared {
     prepare("profile".to_owned(), None, &profile.spec.ingress, &profile.spec.egress)
 }
 
-fn prepare(tier: String, namespace: Option<&str>, ingress: &[Rule], egress: &[Rule]) -> Prepared {
+/// Parses the rules of a policy or profile.
+pub(crate) fn prepare(tier: String, namespace: Option<&str>, ingress: &[Rule], egress: &[Rule]) -> Prepared {
     let mut sets = BTreeMap::new();
     let mut scanned = |direction: &str, rules| {
         scan(rules, namespace, &mut sets)

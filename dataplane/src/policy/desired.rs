@@ -46,6 +46,19 @@ pub struct Structure {
     pub rules: BTreeMap<ResourceKey, Arc<Rules>>,
     /// The IP sets of those rules, and the kinds of their kernel sets.
     pub sets: BTreeMap<SetId, ByFamily<SetKind>>,
+    /// For the IP set of a selector: the shared sets that have its other addresses. Empty ones are left out.
+    pub shared: BTreeMap<SetId, ByFamily<Vec<SetId>>>,
+}
+
+impl Structure {
+    /// The IP set of each selector, as often as rules use it. An endpoint with staged policies repeats the rules of its tiers.
+    pub(crate) fn address_sets(&self) -> impl Iterator<Item = &SetId> {
+        let staged = self.endpoints.values().flat_map(|endpoint| endpoint.staged.values().flatten());
+        let repeated = staged
+            .flat_map(|tier| tier.ingress.iter().chain(&tier.egress))
+            .filter_map(|key| self.rules.get(key));
+        self.rules.values().chain(repeated).flat_map(|rules| rules.address_sets())
+    }
 }
 
 /// The default of `nftablesRefreshInterval`.
@@ -186,6 +199,13 @@ impl Rules {
             PolicyType::Egress => &self.egress,
         }
     }
+
+    /// The IP set of each selector in the rules, as often as it is used.
+    pub(crate) fn address_sets(&self) -> impl Iterator<Item = &SetId> {
+        let sides =
+            self.ingress.iter().chain(&self.egress).flat_map(|rule| [&rule.source, &rule.destination]);
+        sides.flat_map(|side| side.set.iter().chain(&side.not_set))
+    }
 }
 
 /// One parsed rule. Its selectors have become IP sets.
@@ -239,9 +259,20 @@ pub struct EntityMatch {
     pub not_named_ports: Vec<SetId>,
 }
 
-/// Identifies an IP set by its content, so equal selectors share one set. `s:…` for addresses, `n:…` for named ports.
+/// Identifies an IP set by its content, so equal selectors share one set. `s:…` for addresses, `n:…` for named ports,
+/// `l:…` for the network sets that selectors share.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SetId(pub Arc<str>);
+
+impl SetId {
+    pub(crate) fn shared(hash: u128) -> SetId {
+        SetId(format!("l:{hash:x}").into())
+    }
+
+    pub(crate) fn is_shared(&self) -> bool {
+        self.0.starts_with("l:")
+    }
+}
 
 impl fmt::Display for SetId {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

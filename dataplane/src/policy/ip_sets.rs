@@ -3,31 +3,51 @@
 //! HostEndpoints (`expectedIPs`, or the addresses that their hosts report), WorkloadEndpoints (`ipNetworks`) and network
 //! sets (`nets`) of the whole cluster contribute members. Contributors are counted, so an address stays until the last
 //! resource that has it is gone. The time for a change depends on the number of changed members, hardly on the size of
-//! the set.
+//! the set. Large network sets are not in the sets of their selectors, but in shared sets (`shared_sets`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use appliance_resources::{AnyResource, Labels, Protocol, ResourceKey, parse_net};
-use ipnet::IpNet;
+use appliance_resources::{AnyResource, Kind, Labels, Protocol, ResourceKey, parse_net};
 
 use crate::nft::{ByFamily, Element, Elements, Family, Set, SetKind};
 use crate::policy::desired::SetId;
 use crate::policy::effective_labels::{labels_of, profiles_of};
 use crate::policy::label_index::{Change, LabelIndex};
-use crate::policy::prefix_set::{PrefixSet, members_of};
+use crate::policy::prefix_set::{NetsChange, PrefixSet};
 use crate::policy::rule_scanner::SetSpec;
+use crate::policy::shared_sets::{self, Group};
+
+const NETWORK_SETS: [Kind; 2] = [Kind::GlobalNetworkSet, Kind::NetworkSet];
 
 /// The IP sets that active rules use.
 ///
-/// * `contributors` and `index` hold the same items.
-/// * A set counts an item exactly as long as its selector matches the item in `index`.
+/// * `index` holds the items of `endpoints` and `network_sets`.
+/// * A set counts an endpoint exactly as long as its selector matches the endpoint in `index`.
+/// * The sets count the network sets as `placed` says.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct IpSets {
     index: LabelIndex<SetId, Arc<ResourceKey>>,
-    contributors: BTreeMap<Arc<ResourceKey>, Arc<AnyResource>>,
+    endpoints: BTreeMap<Arc<ResourceKey>, Arc<AnyResource>>,
+    network_sets: BTreeMap<Arc<ResourceKey>, Arc<AnyResource>>,
     sets: BTreeMap<SetId, ActiveSet>,
+    /// The number of rules for each set of addresses.
+    uses: BTreeMap<SetId, usize>,
+    shared: BTreeMap<SetId, SharedSet>,
+    placed: Placements,
+    /// Whether network sets, their labels or the selectors have changed since `placed` was calculated.
+    is_outdated: bool,
+}
+
+/// The counted version of each network set, and the sorted sets that count it.
+type Placements = BTreeMap<Arc<ResourceKey>, (Arc<AnyResource>, Arc<[SetId]>)>;
+
+#[derive(Clone, Debug, Default)]
+struct SharedSet {
+    /// The sets of the selectors that match its network sets.
+    selectors: Arc<[SetId]>,
+    members: ByFamily<PrefixSet>,
 }
 
 #[derive(Clone, Debug)]
@@ -47,20 +67,23 @@ enum Members {
 }
 
 impl IpSets {
-    /// Adds, replaces or removes a resource. Kinds that contribute nothing are ignored.
+    /// Adds, replaces or removes an endpoint or a network set.
     pub(crate) fn on_resource(&mut self, key: &ResourceKey, resource: Option<Arc<AnyResource>>) {
         let key = Arc::new(key.clone());
-        let before = self.contributors.get(&key).cloned();
         let changes = match &resource {
-            Some(new) if contributes(new) => {
-                self.contributors.insert(Arc::clone(&key), Arc::clone(new));
-                self.index.set_item(Arc::clone(&key), labels_of(new), profiles_of(new))
-            }
-            _ => {
-                self.contributors.remove(&key);
-                self.index.remove_item(&key)
-            }
+            Some(new) => self.index.set_item(Arc::clone(&key), labels_of(new), profiles_of(new)),
+            None => self.index.remove_item(&key),
         };
+        let is_set = NETWORK_SETS.contains(&key.kind);
+        let known = if is_set { &mut self.network_sets } else { &mut self.endpoints };
+        let before = match &resource {
+            Some(new) => known.insert(Arc::clone(&key), Arc::clone(new)),
+            None => known.remove(&key),
+        };
+        if is_set {
+            self.is_outdated = true;
+            return;
+        }
         let touched: BTreeSet<SetId> = changes.iter().map(|change| change.selector.clone()).collect();
         for Change { selector, matches, .. } in changes {
             let Some(set) = self.sets.get_mut(&selector) else { continue };
@@ -83,11 +106,20 @@ impl IpSets {
     /// Sets the labels that endpoints inherit from a profile.
     pub(crate) fn on_profile_labels(&mut self, name: &str, labels: Labels) {
         let changes = self.index.set_parent(name, labels);
+        self.is_outdated = true;
         self.apply(changes);
     }
 
-    /// Keeps exactly the sets of `wanted`.
-    pub(crate) fn set_active(&mut self, wanted: &BTreeMap<SetId, SetSpec>) {
+    /// Keeps exactly the sets of `wanted`. `used` has each set of addresses once for each rule that uses it.
+    pub(crate) fn set_active<'a>(
+        &mut self,
+        wanted: &BTreeMap<SetId, SetSpec>,
+        used: impl Iterator<Item = &'a SetId>,
+    ) {
+        let mut uses = BTreeMap::new();
+        used.for_each(|id| *uses.entry(id.clone()).or_default() += 1);
+        self.is_outdated |= uses != self.uses;
+        self.uses = uses;
         let unused: Vec<SetId> = self.sets.keys().filter(|id| !wanted.contains_key(*id)).cloned().collect();
         for id in unused {
             self.index.remove_selector(&id);
@@ -103,16 +135,105 @@ impl IpSets {
         }
     }
 
-    /// The kernel sets of all IP sets. Cheap, because the members are shared.
-    pub(crate) fn kernel_sets(&self) -> BTreeMap<SetId, ByFamily<Set>> {
-        let sets =
-            |set: &ActiveSet| ByFamily { v4: set.kernel_set(Family::V4), v6: set.kernel_set(Family::V6) };
-        self.sets.iter().map(|(id, set)| (id.clone(), sets(set))).collect()
+    /// The kernel sets of all IP sets, also of the shared ones. Cheap, because clones share the members.
+    pub(crate) fn kernel_sets(&mut self) -> BTreeMap<SetId, ByFamily<Set>> {
+        if std::mem::take(&mut self.is_outdated) {
+            self.place_network_sets();
+        }
+        let own = self.sets.iter().map(|(id, set)| (id.clone(), set.kernel_sets()));
+        own.chain(self.shared.iter().map(|(id, set)| (id.clone(), address_sets(&set.members)))).collect()
+    }
+
+    /// For the set of each selector: the shared sets with members that belong to it. Call `kernel_sets` first.
+    pub(crate) fn shared_by_selector(&self) -> BTreeMap<SetId, ByFamily<Vec<SetId>>> {
+        let mut by_selector: BTreeMap<SetId, ByFamily<Vec<SetId>>> = BTreeMap::new();
+        for (id, set) in &self.shared {
+            for family in
+                Family::ALL.into_iter().filter(|family| !set.members.get(*family).elements().is_empty())
+            {
+                for selector in set.selectors.iter() {
+                    by_selector.entry(selector.clone()).or_default().get_mut(family).push(id.clone());
+                }
+            }
+        }
+        by_selector
+    }
+
+    /// Moves the networks of each network set to the sets where they belong now.
+    fn place_network_sets(&mut self) {
+        let (placements, shared) = self.placements();
+        self.shared.retain(|id, _| shared.contains_key(id));
+        for (id, selectors) in shared {
+            self.shared.entry(id).or_default().selectors = selectors;
+        }
+        let mut earlier = std::mem::take(&mut self.placed);
+        for (key, (new, sets)) in &placements {
+            let (old, old_sets) = earlier.remove(key).unwrap_or_else(|| (Arc::clone(new), Arc::default()));
+            if Arc::ptr_eq(&old, new) && old_sets == *sets {
+                continue;
+            }
+            let (kept, joined): (Vec<&SetId>, Vec<&SetId>) =
+                sets.iter().partition(|id| old_sets.binary_search(id).is_ok());
+            self.replace(kept, addresses_of(&old), addresses_of(new));
+            self.replace(joined, &[], addresses_of(new));
+            self.replace(
+                old_sets.iter().filter(|id| sets.binary_search(id).is_err()),
+                addresses_of(&old),
+                &[],
+            );
+        }
+        for (old, sets) in earlier.into_values() {
+            self.replace(sets.iter(), addresses_of(&old), &[]);
+        }
+        self.placed = placements;
+    }
+
+    /// Where each network set belongs, and the selectors of each shared set.
+    fn placements(&self) -> (Placements, BTreeMap<SetId, Arc<[SetId]>>) {
+        let mut groups: BTreeMap<&Labels, Vec<&Arc<ResourceKey>>> = BTreeMap::new();
+        for key in self.network_sets.keys() {
+            if let Some(labels) = self.index.labels(key) {
+                groups.entry(labels).or_default().push(key);
+            }
+        }
+        let mut classes: BTreeMap<Vec<&SetId>, Vec<Group<'_>>> = BTreeMap::new();
+        for (labels, sets) in &groups {
+            let selectors = self.index.matched_by(sets[0]).filter(|id| self.uses.contains_key(*id));
+            let networks = sets.iter().map(|key| addresses_of(&self.network_sets[*key]).len()).sum();
+            classes.entry(selectors.collect()).or_default().push(Group { labels, networks });
+        }
+        let (mut placements, mut shared) = (Placements::new(), BTreeMap::new());
+        for (selectors, class) in classes.into_iter().filter(|(selectors, _)| !selectors.is_empty()) {
+            let uses: Vec<usize> = selectors.iter().map(|id| self.uses[*id]).collect();
+            let selectors: Arc<[SetId]> = selectors.into_iter().cloned().collect();
+            for part in shared_sets::parts(class, &uses) {
+                let sets = part.shared.clone().map_or_else(|| Arc::clone(&selectors), |id| Arc::from([id]));
+                shared.extend(part.shared.map(|id| (id, Arc::clone(&selectors))));
+                for key in part.groups.iter().flat_map(|group| &groups[group.labels]) {
+                    placements
+                        .insert(Arc::clone(key), (Arc::clone(&self.network_sets[*key]), Arc::clone(&sets)));
+                }
+            }
+        }
+        (placements, shared)
+    }
+
+    /// Replaces one list of networks by another in those of these sets that still exist.
+    fn replace<'a>(&mut self, ids: impl IntoIterator<Item = &'a SetId>, old: &[String], new: &[String]) {
+        let mut change = None;
+        for id in ids {
+            let members = match (self.shared.get_mut(id), self.sets.get_mut(id)) {
+                (Some(shared), _) => &mut shared.members,
+                (_, Some(ActiveSet { members: Members::Addresses(members), .. })) => members,
+                _ => continue,
+            };
+            change.get_or_insert_with(|| NetsChange::between(old, new)).apply(members);
+        }
     }
 
     fn apply(&mut self, changes: Vec<Change<SetId, Arc<ResourceKey>>>) {
         for Change { selector, item, matches } in changes {
-            let (Some(set), Some(resource)) = (self.sets.get_mut(&selector), self.contributors.get(&item))
+            let (Some(set), Some(resource)) = (self.sets.get_mut(&selector), self.endpoints.get(&item))
             else {
                 continue;
             };
@@ -134,9 +255,7 @@ impl ActiveSet {
 
     fn contribute(&mut self, resource: &AnyResource) {
         match &mut self.members {
-            Members::Addresses(prefix_sets) => {
-                nets(addresses_of(resource)).for_each(|net| prefix_sets.get_mut(Family::of(&net)).add(net));
-            }
+            Members::Addresses(members) => NetsChange::between(&[], addresses_of(resource)).apply(members),
             Members::NamedPorts { counts, elements } => {
                 for element in named_ports(&self.spec, resource) {
                     let count = counts.entry(element).or_insert(0);
@@ -151,10 +270,7 @@ impl ActiveSet {
 
     fn withdraw(&mut self, resource: &AnyResource) {
         match &mut self.members {
-            Members::Addresses(prefix_sets) => {
-                nets(addresses_of(resource))
-                    .for_each(|net| prefix_sets.get_mut(Family::of(&net)).remove(net));
-            }
+            Members::Addresses(members) => NetsChange::between(addresses_of(resource), &[]).apply(members),
             Members::NamedPorts { counts, elements } => {
                 for element in named_ports(&self.spec, resource) {
                     let Some(count) = counts.get_mut(&element) else { continue };
@@ -171,10 +287,8 @@ impl ActiveSet {
     /// Replaces the members of a resource that matches before and after its change.
     fn exchange(&mut self, old: &AnyResource, new: &AnyResource) {
         match &mut self.members {
-            Members::Addresses(prefix_sets) => {
-                let (removed, added) = differing(addresses_of(old), addresses_of(new));
-                nets(added).for_each(|net| prefix_sets.get_mut(Family::of(&net)).add(net));
-                nets(removed).for_each(|net| prefix_sets.get_mut(Family::of(&net)).remove(net));
+            Members::Addresses(members) => {
+                NetsChange::between(addresses_of(old), addresses_of(new)).apply(members)
             }
             Members::NamedPorts { .. } => {
                 if addresses_of(old) != addresses_of(new) || ports_of(old) != ports_of(new) {
@@ -185,32 +299,30 @@ impl ActiveSet {
         }
     }
 
-    /// The kernel set for one family. Prefixes need an interval set, which is more expensive to change.
-    fn kernel_set(&self, family: Family) -> Set {
+    fn kernel_sets(&self) -> ByFamily<Set> {
         match &self.members {
-            Members::Addresses(prefix_sets) => {
-                let prefix_set = prefix_sets.get(family);
-                let kind = if prefix_set.only_addresses() { SetKind::Addresses } else { SetKind::Nets };
-                Set::new(kind(family), prefix_set.elements().clone())
-            }
-            Members::NamedPorts { elements, .. } => {
+            Members::Addresses(members) => address_sets(members),
+            Members::NamedPorts { elements, .. } => ByFamily::from_fn(|family| {
                 Set::new(SetKind::AddressPorts(family), elements.get(family).clone())
-            }
+            }),
         }
     }
 }
 
-fn contributes(resource: &AnyResource) -> bool {
-    matches!(
-        resource,
-        AnyResource::HostEndpoint(_)
-            | AnyResource::WorkloadEndpoint(_)
-            | AnyResource::GlobalNetworkSet(_)
-            | AnyResource::NetworkSet(_)
-    )
+/// Prefixes need an interval set, which is more expensive to change.
+fn address_sets(members: &ByFamily<PrefixSet>) -> ByFamily<Set> {
+    ByFamily::from_fn(|family| {
+        let members = members.get(family);
+        let kind = if members.only_addresses() { SetKind::Addresses } else { SetKind::Nets };
+        Set::new(kind(family), members.elements().clone())
+    })
 }
 
-fn addresses_of(resource: &AnyResource) -> &[String] {
+pub(super) fn is_network_set(resource: &AnyResource) -> bool {
+    NETWORK_SETS.contains(&resource.kind())
+}
+
+pub(super) fn addresses_of(resource: &AnyResource) -> &[String] {
     match resource {
         AnyResource::HostEndpoint(endpoint) => &endpoint.spec.expected_ips,
         AnyResource::WorkloadEndpoint(endpoint) => &endpoint.spec.ip_networks,
@@ -233,11 +345,6 @@ fn ports_of(resource: &AnyResource) -> Vec<(&str, Protocol, u16)> {
     }
 }
 
-/// Parses members. Validation has refused invalid ones; they are skipped.
-fn nets(texts: &[String]) -> impl Iterator<Item = IpNet> {
-    texts.iter().filter_map(|text| parse_net(text)).flat_map(members_of)
-}
-
 /// Each address of a resource with each port that has the wanted name and protocol.
 fn named_ports(spec: &SetSpec, resource: &AnyResource) -> BTreeSet<Element> {
     let SetSpec::NamedPorts { port: wanted, protocol: only, .. } = spec else { return BTreeSet::new() };
@@ -258,15 +365,6 @@ fn named_ports(spec: &SetSpec, resource: &AnyResource) -> BTreeSet<Element> {
             })
         })
         .collect()
-}
-
-/// Two lists without their common beginning and end. Most changes touch a few neighbouring entries, so the rest need
-/// not be parsed.
-fn differing<'a>(old: &'a [String], new: &'a [String]) -> (&'a [String], &'a [String]) {
-    let head = old.iter().zip(new).take_while(|(old, new)| old == new).count();
-    let (old, new) = (&old[head..], &new[head..]);
-    let tail = old.iter().rev().zip(new.iter().rev()).take_while(|(old, new)| old == new).count();
-    (&old[..old.len() - tail], &new[..new.len() - tail])
 }
 
 /// The address family of a named port.
@@ -292,7 +390,12 @@ mod tests {
         sets.on_resource(&resource.key(), Some(Arc::new(resource)));
     }
 
-    fn members(sets: &IpSets, id: &str) -> Vec<String> {
+    fn activate<const N: usize>(sets: &mut IpSets, wanted: [(SetId, SetSpec); N]) {
+        let wanted = BTreeMap::from(wanted);
+        sets.set_active(&wanted, wanted.keys());
+    }
+
+    fn members(sets: &mut IpSets, id: &str) -> Vec<String> {
         let set = &sets.kernel_sets()[&SetId(id.into())];
         set.v4.elements.iter().chain(set.v6.elements.iter()).map(Element::to_string).collect()
     }
@@ -302,21 +405,21 @@ mod tests {
         let mut sets = IpSets::default();
         let wanted =
             [selector("ns", "pcns.projectcalico.org/name == 'prod'"), selector("fake", "has(pcns.env)")];
-        sets.set_active(&BTreeMap::from(wanted));
+        activate(&mut sets, wanted);
         let mut workload = WorkloadEndpoint::default();
         workload.metadata.name = "w".to_owned();
         workload.metadata.namespace = Some("prod".to_owned());
         workload.metadata.labels = Labels::from([("pcns.env".to_owned(), "prod".to_owned())]);
         workload.spec.ip_networks = vec!["10.65.0.2/32".to_owned()];
         put(&mut sets, workload);
-        assert_eq!(members(&sets, "ns"), ["10.65.0.2"]);
-        assert_eq!(members(&sets, "fake"), [""; 0]);
+        assert_eq!(members(&mut sets, "ns"), ["10.65.0.2"]);
+        assert_eq!(members(&mut sets, "fake"), [""; 0]);
     }
 
     #[test]
     fn changed_network_set_changes_its_members() {
         let mut sets = IpSets::default();
-        sets.set_active(&BTreeMap::from([selector("all", "all()")]));
+        activate(&mut sets, [selector("all", "all()")]);
         let mut set = GlobalNetworkSet::default();
         set.metadata.name = "n".to_owned();
         for (nets, expected) in [
@@ -337,7 +440,7 @@ mod tests {
         ] {
             set.spec.nets = nets.into_iter().map(str::to_owned).collect();
             put(&mut sets, set.clone());
-            assert_eq!(members(&sets, "all"), expected);
+            assert_eq!(members(&mut sets, "all"), expected);
         }
     }
 
@@ -346,16 +449,16 @@ mod tests {
         let mut sets = IpSets::default();
         let wanted =
             [selector("ns", "projectcalico.org/namespace == 'prod'"), selector("inherited", "env == 'prod'")];
-        sets.set_active(&BTreeMap::from(wanted));
+        activate(&mut sets, wanted);
         let mut set = NetworkSet::default();
         set.metadata.name = "n".to_owned();
         set.metadata.namespace = Some("prod".to_owned());
         set.spec.nets = vec!["10.0.0.0/24".to_owned()];
         put(&mut sets, set);
-        assert_eq!(members(&sets, "ns"), ["10.0.0.0/24"]);
-        assert_eq!(members(&sets, "inherited"), [""; 0]);
+        assert_eq!(members(&mut sets, "ns"), ["10.0.0.0/24"]);
+        assert_eq!(members(&mut sets, "inherited"), [""; 0]);
         sets.on_profile_labels("kns.prod", Labels::from([("env".to_owned(), "prod".to_owned())]));
-        assert_eq!(members(&sets, "inherited"), ["10.0.0.0/24"]);
+        assert_eq!(members(&mut sets, "inherited"), ["10.0.0.0/24"]);
     }
 
     #[test]
@@ -366,7 +469,7 @@ mod tests {
             port: "web".to_owned(),
             protocol: Some(6),
         };
-        sets.set_active(&BTreeMap::from([(SetId("web".into()), spec)]));
+        activate(&mut sets, [(SetId("web".into()), spec)]);
         let mut endpoint = HostEndpoint::default();
         endpoint.spec.expected_ips = vec!["192.0.2.1".to_owned()];
         let port = |protocol, port| EndpointPort { name: "web".to_owned(), protocol, port };
@@ -376,11 +479,11 @@ mod tests {
             endpoint.metadata.name = name.to_owned();
             put(&mut sets, endpoint.clone());
         }
-        assert_eq!(members(&sets, "web"), ["192.0.2.1 . 6 . 80", "192.0.2.1 . 6 . 8080"]);
+        assert_eq!(members(&mut sets, "web"), ["192.0.2.1 . 6 . 80", "192.0.2.1 . 6 . 8080"]);
         endpoint.spec.ports.remove(0);
         put(&mut sets, endpoint.clone());
-        assert_eq!(members(&sets, "web").len(), 2, "the other endpoint still has it");
-        sets.on_resource(&ResourceKey::global(appliance_resources::Kind::HostEndpoint, "a"), None);
-        assert_eq!(members(&sets, "web"), ["192.0.2.1 . 6 . 8080"]);
+        assert_eq!(members(&mut sets, "web").len(), 2, "the other endpoint still has it");
+        sets.on_resource(&ResourceKey::global(Kind::HostEndpoint, "a"), None);
+        assert_eq!(members(&mut sets, "web"), ["192.0.2.1 . 6 . 8080"]);
     }
 }

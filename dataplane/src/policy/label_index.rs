@@ -144,6 +144,11 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
         self.items.get(item).into_iter().flat_map(|item| item.matched.iter())
     }
 
+    /// The labels of an item, with those that it inherits.
+    pub(crate) fn labels(&self, item: &I) -> Option<&Labels> {
+        self.items.get(item).map(|item| &item.effective)
+    }
+
     fn link_item(
         &mut self,
         id: I,

@@ -10,7 +10,8 @@
 //!                     └─ Tier, FelixConfiguration, Node ─────────┘
 //! ```
 //!
-//! `host_addresses` adds the addresses that hosts report to the endpoints, before `ip_sets` receives them.
+//! `host_addresses` adds the addresses that hosts report to the endpoints, before `ip_sets` receives them. `shared_sets`
+//! chooses the network sets that are stored once for all selectors, and `set_cost` tells the API what they cost.
 //!
 //! The result depends on the current resources only, not on the order of the updates. Members of IP sets change
 //! incrementally, because a set can have 100,000. The endpoints of one node and their policies are few, so they are
@@ -33,7 +34,9 @@ mod policy_sorter;
 pub(crate) mod prefix_set;
 mod profiles;
 mod rule_scanner;
+pub mod set_cost;
 mod settings;
+mod shared_sets;
 #[cfg(test)]
 mod tests;
 
@@ -57,6 +60,7 @@ use crate::policy::rule_scanner::{policy_selector, positive_selector};
 pub use crate::policy::desired::{Desired, DesiredReport, SetId, Settings, Structure};
 pub use crate::policy::inputs::Update;
 pub use crate::policy::settings::{NodeSettings, effective as effective_settings, with_default_settings};
+pub use crate::policy::shared_sets::LOOKUP_COST;
 
 /// The selector for the endpoints of a policy. `None` if it is invalid.
 pub fn endpoint_selector(spec: &PolicySpec, namespace: Option<&str>) -> Option<Selector> {
@@ -188,7 +192,7 @@ impl Calculator {
             }
             _ => {
                 let node_policy = self.resolve(interfaces);
-                self.ip_sets.set_active(&node_policy.sets);
+                self.ip_sets.set_active(&node_policy.sets, node_policy.structure.address_sets());
                 self.notices.extend(self.new_refusals(&node_policy.not_enforced));
                 (Arc::new(node_policy.structure), Arc::new(node_policy.report))
             }
@@ -226,7 +230,7 @@ impl Calculator {
         new.map(|refusal| format!("{} {}: {}", refusal.kind, refusal.name, refusal.reason)).collect()
     }
 
-    /// Adds the kinds of the kernel sets. Returns the last structure if the new one is equal.
+    /// Adds the kinds of the kernel sets, and the shared sets. Returns the last structure if the new one is equal.
     fn with_set_kinds(
         &self,
         mut structure: Arc<Structure>,
@@ -234,8 +238,10 @@ impl Calculator {
     ) -> Arc<Structure> {
         let kinds = |set: &ByFamily<Set>| ByFamily { v4: set.v4.kind, v6: set.v6.kind };
         let kinds = sets.iter().map(|(id, set)| (id.clone(), kinds(set))).collect();
-        if structure.sets != kinds {
-            Arc::make_mut(&mut structure).sets = kinds;
+        let shared = self.ip_sets.shared_by_selector();
+        if structure.sets != kinds || structure.shared != shared {
+            let changed = Arc::make_mut(&mut structure);
+            (changed.sets, changed.shared) = (kinds, shared);
         }
         match &self.last {
             Some(last) if last.structure == structure => Arc::clone(&last.structure),

@@ -9,52 +9,45 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use appliance_resources::parse_net;
 use ipnet::IpNet;
 
-use crate::nft::{Element, Elements};
+use crate::nft::{ByFamily, Element, Elements, Family};
 
-/// A set of prefixes, and those of them that no other one contains.
+/// A set of prefixes, and those of them that no other one contains. Clones share most of their memory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PrefixSet {
-    /// How many resources contribute each prefix; never 0.
-    counts: BTreeMap<IpNet, u32>,
     /// The prefixes that no other prefix contains.
-    outermost: BTreeSet<IpNet>,
-    /// How many of `outermost` are prefixes rather than single addresses.
-    prefixes: usize,
-    /// The same as `outermost`, in the form that is cheap to clone.
     elements: Elements,
+    /// How many of `elements` are prefixes rather than single addresses.
+    prefixes: usize,
+    /// The contributors that `elements` does not stand for: of prefixes inside others, and of repeated ones. Never 0.
+    hidden: BTreeMap<IpNet, u32>,
 }
 
 impl PrefixSet {
     /// Adds one contributor of `net`.
     pub(crate) fn add(&mut self, net: IpNet) {
-        let count = self.counts.entry(net).or_insert(0);
-        *count += 1;
-        if *count > 1 || self.containing_prefix(&net).is_some() {
-            return;
+        if self.is_covered(&net) {
+            return self.hide(net);
         }
-        let inside: Vec<IpNet> =
-            self.outermost.range(net..).take_while(|member| net.contains(*member)).copied().collect();
+        let following = self.elements.iter_from(Element::Net(net)).filter_map(Element::net);
+        let inside: Vec<IpNet> = following.take_while(|member| net.contains(member)).collect();
         for member in inside {
             self.remove_outermost(member);
+            self.hide(member);
         }
         self.insert_outermost(net);
     }
 
     /// Removes one contributor of `net`.
     pub(crate) fn remove(&mut self, net: IpNet) {
-        let Some(count) = self.counts.get_mut(&net) else { return };
-        *count -= 1;
-        if *count > 0 {
-            return;
-        }
-        self.counts.remove(&net);
-        if !self.outermost.contains(&net) {
+        if self.remove_hidden(net) || !self.elements.contains(&Element::Net(net)) {
             return;
         }
         self.remove_outermost(net);
         for member in self.outermost_inside(net) {
+            self.remove_hidden(member);
             self.insert_outermost(member);
         }
     }
@@ -69,10 +62,25 @@ impl PrefixSet {
         &self.elements
     }
 
-    /// The outermost prefix that contains `net`. Outermost prefixes are disjoint, so this can only be the last one
-    /// that does not begin after `net`.
-    fn containing_prefix(&self, net: &IpNet) -> Option<&IpNet> {
-        self.outermost.range(..=*net).next_back().filter(|member| member.contains(net))
+    /// Whether an outermost prefix contains `net`. They are disjoint, so this can only be the last one that does not begin
+    /// after `net`.
+    fn is_covered(&self, net: &IpNet) -> bool {
+        let last = self.elements.last_up_to(&Element::Net(*net)).and_then(Element::net);
+        last.is_some_and(|member| member.contains(net))
+    }
+
+    fn hide(&mut self, net: IpNet) {
+        *self.hidden.entry(net).or_default() += 1;
+    }
+
+    /// Returns false if `net` has no hidden contributor.
+    fn remove_hidden(&mut self, net: IpNet) -> bool {
+        let Some(count) = self.hidden.get_mut(&net) else { return false };
+        *count -= 1;
+        if *count == 0 {
+            self.hidden.remove(&net);
+        }
+        true
     }
 
     /// The members inside `net` that no other member inside `net` contains. A prefix is sorted directly before the
@@ -81,7 +89,7 @@ impl PrefixSet {
         let mut found = Vec::new();
         let mut from = Some(net);
         while let Some(start) = from {
-            let Some((member, _)) = self.counts.range(start..).next() else { break };
+            let Some((member, _)) = self.hidden.range(start..).next() else { break };
             if !net.contains(member) {
                 break;
             }
@@ -92,15 +100,47 @@ impl PrefixSet {
     }
 
     fn insert_outermost(&mut self, net: IpNet) {
-        self.outermost.insert(net);
         self.prefixes += usize::from(!is_address(&net));
         self.elements.insert(Element::Net(net));
     }
 
     fn remove_outermost(&mut self, net: IpNet) {
-        self.outermost.remove(&net);
         self.prefixes -= usize::from(!is_address(&net));
         self.elements.remove(&Element::Net(net));
+    }
+}
+
+/// The difference between two lists of networks.
+pub(crate) struct NetsChange {
+    added: Vec<IpNet>,
+    removed: Vec<IpNet>,
+}
+
+impl NetsChange {
+    /// Validation has refused invalid networks; they are skipped.
+    pub(crate) fn between(old: &[String], new: &[String]) -> NetsChange {
+        // Most changes touch a few neighbouring entries, so the common beginning and end need not be parsed.
+        let head = old.iter().zip(new).take_while(|(old, new)| old == new).count();
+        let (old, new) = (&old[head..], &new[head..]);
+        let tail = old.iter().rev().zip(new.iter().rev()).take_while(|(old, new)| old == new).count();
+        let [old, mut added] = [old, new].map(|texts| {
+            let nets = texts[..texts.len() - tail].iter().filter_map(|text| parse_net(text));
+            let mut nets: Vec<IpNet> = nets.flat_map(members_of).collect();
+            nets.sort_unstable();
+            nets
+        });
+        let (mut old, mut removed) = (old.into_iter().peekable(), Vec::new());
+        added.retain(|net| {
+            removed.extend(std::iter::from_fn(|| old.next_if(|earlier| earlier < net)));
+            old.next_if_eq(net).is_none()
+        });
+        removed.extend(old);
+        NetsChange { added, removed }
+    }
+
+    pub(crate) fn apply(&self, sets: &mut ByFamily<PrefixSet>) {
+        self.added.iter().for_each(|net| sets.get_mut(Family::of(net)).add(*net));
+        self.removed.iter().for_each(|net| sets.get_mut(Family::of(net)).remove(*net));
     }
 }
 
@@ -171,7 +211,7 @@ mod tests {
         assert_eq!(members(&set), ["10.0.0.9", "10.0.0.128/25"], "one contributor is left");
         set.remove(net("10.0.0.9/32"));
         set.remove(net("10.0.0.128/25"));
-        assert!(set.counts.is_empty() && members(&set).is_empty() && set.only_addresses());
+        assert!(set.hidden.is_empty() && members(&set).is_empty() && set.only_addresses());
     }
 
     #[test]

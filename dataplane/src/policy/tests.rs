@@ -1,5 +1,7 @@
 //! Tests of the whole calculation.
 
+mod large_sets;
+
 use std::collections::BTreeMap;
 
 use appliance_resources::{AnyResource, Kind, ResourceKey, Unknown, manifest};

@@ -60,6 +60,9 @@ struct RunningTrial {
     calculator: Calculator,
     /// The structure and its rules; `None` as long as the trial changes nothing on this node.
     rendered: Option<(Arc<Structure>, Ruleset)>,
+    /// The lists of networks that have differed from the stored ones. They stay separate, so that a confirmation changes no
+    /// rule of the trial.
+    own_lists: BTreeSet<String>,
     /// An endpoint that has an error only with the trial, and the reason.
     failed_endpoint: Option<String>,
 }
@@ -245,11 +248,13 @@ impl Trials {
     }
 
     /// The wanted table: the stored policy, and the trial beside it.
-    pub(super) fn beside<'a>(&self, stored: &'a Ruleset) -> Cow<'a, Ruleset> {
-        match self.running.as_ref().and_then(|running| running.rendered.as_ref()) {
-            Some((_, trial)) => Cow::Owned(trial_rules::beside(stored, trial)),
-            None => Cow::Borrowed(stored),
-        }
+    pub(super) fn beside<'a>(&mut self, stored: &'a Ruleset) -> Cow<'a, Ruleset> {
+        let Some(RunningTrial { rendered: Some((_, trial)), own_lists, .. }) = &mut self.running else {
+            return Cow::Borrowed(stored);
+        };
+        own_lists.retain(|name| trial.sets.contains_key(name));
+        own_lists.extend(trial_rules::own_lists(stored, trial));
+        Cow::Owned(trial_rules::beside(stored, trial, own_lists))
     }
 
     /// The policy with the trial, and the objects that the trial changes.
@@ -366,6 +371,7 @@ impl RunningTrial {
             keys,
             calculator,
             rendered: None,
+            own_lists: BTreeSet::new(),
             failed_endpoint: None,
         }
     }

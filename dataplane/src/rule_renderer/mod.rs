@@ -13,7 +13,7 @@
 //!
 //! Every stage of `appliance_resources::stage` has such chains. `base_chains` has the hooks and the maps from interface to
 //! endpoint chain. `endpoint_chains` calls `failsafe_chains` and `policy_chains`, and `rule_matches` translates the
-//! conditions of one rule. The result is one `inet` table as data; the same input always gives the same table.
+//! conditions of one rule, with `shared_lookups` for selectors that match large network sets. The result is one `inet` table as data; the same input always gives the same table.
 //!
 //! Rules contain no anonymous interval sets, because the kernel fills those a moment after the rule is active. They use
 //! named sets, which `nft::plan` fills first.
@@ -30,6 +30,7 @@ pub(crate) mod golden_case;
 pub(crate) mod names;
 mod policy_chains;
 mod rule_matches;
+pub(crate) mod shared_lookups;
 pub(crate) mod staged_chains;
 pub(crate) mod trial_rules;
 

@@ -16,6 +16,10 @@ use crate::policy::desired::SetId;
 const NAME_BYTES: usize = 100;
 /// 80 bits, so that two different texts never have the same hash in practice.
 const HASH_CHARACTERS: usize = 20;
+/// The first letter of a set that selectors share.
+const SHARED: char = 'l';
+/// The first letter of a set for the `nets` of a rule.
+const LITERAL: char = 'n';
 
 /// The map from interface to endpoint chain.
 pub(crate) fn dispatch(stage: Stage) -> String {
@@ -73,9 +77,10 @@ pub(crate) fn short_kind(kind: Kind) -> &'static str {
 
 /// The kernel set of an IP set. The name depends on the kind, because the kind of a kernel set cannot change.
 pub(crate) fn ip_set(id: &SetId, kind: SetKind) -> String {
+    let letter = if id.is_shared() { SHARED } else { 's' };
     let prefix = match kind {
-        SetKind::Addresses(family) => format!("s{}", digit(family)),
-        SetKind::Nets(family) => format!("s{}n", digit(family)),
+        SetKind::Addresses(family) => format!("{letter}{}", digit(family)),
+        SetKind::Nets(family) => format!("{letter}{}n", digit(family)),
         SetKind::AddressPorts(family) => format!("p{}", digit(family)),
         SetKind::ProtocolPorts => "p".to_owned(),
         SetKind::Families => "f".to_owned(),
@@ -87,9 +92,14 @@ pub(crate) fn ip_set(id: &SetId, kind: SetKind) -> String {
 /// filled before a rule uses it.
 pub(crate) fn literal(family: Family, nets: &[IpNet]) -> (String, SetKind) {
     let text: Vec<String> = nets.iter().map(IpNet::to_string).collect();
-    let name = format!("n{}_{}", digit(family), hash(&text.join(",")));
+    let name = format!("{LITERAL}{}_{}", digit(family), hash(&text.join(",")));
     let single = nets.iter().all(|net| net.prefix_len() == net.max_prefix_len());
     (name, if single { SetKind::Addresses(family) } else { SetKind::Nets(family) })
+}
+
+/// Whether this is a shared set or the `nets` of a rule. Such a name does not depend on a selector.
+pub(crate) fn is_network_list(set: &str) -> bool {
+    set.strip_prefix([SHARED, LITERAL]).is_some_and(|rest| rest.starts_with(Family::ALL.map(digit)))
 }
 
 fn digit(family: Family) -> char {

@@ -6,9 +6,9 @@
 use appliance_resources::stage::{OnAllow, OnDeny};
 use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 
-use crate::nft::{Chain, Expr, LogPrefix, Rule};
+use crate::nft::{Chain, Expr, LogPrefix};
 use crate::policy::desired::{Rules, Structure};
-use crate::rule_renderer::rule_matches::matches;
+use crate::rule_renderer::rule_matches::kernel_rules;
 use crate::rule_renderer::{Table, names};
 
 /// The chain of a policy or profile that an endpoint chain jumps to.
@@ -58,10 +58,7 @@ fn rendered(table: &mut Table<'_>, chain: &RuleChain<'_>, rules: &Rules) -> Chai
         // Direction and number are first, because a long label is cut at the end.
         let label = format!("{} {index} {}", direction(chain.direction), names::object(chain.key));
         let actions = actions(table, chain, &rules.tier, rule.action);
-        for mut exprs in matches(table, rule) {
-            exprs.extend(actions.iter().cloned());
-            rendered.push(Rule::new(&label, exprs));
-        }
+        rendered.extend(kernel_rules(table, rule, &label, &actions));
     }
     Chain::new(rendered)
 }

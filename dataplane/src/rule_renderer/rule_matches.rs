@@ -8,18 +8,24 @@
 
 use ipnet::IpNet;
 
-use crate::nft::{Element, Expr, Family, Op, PortRange, Set, Side};
+use crate::nft::{Element, Expr, Family, Op, PortRange, Rule, Set, Side};
 use crate::policy::desired::{EntityMatch, PolicyRule, SetId};
+use crate::rule_renderer::shared_lookups::{Alternatives, Lookup};
 use crate::rule_renderer::{Table, names};
 
-/// Returns the matches of each kernel rule; the caller adds the action. Adds sets for address lists to the table.
-pub(crate) fn matches(table: &mut Table<'_>, rule: &PolicyRule) -> Vec<Vec<Expr>> {
+/// The kernel rules that run `action` for the packets of a policy rule. Adds sets for address lists to the table.
+pub(crate) fn kernel_rules(
+    table: &mut Table<'_>,
+    rule: &PolicyRule,
+    label: &str,
+    action: &[Expr],
+) -> Vec<Rule> {
     let families: Vec<Family> =
         Family::ALL.into_iter().filter(|family| can_match(table, rule, *family)).collect();
     if families.len() == 2 && !reads_addresses(rule) {
-        return for_family(table, rule, None);
+        return for_family(table, rule, None, label, action);
     }
-    families.into_iter().flat_map(|family| for_family(table, rule, Some(family))).collect()
+    families.into_iter().flat_map(|family| for_family(table, rule, Some(family), label, action)).collect()
 }
 
 /// The protocol number of ICMP or ICMPv6.
@@ -58,22 +64,35 @@ fn reads_addresses(rule: &PolicyRule) -> bool {
     entity(&rule.source) || entity(&rule.destination) || rule.icmp.is_some() || rule.not_icmp.is_some()
 }
 
-/// The alternatives for one family, or for both if `family` is `None`.
-fn for_family(table: &mut Table<'_>, rule: &PolicyRule, family: Option<Family>) -> Vec<Vec<Expr>> {
+/// The kernel rules for one family, or for both if `family` is `None`.
+fn for_family(
+    table: &mut Table<'_>,
+    rule: &PolicyRule,
+    family: Option<Family>,
+    label: &str,
+    action: &[Expr],
+) -> Vec<Rule> {
     let mut head = Vec::new();
     head.extend(family.map(Expr::NfProto));
     let protocol = |op, protocol| Expr::L4Proto { op, protocol };
     head.extend(rule.protocol.map(|number| protocol(Op::Eq, number)));
     head.extend(rule.not_protocol.map(|number| protocol(Op::NotEq, number)));
-    let mut tail = Vec::new();
+    let (mut tail, mut lookups) = (Vec::new(), Vec::new());
     for (side, entity) in [(Side::Source, &rule.source), (Side::Destination, &rule.destination)] {
         head.extend(excluded_ports(side, &entity.not_ports));
         let Some(family) = family else { continue };
         tail.extend(addresses(table, side, family, Op::Eq, &entity.nets));
         tail.extend(addresses(table, side, family, Op::NotEq, &entity.not_nets));
-        let set = |op, id: &SetId| Expr::AddressSet { side, op, family, set: set_name(table, id, family) };
-        tail.extend(entity.set.as_ref().map(|id| set(Op::Eq, id)));
-        tail.extend(entity.not_set.as_ref().map(|id| set(Op::NotEq, id)));
+        for (op, id) in [(Op::Eq, &entity.set), (Op::NotEq, &entity.not_set)] {
+            let Some(id) = id else { continue };
+            let shared = table.structure.shared.get(id).into_iter().flat_map(|shared| shared.get(family));
+            let sets = [id].into_iter().chain(shared).map(|id| set_name(table, id, family)).collect();
+            let lookup = Lookup { side, op, family, sets };
+            match &lookup.sets[..] {
+                [only] => tail.push(lookup.expr(op, only)),
+                _ => lookups.push(lookup),
+            }
+        }
         tail.extend(entity.not_named_ports.iter().map(|id| named_ports(table, side, family, Op::NotEq, id)));
     }
     if let Some(family) = family {
@@ -88,7 +107,10 @@ fn for_family(table: &mut Table<'_>, rule: &PolicyRule, family: Option<Family>) 
             alternatives.push(head.iter().chain(ports).chain(&tail).cloned().collect());
         }
     }
-    alternatives
+    let only_ports = [sources, destinations].into_iter().filter(|ports| ports.len() == 1).flatten().flatten();
+    head.extend(only_ports.filter(|ports| ports.set().is_none()));
+    let alternatives = Alternatives { label, guard: head, matches: alternatives, action };
+    alternatives.with_lookups(&lookups, table.structure.settings.marks.pass)
 }
 
 fn icmp(rule: &PolicyRule, family: Family) -> Vec<Expr> {

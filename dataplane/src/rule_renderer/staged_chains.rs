@@ -10,7 +10,7 @@ use appliance_resources::{Action, PolicyType, ResourceKey, TierAction};
 use crate::nft::{Chain, Expr, Rule};
 use crate::policy::desired::{Endpoint, EndpointTier, ProfileRef};
 use crate::rule_renderer::policy_chains::direction;
-use crate::rule_renderer::rule_matches::matches;
+use crate::rule_renderer::rule_matches::kernel_rules;
 use crate::rule_renderer::{Table, names};
 
 /// The label of a rule that counts begins with this word and the policy.
@@ -74,11 +74,10 @@ impl TierChain {
                     Action::Allow | Action::Deny => Expr::ret(),
                 };
                 let counts = rule.action == Action::Deny && is_staged(key);
-                for mut exprs in matches(table, rule) {
-                    exprs.extend(counts.then_some(Expr::Counter));
-                    exprs.push(decision.clone());
-                    self.push(key, &index.to_string(), exprs);
-                }
+                let action: Vec<Expr> =
+                    counts.then_some(Expr::Counter).into_iter().chain([decision]).collect();
+                let label = self.label(key, &index.to_string());
+                self.rules.extend(kernel_rules(table, rule, &label, &action));
             }
         }
     }
@@ -92,11 +91,7 @@ impl TierChain {
         });
         for rule in present.flat_map(|rules| rules.rules(self.direction)) {
             if matches!(rule.action, Action::Allow | Action::Deny) {
-                let decided = matches(table, rule).into_iter().map(|mut exprs| {
-                    exprs.push(Expr::ret());
-                    Rule::new("decided by a profile", exprs)
-                });
-                self.rules.extend(decided);
+                self.rules.extend(kernel_rules(table, rule, "decided by a profile", &[Expr::ret()]));
             }
         }
     }
@@ -120,7 +115,10 @@ impl TierChain {
     }
 
     fn push(&mut self, key: &ResourceKey, what: &str, exprs: Vec<Expr>) {
-        let label = format!("{LABEL} {}: {} {what}", names::staged_label(key), direction(self.direction));
-        self.rules.push(Rule::new(&label, exprs));
+        self.rules.push(Rule::new(&self.label(key, what), exprs));
+    }
+
+    fn label(&self, key: &ResourceKey, what: &str) -> String {
+        format!("{LABEL} {}: {} {what}", names::staged_label(key), direction(self.direction))
     }
 }

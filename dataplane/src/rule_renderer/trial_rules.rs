@@ -11,13 +11,13 @@
 //! without any process. Each of the two rulesets clears and reads the packet marks only in its own stages. A packet
 //! that is between two stages at the moment of a switch can meet both, as with every other change of policy.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::nft::actual::Actual;
 use crate::nft::fingerprint::Fingerprint;
 use crate::nft::{Chain, Element, Elements, Expr, Family, Hook, Rule, Ruleset, Set, SetKind};
 use crate::policy::Settings;
-use crate::rule_renderer::disarm_rules;
+use crate::rule_renderer::{disarm_rules, names};
 
 /// The set of the address families whose packets meet the trial.
 pub(crate) const SWITCH: &str = "trial";
@@ -40,13 +40,23 @@ pub(crate) fn obstacle(stored: &Settings, trial: &Settings) -> Option<String> {
 }
 
 /// One table with both rulesets. All names in `trial` begin with [`PREFIX`].
-pub(crate) fn beside(stored: &Ruleset, trial: &Ruleset) -> Ruleset {
+///
+/// The trial uses the lists of networks that `stored` has too, except for those in `own`.
+pub(crate) fn beside(stored: &Ruleset, trial: &Ruleset, own: &BTreeSet<String>) -> Ruleset {
     let mut both = stored.clone();
     both.sets.insert(SWITCH.to_owned(), Set::timed(SetKind::Families));
-    both.sets.extend(trial.sets.clone());
+    let is_common = |name: &str| {
+        let stored_name = name.trim_start_matches(PREFIX);
+        names::is_network_list(stored_name) && stored.sets.contains_key(stored_name) && !own.contains(name)
+    };
+    both.sets.extend(trial.sets.clone().into_iter().filter(|(name, _)| !is_common(name)));
     both.maps.extend(trial.maps.clone());
-    let without_hook = |(name, chain): (&String, &Chain)| (name.clone(), Chain::new(chain.rules.clone()));
-    both.chains.extend(trial.chains.iter().map(without_hook));
+    for (name, chain) in &trial.chains {
+        let mut rules = chain.rules.clone();
+        let used = rules.iter_mut().flat_map(|rule| &mut rule.exprs).filter_map(Expr::used_name);
+        used.filter(|name| is_common(name)).for_each(|name| name.replace_range(..PREFIX.len(), ""));
+        both.chains.insert(name.clone(), Chain::new(rules));
+    }
     let hooks = |ruleset: &Ruleset, prefix: &str| -> BTreeMap<String, Hook> {
         let hook =
             |(name, chain): (&String, &Chain)| Some((name.strip_prefix(prefix)?.to_owned(), chain.hook?));
@@ -62,6 +72,15 @@ pub(crate) fn beside(stored: &Ruleset, trial: &Ruleset) -> Ruleset {
         chain.rules.insert(SWITCH_PLACE.min(chain.rules.len()), switch);
     }
     both
+}
+
+/// The lists of networks in `trial` that `stored` does not have with the same members.
+pub(crate) fn own_lists<'a>(stored: &'a Ruleset, trial: &'a Ruleset) -> impl Iterator<Item = String> {
+    let differs = |(name, set): &(&String, &Set)| {
+        let name = name.trim_start_matches(PREFIX);
+        names::is_network_list(name) && stored.sets.get(name) != Some(set)
+    };
+    trial.sets.iter().filter(differs).map(|(name, _)| name.clone())
 }
 
 /// The rule of each base chain that leads to the trial.
@@ -105,7 +124,7 @@ mod tests {
             render(&desired(&case), &RenderOptions { prefix: prefix.to_owned(), ..options(&case) })
         };
         let stored = ruleset(stored, "");
-        let both = beside(&stored, &ruleset(trial, PREFIX));
+        let both = beside(&stored, &ruleset(trial, PREFIX), &BTreeSet::new());
         (stored, both)
     }
 

@@ -4,11 +4,17 @@ use std::net::UdpSocket;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use appliance_dataplane::Update;
+use appliance_dataplane::interfaces::Interfaces;
 use appliance_dataplane::nft::plan::{LoadMode, plan};
 use appliance_dataplane::nft::{
     Actual, Chain, Element, Elements, Expr, Family, Hook, HookPoint, Kernel, Nft, NftError, Op, Operation,
     Rule, Ruleset, Set, SetKind, Side, Verdict,
 };
+use appliance_dataplane::policy::Calculator;
+use appliance_dataplane::rule_renderer::{RenderOptions, render};
+use appliance_resources::{AnyResource, Unknown};
+use serde_json::{Value, json};
 
 use crate::netns::{NFT, Namespace, inside};
 use crate::rulesets::{TABLE, set};
@@ -132,13 +138,56 @@ fn count_leaks(
 
 #[test]
 fn no_packet_passes_during_a_thousand_changes() {
-    count_leaks(CHANGES, async |kernel, known, number| {
-        for transaction in plan(&known.clone(), &version(number), LoadMode::Direct) {
-            kernel.run(&transaction).await?;
-            known.replay(&transaction);
+    count_leaks(CHANGES, async |kernel, known, number| enforce(kernel, known, &version(number)).await);
+}
+
+/// The sender is always in one of two network sets, and a rule denies both. The bits of `state` choose the set, the size of
+/// each set, and whether a second selector separates them.
+fn with_network_sets(state: u32) -> Vec<Value> {
+    let bit = |number: u32| state >> number & 1;
+    let set = |number: u32| {
+        let others = (0..[10, 1_200][bit(number) as usize])
+            .map(|at| format!("{}.{}.{}.0/24", 11 + number, at / 256, at % 256));
+        let nets: Vec<String> = others.chain((bit(2) == number).then(|| "10.9.0.0/24".to_owned())).collect();
+        let name = format!("list{number}");
+        json!({"kind": "GlobalNetworkSet", "metadata": {"name": name, "labels": {"list": name}}, "spec": {"nets": nets}})
+    };
+    let policy = |name: &str, rules: Value| json!({"kind": "GlobalNetworkPolicy", "metadata": {"name": name}, "spec": {"ingress": rules}});
+    let selector = ["list == 'list0'", "list != 'other'"][bit(3) as usize];
+    vec![
+        set(0),
+        set(1),
+        policy("a", json!([{"action": "Deny", "source": {"selector": "has(list)"}}])),
+        policy("b", json!([{"action": "Allow", "source": {"selector": selector}}, {"action": "Allow"}])),
+        json!({"kind": "HostEndpoint", "metadata": {"name": "e"}, "spec": {"node": "here", "interfaceName": "flood"}}),
+    ]
+}
+
+#[test]
+fn no_packet_passes_while_network_sets_become_shared_and_copied() {
+    // Each state follows each other one.
+    let state = |number: u32| if number.is_multiple_of(2) { number / 32 } else { number / 2 % 16 };
+    count_leaks(511, async |kernel, known, number| {
+        let mut calculator = Calculator::new("here");
+        for mut object in with_network_sets(state(number)) {
+            object["apiVersion"] = "projectcalico.org/v3".into();
+            let mut object = AnyResource::from_value(object, Unknown::Refuse).unwrap();
+            object.set_defaults();
+            calculator.on_update(Update::Set(Box::new(object)));
         }
-        Ok(())
+        calculator.on_interfaces(&Interfaces::new());
+        calculator.on_in_sync();
+        let options = RenderOptions { table: TABLE.to_owned(), ..RenderOptions::default() };
+        enforce(kernel, known, &render(&calculator.flush().unwrap(), &options)).await
     });
+}
+
+async fn enforce(kernel: &mut Kernel, known: &mut Actual, wanted: &Ruleset) -> Result<(), NftError> {
+    for transaction in plan(&known.clone(), wanted, LoadMode::Direct) {
+        kernel.run(&transaction).await?;
+        known.replay(&transaction);
+    }
+    Ok(())
 }
 
 /// A rule drops the packets as long as the set has members.

@@ -7,23 +7,26 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use appliance_dataplane::nft::Expr;
 use appliance_resources::evaluator::{self, AlwaysOpen, Evaluator, Packet, Path};
 use appliance_resources::stage::InterfaceSide;
 use serde_json::{Value, json};
 
-use super::enforce::verdicts;
+use super::enforce::{ruleset, verdicts};
 use super::host::{TestHost, Verdict};
 use super::random_packets::route;
 use super::recorded_verdicts::outcome;
 use super::reduction::reduce;
 use super::traces::{Traces, reported};
-use super::{random_packets, random_policy};
+use super::{large_sets, random_packets, random_policy};
 use crate::netns::inside;
 use crate::recorded::{self, Scenario};
 use crate::rng::{Rng, seed};
 
 const POLICIES: u64 = 2_000;
 const PACKETS: usize = 50;
+/// One of this number of policies has large network sets.
+const LARGE_SETS_EVERY: u64 = 5;
 /// Threads for each processor. The kernel needs some milliseconds to replace a ruleset, but no processor.
 const THREADS: usize = 2;
 /// The test ends after this number of differences.
@@ -85,6 +88,20 @@ fn evaluator_agrees_with_the_kernel() {
     assert!(count < 100 || traced > count * PACKETS as u64 / 20, "only {traced} packets were traced");
 }
 
+#[test]
+fn random_policy_has_shared_sets_on_both_sides_of_rules() {
+    let second_side = |seed| {
+        let scenario = read(&random_case(seed * LARGE_SETS_EVERY)).expect("a scenario");
+        let rules =
+            ruleset(&scenario.host, &scenario.objects).chains.into_values().flat_map(|chain| chain.rules);
+        let lookups = rules.filter(|rule| rule.label().starts_with("lookup"));
+        lookups.map(|rule| rule.exprs.iter().filter_map(Expr::set).count()).max().unwrap_or(0)
+    };
+    let sets_in_one_rule: Vec<usize> = (0..100).map(second_side).collect();
+    assert!(sets_in_one_rule.iter().filter(|sets| **sets > 1).count() > 20, "{sets_in_one_rule:?}");
+    assert_eq!(sets_in_one_rule.iter().max(), Some(&32), "a selector needs several such rules");
+}
+
 /// Describes the smallest case with the difference of this one.
 fn smallest_difference(host: &mut TestHost, case: Value) -> Option<String> {
     difference(host, &case)?;
@@ -102,6 +119,10 @@ fn can_be_stored(case: &Value) -> bool {
 pub(super) fn random_case(seed: u64) -> Value {
     let mut rng = Rng::new(seed);
     let mut resources = random_policy::objects(&mut rng);
+    if seed.is_multiple_of(LARGE_SETS_EVERY) {
+        large_sets::add(&mut rng, &mut resources);
+        resources.retain(random_policy::is_accepted);
+    }
     let probes = random_packets::packets(&mut rng, &resources, PACKETS);
     // The order of the updates must not matter.
     let middle = rng.below(resources.len() as u64) as usize;
@@ -161,6 +182,7 @@ pub(super) fn read(case: &Value) -> Option<Scenario> {
         return None;
     }
     let mut scenario = recorded::read(&case.to_string()).ok()?;
+    scenario.objects.iter_mut().for_each(large_sets::pad);
     if case["alwaysOpen"] == true {
         let members = ["10.0.0.10:2379", "[fd00:b::10]:8056"].map(|text| text.parse().expect("an address"));
         scenario.host.always_open = AlwaysOpen::for_node([8055].into(), members.into());

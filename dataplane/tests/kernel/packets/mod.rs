@@ -13,6 +13,7 @@ mod comparison;
 mod enforce;
 mod frame;
 mod host;
+mod large_sets;
 mod live_trace;
 mod log;
 mod random_packets;

@@ -10,7 +10,7 @@ const ORDERS: [Option<f64>; 6] = [None, Some(-1.5), Some(1.0), Some(1.0), Some(1
 const TIERS: [&str; 5] = ["default", "default", "first", "second", "missing"];
 const ALLOW_ALL: &str = "projectcalico-default-allow";
 const PROFILES: [&str; 7] = ["p1", "p2", "kns.prod", "missing", ALLOW_ALL, ALLOW_ALL, ALLOW_ALL];
-const SELECTORS: &[&str] = &[
+pub(super) const SELECTORS: &[&str] = &[
     "",
     "",
     "",
@@ -25,7 +25,7 @@ const SELECTORS: &[&str] = &[
     "projectcalico.org/namespace == 'prod'",
 ];
 const NAMESPACES: &[&str] = &["all()", "global()", "stage == 'live'", "!has(stage)"];
-const NETS: [&[&str]; 2] = [
+pub(super) const NETS: [&[&str]; 2] = [
     &[
         "0.0.0.0/0",
         "0.0.0.0/1",
@@ -113,12 +113,12 @@ pub(crate) fn is_accepted(object: &Value) -> bool {
     })
 }
 
-fn object(kind: &str, name: &str, labels: Value, spec: Value) -> Value {
+pub(super) fn object(kind: &str, name: &str, labels: Value, spec: Value) -> Value {
     let metadata = json!({"name": name, "labels": labels});
     json!({"apiVersion": "projectcalico.org/v3", "kind": kind, "metadata": metadata, "spec": spec})
 }
 
-fn labels(rng: &mut Rng) -> Value {
+pub(super) fn labels(rng: &mut Rng) -> Value {
     let mut labels = Map::new();
     for (label, values) in [("role", ["web", "db"]), ("env", ["prod", "dev"])] {
         if rng.percent(60) {

@@ -1,0 +1,112 @@
+//! Calculates what the network sets of a cluster cost a node, so that the API can refuse a change that needs too much.
+//!
+//! It assumes a node to which all policies apply.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use appliance_resources::{AnyResource, Labels, Selector};
+
+use crate::policy::active_policies::{Prepared, prepare, prepare_profile};
+use crate::policy::desired::SetId;
+use crate::policy::effective_labels::{labels_of, profiles_of};
+use crate::policy::ip_sets::{addresses_of, is_network_set};
+use crate::policy::label_index::LabelIndex;
+use crate::policy::shared_sets::{self, Group, LOOKUP_COST};
+
+/// What one object contributes to the cost.
+#[derive(Debug, Default)]
+pub struct SetUse {
+    /// The networks of a network set.
+    networks: Option<usize>,
+    /// The labels of a network set, or those that a profile passes on.
+    labels: Labels,
+    /// The profiles whose labels a network set inherits.
+    parents: Vec<String>,
+    /// The name of a profile.
+    profile: Option<String>,
+    /// The selectors in the rules of a policy or profile, each with its number of uses.
+    selectors: Vec<(SetId, Selector, usize)>,
+}
+
+impl SetUse {
+    /// Objects other than network sets, policies and profiles contribute nothing.
+    pub fn of(resource: &AnyResource) -> SetUse {
+        if let AnyResource::Profile(profile) = resource {
+            let (labels, name) = (profile.spec.labels_to_apply.clone(), profile.metadata.name.clone());
+            SetUse { labels, profile: Some(name), ..SetUse::of_rules(&prepare_profile(profile)) }
+        } else if let Some(spec) = resource.policy() {
+            let namespace = resource.meta().namespace.as_deref();
+            SetUse::of_rules(&prepare(String::new(), namespace, &spec.ingress, &spec.egress))
+        } else if is_network_set(resource) {
+            let (labels, parents) = (labels_of(resource), profiles_of(resource));
+            SetUse { networks: Some(addresses_of(resource).len()), labels, parents, ..SetUse::default() }
+        } else {
+            SetUse::default()
+        }
+    }
+
+    fn of_rules(prepared: &Prepared) -> SetUse {
+        let Prepared::Ready { rules, sets } = prepared else { return SetUse::default() };
+        let mut uses: BTreeMap<&SetId, usize> = BTreeMap::new();
+        rules.address_sets().for_each(|id| *uses.entry(id).or_default() += 1);
+        let selector =
+            |(id, uses): (&SetId, usize)| Some((id.clone(), sets.get(id)?.selector().clone(), uses));
+        SetUse { selectors: uses.into_iter().filter_map(selector).collect(), ..SetUse::default() }
+    }
+}
+
+/// The networks in all network sets.
+pub fn networks(objects: &[Arc<SetUse>]) -> usize {
+    objects.iter().filter_map(|object| object.networks).sum()
+}
+
+/// An upper bound for [`overhead`] that evaluates no selector.
+pub fn overhead_at_most(objects: &[Arc<SetUse>]) -> usize {
+    let sets = objects.iter().filter_map(|object| object.networks).count();
+    let selectors = objects.iter().flat_map(|object| &object.selectors);
+    let (count, uses) = selectors.fold((0, 0), |(count, all), (.., uses)| (count + 1, all + uses));
+    let lookups = sets.saturating_mul(shared_sets::overhead_max(LOOKUP_COST * uses));
+    networks(objects).saturating_mul(count).min(lookups).saturating_add(sets.saturating_mul(count))
+}
+
+/// What the selectors cost in addition to one copy of each network, counted in networks. That a selector matches a
+/// network set counts as one. The result is too low once `may_continue` returns false.
+pub fn overhead(objects: &[Arc<SetUse>], may_continue: &dyn Fn() -> bool) -> usize {
+    let mut index: LabelIndex<SetId, usize> = LabelIndex::default();
+    let mut uses: BTreeMap<&SetId, usize> = BTreeMap::new();
+    let mut sizes: BTreeMap<(&Labels, &[String]), Vec<usize>> = BTreeMap::new();
+    for object in objects {
+        if let Some(name) = &object.profile {
+            index.set_parent(name, object.labels.clone());
+        }
+        for (id, selector, count) in &object.selectors {
+            index.set_selector(id.clone(), selector.clone());
+            *uses.entry(id).or_default() += count;
+        }
+        if let Some(networks) = object.networks {
+            sizes.entry((&object.labels, &object.parents)).or_default().push(networks);
+        }
+    }
+    // One item at a time, because the matches of all items can be more than the memory holds.
+    let positions: BTreeMap<&SetId, usize> = uses.keys().copied().zip(0..).collect();
+    let mut classes: BTreeMap<Vec<u64>, BTreeMap<Labels, usize>> = BTreeMap::new();
+    let mut matches = 0;
+    for ((own, parents), sets) in sizes.into_iter().take_while(|_| may_continue()) {
+        index.set_item(0, own.clone(), parents.to_vec());
+        let mut matched = vec![0; uses.len().div_ceil(64)];
+        for position in index.matched_by(&0).filter_map(|id| positions.get(id)) {
+            matched[position / 64] |= 1 << (position % 64);
+            matches += sets.len();
+        }
+        let labels = index.labels(&0).cloned().unwrap_or_default();
+        *classes.entry(matched).or_default().entry(labels).or_default() += sets.iter().sum::<usize>();
+    }
+    let of_class = |(matched, groups): (&Vec<u64>, &BTreeMap<Labels, usize>)| -> usize {
+        let used = uses.values().enumerate().filter(|(at, _)| matched[at / 64] >> (at % 64) & 1 == 1);
+        let groups = groups.iter().map(|(labels, networks)| Group { labels, networks: *networks });
+        let parts = shared_sets::parts(groups.collect(), &used.map(|(_, uses)| *uses).collect::<Vec<_>>());
+        parts.iter().map(|part| part.overhead).sum()
+    };
+    matches + classes.iter().take_while(|_| may_continue()).map(of_class).sum::<usize>()
+}

@@ -1,0 +1,90 @@
+//! Matches selectors whose addresses are in several kernel sets, because large network sets are shared.
+//!
+//! A kernel rule cannot match "in one of these sets". So rules before it collect the result in one bit of the packet mark:
+//!
+//! ```text
+//!  tcp dport 80                                  clear the bit
+//!  tcp dport 80 ip saddr @own                    set the bit       one rule for each set of the first selector
+//!  tcp dport 80 ip saddr @shared                 set the bit
+//!  tcp dport 80 ip daddr != @own != @shared      clear the bit     the selector of the other side
+//!  tcp dport 80 the bit is set                   clear the bit, drop
+//!  tcp dport 80                                  clear the bit
+//! ```
+//!
+//! The mask may have only three bits, so this is the bit of Pass. It has no meaning while the rules of a policy run.
+
+use crate::nft::{Expr, Family, Op, Rule, Side};
+
+/// The label of a rule that only changes the bit begins with this word.
+pub(crate) const LABEL: &str = "lookup";
+
+/// Sets in one kernel rule. The kernel accepts 128 expressions, and a lookup has two. For more sets, all rules are repeated.
+const SETS_PER_RULE_MAX: usize = 32;
+
+/// A condition on an address: it is in one of the sets, or in none.
+pub(super) struct Lookup {
+    pub(super) side: Side,
+    pub(super) op: Op,
+    pub(super) family: Family,
+    pub(super) sets: Vec<String>,
+}
+
+/// The kernel rules of one policy rule in one family, without the conditions that need several sets.
+pub(super) struct Alternatives<'a> {
+    pub(super) label: &'a str,
+    /// Cheap matches that all alternatives have. Other packets need no lookup.
+    pub(super) guard: Vec<Expr>,
+    pub(super) matches: Vec<Vec<Expr>>,
+    pub(super) action: &'a [Expr],
+}
+
+impl Lookup {
+    /// The match for one of the sets.
+    pub(super) fn expr(&self, op: Op, set: &str) -> Expr {
+        Expr::AddressSet { side: self.side, op, family: self.family, set: set.to_owned() }
+    }
+}
+
+impl Alternatives<'_> {
+    /// The rules that also check `lookups`, of which there is at most one for each side.
+    pub(super) fn with_lookups(&self, lookups: &[Lookup], bit: u32) -> Vec<Rule> {
+        if lookups.is_empty() {
+            return self.deciding(&[]);
+        }
+        let (set, clear) = (Expr::SetMark { keep: u32::MAX, set: bit }, Expr::SetMark { keep: !bit, set: 0 });
+        let (required, excluded): (Vec<&Lookup>, Vec<&Lookup>) =
+            lookups.iter().partition(|lookup| lookup.op == Op::Eq);
+        let each_set = |lookup: &Lookup, change: &Expr| -> Vec<Rule> {
+            lookup.sets.iter().map(|name| self.changing([lookup.expr(Op::Eq, name)], change)).collect()
+        };
+        let mut first = match required.first() {
+            Some(lookup) => [vec![self.changing([], &clear)], each_set(lookup, &set)].concat(),
+            None => vec![self.changing([], &set)],
+        };
+        first.extend(excluded.iter().flat_map(|lookup| each_set(lookup, &clear)));
+        let deciding = self.deciding(&[Expr::MarkSet(bit), clear.clone()]);
+        let mut rules = match required.get(1) {
+            None => [first, deciding].concat(),
+            Some(second) => {
+                let with_sets = |sets: &[String]| {
+                    let in_none = self.changing(sets.iter().map(|name| second.expr(Op::NotEq, name)), &clear);
+                    [first.clone(), vec![in_none], deciding.clone()].concat()
+                };
+                second.sets.chunks(SETS_PER_RULE_MAX).flat_map(with_sets).collect()
+            }
+        };
+        rules.push(self.changing([], &clear));
+        rules
+    }
+
+    fn deciding(&self, before_action: &[Expr]) -> Vec<Rule> {
+        let rule =
+            |matches: &Vec<Expr>| Rule::new(self.label, [matches, before_action, self.action].concat());
+        self.matches.iter().map(rule).collect()
+    }
+
+    fn changing(&self, matches: impl IntoIterator<Item = Expr>, change: &Expr) -> Rule {
+        let exprs = self.guard.iter().cloned().chain(matches).chain([change.clone()]);
+        Rule::new(&format!("{LABEL} {}", self.label), exprs.collect())
+    }
+}
