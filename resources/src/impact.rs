@@ -72,24 +72,27 @@ pub enum Traffic {
 }
 
 impl RuleImpact {
-    /// Compares two states of a cluster.
-    pub fn new(before: &Tracer, after: &Tracer) -> RuleImpact {
-        let (mut impact, mut budget) = (RuleImpact::default(), Budget::default());
+    /// Compares two states of a cluster. There is no result if `may_continue` returns false.
+    pub fn new(before: &Tracer, after: &Tracer, may_continue: &dyn Fn() -> bool) -> Option<RuleImpact> {
+        let (mut impact, mut budget) = (RuleImpact::default(), Budget::new(may_continue));
         // For each change: its endpoints, each with the IP version if the change has only one.
         let mut changes: BTreeMap<VerdictChange, BTreeMap<String, Option<u8>>> = BTreeMap::new();
-        for changed in Comparison::new(before, after).changed_verdicts(&mut budget) {
-            if changed.packets.has_only_icmp_answers() {
+        for changed in
+            Comparison::new(before, after).changed_verdicts(&mut budget).take_while(|_| may_continue())
+        {
+            let packets = changed.packets();
+            if packets.has_only_icmp_answers() {
                 continue;
             }
             let interface = changed.interface.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
             let (change, endpoint) =
-                (VerdictChange::new(&changed), changed.endpoint.full_name() + &interface);
+                (VerdictChange::new(&changed, &packets), changed.endpoint.full_name() + &interface);
             impact.endpoints.insert(endpoint.clone());
             if changes.len() == CHANGES_MAX && !changes.contains_key(&change) {
                 impact.incomplete.insert(endpoint);
                 continue;
             }
-            let version = Some(if changed.packets.is_ipv4 { 4 } else { 6 });
+            let version = Some(if packets.is_ipv4 { 4 } else { 6 });
             let known = changes.entry(change).or_default().entry(endpoint).or_insert(version);
             *known = known.filter(|_| *known == version);
         }
@@ -102,14 +105,13 @@ impl RuleImpact {
         }
         impact.verdicts.sort_by_key(|change| change.verdict == Verdict::Allow);
         impact.incomplete.extend(budget.incomplete.iter().map(ResourceKey::full_name));
-        impact
+        may_continue().then_some(impact)
     }
 }
 
 impl VerdictChange {
     /// The change without its endpoint and its IP version.
-    fn new(changed: &ChangedVerdict) -> VerdictChange {
-        let area = &changed.packets;
+    fn new(changed: &ChangedVerdict, area: &Area) -> VerdictChange {
         let addresses = |first, last| networks(area.address(first), area.address(last), last - first);
         VerdictChange {
             verdict: changed.verdict,

@@ -3,6 +3,7 @@
 use std::net::UdpSocket;
 
 use appliance_tests::packets;
+use serde_json::json;
 
 use crate::packet_checks::TestHosts;
 use crate::testbed::{BARE, Testbed, object, policy};
@@ -100,6 +101,45 @@ fn many_rules_and_policies_are_enforced() {
     hosts.check("199 policies", "x → h1:8055 ✘");
     testbed.node.delete("gnp", "m198");
     hosts.check("198 policies", "x → h1:8055 ✔");
+}
+
+#[test]
+fn many_selectors_share_a_large_set_under_a_memory_limit() {
+    let block_list = |last: &str| {
+        let others = (0..50_000).map(|number| format!("11.{}.{}.0/25", number / 256, number % 256));
+        let nets: Vec<String> = others.chain([last, "fd11::/64"].map(str::to_owned)).collect();
+        json!({"apiVersion": "projectcalico.org/v3", "kind": "GlobalNetworkSet", "metadata": {"name": "block"}, "spec": {"nets": nets}})
+            .to_string()
+    };
+    let apps = |label: &str| {
+        let rule = |number: u16| {
+            let (selector, port) = (format!("{{selector: {label} != 'app{number}'}}"), 7_956 + number);
+            format!("{{action: Deny, protocol: TCP, source: {selector}, destination: {{ports: [{port}]}}}}, ")
+        };
+        policy("apps", &format!("ingress: [{}{{action: Allow}}]", (0..100).map(rule).collect::<String>()))
+    };
+    let mut testbed = Testbed::enforcing(BARE);
+    testbed.node.stop();
+    testbed.node.set_wrapper(&["prlimit", "--data=536870912"]);
+    testbed.node.run();
+    let hosts = TestHosts::of(&testbed);
+    let copies =
+        || testbed.h1.namespace.shell("nft list table inet appliance").matches("11.100.100.0/25").count();
+    testbed.node.apply(&block_list("172.17.0.9/32"));
+    testbed.node.apply(&policy("apps", "ingress: [{action: Allow}]"));
+    let impact = testbed.node.ctl_with(&["diff", "--impact", "-f", "-"], &apps("role"));
+    assert!(impact.out.contains("7956-8055") && !impact.out.contains("Incomplete"), "{impact:?}");
+
+    testbed.node.apply(&apps("role"));
+    hosts.check("100 selectors", "x → h1:8055 ✘, x → h1:8056 ✔, h2 → h1:8055 ✔, x → h1/6:8055 ✔");
+    testbed.node.apply(&block_list("172.17.0.3/32"));
+    hosts.check("another network", "x → h1:8055 ✔, h2 → h1:8055 ✘");
+    assert_eq!(copies(), 1);
+
+    let trial = ["apply", "-f", "-", "--confirm", "120s", "--detach"];
+    let _ = testbed.node.ctl_with(&trial, &apps("team").replace("8055", "8056")).success();
+    hosts.check("100 other selectors on trial", "h2 → h1:8055 ✔, h2 → h1:8056 ✘, x → h1:8056 ✔");
+    assert_eq!(copies(), 1);
 }
 
 #[test]

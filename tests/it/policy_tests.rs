@@ -170,6 +170,39 @@ fn slow_tests_continue_for_the_repeated_request() {
 }
 
 #[test]
+fn large_tests_are_refused_and_abandoned_ones_block_no_write() {
+    let testbed = Testbed::enforcing(&tested_policy());
+    let api = Api::new(testbed.node.socket());
+    let host = |n| {
+        object(
+            "HostEndpoint",
+            &format!("name: m{n}, labels: {{mesh: m}}"),
+            &format!("node: m{n}, expectedIPs: [10.1.0.{n}]"),
+        )
+    };
+    let _ = apply(&testbed, &["--atomic"], &(1..=100).map(host).collect::<String>()).success();
+    // Each case has 500,000 connections.
+    let mesh = |name: &str, cases: usize| {
+        let all = json!({"selector": "has(mesh)"});
+        let case = json!({"from": all, "to": all, "ports": Vec::from_iter(1001..=1050), "expect": "Deny"});
+        json!({"apiVersion": "appliance/v1", "kind": "PolicyTest", "metadata": {"name": name}, "spec": {"cases": vec![case; cases]}})
+    };
+    let refused = apply(&testbed, &[], &mesh("large", 20).to_string()).failure();
+    assert!(refused.contains("10000001 connections to try, and the limit is 10000000"), "{refused}");
+    for name in ["first", "second", "third"] {
+        let running =
+            api.ask("POST", "/apis/appliance/v1/policytests", Some(&mesh(name, 19))).expect("an answer");
+        assert_eq!(running.status, 503, "{running:?}");
+    }
+    assert!(apply(&testbed, &[], &deny()).failure().contains(BROKEN), "the tests of another write run");
+
+    let _ = apply(&testbed, &["--skip-tests", "too large"], &mesh("large", 20).to_string()).success();
+    assert!(testbed.node.ctl(&["test"]).err.contains("the limit is 10000000"));
+    testbed.node.apply(&allow("second"));
+    testbed.node.delete("policytest", "large");
+}
+
+#[test]
 fn files_are_tested_without_a_node() {
     let run = |manifest: &str, format: &str| {
         let mut command = std::process::Command::new(appliance_tests::prerequisites::appliance());

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use appliance_resources::impact::RuleImpact;
-use appliance_resources::policy_tests;
+use appliance_resources::policy_tests::Check;
 use appliance_resources::{Kind, Status, TrialDeletion};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -74,6 +74,7 @@ pub(super) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let ImpactSpec { objects, delete } = queries::read_spec(call, "Impact", body)?;
     let changes = changes::of_request(&objects, &delete)?;
     api.registry.wait_until_fresh(Freshness::Latest).await?;
+    api.registry.check_preview(&changes).await?;
     let stored = api.registry.policy().await?;
     if let Some((key, _)) =
         changes.iter().find(|(key, object)| object.is_none() && !stored.records.contains_key(key))
@@ -81,19 +82,19 @@ pub(super) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         return Err(Status::not_found(key.kind, &key.name).into());
     }
     let revision = stored.revision.0;
-    let calculation = queries::calculate(move || {
+    let calculation = queries::calculate(move |may_continue| {
         let (before, after) = (&stored.tracer, &stored.tracer.with_changes(changes));
-        (
-            RuleImpact::new(before, after),
-            queries::with_time_limit(|may_continue| policy_tests::broken(before, after, may_continue)),
-        )
+        let tests = Check::new(before, after, may_continue);
+        tests.map(|tests| (RuleImpact::new(before, after, may_continue), tests.broken(may_continue)))
     });
+    let calculation =
+        async { Ok(calculation.await?.map_err(|error| Status::bad_request(error.to_string()))?) };
     let connections = ask_nodes(api, call, revision, Purpose::Preview { objects, delete });
     let ((rules, tests), mut connections) = tokio::try_join!(calculation, connections)?;
     if !may_change_policy(call) {
         connections.nodes.iter_mut().for_each(|node| node.found.examples.clear());
     }
-    let status = json!({"revision": revision, "rules": rules, "connections": connections, "tests": tests?});
+    let status = json!({"revision": revision, "rules": rules, "connections": connections, "tests": tests});
     queries::created("Impact", &json!({}), &status)
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Nothing is stored. The answer is the same object with a `status`, as for a SelfSubjectAccessReview.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use appliance_resources::Status;
 use appliance_resources::tracer::KINDS;
@@ -12,11 +12,13 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use super::Answer;
 use super::call::Call;
 use super::request::{Scope, Verb};
 use super::respond::{self, ApiError, unavailable};
+use crate::parallel::{self, MayContinue};
 
 const API_VERSION: &str = "appliance/v1";
 
@@ -26,8 +28,8 @@ static CALCULATIONS: Semaphore = Semaphore::const_new(2);
 /// Upper limit for requests that wait for one of these threads.
 static WAITING: Semaphore = Semaphore::const_new(32);
 
-/// How long the PolicyTests of one request may use one of these threads.
-const TESTS_TIME_MAX: Duration = Duration::from_secs(30);
+/// How long a request waits for one of these threads.
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The `spec` of a kind without fields.
 #[derive(Serialize, Deserialize)]
@@ -59,27 +61,15 @@ pub(super) fn read_spec<Spec: DeserializeOwned>(
     Ok(spec.map_err(|error| Status::bad_request(format!("spec: {error}")))?)
 }
 
-/// Runs a calculation on another thread. It counts until its end, also if the client has left.
+/// Runs a calculation with [`parallel::calculate`] as soon as a thread is free.
 pub(super) async fn calculate<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
+    work: impl FnOnce(MayContinue<'_>) -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    let _waiting = WAITING.try_acquire().map_err(|_| unavailable("too many calculations at this node"))?;
-    let permit = CALCULATIONS.acquire().await.map_err(Status::internal)?;
-    let (result, _permit) =
-        tokio::task::spawn_blocking(move || (work(), permit)).await.map_err(Status::internal)?;
-    Ok(result)
-}
-
-/// Runs PolicyTests for a limited time. The argument of `tests` tells whether they may continue.
-pub(super) fn with_time_limit<T>(tests: impl FnOnce(&dyn Fn() -> bool) -> Option<T>) -> Result<T, ApiError> {
-    let start = Instant::now();
-    tests(&|| start.elapsed() < TESTS_TIME_MAX).ok_or_else(|| {
-        let seconds = TESTS_TIME_MAX.as_secs();
-        Status::bad_request(format!(
-            "the PolicyTests need more than {seconds} s; run them on files, with \"appliance ctl test -f\""
-        ))
-        .into()
-    })
+    let busy = || unavailable("too many calculations at this node");
+    let _waiting = WAITING.try_acquire().map_err(|_| busy())?;
+    let permit = timeout(WAIT_MAX, CALCULATIONS.acquire()).await.map_err(|_| busy())?;
+    // The thread has the permit, because it needs a moment to notice that the client is gone.
+    Ok(parallel::calculate(move |may_continue| (work(may_continue), permit).0).await?)
 }
 
 pub(super) fn created(kind: &str, spec: &impl Serialize, status: &impl Serialize) -> Answer {

@@ -1,6 +1,6 @@
 //! `POST /apis/appliance/v1/testruns`: runs all cases of the stored PolicyTests.
 
-use appliance_resources::policy_tests;
+use appliance_resources::{Status, policy_tests};
 use bytes::Bytes;
 use serde_json::json;
 
@@ -14,9 +14,11 @@ pub(super) async fn run(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     api.registry.wait_until_fresh(Freshness::Latest).await?;
     let stored = api.registry.policy().await?;
     let revision = stored.revision.0;
-    let run =
-        move || queries::with_time_limit(|may_continue| policy_tests::run(&stored.tracer, may_continue));
-    let cases = queries::calculate(run).await??;
+    let run = queries::calculate(move |may_continue| {
+        let size = policy_tests::check_size(&stored.tracer, may_continue);
+        size.map(|()| policy_tests::run(&stored.tracer, may_continue).unwrap_or_default())
+    });
+    let cases = run.await?.map_err(|error| Status::bad_request(error.to_string()))?;
     let status =
         json!({"revision": revision, "passed": cases.iter().all(|case| case.passed), "cases": cases});
     queries::created("TestRun", &spec, &status)

@@ -11,6 +11,7 @@ use appliance_resources::evaluator::{AlwaysOpen, Evaluator, Host, Verdict};
 use appliance_resources::tracer::Tracer;
 
 use super::messages::{Example, Found, Purpose, Search};
+use crate::parallel::MayContinue;
 use crate::trials::tcp_connections;
 
 /// Maximum number of examples in the answer of a node.
@@ -22,6 +23,7 @@ pub(super) fn search(
     name: String,
     always_open: AlwaysOpen,
     search: &Search,
+    may_continue: MayContinue<'_>,
 ) -> io::Result<Found> {
     let listed = Monitor::open()?.list()?;
     let interfaces =
@@ -36,7 +38,7 @@ pub(super) fn search(
     }
     let ends_them = matches!(search.purpose, Purpose::Sever);
     let mut counts = BTreeMap::new();
-    for connection in connections {
+    for connection in connections.into_iter().take_while(|_| may_continue()) {
         let is_denied = is_denied(&evaluator, &mut kernel, &connection);
         if is_denied != Ok(true) {
             found.problem = is_denied.err().or(found.problem);

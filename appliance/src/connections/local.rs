@@ -13,6 +13,7 @@ use super::messages::{Found, Purpose, Reply, Search};
 use crate::api::options::Freshness;
 use crate::api::registry::Registry;
 use crate::enforce::syncer::is_needed;
+use crate::parallel;
 use crate::preview::changes;
 use crate::preview::prepared::{Prepared, object_key};
 
@@ -35,9 +36,18 @@ impl LocalConnections {
     /// Searches in the background, and calls `answer` with the encoded [`Reply`].
     pub(crate) fn answer(&self, search: Search, answer: impl FnOnce(Vec<u8>) + Send + 'static) {
         let local = self.clone();
-        tokio::spawn(
-            async move { answer(serde_json::to_vec(&local.search(search).await).unwrap_or_default()) },
-        );
+        tokio::spawn(async move {
+            // Nobody waits for a later preview. Severing has an effect, so it has the longer limit of each calculation.
+            let reply = match search.purpose {
+                Purpose::Sever => local.search(search).await,
+                Purpose::Preview { .. } => {
+                    let limit = search.purpose.time_limit();
+                    let late = |_| Err(format!("did not answer within {}s", limit.as_secs()));
+                    timeout(limit, local.search(search)).await.unwrap_or_else(late)
+                }
+            };
+            answer(serde_json::to_vec(&reply).unwrap_or_default());
+        });
     }
 
     async fn search(mut self, search: Search) -> Reply {
@@ -47,13 +57,14 @@ impl LocalConnections {
         let _permit = SEARCHES.try_acquire().map_err(|_| "is busy with other such questions")?;
         let fresh = self.registry.wait_until_fresh(Freshness::NotOlderThan(search.revision)).await;
         fresh.map_err(|_| format!("does not have revision {} yet", search.revision))?;
-        let _running = RUNNING.lock().await;
+        let running = RUNNING.lock().await;
         let changes = match &search.purpose {
             Purpose::Preview { objects, delete } => changes::of_request(objects, delete)
                 .map_err(|error| format!("cannot read the change: {error}"))?,
             Purpose::Sever => self.wait_enforced(&search).await.map(|()| Changes::new())?,
         };
-        let found = tokio::task::spawn_blocking(move || {
+        let found = parallel::calculate(move |may_continue| {
+            let _running = running;
             // The policy is not kept: most hosts need it only for this answer.
             let stored = Prepared::read(self.registry.reader(), &Prepared::default())
                 .map_err(|error| format!("cannot read the policy: {error}"))?;
@@ -65,10 +76,16 @@ impl LocalConnections {
                 return Err("has ended nothing, because the policy has changed again".to_owned());
             }
             let always_open = self.always_open.borrow().clone();
-            denied::search(&stored.tracer.with_changes(changes), self.node_name, always_open, &search)
-                .map_err(|error| format!("cannot read its connections: {error}"))
+            denied::search(
+                &stored.tracer.with_changes(changes),
+                self.node_name,
+                always_open,
+                &search,
+                may_continue,
+            )
+            .map_err(|error| format!("cannot read its connections: {error}"))
         });
-        found.await.map_err(|error| format!("has failed: {error}"))?
+        found.await.map_err(|error| format!("has failed: {}", error.message))?
     }
 
     /// Waits until the kernel enforces the stored policy. Otherwise a client could connect again, or lose an allowed connection.

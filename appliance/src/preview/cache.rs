@@ -6,7 +6,7 @@ use std::time::Duration;
 use appliance_consensus::Raft;
 use appliance_resources::{Kind, ResourceKey, Status, policy_tests};
 use appliance_storage::{Key, Reader};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 
 use super::prepared::Prepared;
@@ -31,7 +31,16 @@ struct Kept {
 impl PolicyCache {
     /// The policy at the current revision of this member.
     pub(crate) async fn current(&self, reader: &Reader) -> Result<Arc<Prepared>, ApiError> {
-        let mut kept = self.0.lock().await;
+        let (kept, cache, reader) = (self.0.clone().lock_owned().await, self.clone(), reader.clone());
+        // All clients share this work. If it ended with one of them, the next one would begin it again beside the old thread.
+        tokio::spawn(async move { cache.update(kept, &reader).await }).await.map_err(Status::internal)?
+    }
+
+    async fn update(
+        &self,
+        mut kept: OwnedMutexGuard<Option<Kept>>,
+        reader: &Reader,
+    ) -> Result<Arc<Prepared>, ApiError> {
         let prepared = match kept.as_ref().map(|kept| kept.prepared.clone()) {
             Some(prepared) if prepared.revision == reader.revision() => prepared,
             earlier => {

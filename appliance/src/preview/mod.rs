@@ -2,8 +2,10 @@
 //!
 //! Traces, PolicyTests and the impact of a change all begin here. [`prepared`] reads the policy, and [`cache`] keeps it between
 //! requests. [`changes`] reads a change from a request or a write, and [`test_runs`] finds the tests that it breaks.
+//! [`set_budget`] refuses a change whose network sets and selectors need too much memory.
 
 pub(crate) mod cache;
 pub(crate) mod changes;
 pub(crate) mod prepared;
+pub(crate) mod set_budget;
 pub(crate) mod test_runs;

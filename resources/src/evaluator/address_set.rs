@@ -1,15 +1,21 @@
 //! Sets of addresses and of named ports, with fast lookups.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, sync::Arc};
 
 use ipnet::IpNet;
 
+use crate::parse_net;
+
 /// A set of addresses of both families.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct AddressSet {
+pub(crate) struct AddressSet {
     ipv4: Ranges<u32>,
     ipv6: Ranges<u128>,
 }
+
+/// The addresses that are in at least one of some sets. Selectors share the sets, so a large one exists only once.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Addresses(pub(super) Arc<[Arc<AddressSet>]>);
 
 /// The first and the last number of each range. The ranges are sorted and do not overlap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,11 +35,28 @@ impl FromIterator<IpNet> for AddressSet {
 }
 
 impl AddressSet {
-    /// The first and the last address of each range of one IP version, as numbers.
-    pub(super) fn ranges(&self, is_ipv4: bool) -> Vec<(u128, u128)> {
+    /// Invalid networks are skipped.
+    pub(crate) fn parse(nets: &[String]) -> AddressSet {
+        nets.iter().filter_map(|net| parse_net(net)).collect()
+    }
+
+    pub(super) fn union<'a>(sets: impl Iterator<Item = &'a AddressSet> + Clone) -> AddressSet {
+        AddressSet {
+            ipv4: Ranges::new(sets.clone().flat_map(|set| &set.ipv4.0).copied().collect()),
+            ipv6: Ranges::new(sets.flat_map(|set| &set.ipv6.0).copied().collect()),
+        }
+    }
+
+    /// The number of ranges.
+    pub(super) fn len(&self) -> usize {
+        self.ipv4.0.len() + self.ipv6.0.len()
+    }
+
+    /// The first and the last address of a range of one IP version, as numbers. The ranges are sorted.
+    pub(super) fn range(&self, is_ipv4: bool, position: usize) -> Option<(u128, u128)> {
         match is_ipv4 {
-            true => self.ipv4.0.iter().map(|(first, last)| ((*first).into(), (*last).into())).collect(),
-            false => self.ipv6.0.clone(),
+            true => self.ipv4.0.get(position).map(|(first, last)| ((*first).into(), (*last).into())),
+            false => self.ipv6.0.get(position).copied(),
         }
     }
 
@@ -42,6 +65,18 @@ impl AddressSet {
             IpAddr::V4(address) => self.ipv4.contain(address.to_bits()),
             IpAddr::V6(address) => self.ipv6.contain(address.to_bits()),
         }
+    }
+}
+
+impl From<AddressSet> for Addresses {
+    fn from(set: AddressSet) -> Addresses {
+        Addresses(Arc::new([Arc::new(set)]))
+    }
+}
+
+impl Addresses {
+    pub(super) fn contains(&self, address: IpAddr) -> bool {
+        self.0.iter().any(|set| set.contains(address))
     }
 }
 

@@ -5,8 +5,6 @@ use std::{
     sync::Arc,
 };
 
-use ipnet::IpNet;
-
 use super::packet::{ConnectionState, ICMP, ICMP_V6, IcmpMessage, Packet, Path, WITH_PORTS};
 
 /// A field of a packet.
@@ -33,6 +31,8 @@ impl Dimension {
         Dimension::Source,
         Dimension::Destination,
     ];
+
+    pub(super) const ADDRESSES: [Dimension; 2] = [Dimension::Source, Dimension::Destination];
 }
 
 /// All packets whose fields are in these ranges.
@@ -74,13 +74,6 @@ impl Area {
         value.into_iter().fold(self, |area, value| area.with(dimension, [(value, value)]))
     }
 
-    /// Replaces the addresses of one end by a network, if there is one.
-    pub(super) fn with_net(self, dimension: Dimension, net: Option<IpNet>) -> Area {
-        let Some(net) = net else { return self };
-        let has_version = net.addr().is_ipv4() == self.is_ipv4;
-        self.with(dimension, has_version.then(|| (number(net.network()), number(net.broadcast()))))
-    }
-
     /// Areas with the packets whose answers are in this one.
     pub(super) fn requests(&self) -> [Area; 2] {
         let [protocol, port, source_port, source, destination] = self.ranges.clone();
@@ -110,10 +103,7 @@ impl Area {
 
     /// The address for a value of the source or the destination.
     pub(crate) fn address(&self, value: u128) -> IpAddr {
-        match u32::try_from(value) {
-            Ok(value) if self.is_ipv4 => Ipv4Addr::from_bits(value).into(),
-            _ => Ipv6Addr::from_bits(value).into(),
-        }
+        address(value, self.is_ipv4)
     }
 
     pub(super) fn contains(&self, dimension: Dimension, value: u128) -> bool {
@@ -169,14 +159,22 @@ impl Area {
         self.first::<u8>(Dimension::Protocol) == if self.is_ipv4 { ICMP } else { ICMP_V6 }
     }
 
-    fn first<N: Default + TryFrom<u128>>(&self, dimension: Dimension) -> N {
+    pub(super) fn first<N: Default + TryFrom<u128>>(&self, dimension: Dimension) -> N {
         let range = self.ranges(dimension).and_then(|ranges| ranges.first());
         range.and_then(|(first, _)| N::try_from(*first).ok()).unwrap_or_default()
     }
 }
 
+/// The address for a value in an area.
+pub(crate) fn address(value: u128, is_ipv4: bool) -> IpAddr {
+    match u32::try_from(value) {
+        Ok(value) if is_ipv4 => Ipv4Addr::from_bits(value).into(),
+        _ => Ipv6Addr::from_bits(value).into(),
+    }
+}
+
 /// The value of an address in an area.
-pub(super) fn number(address: IpAddr) -> u128 {
+pub(crate) fn number(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(address) => address.to_bits().into(),
         IpAddr::V6(address) => address.to_bits(),

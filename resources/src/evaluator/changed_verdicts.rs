@@ -1,17 +1,23 @@
 //! Finds all connections that get another verdict at a host after a change of policy.
 //!
-//! Each condition of a rule is true in an [`Area`]. Packets that are in the same areas have the same verdict, so one of them is
+//! Each condition of a rule is true in a [`Region`]. Packets that are in the same regions have the same verdict, so one of them is
 //! enough. The search divides the packets into such cells, one field after the other, and omits those outside of the rules
-//! that differ.
+//! that differ. Its areas have the numbers of [`AddressClasses`] instead of addresses, so large sets cost no more than small ones.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use super::{
     Evaluator,
+    address_classes::AddressClasses,
+    address_set::AddressSet,
     area::{Area, Dimension},
     difference::{self, Difference},
     packet::{ICMP, ICMP_V6, IP_IN_IP, Path, TCP, UDP, UNPOLICED, WITH_PORTS},
     policies::Profile,
+    region::{Region, SetsInUse},
     trace::Verdict,
 };
 use crate::{Kind, PolicyType, ResourceKey, parse_net};
@@ -45,30 +51,65 @@ pub(crate) struct ChangedVerdict {
     pub(crate) is_forwarded: bool,
     /// The verdict after the change.
     pub(crate) verdict: Verdict,
-    /// The first packets of the connections.
-    pub(crate) packets: Area,
+    /// The first packets of the connections, with the numbers of `classes`.
+    cell: Area,
+    classes: Arc<AddressClasses>,
+}
+
+impl ChangedVerdict {
+    /// The first packets of the connections. They can have as many ranges as the network sets.
+    pub(crate) fn packets(&self) -> Area {
+        let restricted = Dimension::ADDRESSES.into_iter().filter(|end| self.cell.ranges(*end).is_some());
+        restricted.fold(self.cell.clone(), |area, end| {
+            area.with(end, self.classes.ranges(|class| self.cell.contains(end, class as u128)))
+        })
+    }
 }
 
 /// The work that the searches for one change have done.
-#[derive(Default)]
-pub(crate) struct Budget {
+pub(crate) struct Budget<'a> {
     comparisons: usize,
+    pub(crate) may_continue: &'a dyn Fn() -> bool,
+    /// The last classes of each IP version, with their sets. Most endpoints have the same.
+    classes: BTreeMap<bool, (Vec<Arc<AddressSet>>, Arc<AddressClasses>)>,
     /// The endpoints whose search has reached a limit.
     pub(crate) incomplete: BTreeSet<ResourceKey>,
+}
+
+impl<'a> Budget<'a> {
+    /// The budget is used up as soon as `may_continue` returns false.
+    pub(crate) fn new(may_continue: &'a dyn Fn() -> bool) -> Budget<'a> {
+        Budget { comparisons: 0, may_continue, classes: BTreeMap::new(), incomplete: BTreeSet::new() }
+    }
+
+    fn is_used_up(&self) -> bool {
+        self.comparisons > COMPARISONS_MAX || !(self.may_continue)()
+    }
+
+    fn classes(&mut self, sets: &[Arc<AddressSet>], is_ipv4: bool) -> Arc<AddressClasses> {
+        if let Some((_, classes)) = self.classes.get(&is_ipv4).filter(|(known, _)| known == sets) {
+            return Arc::clone(classes);
+        }
+        let classes = Arc::new(AddressClasses::new(sets, is_ipv4));
+        self.comparisons += classes.range_count() * OVERHEAD;
+        self.classes.insert(is_ipv4, (sets.to_vec(), Arc::clone(&classes)));
+        classes
+    }
 }
 
 /// Packets with their verdict after the change.
 type Found = Vec<(Verdict, Area)>;
 
 /// The search for one path through the host.
-struct Search<'a> {
+struct Search<'a, 'b> {
     before: &'a Evaluator,
     after: &'a Evaluator,
     path: Path,
     /// The work for the evaluation of a cell.
     cell_cost: usize,
     cells: usize,
-    comparisons: &'a mut usize,
+    classes: &'a AddressClasses,
+    budget: &'a mut Budget<'b>,
 }
 
 /// An area, and whether verdicts can change in it.
@@ -78,7 +119,7 @@ type Condition = (Area, bool);
 pub(crate) fn changed_verdicts(
     before: &Evaluator,
     after: &Evaluator,
-    budget: &mut Budget,
+    budget: &mut Budget<'_>,
 ) -> Vec<ChangedVerdict> {
     let mut changed = Vec::new();
     for interface in difference::interfaces(before, after) {
@@ -91,20 +132,31 @@ pub(crate) fn changed_verdicts(
         let has_moved = named.any(|(name, key)| key == endpoint && name != interface);
         let difference = Difference::at(before, after, [interface]);
         for is_ipv4 in [true, false].into_iter().filter(|_| !difference.is_empty()) {
-            let conditions = conditions([before, after], interface, &difference, is_ipv4);
+            if budget.is_used_up() {
+                budget.incomplete.insert(endpoint.clone());
+                break;
+            }
+            let (conditions, classes) = conditions([before, after], interface, &difference, is_ipv4, budget);
             let conditions: Vec<&Condition> = conditions.iter().collect();
             for (path, direction) in paths(interface, endpoint.kind) {
                 let is_forwarded = matches!(path, Path::Through { .. });
-                let (cell_cost, comparisons) = (conditions.len() + OVERHEAD, &mut budget.comparisons);
-                let mut search = Search { before, after, path, cell_cost, cells: 0, comparisons };
-                for (verdict, packets) in search.divide(&Area::all(is_ipv4), &Dimension::ALL, &conditions) {
+                let cell_cost = conditions.len() + OVERHEAD;
+                let mut search =
+                    Search { before, after, path, cell_cost, cells: 0, classes: &classes, budget };
+                for (verdict, cell) in search.divide(&Area::all(is_ipv4), &Dimension::ALL, &conditions) {
+                    // This is the work of `ChangedVerdict::packets`.
+                    search.budget.comparisons += classes.range_count();
+                    if search.budget.comparisons > 2 * COMPARISONS_MAX {
+                        break;
+                    }
                     changed.push(ChangedVerdict {
                         endpoint: endpoint.clone(),
                         interface: has_moved.then(|| interface.to_owned()),
                         direction,
                         is_forwarded,
                         verdict,
-                        packets,
+                        cell,
+                        classes: Arc::clone(&classes),
                     });
                 }
                 if search.is_at_limit() {
@@ -130,11 +182,14 @@ pub(super) fn paths(interface: &str, endpoint: Kind) -> [(Path, PolicyType); 4] 
     ]
 }
 
-impl Search<'_> {
+impl Search<'_, '_> {
     /// Finds the changes in a cell, which all `conditions` overlap. The result has values only for the remaining `dimensions`.
     fn divide(&mut self, cell: &Area, dimensions: &[Dimension], conditions: &[&Condition]) -> Found {
         let Some((&dimension, rest)) = dimensions.split_first() else { return self.evaluate(cell) };
-        let limits = cell.limits(dimension);
+        let limits = match Dimension::ADDRESSES.contains(&dimension) {
+            true => (0, self.classes.count() as u128 - 1),
+            false => cell.limits(dimension),
+        };
         let mut values: BTreeMap<(Verdict, Area), Vec<(u128, u128)>> = BTreeMap::new();
         for (overlapping, ranges) in self.parts(dimension, limits, conditions) {
             let conditions: Vec<&Condition> =
@@ -170,9 +225,9 @@ impl Search<'_> {
         let changed: Vec<&Area> =
             conditions.iter().filter_map(|(area, is_changed)| is_changed.then_some(area)).collect();
         for (first, last) in starts.iter().copied().zip(ends) {
-            *self.comparisons += changed.len() + OVERHEAD;
+            self.budget.comparisons += changed.len() + OVERHEAD;
             if !self.is_at_limit() && changed.iter().any(|area| area.contains(dimension, first)) {
-                *self.comparisons += conditions.len();
+                self.budget.comparisons += conditions.len();
                 let overlapping =
                     (0..conditions.len()).filter(|index| conditions[*index].0.contains(dimension, first));
                 parts.entry(overlapping.collect()).or_default().push((first, last));
@@ -183,17 +238,20 @@ impl Search<'_> {
 
     fn evaluate(&mut self, cell: &Area) -> Found {
         self.cells += 1;
-        *self.comparisons += self.cell_cost;
+        self.budget.comparisons += self.cell_cost;
         if self.is_at_limit() {
             return Found::new();
         }
-        let packet = cell.first_packet(&self.path);
+        let with_address =
+            |area: Area, end| area.with_value(end, Some(self.classes.first_address(cell.first(end))));
+        let packet =
+            Dimension::ADDRESSES.into_iter().fold(cell.clone(), with_address).first_packet(&self.path);
         let [before, after] = [self.before, self.after].map(|host| host.verdict(&packet));
         (before != after).then(|| (after, Area::all(cell.is_ipv4))).into_iter().collect()
     }
 
     fn is_at_limit(&self) -> bool {
-        self.cells > CELLS_MAX || *self.comparisons > COMPARISONS_MAX
+        self.cells > CELLS_MAX || self.budget.is_used_up()
     }
 }
 
@@ -203,26 +261,33 @@ fn conditions(
     interface: &str,
     difference: &Difference<'_>,
     is_ipv4: bool,
-) -> Vec<Condition> {
-    let changed: Vec<Area> = match &difference.rules {
-        Some(rules) => rules.iter().flatten().flatten().filter_map(|rule| rule.outer_area(is_ipv4)).collect(),
-        None => vec![Area::all(is_ipv4)],
+    budget: &mut Budget<'_>,
+) -> (Vec<Condition>, Arc<AddressClasses>) {
+    let changed: Vec<Region> = match &difference.rules {
+        Some(rules) => {
+            rules.iter().flatten().flatten().filter_map(|rule| rule.outer_region(is_ipv4)).collect()
+        }
+        None => vec![Area::all(is_ipv4).into()],
     };
     let all = states
         .into_iter()
-        .flat_map(|host| [built_in_areas(host, is_ipv4), rule_areas(host, interface, is_ipv4)]);
-    let mut conditions: BTreeSet<Condition> = all.flatten().map(|area| (area, false)).collect();
-    conditions.extend(changed.into_iter().map(|area| (area, true)));
+        .flat_map(|host| [built_in_regions(host, is_ipv4), rule_regions(host, interface, is_ipv4)]);
+    let all: Vec<Region> = all.flatten().collect();
+    let used = SetsInUse::of(all.iter().chain(&changed));
+    let classes = budget.classes(&used.sets, is_ipv4);
+    let mut conditions: BTreeSet<Condition> =
+        all.iter().map(|region| (used.area(region, &classes), false)).collect();
+    conditions.extend(changed.iter().map(|region| (used.area(region, &classes), true)));
     if difference.concerns_replies {
         for (area, is_changed) in conditions.clone() {
             conditions.extend(area.requests().map(|area| (area, is_changed)));
         }
     }
-    conditions.into_iter().collect()
+    (conditions.into_iter().collect(), classes)
 }
 
-fn rule_areas(host: &Evaluator, interface: &str, is_ipv4: bool) -> Vec<Area> {
-    let mut areas = Vec::new();
+fn rule_regions(host: &Evaluator, interface: &str, is_ipv4: bool) -> Vec<Region> {
+    let (all, mut regions) = (Region::from(Area::all(is_ipv4)), Vec::new());
     for endpoint in host.endpoints_at(interface).into_iter().flatten() {
         let policies =
             endpoint.tiers.values().flatten().flat_map(|tier| &tier.policies).map(|policy| &**policy);
@@ -232,40 +297,43 @@ fn rule_areas(host: &Evaluator, interface: &str, is_ipv4: bool) -> Vec<Area> {
         });
         let distinct: BTreeMap<_, _> = policies.chain(profiles).map(|rules| (&rules.key, rules)).collect();
         let rules = distinct.into_values().flat_map(|rules| rules.ingress.iter().chain(&rules.egress));
-        areas.extend(rules.flat_map(|rule| rule.areas(is_ipv4)));
+        regions.extend(rules.flat_map(|rule| rule.regions(is_ipv4)));
         if endpoint.key.kind == Kind::WorkloadEndpoint {
             // The source of a workload is checked in its answers, too.
-            for end in [Dimension::Source, Dimension::Destination] {
-                areas.push(Area::all(is_ipv4).with(end, endpoint.sources.ranges(is_ipv4)));
-                areas.extend(UNASSIGNED.map(|net| Area::all(is_ipv4).with_net(end, parse_net(net))));
+            for end in Dimension::ADDRESSES {
+                regions.push(all.clone().with_addresses(end, Some(&endpoint.sources)));
+                regions.extend(UNASSIGNED.map(|net| all.clone().with_net(end, parse_net(net))));
             }
         }
     }
-    areas
+    regions
 }
 
 /// The conditions that `visit` checks before the rules.
-fn built_in_areas(host: &Evaluator, is_ipv4: bool) -> Vec<Area> {
-    let protocol = |number: u8| Area::all(is_ipv4).with_value(Dimension::Protocol, Some(number));
-    let port = |number: u8, port: u16| protocol(number).with_value(Dimension::Port, Some(port));
+fn built_in_regions(host: &Evaluator, is_ipv4: bool) -> Vec<Region> {
+    let protocol =
+        |number: u8| Region::from(Area::all(is_ipv4).with_value(Dimension::Protocol, Some(number)));
+    let port =
+        |number: u8, port: u16| protocol(number).map(|area| area.with_value(Dimension::Port, Some(port)));
     let (settings, open) = (&host.settings, &host.host.always_open);
-    let mut areas: Vec<Area> =
+    let mut regions: Vec<Region> =
         WITH_PORTS.into_iter().chain([ICMP, ICMP_V6, IP_IN_IP]).map(protocol).collect();
     for (number, types) in SPECIAL_TYPES {
-        areas.extend(types.iter().map(|message| port(number, (*message).into())));
+        regions.extend(types.iter().map(|message| port(number, (*message).into())));
     }
     for (failsafes, remote) in [
         (&settings.failsafe_inbound, Dimension::Source),
         (&settings.failsafe_outbound, Dimension::Destination),
     ] {
-        areas.extend(failsafes.iter().map(|open| port(open.protocol, open.port).with_net(remote, open.net)));
+        regions
+            .extend(failsafes.iter().map(|open| port(open.protocol, open.port).with_net(remote, open.net)));
     }
-    areas.extend(settings.blocked_vxlan_port.map(|number| port(UDP, number)));
-    areas.extend(open.inbound.iter().map(|number| port(TCP, *number)));
-    areas.extend(
+    regions.extend(settings.blocked_vxlan_port.map(|number| port(UDP, number)));
+    regions.extend(open.inbound.iter().map(|number| port(TCP, *number)));
+    regions.extend(
         open.outbound.iter().map(|member| {
             port(TCP, member.port()).with_net(Dimension::Destination, Some(member.ip().into()))
         }),
     );
-    areas
+    regions
 }

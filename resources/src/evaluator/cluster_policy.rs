@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    address_set::AddressSet,
+    address_set::Addresses,
     host::Settings,
     members::Members,
     objects::{AllLabels, Changes, Objects},
@@ -56,7 +56,7 @@ pub(super) struct TieredPolicy {
 enum Reusable {
     All,
     /// The policies that use only these sets.
-    WithSets(BTreeSet<*const AddressSet>),
+    WithSets(BTreeSet<*const Addresses>),
     None,
 }
 
@@ -187,7 +187,7 @@ impl TieredPolicy {
     }
 
     /// Whether the rules are prepared, and need no other members than those of these sets.
-    fn uses_only(&self, sets: &BTreeSet<*const AddressSet>) -> bool {
+    fn uses_only(&self, sets: &BTreeSet<*const Addresses>) -> bool {
         let Some(Ok(rules)) = self.rules.get() else { return false };
         let mut rules = rules.ingress.iter().chain(&rules.egress);
         rules.all(|rule| rule.uses_only(|set| sets.contains(&Arc::as_ptr(set))))

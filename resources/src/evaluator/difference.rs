@@ -62,6 +62,14 @@ impl<'a> Difference<'a> {
         self.rules.as_ref().is_some_and(Vec::is_empty)
     }
 
+    /// Whether a connection to one of these ports can have another verdict.
+    pub(crate) fn concerns_ports(&self, mut ports: impl Iterator<Item = u16>) -> bool {
+        let Some(rules) = self.rules.as_ref().filter(|_| !self.concerns_replies) else {
+            return !self.is_empty();
+        };
+        ports.any(|port| rules.iter().flatten().flatten().any(|rule| !rule.excludes_port(port)))
+    }
+
     /// Whether the connection that begins with this packet can have another verdict. Its destination must not be translated.
     pub(crate) fn concerns(&self, first: &Packet) -> bool {
         let Some(rules) = &self.rules else { return true };

@@ -3,12 +3,12 @@
 use std::{collections::BTreeMap, iter, sync::Arc};
 
 use super::{
-    address_set::AddressSet,
+    address_set::{AddressSet, Addresses},
     cluster_policy::{ClusterPolicy, TieredPolicy},
     policies::{Profile, Rules, Tier},
 };
 use crate::{
-    AnyResource, Kind, ResourceKey, parse_net,
+    AnyResource, Kind, ResourceKey,
     stage::{EndpointKind, PolicyClass, Stage, StageInfo},
 };
 
@@ -16,7 +16,7 @@ use crate::{
 pub(super) struct Endpoint {
     pub(super) key: ResourceKey,
     /// The source addresses of the workload.
-    pub(super) sources: AddressSet,
+    pub(super) sources: Addresses,
     /// The policies by stage. Stages without policies are missing.
     pub(super) tiers: BTreeMap<Stage, Vec<Tier>>,
     pub(super) profiles: Vec<Profile>,
@@ -46,7 +46,7 @@ impl Endpoint {
             .and_then(|()| names.iter().map(|name| Profile::new(name, objects, members)).collect());
         let mut endpoint = Endpoint {
             kind,
-            sources: nets.iter().filter_map(|net| parse_net(net)).collect(),
+            sources: AddressSet::parse(&nets).into(),
             tiers: BTreeMap::new(),
             profiles: Vec::new(),
             closed: BTreeMap::new(),

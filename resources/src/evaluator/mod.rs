@@ -15,6 +15,7 @@
 //! The rules in the kernel are calculated by other code from the same table of stages. Tests compare both with each other,
 //! so the evaluator must not use that code.
 
+mod address_classes;
 mod address_set;
 mod area;
 mod changed_verdicts;
@@ -27,6 +28,7 @@ mod members;
 mod objects;
 mod packet;
 mod policies;
+mod region;
 mod rule;
 mod selectors;
 mod stages;
@@ -36,7 +38,9 @@ mod visit;
 use std::{collections::BTreeMap, sync::Arc};
 
 pub(crate) use self::{
-    area::{Area, Dimension},
+    address_classes::AddressClasses,
+    address_set::AddressSet,
+    area::{Area, Dimension, address, number},
     changed_verdicts::{Budget, ChangedVerdict, changed_verdicts},
     cluster_policy::ClusterPolicy,
     difference::Difference,

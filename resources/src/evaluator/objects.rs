@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use super::address_set::AddressSet;
 use crate::{
     AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Profile, ResourceKey, TierAction,
     WorkloadEndpoint,
@@ -16,10 +17,11 @@ use crate::{
 #[derive(Clone, Default)]
 pub(crate) struct Objects(BTreeMap<ResourceKey, Arc<Object>>);
 
-/// Revisions with the same object share it, and the result of its validation.
+/// Revisions with the same object share it, the result of its validation, and its parsed networks.
 struct Object {
     resource: AnyResource,
     is_usable: OnceLock<bool>,
+    addresses: OnceLock<Arc<AddressSet>>,
 }
 
 /// The new state of some objects. `None` stands for a deletion.
@@ -32,9 +34,10 @@ impl Objects {
     pub(super) fn change(&mut self, changes: Changes) {
         for (key, object) in changes {
             match object {
-                Some(resource) => {
-                    self.0.insert(key, Arc::new(Object { resource, is_usable: OnceLock::new() }))
-                }
+                Some(resource) => self.0.insert(
+                    key,
+                    Arc::new(Object { resource, is_usable: OnceLock::new(), addresses: OnceLock::new() }),
+                ),
                 None => self.0.remove(&key),
             };
         }
@@ -51,6 +54,19 @@ impl Objects {
 
     pub(crate) fn get(&self, key: &ResourceKey) -> Option<&AnyResource> {
         self.0.get(key).map(|object| &object.resource)
+    }
+
+    /// The addresses of an endpoint, or the networks of a network set.
+    pub(crate) fn addresses(&self, key: &ResourceKey) -> Option<&Arc<AddressSet>> {
+        let object = self.0.get(key)?;
+        let nets = match &object.resource {
+            AnyResource::HostEndpoint(endpoint) => &endpoint.spec.expected_ips,
+            AnyResource::WorkloadEndpoint(endpoint) => &endpoint.spec.ip_networks,
+            AnyResource::GlobalNetworkSet(set) => &set.spec.nets,
+            AnyResource::NetworkSet(set) => &set.spec.nets,
+            _ => return None,
+        };
+        Some(object.addresses.get_or_init(|| Arc::new(AddressSet::parse(nets))))
     }
 
     pub(super) fn configurations(&self) -> impl Iterator<Item = &FelixConfiguration> {
@@ -139,6 +155,6 @@ fn borrowed(labels: &Labels) -> AllLabels<'_> {
     labels.iter().map(|(label, value)| (label.as_str(), value.as_str())).collect()
 }
 
-fn is_usable(Object { resource, is_usable }: &Object) -> bool {
+fn is_usable(Object { resource, is_usable, .. }: &Object) -> bool {
     *is_usable.get_or_init(|| resource.validate().is_ok() && resource.meta().unknown_fields.is_empty())
 }

@@ -5,10 +5,11 @@ use std::{net::SocketAddr, sync::Arc};
 use ipnet::IpNet;
 
 use super::{
-    address_set::{AddressSet, PortSet},
+    address_set::{AddressSet, Addresses, PortSet},
     area::{Area, Dimension},
     members::Members,
     packet::{ICMP, ICMP_V6, IcmpMessage, Packet, Path},
+    region::Region,
     selectors::{Peers, peers},
     trace::{Condition, EntityCondition},
 };
@@ -56,10 +57,10 @@ pub(super) struct Rule {
 /// The prepared conditions for the source or the destination.
 #[derive(PartialEq)]
 struct Entity {
-    nets: Option<AddressSet>,
-    not_nets: Option<AddressSet>,
-    selected: Option<Arc<AddressSet>>,
-    not_selected: Option<Arc<AddressSet>>,
+    nets: Option<Addresses>,
+    not_nets: Option<Addresses>,
+    selected: Option<Arc<Addresses>>,
+    not_selected: Option<Arc<Addresses>>,
     ports: Option<Ports>,
     not_ports: Option<Ports>,
 }
@@ -91,7 +92,7 @@ impl Rule {
     }
 
     /// Whether the rule depends on other objects only through address sets that pass this test.
-    pub(super) fn uses_only(&self, is_unchanged: impl Fn(&Arc<AddressSet>) -> bool) -> bool {
+    pub(super) fn uses_only(&self, is_unchanged: impl Fn(&Arc<Addresses>) -> bool) -> bool {
         [&self.source, &self.destination].into_iter().all(|entity| {
             entity.selected.iter().chain(&entity.not_selected).all(&is_unchanged)
                 && entity.ports.iter().chain(&entity.not_ports).all(|ports| ports.named.is_empty())
@@ -126,48 +127,46 @@ impl Rule {
         })
     }
 
-    /// An area with all packets of one IP version that the rule matches. It can have others, too.
-    pub(super) fn outer_area(&self, is_ipv4: bool) -> Option<Area> {
+    /// A region with all packets of one IP version that the rule matches. It can have others, too.
+    pub(super) fn outer_region(&self, is_ipv4: bool) -> Option<Region> {
         if self.is_ipv4 == Some(!is_ipv4) {
             return None;
         }
-        let mut area =
-            with_message(Area::all(is_ipv4).with_value(Dimension::Protocol, self.protocol), self.icmp);
+        let area = with_message(Area::all(is_ipv4).with_value(Dimension::Protocol, self.protocol), self.icmp);
+        let mut region = Region::from(area);
         for (entity, address, port) in self.ends() {
-            if let Some(set) = entity.nets.as_ref().or(entity.selected.as_deref()) {
-                area = area.with(address, set.ranges(is_ipv4));
-            }
+            region = region.with_addresses(address, entity.nets.as_ref().or(entity.selected.as_deref()));
             if let Some(ports) = entity.ports.as_ref().filter(|ports| ports.named.is_empty()) {
-                area = area.with(port, ports.ranges.iter().copied());
+                region = region.map(|area| area.with(port, ports.ranges.iter().copied()));
             }
         }
-        Some(area)
+        Some(region)
     }
 
-    /// The outer area, and one for each condition. The rule treats two packets alike if they are in the same areas.
-    pub(super) fn areas(&self, is_ipv4: bool) -> Vec<Area> {
-        let Some(outer) = self.outer_area(is_ipv4) else { return Vec::new() };
-        let mut areas = vec![
-            outer.clone().with_value(Dimension::Protocol, self.not_protocol),
-            with_message(outer.clone(), self.not_icmp),
+    /// The outer region, and one for each condition. The rule treats two packets alike if they are in the same regions.
+    pub(super) fn regions(&self, is_ipv4: bool) -> Vec<Region> {
+        let Some(outer) = self.outer_region(is_ipv4) else { return Vec::new() };
+        let mut regions = vec![
+            outer.clone().map(|area| area.with_value(Dimension::Protocol, self.not_protocol)),
+            outer.clone().map(|area| with_message(area, self.not_icmp)),
         ];
         for (entity, address, port) in self.ends() {
             let sets = [entity.not_nets.as_ref(), entity.selected.as_deref(), entity.not_selected.as_deref()];
-            areas.extend(
-                sets.into_iter().flatten().map(|set| outer.clone().with(address, set.ranges(is_ipv4))),
+            regions.extend(
+                sets.into_iter().flatten().map(|set| outer.clone().with_addresses(address, Some(set))),
             );
             for ports in entity.ports.iter().chain(&entity.not_ports) {
-                areas.push(outer.clone().with(port, ports.ranges.iter().copied()));
-                areas.extend(ports.named.iter().flat_map(|named| &named.members).map(
-                    |(protocol, number, owner)| {
-                        let area = outer.clone().with_value(Dimension::Protocol, Some(*protocol));
-                        area.with_value(port, Some(*number)).with_net(address, Some((*owner).into()))
-                    },
-                ));
+                regions.push(outer.clone().map(|area| area.with(port, ports.ranges.iter().copied())));
+                for (protocol, number, owner) in ports.named.iter().flat_map(|named| &named.members) {
+                    let with_port = |area: Area| {
+                        area.with_value(Dimension::Protocol, Some(*protocol)).with_value(port, Some(*number))
+                    };
+                    regions.push(outer.clone().map(with_port).with_net(address, Some((*owner).into())));
+                }
             }
         }
-        areas.push(outer);
-        areas
+        regions.push(outer);
+        regions
     }
 
     /// The conditions for each end, with the dimensions of its address and its port.
@@ -196,7 +195,7 @@ impl Entity {
 
     fn mismatch(&self, protocol: u8, peer: SocketAddr) -> Option<EntityCondition> {
         let address = peer.ip();
-        let within = |set: &AddressSet| set.contains(address);
+        let within = |set: &Addresses| set.contains(address);
         let has_port = |ports: &Ports| ports.contain(protocol, peer);
         if self.nets.as_ref().is_some_and(|nets| !within(nets)) {
             Some(EntityCondition::Nets)
@@ -272,6 +271,6 @@ fn with_message(area: Area, icmp: Option<Icmp>) -> Area {
     area.with_value(Dimension::Port, icmp.r#type).with_value(Dimension::SourcePort, icmp.code)
 }
 
-fn ranges(nets: &[String]) -> Option<AddressSet> {
-    (!nets.is_empty()).then(|| nets.iter().filter_map(|net| parse_net(net)).collect())
+fn ranges(nets: &[String]) -> Option<Addresses> {
+    (!nets.is_empty()).then(|| AddressSet::parse(nets).into())
 }

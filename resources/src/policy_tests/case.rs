@@ -12,20 +12,24 @@ use super::{
 use crate::{
     OnFailure, PolicyTestCase, PolicyTestEnd,
     evaluator::{Path, Verdict},
-    tracer::{Comparison, Message, Peer, Question, Tracer},
+    tracer::{AtAddress, Comparison, Message, Peer, Question, Tracer},
 };
 
 /// Maximum number of connections in a case. Each takes some microseconds.
-const CONNECTIONS_MAX: usize = 1_000_000;
+const CASE_CONNECTIONS_MAX: usize = 1_000_000;
 
-/// A case with the addresses of its ends.
+/// A case with the addresses of its ends. Its results are wrong once `may_continue` has returned false.
 pub(super) struct Case<'a> {
     spec: &'a PolicyTestCase,
     tracer: &'a Tracer,
     clients: Rc<End>,
     servers: Rc<End>,
     messages: Vec<Message>,
+    may_continue: &'a dyn Fn() -> bool,
 }
+
+/// An address, and what has changed there for the ports of a case.
+type Change<'c> = (IpAddr, Option<AtAddress<'c>>);
 
 /// A connection to try.
 #[derive(Clone, Copy)]
@@ -36,10 +40,14 @@ struct Connection {
 }
 
 impl<'a> Case<'a> {
-    pub(super) fn new(spec: &'a PolicyTestCase, tracer: &'a Tracer, ends: &Ends<'a>) -> Case<'a> {
-        let ports = if spec.ports.is_empty() { &[0][..] } else { &spec.ports };
+    pub(super) fn new(
+        spec: &'a PolicyTestCase,
+        tracer: &'a Tracer,
+        ends: &Ends<'a>,
+        may_continue: &'a dyn Fn() -> bool,
+    ) -> Case<'a> {
         let mut messages: Vec<Message> =
-            ports.iter().map(|port| Message::new(spec.protocol, *port)).collect();
+            ports(spec).iter().map(|port| Message::new(spec.protocol, *port)).collect();
         // An attacker can choose any source port.
         if spec.expect == Verdict::Deny && !spec.ports.is_empty() {
             for usual in messages.clone() {
@@ -48,7 +56,19 @@ impl<'a> Case<'a> {
                 );
             }
         }
-        Case { spec, tracer, clients: ends.get(&spec.from), servers: ends.get(&spec.to), messages }
+        Case {
+            spec,
+            tracer,
+            clients: ends.get(&spec.from),
+            servers: ends.get(&spec.to),
+            messages,
+            may_continue,
+        }
+    }
+
+    /// The number of connections that [`Case::run`] tries at most.
+    pub(super) fn size(&self) -> usize {
+        if self.is_too_large() { 0 } else { self.combinations() }
     }
 
     /// Tries all connections.
@@ -105,32 +125,52 @@ impl<'a> Case<'a> {
     }
 
     /// The connections that are new, or that can have another verdict.
-    fn changed_since(&self, before: &Case<'_>, comparison: &Comparison<'_>) -> Vec<Connection> {
-        let mut changed = Vec::new();
-        if self.is_too_large() {
-            return changed;
-        }
-        let changes = |now: &End, before: &End| -> Vec<_> {
-            let at =
-                |address: &IpAddr| (*address, !before.addresses.contains(address), comparison.at(*address));
-            now.addresses.iter().map(at).collect()
-        };
-        let servers = changes(&self.servers, &before.servers);
-        for (client, is_new_client, at_client) in changes(&self.clients, &before.clients) {
-            for (server, is_new_server, at_server) in &servers {
+    fn changed_since<'s, 'c>(
+        &'s self,
+        before: &Case<'_>,
+        comparison: &Comparison<'c>,
+    ) -> impl Iterator<Item = Connection> + use<'s, 'c, 'a> {
+        let [clients, servers] = self.changes(before, comparison);
+        let of_client = move |(client, at_client): Change<'c>| {
+            let mut changed = Vec::new();
+            for (server, at_server) in servers.iter().filter(|(_, at)| at.is_some() || at_client.is_some()) {
                 changed.extend(self.between(client, *server).filter(|Connection { message, .. }| {
                     // The rules do not depend on the path.
                     let first =
                         message.first_packet(Path::Loopback, client, SocketAddr::new(*server, message.port));
-                    is_new_client
-                        || *is_new_server
-                        || at_client.concerns(&first)
-                        || at_server.concerns(&first)
+                    at_client.iter().chain(at_server).any(|at| at.concerns(&first))
                 }));
             }
-        }
-        changed.retain(|connection| self.has(*connection));
-        changed
+            changed
+        };
+        let changed = clients.into_iter().flat_map(of_client);
+        changed.take_while(|_| (self.may_continue)()).filter(|connection| self.has(*connection))
+    }
+
+    /// The number of connections that [`Case::broken_since`] compares with the changed rules.
+    pub(super) fn compared_since(&self, before: &Case<'_>, comparison: &Comparison<'_>) -> usize {
+        let [clients, servers] = self.changes(before, comparison);
+        let unchanged = |end: &[Change<'_>]| end.iter().filter(|(_, at)| at.is_none()).count();
+        (clients.len() * servers.len() - unchanged(&clients) * unchanged(&servers)) * self.messages.len()
+    }
+
+    /// The clients and the servers. A new address counts as one that has moved.
+    fn changes<'c>(&self, before: &Case<'_>, comparison: &Comparison<'c>) -> [Vec<Change<'c>>; 2] {
+        [(&self.clients, &before.clients), (&self.servers, &before.servers)].map(|(now, before)| {
+            let at = |address: &IpAddr| {
+                let at = if before.addresses.contains(address) {
+                    comparison.at(*address)
+                } else {
+                    AtAddress::Moved
+                };
+                (*address, at.concerns_ports(ports(self.spec)).then_some(at))
+            };
+            now.addresses
+                .iter()
+                .take_while(|_| !self.is_too_large() && (self.may_continue)())
+                .map(at)
+                .collect()
+        })
     }
 
     fn connections(&self) -> impl Iterator<Item = Connection> {
@@ -142,8 +182,8 @@ impl<'a> Case<'a> {
     }
 
     fn between(&self, client: IpAddr, server: IpAddr) -> impl Iterator<Item = Connection> {
-        let possible = self
-            .messages
+        let messages = if (self.may_continue)() { &self.messages[..] } else { &[] };
+        let possible = messages
             .iter()
             .filter(move |message| client.is_ipv4() == server.is_ipv4() && message.fits(client));
         possible.map(move |message| Connection { client, server, message: *message })
@@ -161,8 +201,12 @@ impl<'a> Case<'a> {
     }
 
     fn is_too_large(&self) -> bool {
+        self.combinations() > CASE_CONNECTIONS_MAX
+    }
+
+    fn combinations(&self) -> usize {
         let pairs = self.clients.addresses.len().saturating_mul(self.servers.addresses.len());
-        pairs.saturating_mul(self.messages.len()) > CONNECTIONS_MAX
+        pairs.saturating_mul(self.messages.len())
     }
 
     /// Why the case cannot pass, whatever the verdicts are.
@@ -181,7 +225,7 @@ impl<'a> Case<'a> {
         }
         if self.is_too_large() {
             let reason = format!(
-                "there are more than {CONNECTIONS_MAX} connections to try; choose fewer clients or servers"
+                "there are more than {CASE_CONNECTIONS_MAX} connections to try; choose fewer clients or servers"
             );
             return Some(Outcome::Unknown(reason));
         }
@@ -225,6 +269,11 @@ impl Connection {
     fn question(self) -> Question {
         Question::between(Peer::Address(self.client), Peer::Address(self.server), self.message)
     }
+}
+
+/// A protocol without ports has the port 0.
+fn ports(spec: &PolicyTestCase) -> &[u16] {
+    if spec.ports.is_empty() { &[0] } else { &spec.ports }
 }
 
 fn nothing_matches(end: &PolicyTestEnd) -> String {

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! A network can have more addresses than can be tried, so `boundaries` chooses one of those that policy treats alike.
-//! [`broken`] runs before each write. It tries only the connections that the changed rules can match, and keeps no results.
+//! [`Check`] runs before each write. It tries only the connections that the changed rules can match, and keeps no results.
 
 mod boundaries;
 mod case;
@@ -25,19 +25,46 @@ use crate::{
     tracer::{Comparison, Tracer},
 };
 
+/// Upper limit for the connections in all cases of a cluster. To try them takes about half a minute.
+const CONNECTIONS_MAX: usize = 10_000_000;
+
+/// Upper limit for the connections that one change compares with its rules, which is much faster than to try them. Only tests
+/// beyond [`CONNECTIONS_MAX`] can reach it: they have grown with the cluster, or were stored without a check.
+const COMPARED_MAX: usize = 100_000_000;
+
+const ADVICE: &str =
+    "choose fewer clients, servers or ports, or move large tests to files for \"appliance ctl test -f\"";
+
+/// The tests would take too long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TooLarge {
+    /// The number of connections in all cases.
+    #[error("the PolicyTests have {0} connections to try, and the limit is {CONNECTIONS_MAX}; {ADVICE}")]
+    Tests(usize),
+    /// The number of connections that a change can concern.
+    #[error(
+        "the change concerns {0} connections of PolicyTests, and the limit is {COMPARED_MAX}; skip the tests, {ADVICE}"
+    )]
+    Change(usize),
+}
+
 /// Runs all cases of all tests among the objects of a cluster.
 ///
-/// This can take minutes. `may_continue` is called before each case; if it returns false, there is no result.
+/// This can take minutes. `may_continue` is called often. Once it returns false it must do so again, and there is no result.
 pub fn run(tracer: &Tracer, may_continue: &dyn Fn() -> bool) -> Option<Vec<CaseReport>> {
     let boundaries = boundaries(&[tracer]);
     let ends = Ends::new(tracer.objects(), &boundaries);
-    let report = |(test, index, spec)| CaseReport::new(test, index, &Case::new(spec, tracer, &ends).run());
-    cases(tracer).map(|case| may_continue().then(|| report(case))).collect()
+    let report = |(test, index, spec)| {
+        let outcome = Case::new(spec, tracer, &ends, may_continue).run();
+        may_continue().then(|| CaseReport::new(test, index, &outcome))
+    };
+    cases(tracer).map(report).collect()
 }
 
-/// The cases that a change breaks. A new case only causes a warning. `may_continue` is that of [`run`].
-pub fn broken(before: &Tracer, after: &Tracer, may_continue: &dyn Fn() -> bool) -> Option<Vec<CaseReport>> {
-    broken_among(0..count(after), before, after, may_continue)
+/// Checks the size of the tests, without trying a connection.
+pub fn check_size(tracer: &Tracer, may_continue: &dyn Fn() -> bool) -> Result<(), TooLarge> {
+    let connections = connections(tracer, &boundaries(&[tracer]), may_continue);
+    if connections > CONNECTIONS_MAX { Err(TooLarge::Tests(connections)) } else { Ok(()) }
 }
 
 /// The number of cases in all tests.
@@ -45,41 +72,89 @@ pub fn count(tracer: &Tracer) -> usize {
     cases(tracer).count()
 }
 
-/// [`broken`] for the cases at these positions, so that several threads can share the work.
-pub fn broken_among(
-    positions: Range<usize>,
-    before: &Tracer,
-    after: &Tracer,
-    may_continue: &dyn Fn() -> bool,
-) -> Option<Vec<CaseReport>> {
-    let (boundaries, comparison) = (boundaries(&[before, after]), Comparison::new(before, after));
-    let [ends_before, ends_after] = [before, after].map(|state| Ends::new(state.objects(), &boundaries));
-    let own_cases = || cases(after).take(positions.end).skip(positions.start);
-    // Each host is prepared only once. The threads begin at different hosts, so that they do not wait for each other.
-    let addresses = ends_after.addresses(own_cases().flat_map(|(.., spec)| [&spec.from, &spec.to]));
-    let first = addresses.len() * positions.start / count(after).max(1);
-    for address in addresses.iter().skip(first).take_while(|_| may_continue()) {
-        comparison.at(*address);
-    }
-    let mut reports = Vec::new();
-    for (test, index, spec) in own_cases() {
-        if !may_continue() {
-            return None;
+/// The tests for one change. Several threads can share it.
+pub struct Check<'a> {
+    before: &'a Tracer,
+    after: &'a Tracer,
+    boundaries: Boundaries,
+}
+
+impl<'a> Check<'a> {
+    /// Refuses a change whose tests would take too long. Tests that are too large already can be deleted or shortened.
+    pub fn new(
+        before: &'a Tracer,
+        after: &'a Tracer,
+        may_continue: &dyn Fn() -> bool,
+    ) -> Result<Check<'a>, TooLarge> {
+        let check = Check { before, after, boundaries: boundaries(&[before, after]) };
+        let connections = connections(after, &check.boundaries, may_continue);
+        if connections <= CONNECTIONS_MAX {
+            return Ok(check);
         }
-        let case = Case::new(spec, after, &ends_after);
-        let found = match has_case(before, test, index) {
-            true => case.broken_since(&Case::new(spec, before, &ends_before), &comparison),
-            false => Some((case.run(), OnFailure::Warn)),
+        if cases(after).any(|(test, index, _)| !has_case(before, test, index)) {
+            return Err(TooLarge::Tests(connections));
+        }
+        let compared = check.compared(may_continue);
+        if compared > COMPARED_MAX { Err(TooLarge::Change(compared)) } else { Ok(check) }
+    }
+
+    fn compared(&self, may_continue: &dyn Fn() -> bool) -> usize {
+        let comparison = Comparison::new(self.before, self.after);
+        let states =
+            [self.before, self.after].map(|state| (state, Ends::new(state.objects(), &self.boundaries)));
+        let compared = |(.., spec): (_, _, _)| {
+            let [before, after] =
+                states.each_ref().map(|(state, ends)| Case::new(spec, state, ends, may_continue));
+            after.compared_since(&before, &comparison)
         };
-        match found {
-            None | Some((Outcome::Passed, _)) => {}
-            Some((outcome, OnFailure::Refuse)) => reports.push(CaseReport::new(test, index, &outcome)),
-            Some((outcome, on_failure)) => {
-                reports.push(CaseReport { on_failure, ..CaseReport::new(test, index, &outcome) })
+        cases(self.after).take_while(|_| may_continue()).map(compared).fold(0, usize::saturating_add)
+    }
+
+    /// The cases that the change breaks. A new case only causes a warning. `may_continue` is that of [`run`].
+    pub fn broken(&self, may_continue: &dyn Fn() -> bool) -> Option<Vec<CaseReport>> {
+        self.broken_among(0..count(self.after), may_continue)
+    }
+
+    /// [`Check::broken`] for the cases at these positions.
+    pub fn broken_among(
+        &self,
+        positions: Range<usize>,
+        may_continue: &dyn Fn() -> bool,
+    ) -> Option<Vec<CaseReport>> {
+        let Check { before, after, ref boundaries } = *self;
+        let comparison = Comparison::new(before, after);
+        let [ends_before, ends_after] = [before, after].map(|state| Ends::new(state.objects(), boundaries));
+        let own_cases = || cases(after).take(positions.end).skip(positions.start);
+        // Each host is prepared only once. The threads begin at different hosts, so that they do not wait for each other.
+        let ends = own_cases().take_while(|_| may_continue()).flat_map(|(.., spec)| [&spec.from, &spec.to]);
+        let addresses = ends_after.addresses(ends);
+        let first = addresses.len() * positions.start / count(after).max(1);
+        for address in addresses.iter().skip(first).take_while(|_| may_continue()) {
+            comparison.at(*address);
+        }
+        let mut reports = Vec::new();
+        for (test, index, spec) in own_cases().take_while(|_| may_continue()) {
+            let case = Case::new(spec, after, &ends_after, may_continue);
+            let found = match has_case(before, test, index) {
+                true => case.broken_since(&Case::new(spec, before, &ends_before, may_continue), &comparison),
+                false => Some((case.run(), OnFailure::Warn)),
+            };
+            match found {
+                None | Some((Outcome::Passed, _)) => {}
+                Some((outcome, OnFailure::Refuse)) => reports.push(CaseReport::new(test, index, &outcome)),
+                Some((outcome, on_failure)) => {
+                    reports.push(CaseReport { on_failure, ..CaseReport::new(test, index, &outcome) })
+                }
             }
         }
+        may_continue().then_some(reports)
     }
-    Some(reports)
+}
+
+fn connections(tracer: &Tracer, boundaries: &Boundaries, may_continue: &dyn Fn() -> bool) -> usize {
+    let ends = Ends::new(tracer.objects(), boundaries);
+    let all = cases(tracer).take_while(|_| may_continue());
+    all.map(|(.., spec)| Case::new(spec, tracer, &ends, may_continue).size()).fold(0, usize::saturating_add)
 }
 
 /// Each case with its test and its position.
@@ -105,6 +180,5 @@ fn boundaries(states: &[&Tracer]) -> Boundaries {
     let are_needed = all.any(|(.., case)| {
         case.expect == Verdict::Deny || !case.from.nets.is_empty() || !case.to.nets.is_empty()
     });
-    let objects = states.iter().filter(|_| are_needed).flat_map(|state| state.objects().all());
-    Boundaries::new(objects.map(|(_, object)| object))
+    Boundaries::new(&states.iter().filter(|_| are_needed).map(|state| state.objects()).collect::<Vec<_>>())
 }

@@ -19,7 +19,7 @@ fn run(tracer: &Tracer) -> Vec<CaseReport> {
 }
 
 fn broken(before: &Tracer, after: &Tracer) -> Vec<CaseReport> {
-    super::broken(before, after, &|| true).expect("a result")
+    super::Check::new(before, after, &|| true).expect("small tests").broken(&|| true).expect("a result")
 }
 
 fn cluster(text: &str, case: &str) -> Tracer {
@@ -146,7 +146,11 @@ fn deleted_endpoint_that_opens_its_host_causes_a_warning() {
     );
     let after = before.with_changes([(ResourceKey::global(Kind::HostEndpoint, "web1"), None)].into());
     assert_eq!(broken(&before, &after)[0].message, "192.0.2.1 -> 10.0.0.1:23/tcp: expected Deny, got Allow");
-    assert_eq!(super::broken(&before, &after, &|| false), None, "a stopped run has no result");
+    assert_eq!(
+        super::Check::new(&before, &after, &|| true).unwrap().broken(&|| false),
+        None,
+        "a stopped run has no result"
+    );
 }
 
 #[test]
@@ -164,11 +168,66 @@ fn new_case_only_causes_a_warning() {
     check_change(METRICS, &test, "Warn: 10.0.0.2 -> 10.0.0.1:80/tcp: expected Allow, got Deny");
 }
 
+/// 100 hosts, and tests with `millions` cases of a million connections, and then the cases `more`.
+fn mesh(millions: usize, more: &str) -> Tracer {
+    let host = |n| {
+        format!("HostEndpoint | name: h{n} | node: h{n}, interfaceName: eth0, expectedIPs: [10.0.0.{n}]\n")
+    };
+    let ports: Vec<u16> = (1..=100).collect();
+    let case =
+        format!("{{from: {{selector: all()}}, to: {{selector: all()}}, ports: {ports:?}, expect: Allow}},");
+    let open = "GlobalNetworkPolicy | name: open | ingress: [{action: Allow}], egress: [{action: Allow}]";
+    cluster(&((1..=100).map(host).collect::<String>() + open), &(case.repeat(millions) + more))
+}
+
+const ONE_CONNECTION: &str = "{from: {endpoint: h1}, to: {endpoint: h2}, ports: [80], expect: Allow}";
+
+fn size_of_change(before: &Tracer, change: &str) -> Result<(), TooLarge> {
+    let after =
+        before.with_changes(objects(change).into_iter().map(|object| (object.key(), Some(object))).collect());
+    Check::new(before, &after, &|| true).map(drop)
+}
+
+#[test]
+fn tests_beyond_the_limit_are_refused_but_can_be_shortened() {
+    let (none, most, too_many) = (mesh(0, ""), mesh(10, ""), mesh(10, ONE_CONNECTION));
+    let check = |before, after| Check::new(before, after, &|| true).map(drop);
+    let refused = Err(TooLarge::Tests(CONNECTIONS_MAX + 1));
+    assert_eq!([check(&none, &most), check_size(&most, &|| true)], [Ok(()); 2]);
+    assert_eq!([check(&most, &too_many), check_size(&too_many, &|| true)], [refused; 2]);
+    assert_eq!(check(&mesh(200, ONE_CONNECTION), &too_many), Ok(()));
+}
+
+#[test]
+fn stored_tests_beyond_the_limit_refuse_only_changes_that_concern_too_many_connections() {
+    let deny = |port| {
+        format!(
+            "GlobalNetworkPolicy | name: deny | ingress: [{{action: Deny, protocol: TCP, destination: {{ports: [{port}]}}}}]"
+        )
+    };
+    let too_many = mesh(100, ONE_CONNECTION);
+    assert_eq!(size_of_change(&mesh(100, ""), &deny(80)), Ok(()));
+    assert_eq!(size_of_change(&too_many, &deny(80)), Err(TooLarge::Change(COMPARED_MAX + 1)));
+    assert_eq!(size_of_change(&too_many, &deny(443)), Ok(()));
+    assert_eq!(size_of_change(&too_many, "Tier | name: new | order: 5"), Ok(()));
+}
+
+#[test]
+fn run_stops_inside_a_case() {
+    let (none, large) = (mesh(0, ""), mesh(1, ""));
+    let calls = std::cell::Cell::new(0);
+    let may_continue = || calls.replace(calls.get() + 1) < 110;
+    assert_eq!(super::run(&large, &may_continue), None);
+    calls.set(0);
+    assert_eq!(Check::new(&none, &large, &|| true).unwrap().broken(&may_continue), None);
+}
+
 #[test]
 fn large_network_set_is_one_class_of_addresses() {
     let nets: Vec<String> = (0..200).map(|number| format!("198.51.{number}.1")).collect();
     let set = objects(&format!("GlobalNetworkSet | name: blocked | nets: [{}]", nets.join(", ")));
-    let parts: Vec<String> = Boundaries::new(set.iter())
+    let cluster = Tracer::new(set, &ReportedAddresses::default(), Vec::new());
+    let parts: Vec<String> = Boundaries::new(&[cluster.objects()])
         .parts("0.0.0.0/0".parse().unwrap())
         .map(|part| part.to_string())
         .collect();

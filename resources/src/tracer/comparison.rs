@@ -59,8 +59,9 @@ impl<'t> Comparison<'t> {
     }
 
     /// All connections that an endpoint of any host treats differently.
-    pub(crate) fn changed_verdicts(&self, budget: &mut Budget) -> impl Iterator<Item = ChangedVerdict> {
-        self.hosts.keys().flat_map(|node| {
+    pub(crate) fn changed_verdicts(&self, budget: &mut Budget<'_>) -> impl Iterator<Item = ChangedVerdict> {
+        let may_continue = budget.may_continue;
+        self.hosts.keys().take_while(move |_| may_continue()).flat_map(|node| {
             // A host can be unknown in one of the states.
             let [before, after] =
                 [self.before, self.after].map(|state| state.evaluator_for(state.topology.host(node)));
@@ -70,6 +71,16 @@ impl<'t> Comparison<'t> {
 }
 
 impl AtAddress<'_> {
+    /// Whether a connection to one of these ports can have another verdict.
+    pub(crate) fn concerns_ports(&self, ports: &[u16]) -> bool {
+        match self {
+            AtAddress::Moved => true,
+            AtAddress::Hosts(differences) => {
+                differences.iter().any(|found| found.concerns_ports(ports.iter().copied()))
+            }
+        }
+    }
+
     /// Whether the connection that begins with this packet can have another verdict.
     pub(crate) fn concerns(&self, first: &Packet) -> bool {
         match self {

@@ -21,7 +21,7 @@ mod tests;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::OnceLock};
 
-pub(crate) use self::comparison::Comparison;
+pub(crate) use self::comparison::{AtAddress, Comparison};
 pub use self::{
     answer::{Answer, Change, Choice, Half, Origin, Reference, Step},
     places::Places,

@@ -36,6 +36,7 @@ use crate::history::History;
 use crate::members::feature_level;
 use crate::preview::cache::PolicyCache;
 use crate::preview::prepared::Prepared;
+use crate::preview::set_budget::SetBudget;
 use crate::preview::test_runs::TestRuns;
 use crate::trials::open_trial::TrialClock;
 
@@ -58,6 +59,7 @@ pub(crate) struct Registry {
     trial_clock: TrialClock,
     policy: PolicyCache,
     test_runs: TestRuns,
+    set_budget: SetBudget,
     /// Held during each tested write, because only one of two concurrent ones could succeed.
     tested_writes: Arc<tokio::sync::Mutex<()>>,
     /// `None` for the writes of the node itself, which need neither the tests nor a trial.
@@ -102,6 +104,7 @@ impl Registry {
             trial_clock: TrialClock::default(),
             policy: PolicyCache::default(),
             test_runs: TestRuns::default(),
+            set_budget: SetBudget::default(),
             tested_writes: Arc::default(),
             test_check: None,
         }

@@ -1,4 +1,5 @@
-//! Runs the PolicyTests before a client's write, and proposes the write if it breaks none.
+//! Runs the PolicyTests before a client's write, and proposes the write if it breaks none. The write must also be
+//! within the limits for network sets, which a client cannot skip.
 //!
 //! Two writes can pass the tests alone, and break one together. So while tests exist, each write of policy changes the record
 //! [`TEST_GUARD`], on the condition that the record is unchanged since the tests began. The second write fails this condition,
@@ -7,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use appliance_resources::evaluator::Changes;
 use appliance_resources::policy_tests::CaseReport;
 use appliance_resources::{Kind, ResourceKey, StatusCause};
 use appliance_storage::{Compare, Key, Op, Revision};
@@ -34,6 +36,9 @@ impl Registry {
         write: &mut WriteRequest<'_>,
         proposal: Proposal,
     ) -> Result<Proposed, ApiError> {
+        if let Err(error) = self.check_set_budget(&proposal.then).await {
+            return write.earlier_result().await?.map(Ok).ok_or(error);
+        }
         let Some((check, object)) = self.test_check.as_ref().zip(first_object(&proposal.then)) else {
             return write.send(proposal).await;
         };
@@ -74,6 +79,7 @@ impl Registry {
 
     /// Runs the tests for operations that are not written now: those of a dry run, or of a new trial.
     pub(super) async fn test_unstored(&self, ops: &[Op]) -> Result<(), ApiError> {
+        self.check_set_budget(ops).await?;
         let Some((check, object)) = self.test_check.as_ref().zip(first_object(ops)) else { return Ok(()) };
         let broken = self.broken_cases(ops).await?;
         refusal(&object, &broken).map_or(Ok(()), Err)?;
@@ -81,15 +87,25 @@ impl Registry {
         Ok(())
     }
 
+    /// Refuses to calculate with a change that could not be stored because of its size.
+    pub(crate) async fn check_preview(&self, changes: &Changes) -> Result<(), ApiError> {
+        self.set_budget.check_preview(&self.reader, changes).await
+    }
+
+    async fn check_set_budget(&self, ops: &[Op]) -> Result<(), ApiError> {
+        if self.is_for_client() { self.set_budget.check_write(&self.reader, ops).await } else { Ok(()) }
+    }
+
     async fn broken_cases(&self, ops: &[Op]) -> Result<Arc<[CaseReport]>, ApiError> {
         if self.test_check.as_ref().is_none_or(|check| check.is_skipped) || !self.has_tests(ops) {
             return Ok(Arc::default());
         }
         let policy = self.policy().await?;
-        self.test_runs.broken(&policy, changes::of_write(ops)).await.ok_or_else(|| {
+        let result = self.test_runs.broken(&policy, changes::of_write(ops)).await.ok_or_else(|| {
             let why = "the PolicyTests for this change still run; nothing was written, so repeat the request, or skip the tests in an emergency";
-            unavailable(why).with_cause(StatusCause::TESTS_RUNNING).into()
-        })
+            unavailable(why).with_cause(StatusCause::TESTS_RUNNING)
+        });
+        result?
     }
 
     /// Whether there is a test before or after a write.

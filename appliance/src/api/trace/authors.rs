@@ -10,6 +10,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use crate::history::History;
+use crate::parallel::MayContinue;
 use crate::preview::prepared::Records;
 
 /// Earlier versions of an object in which a rule is searched.
@@ -18,13 +19,18 @@ const VERSIONS_MAX: usize = 100;
 pub(super) struct Authors<'a> {
     history: &'a History,
     records: &'a Records,
+    may_continue: MayContinue<'a>,
     /// Many objects can have the same revision.
     known: BTreeMap<Revision, Change>,
 }
 
 impl<'a> Authors<'a> {
-    pub(super) fn new(history: &'a History, records: &'a Records) -> Authors<'a> {
-        Authors { history, records, known: BTreeMap::new() }
+    pub(super) fn new(
+        history: &'a History,
+        records: &'a Records,
+        may_continue: MayContinue<'a>,
+    ) -> Authors<'a> {
+        Authors { history, records, may_continue, known: BTreeMap::new() }
     }
 
     /// Adds the change to each step that has an object. Objects of the request have none.
@@ -39,7 +45,9 @@ impl<'a> Authors<'a> {
 
     /// The last change of an object or of its rule.
     pub(super) fn of(&mut self, origin: &Origin) -> Result<Option<Change>, Fatal> {
-        let Some(record) = self.records.get(&origin.key) else { return Ok(None) };
+        let Some(record) = self.records.get(&origin.key).filter(|_| (self.may_continue)()) else {
+            return Ok(None);
+        };
         match origin.rule {
             Some((list, index)) => self.of_rule(record, list, index).map(Some),
             None => self.change(record.mod_revision).map(Some),
@@ -54,7 +62,7 @@ impl<'a> Authors<'a> {
         };
         let rule = rules(record).into_iter().nth(index).unwrap_or_default();
         let mut oldest = record.clone();
-        for _ in 0..VERSIONS_MAX {
+        for _ in (0..VERSIONS_MAX).take_while(|_| (self.may_continue)()) {
             if oldest.version == 1 {
                 return self.change(oldest.mod_revision);
             }

@@ -17,6 +17,7 @@ use crate::api::respond::ApiError;
 use crate::auth::role::Role;
 use crate::live_trace::session::{self, Host};
 use crate::members::feature_level::{self, REPLICAS};
+use crate::parallel;
 use crate::preview::prepared::Prepared;
 
 /// The timed sets of the kernel are filled for whole seconds.
@@ -97,11 +98,11 @@ async fn add_changes(api: &Api, hosts: &mut [Host]) -> Result<(), ApiError> {
         let Ok(prepared) = policy(api, Some(revision)).await else { continue };
         let (origins, steps): (Vec<Origin>, Vec<&mut Step>) = rules.into_iter().unzip();
         let history = api.registry.history().clone();
-        let found = tokio::task::spawn_blocking(move || {
-            let mut authors = Authors::new(&history, &prepared.records);
+        let found = parallel::calculate(move |may_continue| {
+            let mut authors = Authors::new(&history, &prepared.records, may_continue);
             origins.iter().map(|origin| authors.of(origin)).collect::<Result<Vec<_>, _>>()
         });
-        let found = found.await.map_err(Status::internal)??;
+        let found = found.await??;
         steps.into_iter().zip(found).for_each(|(step, change)| step.change = change);
     }
     Ok(())

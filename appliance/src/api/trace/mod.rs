@@ -29,6 +29,7 @@ use super::options::Freshness;
 use super::respond::ApiError;
 use super::{Answer, Api, queries};
 use crate::history::History;
+use crate::parallel::MayContinue;
 use crate::preview::{self, prepared::Prepared};
 
 const KIND: &str = "Trace";
@@ -88,8 +89,8 @@ pub(super) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let may_be_old = is_current && !catch_up(api).await;
     let prepared = prepare(api, &spec).await?;
     let history = api.registry.history().clone();
-    let mut status = queries::calculate(move || {
-        let status = answer(&history, &prepared, &question);
+    let mut status = queries::calculate(move |may_continue| {
+        let status = answer(&history, &prepared, &question, may_continue);
         preview::cache::release(prepared);
         status
     })
@@ -142,13 +143,19 @@ async fn prepare(api: &Api, spec: &Spec) -> Result<Arc<Prepared>, ApiError> {
     if changes.is_empty() {
         return Ok(stored);
     }
-    queries::calculate(move || Arc::new(stored.with_changes(changes))).await
+    registry.check_preview(&changes).await?;
+    queries::calculate(move |_| Arc::new(stored.with_changes(changes))).await
 }
 
-fn answer(history: &History, prepared: &Prepared, question: &Question) -> Result<TraceStatus, ApiError> {
+fn answer(
+    history: &History,
+    prepared: &Prepared,
+    question: &Question,
+    may_continue: MayContinue<'_>,
+) -> Result<TraceStatus, ApiError> {
     let answer = prepared.tracer.answer(question);
     let mut answer = answer.map_err(|error| Status::bad_request(format!("spec.{error}")))?;
-    Authors::new(history, &prepared.records).add_to(&mut answer)?;
+    Authors::new(history, &prepared.records, may_continue).add_to(&mut answer)?;
     if history.is_compacted(prepared.revision) {
         answer.notes.push(
             "only the policy of this revision is kept; nodes, addresses and workloads are newer".to_owned(),

@@ -47,7 +47,7 @@ pub(super) async fn at(registry: &Registry, revision: Revision) -> Result<Prepar
                 ListError::Fatal(error) => Status::internal(error),
             }
         })?;
-    queries::calculate(move || Prepared::new(revision, records, &current)).await
+    queries::calculate(move |_| Prepared::new(revision, records, &current)).await
 }
 
 /// The name of the trial that was open at an earlier revision. The archive does not know it.

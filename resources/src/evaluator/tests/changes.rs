@@ -43,20 +43,21 @@ fn search_finds_exactly_the_packets_with_another_verdict() {
             .with_changes(objects.into_iter().map(|object| (object.key(), Some(object))).collect());
         let before = Evaluator::in_cluster(host(), &cluster);
         let after = Evaluator::in_cluster(host(), &cluster.with_changes(changes));
-        let mut budget = Budget::default();
+        let mut budget = Budget::new(&|| true);
         let found = changed_verdicts(&before, &after, &mut budget);
+        let found: Vec<_> = found.iter().map(|change| (change, change.packets())).collect();
         let (interface, kind) =
             if seed % 4 == 0 { ("cali1", Kind::WorkloadEndpoint) } else { ("eth0", Kind::HostEndpoint) };
         let endpoint = after.interfaces.own.get(interface).or(before.interfaces.own.get(interface));
         let Some(endpoint) = endpoint.filter(|_| budget.incomplete.is_empty()) else { continue };
         let difference = Difference::of_host(&before, &after);
-        seeds_with_changes += u32::from(found.iter().any(|change| change.endpoint == *endpoint));
+        seeds_with_changes += u32::from(found.iter().any(|(change, _)| change.endpoint == *endpoint));
         for (path, direction) in paths(interface, kind) {
             let place = (endpoint, direction, matches!(path, Path::Through { .. }), true);
             let found: Vec<_> = found
                 .iter()
-                .filter(|change| {
-                    (&change.endpoint, change.direction, change.is_forwarded, change.packets.is_ipv4) == place
+                .filter(|(change, packets)| {
+                    (&change.endpoint, change.direction, change.is_forwarded, packets.is_ipv4) == place
                 })
                 .collect();
             for (fields, cell) in &cells {
@@ -70,8 +71,8 @@ fn search_finds_exactly_the_packets_with_another_verdict() {
                 };
                 let listed: Vec<_> = found
                     .iter()
-                    .filter(|change| has_packet(&change.packets))
-                    .map(|change| change.verdict)
+                    .filter(|(_, packets)| has_packet(packets))
+                    .map(|(change, _)| change.verdict)
                     .collect();
                 assert_eq!(listed, Vec::from_iter((old != new).then_some(new)), "seed {seed}: {packet:?}");
                 assert!(old == new || difference.concerns(&packet), "seed {seed}: {packet:?}");

@@ -10,6 +10,7 @@ use crate::decode::Unknown;
 mod changes;
 mod closed;
 mod connections;
+mod large_sets;
 pub(crate) mod random;
 mod rules;
 mod workloads;
