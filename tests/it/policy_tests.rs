@@ -198,7 +198,7 @@ fn large_tests_are_refused_and_abandoned_ones_block_no_write() {
 
     let _ = apply(&testbed, &["--skip-tests", "too large"], &mesh("large", 20).to_string()).success();
     assert!(testbed.node.ctl(&["test"]).err.contains("the limit is 10000000"));
-    testbed.node.apply(&allow("second"));
+    let _ = apply(&testbed, &[], &allow("second")).success();
     testbed.node.delete("policytest", "large");
 }
 

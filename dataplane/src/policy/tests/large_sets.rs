@@ -46,7 +46,7 @@ fn networks(ruleset: &Ruleset) -> usize {
 
 #[test]
 fn selectors_share_one_copy_of_large_and_of_many_medium_sets() {
-    for (sets, size) in [(1, 5_000), (3, 2_000), (40, 100), (200, 10)] {
+    for (sets, size) in [(1, 5_000), (3, 2_000), (40, 150), (200, 10)] {
         for (kind, field) in
             [("GlobalNetworkPolicy", "selector"), ("StagedGlobalNetworkPolicy", "notSelector")]
         {
