@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::io::{self, IsTerminal, Write};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use crate::origin::Origins;
 use crate::output::printable;
 use crate::progress::Progress;
 
@@ -85,8 +86,13 @@ impl Console {
     /// Prints the warnings that arrived since the last output.
     pub(crate) fn print_warnings(&mut self) {
         for warning in self.warnings.take() {
-            self.print_err(&format!("Warning: {}\n", printable(&warning)));
+            self.warn(&warning);
         }
+    }
+
+    /// Prints a warning to standard error.
+    pub(crate) fn warn(&mut self, warning: &str) {
+        self.print_err(&format!("Warning: {}\n", printable(warning)));
     }
 
     /// The place where a client adds warnings from nodes.
@@ -162,6 +168,9 @@ pub(crate) struct Warnings(Arc<Mutex<WarningList>>);
 struct WarningList {
     known: BTreeSet<String>,
     unprinted: Vec<String>,
+    /// The texts that the command prints itself.
+    ignored: BTreeSet<String>,
+    origins: Origins,
 }
 
 impl Warnings {
@@ -169,7 +178,10 @@ impl Warnings {
     pub(crate) fn add(&self, texts: impl Iterator<Item = String>) {
         let mut list = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for text in texts {
-            if list.known.len() < WARNINGS_MAX && list.known.insert(text.clone()) {
+            if list.known.len() < WARNINGS_MAX
+                && !list.ignored.contains(&text)
+                && list.known.insert(text.clone())
+            {
                 list.unprinted.push(text);
             }
         }
@@ -187,10 +199,16 @@ impl Warnings {
 
     /// Does not print these texts, because the command says the same.
     pub(crate) fn ignore(&self, texts: impl Iterator<Item = String>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).known.extend(texts);
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).ignored.extend(texts);
+    }
+
+    /// From now on, a warning about one of these objects ends with its file and line.
+    pub(crate) fn set_origins(&self, origins: Origins) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).origins = origins;
     }
 
     fn take(&self) -> Vec<String> {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner).unprinted)
+        let mut list = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::take(&mut list.unprinted).iter().map(|text| list.origins.locate(text)).collect()
     }
 }

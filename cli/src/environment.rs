@@ -135,7 +135,7 @@ impl Environment {
         let read = |path: &Path| std::fs::read(path);
         let resolved = config::resolve(&self.flags, &self.variables, &read)?;
         for warning in &resolved.warnings {
-            self.console.err(&format!("Warning: {warning}\n"));
+            self.console.warn(warning);
         }
         let options = ClientOptions {
             reason: self.reason.clone(),

@@ -6,8 +6,10 @@ use std::path::PathBuf;
 use appliance_resources::{Kind, ResourceKey, StatusCause};
 use serde_json::Value;
 
-use crate::invalid_field::{self, InvalidField};
+use crate::invalid_field::InvalidField;
 use crate::object::{array, text};
+use crate::origin::UPDATE_CONFLICT;
+use crate::refusal::{NO_INNER_ERROR, NOT_FOUND, Refusal};
 
 /// Why a request has no result.
 #[derive(Debug, thiserror::Error)]
@@ -120,11 +122,16 @@ impl ClientError {
 
 /// The cause of an error about `target`, in calicoctl's wording if it has one.
 pub(crate) fn cause(operation: &str, target: &ResourceKey, error: &ClientError) -> String {
-    let ClientError::Api(api) = error else { return error.to_string() };
-    match api.code {
-        404 => format!("{NOT_FOUND}{} with error: <nil>", missing_object(api, target)),
+    refusal(operation, target, error).to_string()
+}
+
+/// The same with the paths of invalid fields.
+pub(crate) fn refusal(operation: &str, target: &ResourceKey, error: &ClientError) -> Refusal {
+    let ClientError::Api(api) = error else { return error.to_string().into() };
+    let cause = match api.code {
+        404 => format!("{NOT_FOUND}{}{NO_INNER_ERROR}", missing_object(api, target)),
         409 if api.reason == "AlreadyExists" => already_exists(target),
-        409 => format!("update conflict: {target}"),
+        409 => format!("{UPDATE_CONFLICT}{target}"),
         401 => {
             format!("connection is unauthorized: {}; the node does not accept these credentials", api.message)
         }
@@ -133,12 +140,7 @@ pub(crate) fn cause(operation: &str, target: &ResourceKey, error: &ClientError) 
             Some(field) => format!("{UNKNOWN_FIELD}{field}"),
             None => api.message.clone(),
         },
-        422 => match api.invalid_fields.as_slice() {
-            [] => api.message.clone(),
-            // calicoctl names the missing object, not the field that refers to it.
-            [fault] if fault.reason.starts_with(NOT_FOUND) => format!("{} with error: <nil>", fault.reason),
-            invalid_fields => invalid_field::describe(invalid_fields),
-        },
+        422 if !api.invalid_fields.is_empty() => return Refusal::Fields(api.invalid_fields.clone()),
         503 if api.no_quorum || api.tests_running => api.message.clone(),
         503 => format!(
             "the node cannot serve this now: {}; `appliance ctl cluster status` shows why",
@@ -155,7 +157,8 @@ pub(crate) fn cause(operation: &str, target: &ResourceKey, error: &ClientError) 
             api.message
         ),
         _ => api.message.clone(),
-    }
+    };
+    cause.into()
 }
 
 /// calicoctl has a longer message for the profile that every cluster has.
@@ -165,20 +168,14 @@ fn already_exists(target: &ResourceKey) -> String {
             "resource already exists: {name} with error: {name} already exists. The profile \"{name}\" is default provided \
              by Calico"
         ),
-        _ => format!("resource already exists: {target} with error: <nil>"),
+        _ => format!("resource already exists: {target}{NO_INNER_ERROR}"),
     }
 }
 
 /// The same for commands that calicoctl does not have: without the `<nil>` that ends some of its messages.
 pub(crate) fn own_cause(operation: &str, target: &ResourceKey, error: &ClientError) -> String {
-    cause(operation, target, error).replace(NO_INNER_ERROR, "")
+    refusal(operation, target, error).own_wording()
 }
-
-/// How calicoctl prints a missing inner error.
-const NO_INNER_ERROR: &str = " with error: <nil>";
-
-/// The start of calicoctl's message for a missing object. Nodes use it too.
-pub(crate) const NOT_FOUND: &str = "resource does not exist: ";
 
 /// The start of calicoctl's message for an unknown field. It replaces all other messages about the manifest.
 pub(crate) const UNKNOWN_FIELD: &str = "field in document is not recognized or is in the wrong location: ";

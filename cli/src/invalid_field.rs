@@ -26,7 +26,10 @@ const GO_NAMES: [(&str, &str); 6] = [
 ];
 
 /// The start of all these messages.
-pub(crate) const PREFIX: &str = "error with ";
+const PREFIX: &str = "error with ";
+
+/// Kubernetes gives no reason for a duplicate value.
+const REPEATED: &str = "value already present";
 
 impl InvalidField {
     /// Reads an entry of `details.causes` in a `Status`, with a message such as `Invalid value: "x": too long`.
@@ -66,7 +69,8 @@ impl InvalidField {
 impl From<&FieldError> for InvalidField {
     fn from(error: &FieldError) -> InvalidField {
         let value = error.value.as_ref().filter(|value| !value.is_null()).map(value_text);
-        InvalidField { path: error.path.clone(), value, reason: error.reason.clone() }
+        let reason = if error.reason.is_empty() { REPEATED } else { &error.reason };
+        InvalidField { path: error.path.clone(), value, reason: reason.to_owned() }
     }
 }
 
@@ -95,7 +99,7 @@ fn split_message(message: &str) -> (Option<String>, &str) {
     match values.next() {
         Some(Ok(value)) => {
             let reason = rest[values.byte_offset()..].trim_start_matches(": ");
-            (Some(value_text(&value)), if reason.is_empty() { "value already present" } else { reason })
+            (Some(value_text(&value)), if reason.is_empty() { REPEATED } else { reason })
         }
         _ => (None, rest),
     }

@@ -33,8 +33,8 @@
 //! # Differences to calicoctl
 //!
 //! In `get` and `delete`, `-l` selects labels unless its value is a log level. The versions of `ctl` and of the cluster are not
-//! compared. An unchanged object is not written again. `replace` counts only the objects that it replaced. After an error
-//! about a field, a line with its position follows.
+//! compared. An unchanged object is not written again. `replace` counts only the objects that it replaced. An error about
+//! an object in a file does not end in `<nil>`, and a line with its position follows. Values with only one meaning are accepted in any spelling.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -54,15 +54,19 @@ mod environment;
 mod error;
 mod exit;
 mod field_names;
+#[cfg(fuzzing)]
+pub mod fuzz;
 mod invalid_field;
 mod logging;
 mod manifest;
 mod node_reports;
 mod object;
 mod offline;
+mod origin;
 mod output;
 mod past;
 mod progress;
+mod refusal;
 mod suggestion;
 mod usage;
 mod wait;
@@ -71,8 +75,6 @@ mod wait;
 mod tests;
 
 pub use args::Args;
-#[cfg(fuzzing)]
-pub use commands::read_export;
 pub use completion::complete;
 pub use config::{NewCredentials, write_kubeconfig};
 pub use environment::ssh_connection;

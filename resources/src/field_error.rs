@@ -7,6 +7,8 @@ use std::fmt;
 
 use serde_json::Value;
 
+use crate::text::lookalike;
+
 /// The type of an error, with the names of Kubernetes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
@@ -99,6 +101,30 @@ impl fmt::Display for FieldError {
     }
 }
 
+/// A field that is valid, but probably not what its author meant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FieldWarning {
+    /// The JSON path, for example `spec.ingress[0]`.
+    pub path: String,
+    /// The rest of a sentence that begins with the path.
+    pub text: String,
+}
+
+impl FieldWarning {
+    pub(crate) fn new(path: impl Into<String>, text: impl Into<String>) -> FieldWarning {
+        FieldWarning { path: path.into(), text: text.into() }
+    }
+}
+
+impl fmt::Display for FieldWarning {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} {}", self.path, self.text)
+    }
+}
+
+/// Maximum number of warnings of one check about one object.
+pub(crate) const WARNINGS_MAX: usize = 32;
+
 /// Maximum number of errors in one answer. A client could send a million wrong values.
 pub(crate) const ERRORS_MAX: usize = 100;
 
@@ -122,7 +148,10 @@ impl FieldErrors {
             _ => error,
         };
         let value = value.filter(|_| self.0.len() < ERRORS_MAX);
-        self.0.push(FieldError { path: path.into(), value, reason: error.reason, cause: error.cause });
+        let advice =
+            value.as_ref().and_then(Value::as_str).filter(|_| !error.reason.is_empty()).and_then(lookalike);
+        let reason = advice.map(|advice| format!("{}; {advice}", error.reason)).unwrap_or(error.reason);
+        self.0.push(FieldError { path: path.into(), value, reason, cause: error.cause });
     }
 
     /// Whether errors were left out.

@@ -4,9 +4,9 @@
 //! directions. The kinds of the group `appliance` are our own, such as the [`Trial`].
 //!
 //! ```text
-//!   YAML, JSON ─► yaml ─► manifest ─► decode ─► schema ─► kinds
-//!                 lines   documents   kind      shape of  typed object,
-//!                                               fields    defaults, checks
+//!   YAML, JSON ─► text ───► yaml ─► manifest ──────► decode ─► schema ─► kinds
+//!                 encoding  lines   documents,       kind      shape of  typed object,
+//!                                   canonical form             fields    defaults, checks
 //! ```
 //!
 //! * [`manifest::read`] splits a file into objects, and keeps the file, the document and the line of each.
@@ -50,6 +50,7 @@ mod schema;
 pub mod selector;
 pub mod server_side_apply;
 pub mod stage;
+pub mod text;
 pub mod tracer;
 pub mod validate;
 pub mod yaml;
@@ -57,7 +58,7 @@ pub mod yaml;
 pub use crate::{
     decode::{DecodeError, Unknown},
     duration::parse_duration,
-    field_error::{Cause, FieldError, FieldErrors},
+    field_error::{Cause, FieldError, FieldErrors, FieldWarning},
     kinds::{
         cluster_information::{ClusterInformation, ClusterInformationSpec},
         definition::{Cell, Column, KindInfo, Shown, Writers},

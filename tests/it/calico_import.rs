@@ -87,8 +87,8 @@ fn atomic_apply_changes_all_objects_or_none() {
     let apply = |manifest: &str| testbed.node.ctl_with(&["apply", "--atomic", "-v", "-f", "-"], manifest);
 
     let refused = apply(&format!("{endpoint}{allow}")).failure();
-    let expected = "nothing was changed, because 1 of 2 resources were refused:\n  -:7 (document 2): GlobalNetworkPolicy(allow): \
-                    resource does not exist: Tier(ops) with error: <nil>\n";
+    let expected = "nothing was changed, because 1 of 2 resources were refused:\n  -:10 (document 2): GlobalNetworkPolicy(allow): \
+                    resource does not exist: Tier(ops) at spec.tier\n";
     assert_eq!(refused, expected);
     assert!(testbed.reaches(8055), "the endpoint was not created");
 

@@ -53,7 +53,7 @@ fn warnings_are_about_the_state_after_the_command() {
         applied.err
     };
     let lonely = policy("ssh", "ingress: [{action: Allow}]").replace("ep ==", "other ==");
-    let warning = "Warning: GlobalNetworkPolicy(ssh): the selector matches no endpoint at present\n";
+    let warning = "Warning: GlobalNetworkPolicy(ssh): the selector matches no endpoint at present (-:5)\n";
     assert_eq!(apply(&lonely), warning);
     let endpoint = object("HostEndpoint", "name: e1, labels: {other: h1}", "node: h1, interfaceName: eth1");
     assert_eq!(apply(&format!("{lonely}{endpoint}")), "", "the endpoint follows the policy");
@@ -69,9 +69,10 @@ fn warnings_are_about_the_state_after_the_command() {
 #[test]
 fn edited_object_is_stored_after_the_node_has_refused_it() {
     let testbed = Testbed::enforcing(ALLOWING);
-    // The first port is invalid. The second edit corrects it, if the error is in the file.
-    let editor = "f() { grep -q '^# error with field Port' \"$1\" && sed -i 's/70000/8056/' \"$1\" \
-                  || sed -i 's/^  node:/  ports: [{name: web, protocol: TCP, port: 70000}]\\n  node:/' \"$1\"; }; f";
+    // The first port is invalid. The second edit corrects it in the line that the error in the file names.
+    let editor = "f() { grep -q '^# error with field Port' \"$1\" && \
+                  sed -i \"$(sed -n 's/^#.*yaml:\\([0-9]*\\) .*/\\1/p' \"$1\")s/70000/8056/\" \"$1\" \
+                  || sed -i 's/^  node:/  ports: [{name: web, protocol: tcp, port: 70000}]\\n  node:/' \"$1\"; }; f";
     let mut command = Command::new(prerequisites::appliance());
     command
         .args(["ctl", "edit", "hep", "h1-eth0", "--socket"])

@@ -36,7 +36,7 @@ fn invalid_manifest_names_the_field_and_changes_nothing() {
         &object("HostEndpoint", "name: x", "node: h1, interfaceName: wibblywobblyeth0"),
         &["wibblywobblyeth0"],
     );
-    refused(&object("HostEndpoint", "name: x", "node: h1, expectedIPs: [10.0.0.1/32]"), &["10.0.0.1/32"]);
+    refused(&object("HostEndpoint", "name: x", "node: h1, expectedIPs: [10.0.0.1/24]"), &["10.0.0.1/24"]);
     refused(&object("HostEndpoint", "name: x", "interfaceName: eth0"), &["node must be specified"]);
     refused(&policy("x", "ingress: [{action: Perhaps}]"), &["Perhaps", "Allow"]);
     refused(
@@ -63,7 +63,8 @@ fn stale_versions_and_duplicates_are_conflicts() {
     let output = testbed.node.ctl_with(&["create", "-f", "-"], BARE).failure();
     assert_eq!(
         output,
-        "failed to create 'HostEndpoint' resource: [resource already exists: HostEndpoint(h1-eth0) with error: <nil>]\n"
+        "failed to create 'HostEndpoint' resource: [resource already exists: HostEndpoint(h1-eth0)]\n  \
+         -:2 (document 1): HostEndpoint(h1-eth0)\n"
     );
     let old = testbed.node.ctl(&["get", "hep", "h1-eth0", "-o", "yaml"]).success();
     testbed.node.apply(&BARE.replace("ep: h1", "ep: changed"));

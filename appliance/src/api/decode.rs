@@ -4,6 +4,8 @@
 
 use std::fmt;
 
+use appliance_resources::text;
+use appliance_resources::yaml::{self, YamlError};
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
@@ -53,11 +55,11 @@ pub(crate) fn json(bytes: &[u8]) -> Result<Decoded, DecodeError> {
     Ok(Decoded { value, duplicates: findings.duplicates })
 }
 
-/// Reads one YAML document. Duplicate keys and aliases that multiply are refused.
+/// Reads one YAML document. Duplicate keys, unknown tags and aliases that multiply are refused.
 pub(crate) fn yaml(bytes: &[u8]) -> Result<Decoded, DecodeError> {
     let malformed = |error: &dyn fmt::Display| DecodeError::Malformed(error.to_string());
-    let text = std::str::from_utf8(bytes).map_err(|error| malformed(&error))?;
-    let value = appliance_resources::yaml::to_value(text).map_err(|error| malformed(&error))?;
+    let text = text::decode(bytes).map_err(|error| malformed(&YamlError::from(error)))?;
+    let value = yaml::to_value(&text).map_err(|error| malformed(&error))?;
     Ok(Decoded { value, duplicates: Vec::new() })
 }
 
@@ -217,6 +219,15 @@ mod tests {
         for content_type in ["application/vnd.kubernetes.protobuf", "text/plain", "application/cbor"] {
             assert_eq!(body(Some(content_type), b"{}"), Err(DecodeError::MediaType(RESOURCE_TYPES)));
         }
+    }
+
+    #[test]
+    fn yaml_tag_is_refused_with_the_advice_to_use_quotes() {
+        let refused = yaml(b"source:\n  selector: !has(untrusted)\n").unwrap_err().to_string();
+        assert!(
+            refused.contains("line 2: selector: ") && refused.ends_with("in quotes: \"!has(untrusted)\""),
+            "{refused}"
+        );
     }
 
     #[test]

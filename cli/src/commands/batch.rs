@@ -2,9 +2,8 @@
 //!
 //! The batch continues after an error, as in calicoctl. Only an unreachable node ends it.
 
-use std::fmt::Display;
-
 use appliance_resources::ResourceKey;
+use appliance_resources::manifest::Source;
 
 use crate::args::trial::TrialFlags;
 use crate::args::{DryRun, Input, WriteFlags};
@@ -17,8 +16,8 @@ use crate::commands::writer::{
 };
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::invalid_field;
-use crate::manifest::{self, Manifest};
+use crate::manifest;
+use crate::origin::Origin;
 use crate::output::summary::{Effect, ResourceResult, Verb, summarise};
 use crate::wait;
 
@@ -38,7 +37,7 @@ pub(crate) async fn run(
             let checked = if verb == Verb::Create { check_create(manifest) } else { Ok(()) };
             let result =
                 checked.and_then(|()| check_offline(manifest)).map(|()| Written::local(Effect::Valid));
-            batch.add_manifest(env, manifest, result.map_err(WriteError::Refused))?;
+            batch.add(env, &manifest.target, Some(&manifest.origin), result.map_err(WriteError::Refused))?;
         }
         return batch.finish(env, None).await;
     }
@@ -47,19 +46,16 @@ pub(crate) async fn run(
             return Err("--skip-exists cannot be combined with --atomic and --confirm".into());
         }
         for manifest in &manifests {
-            check_before_transaction(verb.infinitive(), manifest).map_err(CommandError)?;
+            check_before_transaction(verb.infinitive(), manifest)
+                .map_err(|why| manifest.origin.lines(&why))?;
         }
-        let change = |manifest: &Manifest| Change {
-            operation: verb.infinitive(),
-            target: manifest.target.clone(),
-            object: manifest.object.clone(),
-        };
-        let changes: Vec<Change> = manifests.iter().map(change).collect();
+        let changes: Vec<Change> =
+            manifests.iter().map(|manifest| Change::of_manifest(verb.infinitive(), manifest)).collect();
         if let Some(duration) = trial.confirm {
             return start::run(env, trial, duration, &changes).await;
         }
         let client = env.client()?;
-        return batch.commit(env, &client, &changes, |index| Some(&manifests[index])).await;
+        return batch.commit(env, &client, &changes).await;
     }
     let client = env.client()?;
     let writer = Writer::new(&client, flags.dry_run);
@@ -74,7 +70,7 @@ pub(crate) async fn run(
             _ => writer.replace(manifest).await,
         };
         warnings.add(manifest, &result);
-        if let Err(error) = batch.add_manifest(env, manifest, result) {
+        if let Err(error) = batch.add(env, &manifest.target, Some(&manifest.origin), result) {
             return Err(batch.interrupted(error, manifests.len()));
         }
     }
@@ -92,36 +88,21 @@ pub(crate) struct Batch<'a> {
     revision: u64,
     /// The objects that this batch created or updated.
     written: Vec<ResourceKey>,
-    /// The positions of invalid fields. calicoctl's messages do not contain them.
-    places: Vec<String>,
+    /// The lines with the positions of the errors. calicoctl's messages do not contain them.
+    places: String,
 }
 
 impl<'a> Batch<'a> {
     pub(crate) fn new(verb: Verb, flags: &'a WriteFlags) -> Batch<'a> {
-        Batch { verb, flags, results: Vec::new(), revision: 0, written: Vec::new(), places: Vec::new() }
+        Batch { verb, flags, results: Vec::new(), revision: 0, written: Vec::new(), places: String::new() }
     }
 
-    /// Adds the result for one manifest.
-    fn add_manifest(
-        &mut self,
-        env: &mut Environment,
-        manifest: &Manifest,
-        result: Result<Written, WriteError>,
-    ) -> Result<(), CommandError> {
-        if let Err(WriteError::Refused(cause)) = &result
-            && cause.starts_with(invalid_field::PREFIX)
-        {
-            self.places.extend(manifest.places());
-        }
-        self.add(env, &manifest.target, Some(&manifest.source), result)
-    }
-
-    /// Adds one result. `source` is the file and line of the manifest, for `-v`.
+    /// Adds one result. `origin` is the position of the object, if it comes from a file.
     pub(crate) fn add(
         &mut self,
         env: &mut Environment,
         target: &ResourceKey,
-        source: Option<&dyn Display>,
+        origin: Option<&Origin>,
         result: Result<Written, WriteError>,
     ) -> Result<(), CommandError> {
         let result = match result {
@@ -132,38 +113,31 @@ impl<'a> Batch<'a> {
                 }
                 Ok(written.effect)
             }
-            Err(WriteError::Refused(cause)) => Err(cause),
+            Err(WriteError::Refused(cause)) => {
+                self.places.extend(origin.map(|origin| format!("  {}\n", origin.places(&cause))));
+                Err(if origin.is_some() { cause.own_wording() } else { cause.to_string() })
+            }
             Err(WriteError::Unreachable(error)) => return Err(error.into()),
         };
         if self.flags.verbose {
-            self.print_result(env, target, source, &result);
+            self.print_result(env, target, origin.map(|origin| &origin.source), &result);
         }
         self.results.push(ResourceResult { kind: target.kind, result });
         Ok(())
     }
 
-    /// Makes all changes in one revision, or none of them (`--atomic`). `manifest` returns the manifest of a change.
-    pub(crate) async fn commit<'m>(
+    /// Makes all changes in one revision, or none of them (`--atomic`).
+    pub(crate) async fn commit(
         mut self,
         env: &mut Environment,
         client: &Client,
         changes: &[Change],
-        manifest: impl Fn(usize) -> Option<&'m Manifest>,
     ) -> Result<ExitStatus, CommandError> {
         let results = match transaction::commit(client, changes, self.flags.dry_run.is_some()).await {
             Ok(results) => results,
             Err(TransactionError::Request(error)) => return Err(error.into()),
             Err(TransactionError::Refused(refused)) => {
-                let line = |index: usize, cause: &str| match manifest(index) {
-                    None => format!("{}: {cause}", changes[index].target),
-                    Some(manifest) => match manifest.invalid_fields() {
-                        fields if fields.is_empty() => {
-                            format!("{}: {}: {cause}", manifest.source, manifest.target)
-                        }
-                        fields => fields.join("\n  "),
-                    },
-                };
-                return Err(CommandError(transaction::refusal("changed", &refused, changes.len(), line)));
+                return Err(CommandError(transaction::refusal("changed", &refused, changes)));
             }
         };
         for (change, written) in changes.iter().zip(results) {
@@ -181,7 +155,7 @@ impl<'a> Batch<'a> {
             error += &format!("\n{} {done} of {total} resources before this error", self.verb.participle());
         }
         if !refused.is_empty() {
-            error += &format!("\nhit error: [{}]", refused.join(" "));
+            error += format!("\nhit error: [{}]\n{}", refused.join(" "), self.places).trim_end();
         }
         CommandError(error)
     }
@@ -190,7 +164,7 @@ impl<'a> Batch<'a> {
         &self,
         env: &mut Environment,
         target: &ResourceKey,
-        source: Option<&dyn Display>,
+        source: Option<&Source>,
         result: &Result<Effect, String>,
     ) {
         match result {
@@ -214,7 +188,7 @@ impl<'a> Batch<'a> {
         let summary = summarise(self.verb, &self.results, dry_run_suffix(self.flags.dry_run));
         env.console.out(&summary.out);
         env.console.err(&summary.err);
-        self.places.iter().for_each(|place| env.console.err(&format!("  {place}\n")));
+        env.console.err(&self.places);
         if let Some(client) = client {
             wait::until_enforced(client, self.flags, self.revision, &self.written).await?;
         }

@@ -18,6 +18,7 @@ use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest;
 use crate::object::{self, NamespaceFlags};
+use crate::origin::Origin;
 use crate::output::summary::{Effect, Verb};
 use crate::wait;
 
@@ -25,6 +26,7 @@ use crate::wait;
 struct Deletion {
     target: ResourceKey,
     version: Option<String>,
+    origin: Option<Origin>,
 }
 
 impl Deletion {
@@ -32,7 +34,7 @@ impl Deletion {
         let ResourceKey { kind, namespace, name } = &self.target;
         let metadata = json!({"name": name, "namespace": namespace, "resourceVersion": self.version});
         let object = json!({"apiVersion": kind.api_version(), "kind": kind.name(), "metadata": metadata});
-        Change { operation: "delete", target: self.target.clone(), object }
+        Change { operation: "delete", target: self.target.clone(), object, origin: self.origin.clone() }
     }
 }
 
@@ -55,10 +57,14 @@ fn from_file(args: &Delete, env: &mut Environment) -> Result<Option<Vec<Deletion
     if !args.words.is_empty() {
         return Err("a kind and names cannot be combined with --filename".into());
     }
-    let Some(manifests) = manifest::read(&args.input, env)? else { return Ok(None) };
+    let Some(manifests) = manifest::read_without_warnings(&args.input, env)? else { return Ok(None) };
     let deletions = manifests.into_iter().map(|manifest| {
         let version = Some(object::version(&manifest.object)).filter(|version| !version.is_empty());
-        Deletion { version: version.map(str::to_string), target: manifest.target }
+        Deletion {
+            version: version.map(str::to_string),
+            target: manifest.target,
+            origin: Some(manifest.origin),
+        }
     });
     Ok(Some(deletions.collect()))
 }
@@ -70,9 +76,9 @@ fn named(args: &Delete) -> Result<Vec<Deletion>, CommandError> {
         return Err(format!("specify which {} to delete: names, -l LABELS or --all", kind.name()).into());
     }
     let namespaces = NamespaceFlags::without_all(args.input.namespace.as_deref());
-    let deletions = names
-        .iter()
-        .map(|name| Ok(Deletion { target: namespaces.target_of_name(kind, name)?, version: None }));
+    let deletions = names.iter().map(|name| {
+        Ok(Deletion { target: namespaces.target_of_name(kind, name)?, version: None, origin: None })
+    });
     deletions.collect::<Result<_, String>>().map_err(CommandError)
 }
 
@@ -112,7 +118,11 @@ fn is_client_dry_run(args: &Delete) -> bool {
 }
 
 fn listed(kind: Kind, item: &Value) -> Deletion {
-    Deletion { target: object::key(kind, item), version: Some(object::version(item).to_string()) }
+    Deletion {
+        target: object::key(kind, item),
+        version: Some(object::version(item).to_string()),
+        origin: None,
+    }
 }
 
 async fn delete_all(
@@ -134,7 +144,7 @@ async fn delete_all(
             return Err("--skip-not-exists cannot be combined with --atomic".into());
         }
         let changes: Vec<Change> = deletions.iter().map(Deletion::change).collect();
-        return batch.commit(env, client, &changes, |_| None).await;
+        return batch.commit(env, client, &changes).await;
     }
     let waits = args.write.wait && args.write.dry_run.is_none();
     for deletion in deletions {
@@ -146,7 +156,7 @@ async fn delete_all(
                 writer.delete(&deletion.target, deletion.version.as_deref(), args.skip_not_exists).await
             }
         };
-        if let Err(error) = batch.add(env, &deletion.target, None, result) {
+        if let Err(error) = batch.add(env, &deletion.target, deletion.origin.as_ref(), result) {
             return Err(batch.interrupted(error, deletions.len()));
         }
     }

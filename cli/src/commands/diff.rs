@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use appliance_resources::manifest::Source;
 use appliance_resources::{Kind, ResourceKey, yaml};
 use serde_json::{Value, json};
 use similar::TextDiff;
@@ -12,13 +11,15 @@ use similar::TextDiff;
 use crate::api_path::{collection_of, collection_path, object_path, with_query};
 use crate::args::Diff;
 use crate::client::Client;
+use crate::commands::writer::check_name;
 use crate::environment::Environment;
-use crate::error::{ClientError, NOT_FOUND, cause, own_cause};
+use crate::error::{ClientError, cause, own_cause, refusal};
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest::{self, Manifest};
 use crate::object;
 use crate::output::impact;
 use crate::past;
+use crate::refusal::NOT_FOUND;
 
 const IMPACTS: &str = "/apis/appliance/v1/impacts";
 
@@ -81,6 +82,9 @@ async fn between_revisions(
 
 async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let Some(manifests) = manifest::read(&args.input, env)? else { return Ok(ExitStatus::Success) };
+    for manifest in &manifests {
+        check_name(manifest).map_err(|why| manifest.origin.lines(&why))?;
+    }
     // A broken test must not hide the difference.
     env.skip_tests = Some("diff".to_owned());
     let mut client = env.client()?;
@@ -104,9 +108,8 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
             }
             Err(error) if error.is_connection() => return Err(error.into()),
             Err(error) => {
-                let Source { file, document, .. } = &manifest.source;
-                let cause = own_cause("apply", &manifest.target, &error);
-                env.console.err(&format!("{file}, document {document}: {}: {cause}\n", manifest.target));
+                let refusal = refusal("apply", &manifest.target, &error);
+                env.console.err(&format!("{}\n", manifest.origin.lines(&refusal)));
                 status = ExitStatus::Failure;
             }
         }

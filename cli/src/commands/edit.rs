@@ -4,8 +4,10 @@
 use std::io;
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
 
-use appliance_resources::{ResourceKey, yaml};
+use appliance_resources::manifest::{self, Source};
+use appliance_resources::{ResourceKey, text, yaml};
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
@@ -15,10 +17,13 @@ use crate::commands::kind;
 use crate::commands::transaction::Change;
 use crate::commands::trial::start;
 use crate::commands::writer::{WriteError, Writer};
+use crate::console::Console;
 use crate::environment::Environment;
 use crate::error::own_cause;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::{self, NamespaceFlags};
+use crate::origin::{Origin, UPDATE_CONFLICT};
+use crate::refusal::Refusal;
 
 /// The start of each file. Lines with `#` are not part of the object.
 const HEADER: &str = "\
@@ -50,9 +55,9 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
             env.console.out("Edit cancelled, no changes made.\n");
             return Ok(ExitStatus::Success);
         }
-        let result = match (parse(&edited, &target), args.trial.confirm) {
+        let result = match (parse(&edited, &target, &mut env.console), args.trial.confirm) {
             (Ok(object), Some(duration)) => {
-                let change = Change { operation: "replace", target, object: with_status(object, &stored) };
+                let change = Change::new("replace", target, with_status(object, &stored));
                 return match start::run_with(env, client, &args.trial, duration, &[change]).await {
                     Ok(ExitStatus::Success) if !args.trial.detach => Ok(ExitStatus::Success),
                     Ok(not_kept) => {
@@ -66,14 +71,16 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
                 let change = |stored: &Value| Ok(with_status(object.clone(), stored));
                 Writer::new(&client, None).change("edit", &target, &change).await
             }
-            (Err(error), _) => Err(WriteError::Refused(error)),
+            (Err(error), _) => Err(WriteError::Refused(error.into())),
         };
         match result {
             Ok(_) => {
                 env.console.out(&format!("Successfully edited 1 '{}' resource\n", target.kind.name()));
                 return Ok(ExitStatus::Success);
             }
-            Err(WriteError::Refused(cause)) => (refusal, text) = (advise(cause), edited),
+            Err(WriteError::Refused(cause)) => {
+                (refusal, text) = (describe(&cause, &edited, &target, file.path()), edited)
+            }
             Err(WriteError::Unreachable(error)) => return Err(unsaved(&error.to_string(), file)),
         }
     }
@@ -109,26 +116,39 @@ fn edit(editor: &str, path: &Path, refusal: &str, text: &str) -> Result<String, 
             "the editor {editor} failed ({status}), so nothing was changed; $EDITOR selects another one"
         ));
     }
-    let edited = std::fs::read_to_string(path).map_err(failed)?;
+    let edited = text::decode(&std::fs::read(path).map_err(failed)?);
+    let edited = edited.map_err(|error| format!("{}:{}: {error}", path.display(), error.line))?;
     Ok(edited.split_inclusive('\n').filter(|line| !line.starts_with('#')).collect())
 }
 
 /// Reads the edited object. It must still be the same one.
-fn parse(text: &str, target: &ResourceKey) -> Result<Value, String> {
-    let object = yaml::to_value(text).map_err(|error| error.to_string())?;
-    let is_same = object["kind"] == target.kind.name() && object::key(target.kind, &object) == *target;
-    is_same
-        .then_some(object)
-        .ok_or_else(|| format!("kind, name and namespace cannot be changed: this is {target}"))
+fn parse(text: &str, target: &ResourceKey, console: &mut Console) -> Result<Value, String> {
+    let mut node = yaml::document(text).map_err(|error| error.message)?.ok_or("the document is empty")?;
+    let warnings = manifest::normalize(target.kind, &mut node);
+    let object = node.to_value();
+    if object["kind"] != target.kind.name() || object::key(target.kind, &object) != *target {
+        return Err(format!("kind, name and namespace cannot be changed: this is {target}"));
+    }
+    warnings.iter().for_each(|warning| console.warn(&format!("{target}: {warning}")));
+    Ok(object)
 }
 
-fn advise(cause: String) -> String {
-    match cause.starts_with("update conflict") {
-        true => format!(
+/// The message about a refused text. Its line numbers are those of the file in which the message is above the text.
+fn describe(refusal: &Refusal, text: &str, target: &ResourceKey, path: &Path) -> String {
+    let below = |lines: usize| match (refusal, yaml::document(&format!("{}{text}", "\n".repeat(lines)))) {
+        (_, Err(error)) => error.to_string(),
+        (Refusal::Fields(_), Ok(Some(mut node))) => {
+            manifest::normalize(target.kind, &mut node);
+            let source = Source { file: path.display().to_string(), document: 1, line: node.line };
+            let origin = Origin { source, target: target.clone(), node: Arc::new(node) };
+            format!("{}\n  {}", refusal.own_wording().trim_end(), origin.places(refusal))
+        }
+        (Refusal::Object(cause), _) if cause.starts_with(UPDATE_CONFLICT) => format!(
             "{cause}: another client has changed the object meanwhile. To replace that change, delete the line resourceVersion."
         ),
-        false => cause,
-    }
+        _ => refusal.own_wording(),
+    };
+    below(HEADER.lines().count() + below(0).lines().count())
 }
 
 fn unsaved(error: &str, file: NamedTempFile) -> CommandError {

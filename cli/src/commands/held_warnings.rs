@@ -30,7 +30,7 @@ impl HeldWarnings {
         if matches!(result, Ok(written) if written.effect != Effect::Skipped) {
             let mut object = manifest.object.clone();
             object::take_version(&mut object);
-            self.accepted.push(Change { operation: "apply", target: manifest.target.clone(), object });
+            self.accepted.push(Change::new("apply", manifest.target.clone(), object));
         }
     }
 

@@ -43,8 +43,7 @@ pub(super) async fn run(args: &Label, env: &mut Environment) -> Result<ExitStatu
     let done = success_message(&what, key, change, &stored);
     let object = change_label(&what, key, change, &stored)?;
     if let Some(duration) = args.trial.confirm {
-        return start::run(env, &args.trial, duration, &[Change { operation: "replace", target, object }])
-            .await;
+        return start::run(env, &args.trial, duration, &[Change::new("replace", target, object)]).await;
     }
     let mut revision = 0;
     if args.write.dry_run != Some(DryRun::Client) {

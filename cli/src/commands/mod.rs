@@ -35,7 +35,7 @@ mod writer;
 use appliance_resources::Kind;
 
 #[cfg(fuzzing)]
-pub use self::datastore::read_export;
+pub use self::{convert::convert_text, datastore::read_export};
 
 use crate::args::trial::TrialFlags;
 use crate::args::{Command, Sever, WriteFlags};

@@ -4,7 +4,8 @@
 //! The node validates the result.
 
 use appliance_resources::patch as patches;
-use appliance_resources::{AnyResource, Unknown};
+use appliance_resources::yaml::{self, Node};
+use appliance_resources::{AnyResource, Unknown, manifest};
 use serde_json::Value;
 
 use crate::api_path::object_path;
@@ -18,6 +19,7 @@ use crate::environment::Environment;
 use crate::error::{UNKNOWN_FIELD, cause, unknown_field};
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::NamespaceFlags;
+use crate::refusal::Refusal;
 use crate::wait;
 
 pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -27,10 +29,16 @@ pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
     let kind = kind(kind_word)?;
     let namespaces = NamespaceFlags::without_all(args.namespace.as_deref());
     let target = namespaces.target_of_name(kind, name)?;
-    let patch: Value = serde_json::from_str(&args.patch).map_err(|error| {
+    let patch = parse(&args.patch).map_err(|error| {
         format!("hit error: performing {} patch: invalid JSON document: {error}", patch_name(args.patch_type))
     })?;
-    let change = |stored: &Value| patched(args.patch_type, stored, &patch);
+    let warnings = env.console.warnings();
+    let change = |stored: &Value| {
+        let mut node = Node::from_value(patched(args.patch_type, stored, &patch)?, 1);
+        warnings
+            .add(manifest::normalize(kind, &mut node).iter().map(|warning| format!("{target}: {warning}")));
+        Ok(node.to_value())
+    };
 
     let client = env.client()?;
     if let Some(duration) = args.trial.confirm {
@@ -38,7 +46,7 @@ pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
         let stored = stored.map_err(|error| format!("hit error: {}", cause("patch", &target, &error)))?;
         // The version of the stored object stays, so that the patch replaces no newer one.
         let object = change(&stored).map_err(patch_error)?;
-        let change = Change { operation: "replace", target, object };
+        let change = Change::new("replace", target, object);
         return start::run(env, &args.trial, duration, &[change]).await;
     }
     let mut revision = 0;
@@ -54,6 +62,15 @@ pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
     env.console.out(&format!("Successfully patched 1 '{}' resource{suffix}\n", kind.name()));
     wait::until_enforced(&client, &args.write, revision, &[target]).await?;
     Ok(ExitStatus::Success)
+}
+
+/// Parses a patch. `serde_json` would keep only the last of two equal keys.
+fn parse(text: &str) -> Result<Value, String> {
+    let patch = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    match yaml::document(text) {
+        Err(error) if error.message.starts_with("duplicate key") => Err(error.message),
+        _ => Ok(patch),
+    }
 }
 
 /// The message for an error. As everywhere in calicoctl, an unknown field replaces the whole message.
@@ -123,10 +140,7 @@ fn check(object: Value) -> Result<(), String> {
         unknown_field(&message).map(|field| format!("{UNKNOWN_FIELD}{field}")).unwrap_or(message)
     })?;
     resource.set_defaults();
-    let errors = resource.validate_write(None);
-    errors.map_err(|errors| {
-        crate::invalid_field::describe(&errors.0.iter().map(Into::into).collect::<Vec<_>>())
-    })
+    resource.validate_write(None).map_err(|errors| Refusal::from(errors).to_string())
 }
 
 #[cfg(test)]

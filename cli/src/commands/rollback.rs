@@ -59,11 +59,7 @@ pub(super) async fn run(args: &Rollback, env: &mut Environment) -> Result<ExitSt
             Ok(ExitStatus::Success)
         }
         Err(TransactionError::Refused(refused)) => {
-            let line = |index: usize, cause: &str| match changes.get(index) {
-                Some(change) => format!("{}: {cause}", change.target),
-                None => cause.to_owned(),
-            };
-            Err(transaction::refusal("restored", &refused, changes.len(), line).into())
+            Err(transaction::refusal("restored", &refused, &changes).into())
         }
         Err(TransactionError::Request(error)) => Err(error.into()),
     }
@@ -119,13 +115,13 @@ async fn changes(client: &Client, revision: u64, only: &[ResourceKey]) -> Result
                 object::set_version(&mut object, object::version(current));
             }
             if !is_same {
-                restored.push(Change { operation: "apply", target: target.clone(), object });
+                restored.push(Change::new("apply", target.clone(), object));
             }
         }
         for (target, current) in
             now.into_iter().filter(|(key, _)| !past.contains_key(key) && !is_built_in(key))
         {
-            deleted.push(Change { operation: "delete", target, object: current.clone() });
+            deleted.push(Change::new("delete", target, current.clone()));
         }
     }
     match unknown.first() {

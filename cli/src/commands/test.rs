@@ -20,8 +20,12 @@ const PATH: &str = "/apis/appliance/v1/testruns";
 
 pub(super) async fn run(args: &Test, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let (cases, place) = if args.input.filename.is_some() {
-        let Some(manifests) = manifest::read(&args.input, env)? else { return Ok(ExitStatus::Success) };
-        (in_files(&manifests)?, "the input")
+        let Some(manifests) = manifest::read_without_warnings(&args.input, env)? else {
+            return Ok(ExitStatus::Success);
+        };
+        let cases = in_files(&manifests)?;
+        manifest::warn(&manifests, &mut env.console);
+        (cases, "the input")
     } else {
         let answer = env.client()?.create(PATH, &json!({})).await?;
         let cases = Vec::deserialize(&answer["status"]["cases"]);
@@ -43,8 +47,9 @@ pub(super) async fn run(args: &Test, env: &mut Environment) -> Result<ExitStatus
 fn in_files(manifests: &[Manifest]) -> Result<Vec<CaseReport>, CommandError> {
     let (mut objects, mut sources) = (Vec::new(), BTreeMap::new());
     for manifest in manifests {
-        let Manifest { source, target, .. } = manifest;
-        check_offline(manifest).map_err(|why| format!("{source}: {target}: {why}"))?;
+        let Manifest { origin, target, .. } = manifest;
+        let source = &origin.source;
+        check_offline(manifest).map_err(|why| origin.lines(&why))?;
         if let Some(first) = sources.insert(target, source) {
             return Err(format!("{source}: {target} is also in {first}; remove one of them").into());
         }

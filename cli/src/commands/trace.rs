@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use time::format_description::well_known::Rfc3339;
 
 use crate::args::{Trace, TraceFormat};
+use crate::commands::writer::check_offline;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
@@ -58,6 +59,9 @@ fn spec(args: &Trace, env: &mut Environment) -> Result<Value, CommandError> {
     }
     if args.input.filename.is_some() {
         let manifests = manifest::read(&args.input, env)?.unwrap_or_default();
+        for manifest in &manifests {
+            check_offline(manifest).map_err(|why| manifest.origin.lines(&why))?;
+        }
         spec["objects"] = manifests.into_iter().map(|manifest| manifest.object).collect();
     }
     Ok(spec)

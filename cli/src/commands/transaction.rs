@@ -6,10 +6,13 @@ use serde_json::{Value, json};
 use crate::api_path::with_query;
 use crate::client::Client;
 use crate::commands::writer::Written;
-use crate::error::{ApiError, ClientError, cause};
+use crate::error::{ApiError, ClientError};
 use crate::invalid_field::InvalidField;
+use crate::manifest::Manifest;
 use crate::object::{self, array, text};
+use crate::origin::Origin;
 use crate::output::summary::Effect;
+use crate::refusal::Refusal;
 
 const PATH: &str = "/apis/appliance/v1/transactions";
 
@@ -22,12 +25,26 @@ pub(crate) struct Change {
     pub(crate) operation: &'static str,
     pub(crate) target: ResourceKey,
     pub(crate) object: Value,
+    /// Where the object is written, if it comes from a file.
+    pub(crate) origin: Option<Origin>,
+}
+
+impl Change {
+    /// A change that comes from no file.
+    pub(crate) fn new(operation: &'static str, target: ResourceKey, object: Value) -> Change {
+        Change { operation, target, object, origin: None }
+    }
+
+    pub(crate) fn of_manifest(operation: &'static str, manifest: &Manifest) -> Change {
+        let Manifest { target, object, origin, .. } = manifest;
+        Change { operation, target: target.clone(), object: object.clone(), origin: Some(origin.clone()) }
+    }
 }
 
 /// Why nothing was changed.
 pub(crate) enum TransactionError {
     /// The changes with these positions were refused, each for this reason.
-    Refused(Vec<(usize, String)>),
+    Refused(Vec<(usize, Refusal)>),
     /// The request failed as a whole.
     Request(ClientError),
 }
@@ -56,16 +73,15 @@ pub(crate) async fn commit(
     }
 }
 
-/// The message about refused changes: `nothing was changed, because …`. `line` describes one of them.
-pub(crate) fn refusal(
-    done: &str,
-    refused: &[(usize, String)],
-    total: usize,
-    line: impl Fn(usize, &str) -> String,
-) -> String {
-    let lines: String = refused.iter().map(|(index, cause)| format!("\n  {}", line(*index, cause))).collect();
+/// The message about refused changes: `nothing was changed, because …`.
+pub(crate) fn refusal(done: &str, refused: &[(usize, Refusal)], changes: &[Change]) -> String {
+    let line = |(index, refusal): &(usize, Refusal)| match &changes[*index] {
+        Change { origin: Some(origin), .. } => format!("\n  {}", origin.lines(refusal)),
+        Change { target, .. } => format!("\n  {target}: {}", refusal.own_wording()),
+    };
+    let lines: String = refused.iter().map(line).collect();
     let more = if refused.len() >= LISTED_MAX { " or more" } else { "" };
-    let count = refused.len();
+    let (count, total) = (refused.len(), changes.len());
     format!("nothing was {done}, because {count}{more} of {total} resources were refused:{lines}")
 }
 
@@ -80,7 +96,7 @@ fn written(result: &Value, revision: u64) -> Written {
 }
 
 /// The refused changes, from causes with fields such as `operations[3].object.spec.order`.
-fn refused(changes: &[Change], error: &ApiError) -> Vec<(usize, String)> {
+fn refused(changes: &[Change], error: &ApiError) -> Vec<(usize, Refusal)> {
     let mut faults: Vec<(usize, Vec<InvalidField>)> = Vec::new();
     for fault in &error.invalid_fields {
         let Some((index, path)) = split_path(&fault.path) else { continue };
@@ -90,11 +106,8 @@ fn refused(changes: &[Change], error: &ApiError) -> Vec<(usize, String)> {
             None => faults.push((index, vec![fault])),
         }
     }
-    let reason = |(index, faults): (usize, Vec<InvalidField>)| {
-        let target = &changes.get(index)?.target;
-        Some((index, describe(target, faults)))
-    };
-    faults.into_iter().filter_map(reason).collect()
+    let known = faults.into_iter().filter(|(index, _)| *index < changes.len());
+    known.map(|(index, faults)| (index, cause(faults))).collect()
 }
 
 /// Splits `operations[3].object.spec.order` into 3 and `spec.order`.
@@ -103,14 +116,11 @@ fn split_path(path: &str) -> Option<(usize, &str)> {
     Some((index.parse().ok()?, rest.strip_prefix('.').unwrap_or(rest)))
 }
 
-/// The reasons in the wording for a single object. A fault without a path concerns the whole object.
-fn describe(target: &ResourceKey, faults: Vec<InvalidField>) -> String {
+/// A fault without a path concerns the whole object.
+fn cause(faults: Vec<InvalidField>) -> Refusal {
     match faults.as_slice() {
-        [fault] if fault.path.is_empty() => fault.reason.clone(),
-        _ => {
-            let invalid = ApiError { code: 422, invalid_fields: faults, ..ApiError::default() };
-            cause("apply", target, &ClientError::Api(Box::new(invalid)))
-        }
+        [fault] if fault.path.is_empty() => Refusal::Object(fault.reason.clone()),
+        _ => Refusal::Fields(faults),
     }
 }
 
@@ -122,11 +132,7 @@ mod tests {
 
     #[test]
     fn causes_are_grouped_by_object() {
-        let change = |name: &str| Change {
-            operation: "apply",
-            target: ResourceKey::global(Kind::Tier, name),
-            object: Value::Null,
-        };
+        let change = |name: &str| Change::new("apply", ResourceKey::global(Kind::Tier, name), Value::Null);
         let cause = |field: &str, message: &str| {
             InvalidField::from_cause(&json!({"field": field, "message": message}))
         };
@@ -142,6 +148,9 @@ mod tests {
         let refused = refused(&[change("a"), change("b"), change("c")], &error);
         let both = "error with the following fields:\n-  spec.a = '1' (too small)\n-  spec.b (needed)\n";
         let expected = [(0, both.to_owned()), (2, "tiers.projectcalico.org \"c\" not found".to_owned())];
-        assert_eq!(refused, expected);
+        assert_eq!(
+            refused.iter().map(|(index, why)| (*index, why.to_string())).collect::<Vec<_>>(),
+            expected
+        );
     }
 }

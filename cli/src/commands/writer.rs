@@ -12,12 +12,14 @@ use serde_json::{Value, json};
 use crate::api_path::{collection_of, object_path, with_query};
 use crate::args::DryRun;
 use crate::client::Client;
-use crate::error::{ClientError, cause};
+use crate::error::{ClientError, refusal};
 use crate::exit::CommandError;
-use crate::invalid_field;
+use crate::invalid_field::InvalidField;
 use crate::manifest::Manifest;
 use crate::object;
+use crate::origin::UPDATE_CONFLICT;
 use crate::output::summary::Effect;
+use crate::refusal::Refusal;
 
 /// Attempts for an update without a `resourceVersion`.
 const UPDATE_ATTEMPTS_MAX: u32 = 5;
@@ -42,8 +44,8 @@ impl Written {
 /// Why an object was not written.
 #[derive(Debug)]
 pub(crate) enum WriteError {
-    /// An error about this object, in calicoctl's wording.
-    Refused(String),
+    /// An error about this object.
+    Refused(Refusal),
     /// The node is not reachable, so the command ends.
     Unreachable(ClientError),
 }
@@ -52,7 +54,7 @@ impl WriteError {
     /// The error that ends a command about one object. `describe` returns the message for a refused change.
     pub(crate) fn into_command_error(self, describe: impl FnOnce(String) -> String) -> CommandError {
         match self {
-            WriteError::Refused(cause) => CommandError(describe(cause)),
+            WriteError::Refused(cause) => CommandError(describe(cause.to_string())),
             WriteError::Unreachable(error) => error.into(),
         }
     }
@@ -154,9 +156,9 @@ impl<'a> Writer<'a> {
             };
             let version = object::version(&before).to_string();
             if required.is_some_and(|required| required != version) {
-                return Err(WriteError::Refused(format!("update conflict: {target}")));
+                return Err(WriteError::Refused(format!("{UPDATE_CONFLICT}{target}").into()));
             }
-            let mut object = change(&before).map_err(WriteError::Refused)?;
+            let mut object = change(&before).map_err(|cause| WriteError::Refused(cause.into()))?;
             // A patch can contain the version that it was made for. It must not be overwritten.
             let own_version = object::version(&object);
             let has_own_version = !own_version.is_empty() && own_version != version;
@@ -173,9 +175,9 @@ impl<'a> Writer<'a> {
             }
         }
         let attempts = UPDATE_ATTEMPTS_MAX;
-        Err(WriteError::Refused(format!(
-            "update conflict: {target} was changed by other clients during all {attempts} attempts"
-        )))
+        let cause =
+            format!("{UPDATE_CONFLICT}{target} was changed by other clients during all {attempts} attempts");
+        Err(WriteError::Refused(cause.into()))
     }
 
     /// Deletes an object, in the given version if there is one. With `skip`, a missing object is not an error.
@@ -226,29 +228,26 @@ impl<'a> Writer<'a> {
 }
 
 /// Checks a manifest without a node.
-pub(crate) fn check_offline(manifest: &Manifest) -> Result<(), String> {
+pub(crate) fn check_offline(manifest: &Manifest) -> Result<(), Refusal> {
     check_name(manifest)?;
     let mut resource = manifest.resource.clone();
     resource.set_defaults();
-    resource
-        .validate_write(None)
-        .map_err(|errors| invalid_field::describe(&errors.0.iter().map(Into::into).collect::<Vec<_>>()))
+    Ok(resource.validate_write(None)?)
 }
 
 /// Checks a manifest before `create`, as calicoctl does.
-pub(crate) fn check_create(manifest: &Manifest) -> Result<(), String> {
+pub(crate) fn check_create(manifest: &Manifest) -> Result<(), Refusal> {
     check_name(manifest)?;
     match object::version(&manifest.object) {
         "" => Ok(()),
         version => {
-            let reason = "field must not be set for a Create request";
-            Err(format!("error with field Metadata.ResourceVersion = '{version}' ({reason})"))
+            Err(invalid("metadata.resourceVersion", version, "field must not be set for a Create request"))
         }
     }
 }
 
 /// Checks a manifest before a transaction, as the other commands do before each request.
-pub(crate) fn check_before_transaction(verb: &str, manifest: &Manifest) -> Result<(), String> {
+pub(crate) fn check_before_transaction(verb: &str, manifest: &Manifest) -> Result<(), Refusal> {
     if verb == "create" {
         check_create(manifest)?
     } else {
@@ -257,19 +256,26 @@ pub(crate) fn check_before_transaction(verb: &str, manifest: &Manifest) -> Resul
     check_allowed(verb, &manifest.target)
 }
 
-fn check_name(manifest: &Manifest) -> Result<(), String> {
+/// Refuses an object without a name.
+pub(crate) fn check_name(manifest: &Manifest) -> Result<(), Refusal> {
     if !manifest.target.name.is_empty() {
         return Ok(());
     }
     // A manifest with a generated name could not be applied a second time.
     let generated = manifest.resource.meta().generate_name.as_deref().unwrap_or_default();
     let why = if generated.is_empty() { "" } else { " (GenerateName is not supported)" };
-    Err(format!("error with field Metadata.Name = '' (field must be set for a Create request{why})"))
+    Err(invalid("metadata.name", "", &format!("field must be set for a Create request{why}")))
+}
+
+fn invalid(path: &str, value: &str, reason: &str) -> Refusal {
+    let field =
+        InvalidField { path: path.to_owned(), value: Some(value.to_owned()), reason: reason.to_owned() };
+    Refusal::Fields(vec![field])
 }
 
 /// Refuses what calicoctl refuses, with its messages. Nodes allow changes of ClusterInformation, because Calico's programs
 /// write it when they start.
-fn check_allowed(verb: &str, target: &ResourceKey) -> Result<(), String> {
+fn check_allowed(verb: &str, target: &ResourceKey) -> Result<(), Refusal> {
     let name = &target.name;
     let why = match (target.kind, verb) {
         (Kind::ClusterInformation, "create") => {
@@ -283,17 +289,19 @@ fn check_allowed(verb: &str, target: &ResourceKey) -> Result<(), String> {
         }
         (Kind::ClusterInformation, _) => "operation delete is not supported on ClusterInformation",
         (Kind::Tier, "delete") if tier::built_in_values(name).is_some() => {
-            return Err(format!("operation Delete is not supported on {name}: Cannot delete {name} tier"));
+            return Err(
+                format!("operation Delete is not supported on {name}: Cannot delete {name} tier").into()
+            );
         }
         _ => return Ok(()),
     };
-    Err(why.to_string())
+    Err(why.to_string().into())
 }
 
 fn write_error(verb: &str, target: &ResourceKey, error: ClientError) -> WriteError {
     if error.is_connection() {
         WriteError::Unreachable(error)
     } else {
-        WriteError::Refused(cause(verb, target, &error))
+        WriteError::Refused(refusal(verb, target, &error))
     }
 }

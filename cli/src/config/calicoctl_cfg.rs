@@ -5,10 +5,11 @@
 
 use std::path::{Path, PathBuf};
 
+use appliance_resources::yaml;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::{ConfigError, Credentials, ReadFile, Remote, endpoints, read_file};
+use super::{ConfigError, Credentials, ReadFile, Remote, endpoints, read_text_file};
 
 /// What is wrong with a connection file.
 #[derive(Debug, thiserror::Error)]
@@ -54,15 +55,15 @@ pub(crate) struct ConfigFile {
 }
 
 /// Parses the text of the file at `path`.
-pub(crate) fn parse(path: &Path, text: &[u8]) -> Result<ConfigFile, ConfigFileError> {
-    let text = String::from_utf8_lossy(text);
-    let document: Document =
-        serde_saphyr::from_str(&text).map_err(|error| ConfigFileError::Syntax(error.to_string()))?;
+pub(crate) fn parse(path: &Path, text: &[u8]) -> Result<ConfigFile, ConfigError> {
+    let at = |line, source| ConfigError::ConfigFile { path: path.to_path_buf(), line, source };
+    let (document, node) = yaml::deserialize::<Document>(text)
+        .map_err(|error| at(error.line, ConfigFileError::Syntax(error.message)))?;
     if document.api_version != "projectcalico.org/v3" {
-        return Err(ConfigFileError::ApiVersion(document.api_version));
+        return Err(at(node.line_of("apiVersion"), ConfigFileError::ApiVersion(document.api_version)));
     }
     if document.kind != "CalicoAPIConfig" {
-        return Err(ConfigFileError::Kind(document.kind));
+        return Err(at(node.line_of("kind"), ConfigFileError::Kind(document.kind)));
     }
     Ok(ConfigFile { path: path.to_path_buf(), spec: document.spec.unwrap_or_default() })
 }
@@ -83,13 +84,14 @@ impl ConfigFile {
         let ca = ca.ok_or_else(|| ConfigError::MissingCaFile(self.path.clone()))?;
         let credentials = match (&self.spec.api_token, &self.spec.api_cert_file, &self.spec.api_key_file) {
             (Some(token), _, _) => Credentials::Token(token.clone()),
-            (None, Some(chain), Some(key)) => {
-                Credentials::Certificate { chain: read_file(chain, read)?, key: read_file(key, read)? }
-            }
+            (None, Some(chain), Some(key)) => Credentials::Certificate {
+                chain: read_text_file(chain, read)?,
+                key: read_text_file(key, read)?,
+            },
             (None, None, None) => Credentials::None,
             _ => return Err(ConfigError::IncompleteCertificate(self.path.clone())),
         };
-        let ca = read_file(ca, read)?;
+        let ca = read_text_file(ca, read)?;
         Ok(Some(Remote { endpoints: endpoints(list)?, ca, server_name: None, credentials }))
     }
 }

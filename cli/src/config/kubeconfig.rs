@@ -9,7 +9,7 @@ use base64::Engine;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{ConfigError, Credentials, ReadFile, Remote, endpoints, read_file};
+use super::{ConfigError, Credentials, ReadFile, Remote, endpoints, read_file, read_text_file};
 
 /// What is wrong with a kubeconfig.
 #[derive(Debug, thiserror::Error)]
@@ -26,6 +26,8 @@ pub(crate) enum KubeconfigError {
     Unsupported(&'static str),
     #[error("{0} is not base64")]
     Base64(&'static str),
+    #[error(transparent)]
+    Server(Box<ConfigError>),
 }
 
 #[derive(Debug, Deserialize)]
@@ -89,39 +91,57 @@ struct User {
 
 /// Reads the cluster of the current context. Relative paths start at the folder of the kubeconfig.
 pub(crate) fn read(path: &Path, read: ReadFile) -> Result<Remote, ConfigError> {
-    let text = read_file(path, read)?;
-    let wrap = |source| ConfigError::Kubeconfig { path: path.to_path_buf(), source };
-    let (cluster, user) = current_context(&String::from_utf8_lossy(&text)).map_err(wrap)?;
+    let at_line = |line, source| ConfigError::Kubeconfig { path: path.to_path_buf(), line, source };
+    let (file, node) = yaml::deserialize::<Kubeconfig>(&read_file(path, read)?)
+        .map_err(|error| at_line(error.line, KubeconfigError::Syntax(error.message)))?;
+    let at = |parent: &str, field: &str, source| at_line(node.line_of(&format!("{parent}.{field}")), source);
+    let name = file.current_context.filter(|name| !name.is_empty());
+    let context =
+        name.ok_or(KubeconfigError::NoContext).and_then(|name| find(file.contexts, "context", name));
+    let (context, in_context) = context.map_err(|error| at("", "current-context", error))?;
+    let (cluster, in_cluster) =
+        find(file.clusters, "cluster", context.cluster).map_err(|error| at(&in_context, "cluster", error))?;
+    let (user, in_user) =
+        find(file.users, "user", context.user).map_err(|error| at(&in_context, "user", error))?;
+    let unsupported = |parent: &str, field| at(parent, field, KubeconfigError::Unsupported(field));
     if cluster.insecure_skip_tls_verify {
-        return Err(wrap(KubeconfigError::Unsupported("insecure-skip-tls-verify")));
+        return Err(unsupported(&in_cluster, "insecure-skip-tls-verify"));
     }
     if user.exec.is_some() {
-        return Err(wrap(KubeconfigError::Unsupported("exec")));
+        return Err(unsupported(&in_user, "exec"));
     }
     let folder = path.parent().unwrap_or(Path::new("."));
-    let pem = |data: &Option<String>, file: &Option<PathBuf>, name: &'static str| match (data, file) {
-        (Some(data), _) => decode(data).ok_or(wrap(KubeconfigError::Base64(name))).map(Some),
-        (None, Some(file)) => read_file(&folder.join(file), read).map(Some),
+    let pem = |data: &Option<String>, file: &Option<PathBuf>, parent: &str, name: &'static str| match (
+        data, file,
+    ) {
+        (Some(data), _) => {
+            decode(data).ok_or_else(|| at(parent, name, KubeconfigError::Base64(name))).map(Some)
+        }
+        (None, Some(file)) => read_text_file(&folder.join(file), read).map(Some),
         (None, None) => Ok(None),
     };
     let ca = pem(
         &cluster.certificate_authority_data,
         &cluster.certificate_authority,
+        &in_cluster,
         "certificate-authority-data",
     )?
-    .ok_or(wrap(KubeconfigError::NoAuthority))?;
-    let chain = pem(&user.client_certificate_data, &user.client_certificate, "client-certificate-data")?;
-    let key = pem(&user.client_key_data, &user.client_key, "client-key-data")?;
+    .ok_or_else(|| at(&in_cluster, "", KubeconfigError::NoAuthority))?;
+    let chain =
+        pem(&user.client_certificate_data, &user.client_certificate, &in_user, "client-certificate-data")?;
+    let key = pem(&user.client_key_data, &user.client_key, &in_user, "client-key-data")?;
     let credentials = match (chain, key, user.token, user.token_file) {
         (Some(chain), Some(key), _, _) => Credentials::Certificate { chain, key },
         (_, _, Some(token), _) => Credentials::Token(token),
         (_, _, None, Some(file)) => {
-            let token = read_file(&folder.join(file), read)?;
+            let token = read_text_file(&folder.join(file), read)?;
             Credentials::Token(String::from_utf8_lossy(&token).trim().to_string())
         }
         _ => Credentials::None,
     };
-    Ok(Remote { endpoints: all_endpoints(&cluster)?, ca, server_name: cluster.tls_server_name, credentials })
+    let endpoints = all_endpoints(&cluster)
+        .map_err(|error| at(&in_cluster, "server", KubeconfigError::Server(error.into())))?;
+    Ok(Remote { endpoints, ca, server_name: cluster.tls_server_name, credentials })
 }
 
 /// The server, then the other servers from the extension.
@@ -181,19 +201,14 @@ pub fn write_kubeconfig(user: &str, servers: &[&str], ca: &str, credentials: &Ne
     }))
 }
 
-fn current_context(text: &str) -> Result<(Cluster, User), KubeconfigError> {
-    let file: Kubeconfig =
-        serde_saphyr::from_str(text).map_err(|error| KubeconfigError::Syntax(error.to_string()))?;
-    let name = file.current_context.filter(|name| !name.is_empty()).ok_or(KubeconfigError::NoContext)?;
-    let Context { cluster, user } = find(file.contexts, "context", name)?;
-    Ok((find(file.clusters, "cluster", cluster)?, find(file.users, "user", user)?))
+/// The entry with this name, and its path in the file.
+fn find<T>(list: Vec<Named<T>>, kind: &'static str, name: String) -> Result<(T, String), KubeconfigError> {
+    let found = list.into_iter().enumerate().find(|(_, entry)| entry.name == name);
+    let (index, entry) = found.ok_or(KubeconfigError::Missing(kind, name))?;
+    Ok((entry.value, format!("{kind}s[{index}].{kind}")))
 }
 
-fn find<T>(list: Vec<Named<T>>, kind: &'static str, name: String) -> Result<T, KubeconfigError> {
-    let found = list.into_iter().find(|entry| entry.name == name);
-    found.map(|entry| entry.value).ok_or(KubeconfigError::Missing(kind, name))
-}
-
+/// Editors and `base64` wrap long lines.
 fn decode(data: &str) -> Option<Vec<u8>> {
-    base64::engine::general_purpose::STANDARD.decode(data.trim()).ok()
+    base64::engine::general_purpose::STANDARD.decode(data.split_whitespace().collect::<String>()).ok()
 }

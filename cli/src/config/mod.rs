@@ -10,6 +10,8 @@ mod kubeconfig;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use appliance_resources::text;
+
 use crate::args::ConnectionFlags;
 
 pub(crate) use calicoctl_cfg::ConfigFileError;
@@ -103,10 +105,10 @@ pub(crate) enum ConfigError {
     Unreadable(PathBuf),
     #[error("{}: {source}", path.display())]
     Read { path: PathBuf, source: io::Error },
-    #[error("syntax error in {}: {source}", path.display())]
-    ConfigFile { path: PathBuf, source: ConfigFileError },
-    #[error("{}: {source}", path.display())]
-    Kubeconfig { path: PathBuf, source: KubeconfigError },
+    #[error("syntax error in {}: {source} (line {line})", path.display())]
+    ConfigFile { path: PathBuf, line: usize, source: ConfigFileError },
+    #[error("{}: {source} (line {line})", path.display())]
+    Kubeconfig { path: PathBuf, line: usize, source: KubeconfigError },
     #[error("invalid server address '{url}': {reason}; an example is https://node1:6443")]
     Url { url: String, reason: &'static str },
     #[error(
@@ -198,8 +200,7 @@ fn calicoctl_file(
         (Err(_), Some(_)) => return Err(ConfigError::Unreadable(path.to_path_buf())),
         (Err(_), None) => return Ok(None),
     };
-    let parsed = calicoctl_cfg::parse(path, &text);
-    parsed.map(Some).map_err(|source| ConfigError::ConfigFile { path: path.to_path_buf(), source })
+    calicoctl_cfg::parse(path, &text).map(Some)
 }
 
 /// Parses a comma-separated list of `https://host[:port]`.
@@ -228,6 +229,12 @@ fn endpoint(url: &str) -> Result<Endpoint, ConfigError> {
 /// Reads a file that another file names.
 fn read_file(path: &Path, read: ReadFile) -> Result<Vec<u8>, ConfigError> {
     read(path).map_err(|source| ConfigError::Read { path: path.to_path_buf(), source })
+}
+
+/// Reads a certificate, a key or a token, in the encoding in which it was saved.
+fn read_text_file(path: &Path, read: ReadFile) -> Result<Vec<u8>, ConfigError> {
+    let bytes = read_file(path, read)?;
+    Ok(text::decode(&bytes).map_or(bytes, String::into_bytes))
 }
 
 #[cfg(test)]
@@ -312,6 +319,31 @@ current-context: appliance
     }
 
     #[test]
+    fn kubeconfig_is_read_as_it_was_typed_or_refused_with_its_line() {
+        for (old, new, expected) in [
+            ("\n", "\r\n", "10.0.0.1 6443 Certificate"),
+            ("admin", "007", "10.0.0.1 6443 Certificate"),
+            ("Q0VSVA==", "\"Q0VS\n  VA==\"", "10.0.0.1 6443 Certificate"),
+            ("S0VZ", "S0V", "/k: client-key-data is not base64 (line 5)"),
+            ("user: admin", "user: other", "/k: no user named 'other' (line 6)"),
+            ("user: admin", "user: ", "/k: not a kubeconfig: contexts: a value is missing (line 6)"),
+            (
+                "context: appliance",
+                "context: !a",
+                "/k: not a kubeconfig: current-context: YAML reads !a as a tag, and not as a part of the value; put the value in \
+                 quotes: \"!a\" (line 7)",
+            ),
+        ] {
+            check(
+                &[("kubeconfig", "/k")],
+                &[],
+                &[("/k", &format!("\u{feff}{}", KUBECONFIG.replace(old, new)))],
+                expected,
+            );
+        }
+    }
+
+    #[test]
     fn conflicting_flags_and_missing_ca_are_rejected() {
         let two = "--socket cannot be combined with --kubeconfig or --server";
         check(&[("socket", "/a"), ("server", "https://n")], &[], &[], two);
@@ -336,10 +368,11 @@ current-context: appliance
         check(&[], &[], &[(DEFAULT_CONFIG, ETCD_CFG)], expected);
         let wrong = ETCD_CFG.replace("CalicoAPIConfig", "Other");
         let expected =
-            "syntax error in /x: invalid config file: expected kind 'CalicoAPIConfig', got 'Other'";
+            "syntax error in /x: invalid config file: expected kind 'CalicoAPIConfig', got 'Other' (line 2)";
         check(&[("config", "/x")], &[], &[("/x", &wrong)], expected);
         let wrong = ETCD_CFG.replace("org/v3", "org/v9");
-        let expected = "syntax error in /x: invalid config file: unknown APIVersion 'projectcalico.org/v9'";
+        let expected =
+            "syntax error in /x: invalid config file: unknown APIVersion 'projectcalico.org/v9' (line 1)";
         check(&[("config", "/x")], &[], &[("/x", &wrong)], expected);
     }
 }

@@ -99,11 +99,12 @@ pub(crate) fn summarise(verb: Verb, results: &[ResourceResult], suffix: &str) ->
     Summary { out, err, failed: true }
 }
 
-/// calicoctl's wording. "The first" is not always true, and the line is missing if half of the resources or more
-/// failed.
+/// calicoctl's wording, but with "the first" only if that is true. As there, the line is missing if half of the resources or
+/// more failed.
 fn partial(verb: Verb, done: usize, results: &[ResourceResult]) -> String {
     let resources = counted(results, "resources");
-    format!("Partial success: {} the first {done} out of {} {resources}:\n", verb.participle(), results.len())
+    let first = if results[..done].iter().all(|entry| entry.result.is_ok()) { "the first " } else { "" };
+    format!("Partial success: {} {first}{done} out of {} {resources}:\n", verb.participle(), results.len())
 }
 
 /// `'HostEndpoint' resources` if all have the same kind, otherwise `resources`.
@@ -148,7 +149,7 @@ mod tests {
         check(
             Verb::Create,
             &[(hep, EXISTS), (hep, OK), (hep, OK)],
-            "Partial success: created the first 2 out of 3 'HostEndpoint' resources:\n",
+            "Partial success: created 2 out of 3 'HostEndpoint' resources:\n",
             "hit error: [resource already exists: HostEndpoint(endpoint1) with error: <nil>]\n",
         );
         check(Verb::Apply, &[(hep, Err("a")), (hep, OK)], "", "hit error: [a]\n");

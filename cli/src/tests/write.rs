@@ -7,7 +7,8 @@ use super::*;
 const CREATED: &str = "Successfully created 1 'HostEndpoint' resource(s)\n";
 const APPLIED: &str = "Successfully applied 1 'HostEndpoint' resource(s)\n";
 const DELETED: &str = "Successfully deleted 1 'HostEndpoint' resource(s)\n";
-const EXISTS: &str = "[resource already exists: HostEndpoint(endpoint1) with error: <nil>]\n";
+const EXISTS: &str =
+    "[resource already exists: HostEndpoint(endpoint1)]\n  -:1 (document 1): HostEndpoint(endpoint1)\n";
 
 #[test]
 fn create_fails_for_existing_objects() {
@@ -27,7 +28,7 @@ fn create_counts_kinds_and_partial_success() {
         result(0, "Successfully created 2 resource(s)\n", "")
     );
     let node = TestNode::with(&[HEP1]);
-    let partial = "Partial success: created the first 2 out of 3 'HostEndpoint' resources:\n";
+    let partial = "Partial success: created 2 out of 3 'HostEndpoint' resources:\n";
     let three = documents(&[HEP1, HEP2, HEP3]);
     assert_eq!(node.ctl("create -f -", &three), result(1, partial, &format!("hit error: {EXISTS}")));
     assert_eq!(node.names("hep"), ["endpoint1", "endpoint2", "endpoint3"]);
@@ -60,7 +61,9 @@ fn apply_creates_then_updates_and_keeps_the_uid() {
 
     let version = first["metadata"]["resourceVersion"].as_str().unwrap();
     let stale = with_metadata(HEP1, &format!("resourceVersion: \"{version}\""));
-    let failed = "failed to apply 'HostEndpoint' resource: [update conflict: HostEndpoint(endpoint1)]\n";
+    let failed = "failed to apply 'HostEndpoint' resource: [update conflict: HostEndpoint(endpoint1)]\n  \
+                  -:4 (document 1): HostEndpoint(endpoint1): metadata.resourceVersion \"1\" is stale: the object has changed since \
+                  it was exported, or the file is from another cluster; remove this line, or export the object again\n";
     assert_eq!(node.ctl("apply -f -", &stale), result(1, "", failed));
     assert_eq!(node.stored("hep endpoint1"), second);
     let deleted = node.ctl("delete -f -", &stale);

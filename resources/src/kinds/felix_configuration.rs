@@ -29,6 +29,10 @@ const NODE_PORT_RANGES_MAX: usize = 7;
 /// The last routing table that `routeTableRange` can contain. The next ones are those of the kernel.
 const ROUTE_TABLE_MAX: i64 = 250;
 
+/// The stored settings that every object has, as in Calico.
+const STORED_DEFAULTS: [(&str, &str); 2] =
+    [("nftablesMode", "Auto"), ("nftablesFlowTableOffload", "Disabled")];
+
 kind! {
     /// Settings of the enforcer: for all hosts (default), for one host (node.NAME), or for the hosts that nodeSelector selects.
     /// Each setting comes from node.NAME, otherwise from the oldest object whose nodeSelector selects the host, otherwise from
@@ -50,7 +54,7 @@ impl Definition for FelixConfiguration {
     };
 
     fn set_defaults(&mut self) {
-        for (setting, default) in [("nftablesMode", "Auto"), ("nftablesFlowTableOffload", "Disabled")] {
+        for (setting, default) in STORED_DEFAULTS {
             self.spec.other.entry(setting).or_insert_with(|| default.into());
         }
     }
@@ -195,8 +199,8 @@ object! {
     /// A port that policy never closes, for all remote addresses or for a range.
     #[derive(Eq)]
     pub struct ProtoPort {
-        /// The protocol: TCP, UDP or SCTP; TCP if omitted.
-        "protocol" => protocol: ProtocolName as Shape::Enum(&["TCP", "UDP", "SCTP"]),
+        /// The protocol: TCP, UDP or SCTP, also in lower case; TCP if omitted.
+        "protocol" => protocol: ProtocolName as Shape::Enum(&["TCP", "UDP", "SCTP", "tcp", "udp", "sctp"]),
         /// The port number.
         "port" => port: u16,
         /// The range of remote addresses; all addresses if omitted.
@@ -205,6 +209,13 @@ object! {
 }
 
 impl FelixConfigurationSpec {
+    /// The names of the settings in `other`, except for those that every object has.
+    pub(crate) fn stored_settings(&self) -> impl Iterator<Item = &str> {
+        let is_default =
+            |name: &str, value: &Value| STORED_DEFAULTS.contains(&(name, value.as_str().unwrap_or_default()));
+        self.other.iter().filter(move |(name, value)| !is_default(name, value)).map(|(name, _)| name.as_str())
+    }
+
     /// The settings of a node without any object. They are those of Calico, except for the bits of the packet mark: Calico
     /// uses the upper 16 bits, and kube-proxy 0x4000 and 0x8000.
     pub fn defaults() -> FelixConfigurationSpec {

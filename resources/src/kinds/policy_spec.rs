@@ -75,6 +75,14 @@ object! {
 }
 
 impl PolicySpec {
+    /// The rules for one direction. They apply only if `types` has the direction.
+    pub fn rules(&self, direction: PolicyType) -> &[Rule] {
+        match direction {
+            PolicyType::Ingress => &self.ingress,
+            PolicyType::Egress => &self.egress,
+        }
+    }
+
     /// Sets the tier, its label, and the directions to which the policy applies.
     pub(crate) fn set_defaults(&mut self, metadata: &mut ObjectMeta) {
         if self.tier.is_empty() {
@@ -171,6 +179,14 @@ impl PolicyType {
     /// The name in manifests.
     pub fn as_str(self) -> &'static str {
         PolicyType::NAMES[self as usize]
+    }
+
+    /// The path of the rules for this direction in a policy or a profile.
+    pub fn rules_path(self) -> &'static str {
+        match self {
+            PolicyType::Ingress => "spec.ingress",
+            PolicyType::Egress => "spec.egress",
+        }
     }
 }
 

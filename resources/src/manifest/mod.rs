@@ -1,14 +1,19 @@
 //! Reads manifests: YAML or JSON files with one or more objects.
 //!
-//! A file is a stream of documents. A document is an object, a list object (`kind: HostEndpointList`), or a YAML list
-//! of them. Field names may have any case. Unknown and duplicate fields are errors. All errors are collected, because
-//! `ctl` sends nothing if one object is wrong. Defaults and validation are up to the caller.
+//! A file is a stream of documents. A document is an object, a list object (`kind: HostEndpointList` or `kind: List`), or a
+//! YAML list of them. Field names may have any case, and [`normalize`] gives the values their canonical form. Unknown and
+//! duplicate fields are errors. All errors are collected, because `ctl` sends nothing if one object is wrong. Defaults and
+//! validation are up to the caller.
+
+mod normalize;
 
 use std::fmt;
 
+pub use self::normalize::normalize;
 use crate::{
     decode::{DecodeError, Unknown, decode},
-    field_error::{ERRORS_MAX, FieldError, quoted_list},
+    field_error::{ERRORS_MAX, FieldError, FieldWarning, quoted_list},
+    kinds::definition::CALICO,
     meta::{kind::Kind, resource::AnyResource},
     schema::Spelling,
     yaml::{self, Node, Tree},
@@ -16,6 +21,9 @@ use crate::{
 
 /// Maximum size of a document, as in calicoctl.
 const DOCUMENT_BYTES_MAX: usize = 10 * 1024 * 1024;
+
+/// The version of Calico's kinds in a Kubernetes cluster. The objects have the same fields.
+const CRD_VERSION: &str = "crd.projectcalico.org/v1";
 
 /// The position of an object or an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,12 +46,14 @@ impl fmt::Display for Source {
 /// An object of a manifest.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Document {
-    /// The object as it was written: without defaults, and not validated.
+    /// The object in its canonical form: without defaults, and not validated.
     pub resource: AnyResource,
     /// The position of its first line.
     pub source: Source,
     /// The object with the lines of its fields.
     pub node: Node,
+    /// The fields that were written without a value.
+    pub warnings: Vec<FieldWarning>,
 }
 
 /// An error in a manifest.
@@ -68,6 +78,8 @@ pub enum Problem {
     NotAnObject,
     /// The object has no kind.
     KindMissing,
+    /// The object has this kind, but no version.
+    VersionMissing(String),
     /// The kind or its version is unknown.
     UnknownKind {
         /// The `apiVersion` of the object.
@@ -85,16 +97,7 @@ pub enum Problem {
 
 impl fmt::Display for ManifestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Source { file, document, .. } = &self.source;
-        // These messages contain the file and the document.
-        match &self.problem {
-            Problem::KindMissing => return write!(f, "kind is missing in document {document} of {file}"),
-            Problem::TooLarge => {
-                let limit = DOCUMENT_BYTES_MAX / (1024 * 1024);
-                return write!(f, "document {document} of {file} is larger than {limit} MiB");
-            }
-            _ => write!(f, "{}: ", self.source)?,
-        }
+        write!(f, "{}: ", self.source)?;
         if let Some(object) = &self.object {
             write!(f, "{object}: ")?;
         }
@@ -108,14 +111,20 @@ impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Problem::Syntax(message) => f.write_str(message),
-            Problem::TooLarge => f.write_str("the document is too large"),
+            Problem::TooLarge => {
+                write!(f, "the document is larger than {} MiB; split it", DOCUMENT_BYTES_MAX / (1024 * 1024))
+            }
             Problem::NotAnObject => {
                 f.write_str("expected an object with apiVersion and kind, or a list of them")
             }
             Problem::KindMissing => f.write_str("kind is missing"),
+            Problem::VersionMissing(kind) => write!(f, "apiVersion is missing; {}", hint("", kind)),
             Problem::UnknownKind { api_version, kind } => {
-                write!(f, "unknown resource type ({kind}) and/or version ({api_version})")?;
-                f.write_str(&hint(api_version, kind))
+                write!(
+                    f,
+                    "unknown resource type ({kind}) and/or version ({api_version}); {}",
+                    hint(api_version, kind)
+                )
             }
             Problem::UnknownField(path) => {
                 write!(f, "field in document is not recognized or is in the wrong location: {path}")
@@ -127,20 +136,42 @@ impl fmt::Display for Problem {
 }
 
 /// Suggests a correction for an unknown kind or version.
-fn hint(api_version: &str, kind: &str) -> String {
-    let similar = Kind::from_name(kind).or_else(|| Kind::from_alias(kind));
-    match (similar, api_version, kind) {
-        (_, "v1", "List") => "; write the objects as a YAML list or as documents separated by ---".to_owned(),
-        (Some(_), "v1", _) => {
-            "; v1 is the old calicoctl format, which `appliance ctl convert` converts".to_owned()
+pub fn hint(api_version: &str, kind: &str) -> String {
+    match (Kind::from_alias(kind), api_version) {
+        (Some(_), "v1") => {
+            "v1 is the old calicoctl format, which `appliance ctl convert` converts".to_owned()
         }
-        (Some(similar), ..) => {
-            format!("; did you mean apiVersion: {} and kind: {similar}", similar.api_version())
+        (Some(_), "networking.k8s.io/v1") => {
+            "Kubernetes network policies are not supported; write a policy of Calico".to_owned()
         }
-        (None, ..) => {
-            format!("; known kinds: {}", quoted_list(Kind::ALL.iter().map(|kind| kind.name())))
+        (Some(similar), _) => {
+            format!("did you mean apiVersion: {} and kind: {similar}", similar.api_version())
+        }
+        (None, _) => format!("known kinds: {}", quoted_list(Kind::ALL.iter().map(|kind| kind.name()))),
+    }
+}
+
+/// Whether a file belongs to another program, such as `.gitlab-ci.yml`: it is valid YAML, and has no field of an object.
+pub fn is_foreign(text: &str) -> bool {
+    const FIELDS: [&str; 4] = ["apiversion", "kind", "spec", "items"];
+    fn has_field(node: &Node) -> bool {
+        match &node.tree {
+            Tree::List(items) => items.iter().any(has_field),
+            Tree::Map(members) => members.iter().any(|(key, _)| names_field(key)),
+            // Without spaces after its colons, a manifest is one long text.
+            _ => node.text().is_some_and(|text| text.contains(':') && names_field(text)),
         }
     }
+    fn names_field(text: &str) -> bool {
+        text.split([':', ' ']).any(|word| FIELDS.iter().any(|field| word.eq_ignore_ascii_case(field)))
+    }
+    // Most manifests are recognized without parsing them twice.
+    if text.lines().any(|line| line.starts_with("apiVersion:")) {
+        return false;
+    }
+    let documents = yaml::documents_with_any_tags(text);
+    !documents.is_empty()
+        && documents.iter().all(|document| document.as_ref().is_ok_and(|node| !has_field(node)))
 }
 
 /// Reads all objects of a file, or returns all errors. `file` is the name for messages.
@@ -160,7 +191,7 @@ pub fn read(text: &str, file: &str) -> Result<Vec<Document>, Vec<ManifestError>>
         };
         reader.document = starts.partition_point(|start| start.line <= line).max(1);
         match document {
-            Ok(node) => reader.node(&node),
+            Ok(node) => reader.node(node, None),
             Err(error) => reader.refuse(error.line, None, Problem::Syntax(error.message)),
         }
     }
@@ -210,42 +241,58 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Reads an object, a list object or a list. The YAML reader has limited the depth.
-    fn node(&mut self, node: &Node) {
-        match &node.tree {
-            Tree::List(items) => items.iter().for_each(|item| self.node(item)),
-            Tree::Map(_) => match list_kind(node) {
-                Some(_) => self.list(node),
-                None => self.object(node),
-            },
+    /// Reads an object, a list object or a list. The YAML reader has limited the depth. `listed` is the kind of the list object
+    /// around it.
+    fn node(&mut self, node: Node, listed: Option<Kind>) {
+        match node.tree {
+            Tree::List(items) => items.into_iter().for_each(|item| self.node(item, listed)),
+            Tree::Map(_) => {
+                let (version, kind) = (text_of(&node, "apiVersion"), text_of(&node, "kind"));
+                match (kind.strip_suffix("List").and_then(|kind| find_kind(version, kind)), version, kind) {
+                    (Some(kind), ..) => self.list(node, Some(kind)),
+                    (None, "v1" | "", "List") => self.list(node, None),
+                    (None, _, "List") if find_kind(version, Kind::Tier.name()).is_some() => {
+                        self.list(node, None)
+                    }
+                    // The API of Kubernetes omits both fields in the items of a list.
+                    (None, "", "") => self.object(node, listed),
+                    (None, version, kind) => {
+                        let kind = find_kind(version, kind);
+                        self.object(node, kind);
+                    }
+                }
+            }
             _ => self.refuse(node.line, None, Problem::NotAnObject),
         }
     }
 
     /// Reads the items of a list object. Its metadata has no meaning in a manifest.
-    fn list(&mut self, node: &Node) {
-        if let Tree::Map(members) = &node.tree {
-            const KNOWN: &[&str] = &["apiVersion", "kind", "metadata", "items"];
-            for (name, member) in members {
-                if !KNOWN.iter().any(|known| known.eq_ignore_ascii_case(name)) {
-                    self.refuse(member.line, None, Problem::UnknownField(name.clone()));
-                }
+    fn list(&mut self, node: Node, kind: Option<Kind>) {
+        let Tree::Map(members) = node.tree else { return };
+        for (name, member) in members {
+            match (name.to_ascii_lowercase().as_str(), &member.tree) {
+                ("apiversion" | "kind" | "metadata", _) => {}
+                ("items", Tree::List(_)) => self.node(member, kind),
+                ("items", _) if member.is_null() => {}
+                ("items", _) => self.refuse(member.line, None, Problem::NotAnObject),
+                _ => self.refuse(member.line, None, Problem::UnknownField(name)),
             }
-        }
-        match node.member("items").map(|items| (&items.tree, items)) {
-            Some((Tree::List(items), _)) => items.iter().for_each(|item| self.node(item)),
-            None | Some((Tree::Null, _)) => {}
-            Some((_, items)) => self.refuse(items.line, None, Problem::NotAnObject),
         }
     }
 
-    fn object(&mut self, node: &Node) {
+    /// Reads an object. Without a known kind, decoding reports what is wrong.
+    fn object(&mut self, mut node: Node, kind: Option<Kind>) {
+        let mut warnings = Vec::new();
+        if let Some(kind) = kind {
+            set_text(&mut node, "apiVersion", kind.api_version());
+            set_text(&mut node, "kind", kind.name());
+            warnings = normalize(kind, &mut node);
+        }
         match decode(node.to_value(), Unknown::Refuse, Spelling::AnyCase) {
             Ok(resource) => {
-                let source = self.source(node.line);
-                self.found.push(Document { resource, source, node: node.clone() });
+                self.found.push(Document { resource, source: self.source(node.line), node, warnings })
             }
-            Err(error) => self.refuse_object(node, error),
+            Err(error) => self.refuse_object(&node, error),
         }
     }
 
@@ -253,12 +300,16 @@ impl Reader<'_> {
         match error {
             DecodeError::NotAnObject => self.refuse(node.line, None, Problem::NotAnObject),
             DecodeError::KindMissing => self.refuse(node.line, None, Problem::KindMissing),
+            DecodeError::UnknownKind { api_version, kind } if api_version.is_empty() => {
+                self.refuse(node.line, None, Problem::VersionMissing(kind));
+            }
             DecodeError::UnknownKind { api_version, kind } => {
-                self.refuse(node.line, None, Problem::UnknownKind { api_version, kind });
+                let field = if Kind::from_name(&kind).is_some() { "apiVersion" } else { "kind" };
+                self.refuse(node.line_of(field), None, Problem::UnknownKind { api_version, kind });
             }
             DecodeError::UnknownFields { kind, name, fields } => {
                 for field in fields.into_iter().take(ERRORS_MAX + 1) {
-                    let object = Some(format!("{kind}({name})"));
+                    let object = Some(object_name(kind, &name));
                     self.refuse(node.line_of(&field), object, Problem::UnknownField(field));
                 }
                 // Decode again without the unknown fields, to find the errors in the other fields.
@@ -268,7 +319,7 @@ impl Reader<'_> {
             }
             DecodeError::Invalid { kind, name, errors } => {
                 for error in errors.0 {
-                    let object = Some(format!("{kind}({name})"));
+                    let object = Some(object_name(kind, &name));
                     self.refuse(node.line_of(&error.path), object, Problem::Field(error));
                 }
             }
@@ -290,13 +341,30 @@ impl Reader<'_> {
     }
 }
 
-/// The kind of the items, if this is a list object.
-fn list_kind(node: &Node) -> Option<Kind> {
-    let text = |name: &str| match node.member(name).map(|member| &member.tree) {
-        Some(Tree::String(text)) => text.as_str(),
-        _ => "",
-    };
-    Kind::from_list_name(text("kind")).filter(|kind| kind.api_version() == text("apiVersion"))
+/// The kind with this name in any case, if it exists in this version.
+fn find_kind(api_version: &str, name: &str) -> Option<Kind> {
+    let api_version = if api_version == CRD_VERSION { CALICO.api_version } else { api_version };
+    Kind::ALL
+        .iter()
+        .copied()
+        .find(|kind| kind.name().eq_ignore_ascii_case(name) && kind.api_version() == api_version)
+}
+
+fn text_of<'a>(node: &'a Node, name: &str) -> &'a str {
+    node.member(name).and_then(Node::text).unwrap_or_default()
+}
+
+fn set_text(node: &mut Node, name: &str, text: &str) {
+    let Tree::Map(members) = &mut node.tree else { return };
+    let tree = Tree::String(text.to_owned());
+    match members.iter_mut().find(|(key, _)| key.eq_ignore_ascii_case(name)) {
+        Some((_, member)) => member.tree = tree,
+        None => members.push((name.to_owned(), Node { line: node.line, tree })),
+    }
+}
+
+fn object_name(kind: Kind, name: &str) -> String {
+    if name.is_empty() { kind.to_string() } else { format!("{kind}({name})") }
 }
 
 #[cfg(test)]

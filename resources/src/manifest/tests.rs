@@ -63,14 +63,14 @@ fn json_is_read_with_names_in_any_case() {
 #[test]
 fn every_error_has_its_line() {
     let text = format!(
-        "{}\n---\napiVersion: projectcalico.org/v3\nkind: HostEndpoint\nmetadata:\n  name: b\nspec:\n  node: 1\n  \
+        "{}\n---\napiVersion: projectcalico.org/v3\nkind: HostEndpoint\nmetadata:\n  name: b\nspec:\n  node: [1]\n  \
          ports:\n  - port: 70000\n    protocol: TCP\n",
         hep("a")
     );
     assert_eq!(
         errors(&text),
         [
-            "f.yaml:8 (document 2): HostEndpoint(b): spec.node: Invalid value: 1: must be a string, not a number",
+            "f.yaml:8 (document 2): HostEndpoint(b): spec.node: Invalid value: [1]: must be a string, not a list",
             "f.yaml:10 (document 2): HostEndpoint(b): spec.ports[0].port: Invalid value: 70000: must be a whole \
              number between 0 and 65535"
         ]
@@ -90,9 +90,9 @@ fn unknown_and_duplicate_fields_are_refused() {
     let text = "apiVersion: projectcalico.org/v3\nkind: HostEndpoint\nspec:\n  node: a\n  Node: b\n";
     assert_eq!(
         errors(text),
-        ["f.yaml:4 (document 1): HostEndpoint(): spec.node: Duplicate value: given twice, also as \"Node\""]
+        ["f.yaml:4 (document 1): HostEndpoint: spec.node: Duplicate value: given twice, also as \"Node\""]
     );
-    let text = "apiVersion: projectcalico.org/v3\nkind: HostEndpoint\nspec:\n  odd: a\n  node: 1\n";
+    let text = "apiVersion: projectcalico.org/v3\nkind: HostEndpoint\nspec:\n  odd: a\n  node: [1]\n";
     assert_eq!(errors(text).len(), 2, "the unknown field and the wrong type are reported");
     assert!(errors("a: 1\na: 2\n")[0].starts_with("f.yaml:2 (document 1): duplicate"));
 }
@@ -100,20 +100,19 @@ fn unknown_and_duplicate_fields_are_refused() {
 #[test]
 fn unknown_kinds_and_other_values_are_refused() {
     for (text, expected) in [
-        ("apiVersion: projectcalico.org/v3\n", "kind is missing in document 1 of f.yaml"),
+        ("apiVersion: projectcalico.org/v3\n", "f.yaml:1 (document 1): kind is missing"),
         (
             "# c\n---\nfoo\n",
             "f.yaml:3 (document 1): expected an object with apiVersion and kind, or a list of them",
         ),
         (
             "apiVersion: v1\nkind: hostEndpoint\n",
-            "f.yaml:1 (document 1): unknown resource type (hostEndpoint) and/or version (v1); v1 is the old calicoctl \
+            "f.yaml:2 (document 1): unknown resource type (hostEndpoint) and/or version (v1); v1 is the old calicoctl \
              format, which `appliance ctl convert` converts",
         ),
         (
-            "apiVersion: v1\nkind: List\nitems: []\n",
-            "f.yaml:1 (document 1): unknown resource type (List) and/or version (v1); write the objects as a YAML list \
-             or as documents separated by ---",
+            "kind: Tier\n",
+            "f.yaml:1 (document 1): apiVersion is missing; did you mean apiVersion: projectcalico.org/v3 and kind: Tier",
         ),
         (
             "apiVersion: v7\nkind: HostEndpoint\n",
@@ -131,7 +130,7 @@ fn number_of_errors_is_limited() {
     let object = "apiVersion: projectcalico.org/v3\nkind: GlobalNetworkSet\nmetadata: {name: a}\n";
     let unknown: String = (0..200_000).map(|number| format!("f{number}: 1\n")).collect();
     for (text, first) in [
-        (format!("{object}spec: {{nets: [{}]}}\n", "1,".repeat(200_000)), "must be a string"),
+        (format!("{object}spec: {{nets: [{}]}}\n", "[],".repeat(200_000)), "must be a string"),
         (format!("{object}{unknown}"), "not recognized"),
         ("---\na: 1\n".repeat(200_000), "kind is missing"),
     ] {
@@ -145,7 +144,7 @@ fn number_of_errors_is_limited() {
 #[test]
 fn too_large_document_is_refused() {
     let long = format!("{}\n---\n# {}\n", hep("a"), "x".repeat(DOCUMENT_BYTES_MAX));
-    assert_eq!(errors(&long), ["document 2 of f.yaml is larger than 10 MiB"]);
+    assert_eq!(errors(&long), ["f.yaml:2 (document 2): the document is larger than 10 MiB; split it"]);
 }
 
 #[test]
@@ -153,4 +152,62 @@ fn last_object_is_read_whatever_follows_it() {
     for end in ["", "\n", "\n---", "\n--- ", "\n---\n", "\n..."] {
         assert_eq!(names(&format!("{}{end}", hep("a"))).len(), 1, "{end:?}");
     }
+}
+
+#[test]
+fn lists_of_kubectl_and_objects_of_kubernetes_are_read() {
+    let crd = |text: String| text.replace("projectcalico.org/v3", "crd.projectcalico.org/v1");
+    let untyped = "{metadata: {name: a}, spec: {node: n}}";
+    for text in [
+        crd(hep("a")),
+        hep("a").replace("HostEndpoint", "hostendpoint"),
+        format!(
+            "{{apiVersion: v1, kind: List, metadata: {{resourceVersion: ''}}, items: [{}]}}",
+            crd(hep("a"))
+        ),
+        format!(
+            "{{apiVersion: v1, kind: List, items: [{{apiVersion: v1, kind: List, items: [[{}]]}}]}}",
+            hep("a")
+        ),
+        crd(format!("{{apiVersion: projectcalico.org/v3, kind: HostEndpointList, items: [{untyped}]}}")),
+    ] {
+        assert_eq!(
+            read(&text, "-").unwrap()[0].resource,
+            read(&hep("a"), "-").unwrap()[0].resource,
+            "{text}"
+        );
+    }
+    assert!(errors("{apiVersion: crd.projectcalico.org/v1, kind: PolicyTest}")[0].contains("appliance/v1"));
+}
+
+#[test]
+fn only_valid_yaml_without_the_fields_of_an_object_is_foreign() {
+    for text in
+        ["stages: [test]\ntest: {script: !reference [.a, b]}", "jobs: {a: {kind: b}}", "[1]", "{\"a\": 1}"]
+    {
+        assert!(is_foreign(text), "{text}");
+    }
+    for text in [
+        "Kind: A",
+        "- spec: {}",
+        "a: 1\n---\n\"apiVersion\": b",
+        "a: [",
+        "a: 1\na: 2",
+        "kind:Tier",
+        "items: []",
+        "",
+    ] {
+        assert!(!is_foreign(text), "{text}");
+    }
+}
+
+#[test]
+fn set_of_four_mebibytes_is_read_also_with_an_alias() {
+    let nets: String = (0..250_000u32)
+        .map(|number| format!("    - {}/32\n", std::net::Ipv4Addr::from(number << 8)))
+        .collect();
+    let head = "- apiVersion: projectcalico.org/v3\n  kind: GlobalNetworkSet\n  metadata: {name: a}\n  spec:";
+    let documents = read(&format!("{head} &spec\n    nets:\n{nets}{head} *spec\n"), "-").unwrap();
+    let AnyResource::GlobalNetworkSet(set) = &documents[1].resource else { panic!("a set") };
+    assert_eq!(set.spec.nets.len(), 250_000);
 }

@@ -14,6 +14,7 @@ use crate::{
 };
 
 pub mod cidr;
+pub mod overlap;
 pub mod port;
 pub mod protocol;
 pub(crate) mod verdict;

@@ -40,6 +40,14 @@ impl Port {
         matches!(self, Port::Named(_))
     }
 
+    /// Whether all ports of `other` are among these.
+    pub fn contains(&self, other: &Port) -> bool {
+        match (self, other) {
+            (Port::Range { min, max }, Port::Range { min: first, max: last }) => min <= first && last <= max,
+            _ => self == other,
+        }
+    }
+
     /// Parses a JSON value.
     pub(crate) fn from_value(value: &Value) -> Result<Port, ValueError> {
         match value {

@@ -12,15 +12,15 @@ use crate::{
     schema::{FieldType, Missing, Shape},
 };
 
-/// A protocol with a name.
+/// A protocol with a name. Only the schema of failsafe ports allows the names in lower case, as in Calico.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ProtocolName {
     /// 6.
     #[default]
-    #[serde(rename = "TCP")]
+    #[serde(rename = "TCP", alias = "tcp")]
     Tcp,
     /// 17.
-    #[serde(rename = "UDP")]
+    #[serde(rename = "UDP", alias = "udp")]
     Udp,
     /// 1, for IPv4 only.
     #[serde(rename = "ICMP")]
@@ -29,7 +29,7 @@ pub enum ProtocolName {
     #[serde(rename = "ICMPv6")]
     IcmpV6,
     /// 132.
-    #[serde(rename = "SCTP")]
+    #[serde(rename = "SCTP", alias = "sctp")]
     Sctp,
     /// 136.
     #[serde(rename = "UDPLite")]

@@ -62,7 +62,7 @@ impl Shape {
     }
 
     /// Whether the value contains other values to check.
-    fn is_nested(&self) -> bool {
+    pub(crate) fn is_nested(&self) -> bool {
         matches!(self, Shape::StringMap | Shape::List(_) | Shape::Object(_))
     }
 }
@@ -130,6 +130,16 @@ impl Fields {
         known.or_else(|| self.names().any(|other| other == name).then_some(&Shape::Any))
     }
 
+    /// The correct name and the shape of the field that a client calls `given`.
+    pub(crate) fn find(&self, given: &str, spelling: Spelling) -> Option<(&'static str, &'static Shape)> {
+        let exact = self.names().find(|name| *name == given);
+        let name = exact.or_else(|| match spelling {
+            Spelling::Exact => None,
+            Spelling::AnyCase => self.names().find(|name| name.eq_ignore_ascii_case(given)),
+        })?;
+        Some((name, self.shape(name)?))
+    }
+
     fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
         let others = self.others.iter().flat_map(|names| names.iter().copied());
         self.known().map(|field| field.name).chain(others)
@@ -189,7 +199,7 @@ struct Checker {
 impl Checker {
     fn check_object(&mut self, object: &mut Map<String, Value>, fields: Fields, path: &str) {
         for (given, mut value) in std::mem::replace(object, Map::with_capacity(object.len())) {
-            let Some((name, shape)) = self.find_field(fields, &given) else {
+            let Some((name, shape)) = fields.find(&given, self.spelling) else {
                 self.findings.unknown.push(UnknownField::new(path, given, value));
                 continue;
             };
@@ -217,15 +227,6 @@ impl Checker {
             self.findings.errors.add(join(path, field.name), None, ValueError::new(Cause::Required, reason));
             object.insert(field.name.to_owned(), placeholder(&field.shape));
         }
-    }
-
-    fn find_field(&self, fields: Fields, given: &str) -> Option<(&'static str, &'static Shape)> {
-        let exact = fields.names().find(|name| *name == given);
-        let name = exact.or_else(|| match self.spelling {
-            Spelling::Exact => None,
-            Spelling::AnyCase => fields.names().find(|name| name.eq_ignore_ascii_case(given)),
-        })?;
-        Some((name, fields.shape(name)?))
     }
 
     /// Checks a value. If it is wrong, adds an error and replaces it by a placeholder.
@@ -324,7 +325,8 @@ fn type_of(value: &Value) -> &'static str {
     }
 }
 
-fn join(path: &str, name: &str) -> String {
+/// The path of a field of the object at `path`.
+pub(crate) fn join(path: &str, name: &str) -> String {
     if path.is_empty() { name.to_owned() } else { [path, ".", name].concat() }
 }
 

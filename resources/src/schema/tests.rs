@@ -97,7 +97,10 @@ fn full(shape: &Shape) -> Value {
         Shape::Bool => json!(true),
         Shape::Integer(_, max) => json!(max),
         Shape::Number => json!(1.5),
-        Shape::Enum(words) => json!(words[words.len() - 1]),
+        // The last word that is not another spelling of an earlier one.
+        Shape::Enum(words) => {
+            json!(words.iter().find(|word| word.eq_ignore_ascii_case(words[words.len() - 1])))
+        }
         Shape::NumberOrString(_, example) => serde_json::from_str(example).unwrap(),
         Shape::List(item) => json!([full(item)]),
         Shape::Object(fields) => full_object(*fields),

@@ -87,7 +87,10 @@ fn next(rest: &str, after_label: bool) -> Result<(Token, usize), String> {
 fn string(rest: &str, quote: char) -> Result<(Token, usize), String> {
     match rest[1..].find(quote) {
         Some(length) => Ok((Token::String(rest[1..=length].to_owned()), length + 2)),
-        None => Err("unterminated string".to_owned()),
+        None => {
+            Err("unterminated string; in YAML, a selector with \" #\" needs quotes around all of it"
+                .to_owned())
+        }
     }
 }
 

@@ -1,14 +1,22 @@
 //! Reads and writes YAML.
 //!
-//! The reader returns trees with line numbers, for error messages. It limits the depth, the size and the use of
-//! aliases, because the input comes from clients. As in YAML 1.2, only `true` and `false` are booleans, so a label
-//! `enabled: yes` is a string. The writer produces the format of Calico's tools.
+//! `reader` builds the trees of `tree` from the events of the parser. A tree has line numbers for messages, and keeps unquoted
+//! values as they were typed; `plain` says which type they have if no schema does. `advice` explains syntax errors. The writer
+//! produces the format of Calico's tools.
 
+mod advice;
+mod plain;
+mod reader;
 mod scalar;
 mod tree;
 mod write;
 
 pub use self::{
-    tree::{Node, Tree, YamlError, documents, to_value},
+    plain::{boolean, number},
+    reader::{YamlError, deserialize, document, documents, documents_with_any_tags, to_value},
+    tree::{Node, Tree},
     write::write,
 };
+
+#[cfg(test)]
+mod tests;

@@ -85,13 +85,11 @@
 - id: V97
   kind: FelixConfiguration
   spec: {failsafeInboundHostPorts: [{protocol: tcp, port: 22}]}
-  errors:
-  - 'spec.failsafeInboundHostPorts[0].protocol: Unsupported value: "tcp": supported values: "TCP", "UDP", "SCTP"'
 - id: V97
   kind: FelixConfiguration
   spec: {failsafeOutboundHostPorts: [{protocol: ICMP, port: 22}]}
   errors:
-  - 'spec.failsafeOutboundHostPorts[0].protocol: Unsupported value: "ICMP": supported values: "TCP", "UDP", "SCTP"'
+  - 'spec.failsafeOutboundHostPorts[0].protocol: Unsupported value: "ICMP": supported values: "TCP", "UDP", "SCTP", "tcp", "udp", "sctp"'
 - id: V97
   kind: FelixConfiguration
   spec: {failsafeInboundHostPorts: [{protocol: SCTP, port: 22, net: 10.0.0.1}, {port: 23, net: "fd00::/8"}], failsafeOutboundHostPorts: []}

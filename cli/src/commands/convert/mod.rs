@@ -7,17 +7,21 @@ mod names;
 mod objects;
 mod rules;
 
-use appliance_resources::yaml::{self, Node, Tree};
-use appliance_resources::{AnyResource, Unknown};
+use appliance_resources::manifest::normalize;
+use appliance_resources::yaml::{self, Node, Tree, YamlError};
+use appliance_resources::{AnyResource, DecodeError, FieldErrors, FieldWarning, Unknown};
 use serde_json::Value;
 
 use crate::args::{Convert, Input};
 use crate::environment::Environment;
+use crate::error::UNKNOWN_FIELD;
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest;
 use crate::output::{Format, json};
 
 const VERSION: &str = "v1";
+/// The fields of an object in this version.
+const FIELDS: [&str; 4] = ["apiVersion", "kind", "metadata", "spec"];
 
 pub(super) fn run(args: &Convert, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let render = match Format::parse(&args.output)? {
@@ -29,14 +33,19 @@ pub(super) fn run(args: &Convert, env: &mut Environment) -> Result<ExitStatus, C
         Input { filename: Some(args.filename.clone()), recursive: args.recursive, ..Input::default() };
     let mut converted = Vec::new();
     for (file, text) in manifest::read_files(&input, env)? {
-        let failed = |line: usize, why: String| {
-            CommandError(format!("failed to execute command: {file}:{line}: {why}"))
-        };
+        let failed =
+            |YamlError { line, message }| format!("failed to execute command: {file}:{line}: {message}");
         for document in yaml::documents(&text) {
-            let document = document.map_err(|error| failed(error.line, error.message.clone()))?;
-            for object in members(&document) {
-                let resource = convert(&object.to_value(), !args.ignore_validation);
-                converted.push(resource.map_err(|why| failed(object.line, why))?);
+            for old in members(&document.map_err(failed)?) {
+                let (resource, warnings) = convert(old, !args.ignore_validation).map_err(failed)?;
+                for warning in warnings {
+                    env.console.warn(&format!(
+                        "{}: {warning} ({file}:{})",
+                        resource.key(),
+                        old.line_of(&warning.path)
+                    ));
+                }
+                converted.push(resource.to_value());
             }
         }
     }
@@ -51,27 +60,66 @@ pub(super) fn run(args: &Convert, env: &mut Environment) -> Result<ExitStatus, C
 /// The objects of a document: itself, or the members of a list or of a list object.
 fn members(node: &Node) -> Vec<&Node> {
     match (&node.tree, node.member("items").map(|items| &items.tree)) {
-        (Tree::Null, _) => Vec::new(),
+        _ if node.is_null() => Vec::new(),
         (Tree::List(items), _) | (_, Some(Tree::List(items))) => items.iter().flat_map(members).collect(),
         _ => vec![node],
     }
 }
 
-fn convert(old: &Value, validate: bool) -> Result<Value, String> {
-    let text = |field: &str| old[field].as_str().unwrap_or_default();
-    let (version, kind) = (text("apiVersion"), text("kind"));
-    if version != VERSION {
-        return Err(format!(
-            "unknown resource type ({kind}) and/or version ({version}); convert reads {VERSION}"
-        ));
-    }
-    let new = objects::convert(kind, &old["metadata"], &old["spec"])?;
-    let mut resource = AnyResource::from_value(new, Unknown::Refuse).map_err(|error| error.to_string())?;
+/// Returns the object, and warnings about the fields without a value.
+fn convert(old: &Node, validate: bool) -> Result<(AnyResource, Vec<FieldWarning>), YamlError> {
+    let at = |path: &str, message: String| YamlError { line: old.line_of(path), message };
+    let invalid =
+        |errors: &FieldErrors, message| at(errors.0.first().map_or("", |error| &error.path), message);
+    // The new format gives the values their types.
+    let value = old.to_text_value();
+    let kind = check_frame(&value).map_err(|(path, why)| at(path, why))?;
+    let (kind, new) =
+        objects::convert(kind, &value["metadata"], &value["spec"]).map_err(|why| at("", why))?;
+    let mut new = Node::from_value(new, old.line);
+    normalize(kind, &mut new);
+    let mut resource =
+        AnyResource::from_value(new.to_value(), Unknown::Refuse).map_err(|error| match &error {
+            DecodeError::Invalid { errors, .. } => invalid(errors, error.to_string()),
+            DecodeError::UnknownFields { fields, .. } => {
+                at(fields.first().map_or("", String::as_str), error.to_string())
+            }
+            _ => at("", error.to_string()),
+        })?;
     resource.set_defaults();
     if validate {
-        resource.validate_write(None).map_err(|errors| format!("{}: {errors}", resource.key()))?;
+        resource
+            .validate_write(None)
+            .map_err(|errors| invalid(&errors, format!("{}: {errors}", resource.key())))?;
     }
-    Ok(resource.to_value())
+    Ok((resource, normalize(kind, &mut old.clone())))
+}
+
+/// Checks the outermost fields, and returns the kind. The error has the field and the cause.
+fn check_frame(old: &Value) -> Result<&str, (&str, String)> {
+    let text = |field| old[field].as_str().ok_or_else(|| (field, format!("{field} is missing")));
+    let (version, kind) = (text("apiVersion")?, text("kind")?);
+    if version != VERSION {
+        let why =
+            format!("unknown resource type ({kind}) and/or version ({version}); convert reads {VERSION}");
+        return Err(("apiVersion", why));
+    }
+    for (field, value) in old.as_object().into_iter().flatten() {
+        if !FIELDS.contains(&field.as_str()) {
+            return Err((field, format!("{UNKNOWN_FIELD}{field}")));
+        }
+        if ["metadata", "spec"].contains(&field.as_str()) && !(value.is_object() || value.is_null()) {
+            return Err((field, format!("{field} must be an object")));
+        }
+    }
+    Ok(kind)
+}
+
+/// Converts a text without files, for the fuzz target. Returns the number of valid objects.
+#[cfg(fuzzing)]
+pub fn convert_text(text: &str) -> usize {
+    let documents: Vec<Node> = yaml::documents(text).into_iter().flatten().collect();
+    documents.iter().flat_map(members).filter(|old| convert(old, true).is_ok()).count()
 }
 
 #[cfg(test)]

@@ -2,13 +2,13 @@
 
 use std::net::IpAddr;
 
-use appliance_resources::{Kind, PolicyType, parse_net};
+use appliance_resources::{Kind, parse_net, yaml};
 use serde_json::{Map, Value, json};
 
 use super::{names, rules};
 
 /// Converts an object. The result is not validated yet.
-pub(super) fn convert(kind: &str, metadata: &Value, spec: &Value) -> Result<Value, String> {
+pub(super) fn convert(kind: &str, metadata: &Value, spec: &Value) -> Result<(Kind, Value), String> {
     let old = Old { metadata, spec: spec.as_object().cloned().unwrap_or_default() };
     let (kind, metadata, spec) = match kind {
         "hostEndpoint" => old.host_endpoint(),
@@ -20,7 +20,10 @@ pub(super) fn convert(kind: &str, metadata: &Value, spec: &Value) -> Result<Valu
         "node" => (Kind::Node, json!({"name": names::node(old.text("name"))}), old.spec),
         other => return Err(format!("conversion for the resource type '{other}' is not supported")),
     };
-    Ok(json!({"apiVersion": kind.api_version(), "kind": kind.name(), "metadata": metadata, "spec": spec}))
+    Ok((
+        kind,
+        json!({"apiVersion": kind.api_version(), "kind": kind.name(), "metadata": metadata, "spec": spec}),
+    ))
 }
 
 struct Old<'a> {
@@ -46,15 +49,10 @@ impl Old<'_> {
         self.spec.insert(field.to_string(), value.into());
     }
 
-    /// Converts the names of the profiles and the protocols of the ports.
+    /// Converts the names of the profiles.
     fn convert_endpoint(&mut self) {
         for profile in self.spec.get_mut("profiles").and_then(Value::as_array_mut).into_iter().flatten() {
             *profile = names::profile(profile.as_str().unwrap_or_default()).into();
-        }
-        for port in self.spec.get_mut("ports").and_then(Value::as_array_mut).into_iter().flatten() {
-            if let Some(name) = port["protocol"].as_str() {
-                port["protocol"] = rules::protocol(name).into();
-            }
         }
     }
 
@@ -96,12 +94,8 @@ impl Old<'_> {
         if let Some(Value::String(selector)) = self.spec.get_mut("selector") {
             *selector = rules::selector(selector);
         }
-        for direction in self.spec.get_mut("types").and_then(Value::as_array_mut).into_iter().flatten() {
-            *direction =
-                rules::in_current_case(direction.as_str().unwrap_or_default(), PolicyType::NAMES).into();
-        }
         // In the old format, such policy always applied to forwarded packets.
-        if ["doNotTrack", "preDNAT"].iter().any(|field| self.spec.get(*field) == Some(&Value::Bool(true))) {
+        if ["doNotTrack", "preDNAT"].iter().any(|field| self.spec.get(*field).is_some_and(is_true)) {
             self.set("applyOnForward", true);
         }
         let annotations = self.metadata["annotations"].clone();
@@ -128,9 +122,9 @@ impl Old<'_> {
             parse_net(cidr).ok_or_else(|| format!("metadata.cidr {cidr:?} is not an address range"))?;
         let cidr = cidr.trunc().to_string();
         let tunnel = self.spec.shift_remove("ipip").unwrap_or_default();
-        let mode = match (&tunnel["enabled"], &tunnel["mode"]) {
-            (Value::Bool(true), mode) if *mode == "cross-subnet" => "CrossSubnet",
-            (Value::Bool(true), _) => "Always",
+        let mode = match (is_true(&tunnel["enabled"]), &tunnel["mode"]) {
+            (true, mode) if *mode == "cross-subnet" => "CrossSubnet",
+            (true, _) => "Always",
             _ => "Never",
         };
         self.set("ipipMode", mode);
@@ -160,4 +154,8 @@ impl Old<'_> {
         };
         Ok((Kind::BGPPeer, json!({ "name": name }), self.spec))
     }
+}
+
+fn is_true(value: &Value) -> bool {
+    value.as_str().and_then(yaml::boolean) == Some(true)
 }

@@ -1,6 +1,6 @@
-//! Rules in the old format: actions and protocols in lower case, tags, and single ranges.
+//! Rules in the old format: an optional action, tags, and single ranges.
 
-use appliance_resources::{Action, ProtocolName, parse_net};
+use appliance_resources::parse_net;
 use serde_json::{Map, Value};
 
 /// The label of the namespace, and its old name.
@@ -20,13 +20,8 @@ pub(super) fn selector(old: &str) -> String {
 }
 
 fn rule(rule: &mut Map<String, Value>) {
-    let action = rule.get("action").and_then(Value::as_str).unwrap_or_default();
-    let action = if action.is_empty() { "allow" } else { action };
-    rule.insert("action".to_string(), in_current_case(action, Action::NAMES).into());
-    for field in ["protocol", "notProtocol"] {
-        if let Some(Value::String(name)) = rule.get_mut(field) {
-            *name = protocol(name);
-        }
+    if rule.get("action").is_none_or(|action| action.is_null() || action == "") {
+        rule.insert("action".to_string(), "Allow".into());
     }
     for side in ["source", "destination"] {
         if let Some(Value::Object(entity)) = rule.get_mut(side) {
@@ -35,25 +30,26 @@ fn rule(rule: &mut Map<String, Value>) {
     }
 }
 
-pub(super) fn protocol(name: &str) -> String {
-    let known: Vec<&str> = ProtocolName::ALL.iter().map(|known| known.as_str()).collect();
-    in_current_case(name, &known)
-}
-
-/// The known word that differs only in upper and lower case. An unknown word stays, and validation refuses it.
-pub(super) fn in_current_case(word: &str, known: &[&str]) -> String {
-    known.iter().find(|known| known.eq_ignore_ascii_case(word)).map_or(word, |known| *known).to_string()
-}
-
 fn convert_entity(entity: &mut Map<String, Value>) {
     for [single, list, tag, chosen] in
         [["net", "nets", "tag", "selector"], ["notNet", "notNets", "notTag", "notSelector"]]
     {
         let nets = entity.shift_remove(single).into_iter();
-        let others = entity.shift_remove(list).and_then(|nets| nets.as_array().cloned()).unwrap_or_default();
+        let others = match entity.shift_remove(list) {
+            None | Some(Value::Null) => Vec::new(),
+            Some(Value::Array(nets)) => nets,
+            Some(single) => vec![single],
+        };
         let nets: Vec<Value> = nets.chain(others).map(network).collect();
         if !nets.is_empty() {
             entity.insert(list.to_string(), nets.into());
+        }
+        // A value that is no text stays, so that it is refused. Without it, the rule would match more packets.
+        if [tag, chosen]
+            .iter()
+            .any(|field| entity.get(*field).is_some_and(|value| value.is_array() || value.is_object()))
+        {
+            continue;
         }
         let text =
             |value: Option<Value>| value.as_ref().and_then(Value::as_str).unwrap_or_default().to_string();

@@ -7,8 +7,11 @@ use super::*;
 
 #[track_caller]
 fn check(old: &str, new: &str) {
-    let converted = yaml::to_value(old).map_err(|error| error.message).and_then(|old| convert(&old, true));
-    assert_eq!(converted.map(|new| yaml::write(&new)).unwrap_or_else(|why| why), new);
+    assert_eq!(converted(old).map(|new| yaml::write(&new)).unwrap_or_else(|why| why.message), new);
+}
+
+fn converted(old: &str) -> Result<Value, YamlError> {
+    Ok(convert(&yaml::document(old)?.unwrap(), true)?.0.to_value())
 }
 
 #[test]
@@ -120,7 +123,7 @@ fn other_kinds_are_converted() {
         ),
     ] {
         let old = format!("apiVersion: v1\nkind: {kind}\nmetadata: {metadata}\nspec: {spec}");
-        let new = convert(&yaml::to_value(&old).unwrap(), true).unwrap_or_else(|why| panic!("{old}: {why}"));
+        let new = converted(&old).unwrap_or_else(|why| panic!("{old}: {why}"));
         for (field, value) in expected.as_object().unwrap() {
             assert_eq!(new["spec"][field], *value, "{new}");
         }
@@ -136,5 +139,24 @@ fn unknown_kinds_fields_and_versions_are_refused() {
     check(
         "{apiVersion: projectcalico.org/v3, kind: Tier}",
         "unknown resource type (Tier) and/or version (projectcalico.org/v3); convert reads v1",
+    );
+}
+
+#[test]
+fn no_condition_is_lost_because_of_its_type() {
+    let old = "apiVersion: v1\nkind: policy\nmetadata: {name: 007}\nspec:\n  order: 10\n  preDNAT: yes\n  ingress:\n  - source: SOURCE\n";
+    let new = converted(&old.replace("SOURCE", "{nets: 10.0.0.0/8, tag: 1.10}")).unwrap();
+    let source = json!({"nets": ["10.0.0.0/8"], "selector": "1.10 == ''"});
+    assert_eq!(new["metadata"]["name"], "007");
+    assert_eq!(
+        (&new["spec"]["ingress"][0]["source"], &new["spec"]["applyOnForward"]),
+        (&source, &json!(true))
+    );
+    for wrong in ["{selector: [a]}", "{tag: [a]}", "{selector: !has(a)}"] {
+        assert_eq!(converted(&old.replace("SOURCE", wrong)).unwrap_err().line, 8, "{wrong}");
+    }
+    assert_eq!(
+        converted("apiVersion: v1\nkind: policy\nmetadata: {name: a}\nselector: a == 'b'").unwrap_err().line,
+        4
     );
 }

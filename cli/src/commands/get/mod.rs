@@ -140,7 +140,7 @@ fn queries(args: &Get, env: &mut Environment) -> Result<Option<Vec<Query>>, Comm
         if !args.words.is_empty() || selects {
             return Err("a kind, names and selectors cannot be combined with --filename".into());
         }
-        let manifests = manifest::read(&args.input, env)?;
+        let manifests = manifest::read_without_warnings(&args.input, env)?;
         let query = |manifest: manifest::Manifest| match manifest.target {
             ResourceKey { kind, namespace, name } if name.is_empty() => Query::List { kind, namespace },
             target => Query::One(target),

@@ -135,8 +135,7 @@ async fn to_try<'a>(client: &Client, changes: &'a [Change]) -> Result<Vec<&'a Ch
         }
         Err(TransactionError::Request(error)) => Err(error.into()),
         Err(TransactionError::Refused(refused)) => {
-            let line = |index: usize, cause: &str| format!("{}: {cause}", changes[index].target);
-            Err(CommandError(transaction::refusal("changed", &refused, changes.len(), line)))
+            Err(CommandError(transaction::refusal("changed", &refused, changes)))
         }
     }
 }

@@ -22,8 +22,7 @@ use crate::object;
 use crate::output::summary::Effect;
 
 pub(super) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let mut sources = BTreeMap::new();
-    let mut changes = read(args, env, &mut sources)?;
+    let mut changes = read(args, env)?;
     if changes.is_empty() {
         return Err("the files have no resources to import".into());
     }
@@ -34,7 +33,10 @@ pub(super) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStat
     let written = match transaction::commit(&client, &changes, args.dry_run).await {
         Ok(written) => written,
         Err(TransactionError::Request(error)) => return Err(error.into()),
-        Err(TransactionError::Refused(refused)) => return Err(describe(&changes, &sources, &refused)),
+        Err(TransactionError::Refused(refused)) => {
+            let refusal = transaction::refusal("imported", &refused, &changes);
+            return Err(format!("{refusal}\nChange or remove them in the file, and import it again").into());
+        }
     };
     let suffix = if args.dry_run { " (server dry run)" } else { "" };
     env.console.out(&format!("Successfully imported {} resource(s){suffix}\n", changes.len()));
@@ -43,36 +45,34 @@ pub(super) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStat
     Ok(ExitStatus::Success)
 }
 
-/// Reads all objects. `sources` gets the file and line of each.
-fn read(
-    args: &Import,
-    env: &mut Environment,
-    sources: &mut BTreeMap<ResourceKey, String>,
-) -> Result<Vec<Change>, CommandError> {
+/// Reads all objects.
+fn read(args: &Import, env: &mut Environment) -> Result<Vec<Change>, CommandError> {
     let (mut texts, mut addresses) = (Vec::new(), Vec::new());
     for (file, text) in manifest::read_files(&args.input, env)? {
         let export = calico_export::split(&text).map_err(|why| CommandError(format!("{file} {why}")))?;
         addresses.extend(export.addresses);
         texts.push((file, export.manifests.to_owned()));
     }
-    let mut changes: BTreeMap<ResourceKey, Change> = BTreeMap::new();
-    for Manifest { target, mut object, source, .. } in
-        manifest::parse(&texts, args.input.namespace.as_deref())?
-    {
+    let mut manifests: BTreeMap<ResourceKey, Manifest> = BTreeMap::new();
+    for mut manifest in manifest::parse(&texts, args.input.namespace.as_deref())? {
+        let target = manifest.target.clone();
         if belongs_to_cluster(target.kind, &target.name) {
             continue;
         }
         // The version is that of the other cluster.
-        object::take_version(&mut object);
-        if let Some(other) = changes.get(&target).filter(|other| other.object != object) {
-            let first = &sources[&other.target];
+        object::take_version(&mut manifest.object);
+        if let Some(other) = manifests.get(&target).filter(|other| other.object != manifest.object) {
+            let (source, first) = (&manifest.origin.source, &other.origin.source);
             return Err(format!("{source}: {target} differs from the one in {first}").into());
         }
-        sources.insert(target.clone(), source.to_string());
-        changes.insert(target.clone(), Change { operation: "apply", target, object });
+        manifests.insert(target, manifest);
     }
+    let manifests: Vec<Manifest> = manifests.into_values().collect();
+    manifest::warn(&manifests, &mut env.console);
+    let change = |manifest: &Manifest| (manifest.target.clone(), Change::of_manifest("apply", manifest));
+    let mut changes: BTreeMap<ResourceKey, Change> = manifests.iter().map(change).collect();
     for resource in addresses {
-        let change = Change { operation: "apply", target: resource.key(), object: resource.to_value() };
+        let change = Change::new("apply", resource.key(), resource.to_value());
         changes.insert(resource.key(), change);
     }
     Ok(changes.into_values().collect())
@@ -97,20 +97,6 @@ async fn keep_addresses_of_hosts(client: &Client, changes: &mut [Change]) -> Res
         change.object["spec"] = spec;
     }
     Ok(())
-}
-
-fn describe(
-    changes: &[Change],
-    sources: &BTreeMap<ResourceKey, String>,
-    refused: &[(usize, String)],
-) -> CommandError {
-    let line = |index: usize, cause: &str| {
-        let target = &changes[index].target;
-        let source = sources.get(target).map(|source| format!("{source}: ")).unwrap_or_default();
-        format!("{source}{target}: {cause}")
-    };
-    let refusal = transaction::refusal("imported", refused, changes.len(), line);
-    CommandError(format!("{refusal}\nChange or remove them in the file, and import it again"))
 }
 
 /// The hosts that enforce policy.

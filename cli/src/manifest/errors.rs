@@ -1,0 +1,66 @@
+//! The message about manifests that cannot be read. Each error appears once, with its file and line.
+
+use appliance_resources::Kind;
+use appliance_resources::manifest::{self, ManifestError, Problem};
+
+use crate::error::UNKNOWN_FIELD;
+use crate::suggestion::closest;
+use crate::{field_names, invalid_field};
+
+const FAILED: &str = "failed to execute command: ";
+
+/// The first line is that of calicoctl, because scripts match it. If it has no position, the position follows in the next line.
+pub(super) fn describe(errors: &[ManifestError]) -> String {
+    let Some((first, others)) = errors.split_first() else { return String::new() };
+    let start = match &first.problem {
+        Problem::UnknownField(path) => {
+            let name = path.rsplit('.').next().unwrap_or(path);
+            format!("{UNKNOWN_FIELD}{name}\n  {}{path}{}", place(first), similar_field(first, path))
+        }
+        Problem::UnknownKind { api_version, kind } if api_version != "v1" => {
+            let field = if Kind::from_name(kind).is_some() { "apiVersion" } else { "kind" };
+            format!(
+                "{FAILED}{}\n  {}{field}; {}",
+                unknown_kind(api_version, kind),
+                place(first),
+                kind_hint(api_version, kind)
+            )
+        }
+        _ => format!("{FAILED}{}", line(first)),
+    };
+    std::iter::once(start).chain(others.iter().map(line)).collect::<Vec<_>>().join("\n  ")
+}
+
+fn line(error: &ManifestError) -> String {
+    let cause = match &error.problem {
+        Problem::Field(field) => invalid_field::describe(&[field.into()]),
+        Problem::UnknownField(path) => format!("{}{}", error.problem, similar_field(error, path)),
+        Problem::UnknownKind { api_version, kind } => {
+            format!("{}; {}", unknown_kind(api_version, kind), kind_hint(api_version, kind))
+        }
+        other => other.to_string(),
+    };
+    format!("{}{cause}", place(error))
+}
+
+fn place(error: &ManifestError) -> String {
+    let object = error.object.iter().map(|object| format!("{object}: ")).collect::<String>();
+    format!("{}: {object}", error.source)
+}
+
+fn unknown_kind(api_version: &str, kind: &str) -> String {
+    format!("unknown resource type ({kind}) and/or version ({api_version})")
+}
+
+fn kind_hint(api_version: &str, kind: &str) -> String {
+    match closest(kind, Kind::ALL.iter().map(|kind| kind.name())) {
+        Some(similar) if Kind::from_alias(kind).is_none() => format!("did you mean {similar}?"),
+        _ => manifest::hint(api_version, kind),
+    }
+}
+
+fn similar_field(error: &ManifestError, path: &str) -> String {
+    let kind = error.object.as_ref().and_then(|object| object.split('(').next()).and_then(Kind::from_name);
+    let similar = kind.and_then(|kind| field_names::similar(kind, path));
+    similar.map(|name| format!("; did you mean {name}?")).unwrap_or_default()
+}

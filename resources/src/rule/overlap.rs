@@ -1,0 +1,243 @@
+//! Compares the conditions of rules without other objects, for warnings.
+//!
+//! Each function is true only if that is certain. Two different selectors or port names are never comparable.
+
+use std::cell::Cell;
+
+use ipnet::IpNet;
+
+use super::{
+    Action, EntityRule, Icmp, Rule,
+    cidr::parse_net,
+    port::Port,
+    protocol::{Protocol, ProtocolName},
+};
+
+/// Maximum number of comparisons of rules, ranges and ports for one [`Comparer`]. They take about 0.1 seconds.
+const COMPARISONS_MAX: usize = 10_000_000;
+/// A comparison of two rules without lists costs about as much as this many comparisons of ranges.
+const COMPARISONS_PER_RULE: usize = 5;
+
+/// A rule with parsed ranges.
+pub struct Conditions<'a> {
+    /// The rule as it was written.
+    pub rule: &'a Rule,
+    protocol: Option<u8>,
+    /// The only IP version that the rule can match.
+    version: Option<u8>,
+    ends: [End<'a>; 2],
+}
+
+/// The source or the destination.
+struct End<'a> {
+    entity: &'a EntityRule,
+    nets: Vec<IpNet>,
+    not_nets: Vec<IpNet>,
+}
+
+impl<'a> Conditions<'a> {
+    /// Parses the ranges of a rule.
+    pub fn new(rule: &'a Rule) -> Conditions<'a> {
+        let parse = |nets: &[String]| nets.iter().filter_map(|net| parse_net(net)).collect();
+        let ends = [&rule.source, &rule.destination].map(|entity| End {
+            entity,
+            nets: parse(&entity.nets),
+            not_nets: parse(&entity.not_nets),
+        });
+        let version = rule.ip_version.or(version_of_protocol(rule)).or(version_of_nets(&ends));
+        Conditions { rule, protocol: rule.protocol.map(|protocol| protocol.number()), version, ends }
+    }
+
+    /// Whether a matching packet skips the rules that follow.
+    pub fn decides(&self) -> bool {
+        self.rule.action != Action::Log
+    }
+
+    /// Why the conditions exclude each other. `None` if a packet can match.
+    pub fn contradiction(&self) -> Option<String> {
+        let rule = self.rule;
+        let is_icmp = rule.protocol.is_none_or(|protocol| protocol.is_icmp() || protocol.is_icmp_v6());
+        let whole = if self.protocol.is_some() && self.protocol == not_protocol(rule) {
+            "notProtocol excludes its protocol"
+        } else if rule.not_icmp.is_some() && !is_icmp {
+            "notICMP matches only ICMP packets"
+        } else if rule.not_icmp.is_some() && icmp_covers(rule.not_icmp, rule.icmp) {
+            "notICMP excludes its ICMP type"
+        } else if differ(version_of_protocol(rule), version_of_nets(&self.ends)) {
+            "ICMP is for IPv4 ranges, and ICMPv6 for IPv6 ranges"
+        } else {
+            let mut ends = ["source", "destination"].into_iter().zip(&self.ends);
+            return ends.find_map(|(side, end)| Some(format!("{side}.{}", end.contradiction()?)));
+        };
+        Some(whole.to_owned())
+    }
+
+    fn items(&self) -> usize {
+        let items = |end: &End<'_>| {
+            end.nets.len() + end.not_nets.len() + end.entity.ports.len() + end.entity.not_ports.len()
+        };
+        self.ends.iter().map(items).sum()
+    }
+}
+
+/// Compares rules with each other. After too many comparisons, all results are false.
+pub struct Comparer {
+    comparisons_left: Cell<usize>,
+}
+
+impl Default for Comparer {
+    fn default() -> Comparer {
+        Comparer { comparisons_left: Cell::new(COMPARISONS_MAX) }
+    }
+}
+
+impl Comparer {
+    /// Whether further comparisons are useless.
+    pub fn is_exhausted(&self) -> bool {
+        self.comparisons_left.get() == 0
+    }
+
+    /// Whether `wide` matches every packet that `narrow` matches.
+    pub fn covers(&self, wide: &Conditions<'_>, narrow: &Conditions<'_>) -> bool {
+        let keeps_protocol =
+            |excluded| not_protocol(narrow.rule) == Some(excluded) || differ(Some(excluded), narrow.protocol);
+        self.charge(wide, narrow)
+            && wide.protocol.is_none_or(|protocol| narrow.protocol == Some(protocol))
+            && wide.version.is_none_or(|version| narrow.version == Some(version))
+            && not_protocol(wide.rule).is_none_or(keeps_protocol)
+            && icmp_covers(wide.rule.icmp, narrow.rule.icmp)
+            && (wide.rule.not_icmp.is_none() || wide.rule.not_icmp == narrow.rule.not_icmp)
+            && (wide.rule.http.is_none() || wide.rule.http == narrow.rule.http)
+            && wide.ends.iter().zip(&narrow.ends).all(|(wide, narrow)| wide.covers(narrow))
+    }
+
+    /// Whether a packet can match both rules.
+    pub fn overlap(&self, a: &Conditions<'_>, b: &Conditions<'_>) -> bool {
+        let admits = |a: &Conditions<'_>, b: &Conditions<'_>| {
+            not_protocol(a.rule).is_none_or(|excluded| b.protocol != Some(excluded))
+                && (a.rule.not_icmp.is_none() || b.protocol.is_none())
+        };
+        self.charge(a, b)
+            && !differ(a.protocol, b.protocol)
+            && !differ(a.version, b.version)
+            && admits(a, b)
+            && admits(b, a)
+            && (icmp_covers(a.rule.icmp, b.rule.icmp) || icmp_covers(b.rule.icmp, a.rule.icmp))
+            && a.ends.iter().zip(&b.ends).all(|(a, b)| a.overlaps(b))
+    }
+
+    fn charge(&self, a: &Conditions<'_>, b: &Conditions<'_>) -> bool {
+        let left = self.comparisons_left.get().saturating_sub(COMPARISONS_PER_RULE + a.items() * b.items());
+        self.comparisons_left.set(left);
+        left > 0
+    }
+}
+
+impl End<'_> {
+    fn contradiction(&self) -> Option<&'static str> {
+        let entity = self.entity;
+        if !self.nets.is_empty() && nets_contain(&self.not_nets, &self.nets) {
+            Some("notNets excludes all of its nets")
+        } else if !entity.ports.is_empty() && ports_contain(&entity.not_ports, &entity.ports) {
+            Some("notPorts excludes all of its ports")
+        } else if !entity.selector.is_empty()
+            && [entity.selector.as_str(), "all()"].contains(&entity.not_selector.as_str())
+        {
+            Some("notSelector excludes all that its selector matches")
+        } else {
+            None
+        }
+    }
+
+    fn covers(&self, narrow: &End<'_>) -> bool {
+        let (mine, other) = (self.entity, narrow.entity);
+        (self.nets.is_empty() || self.has_all_nets() || (!narrow.nets.is_empty() && nets_contain(&self.nets, &narrow.nets)))
+            && (mine.ports.is_empty() || (!other.ports.is_empty() && ports_contain(&mine.ports, &other.ports)))
+            && nets_contain(&narrow.not_nets, &self.not_nets)
+            && ports_contain(&other.not_ports, &mine.not_ports)
+            && (!self.selects() || self.selects_like(narrow))
+            // A port name stands for the ports of the selected endpoints.
+            && (!mine.not_ports.iter().any(Port::is_named) || self.selects_like(narrow))
+    }
+
+    fn overlaps(&self, other: &End<'_>) -> bool {
+        let excludes = |a: &End<'_>, b: &End<'_>| {
+            (!b.nets.is_empty() && nets_contain(&a.not_nets, &b.nets))
+                || (!b.entity.ports.is_empty() && ports_contain(&a.entity.not_ports, &b.entity.ports))
+        };
+        let is_unknown = |a: &End<'_>, b: &End<'_>| {
+            a.selects()
+                && if b.selects() { !a.selects_like(b) } else { !b.nets.is_empty() && !b.has_all_nets() }
+        };
+        lists_overlap(&self.nets, &other.nets, |a, b| a.contains(b) || b.contains(a))
+            && lists_overlap(&self.entity.ports, &other.entity.ports, |a, b| match (a, b) {
+                (Port::Range { min, max }, Port::Range { min: other_min, max: other_max }) => {
+                    min <= other_max && other_min <= max
+                }
+                _ => a == b,
+            })
+            && [(self, other), (other, self)].into_iter().all(|(a, b)| !excludes(a, b) && !is_unknown(a, b))
+    }
+
+    fn has_all_nets(&self) -> bool {
+        self.nets.iter().any(|net| net.prefix_len() == 0)
+    }
+
+    /// Whether the addresses depend on other objects.
+    fn selects(&self) -> bool {
+        let entity = self.entity;
+        [&entity.selector, &entity.not_selector, &entity.namespace_selector]
+            .iter()
+            .any(|text| !text.is_empty())
+            || entity.service_accounts.is_some()
+            || entity.services.is_some()
+    }
+
+    fn selects_like(&self, other: &End<'_>) -> bool {
+        let (a, b) = (self.entity, other.entity);
+        (&a.selector, &a.not_selector, &a.namespace_selector, &a.service_accounts, &a.services)
+            == (&b.selector, &b.not_selector, &b.namespace_selector, &b.service_accounts, &b.services)
+    }
+}
+
+fn not_protocol(rule: &Rule) -> Option<u8> {
+    rule.not_protocol.map(|protocol| protocol.number())
+}
+
+fn version_of_protocol(rule: &Rule) -> Option<u8> {
+    match rule.protocol? {
+        Protocol::Name(ProtocolName::Icmp) => Some(4),
+        Protocol::Name(ProtocolName::IcmpV6) => Some(6),
+        _ => None,
+    }
+}
+
+/// All ranges of a valid rule have the same version.
+fn version_of_nets(ends: &[End<'_>]) -> Option<u8> {
+    let net = ends.iter().flat_map(|end| end.nets.iter().chain(&end.not_nets)).next()?;
+    Some(if net.addr().is_ipv4() { 4 } else { 6 })
+}
+
+/// Whether both values exist and are not equal.
+fn differ(a: Option<u8>, b: Option<u8>) -> bool {
+    a.zip(b).is_some_and(|(a, b)| a != b)
+}
+
+fn icmp_covers(wide: Option<Icmp>, narrow: Option<Icmp>) -> bool {
+    let (wide, narrow) = (wide.unwrap_or_default(), narrow.unwrap_or_default());
+    (wide.r#type.is_none() || wide.r#type == narrow.r#type)
+        && (wide.code.is_none() || wide.code == narrow.code)
+}
+
+fn nets_contain(outer: &[IpNet], inner: &[IpNet]) -> bool {
+    inner.iter().all(|inner| outer.iter().any(|outer| outer.contains(inner)))
+}
+
+fn ports_contain(outer: &[Port], inner: &[Port]) -> bool {
+    inner.iter().all(|inner| outer.iter().any(|outer| outer.contains(inner)))
+}
+
+/// An empty list is no condition.
+fn lists_overlap<T>(a: &[T], b: &[T], overlap: impl Fn(&T, &T) -> bool) -> bool {
+    a.is_empty() || b.is_empty() || a.iter().any(|a| b.iter().any(|b| overlap(a, b)))
+}
