@@ -1,8 +1,9 @@
 //! The configuration of the node.
 //!
-//! [`sources`] reads flags, environment variables and the configuration file. [`settings`] chooses the value of each
-//! setting, and [`resolve`] parses and validates the values.
+//! [`sources`] reads flags, environment variables and the configuration file. [`file`] parses the file,
+//! [`settings`] chooses the value of each setting, and [`resolve`] parses and validates the values.
 
+mod file;
 mod host;
 pub(crate) mod settings;
 pub(crate) mod sources;
@@ -15,9 +16,10 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use appliance_resources::{parse_duration, validate::name};
+use appliance_resources::{parse_duration, text::lookalike, validate::name, yaml};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
+pub(crate) use crate::config::file::misread_name;
 pub(crate) use crate::config::host::{Host, JoinTarget};
 use crate::config::settings::{ConfigFileError, Layers, SETTINGS, Source, SourcedValue};
 use crate::recovery::periodic_snapshots::Schedule;
@@ -109,7 +111,8 @@ pub(crate) enum ConfigError {
     Value {
         name: &'static str,
         value: String,
-        origin: Source,
+        /// The source of the value, with the line in a file.
+        origin: String,
         /// What is wrong, and which values are allowed.
         reason: String,
     },
@@ -140,7 +143,7 @@ pub(crate) fn resolve(layers: &Layers) -> Result<Config, ConfigError> {
         checkpoint_entries: values.optional("checkpoint-entries", number(1..=u64::MAX))?,
         retained_entries: values.optional("retained-entries", number(0..=u64::MAX))?,
         node_name: values
-            .optional("node-name", parse_node_name)?
+            .optional("node-name", |text| parse_own_name(text, &values.0["node-name"].source))?
             .map(|name| (name, values.0["node-name"].source.clone())),
         enforce: !values.parse("no-enforce", parse_switch)?,
         report_addresses: !values.parse("no-report-addresses", parse_switch)?,
@@ -161,12 +164,12 @@ impl Values {
         name: &'static str,
         parse: impl Fn(&str) -> Result<T, String>,
     ) -> Result<Option<T>, ConfigError> {
-        let SourcedValue { value: Some(value), source } = &self.0[name] else { return Ok(None) };
+        let SourcedValue { value: Some(value), source, line } = &self.0[name] else { return Ok(None) };
         parse(value).map(Some).map_err(|reason| ConfigError::Value {
             name,
             value: value.clone(),
-            origin: source.clone(),
-            reason,
+            origin: line.map_or_else(|| source.to_string(), |line| format!("{source}:{line}")),
+            reason: lookalike(value).unwrap_or(reason),
         })
     }
 
@@ -179,7 +182,7 @@ impl Values {
         self.optional(name, parse)?.ok_or_else(|| ConfigError::Value {
             name,
             value: String::new(),
-            origin: Source::Default,
+            origin: Source::Default.to_string(),
             reason: "must be set".to_owned(),
         })
     }
@@ -193,7 +196,7 @@ impl Values {
         SETTINGS
             .iter()
             .map(|setting| {
-                let SourcedValue { value, source } = &self.0[setting.name];
+                let SourcedValue { value, source, .. } = &self.0[setting.name];
                 LoggedSetting {
                     name: setting.name,
                     value: shown(setting.secret, value),
@@ -263,11 +266,19 @@ pub(crate) fn parse_node_name(text: &str) -> Result<String, String> {
     name::subdomain(text).map(|()| text.to_owned())
 }
 
+/// An invalid name in a file, such as `NO`, can belong to a node that an earlier version has started. The first start refuses it.
+fn parse_own_name(text: &str, source: &Source) -> Result<String, String> {
+    match matches!(source, Source::File(_)) && misread_name(text).is_some() {
+        true => Ok(text.to_owned()),
+        false => parse_node_name(text),
+    }
+}
+
 fn parse_switch(text: &str) -> Result<bool, String> {
-    match text.to_ascii_lowercase().as_str() {
-        "true" | "1" | "yes" | "on" => Ok(true),
-        "false" | "0" | "no" | "off" => Ok(false),
-        _ => Err("must be true or false".to_owned()),
+    match text {
+        "1" => Ok(true),
+        "0" => Ok(false),
+        _ => yaml::boolean(text).ok_or_else(|| "must be true or false".to_owned()),
     }
 }
 
@@ -311,10 +322,10 @@ fn parse_keepalive(text: &str) -> Result<Duration, String> {
     time.ok_or_else(|| "must be a time from 1s to 10m, as in 8s".to_owned())
 }
 
-/// Returns `None` for `off`.
+/// Returns `None` for `off`. Programs that read YAML 1.1 write it back as `false`.
 fn parse_time_or_off(text: &str) -> Result<Option<Duration>, String> {
-    match (text, parse_duration(text)) {
-        ("off", _) => Ok(None),
+    match (yaml::boolean(text), parse_duration(text)) {
+        (Some(false), _) => Ok(None),
         (_, Some(time)) if time >= TIME_MIN => Ok(Some(time)),
         _ => Err("must be off, or a time of at least 1s, as in 10m".to_owned()),
     }
@@ -415,6 +426,25 @@ mod tests {
         assert_eq!(config.replace_lost_voters_after, Some(Duration::from_secs(600)));
         let off = with(&[("replace-lost-voters-after", "off")]).expect("valid");
         assert_eq!(off.replace_lost_voters_after, None);
+    }
+
+    #[test]
+    fn file_is_read_as_windows_saves_it() {
+        let from_file = |text: &str| {
+            let bytes = format!("\u{feff}{text}")
+                .replace('\n', "\r\n")
+                .encode_utf16()
+                .flat_map(u16::to_le_bytes)
+                .collect();
+            resolve(&Layers { file: Some(("c.yaml".to_owned(), bytes)), ..Layers::default() })
+        };
+        let config =
+            from_file("snapshot-interval: off\nreplace-lost-voters-after: Off\nno-enforce: y\nsite: no\n")
+                .expect("valid");
+        assert!(config.snapshots.is_none() && config.replace_lost_voters_after.is_none() && !config.enforce);
+        assert_eq!(config.site, "no");
+        let error = from_file("site: a\nworker-threads: 0\n").expect_err("refused").to_string();
+        assert_eq!(error, "--worker-threads: \"0\" (from c.yaml:2): must be a number from 1 to 64");
     }
 
     #[test]

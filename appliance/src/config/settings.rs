@@ -7,6 +7,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use appliance_resources::yaml::YamlError;
+
+use crate::config::file::{self, Entry, ValueType};
+
 /// Prefix of our environment variables.
 pub(crate) const ENVIRONMENT_PREFIX: &str = "APPLIANCE_";
 
@@ -180,6 +184,8 @@ pub(crate) struct SourcedValue {
     /// The text. `None` if the setting is not set and has no default.
     pub(crate) value: Option<String>,
     pub(crate) source: Source,
+    /// The line in the configuration file.
+    pub(crate) line: Option<usize>,
 }
 
 /// The sources of settings, highest priority first.
@@ -189,25 +195,24 @@ pub(crate) struct Layers {
     pub(crate) flags: BTreeMap<&'static str, String>,
     /// Values of the environment variables with our prefix.
     pub(crate) environment: BTreeMap<String, String>,
-    /// The configuration file's path and text, if there is one.
-    pub(crate) file: Option<(String, String)>,
+    /// The configuration file's path and content, if there is one.
+    pub(crate) file: Option<(String, Vec<u8>)>,
 }
 
 /// Why a configuration file is invalid.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-pub(crate) enum ConfigFileError {
-    #[error("{path}: not a YAML mapping of settings: {reason}")]
-    Syntax { path: String, reason: String },
-    #[error("{path}: unknown key \"{key}\"; known keys are {}", known_keys())]
-    UnknownKey { path: String, key: String },
-    #[error("{path}: key \"{key}\" must be a text, a number, true or false, or a list of these")]
-    NotScalar { path: String, key: String },
+#[error("{path}:{}: {}", error.line, error.message)]
+pub(crate) struct ConfigFileError {
+    path: String,
+    error: YamlError,
 }
 
 /// Returns each setting with the value of the source that has the highest priority.
 pub(crate) fn merge(layers: &Layers) -> Result<BTreeMap<&'static str, SourcedValue>, ConfigFileError> {
     let file = match &layers.file {
-        Some((path, text)) => read_file(path, text)?,
+        Some((path, bytes)) => {
+            file::read(bytes, type_of).map_err(|error| ConfigFileError { path: path.clone(), error })?
+        }
         None => BTreeMap::new(),
     };
     Ok(SETTINGS.iter().map(|setting| (setting.name, choose(setting, layers, &file))).collect())
@@ -226,9 +231,9 @@ pub(crate) fn variable(name: &str) -> String {
     format!("{ENVIRONMENT_PREFIX}{}", name.to_ascii_uppercase().replace('-', "_"))
 }
 
-fn choose(setting: &Setting, layers: &Layers, file: &BTreeMap<&'static str, String>) -> SourcedValue {
+fn choose(setting: &Setting, layers: &Layers, file: &BTreeMap<String, Entry>) -> SourcedValue {
     let variable = variable(setting.name);
-    let given = |value: &String, source| SourcedValue { value: Some(value.clone()), source };
+    let given = |value: &String, source| SourcedValue { value: Some(value.clone()), source, line: None };
     if let Some(value) = layers.flags.get(setting.name) {
         return given(value, Source::Flag);
     }
@@ -236,44 +241,18 @@ fn choose(setting: &Setting, layers: &Layers, file: &BTreeMap<&'static str, Stri
     if let Some(value) = layers.environment.get(&variable).filter(|value| !value.is_empty()) {
         return given(value, Source::Environment(variable));
     }
-    if let (Some(value), Some((path, _))) = (file.get(setting.name), &layers.file) {
-        return given(value, Source::File(path.clone()));
+    if let (Some(entry), Some((path, _))) = (file.get(setting.name), &layers.file) {
+        return SourcedValue { line: Some(entry.line), ..given(&entry.text, Source::File(path.clone())) };
     }
-    SourcedValue { value: setting.default.map(str::to_owned), source: Source::Default }
+    SourcedValue { value: setting.default.map(str::to_owned), source: Source::Default, line: None }
 }
 
-fn read_file(path: &str, text: &str) -> Result<BTreeMap<&'static str, String>, ConfigFileError> {
-    let mapping: Option<BTreeMap<String, serde_json::Value>> =
-        serde_saphyr::from_str(text).map_err(|error| {
-            // The other lines repeat the content of the file.
-            let reason = error.to_string().lines().next().unwrap_or_default().to_owned();
-            ConfigFileError::Syntax { path: path.to_owned(), reason }
-        })?;
-    let mut values = BTreeMap::new();
-    for (key, value) in mapping.unwrap_or_default() {
-        let Some(setting) = SETTINGS.iter().find(|setting| setting.name == key) else {
-            return Err(ConfigFileError::UnknownKey { path: path.to_owned(), key });
-        };
-        match text_of(&value) {
-            Some(text) => values.insert(setting.name, text),
-            None => return Err(ConfigFileError::NotScalar { path: path.to_owned(), key }),
-        };
-    }
-    Ok(values)
-}
-
-/// Converts a YAML value to the text of the flag. Items of a list are joined by commas.
-fn text_of(value: &serde_json::Value) -> Option<String> {
-    match value {
-        serde_json::Value::String(text) => Some(text.clone()),
-        serde_json::Value::Bool(switch) => Some(switch.to_string()),
-        serde_json::Value::Number(number) => Some(number.to_string()),
-        serde_json::Value::Array(items) => {
-            let items: Option<Vec<String>> =
-                items.iter().map(|item| if item.is_array() { None } else { text_of(item) }).collect();
-            items.map(|items| items.join(","))
-        }
-        serde_json::Value::Null | serde_json::Value::Object(_) => None,
+fn type_of(key: &str) -> Result<ValueType, String> {
+    match SETTINGS.iter().find(|setting| setting.name == key).map(|setting| setting.placeholder) {
+        None => Err(format!("unknown key \"{key}\"; known keys are {}", known_keys())),
+        Some(Some("NAME")) => Ok(ValueType::Name),
+        Some(Some("COUNT")) => Ok(ValueType::Count),
+        Some(_) => Ok(ValueType::Other),
     }
 }
 
@@ -293,7 +272,7 @@ mod tests {
                 .map(|value| ("APPLIANCE_DATA_DIR".to_owned(), value.to_owned()))
                 .into_iter()
                 .collect(),
-            file: file.map(|text| ("c.yaml".to_owned(), text.to_owned())),
+            file: file.map(|text| ("c.yaml".to_owned(), text.into())),
         }
     }
 
@@ -339,17 +318,64 @@ mod tests {
     }
 
     #[test]
+    fn text_is_kept_as_it_was_typed() {
+        for typed in [
+            "007",
+            "1.10",
+            "1e3",
+            "0x1f",
+            "1_000",
+            "no",
+            "off",
+            "y",
+            "true",
+            "null",
+            ".inf",
+            "1:30",
+            "2026-01-02",
+        ] {
+            let values = merge(&layers(None, None, Some(&format!("node-name: {typed}\nsite: [{typed}]"))))
+                .expect("layers");
+            assert_eq!(
+                [&values["node-name"], &values["site"]].map(|value| value.value.as_deref()),
+                [Some(typed); 2]
+            );
+        }
+        let values = merge(&layers(None, None, Some("token: 1e3\nsnapshot-keep: 1_000"))).expect("layers");
+        assert_eq!(
+            [&values["token"], &values["snapshot-keep"]].map(|value| value.value.as_deref()),
+            [Some("1e3"), Some("1000")]
+        );
+    }
+
+    #[test]
+    fn value_that_would_be_misread_is_refused_with_its_line() {
+        for (line, cause) in [
+            ("token: !abc", "put the value in quotes"),
+            ("api-listen: [::]:6443", "in quotes"),
+            ("data-dir: \u{201c}/x\u{201d}", "typographic quote"),
+            ("data-dir: /x\u{a0}", "no-break space"),
+            ("data-dir: null", "must be a text"),
+            ("site: b", "duplicate key site"),
+        ] {
+            let error =
+                merge(&layers(None, None, Some(&format!("site: a\n{line}\n")))).expect_err(line).to_string();
+            assert!(error.starts_with("c.yaml:2: ") && error.contains(cause), "{error}");
+        }
+    }
+
+    #[test]
     fn error_names_the_file_and_the_key() {
         let refused = |text: &str| merge(&layers(None, None, Some(text))).expect_err("refused").to_string();
 
         assert!(
-            refused("dta-dir: /x").starts_with("c.yaml: unknown key \"dta-dir\"; known keys are data-dir,")
+            refused("dta-dir: /x").starts_with("c.yaml:1: unknown key \"dta-dir\"; known keys are data-dir,")
         );
         assert!(!refused("dta-dir: /x").contains("checkpoint-entries"), "hidden settings are not listed");
-        assert!(refused("data-dir: {a: b}").starts_with("c.yaml: key \"data-dir\" must be a text"));
-        assert!(refused("data-dir:").starts_with("c.yaml: key \"data-dir\" must be a text"));
+        assert!(refused("data-dir: {a: b}").starts_with("c.yaml:1: key \"data-dir\" must be a text"));
+        assert!(refused("data-dir:").starts_with("c.yaml:1: key \"data-dir\" must be a text"));
         let syntax = refused("- a\n- b\n");
-        assert!(syntax.starts_with("c.yaml: not a YAML mapping of settings: "), "{syntax}");
+        assert!(syntax.starts_with("c.yaml:1: not a YAML mapping of settings"), "{syntax}");
         assert_eq!(syntax.lines().count(), 1, "{syntax}");
     }
 

@@ -25,10 +25,10 @@ pub(crate) fn load(args: RunArgs) -> Result<Config, LoadError> {
     };
     let environment = std::env::vars_os().filter_map(with_our_prefix).collect();
     let path = args.config.as_deref().unwrap_or(CONFIG_FILE);
-    let text = files::read_text(Path::new(path))?;
-    if text.is_none() && args.config.is_some() {
+    let bytes = files::read(Path::new(path))?;
+    if bytes.is_none() && args.config.is_some() {
         return Err(cannot("read", Path::new(path))(io::ErrorKind::NotFound.into()).into());
     }
-    let file = text.map(|text| (path.to_owned(), text));
+    let file = bytes.map(|bytes| (path.to_owned(), bytes));
     Ok(config::resolve(&Layers { flags: args.flags, environment, file })?)
 }

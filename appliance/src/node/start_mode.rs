@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::config::settings::Source;
-use crate::config::{Config, Host, JoinTarget, parse_node_name};
+use crate::config::{Config, Host, JoinTarget, misread_name, parse_node_name};
 use crate::data_dir::DataDir;
 use crate::data_dir::node_identity::{self, IdentityError, NodeIdentity};
 use crate::join::client::{self, JoinError, JoiningNode};
@@ -67,6 +67,8 @@ pub(crate) enum StartModeError {
     UnfinishedJoin { path: PathBuf },
     #[error("the host name \"{host_name}\" is not a valid node name; set one with --node-name")]
     HostName { host_name: String },
+    #[error("--node-name: \"{name}\" (from {origin}): {reason}")]
+    InvalidName { name: String, origin: String, reason: String },
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error(transparent)]
@@ -88,7 +90,14 @@ impl StartMode {
             unfinished_join: client::unfinished(data_dir.path()),
         };
         let (mode, source) = decide(stored, inputs)?;
-        tracing::info!("node name is {} (from {source})", mode.node_name());
+        let name = mode.node_name();
+        tracing::info!("node name is {name} (from {source})");
+        if let Some((typed, file)) = config.node_name.as_ref().filter(|(typed, _)| typed != name) {
+            tracing::warn!(
+                "node-name is {typed} in {file}, but an earlier version has read it as {name}; the node keeps the name {name}, \
+                 which its endpoints need in spec.node; write node-name: \"{name}\" to end this warning"
+            );
+        }
         Ok(mode)
     }
 
@@ -201,7 +210,11 @@ fn decide(stored: Option<NodeIdentity>, inputs: Inputs) -> Result<(StartMode, St
 
 /// Refuses flags that contradict the stored identity.
 fn check_flags(stored: &NodeIdentity, inputs: &Inputs) -> Result<(), StartModeError> {
-    if let Some((name, _)) = inputs.node_name.as_ref().filter(|(name, _)| *name != stored.node_name) {
+    let is_stored = |(name, source): &&(String, Source)| {
+        *name == stored.node_name
+            || (matches!(source, Source::File(_)) && misread_name(name).as_ref() == Some(&stored.node_name))
+    };
+    if let Some((name, _)) = inputs.node_name.as_ref().filter(|given| !is_stored(given)) {
         return Err(StartModeError::OtherName { stored: stored.node_name.clone(), wanted: name.clone() });
     }
     Ok(())
@@ -210,7 +223,12 @@ fn check_flags(stored: &NodeIdentity, inputs: &Inputs) -> Result<(), StartModeEr
 /// Chooses the mode of a node without a stored identity.
 fn choose_for_first_start(inputs: Inputs) -> Result<(StartMode, String), StartModeError> {
     let (node_name, source) = match inputs.node_name {
-        Some((name, source)) => (name, source.to_string()),
+        Some((name, source)) => match parse_node_name(&name) {
+            Ok(name) => (name, source.to_string()),
+            Err(reason) => {
+                return Err(StartModeError::InvalidName { name, origin: source.to_string(), reason });
+            }
+        },
         None => (inputs.host_name.to_lowercase(), "the host name".to_owned()),
     };
     if parse_node_name(&node_name).is_err() {
@@ -286,6 +304,28 @@ mod tests {
         assert_eq!(mode, StartMode::Join { node_name: "my-host".to_owned(), target: target() });
         let (mode, _) = decide(Some(stored()), unfinished(None)).expect("the stored identity wins");
         assert_eq!(mode, StartMode::Member(stored()));
+    }
+
+    #[test]
+    fn node_with_a_misread_name_keeps_it() {
+        let in_file = |name: &str| Inputs {
+            node_name: Some((name.to_owned(), Source::File("c.yaml".to_owned()))),
+            ..inputs(None, None)
+        };
+        for (typed, misread) in [
+            ("007", "7.0"),
+            ("1.10", "1.1"),
+            ("1e3", "1000.0"),
+            ("0x1F", "31"),
+            ("no", "false"),
+            ("On", "true"),
+        ] {
+            let stored = NodeIdentity::founder(stored().cluster_id, MemberId(7), misread.to_owned());
+            assert_eq!(decide(Some(stored.clone()), in_file(typed)).expect(typed).0.node_name(), misread);
+            assert!(error(Some(stored), in_file("008")).contains("disagrees"));
+        }
+        assert_eq!(decide(None, in_file("007")).expect("a new node").0.node_name(), "007");
+        assert!(error(None, in_file("On")).starts_with("--node-name: \"On\" (from c.yaml): "));
     }
 
     #[test]
