@@ -1,5 +1,6 @@
 //! HostEndpoints that have no effect, or that use a profile that does not exist.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_dataplane::policy::{NodeSettings, effective_settings};
@@ -51,25 +52,14 @@ fn ignored<'a>(
     objects: &Objects<'_>,
     endpoints: impl Iterator<Item = &'a (ResourceKey, Labelled)>,
 ) -> Vec<String> {
-    let Some(configurations) = objects.all::<FelixConfiguration>(Kind::FelixConfiguration) else {
-        return Vec::new();
-    };
-    let configurations: BTreeMap<String, &FelixConfiguration> = configurations
-        .iter()
-        .map(|configuration| (configuration.metadata.name.clone(), configuration))
-        .collect();
-    let mut nodes: BTreeMap<&str, NodeSettings> = BTreeMap::new();
+    let mut hosts = HostSettings::new(objects);
     let mut found: BTreeMap<(&str, &str), Vec<&ResourceKey>> = BTreeMap::new();
     for (key, endpoint) in endpoints {
         let (node, interface) = (endpoint.spec.node.as_str(), endpoint.spec.interface_name.as_str());
         if matches!(interface, "" | ANY_INTERFACE) {
             continue;
         }
-        let node = nodes.entry(node).or_insert_with(|| {
-            let object: Option<Labelled> = objects.get(&ResourceKey::global(Kind::Node, node));
-            let labels: Labels = object.map(|node| node.metadata.labels).unwrap_or_default();
-            effective_settings(&configurations, node, &labels)
-        });
+        let Some(node) = hosts.of(node) else { continue };
         let is_workload = node.settings.workload_prefixes.iter().any(|prefix| interface.starts_with(prefix));
         if node.exclude.contains(interface) {
             found.entry((interface, "interfaceExclude contains it")).or_default().push(key);
@@ -85,6 +75,31 @@ fn ignored<'a>(
         format!("{subject} no effect, and {interface} is open: the FelixConfiguration setting {why}")
     };
     found.into_iter().map(warning).collect()
+}
+
+/// The settings in force on each host. They are read at their first use.
+pub(super) struct HostSettings<'a> {
+    objects: &'a Objects<'a>,
+    configurations: OnceCell<Option<Vec<FelixConfiguration>>>,
+    hosts: BTreeMap<String, NodeSettings>,
+}
+
+impl<'a> HostSettings<'a> {
+    pub(super) fn new(objects: &'a Objects<'a>) -> HostSettings<'a> {
+        HostSettings { objects, configurations: OnceCell::new(), hosts: BTreeMap::new() }
+    }
+
+    /// `None` if the configurations cannot be read.
+    pub(super) fn of(&mut self, node: &str) -> Option<&NodeSettings> {
+        let all = self.configurations.get_or_init(|| self.objects.all(Kind::FelixConfiguration)).as_ref()?;
+        Some(self.hosts.entry(node.to_owned()).or_insert_with(|| {
+            let object: Option<Labelled> = self.objects.get(&ResourceKey::global(Kind::Node, node));
+            let labels: Labels = object.map(|node| node.metadata.labels).unwrap_or_default();
+            let by_name =
+                all.iter().map(|configuration| (configuration.metadata.name.clone(), configuration));
+            effective_settings(&by_name.collect(), node, &labels)
+        }))
+    }
 }
 
 /// Several endpoints for one interface. The one with the smallest name applies.

@@ -1,5 +1,5 @@
-//! Warnings about writes that are accepted, but will surprise the operator: a host stays open, or its administrator loses
-//! access.
+//! Warnings about writes that are accepted, but will surprise the operator: a host stays open, its administrator loses
+//! access, or a rule has no effect.
 //!
 //! [`after_write`] is called once for each write, also for a dry run. It judges the state after the whole write, so the order of
 //! the objects in a transaction does not matter. Its files check one subject each; they only read.
@@ -7,14 +7,18 @@
 mod endpoints;
 mod felix_configuration;
 mod objects;
+mod policy_order;
+mod rules;
 mod selectors;
 
 use std::collections::BTreeSet;
 
+use appliance_resources::rule::overlap::Comparer;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Op, Reader};
 
 use self::objects::Objects;
+use self::selectors::Matcher;
 
 /// More warnings hide the important ones.
 pub(super) const WARNINGS_MAX: usize = 32;
@@ -27,7 +31,10 @@ pub(super) fn after_write(reader: &Reader, unstored: &[Op], written: &[ResourceK
     let mut warnings = felix_configuration::check(&objects, &written);
     warnings.extend(endpoints::first_workload(&objects, &written));
     warnings.extend(endpoints::check(&objects, &written));
-    warnings.extend(selectors::check(&objects, &written));
+    let (matcher, comparer) = (Matcher::new(&objects), Comparer::default());
+    warnings.extend(selectors::check(&objects, &written, &matcher));
+    warnings.extend(policy_order::check(&objects, &written, &matcher, &comparer));
+    warnings.extend(rules::check(&objects, &written, &matcher, &comparer));
     warnings
 }
 

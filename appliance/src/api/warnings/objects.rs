@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use appliance_resources::{Kind, Labels, ReportedAddresses, ResourceKey, labels};
+use appliance_resources::{
+    AnyResource, EndpointPort, Kind, Labels, ReportedAddresses, ResourceKey, Unknown, labels,
+};
 use appliance_storage::{Key, Op, Reader};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -39,8 +41,24 @@ impl<'a> Objects<'a> {
         }
     }
 
+    /// The same with the type of its kind.
+    pub(super) fn resource(&self, key: &ResourceKey) -> Option<AnyResource> {
+        AnyResource::from_value(self.get(key)?, Unknown::Keep).ok()
+    }
+
+    /// The number of stored objects of a kind, plus the number of those in a dry run. It reads no object.
+    pub(super) fn count(&self, kind: Kind) -> usize {
+        let prefix = Key::from(ResourceKey::prefix(kind, None));
+        self.reader.keys(&prefix).len() + self.unstored.keys().filter(|key| key.starts_with(&prefix)).count()
+    }
+
     /// All objects of a kind, in the order of their names. `None` if there are too many, or if they cannot be read.
     pub(super) fn all<T: DeserializeOwned>(&self, kind: Kind) -> Option<Vec<T>> {
+        self.all_within(kind, usize::MAX)
+    }
+
+    /// The same, but also `None` if the objects have more than `bytes_max` together.
+    pub(super) fn all_within<T: DeserializeOwned>(&self, kind: Kind, bytes_max: usize) -> Option<Vec<T>> {
         let prefix = Key::from(ResourceKey::prefix(kind, None));
         let (_, stored) = self.reader.list(&prefix).ok()?;
         let mut values: BTreeMap<&Key, &[u8]> =
@@ -51,7 +69,7 @@ impl<'a> Objects<'a> {
                 None => values.remove(key),
             };
         }
-        if values.len() > OBJECTS_MAX {
+        if values.len() > OBJECTS_MAX || values.values().map(|value| value.len()).sum::<usize>() > bytes_max {
             return None;
         }
         Some(values.into_values().filter_map(|value| serde_json::from_slice(value).ok()).collect())
@@ -100,6 +118,7 @@ pub(super) struct Spec {
     #[serde(rename = "expectedIPs")]
     pub(super) expected_ips: Vec<String>,
     pub(super) profiles: Vec<String>,
+    pub(super) ports: Vec<EndpointPort>,
     labels_to_apply: Labels,
     service_account_name: String,
     /// Only their number matters.
@@ -108,6 +127,11 @@ pub(super) struct Spec {
 }
 
 impl Labelled {
+    /// Whether this endpoint is a HostEndpoint. A WorkloadEndpoint has a namespace.
+    pub(super) fn is_host(&self) -> bool {
+        self.metadata.namespace.is_none()
+    }
+
     /// Whether rules with a selector for this object match any address.
     pub(super) fn has_addresses(&self, reported: &ReportedAddresses) -> bool {
         let Spec { node, interface_name, expected_ips, ip_networks, nets, .. } = &self.spec;

@@ -179,3 +179,94 @@ async fn large_transaction_has_a_limited_number_of_warnings() {
         (0..100).map(|number| policy(&format!("p{number}"), "role == 'none'", "")).collect();
     assert_eq!(warnings(&transact(&api, "", &policies).await).lines().count(), super::WARNINGS_MAX);
 }
+
+/// Applies a policy for all endpoints, and returns the warnings.
+async fn apply_policy(api: &Harness, name: &str, spec: Value) -> String {
+    warnings(&transact(api, "", &[object("GlobalNetworkPolicy", name, spec)]).await)
+}
+
+fn to_port(action: &str, port: Value, nets: &[&str]) -> Value {
+    json!({"action": action, "protocol": "TCP", "source": {"nets": nets}, "destination": {"ports": [port]}})
+}
+
+#[tokio::test]
+async fn port_name_that_no_endpoint_has_is_named() {
+    let api = Harness::start_upgraded().await;
+    let spec = json!({"ingress": [to_port("Deny", json!("http"), &[])]});
+    let expected = "GlobalNetworkPolicy(p): spec.ingress[0].destination.ports[0] stands for no port at present, because no endpoint \
+                    has a TCP port named http; write the number";
+    assert_eq!(apply_policy(&api, "p", spec.clone()).await, expected);
+    for (protocol, expected) in [("UDP", expected), ("TCP", "")] {
+        let mut host = endpoint("h", "n1", "eth0", "web");
+        host["spec"]["ports"] = json!([{"name": "http", "protocol": protocol, "port": 80}]);
+        transact(&api, "", &[host]).await;
+        assert_eq!(apply_policy(&api, "p", spec.clone()).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn rule_that_a_failsafe_port_overrides_is_named() {
+    let api = Harness::start_upgraded().await;
+    api.post("hostendpoints", endpoint("h", "n1", "eth0", "web")).await;
+    let warned = async |rule: Value| apply_policy(&api, "p", json!({"ingress": [rule]})).await;
+    let expected = |effect: &str| {
+        format!(
+            "GlobalNetworkPolicy(p): spec.ingress[0] {effect} TCP port 22 of hosts: this failsafe port is open before any policy \
+             (failsafeInboundHostPorts)"
+        )
+    };
+    assert_eq!(warned(to_port("Deny", json!("20:25"), &[])).await, expected("has no effect on"));
+    assert_eq!(warned(to_port("Allow", json!(22), &["10.0.0.0/8"])).await, expected("does not restrict"));
+    for rule in [to_port("Allow", json!(22), &[]), to_port("Deny", json!(23), &[]), json!({"action": "Deny"})]
+    {
+        assert_eq!(warned(rule).await, "");
+    }
+
+    // Calico's documentation has the protocols of failsafe ports in lower case.
+    let ports = json!({"failsafeInboundHostPorts": [{"protocol": "tcp", "port": 22, "net": "10.0.0.0/8"}]});
+    let created = api.post("felixconfigurations", object("FelixConfiguration", "node.n1", ports)).await;
+    assert_eq!(created.code, 201, "{}", created.summary());
+    assert_eq!(warned(to_port("Deny", json!(22), &["10.1.0.0/16"])).await, expected("has no effect on"));
+    assert_eq!(warned(to_port("Deny", json!(22), &["192.0.2.0/24"])).await, "");
+    assert_eq!(warned(to_port("Allow", json!(22), &["10.0.0.0/8"])).await, "");
+}
+
+#[tokio::test]
+async fn deny_that_is_late_only_because_of_its_name_is_reported_from_both_sides() {
+    let api = Harness::start_upgraded().await;
+    let allow = json!({"ingress": [to_port("Allow", json!(443), &[])]});
+    let mut deny = json!({"ingress": [{"action": "Deny", "source": {"nets": ["192.0.2.0/24"]}}]});
+    let expected = "GlobalNetworkPolicy(deny-attackers): spec.ingress[0] does not deny what GlobalNetworkPolicy(allow-web) \
+                    spec.ingress[0] allows, only because that name is sorted first; set spec.order";
+    assert_eq!(apply_policy(&api, "allow-web", allow.clone()).await, "");
+    assert_eq!(
+        apply_policy(&api, "deny-rest", json!({"ingress": [{"action": "Deny"}]})).await,
+        "",
+        "an exception"
+    );
+    assert_eq!(apply_policy(&api, "deny-attackers", deny.clone()).await, expected);
+    assert_eq!(apply_policy(&api, "allow-web", allow).await, expected);
+    deny["order"] = json!(1);
+    assert_eq!(apply_policy(&api, "deny-attackers", deny).await, "");
+}
+
+#[tokio::test]
+async fn rules_that_no_packet_reaches_are_named() {
+    let api = Harness::start_upgraded().await;
+    api.post("hostendpoints", endpoint("h", "n1", "*", "web")).await;
+    let (allow, deny) = (json!({"action": "Allow"}), json!({"action": "Deny"}));
+    assert_eq!(
+        apply_policy(&api, "z", json!({"order": 1, "ingress": [allow, deny]})).await,
+        "GlobalNetworkPolicy(z): spec.ingress[1] has no effect, because spec.ingress[0] decides all of its packets first"
+    );
+    assert_eq!(
+        apply_policy(&api, "a", json!({"order": 2, "ingress": [deny]})).await,
+        "GlobalNetworkPolicy(a): spec.ingress[0] has no effect, because GlobalNetworkPolicy(z) spec.ingress[0] decides all of its \
+         packets first"
+    );
+    assert_eq!(
+        apply_policy(&api, "a", json!({"doNotTrack": true, "applyOnForward": true, "ingress": [deny]})).await,
+        "GlobalNetworkPolicy(a): spec.doNotTrack has no effect at present: it needs a HostEndpoint for one interface, and the \
+         selector matches none"
+    );
+}
