@@ -1,4 +1,5 @@
-//! Fuzz targets: what clients send to the API, and files that an administrator gives to `ctl`.
+//! Fuzz targets: what clients send to the API, the files that an administrator gives to `ctl` and to the node, and short texts
+//! with a syntax of their own.
 //!
 //! libFuzzer changes the inputs and keeps those that reach new code. A panic, a hang and too much memory are failures, and so is an
 //! answer with the code 500. `tests/fuzz/run` builds this module, and selects the target with an environment variable.
@@ -6,7 +7,11 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use appliance_resources::{AnyResource, Selector, Unknown, manifest, yaml};
+use appliance_resources::rule::overlap::Comparer;
+use appliance_resources::validate::no_effect;
+use appliance_resources::{
+    AnyResource, ResourceKey, Selector, Unknown, manifest, parse_duration, parse_net, text, yaml,
+};
 use http::Request;
 use http_body_util::Full;
 use libfuzzer_sys::fuzz_target;
@@ -15,14 +20,26 @@ use tokio::runtime::Runtime;
 
 use crate::api::body::ApiBody;
 use crate::api::harness::{Harness, endpoint, policy};
+use crate::auth::token::{BearerToken, JoinToken};
+use crate::config::settings::Layers;
+use crate::config::{self, Host};
+use crate::members::records::MemberId;
 
 /// A request for a future revision waits some seconds. This client does not.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(50);
 
 type Target = fn(&[u8]);
 
-const TARGETS: [(&str, Target); 4] =
-    [("request", request), ("manifest", manifest), ("export", export), ("selector", selector)];
+const TARGETS: [(&str, Target); 8] = [
+    ("request", request),
+    ("manifest", manifest),
+    ("export", export),
+    ("selector", selector),
+    ("config", config),
+    ("connection", connection),
+    ("value", value),
+    ("listing", listing),
+];
 
 static TARGET: LazyLock<Target> = LazyLock::new(|| {
     let wanted = std::env::var("FUZZ_TARGET").expect("FUZZ_TARGET is the name of a target");
@@ -81,12 +98,17 @@ fn request(input: &[u8]) {
 
 /// A manifest. Objects that are valid do not change when they are written and read again.
 fn manifest(input: &[u8]) {
-    let objects = match manifest::read(&String::from_utf8_lossy(input), "-") {
+    let Ok(text) = text::decode(input) else { return };
+    let is_foreign = manifest::is_foreign(&text);
+    let objects = match manifest::read(&text, "-") {
         Ok(objects) => objects,
         Err(errors) => return errors.iter().for_each(|error| assert!(!error.to_string().is_empty())),
     };
+    assert!(objects.is_empty() || !is_foreign, "a directory would skip this manifest");
     for manifest::Document { mut resource, .. } in objects {
         resource.set_defaults();
+        no_effect::rules(&resource, &Comparer::default());
+        no_effect::settings(&resource);
         if resource.validate().is_ok() {
             let text = yaml::write(&resource.to_value());
             let value = yaml::to_value(&text).unwrap_or_else(|error| panic!("{error} in {text}"));
@@ -95,9 +117,46 @@ fn manifest(input: &[u8]) {
     }
 }
 
-/// The output of `calicoctl datastore migrate export`.
+/// The output of `calicoctl datastore migrate export`, and manifests in the old format.
 fn export(input: &[u8]) {
-    let _ = appliance_cli::read_export(&String::from_utf8_lossy(input));
+    let text = String::from_utf8_lossy(input);
+    let _ = appliance_cli::fuzz::read_export(&text);
+    appliance_cli::fuzz::convert_text(&text);
+}
+
+/// The configuration file of a node.
+fn config(input: &[u8]) {
+    let layers = Layers { file: Some(("config.yaml".to_owned(), input.to_vec())), ..Layers::default() };
+    if let Err(error) = config::resolve(&layers) {
+        assert!(error.to_string().contains("config.yaml:"), "no line in: {error}");
+    }
+}
+
+/// A kubeconfig or a `calicoctl.cfg`.
+fn connection(input: &[u8]) {
+    appliance_cli::fuzz::read_connection(input);
+}
+
+/// A duration, a time, an address, a key or a token. What has a text of its own is read back from it.
+fn value(input: &[u8]) {
+    let text = String::from_utf8_lossy(input);
+    appliance_cli::fuzz::read_argument(&text);
+    let _ = (parse_duration(&text), config::parse_member_address(&text));
+    let _ = (text.parse::<JoinToken>(), text.parse::<BearerToken>(), text.parse::<MemberId>());
+    if let Some(net) = parse_net(&text) {
+        assert_eq!(parse_net(&net.to_string()), Some(net));
+    }
+    if let Some(key) = ResourceKey::parse(&text) {
+        assert_eq!(ResourceKey::parse(&key.path()), Some(key));
+    }
+    if let Ok(host) = text.parse::<Host>() {
+        assert_eq!(host.to_string().parse(), Ok(host));
+    }
+}
+
+/// The output of `nft --json list`. Other programs can change the table.
+fn listing(input: &[u8]) {
+    let _ = appliance_dataplane::nft::listing::parse("appliance", &String::from_utf8_lossy(input));
 }
 
 /// A selector. Its canonical text is a selector with the same meaning.

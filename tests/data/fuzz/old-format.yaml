@@ -1,0 +1,6 @@
+- {apiVersion: v1, kind: policy, metadata: {name: A_b}, spec: {ingress: [{source: {net: 10.0.0.1/8, tag: t}}]}}
+- {apiVersion: v1, kind: profile, metadata: {name: p, tags: [t]}, spec: {egress: [{action: deny}]}}
+- {apiVersion: v1, kind: hostEndpoint, metadata: {name: e, node: n}, spec: {interfaceName: eth0, profiles: [p]}}
+- {apiVersion: v1, kind: workloadEndpoint, metadata: {name: e, node: n, orchestrator: k8s, workload: a.b}}
+- {apiVersion: v1, kind: ipPool, metadata: {cidr: 10.0.0.0/16}, spec: {ipip: {enabled: true}}}
+- {apiVersion: v1, kind: bgpPeer, metadata: {scope: global, peerIP: 10.0.0.1}, spec: {asNumber: 1.10}}
