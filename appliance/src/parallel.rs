@@ -8,6 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use appliance_resources::Status;
+use tokio::task::JoinError;
 
 /// Time limit for one calculation: PolicyTests, an impact, a trace, or the cost of a change.
 const CALCULATION_TIME_MAX: Duration = Duration::from_secs(30);
@@ -27,9 +28,6 @@ pub(crate) type MayContinue<'a> = &'a (dyn Fn() -> bool + Sync);
 pub(crate) async fn calculate<T: Send + 'static>(
     work: impl FnOnce(MayContinue<'_>) -> T + Send + 'static,
 ) -> Result<T, Status> {
-    let waiting = Waiting(Arc::new(AtomicBool::new(true)));
-    let is_wanted = Arc::clone(&waiting.0);
-    let thread = tokio::task::spawn_blocking(move || work(&|| is_wanted.load(Ordering::Relaxed)));
     let too_slow = |_| {
         Status::bad_request(format!(
             "the calculation needs more than the limit of {} s; make the change or the PolicyTests smaller, skip the tests, or \
@@ -37,7 +35,19 @@ pub(crate) async fn calculate<T: Send + 'static>(
             CALCULATION_TIME_MAX.as_secs()
         ))
     };
-    tokio::time::timeout(CALCULATION_TIME_MAX, thread).await.map_err(too_slow)?.map_err(Status::internal)
+    tokio::time::timeout(CALCULATION_TIME_MAX, while_wanted(work))
+        .await
+        .map_err(too_slow)?
+        .map_err(Status::internal)
+}
+
+/// Runs `work` on another thread, until the future is dropped.
+pub(crate) async fn while_wanted<T: Send + 'static>(
+    work: impl FnOnce(MayContinue<'_>) -> T + Send + 'static,
+) -> Result<T, JoinError> {
+    let waiting = Waiting(Arc::new(AtomicBool::new(true)));
+    let is_wanted = Arc::clone(&waiting.0);
+    tokio::task::spawn_blocking(move || work(&|| is_wanted.load(Ordering::Relaxed))).await
 }
 
 /// Clears the flag when it is dropped. A `CancellationToken` would take a lock for each of millions of checks.

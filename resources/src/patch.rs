@@ -20,7 +20,7 @@ pub enum PatchError {
     #[error("not a JSON patch: {0}")]
     Malformed(String),
     /// The patch has too many operations.
-    #[error("the patch has {count} operations, the limit is {OPERATIONS_MAX}")]
+    #[error("the patch has {count} operations, the limit is {OPERATIONS_MAX}; send several patches")]
     TooLong {
         /// The number of operations.
         count: usize,

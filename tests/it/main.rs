@@ -50,6 +50,7 @@ mod history_limits;
 mod impact;
 mod imports;
 mod large_objects;
+mod limits;
 mod node_errors;
 mod packet_checks;
 mod policy_cases;

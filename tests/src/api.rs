@@ -120,7 +120,13 @@ impl Api {
         let body = body.map(Value::to_string).unwrap_or_default();
         let length = body.len();
         let kind = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
-        let own: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+        let is_type = |(name, _): &&(&str, &str)| name.eq_ignore_ascii_case("content-type");
+        let kind = headers.iter().find(is_type).map_or(kind, |(_, kind)| kind);
+        let own: String = headers
+            .iter()
+            .filter(|header| !is_type(header))
+            .map(|(name, value)| format!("{name}: {value}\r\n"))
+            .collect();
         // With HTTP/1.0, the body is not chunked, and the connection ends after it. The request is written in one
         // piece, so the node receives all of it or nothing.
         let request = format!(

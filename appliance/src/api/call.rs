@@ -133,7 +133,10 @@ impl<'a> Call<'a> {
         let reason = match self.head.headers.get(&REASON_HEADER) {
             None => "",
             Some(value) if value.len() > AUTHOR_FIELD_BYTES_MAX => {
-                let message = format!("Appliance-Reason is longer than {AUTHOR_FIELD_BYTES_MAX} bytes");
+                let message = format!(
+                    "the reason has {} bytes, the limit is {AUTHOR_FIELD_BYTES_MAX}; shorten it",
+                    value.len()
+                );
                 return Err(Status::bad_request(message).into());
             }
             Some(value) => std::str::from_utf8(value.as_bytes())

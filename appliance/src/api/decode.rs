@@ -107,7 +107,7 @@ impl<'de> DeserializeSeed<'de> for Tracked<'_> {
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
         self.findings.values += 1;
         if self.findings.values > VALUES_MAX {
-            return Err(D::Error::custom(format!("more than {VALUES_MAX} values")));
+            return Err(D::Error::custom(format!("more than {VALUES_MAX} values; send fewer objects")));
         }
         deserializer.deserialize_any(self)
     }

@@ -119,7 +119,8 @@ fn check_metadata(object: &mut Map<String, Value>, expected: Expected<'_>) -> Re
     for field in ["finalizers", "ownerReferences"] {
         let count = metadata.get(field).and_then(Value::as_array).map_or(0, Vec::len);
         if count > REFERENCES_MAX {
-            let message = format!("metadata.{field} has {count} items, the limit is {REFERENCES_MAX}");
+            let message =
+                format!("metadata.{field} has {count} items, the limit is {REFERENCES_MAX}; remove some");
             return Err(Status::bad_request(message).into());
         }
     }
@@ -199,7 +200,7 @@ mod tests {
             (
                 TIER,
                 json!({"metadata": {"name": "t", "ownerReferences": vec![json!({}); 257]}}),
-                "400 metadata.ownerReferences has 257 items, the limit is 256",
+                "400 metadata.ownerReferences has 257 items, the limit is 256; remove some",
             ),
             (
                 WEP,

@@ -133,7 +133,8 @@ fn operations(body: Value) -> Result<Vec<Value>, ApiError> {
     };
     let (count, limit) = (operations.len(), BULK_OPS_MAX);
     if count == 0 || count > limit {
-        let message = format!("{count} operations; a transaction has 1 to {limit}");
+        let advice = if count > limit { "; write fewer at once" } else { "" };
+        let message = format!("{count} operations; a transaction has 1 to {limit}{advice}");
         return Err(Status::bad_request(message).into());
     }
     Ok(operations)

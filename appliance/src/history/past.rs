@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 use super::archive;
 use super::index::Index;
 use super::retention::{Class, is_policy};
-use crate::parallel::in_parts;
+use crate::parallel::{self, MayContinue, in_parts};
 
 /// Reads of many changes that run at the same time. Others wait.
 const READS_MAX: usize = 2;
@@ -94,7 +94,7 @@ impl History {
         prefixes: Vec<Key>,
         is_wanted: impl Fn(&Key) -> bool + Send + 'static,
     ) -> Result<Vec<Revision>, Fatal> {
-        self.on_thread(move |history| {
+        self.on_thread(move |history, _| {
             let index = history.index_from(Revision::ZERO)?;
             let keys = prefixes.iter().flat_map(|prefix| index.under(prefix));
             let revisions = keys.filter(|(key, _)| is_wanted(key)).flat_map(|(_, revisions)| revisions);
@@ -105,7 +105,7 @@ impl History {
 
     /// What each known revision has changed.
     pub(super) async fn classes(&self) -> Result<BTreeMap<Revision, Class>, Fatal> {
-        self.on_thread(|history| Ok(history.index_from(Revision::ZERO)?.classes.clone())).await
+        self.on_thread(|history, _| Ok(history.index_from(Revision::ZERO)?.classes.clone())).await
     }
 
     /// The change of a revision. `None` if it is not known. A large value that the history does not have any more is empty.
@@ -158,11 +158,11 @@ impl History {
         revision: Revision,
     ) -> Result<Vec<Record>, ListError> {
         later.retain(|record| is_wanted(&record.key));
-        self.on_thread(move |history| {
+        self.on_thread(move |history, may_continue| {
             loop {
                 // A compaction during the read can remove a change that the index has named.
                 let compacted = history.reader.compacted();
-                match history.undo(&later, &prefixes, &is_wanted, revision) {
+                match history.undo(&later, &prefixes, &is_wanted, revision, may_continue) {
                     Err(ListError::TooOld { .. } | ListError::Removed { .. })
                         if history.reader.compacted() != compacted => {}
                     result => return result,
@@ -174,7 +174,7 @@ impl History {
 
     /// Reads the whole history into the index, so that no request waits for that.
     pub(super) async fn prepare(&self) -> Result<(), Fatal> {
-        self.on_thread(|history| history.index_from(Revision::ZERO).map(drop)).await
+        self.on_thread(|history, _| history.index_from(Revision::ZERO).map(drop)).await
     }
 
     /// Undoes the first change of each key after the revision.
@@ -184,6 +184,7 @@ impl History {
         prefixes: &[Key],
         is_wanted: impl Fn(&Key) -> bool,
         revision: Revision,
+        may_continue: MayContinue<'_>,
     ) -> Result<Vec<Record>, ListError> {
         let first = revision.next();
         let check = |known_from: Revision| match first < known_from {
@@ -211,9 +212,9 @@ impl History {
         };
         let mut state: BTreeMap<_, _> =
             later.iter().map(|record| (record.key.clone(), Some(record.clone()))).collect();
-        for part in
-            in_parts(undone.len(), |part| undone[part].iter().map(read).collect::<Result<Vec<_>, _>>())
-        {
+        for part in in_parts(undone.len(), |part| {
+            undone[part].iter().take_while(|_| may_continue()).map(read).collect::<Result<Vec<_>, _>>()
+        }) {
             state.extend(part?.into_iter().flatten());
         }
         let mut records = Vec::from_iter(state.into_values().flatten());
@@ -253,14 +254,13 @@ impl History {
     }
 
     /// Runs work that reads many changes on a thread of its own.
-    async fn on_thread<T: Send + 'static>(&self, work: impl FnOnce(&History) -> T + Send + 'static) -> T {
+    async fn on_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&History, MayContinue<'_>) -> T + Send + 'static,
+    ) -> T {
         let (history, permit) = (self.clone(), self.reads.clone().acquire_owned().await);
-        let read = move || {
-            // The thread keeps the permit, because it continues if the client leaves.
-            let _permit = permit;
-            work(&history)
-        };
-        match tokio::task::spawn_blocking(read).await.map_err(|error| error.try_into_panic()) {
+        let read = move |may_continue: MayContinue<'_>| (work(&history, may_continue), permit).0;
+        match parallel::while_wanted(read).await.map_err(|error| error.try_into_panic()) {
             Ok(result) => result,
             Err(Ok(panic)) => resume_unwind(panic),
             // The runtime shuts down, and drops this task too.

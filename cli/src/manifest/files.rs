@@ -53,7 +53,7 @@ fn read_text(name: &str, reader: &mut dyn Read) -> Result<String, CommandError> 
     read.map_err(|error| format!("failed to execute command: read {name}: {error}"))?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(CommandError(format!(
-            "failed to execute command: {name} is larger than {FILE_BYTES_MAX} bytes"
+            "failed to execute command: {name} is larger than {FILE_BYTES_MAX} bytes; split it"
         )));
     }
     text::decode(&bytes)

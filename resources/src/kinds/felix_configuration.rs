@@ -347,7 +347,7 @@ fn duration(text: &str) -> Result<(), String> {
 
 fn check_node_ports(checker: &mut Checker, ranges: &[Port]) {
     const PATH: &str = "spec.kubeNodePortRanges";
-    checker.at_most(PATH, ranges.len(), NODE_PORT_RANGES_MAX);
+    checker.at_most(PATH, ranges.len(), NODE_PORT_RANGES_MAX, "join ranges");
     for (index, range) in ranges.iter().enumerate().filter(|(_, range)| range.is_named()) {
         let reason = "node ports are numbers or ranges, not names";
         checker.invalid(&format!("{PATH}[{index}]"), range.to_string(), reason);

@@ -52,7 +52,7 @@ impl Definition for PolicyTest {
         if cases.is_empty() {
             checker.required("spec.cases", "the test must have a case");
         }
-        checker.at_most("spec.cases", cases.len(), CASES_MAX);
+        checker.at_most("spec.cases", cases.len(), CASES_MAX, "move the others to a second test");
         for (index, case) in cases.iter().enumerate() {
             check_case(checker, &format!("spec.cases[{index}]"), case);
         }
@@ -69,7 +69,7 @@ fn check_case(checker: &mut Checker, path: &str, case: &PolicyTestCase) {
         }
         ProtocolName::Icmp | ProtocolName::IcmpV6 => {}
         _ if case.ports.is_empty() => checker.required(&ports, "the case must name the ports of the server"),
-        _ => checker.at_most(&ports, case.ports.len(), ITEMS_MAX),
+        _ => checker.at_most(&ports, case.ports.len(), ITEMS_MAX, "move the others to a second case"),
     }
     if let Some(index) = case.ports.iter().position(|port| *port == 0) {
         checker.invalid(&format!("{ports}[{index}]"), 0, "must be a port from 1 to 65535");
@@ -88,7 +88,7 @@ fn check_end(checker: &mut Checker, path: &str, end: &PolicyTestEnd) {
             "global() selects no endpoint",
         );
     }
-    checker.at_most(&format!("{path}.nets"), end.nets.len(), ITEMS_MAX);
+    checker.at_most(&format!("{path}.nets"), end.nets.len(), ITEMS_MAX, "move the others to a second case");
     checker.unique_texts(&format!("{path}.nets"), &end.nets, is_net);
     checker.optional_text(&format!("{path}.endpoint"), &end.endpoint, name::endpoint);
 }

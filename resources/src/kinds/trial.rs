@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     duration::parse_duration,
-    meta::resource::OBJECT_BYTES_MAX,
+    meta::object_meta::OBJECT_BYTES_MAX,
     schema::{FieldType, Shape, object},
     validate::Checker,
 };
@@ -79,7 +79,7 @@ impl Definition for Trial {
         if count == 0 {
             checker.required("spec.put", "the trial must put or delete an object");
         }
-        checker.at_most("spec.put", count, OBJECTS_MAX);
+        checker.at_most("spec.put", count, OBJECTS_MAX, "try them one after the other");
         // With `generateName`, the hosts would try another object than the confirmation writes.
         for (index, object) in spec.put.iter().enumerate() {
             if object
@@ -246,8 +246,12 @@ mod tests {
         assert!(errors(&json!({"duration": "60s"}), None).contains("must put or delete an object"));
         let many: Vec<Value> = (0..301).map(|number| tier(&number.to_string())).collect();
         assert!(errors(&json!({"duration": "60s", "put": many}), None).contains("at most 300 items"));
-        let large = json!([{"kind": "Tier", "metadata": {"annotations": {"a": "x".repeat(1024 * 1024)}}}]);
-        assert!(errors(&json!({"duration": "60s", "put": large}), None).contains("the limit is 1048576"));
+        let large =
+            json!([{"kind": "Tier", "metadata": {"annotations": {"a": "x".repeat(OBJECT_BYTES_MAX)}}}]);
+        assert!(
+            errors(&json!({"duration": "60s", "put": large}), None)
+                .contains("the limit for a trial is 4194304")
+        );
     }
 
     #[test]

@@ -73,7 +73,7 @@ pub enum Problem {
     /// The text is no YAML, or has duplicate keys.
     Syntax(String),
     /// The document is too large.
-    TooLarge,
+    TooLarge(usize),
     /// The document is neither an object nor a list of objects.
     NotAnObject,
     /// The object has no kind.
@@ -111,8 +111,8 @@ impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Problem::Syntax(message) => f.write_str(message),
-            Problem::TooLarge => {
-                write!(f, "the document is larger than {} MiB; split it", DOCUMENT_BYTES_MAX / (1024 * 1024))
+            Problem::TooLarge(bytes) => {
+                write!(f, "the document has {bytes} bytes, the limit is {DOCUMENT_BYTES_MAX}; split it")
             }
             Problem::NotAnObject => {
                 f.write_str("expected an object with apiVersion and kind, or a list of them")
@@ -179,9 +179,9 @@ pub fn read(text: &str, file: &str) -> Result<Vec<Document>, Vec<ManifestError>>
     let text = text.trim_start_matches('\u{feff}');
     let mut reader = Reader { file, document: 1, found: Vec::new(), errors: Vec::new() };
     let starts = document_starts(text);
-    if let Some((document, line)) = too_large(text, &starts) {
+    if let Some((document, line, bytes)) = too_large(text, &starts) {
         reader.document = document;
-        reader.refuse(line, None, Problem::TooLarge);
+        reader.refuse(line, None, Problem::TooLarge(bytes));
         return Err(reader.errors);
     }
     for document in yaml::documents(text) {
@@ -222,14 +222,13 @@ fn document_starts(text: &str) -> Vec<Start> {
     starts
 }
 
-/// The number and the line of the first document that is too large.
-fn too_large(text: &str, starts: &[Start]) -> Option<(usize, usize)> {
+/// The number, the line and the size of the first document that is too large.
+fn too_large(text: &str, starts: &[Start]) -> Option<(usize, usize, usize)> {
     let ends = starts.iter().skip(1).map(|start| start.byte).chain([text.len()]);
     let sized = starts.iter().zip(ends).enumerate();
     sized
-        .filter(|(_, (start, end))| end - start.byte > DOCUMENT_BYTES_MAX)
-        .map(|(index, (start, _))| (index + 1, start.line))
-        .next()
+        .map(|(index, (start, end))| (index + 1, start.line, end - start.byte))
+        .find(|(.., bytes)| *bytes > DOCUMENT_BYTES_MAX)
 }
 
 /// The objects and errors so far, and the position.

@@ -144,7 +144,10 @@ fn number_of_errors_is_limited() {
 #[test]
 fn too_large_document_is_refused() {
     let long = format!("{}\n---\n# {}\n", hep("a"), "x".repeat(DOCUMENT_BYTES_MAX));
-    assert_eq!(errors(&long), ["f.yaml:2 (document 2): the document is larger than 10 MiB; split it"]);
+    assert_eq!(
+        errors(&long),
+        ["f.yaml:2 (document 2): the document has 10485767 bytes, the limit is 10485760; split it"]
+    );
 }
 
 #[test]

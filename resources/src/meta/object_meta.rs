@@ -7,6 +7,9 @@ use crate::{
     schema::object,
 };
 
+/// Maximum size of an object as it is stored: compact JSON, with defaults and metadata.
+pub const OBJECT_BYTES_MAX: usize = 4 * 1024 * 1024;
+
 /// Fields that clients may send, and that are not stored.
 const IGNORED: &[&str] = &["selfLink"];
 

@@ -11,9 +11,6 @@ use crate::{
     validate::{Checker, metadata},
 };
 
-/// Maximum size of an object as it is stored: compact JSON, with defaults and metadata.
-pub const OBJECT_BYTES_MAX: usize = 4 * 1024 * 1024;
-
 /// Generates the enum and all functions with one match arm for each kind.
 macro_rules! any_resource {
     ($($module:ident::$kind:ident),+ $(,)?) => {

@@ -65,7 +65,9 @@ pub(crate) fn check_annotations(checker: &mut Checker, path: &str, annotations: 
     }
     let bytes: usize = annotations.iter().map(|(key, value)| key.len() + value.len()).sum();
     if bytes > ANNOTATIONS_BYTES_MAX {
-        let reason = format!("must have at most {ANNOTATIONS_BYTES_MAX} bytes, has {bytes}");
+        let reason = format!(
+            "must have at most {ANNOTATIONS_BYTES_MAX} bytes, has {bytes}; shorten them, or use kubectl apply with --server-side"
+        );
         checker.add_error(path, None, Cause::TooLong, reason);
     }
 }

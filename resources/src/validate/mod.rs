@@ -113,10 +113,10 @@ impl Checker {
         }
     }
 
-    /// Checks the length of a list.
-    pub(crate) fn at_most(&mut self, path: &str, count: usize, limit: usize) {
+    /// Checks the length of a list. `advice` says what to do with a longer one.
+    pub(crate) fn at_most(&mut self, path: &str, count: usize, limit: usize, advice: &str) {
         if count > limit {
-            let reason = format!("must have at most {limit} items, has {count}");
+            let reason = format!("must have at most {limit} items, has {count}; {advice}");
             self.add_error(path, None, Cause::TooLong, reason);
         }
     }
@@ -125,7 +125,9 @@ impl Checker {
     pub(crate) fn selector(&mut self, path: &str, text: &str) -> Option<Expr> {
         let length = text.chars().count();
         if length > SELECTOR_CHARACTERS_MAX {
-            let reason = format!("must have at most {SELECTOR_CHARACTERS_MAX} characters, has {length}");
+            let reason = format!(
+                "must have at most {SELECTOR_CHARACTERS_MAX} characters, has {length}; give the objects a common label"
+            );
             self.add_error(path, Some(text.into()), Cause::TooLong, reason);
             return None;
         }

@@ -27,7 +27,7 @@ const EXCLUDED_PORTS_EXPRESSIONS_MAX: usize = 96;
 
 /// Checks the rules of one direction.
 pub(crate) fn check_rules(checker: &mut Checker, path: &str, rules: &[Rule]) {
-    checker.at_most(path, rules.len(), RULES_MAX);
+    checker.at_most(path, rules.len(), RULES_MAX, "move the others to a second policy");
     for (index, rule) in rules.iter().enumerate() {
         check(checker, &format!("{path}[{index}]"), rule);
     }
@@ -127,7 +127,7 @@ fn check_nets(checker: &mut Checker, path: &str, entity: &EntityRule, version: O
     let lists = [("nets", &entity.nets), ("notNets", &entity.not_nets)];
     for (field, nets) in lists.into_iter().filter(|(_, nets)| !nets.is_empty()) {
         let path = format!("{path}.{field}");
-        checker.at_most(&path, nets.len(), NETS_MAX);
+        checker.at_most(&path, nets.len(), NETS_MAX, "put them into a network set, and select it");
         checker.unique_texts(&path, nets, |text| {
             let Some(net) = parse_cidr(text) else {
                 return Err(match parse_net(text) {
@@ -216,7 +216,7 @@ fn check_ports(checker: &mut Checker, path: &str, entity: &EntityRule, protocol:
     let lists = [("ports", &entity.ports), ("notPorts", &entity.not_ports)];
     for (field, ports) in lists.into_iter().filter(|(_, ports)| !ports.is_empty()) {
         let path = format!("{path}.{field}");
-        checker.at_most(&path, ports.len(), PORTS_MAX);
+        checker.at_most(&path, ports.len(), PORTS_MAX, "use ranges, or a second rule");
         let reason = match protocol {
             Some(protocol) if !protocol.supports_ports() => "rules with ports need protocol TCP, UDP or SCTP",
             None => "rules with port numbers need protocol TCP, UDP or SCTP",

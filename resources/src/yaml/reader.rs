@@ -179,7 +179,7 @@ impl<'a> Reader<'a> {
         let line = span.start.line().max(1);
         self.nodes += 1;
         if self.nodes > NODES_MAX {
-            return Err(error(line, format!("more than {NODES_MAX} values in one document")));
+            return Err(error(line, format!("more than {NODES_MAX} values in one document; split it")));
         }
         let tag = self.check_tag(&event, span, key)?;
         let anchor = event.anchor_id();

@@ -67,7 +67,7 @@ fn common_errors_have_clear_messages() {
         ("a: 1\nb: 2\na: 3\n", 3, "duplicate key a".to_owned()),
         (&"[".repeat(DEPTH_MAX + 1), 1, "nested deeper than 64 levels".to_owned()),
         (&format!("a:\n{}", "- ".repeat(DEPTH_MAX + 1)), 2, "nested deeper than 64 levels".to_owned()),
-        (&values, 1, "more than 1000000 values in one document".to_owned()),
+        (&values, 1, "more than 1000000 values in one document; split it".to_owned()),
     ] {
         assert_eq!(documents(text)[0], Err(YamlError { line, message }));
     }

@@ -150,7 +150,7 @@
   metadata: {annotations: {a: {$repeat: [x, 262144]}}}
   spec: {node: h1, interfaceName: eth0}
   errors:
-  - 'metadata.annotations: Too long: must have at most 262144 bytes, has 262145'
+  - 'metadata.annotations: Too long: must have at most 262144 bytes, has 262145; shorten them, or use kubectl apply with --server-side'
 - id: endpoint-namespace-label
   kind: HostEndpoint
   metadata: {labels: {projectcalico.org/namespace: a}}

@@ -118,7 +118,7 @@
   kind: FelixConfiguration
   spec: {kubeNodePortRanges: ["1:2", 3, 4, 5, 6, 7, 8, 9]}
   errors:
-  - 'spec.kubeNodePortRanges: Too long: must have at most 7 items, has 8'
+  - 'spec.kubeNodePortRanges: Too long: must have at most 7 items, has 8; join ranges'
 - id: V98
   kind: FelixConfiguration
   spec: {kubeNodePortRanges: ["30000:32767"]}

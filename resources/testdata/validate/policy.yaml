@@ -62,12 +62,12 @@
   kind: GlobalNetworkPolicy
   spec: {ingress: {$times: [{action: Allow}, 1025]}}
   errors:
-  - 'spec.ingress: Too long: must have at most 1024 items, has 1025'
+  - 'spec.ingress: Too long: must have at most 1024 items, has 1025; move the others to a second policy'
 - id: V75
   kind: GlobalNetworkPolicy
   spec: {egress: {$times: [{action: Allow}, 1025]}}
   errors:
-  - 'spec.egress: Too long: must have at most 1024 items, has 1025'
+  - 'spec.egress: Too long: must have at most 1024 items, has 1025; move the others to a second policy'
 - id: V76
   kind: GlobalNetworkPolicy
   metadata: {name: a}
@@ -164,7 +164,7 @@
   kind: GlobalNetworkPolicy
   spec: {selector: {$repeat: [" ", 1025]}}
   errors:
-  - 'spec.selector: Too long: must have at most 1024 characters, has 1025'
+  - 'spec.selector: Too long: must have at most 1024 characters, has 1025; give the objects a common label'
 - id: policy-tier
   kind: GlobalNetworkPolicy
   spec: {tier: security}

@@ -270,11 +270,11 @@
 - id: V34
   rule: {action: Allow, protocol: TCP, destination: {ports: {$times: ["1#", 51]}}}
   errors:
-  - 'spec.ingress[0].destination.ports: Too long: must have at most 50 items, has 51'
+  - 'spec.ingress[0].destination.ports: Too long: must have at most 50 items, has 51; use ranges, or a second rule'
 - id: V34
   rule: {action: Allow, protocol: TCP, source: {notPorts: {$times: ["1#", 51]}}}
   errors:
-  - 'spec.ingress[0].source.notPorts: Too long: must have at most 50 items, has 51'
+  - 'spec.ingress[0].source.notPorts: Too long: must have at most 50 items, has 51; use ranges, or a second rule'
 - id: V35
   rule: {action: Allow, notProtocol: TCP, destination: {ports: [80]}}
   errors:
@@ -334,7 +334,7 @@
 - id: V44
   rule: {action: Allow, source: {nets: {$times: ["fd00:#::/32", 257]}}}
   errors:
-  - 'spec.ingress[0].source.nets: Too long: must have at most 256 items, has 257'
+  - 'spec.ingress[0].source.nets: Too long: must have at most 256 items, has 257; put them into a network set, and select it'
 - id: V45
   rule: {action: Allow, source: {selector: "a = b"}}
   errors:
@@ -382,7 +382,7 @@
 - id: V50
   rule: {action: Allow, source: {selector: {$repeat: [" ", 1025]}}}
   errors:
-  - 'spec.ingress[0].source.selector: Too long: must have at most 1024 characters, has 1025'
+  - 'spec.ingress[0].source.selector: Too long: must have at most 1024 characters, has 1025; give the objects a common label'
 - id: V51
   rule: {action: Allow, source: {selector: {$repeat: [a, 513]}}}
   errors:
@@ -474,7 +474,7 @@
 - id: rule-metadata
   rule: {action: Allow, metadata: {annotations: {note: {$repeat: [x, 262144]}}}}
   errors:
-  - 'spec.ingress[0].metadata.annotations: Too long: must have at most 262144 bytes, has 262148'
+  - 'spec.ingress[0].metadata.annotations: Too long: must have at most 262144 bytes, has 262148; shorten them, or use kubectl apply with --server-side'
 - id: everything-at-once
   rule: {action: Allow, protocol: 0, icmp: {type: 1}, source: {nets: [foo], selector: "%", ports: [80]}, destination: {notNets: [0.0.0.0/0]}}
   errors:

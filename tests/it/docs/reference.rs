@@ -23,6 +23,7 @@ fn reference_pages_are_current() {
         (path("metadata"), kind_page::metadata()),
         (path("ctl"), ctl_page::page()),
         (path("stages"), stages_page::page()),
+        (path("limits"), crate::limits::page()),
     ]);
     pages.extend(Kind::ALL.iter().map(|kind| (path(&kind.singular()), kind_page::page(*kind))));
 

@@ -42,7 +42,11 @@ pub(super) async fn trace(
     let places = policy(api, None).await?.tracer.places(question);
     let Places { nodes, pairs } = places.map_err(|error| Status::bad_request(format!("spec.{error}")))?;
     if pairs.len() > FLOWS_MAX {
-        return Err(Status::bad_request("spec.to: the ends have too many addresses; write addresses").into());
+        let message = format!(
+            "spec.to: the ends have {} pairs of addresses, the limit is {FLOWS_MAX}; write addresses",
+            pairs.len()
+        );
+        return Err(Status::bad_request(message).into());
     }
     if feature_level::of_cluster(api.registry.reader())? < REPLICAS {
         let reason = "some members have a version without live traces; upgrade them first";

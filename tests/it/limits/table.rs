@@ -1,0 +1,212 @@
+//! The limits that users meet, each with its constant and with an input that exceeds it.
+
+use serde_json::{Value, json};
+
+use self::Unit::{Bytes, Count, Mebibytes, Seconds};
+
+pub(super) struct Limit {
+    pub(super) what: &'static str,
+    /// The file and the name of the constant.
+    pub(super) constant: &'static str,
+    pub(super) unit: Unit,
+    /// The advice in the refusal, or what happens instead of one.
+    pub(super) beyond: &'static str,
+    /// An input of about the given size. Limits without one need a cluster in a certain state, and have tests beside their code.
+    pub(super) past: Option<fn(usize) -> Input>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Unit {
+    Count,
+    Bytes,
+    Mebibytes,
+    Seconds,
+}
+
+pub(super) enum Input {
+    /// The arguments and the standard input.
+    Ctl(Vec<String>, String),
+    /// The method, the path, the content type and the body.
+    Api(&'static str, &'static str, &'static str, Value),
+}
+
+const fn limit(what: &'static str, constant: &'static str, unit: Unit, beyond: &'static str) -> Limit {
+    Limit { what, constant, unit, beyond, past: None }
+}
+
+impl Limit {
+    const fn past(self, past: fn(usize) -> Input) -> Limit {
+        Limit { past: Some(past), ..self }
+    }
+}
+
+pub(super) const SECTIONS: &[(&str, &[Limit])] = &[
+    ("Objects", OBJECTS),
+    ("Network sets", SETS),
+    ("Requests and files", REQUESTS),
+    ("Tests, trials and traces", CALCULATIONS),
+    ("History", HISTORY),
+    ("Cluster", CLUSTER),
+];
+
+#[rustfmt::skip]
+const OBJECTS: &[Limit] = &[
+    limit("size of an object", "resources/src/meta/object_meta.rs OBJECT_BYTES_MAX", Bytes, "divide it into several objects")
+        .past(|bytes| apply(&[], &large_policy("p", bytes))),
+    limit("annotations of an object or a rule", "resources/src/validate/metadata.rs ANNOTATIONS_BYTES_MAX", Bytes, "shorten them, or use kubectl apply with --server-side")
+        .past(|bytes| rule(json!({"metadata": {"annotations": {"a": "x".repeat(bytes)}}}))),
+    limit("finalizers, and owners", "appliance/src/api/incoming.rs REFERENCES_MAX", Count, "remove some")
+        .past(|count| Input::Api("POST", POLICIES, JSON, json!({"metadata": {"name": "p", "finalizers": vec!["a.b/c"; count]}}))),
+    limit("rules in one direction of a policy", "resources/src/validate/rule.rs RULES_MAX", Count, "move the others to a second policy")
+        .past(|count| apply(&[], &policy("p", json!({"ingress": vec![json!({"action": "Allow"}); count]})))),
+    limit("networks in one list of a rule", "resources/src/validate/rule.rs NETS_MAX", Count, "put them into a network set, and select it")
+        .past(|count| rule(json!({"source": {"nets": nets(count)}}))),
+    limit("ports in one list of a rule", "resources/src/validate/rule.rs PORTS_MAX", Count, "use ranges, or a second rule")
+        .past(|count| rule(json!({"protocol": "TCP", "destination": {"ports": Vec::from_iter(1..=count)}}))),
+    limit("excluded ports of a rule; a range counts as 2, a name as 4, a single port as 0", "resources/src/validate/rule.rs EXCLUDED_PORTS_EXPRESSIONS_MAX", Count, "use a Deny rule before it"),
+    limit("characters of a selector", "resources/src/validate/mod.rs SELECTOR_CHARACTERS_MAX", Count, "give the objects a common label")
+        .past(|count| rule(json!({"source": {"selector": format!("a == '{}'", "x".repeat(count - 7))}}))),
+    limit("nested parentheses in a selector", "resources/src/selector/parser.rs DEPTH_MAX", Count, "simplify it"),
+    limit("ranges in `kubeNodePortRanges`", "resources/src/kinds/felix_configuration.rs NODE_PORT_RANGES_MAX", Count, "join ranges")
+        .past(|count| apply(&[], &object("FelixConfiguration", "default", json!({"kubeNodePortRanges": Vec::from_iter(1..=count)})))),
+];
+
+#[rustfmt::skip]
+const SETS: &[Limit] = &[
+    limit("networks in all sets together", "appliance/src/preview/set_budget.rs NETWORKS_MAX", Count, "join neighbouring networks, or delete a set"),
+    limit("cost of all selectors that match sets, counted in networks", "appliance/src/preview/set_budget.rs SELECTOR_COST_MAX", Count, "use fewer rules or narrower selectors, or join sets"),
+];
+
+#[rustfmt::skip]
+const REQUESTS: &[Limit] = &[
+    limit("body of a request", "appliance/src/api/body.rs BODY_BYTES_MAX", Bytes, "send fewer or smaller objects")
+        .past(|bytes| Input::Api("POST", POLICIES, JSON, "x".repeat(bytes).into())),
+    limit("body of a transaction", "appliance/src/api/transaction.rs BODY_BYTES_MAX", Bytes, "send fewer or smaller objects")
+        .past(|bytes| Input::Api("POST", TRANSACTIONS, JSON, "x".repeat(bytes).into())),
+    limit("values in a body", "appliance/src/api/decode.rs VALUES_MAX", Count, "send fewer objects")
+        .past(|count| Input::Api("POST", TRANSACTIONS, JSON, vec![0; count].into())),
+    limit("objects in a transaction (`--atomic`)", "storage/src/apply/limits.rs BULK_OPS_MAX", Count, "write fewer at once")
+        .past(|count| Input::Api("POST", TRANSACTIONS, JSON, json!({"operations": vec![json!({}); count]}))),
+    limit("size of the objects in a transaction", "storage/src/apply/limits.rs BULK_BYTES_MAX", Bytes, "write fewer at once"),
+    limit("the same after compression", "storage/src/apply/limits.rs WRITE_ENCODED_BYTES_MAX", Bytes, "write fewer objects at once")
+        .past(incompressible_transaction),
+    limit("operations in a JSON patch", "resources/src/patch.rs OPERATIONS_MAX", Count, "send several patches")
+        .past(|count| Input::Api("PATCH", "/apis/projectcalico.org/v3/tiers/default", "application/json-patch+json", vec![json!({}); count].into())),
+    limit("what a JSON patch copies and moves", "resources/src/patch.rs MOVED_BYTES_MAX", Bytes, "replace the object"),
+    limit("`--reason`", "storage/src/author.rs AUTHOR_FIELD_BYTES_MAX", Bytes, "shorten it")
+        .past(|bytes| apply(&["--reason", &"x".repeat(bytes)], &policy("p", json!({})))),
+    limit("file of manifests", "cli/src/manifest/files.rs FILE_BYTES_MAX", Bytes, "split it")
+        .past(|bytes| apply(&[], &" ".repeat(bytes))),
+    limit("document in a file", "resources/src/manifest/mod.rs DOCUMENT_BYTES_MAX", Bytes, "split it")
+        .past(|bytes| apply(&[], &format!("a: {}", "x".repeat(bytes)))),
+    limit("values in a YAML document", "resources/src/yaml/reader.rs NODES_MAX", Count, "split it")
+        .past(|count| apply(&[], &format!("a: [{}]", "1,".repeat(count)))),
+    limit("levels of a YAML document", "resources/src/yaml/reader.rs DEPTH_MAX", Count, "no valid object is so deep"),
+];
+
+#[rustfmt::skip]
+const CALCULATIONS: &[Limit] = &[
+    limit("cases in a PolicyTest", "resources/src/kinds/policy_test.rs CASES_MAX", Count, "move the others to a second test")
+        .past(|count| policy_test(vec![case(1); count])),
+    limit("ports, and networks, in a case", "resources/src/kinds/policy_test.rs ITEMS_MAX", Count, "move the others to a second case")
+        .past(|count| policy_test(vec![case(count)])),
+    limit("connections in a case", "resources/src/policy_tests/case.rs CASE_CONNECTIONS_MAX", Count, "choose fewer clients or servers"),
+    limit("connections in all PolicyTests", "resources/src/policy_tests/mod.rs CONNECTIONS_MAX", Count, "choose fewer clients, servers or ports, or run large tests with `appliance ctl test -f`"),
+    limit("connections of PolicyTests that one change concerns", "resources/src/policy_tests/mod.rs COMPARED_MAX", Count, "the same, or `--skip-tests`"),
+    limit("time for the tests of a write, an impact or a trace", "appliance/src/parallel.rs CALCULATION_TIME_MAX", Seconds, "make the change or the PolicyTests smaller"),
+    limit("size of a change whose impact on open connections is shown", "appliance/src/members/ask_nodes.rs QUESTION_BYTES_MAX", Bytes, "the impact names the hosts that were not asked"),
+    limit("open connections that a host checks for an impact", "dataplane/src/connections/mod.rs CONNECTIONS_MAX", Count, "the impact says that it is incomplete"),
+    limit("objects in a trial", "resources/src/kinds/trial.rs OBJECTS_MAX", Count, "try them one after the other")
+        .past(|count| trial((0..count).map(|number| policy(&format!("p{number}"), json!({}))).collect())),
+    limit("size of the objects in a trial", "resources/src/meta/object_meta.rs OBJECT_BYTES_MAX", Bytes, "try them one after the other")
+        .past(|bytes| trial(vec![large_policy("a", bytes / 2), large_policy("b", bytes / 2)])),
+    limit("duration of a trial", "resources/src/kinds/trial.rs DURATION_MAX", Seconds, "choose a shorter one"),
+    limit("duration of a live trace", "resources/src/live_trace.rs DURATION_MAX", Seconds, "choose a shorter one"),
+    limit("pairs of addresses in a live trace", "resources/src/live_trace.rs FLOWS_MAX", Count, "write addresses instead of names"),
+];
+
+#[rustfmt::skip]
+const HISTORY: &[Limit] = &[
+    limit("[size](../history.md#size), by default", "resources/src/kinds/safety_settings.rs HISTORY_MIB_DEFAULT", Mebibytes, "old versions of large objects are removed first"),
+    limit("changes of policy, and rewrites of large objects", "appliance/src/history/compaction.rs POLICY_CHANGES", Count, "the oldest are removed"),
+    limit("versions that `blame` compares", "cli/src/commands/blame.rs VERSIONS_MAX", Count, "older lines have no author"),
+    limit("ended trials", "appliance/src/api/registry/trial.rs ENDED_KEPT", Count, "the oldest are deleted"),
+    limit("size of the ended trials", "appliance/src/api/registry/trial.rs ENDED_BYTES_MAX", Bytes, "the oldest are deleted"),
+];
+
+#[rustfmt::skip]
+const CLUSTER: &[Limit] = &[
+    limit("join tokens", "appliance/src/admin/tokens.rs TOKENS_MAX", Count, "revoke some"),
+    limit("lifetime of a join token", "appliance/src/admin/tokens.rs TTL_MAX", Seconds, "choose a shorter one"),
+    limit("tokens of clients", "appliance/src/admin/credentials.rs CREDENTIALS_MAX", Count, "revoke some"),
+    limit("lifetime of a client's credential", "appliance/src/admin/credentials.rs TTL_MAX", Seconds, "choose a shorter one"),
+    limit("duration of `appliance disarm`", "appliance/src/disarm/args.rs DURATION_MAX", Seconds, "choose a shorter one"),
+    limit("addresses that a host reports", "resources/src/reported_addresses.rs REPORTED_ADDRESSES_MAX", Count, "selectors find the others only by `expectedIPs`"),
+    limit("advertised addresses of a node", "appliance/src/config/mod.rs ADVERTISE_ADDRESSES_MAX", Count, "name fewer"),
+    limit("connections of authenticated clients to a node", "appliance/src/serve/limits.rs AUTHENTICATED_MAX", Count, "use other members too"),
+    limit("connections to the socket of a node", "appliance/src/serve/unix_listener.rs CONNECTIONS_MAX", Count, "further ones wait"),
+];
+
+const POLICIES: &str = "/apis/projectcalico.org/v3/globalnetworkpolicies";
+const TRANSACTIONS: &str = "/apis/appliance/v1/transactions";
+const JSON: &str = "application/json";
+
+fn apply(flags: &[&str], manifest: &impl ToString) -> Input {
+    let arguments = ["apply", "-f", "-"].iter().chain(flags).map(ToString::to_string);
+    Input::Ctl(arguments.collect(), manifest.to_string())
+}
+
+fn object(kind: &str, name: &str, spec: Value) -> Value {
+    json!({"apiVersion": "projectcalico.org/v3", "kind": kind, "metadata": {"name": name}, "spec": spec})
+}
+
+fn policy(name: &str, spec: Value) -> Value {
+    object("GlobalNetworkPolicy", name, spec)
+}
+
+fn rule(mut fields: Value) -> Input {
+    fields["action"] = "Allow".into();
+    apply(&[], &policy("p", json!({"ingress": [fields]})))
+}
+
+fn nets(count: usize) -> Vec<String> {
+    (0..count).map(|number| format!("10.{}.{}.0/24", number >> 8, number & 255)).collect()
+}
+
+fn large_policy(name: &str, bytes: usize) -> Value {
+    annotated_policy(name, &"x".repeat(bytes))
+}
+
+/// A policy with this text in the annotations of its rules. They are quicker to check than networks.
+fn annotated_policy(name: &str, text: &str) -> Value {
+    let rule =
+        |part| json!({"action": "Allow", "metadata": {"annotations": {"a": String::from_utf8_lossy(part)}}});
+    policy(name, json!({"ingress": text.as_bytes().chunks(200_000).map(rule).collect::<Vec<_>>()}))
+}
+
+/// Random letters of an alphabet of 64 keep three quarters of their size.
+fn incompressible_transaction(bytes: usize) -> Input {
+    let mut rng = appliance_tests::rng::Rng::new(1);
+    let mut write = |name| {
+        let text: String = (0..bytes * 2 / 3).map(|_| char::from(b'?' + rng.below(64) as u8)).collect();
+        json!({"operation": "create", "object": annotated_policy(name, &text)})
+    };
+    Input::Api("POST", TRANSACTIONS, JSON, json!({"operations": [write("a"), write("b")]}))
+}
+
+fn case(ports: usize) -> Value {
+    let end = json!({"nets": ["192.0.2.1/32"]});
+    json!({"from": end, "to": {"selector": "all()"}, "ports": Vec::from_iter(1..=ports), "expect": "Deny"})
+}
+
+fn policy_test(cases: Vec<Value>) -> Input {
+    apply(
+        &[],
+        &json!({"apiVersion": "appliance/v1", "kind": "PolicyTest", "metadata": {"name": "t"}, "spec": {"cases": cases}}),
+    )
+}
+
+fn trial(objects: Vec<Value>) -> Input {
+    let trial = json!({"metadata": {"name": "t"}, "spec": {"duration": "60s", "put": objects}});
+    Input::Api("POST", "/apis/appliance/v1/trials", JSON, trial)
+}
