@@ -56,6 +56,7 @@ mod packet_checks;
 mod policy_cases;
 mod policy_endpoints;
 mod policy_interfaces;
+mod policy_keeps_network;
 mod policy_last_ruleset;
 mod policy_live_trace;
 mod policy_pre_dnat;

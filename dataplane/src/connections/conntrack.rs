@@ -10,7 +10,7 @@ use rustix::net::netlink::NETFILTER;
 use super::connection::{Connection, Entry, encode};
 use crate::nft::netlink::Socket;
 use crate::nft::netlink::wire::{Message, NLM_F_ACK, NLM_F_DUMP, Writer, attribute, be32};
-use crate::nft::ruleset::SEVERED;
+use crate::nft::ruleset::{SEVERED, SEVERED_MASK};
 
 const NEW_ENTRY: u16 = 1 << 8;
 const GET_ENTRY: u16 = 1 << 8 | 1;
@@ -109,7 +109,8 @@ fn connection(message: &Message<'_>) -> Option<(Connection, bool)> {
         icmp: r#type.zip(code).map(|(r#type, code)| IcmpMessage { r#type, code }),
         entry: Some(Entry { tuple: original.into(), zone: message.attribute(ZONE).map(Vec::from) }),
     };
-    let is_open = status & (SEVERED | RELATED) == 0
+    let is_open = status & RELATED == 0
+        && status & SEVERED_MASK != SEVERED
         && byte(tcp, TCP_STATE).is_none_or(|state| TCP_OPEN.contains(&state));
     Some((connection, is_open))
 }

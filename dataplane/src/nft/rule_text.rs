@@ -2,7 +2,9 @@
 //!
 //! Fingerprints are hashes of this text. If it changes, every node writes its rules once more after the upgrade.
 
-use crate::nft::ruleset::{CtState, Expr, Family, Op, Per, PortRange, RateLimit, SEVERED, Side, Verdict};
+use crate::nft::ruleset::{
+    CtState, Expr, Family, Op, Per, PortRange, RateLimit, SEVERED, SEVERED_MASK, Side, Verdict,
+};
 
 /// The expressions of a rule without its comment.
 pub(crate) fn exprs(exprs: &[Expr]) -> String {
@@ -43,7 +45,7 @@ fn expr(expr: &Expr) -> String {
             format!("ct state {}", states.iter().map(|state| ct_state(*state)).collect::<Vec<_>>().join(","))
         }
         Expr::Dnat => "ct status & dnat != 0".to_owned(),
-        Expr::Severed => format!("ct status & {SEVERED:#x} != 0"),
+        Expr::Severed => format!("ct status & {SEVERED_MASK:#x} == {SEVERED:#x}"),
         Expr::ForeignSource => "fib saddr type != local".to_owned(),
         Expr::MarkSet(mask) => format!("meta mark & {mask:#010x} != 0x00000000"),
         Expr::MarkClear(mask) => format!("meta mark & {mask:#010x} == 0x00000000"),

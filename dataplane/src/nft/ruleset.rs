@@ -11,8 +11,12 @@ use std::collections::BTreeMap;
 
 use ipnet::IpNet;
 
-/// The bit in the status of a severed connection: `IPS_FIXED_TIMEOUT`. The kernel itself never sets it.
+/// The bit in the status of a severed connection: `IPS_FIXED_TIMEOUT`.
 pub(crate) const SEVERED: u32 = 0x400;
+
+/// The bits that tell whether a connection is severed. The kernel itself sets `IPS_FIXED_TIMEOUT` together with `IPS_NAT_CLASH`,
+/// when two UDP packets race through NAT.
+pub(crate) const SEVERED_MASK: u32 = SEVERED | 0x1000;
 
 pub use appliance_resources::stage::HookPoint;
 
@@ -384,7 +388,7 @@ pub enum Expr {
     CtState(Vec<CtState>),
     /// `ct status & dnat != 0`: the destination was changed by NAT. `ct status dnat` would compare all bits.
     Dnat,
-    /// `ct status & 0x400 != 0`: an operator has ended the connection (`crate::connections`).
+    /// `ct status & 0x1400 == 0x400`: an operator has ended the connection (`crate::connections`).
     Severed,
     /// `fib saddr type != local`: the source address does not belong to this host.
     ForeignSource,

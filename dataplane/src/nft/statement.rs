@@ -20,7 +20,7 @@ use nftables::types::RejectCode;
 use serde_json::{Value, json};
 
 use crate::nft::rule_text::{self, address_key, icmp, port_key};
-use crate::nft::ruleset::{Expr, Family, Op, PortRange, RateLimit, SEVERED, Side, Verdict};
+use crate::nft::ruleset::{Expr, Family, Op, PortRange, RateLimit, SEVERED, SEVERED_MASK, Side, Verdict};
 
 /// One expression as nft's JSON.
 pub(crate) fn to_json(expr: &Expr) -> Value {
@@ -83,7 +83,7 @@ fn statement(expr: &Expr) -> Statement<'static> {
         }),
         // A bit is set if the result is not zero.
         Expr::Dnat => compare(and(ct("status"), text("dnat")), Op::NotEq, number(0_u32)),
-        Expr::Severed => compare(and(ct("status"), number(SEVERED)), Op::NotEq, number(0_u32)),
+        Expr::Severed => compare(and(ct("status"), number(SEVERED_MASK)), Op::Eq, number(SEVERED)),
         Expr::ForeignSource => {
             let fib = Fib { result: FibResult::Type, flags: HashSet::from([FibFlag::Saddr]) };
             compare(Expression::Named(NamedExpression::Fib(fib)), Op::NotEq, text("local"))

@@ -78,7 +78,7 @@ impl<'a> EndpointChain<'a, '_> {
             }
             let known = Expr::CtState(vec![CtState::Established, CtState::Related]);
             self.push("known connections", vec![known, Expr::accept()]);
-            if decides && !self.table.structure.settings.allow_invalid {
+            if decides && !self.accepts_invalid(endpoint) {
                 self.deny_if("invalid", vec![Expr::CtState(vec![CtState::Invalid])]);
             }
         }
@@ -88,6 +88,16 @@ impl<'a> EndpointChain<'a, '_> {
         if self.info.failsafes != Failsafes::None {
             self.push("failsafes", vec![Expr::jump(failsafe_chains::chain(&self.info))]);
         }
+    }
+
+    fn accepts_invalid(&self, endpoint: &Endpoint) -> bool {
+        let class = self.info.policies;
+        let mut tiers = endpoint.tiers.get(&class).into_iter().flatten();
+        let is_unpoliced = class == PolicyClass::Forward
+            && !endpoint.denied.contains(&class)
+            && tiers.all(|tier| tier.policies(self.info.direction()).is_empty());
+        self.table.structure.settings.allow_invalid
+            || (is_unpoliced && self.table.options.always_open.forwarded_without_policy)
     }
 
     /// Denies packets whose source address does not belong to the workload.

@@ -1,4 +1,4 @@
-//! The chains for packets that no policy can deny: IPv6 neighbour discovery, the ports and members of the cluster,
+//! The chains for packets that no policy can deny: IPv6 neighbour discovery, DHCP, the ports and members of the cluster,
 //! and the configured failsafe ports.
 //!
 //! Calico has no rule for neighbour discovery. Without this rule, an endpoint that denies everything loses IPv6 on its
@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use appliance_resources::PolicyType;
+use appliance_resources::evaluator::{DHCP, Dhcp, NEIGHBOUR_DISCOVERY};
 use appliance_resources::stage::{Failsafes, Stage, StageInfo};
 
 use crate::nft::{Chain, Element, Elements, Expr, Family, Op, PortRange, Rule, Set, SetKind, Side};
@@ -14,8 +15,7 @@ use crate::policy::desired::Failsafe;
 use crate::rule_renderer::{Table, endpoint_stages};
 
 const TCP: u8 = 6;
-/// Router solicitation and advertisement, neighbour solicitation and advertisement.
-const NEIGHBOUR_DISCOVERY: [u8; 4] = [133, 134, 135, 136];
+const UDP: u8 = 17;
 
 /// The name of the failsafe chain that the endpoint chains of a stage jump to.
 pub(crate) fn chain(stage: &StageInfo) -> &'static str {
@@ -44,6 +44,7 @@ pub(crate) fn render(table: &mut Table<'_>) {
         if with_replies {
             rules.extend(ports(table, opposite(direction), Side::Source));
         }
+        rules.extend(DHCP.iter().filter_map(|packets| dhcp(table, direction, packets)));
         table.add_chain(name, Chain::new(rules));
     }
 }
@@ -61,6 +62,18 @@ fn neighbour_discovery(table: &Table<'_>) -> Option<Rule> {
     let exprs = vec![Expr::NfProto(Family::V6), discovery, Expr::accept()];
     let is_needed = table.options.always_open.neighbour_discovery && table.structure.settings.ipv6;
     is_needed.then(|| Rule::new("IPv6 neighbour discovery", exprs))
+}
+
+fn dhcp(table: &Table<'_>, direction: PolicyType, packets: &Dhcp) -> Option<Rule> {
+    let port = |side, port| Expr::Port { side, op: Op::Eq, ports: vec![PortRange { min: port, max: port }] };
+    let family = if packets.is_ipv4 { Family::V4 } else { Family::V6 };
+    let mut exprs = vec![Expr::NfProto(family), Expr::L4Proto { op: Op::Eq, protocol: UDP }];
+    exprs.extend(packets.source.map(|source| port(Side::Source, source)));
+    exprs.extend([port(Side::Destination, packets.destination), Expr::accept()]);
+    let is_needed = table.options.always_open.neighbour_discovery
+        && packets.is_ingress == (direction == PolicyType::Ingress)
+        && (packets.is_ipv4 || table.structure.settings.ipv6);
+    is_needed.then(|| Rule::new("DHCP", exprs))
 }
 
 /// The rules for the failsafe ports of connections in one direction. `side` has these ports: the destination of packets

@@ -328,6 +328,11 @@ fn built_in_regions(host: &Evaluator, is_ipv4: bool) -> Vec<Region> {
         regions
             .extend(failsafes.iter().map(|open| port(open.protocol, open.port).with_net(remote, open.net)));
     }
+    for dhcp in super::host::DHCP.iter().filter(|dhcp| open.neighbour_discovery && dhcp.is_ipv4 == is_ipv4) {
+        regions.push(
+            port(UDP, dhcp.destination).map(|area| area.with_value(Dimension::SourcePort, dhcp.source)),
+        );
+    }
     regions.extend(settings.blocked_vxlan_port.map(|number| port(UDP, number)));
     regions.extend(open.inbound.iter().map(|number| port(TCP, *number)));
     regions.extend(

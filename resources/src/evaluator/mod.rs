@@ -55,7 +55,7 @@ use self::{
     packet::{ICMP, ICMP_V6, SCTP, TCP},
 };
 pub use self::{
-    host::{AlwaysOpen, Host},
+    host::{AlwaysOpen, DHCP, Dhcp, Host, NEIGHBOUR_DISCOVERY},
     objects::Changes,
     packet::{ConnectionState, IcmpMessage, Packet, Path},
     trace::{

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use super::{
     Evaluator,
     endpoint::Endpoint,
-    host::Failsafe,
+    host::{DHCP, Failsafe, NEIGHBOUR_DISCOVERY},
     packet::{ConnectionState, IP_IN_IP, Packet, TCP, UDP},
     policies::{Profile, Rules},
     rule::Seen,
@@ -15,9 +15,6 @@ use crate::{
     Action, TierAction,
     stage::{AtTheEnd, EndpointKind, Failsafes, OnAllow, PolicyClass, Stage, StageInfo},
 };
-
-/// ICMPv6 router and neighbour solicitations and advertisements.
-const NEIGHBOUR_DISCOVERY: &[u8] = &[133, 134, 135, 136];
 
 /// A packet at an endpoint.
 pub(super) struct Visit<'a, 'p> {
@@ -101,11 +98,16 @@ impl<'a, 'p> Visit<'a, 'p> {
         match self.packet.connection {
             _ if self.info.policies == PolicyClass::Untracked => None,
             ConnectionState::Established => Some((Verdict::Allow, Reason::Established)),
-            ConnectionState::Invalid if !self.evaluator.settings.accepts_invalid => {
-                Some((Verdict::Deny, Reason::Invalid))
-            }
+            ConnectionState::Invalid if !self.accepts_invalid() => Some((Verdict::Deny, Reason::Invalid)),
             ConnectionState::New | ConnectionState::Invalid | ConnectionState::Untracked => None,
         }
+    }
+
+    fn accepts_invalid(&self) -> bool {
+        let is_unpoliced =
+            self.info.policies == PolicyClass::Forward && !self.endpoint.has_policy(self.stage);
+        self.evaluator.settings.accepts_invalid
+            || (is_unpoliced && self.evaluator.host.always_open.forwarded_without_policy)
     }
 
     /// Packets that no policy can deny at a HostEndpoint.
@@ -118,12 +120,22 @@ impl<'a, 'p> Visit<'a, 'p> {
             Reason::NeighbourDiscovery
         } else if self.is_cluster_connection() {
             Reason::ClusterConnection
-        } else if self.is_failsafe() {
+        } else if self.is_failsafe() || (always_open.neighbour_discovery && self.is_dhcp()) {
             Reason::Failsafe
         } else {
             return None;
         };
         Some((Verdict::Allow, reason))
+    }
+
+    fn is_dhcp(&self) -> bool {
+        let (source, destination) = (self.seen.source, self.seen.destination);
+        self.seen.protocol == UDP
+            && DHCP.iter().any(|dhcp| {
+                (dhcp.is_ipv4, dhcp.is_ingress, dhcp.destination)
+                    == (source.is_ipv4(), self.info.is_ingress(), destination.port())
+                    && dhcp.source.is_none_or(|port| port == source.port())
+            })
     }
 
     fn is_cluster_connection(&self) -> bool {

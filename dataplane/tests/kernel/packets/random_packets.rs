@@ -30,7 +30,7 @@ const REMOTE: &[&str] = &[
 ];
 const PROTOCOLS: [(&str, u8); 5] =
     [("TCP", TCP), ("UDP", UDP), ("SCTP", SCTP), ("ICMP", ICMP), ("ICMPv6", ICMP_V6)];
-const PORTS: [u16; 7] = [22, 53, 80, 4789, 8055, 8056, 45_678];
+const PORTS: [u16; 11] = [22, 53, 67, 68, 80, 546, 547, 4789, 8055, 8056, 45_678];
 
 /// The addresses of the host.
 static OWN: LazyLock<Vec<IpAddr>> = LazyLock::new(|| {

@@ -18,7 +18,7 @@ fn neighbour_discovery_is_open_only_on_request() {
     let calico = Evaluator::new(host(), &objects);
     let always_open = AlwaysOpen { neighbour_discovery: true, ..AlwaysOpen::default() };
     let own = Evaluator::new(Host { always_open, ..host() }, &objects);
-    for r#type in [133, 134, 135, 136] {
+    for r#type in [130, 131, 132, 133, 134, 135, 136, 143] {
         let solicitation = format!("eth0 > host: 58 fe80::9 > fd00:a::1 {type}/0");
         check(&calico, &solicitation, "untracked-ingress Deny Rule");
         check(&own, &solicitation, "input Allow NeighbourDiscovery");

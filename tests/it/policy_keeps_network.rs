@@ -1,0 +1,38 @@
+//! Packets that a host or a router needs under any policy.
+
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use appliance_tests::netns::Namespace;
+
+use crate::testbed::{BARE, Testbed, object, policy};
+
+/// Whether one datagram arrives. No answer is sent, so connection tracking does not help.
+fn arrives(from: &Namespace, source: u16, to: &Namespace, destination: SocketAddr) -> bool {
+    let any = |port| {
+        SocketAddr::new(if destination.is_ipv4() { [0_u8; 4].into() } else { [0_u8; 16].into() }, port)
+    };
+    let receiver = to.inside(|| UdpSocket::bind(any(destination.port()))).unwrap();
+    receiver.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
+    let sender = from.inside(|| UdpSocket::bind(any(source))).unwrap();
+    sender.send_to(b"x", destination).is_ok() && receiver.recv(&mut [0]).is_ok()
+}
+
+#[test]
+fn dhcp_client_works_without_failsafe_ports() {
+    let no_failsafes = "failsafeInboundHostPorts: [], failsafeOutboundHostPorts: []";
+    let testbed = Testbed::enforcing(&format!(
+        "{BARE}{}{}",
+        policy("p", "ingress: [{action: Deny}], egress: [{action: Deny}]"),
+        object("FelixConfiguration", "name: default", no_failsafes),
+    ));
+    let (h1, x) = (&testbed.h1, &testbed.x);
+    let to_host =
+        |address: IpAddr, source, port| arrives(&x.namespace, source, &h1.namespace, (address, port).into());
+    let from_host =
+        |address: IpAddr, source, port| arrives(&h1.namespace, source, &x.namespace, (address, port).into());
+    assert!(to_host(h1.ipv4.into(), 67, 68) && to_host(h1.ipv6.into(), 40_000, 546));
+    assert!(from_host(x.ipv4.into(), 68, 67) && from_host(x.ipv6.into(), 546, 547));
+    assert!(!to_host(h1.ipv4.into(), 68, 67), "a DHCP server needs a rule");
+    assert!(!from_host(x.ipv6.into(), 40_001, 547), "only the client's port is open");
+}
