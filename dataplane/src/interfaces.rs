@@ -47,7 +47,7 @@ struct Link {
 const GROUPS: u32 = 0x1 | 0x10 | 0x100;
 /// The content of events is ignored, so the buffer can be small.
 const EVENT_BYTES: usize = 1_024;
-/// Maximum number of attempts if the interfaces change during a listing. After that, the next event causes another one.
+/// Maximum number of attempts if the interfaces change during a listing.
 const LIST_ATTEMPTS: usize = 5;
 /// The minimum time between two listings, so that many events lead to few listings.
 const LIST_INTERVAL: Duration = Duration::from_millis(100);
@@ -87,7 +87,7 @@ impl Monitor {
         Ok(Monitor { requests: Socket::open(None)?, events })
     }
 
-    /// Lists the interfaces.
+    /// Lists the interfaces. Fails with `Interrupted` if they keep changing, because such a listing can lack any of them.
     pub fn list(&mut self) -> io::Result<Interfaces> {
         let mut links = Links::new();
         for _ in 0..LIST_ATTEMPTS {
@@ -97,10 +97,18 @@ impl Monitor {
                 self.requests.ask(kind, NLM_F_DUMP, |request| request.raw(header), add)
             };
             if [list(GET_LINK, &[0; LINK_BYTES])?, list(GET_ADDRESS, &[0; ADDRESS_BYTES])?] == [true; 2] {
-                break;
+                return Ok(with_names(links));
             }
         }
-        Ok(with_names(links))
+        Err(io::Error::new(io::ErrorKind::Interrupted, "they changed during each listing"))
+    }
+
+    /// The first value for [`follow`]. `None` if the interfaces keep changing: those changes cause the next listing.
+    pub fn first(&mut self) -> io::Result<Option<Interfaces>> {
+        match self.list() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(None),
+            listed => listed.map(Some),
+        }
     }
 
     /// Waits until something has changed since the last call. Cancel-safe.

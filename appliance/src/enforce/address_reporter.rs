@@ -42,9 +42,9 @@ pub(crate) async fn run(cluster: ClusterHandle, is_enabled: bool) {
         }
         return;
     }
-    match Monitor::open().and_then(|mut monitor| Ok((monitor.list()?, monitor))) {
+    match Monitor::open().and_then(|mut monitor| Ok((monitor.first()?, monitor))) {
         Ok((first, monitor)) => {
-            let (sender, interfaces) = watch::channel(Some(first));
+            let (sender, interfaces) = watch::channel(first);
             tokio::join!(interfaces::follow(monitor, sender), follow(&cluster, interfaces));
         }
         Err(error) => cluster.alarms.raise(
@@ -56,6 +56,9 @@ pub(crate) async fn run(cluster: ClusterHandle, is_enabled: bool) {
 
 /// Reports the addresses after each change of the interfaces or the endpoints.
 async fn follow(cluster: &ClusterHandle, mut interfaces: watch::Receiver<Option<Interfaces>>) {
+    if interfaces.wait_for(Option::is_some).await.is_err() {
+        return;
+    }
     let mut endpoints = cluster.records.watch(Key::from(ResourceKey::prefix(Kind::HostEndpoint, None)));
     loop {
         let current = interfaces.borrow_and_update().clone().unwrap_or_default();

@@ -66,8 +66,14 @@ impl From<Value> for Member {
         let prefix = |prefix: &Value| {
             IpNet::new(address(&prefix["addr"])?, prefix["len"].as_u64()?.try_into().ok()?).ok()
         };
-        let known =
-            address(&value).map(Member::Address).or_else(|| prefix(&value["prefix"]).map(Member::Prefix));
+        // nft before 1.0.6 lists the prefix at the end of the address space as a range.
+        let range = |range: &Value| {
+            let (first, last) = (address(&range[0])?, address(&range[1])?);
+            let mut prefixes = (0..=128).filter_map(|length| IpNet::new(first, length).ok());
+            prefixes.find(|net| (net.network(), net.broadcast()) == (first, last))
+        };
+        let net = || prefix(&value["prefix"]).or_else(|| range(&value["range"]));
+        let known = address(&value).map(Member::Address).or_else(|| net().map(Member::Prefix));
         known.unwrap_or_else(|| Member::Other(Box::new(value)))
     }
 }
@@ -279,6 +285,17 @@ mod tests {
                   "expr": [{"drop": null}]}},
         {"rule": {"family": "inet", "table": "t", "chain": "c", "handle": 10, "expr": [{"drop": null}]}},
         {"rule": {"family": "inet", "table": "other", "chain": "c", "handle": 10, "expr": [{"drop": null}]}}]}"#;
+
+    #[test]
+    fn range_that_is_a_prefix_is_read_as_one() {
+        let read = |first, last| match Member::from(serde_json::json!({"range": [first, last]})) {
+            Member::Prefix(net) => Some(net.to_string()),
+            Member::Address(_) | Member::Other(_) => None,
+        };
+        assert_eq!(read("240.0.0.0", "255.255.255.255").as_deref(), Some("240.0.0.0/4"));
+        assert_eq!(read("ff00::", "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff").as_deref(), Some("ff00::/8"));
+        assert_eq!(read("10.0.0.1", "10.0.0.3"), None);
+    }
 
     #[test]
     fn objects_that_cannot_be_parsed_are_unknown() {

@@ -116,8 +116,8 @@ pub async fn run(
     let version = probe(&options.nft)?;
     info!("enforcing in table inet {} with nft {version}", options.table);
     let mut monitor = Monitor::open().map_err(StartError::Interfaces)?;
-    let first = monitor.list().map_err(StartError::Interfaces)?;
-    let (interfaces_sender, interfaces) = watch::channel(Some(first));
+    let first = monitor.first().map_err(StartError::Interfaces)?;
+    let (interfaces_sender, interfaces) = watch::channel(first);
     let kernel = Kernel::open(&options.nft, &options.table);
     let enforcing = ControlLoop::new(options, kernel, report).run(inputs, interfaces, shutdown);
     tokio::select! {

@@ -265,8 +265,8 @@ impl Socket {
             consistent &= answer.flags & NLM_F_DUMP_INTR == 0;
             let is_last = !is_listing || matches!(answer.kind, NLMSG_ERROR | NLMSG_DONE);
             match answer.kind {
-                NLMSG_ERROR => failed = answer.errno().filter(|errno| *errno != 0),
-                NLMSG_DONE => {}
+                // A listing that fails after its first part has the error in its last message.
+                NLMSG_ERROR | NLMSG_DONE => failed = answer.errno().filter(|errno| *errno > 0),
                 _ => each(answer),
             }
             is_last
