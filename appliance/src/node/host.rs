@@ -11,6 +11,13 @@ const REMOTE_ADDRESSES: [IpAddr; 2] =
 /// Nothing is sent to this port.
 const ANY_PORT: u16 = 9;
 
+/// Each line has an address, the index of its interface, its prefix length, its scope and its flags.
+const IPV6_ADDRESSES: &str = "/proc/self/net/if_inet6";
+/// `IFA_F_TEMPORARY`.
+const TEMPORARY: u128 = 0x01;
+/// `IFA_F_DADFAILED` and `IFA_F_DEPRECATED`.
+const UNUSABLE: u128 = 0x08 | 0x20;
+
 /// Enough for all connections, the store and the netlink sockets.
 const OPEN_FILES: u64 = 16_384;
 
@@ -27,7 +34,32 @@ pub(crate) fn kernel() -> String {
 
 /// The addresses of the default route's interface, IPv4 first. Empty without a default route.
 pub(crate) fn default_route_addresses() -> Vec<IpAddr> {
-    REMOTE_ADDRESSES.into_iter().filter_map(source_address).collect()
+    REMOTE_ADDRESSES.into_iter().filter_map(source_address).filter_map(stable).collect()
+}
+
+/// Replaces a temporary IPv6 address, which the kernel prefers as a source and removes after some days.
+fn stable(address: IpAddr) -> Option<IpAddr> {
+    let IpAddr::V6(address) = address else { return Some(address) };
+    stable_in(&std::fs::read_to_string(IPV6_ADDRESSES).unwrap_or_default(), address).map(IpAddr::V6)
+}
+
+/// `address` unless it is temporary; then the most similar global address of its interface that is not.
+fn stable_in(table: &str, address: Ipv6Addr) -> Option<Ipv6Addr> {
+    let row = |line: &str| {
+        let numbers: Vec<u128> =
+            line.split_whitespace().take(5).flat_map(|field| u128::from_str_radix(field, 16)).collect();
+        <[u128; 5]>::try_from(numbers).ok()
+    };
+    let rows: Vec<[u128; 5]> = table.lines().filter_map(row).collect();
+    let temporary =
+        rows.iter().find(|[found, .., flags]| *found == address.to_bits() && flags & TEMPORARY != 0);
+    let Some([_, own, ..]) = temporary else { return Some(address) };
+    rows.iter()
+        .filter(|[_, interface, _, scope, flags]| {
+            interface == own && *scope == 0 && flags & (TEMPORARY | UNUSABLE) == 0
+        })
+        .min_by_key(|[found, ..]| found ^ address.to_bits())
+        .map(|[found, ..]| Ipv6Addr::from_bits(*found))
 }
 
 /// The source address of packets to `remote`. Connecting a UDP socket sends nothing; the kernel only looks up the route.
@@ -62,6 +94,21 @@ mod tests {
     fn host_has_a_name_and_a_kernel() {
         assert!(!name().is_empty());
         assert!(kernel().starts_with("Linux "));
+    }
+
+    #[test]
+    fn temporary_address_is_replaced_by_a_stable_one_of_its_interface() {
+        let table = "fe800000000000000000000000000001 02 40 20 80     eth0
+            fd000000000000000000000000000001 02 40 00 80     eth0
+            20010db8000000000000000000000001 02 40 00 00     eth0
+            20010db800000000000000000000aaa0 02 40 00 20     eth0
+            20010db800000000000000000000aaaa 02 40 00 01     eth0
+            20010db800000000000000000000aaab 03 40 00 01     eth1";
+        let stable =
+            |address: &str| stable_in(table, address.parse().unwrap()).map(|found| found.to_string());
+        assert_eq!(stable("2001:db8::aaaa").as_deref(), Some("2001:db8::1"));
+        assert_eq!(stable("fd00::1").as_deref(), Some("fd00::1"));
+        assert_eq!(stable("2001:db8::aaab"), None);
     }
 
     #[test]
