@@ -15,7 +15,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::watch;
 use tracing::warn;
 
-use crate::nft::netlink::wire::{Message, NLM_F_DUMP, attribute, text};
+use crate::nft::netlink::wire::{Message, NLM_F_DUMP, attribute, attributes, text};
 use crate::nft::netlink::{Socket, async_socket, socket};
 
 /// All interfaces of the network namespace, by name.
@@ -28,8 +28,16 @@ pub struct Interface {
     pub up: bool,
     /// All addresses of both families.
     pub addresses: BTreeSet<IpAddr>,
-    /// The bridge or bond to which it belongs as a port. Then its packets arrive at that interface.
+    /// The bridge, bond or VRF to which it belongs as a port. Then its packets arrive at that interface.
     pub port_of: Option<String>,
+    /// For a macvlan and the like: the interface from which it takes packets. A VLAN is an interface of its own.
+    pub on_top_of: Option<String>,
+    /// The number in the kernel. It stays when the name changes, until the next boot.
+    pub index: Option<u32>,
+    /// The hardware address, if it identifies the interface.
+    pub hardware: Option<String>,
+    /// Further names, such as the one before a rename by udev.
+    pub alternative_names: Vec<String>,
 }
 
 /// The interfaces during a listing, by index.
@@ -39,8 +47,9 @@ type Links = BTreeMap<u32, Link>;
 struct Link {
     name: String,
     interface: Interface,
-    /// The index of the bridge or bond.
+    /// The index of the bridge, bond or VRF.
     port_of: Option<u32>,
+    on_top_of: Option<u32>,
 }
 
 /// `RTMGRP_LINK`, `RTMGRP_IPV4_IFADDR`, `RTMGRP_IPV6_IFADDR`.
@@ -61,12 +70,29 @@ const GET_ADDRESS: u16 = 22;
 const LINK_BYTES: usize = 16;
 /// `struct ifaddrmsg`.
 const ADDRESS_BYTES: usize = 8;
+const LINK_ADDRESS: u16 = 1;
 const LINK_NAME: u16 = 3;
+const LINK_LOWER: u16 = 5;
 const LINK_OPERSTATE: u16 = 16;
 const LINK_MASTER: u16 = 10;
 const LINK_INFO: u16 = 18;
+/// Present if `LINK_LOWER` is an index in another network namespace.
+const LINK_LOWER_NAMESPACE: u16 = 37;
+const LINK_PROPERTIES: u16 = 52;
+/// The hardware address before a bond or a user changed it.
+const LINK_PERMANENT_ADDRESS: u16 = 54;
+/// In `LINK_PROPERTIES`.
+const ALTERNATIVE_NAME: u16 = 53;
+/// The kind of the interface, in `LINK_INFO`.
+const INFO_KIND: u16 = 1;
 /// The kind of the interface to which a port belongs, in `LINK_INFO`.
 const INFO_PORT_KIND: u16 = 4;
+/// Kinds of interfaces at which the packets of their ports arrive.
+const WITH_PORTS: [&str; 4] = ["bridge", "bond", "team", "vrf"];
+/// Kinds of interfaces that take packets from a lower one.
+const STACKED: [&str; 5] = ["macvlan", "macvtap", "ipvlan", "ipvtap", "macsec"];
+/// Kinds of interfaces that use the hardware address of another one.
+const WITHOUT_OWN_ADDRESS: [&str; 7] = ["bridge", "bond", "team", "vlan", "ipvlan", "ipvtap", "macsec"];
 const ADDRESS: u16 = 1;
 /// The local address, if `ADDRESS` is the one of the peer.
 const LOCAL: u16 = 2;
@@ -177,27 +203,54 @@ fn add(links: &mut Links, message: &Message<'_>) {
     }
 }
 
-/// The interfaces by name, with the names of their bridges and bonds.
+/// The interfaces by name, with the names of those above and below them.
 fn with_names(mut links: Links) -> Interfaces {
     let names: BTreeMap<u32, String> =
         links.iter().map(|(index, link)| (*index, link.name.clone())).collect();
+    let mut users: BTreeMap<String, usize> = BTreeMap::new();
+    for hardware in links.values().filter_map(|link| link.interface.hardware.clone()) {
+        *users.entry(hardware).or_default() += 1;
+    }
+    let name = |index: Option<u32>| names.get(&index?).cloned();
     for link in links.values_mut() {
-        link.interface.port_of = link.port_of.and_then(|index| names.get(&index).cloned());
+        (link.interface.port_of, link.interface.on_top_of) = (name(link.port_of), name(link.on_top_of));
+        link.interface.hardware.take_if(|hardware| users.get(hardware) != Some(&1));
     }
     links.into_values().map(|link| (link.name, link.interface)).collect()
 }
 
 fn link(payload: &[u8]) -> Option<(u32, Link)> {
-    let index = u32::from_ne_bytes(payload.get(4..8)?.try_into().ok()?);
-    let flags = u32::from_ne_bytes(payload.get(8..12)?.try_into().ok()?);
+    let number = |bytes: &[u8]| bytes.try_into().ok().map(u32::from_ne_bytes);
+    let (index, flags) = (number(payload.get(4..8)?)?, number(payload.get(8..12)?)?);
     let find = |kind| attribute(payload.get(LINK_BYTES..)?, kind);
+    let is_one_of = |field, kinds: &[&str]| {
+        find(LINK_INFO)
+            .and_then(|info| attribute(info, field))
+            .is_some_and(|kind| kinds.contains(&text(kind).as_str()))
+    };
     let state = find(LINK_OPERSTATE).and_then(|value| value.first().copied()).unwrap_or(OPERSTATE_UNKNOWN);
-    let up = flags & IFF_UP != 0 && matches!(state, OPERSTATE_UNKNOWN | OPERSTATE_UP);
-    let port_kind = find(LINK_INFO).and_then(|info| attribute(info, INFO_PORT_KIND)).map(text);
-    let is_port = matches!(port_kind.as_deref(), Some("bridge" | "bond" | "team"));
-    let master = find(LINK_MASTER).filter(|_| is_port).and_then(|index| index.try_into().ok());
-    let interface = Interface { up, ..Interface::default() };
-    Some((index, Link { name: text(find(LINK_NAME)?), interface, port_of: master.map(u32::from_ne_bytes) }))
+    let hardware = find(LINK_PERMANENT_ADDRESS).or_else(|| find(LINK_ADDRESS));
+    let properties = find(LINK_PROPERTIES).into_iter().flat_map(attributes);
+    let interface = Interface {
+        up: flags & IFF_UP != 0 && matches!(state, OPERSTATE_UNKNOWN | OPERSTATE_UP),
+        index: Some(index),
+        hardware: hardware.filter(|_| !is_one_of(INFO_KIND, &WITHOUT_OWN_ADDRESS)).and_then(ethernet_address),
+        alternative_names: properties
+            .filter(|(kind, _)| *kind == ALTERNATIVE_NAME)
+            .map(|(_, name)| text(name))
+            .collect(),
+        ..Interface::default()
+    };
+    let port_of = find(LINK_MASTER).filter(|_| is_one_of(INFO_PORT_KIND, &WITH_PORTS)).and_then(number);
+    let is_stacked = is_one_of(INFO_KIND, &STACKED) && find(LINK_LOWER_NAMESPACE).is_none();
+    let on_top_of = find(LINK_LOWER).filter(|_| is_stacked).and_then(number);
+    Some((index, Link { name: text(find(LINK_NAME)?), interface, port_of, on_top_of }))
+}
+
+/// Tunnels have other hardware addresses, and `lo` has zeros.
+fn ethernet_address(bytes: &[u8]) -> Option<String> {
+    let bytes = <[u8; 6]>::try_from(bytes).ok().filter(|bytes| *bytes != [0; 6])?;
+    Some(bytes.map(|byte| format!("{byte:02x}")).join(":"))
 }
 
 fn address(payload: &[u8]) -> Option<(u32, IpAddr)> {

@@ -20,6 +20,14 @@ fn until_state(testbed: &Testbed, name: &str, state: &str) -> Value {
     eventually(&format!("{name} to be {state}"), || reported(testbed, name), |found| found["state"] == state)
 }
 
+fn until_interfaces(testbed: &Testbed, name: &str, interfaces: &[&str]) {
+    eventually(
+        &format!("{name} at {interfaces:?}"),
+        || reported(testbed, name),
+        |found| found["interfaces"] == Value::from(interfaces),
+    );
+}
+
 /// Waits until the link works again, which takes up to a second. Only failsafe ports may be open during this time.
 fn wait_link_closed(testbed: &Testbed, case: &str) {
     eventually_true(&format!("{case}: the link to carry packets"), || {
@@ -54,7 +62,7 @@ fn interface_that_returns_is_filtered_again() {
 }
 
 #[test]
-fn renamed_interface_follows_its_new_name() {
+fn renamed_interface_stays_filtered() {
     let testbed = Testbed::enforcing(BARE);
     let hosts = TestHosts::of(&testbed);
     let rename = |from: &str, to: &str| {
@@ -64,8 +72,8 @@ fn renamed_interface_follows_its_new_name() {
     };
     hosts.check("before", "x → h1:8055 ✘");
     rename("eth0", "lan0");
-    until_state(&testbed, "h1-eth0", "error");
-    eventually_true("S6: no interface has the name, so nothing is filtered", || testbed.reaches(8055));
+    until_interfaces(&testbed, "h1-eth0", &["lan0"]);
+    wait_link_closed(&testbed, "no interface has the name");
     rename("lan0", "eth0");
     wait_link_closed(&testbed, "the name is back");
 
@@ -85,6 +93,40 @@ fn renamed_interface_follows_its_new_name() {
     testbed.node.apply(&object("HostEndpoint", "name: all", "node: h1, interfaceName: \"*\""));
     rename("lan0", "eth0");
     wait_link_closed(&testbed, "S3 under another name");
+}
+
+#[test]
+fn interface_stays_filtered_without_its_address_and_after_a_rename_while_the_node_is_stopped() {
+    let endpoint =
+        |address: &str| object("HostEndpoint", "name: here", &format!("node: h1, expectedIPs: [{address}]"));
+    let mut testbed = Testbed::enforcing(&endpoint("172.17.0.2, 172.17.0.200"));
+    testbed.h1.add_address("eth0", [172, 17, 0, 99].into());
+    testbed.node.apply(&endpoint("172.17.0.99"));
+    until_interfaces(&testbed, "here", &["eth0"]);
+    testbed.h1.remove_address("eth0", [172, 17, 0, 99].into());
+    testbed.h1.namespace.ip(&["link", "set", "eth0", "down"]);
+    until_state(&testbed, "here", "down");
+
+    testbed.node.stop();
+    testbed.h1.namespace.ip(&["link", "set", "eth0", "name", "lan0", "up"]);
+    testbed.node.run();
+    until_interfaces(&testbed, "here", &["lan0"]);
+    wait_link_closed(&testbed, "another name and no expected address");
+
+    testbed.node.apply(&endpoint("172.17.0.98"));
+    TestHosts::of(&testbed).check("the endpoint was changed", "x → h1:8055 ✔");
+}
+
+#[test]
+fn bridge_gets_the_endpoint_of_its_port() {
+    let testbed = Testbed::enforcing(BARE);
+    let _ = testbed.h1.namespace.shell(
+        "ip link add br0 up type bridge && ip link set eth0 master br0 && ip -4 address flush dev eth0",
+    );
+    until_interfaces(&testbed, "h1-eth0", &["br0", "eth0"]);
+    testbed.h1.add_address("br0", IpAddr::V4(testbed.h1.ipv4));
+    wait_link_closed(&testbed, "a port of a bridge");
+    until_state(&testbed, "h1-eth0", "up");
 }
 
 #[test]

@@ -76,7 +76,7 @@ pub enum ActualRule {
     Listed {
         /// The fingerprint.
         fingerprint: Fingerprint,
-        /// The kernel never reuses a handle, so the same handle means the same rule.
+        /// The kernel never reuses a handle, and netlink adds a hash of the rule. So the same handle means the same rule.
         handle: u64,
     },
     /// From a listing, without a fingerprint.
@@ -206,16 +206,38 @@ impl Actual {
     /// Stores the handles of committed rules. A chain with another number of rules was changed by another process; it
     /// is skipped, and the next audit finds the difference.
     pub fn set_handles(&mut self, handles: &BTreeMap<String, Vec<u64>>) {
-        for (name, chain) in &mut self.chains {
-            let Some(known) = handles.get(name).filter(|known| known.len() == chain.rules.len()) else {
-                continue;
-            };
-            for (rule, known) in chain.rules.iter_mut().zip(known) {
-                if let ActualRule::Committed { handle: handle @ None, .. } = rule {
-                    *handle = Some(*known);
-                }
+        for (rule, known) in self.rules_with(handles) {
+            if let ActualRule::Committed { handle: handle @ None, .. } = rule {
+                *handle = Some(known);
             }
         }
+    }
+
+    /// Replaces the handles of a listing by those of netlink.
+    pub(crate) fn set_listed_handles(&mut self, handles: &BTreeMap<String, Vec<u64>>) {
+        for (rule, known) in self.rules_with(handles) {
+            if let ActualRule::Listed { handle, .. } = rule {
+                *handle = known;
+            }
+        }
+    }
+
+    fn rules_with(
+        &mut self,
+        handles: &BTreeMap<String, Vec<u64>>,
+    ) -> impl Iterator<Item = (&mut ActualRule, u64)> {
+        self.chains.iter_mut().flat_map(|(name, chain)| {
+            let known = handles.get(name).filter(|known| known.len() == chain.rules.len());
+            chain.rules.iter_mut().zip(known.into_iter().flatten().copied())
+        })
+    }
+
+    /// A hash of each chain, from the hashes in the handles of its rules.
+    pub(crate) fn digests(&self) -> BTreeMap<String, u64> {
+        let add = |digest: u64, rule: &ActualRule| {
+            digest.wrapping_mul(31).wrapping_add(rule.handle().unwrap_or_default() >> 32)
+        };
+        self.chains.iter().map(|(name, chain)| (name.clone(), chain.rules.iter().fold(0, add))).collect()
     }
 
     /// Shares the set members of `wanted`, which are equal, so that the next comparison is fast.

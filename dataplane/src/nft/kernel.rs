@@ -175,10 +175,11 @@ fn members(transaction: &[Operation]) -> usize {
 
 impl Nft for Kernel {
     async fn list(&mut self) -> Result<Actual, NftError> {
-        let actual = match self.list_large().await {
+        let mut actual = match self.list_large().await {
             Some(actual) => actual,
             None => self.list_whole().await?,
         };
+        actual.set_listed_handles(&self.handles()?.unwrap_or_default());
         let members = |set: &ActualSet| if let ActualSet::Known(set) = set { set.elements.len() } else { 0 };
         self.members = Some(actual.sets.values().map(members).sum());
         Ok(actual)

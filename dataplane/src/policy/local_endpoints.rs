@@ -5,7 +5,9 @@
 //! applies to all other interfaces. Workload interfaces and excluded ones are never matched by name or address. They
 //! belong to WorkloadEndpoints; if several name the same interface, the one with the smallest id applies.
 //!
-//! Unlike in Calico, an interface that an endpoint names is filtered before it exists, so it is not open at first.
+//! Unlike in Calico, an interface that an endpoint names is filtered before it exists, so it is not open at first. An interface
+//! that no endpoint matches keeps the one that has protected it (`bindings`). A bridge, a macvlan and the like without an endpoint get that
+//! of the interface whose packets they receive, if it has protected that one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,6 +19,7 @@ use appliance_resources::{
 };
 
 use crate::interfaces::Interfaces;
+use crate::policy::bindings::{Binding, Bindings};
 use crate::policy::desired::Settings;
 use crate::policy::settings::InterfaceExclude;
 
@@ -29,6 +32,8 @@ pub(crate) struct LocalEndpoints {
     pub(crate) any_interface: Option<ResourceKey>,
     /// Every endpoint of this node.
     pub(crate) states: BTreeMap<ResourceKey, LocalState>,
+    /// The earlier bindings that still hold, with the interfaces that are protected now.
+    pub(crate) bindings: Bindings,
 }
 
 /// The state of one endpoint.
@@ -54,10 +59,11 @@ pub(crate) fn resolve(
     interfaces: &Interfaces,
     settings: &Settings,
     exclude: &InterfaceExclude,
+    bindings: &Bindings,
 ) -> LocalEndpoints {
     let matches: Matches<'_> =
         endpoints.iter().filter_map(|(key, endpoint)| Some((key, InterfaceMatch::of(endpoint)?))).collect();
-    let resolver = Resolver { interfaces, settings, exclude };
+    let resolver = Resolver { interfaces, settings, exclude, bindings };
     let mut found = resolver.find(&matches);
     let states = matches.iter().map(|(key, wanted)| ((*key).clone(), resolver.state(key, wanted, &found)));
     found.states = states.collect();
@@ -97,12 +103,22 @@ impl<'a> InterfaceMatch<'a> {
             name => InterfaceMatch::Name(name),
         }
     }
+
+    /// `None` if the endpoint is bound to no interface.
+    fn chosen_by(&self) -> Option<Vec<String>> {
+        match self {
+            InterfaceMatch::Name(name) => Some(vec![(*name).to_owned()]),
+            InterfaceMatch::Addresses(addresses) => Some(addresses.iter().map(IpAddr::to_string).collect()),
+            InterfaceMatch::Any | InterfaceMatch::Workload(_) => None,
+        }
+    }
 }
 
 struct Resolver<'a> {
     interfaces: &'a Interfaces,
     settings: &'a Settings,
     exclude: &'a InterfaceExclude,
+    bindings: &'a Bindings,
 }
 
 impl Resolver<'_> {
@@ -112,27 +128,88 @@ impl Resolver<'_> {
             InterfaceMatch::Name(interface) => Some(*interface),
             _ => None,
         });
-        let all: BTreeSet<&str> = self.interfaces.keys().map(String::as_str).chain(named).collect();
-        let allowed = |name: &&str| !self.exclude.contains(name) && self.workload_prefix(name).is_none();
+        let bound = self.bindings_of(matches);
+        let remembered = bound.iter().flat_map(|(_, binding)| &binding.names);
+        let all: BTreeSet<&str> =
+            self.interfaces.keys().chain(remembered).map(String::as_str).chain(named).collect();
         let mut found = LocalEndpoints::default();
-        for interface in all.into_iter().filter(allowed) {
-            let applies = |wanted: &InterfaceMatch<'_>| match wanted {
-                InterfaceMatch::Name(name) => *name == interface,
-                InterfaceMatch::Addresses(addresses) => {
-                    let found = self.interfaces.get(interface);
-                    found.is_some_and(|found| !found.addresses.is_disjoint(addresses))
-                }
-                InterfaceMatch::Any | InterfaceMatch::Workload(_) => false,
-            };
+        for interface in all.into_iter().filter(|name| self.is_allowed(name)) {
             // Sorted by name, so the smallest name applies.
-            if let Some((key, _)) = matches.iter().find(|(_, wanted)| applies(wanted)) {
-                found.interfaces.insert(interface.to_owned(), (*key).clone());
+            let matching =
+                matches.iter().find(|(_, wanted)| self.applies(wanted, interface)).map(|(key, _)| *key);
+            let earlier =
+                || bound.iter().find(|(_, binding)| binding.has(interface, self.interfaces.get(interface)));
+            if let Some(key) = matching.or_else(|| earlier().map(|(key, _)| *key)) {
+                found.interfaces.insert(interface.to_owned(), key.clone());
             }
         }
-        found.interfaces.extend(self.workloads(matches));
+        for (key, mut binding) in bound {
+            let protected = self.interfaces.iter().filter(|(name, interface)| {
+                // An endpoint that was made for a port must not close the whole bridge.
+                let sees_packets = interface.port_of.is_none() || binding.has(name, Some(interface));
+                sees_packets && found.interfaces.get(*name) == Some(key)
+            });
+            let protected: Vec<_> = protected.collect();
+            binding.add(&protected);
+            found.bindings.insert(key.name.clone(), binding);
+        }
         let any = matches.iter().find(|(_, wanted)| matches!(wanted, InterfaceMatch::Any));
         found.any_interface = any.map(|(key, _)| (*key).clone());
+        if found.any_interface.is_none() {
+            self.add_upper_interfaces(&mut found);
+        }
+        found.interfaces.extend(self.workloads(matches));
         found
+    }
+
+    /// Whether an interface has the name or an address of an endpoint now.
+    fn applies(&self, wanted: &InterfaceMatch<'_>, interface: &str) -> bool {
+        match wanted {
+            InterfaceMatch::Name(name) => *name == interface,
+            InterfaceMatch::Addresses(addresses) => {
+                self.interfaces.get(interface).is_some_and(|found| !found.addresses.is_disjoint(addresses))
+            }
+            InterfaceMatch::Any | InterfaceMatch::Workload(_) => false,
+        }
+    }
+
+    fn is_allowed(&self, interface: &str) -> bool {
+        !self.exclude.contains(interface) && self.workload_prefix(interface).is_none()
+    }
+
+    /// The binding of each endpoint with a name or with addresses. It is empty if these have changed.
+    fn bindings_of<'k>(&self, matches: &Matches<'k>) -> Vec<(&'k ResourceKey, Binding)> {
+        let binding = |key: &ResourceKey, chosen_by: Vec<String>| {
+            let earlier = self.bindings.get(&key.name).filter(|binding| binding.chosen_by == chosen_by);
+            earlier.cloned().unwrap_or_else(|| Binding::new(chosen_by))
+        };
+        matches.iter().filter_map(|(key, wanted)| Some((*key, binding(key, wanted.chosen_by()?)))).collect()
+    }
+
+    /// Gives each interface without an endpoint that of the interface whose packets it receives, also over several levels.
+    fn add_upper_interfaces(&self, found: &mut LocalEndpoints) {
+        let ports =
+            self.interfaces.iter().filter_map(|(name, interface)| Some((name, interface.port_of.as_ref()?)));
+        let stacked = self
+            .interfaces
+            .iter()
+            .filter_map(|(name, interface)| Some((interface.on_top_of.as_ref()?, name)));
+        let pairs: Vec<(&String, &String)> =
+            ports.chain(stacked).filter(|(_, upper)| self.is_allowed(upper)).collect();
+        let mut protected = found.interfaces.clone();
+        protected.retain(|name, key| {
+            found.bindings.get(&key.name).is_some_and(|binding| binding.names.contains(name))
+        });
+        loop {
+            let open = pairs.iter().filter(|(_, upper)| !found.interfaces.contains_key(*upper));
+            let Some((key, upper)) =
+                open.filter_map(|(lower, upper)| Some((protected.get(*lower)?.clone(), *upper))).min()
+            else {
+                return;
+            };
+            protected.insert(upper.clone(), key.clone());
+            found.interfaces.insert(upper.clone(), key);
+        }
     }
 
     /// The endpoint of each workload interface.
@@ -186,14 +263,18 @@ impl Resolver<'_> {
             return error(self.why_unused(wanted, found));
         }
         let port = |name: &String| Some((name.clone(), self.interfaces.get(name)?.port_of.clone()?));
-        if let Some((name, bridge)) = used.iter().find_map(port) {
+        if let Some((name, bridge)) = used.iter().filter_map(port).find(|(_, bridge)| !used.contains(bridge))
+        {
             let reason = format!(
                 "{name} is a port of {bridge}, so its packets are not filtered here: create a HostEndpoint for {bridge}"
             );
             return LocalState { interfaces: used, ..error(reason) };
         }
         let is_down = |name: &&String| self.interfaces.get(*name).is_some_and(|interface| !interface.up);
-        let down: Vec<&str> = used.iter().filter(is_down).map(String::as_str).collect();
+        // An interface that the endpoint has left behind may be down for good.
+        let has_match = used.iter().any(|name| self.applies(wanted, name));
+        let current = used.iter().filter(|name| !has_match || self.applies(wanted, name));
+        let down: Vec<&str> = current.filter(is_down).map(String::as_str).collect();
         let (state, reason) = match down.as_slice() {
             [] => (EndpointState::Up, String::new()),
             names => (EndpointState::Down, format!("down: {}", names.join(", "))),
@@ -286,7 +367,7 @@ mod tests {
         let interface = |up: bool, addresses: &[&str]| Interface {
             up,
             addresses: addresses.iter().map(|address| address.parse().unwrap()).collect(),
-            port_of: None,
+            ..Interface::default()
         };
         links.iter().map(|(name, up, addresses)| ((*name).to_owned(), interface(*up, addresses))).collect()
     }
@@ -299,8 +380,13 @@ mod tests {
             (key, Arc::new(AnyResource::from(endpoint.clone())))
         });
         let settings = crate::policy::settings::effective(&BTreeMap::new(), "h1", &Default::default());
-        let local_endpoints =
-            resolve(&endpoints.collect(), interfaces, &settings.settings, &settings.exclude);
+        let local_endpoints = resolve(
+            &endpoints.collect(),
+            interfaces,
+            &settings.settings,
+            &settings.exclude,
+            &Bindings::new(),
+        );
         let mut lines: Vec<String> = local_endpoints
             .interfaces
             .iter()

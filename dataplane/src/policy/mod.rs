@@ -13,7 +13,7 @@
 //! `host_addresses` adds the addresses that hosts report to the endpoints, before `ip_sets` receives them. `shared_sets`
 //! chooses the network sets that are stored once for all selectors, and `set_cost` tells the API what they cost.
 //!
-//! The result depends on the current resources only, not on the order of the updates. Members of IP sets change
+//! The result depends on the current resources, interfaces and `bindings` only, not on the order of the updates. Members of IP sets change
 //! incrementally, because a set can have 100,000. The endpoints of one node and their policies are few, so they are
 //! resolved again after every change.
 //!
@@ -21,6 +21,7 @@
 //! invalid policy denies everything on the endpoints that it selects, because without it they could be open.
 
 mod active_policies;
+pub(crate) mod bindings;
 pub mod desired;
 mod effective_labels;
 mod host_addresses;
@@ -50,6 +51,7 @@ use appliance_resources::{
 use crate::interfaces::Interfaces;
 use crate::nft::{ByFamily, Set};
 use crate::policy::active_policies::ActivePolicies;
+use crate::policy::bindings::Bindings;
 use crate::policy::host_addresses::HostAddresses;
 use crate::policy::inputs::{Inputs, ResourceChange, StoredResource, newer_fields};
 use crate::policy::ip_sets::IpSets;
@@ -85,6 +87,10 @@ pub struct Calculator {
     host_addresses: HostAddresses,
     ip_sets: IpSets,
     interfaces: Option<Interfaces>,
+    /// The bindings that the next result respects.
+    bindings: Bindings,
+    /// The bindings of the last result.
+    found_bindings: Bindings,
     in_sync: bool,
     changed: Changed,
     notices: Vec<String>,
@@ -113,6 +119,8 @@ impl Calculator {
             host_addresses: HostAddresses::default(),
             ip_sets: IpSets::default(),
             interfaces: None,
+            bindings: Bindings::new(),
+            found_bindings: Bindings::new(),
             in_sync: false,
             changed: Changed::Structure,
             notices: Vec::new(),
@@ -180,6 +188,25 @@ impl Calculator {
         }
     }
 
+    /// Keeps the interfaces of the last result protected from now on. Returns whether the bindings have changed.
+    pub(crate) fn keep_bindings(&mut self) -> bool {
+        let is_changed = self.bindings != self.found_bindings;
+        if is_changed {
+            self.bindings = self.found_bindings.clone();
+        }
+        is_changed
+    }
+
+    pub(crate) fn bindings(&self) -> &Bindings {
+        &self.bindings
+    }
+
+    /// Continues with the bindings of an earlier process.
+    pub(crate) fn on_saved_bindings(&mut self, bindings: Bindings) {
+        (self.bindings, self.found_bindings) = (bindings.clone(), bindings);
+        self.changed = Changed::Structure;
+    }
+
     /// Returns the result if it differs from the last one.
     pub fn flush(&mut self) -> Option<Desired> {
         let interfaces = self.interfaces.as_ref().filter(|_| self.in_sync)?;
@@ -194,6 +221,7 @@ impl Calculator {
                 let node_policy = self.resolve(interfaces);
                 self.ip_sets.set_active(&node_policy.sets, node_policy.structure.address_sets());
                 self.notices.extend(self.new_refusals(&node_policy.not_enforced));
+                self.found_bindings = node_policy.bindings;
                 (Arc::new(node_policy.structure), Arc::new(node_policy.report))
             }
         };
@@ -217,6 +245,7 @@ impl Calculator {
             policies: &self.policies,
             profiles: &self.profiles,
             interfaces,
+            bindings: &self.bindings,
         };
         inputs.resolve()
     }
@@ -277,6 +306,11 @@ impl Calculator {
         self.ip_sets.on_resource(key, with_addresses);
         let local = usable.filter(|resource| node_of(resource) == Some(&self.node));
         self.policies.on_endpoint(key, local.as_deref());
+        if local.is_none() && key.kind == Kind::HostEndpoint {
+            // It may be created again before the next result.
+            self.bindings.remove(&key.name);
+            self.found_bindings.remove(&key.name);
+        }
         let is_local = match local {
             Some(resource) => {
                 self.endpoints.insert(key.clone(), resource);

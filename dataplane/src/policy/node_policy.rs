@@ -10,6 +10,7 @@ use appliance_resources::{
 
 use crate::interfaces::Interfaces;
 use crate::policy::active_policies::{ActivePolicies, Policy, Prepared};
+use crate::policy::bindings::Bindings;
 use crate::policy::desired::{DesiredReport, Endpoint, ProfileRef, SetId, Structure};
 use crate::policy::effective_labels::{labels_of, profiles_of};
 use crate::policy::inputs::{Inputs, newer_fields};
@@ -27,6 +28,7 @@ pub(crate) struct NodePolicy {
     pub(crate) report: DesiredReport,
     /// Valid resources that are not enforced as written. Also in the report.
     pub(crate) not_enforced: Vec<Refusal>,
+    pub(crate) bindings: Bindings,
 }
 
 /// The input.
@@ -38,18 +40,25 @@ pub(crate) struct NodePolicyInputs<'a> {
     pub(crate) policies: &'a ActivePolicies,
     pub(crate) profiles: &'a Profiles,
     pub(crate) interfaces: &'a Interfaces,
+    pub(crate) bindings: &'a Bindings,
 }
 
 impl NodePolicyInputs<'_> {
     pub(crate) fn resolve(&self) -> NodePolicy {
         let NodeSettings { settings, exclude, report: reported_settings } = self.settings();
-        let local_endpoints = local_endpoints::resolve(self.endpoints, self.interfaces, &settings, &exclude);
+        let local_endpoints =
+            local_endpoints::resolve(self.endpoints, self.interfaces, &settings, &exclude, self.bindings);
         let resolved = self.resolve_endpoints();
         let not_enforced = self.not_enforced(&resolved);
         let mut report = self.report(&local_endpoints, &resolved, &not_enforced);
         report.settings = reported_settings;
-        let mut node_policy =
-            NodePolicy { structure: Structure::default(), sets: BTreeMap::new(), report, not_enforced };
+        let mut node_policy = NodePolicy {
+            structure: Structure::default(),
+            sets: BTreeMap::new(),
+            report,
+            not_enforced,
+            bindings: local_endpoints.bindings.clone(),
+        };
         let in_use = local_endpoints.in_use();
         for (key, resolved) in resolved.into_iter().filter(|(key, _)| in_use.contains(key)) {
             self.add_rules(key, &resolved.endpoint, &mut node_policy);

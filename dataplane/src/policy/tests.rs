@@ -33,7 +33,7 @@ fn links(addresses: &[(&str, &str)]) -> Interfaces {
     let interface = |address: &str| Interface {
         up: true,
         addresses: address.split(' ').map(|address| address.parse().expect("an address")).collect(),
-        port_of: None,
+        ..Interface::default()
     };
     addresses.iter().map(|(name, address)| ((*name).to_owned(), interface(address))).collect()
 }

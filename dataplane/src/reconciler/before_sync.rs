@@ -28,7 +28,8 @@ impl<N: Nft> ControlLoop<N> {
             Err(error) => {
                 warn!("cannot list the table, next attempt in {RETRY_MAX:?}: {error}");
                 self.recheck_at = Some(Instant::now() + RETRY_MAX);
-                return;
+                // The policy may be enforced before the next attempt, and needs the notes.
+                return drop(self.read_saved().await);
             }
         };
         self.drift.add(found);
@@ -52,9 +53,7 @@ impl<N: Nft> ControlLoop<N> {
 
     /// Returns whether the saved ruleset was loaded.
     async fn load_if_changed(&mut self, changed: bool) -> Result<bool, NftError> {
-        let unavailable = |error: io::Error| NftError::Unavailable(error.to_string());
-        let Some(writer) = &mut self.writer else { return Ok(false) };
-        let saved = writer.read().await.map_err(unavailable)?;
+        let saved = self.read_saved().await.map_err(|error| NftError::Unavailable(error.to_string()))?;
         self.compared_with_disk = true;
         if saved.scripts.is_empty() {
             // Nothing was ever enforced on this host.
@@ -65,6 +64,18 @@ impl<N: Nft> ControlLoop<N> {
             return Ok(false);
         }
         self.load_first_accepted(saved.scripts).await.map(|()| true)
+    }
+
+    /// Reads the saved files, and continues with the notes of the last process.
+    async fn read_saved(&mut self) -> io::Result<SavedScripts> {
+        let saved = self.writer.as_mut().ok_or(io::ErrorKind::NotFound)?.read().await?;
+        if !self.compared_with_disk {
+            self.calculator.on_saved_bindings(saved.notes.bindings.clone());
+            if saved.match_kernel {
+                self.enforcer.compare_digests(&saved.notes.chains);
+            }
+        }
+        Ok(saved)
     }
 
     /// Whether another process is known to have changed the table while this program was stopped.

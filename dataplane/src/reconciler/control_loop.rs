@@ -28,7 +28,7 @@ use crate::reconciler::trials::Trials;
 use crate::reconciler::{Input, Options};
 use crate::report::{Report, Reporter, format_time};
 use crate::rule_renderer::{RenderOptions, refresh, render};
-use crate::saved_ruleset::RulesetWriter;
+use crate::saved_ruleset::{Notes, RulesetWriter};
 
 /// Inputs that are read before the next calculation, so that a constant stream of them cannot delay policy forever.
 const INPUTS_MAX: usize = 10_000;
@@ -83,7 +83,7 @@ pub(super) struct Wanted {
 
 /// Enforces policy in one kernel.
 pub(crate) struct ControlLoop<N> {
-    calculator: Calculator,
+    pub(super) calculator: Calculator,
     pub(super) render: RenderOptions,
     always_open: watch::Receiver<AlwaysOpen>,
     pub(super) enforcer: Enforcer<N>,
@@ -278,12 +278,16 @@ impl<N: Nft> ControlLoop<N> {
         if let Some(desired) = desired {
             desired.notices.iter().for_each(|notice| warn!("{notice}"));
             self.set_wanted(desired);
+        }
+        // The bindings are saved with the ruleset.
+        let is_unsaved = self.calculator.keep_bindings() || stored_changed;
+        if is_unsaved {
             self.record_revision().await;
         }
         self.trials.start(self.wanted.as_ref().map(|_| &self.calculator));
         let Some(wanted) = &self.wanted else { return };
         let trial_changed = self.trials.flush(&wanted.desired, stored_changed, &self.render);
-        if stored_changed || trial_changed || self.live_trace.is_changed() {
+        if is_unsaved || trial_changed || self.live_trace.is_changed() {
             self.enforce().await;
         } else if matches!(self.state, State::Enforced) && self.reporter.revision() != self.revision {
             // A revision that changes nothing on this node is enforced as well.
@@ -414,7 +418,8 @@ impl<N: Nft> ControlLoop<N> {
     fn save(&mut self) {
         self.save_at = None;
         if let (Some(writer), Some(wanted), State::Enforced) = (&self.writer, &self.wanted, &self.state) {
-            writer.save(&wanted.ruleset);
+            let bindings = self.calculator.bindings().clone();
+            writer.save(&wanted.ruleset, Notes { bindings, chains: self.enforcer.digests() });
         }
     }
 }

@@ -3,12 +3,13 @@
 //! It caches the table, so a change needs no listing. The table is listed at the start, for audits, and when the kernel
 //! refuses a transaction because the cache is wrong. Rules that are as wanted are never written again.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tracing::debug;
+use tracing::{debug, info};
 
 use crate::live_trace;
-use crate::nft::actual::{Actual, ActualSet, Difference};
+use crate::nft::actual::{Actual, ActualRule, ActualSet, Difference};
 use crate::nft::commits::{CommitKind, Commits};
 use crate::nft::netlink::events::Event;
 use crate::nft::plan::{LoadMode, plan};
@@ -39,20 +40,31 @@ pub(crate) struct Enforcer<N> {
     commits: Commits,
     /// Changes by other processes that `enforce` found. They are reported later.
     found_drift: Vec<Difference>,
+    /// Chains that the next change writes again, whatever their comments say.
+    suspect: Vec<String>,
 }
 
 impl<N: Nft> Enforcer<N> {
     pub(crate) fn new(nft: N) -> Enforcer<N> {
-        Enforcer { nft, cache: TableCache::Empty, commits: Commits::default(), found_drift: Vec::new() }
+        Enforcer {
+            nft,
+            cache: TableCache::Empty,
+            commits: Commits::default(),
+            found_drift: Vec::new(),
+            suspect: Vec::new(),
+        }
     }
 
     /// Changes the table to `wanted`. After an error, packets still meet the old or the new policy.
     pub(crate) async fn enforce(&mut self, wanted: &Ruleset, mode: LoadMode) -> Result<(), NftError> {
         let mut last_error = NftError::Stale("other processes keep changing the table".to_owned());
         for _ in 0..ATTEMPTS_MAX {
+            self.cached_table().await?;
+            self.forget_suspect_rules();
             let transactions = plan(self.cached_table().await?, wanted, mode);
             match self.run(transactions).await {
                 Ok(structure_changed) => {
+                    self.suspect.clear();
                     self.update_cache(wanted, structure_changed);
                     return Ok(());
                 }
@@ -106,6 +118,7 @@ impl<N: Nft> Enforcer<N> {
     pub(crate) async fn load(&mut self, script: String) -> Result<(), NftError> {
         self.cache = TableCache::Empty;
         let committed = self.nft.load(script).await?;
+        self.suspect.clear();
         self.commits.record(committed);
         self.audit().await.map(drop)
     }
@@ -128,6 +141,32 @@ impl<N: Nft> Enforcer<N> {
         trial_rules::remove(&mut stored);
         live_trace::rules::remove(&mut stored);
         Some(TableSummary::of_actual(&stored))
+    }
+
+    /// A hash of each chain in the kernel.
+    pub(crate) fn digests(&self) -> BTreeMap<String, u64> {
+        let TableCache::Valid(actual) = &self.cache else { return BTreeMap::new() };
+        actual.digests()
+    }
+
+    /// Finds the chains that differ from those that the last process left. That proves no change by another process: after a boot, another
+    /// nft or kernel can encode the same rule differently.
+    pub(crate) fn compare_digests(&mut self, saved: &BTreeMap<String, u64>) {
+        let differs = |(name, digest): &(String, u64)| saved.get(name).is_some_and(|saved| saved != digest);
+        self.suspect = self.digests().into_iter().filter(differs).map(|(name, _)| name).collect();
+        if !self.suspect.is_empty() {
+            info!(
+                "these chains differ from those of the last run, and are written again: {}",
+                self.suspect.join(", ")
+            );
+        }
+    }
+
+    fn forget_suspect_rules(&mut self) {
+        let TableCache::Valid(actual) = &mut self.cache else { return };
+        for name in &self.suspect {
+            actual.chains.get_mut(name).into_iter().for_each(|chain| chain.rules.fill(ActualRule::Unknown));
+        }
     }
 
     /// Checks whether the kernel would accept `wanted`.

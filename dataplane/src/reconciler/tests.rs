@@ -366,7 +366,7 @@ async fn previous_ruleset_is_loaded_if_nft_refuses_the_last_one() {
     let (state, fake) = after_stop().await;
     let newer = Ruleset { sets: BTreeMap::new(), ..Ruleset::new("appliance") };
     let writer = RulesetWriter::new(state.path());
-    writer.save(&newer);
+    writer.save(&newer, crate::saved_ruleset::Notes::default());
     writer.finish().await;
     change_while_stopped(&fake, vec![Operation::DeleteTable]);
     let mut running = Running::start_in(fake.clone(), Some(state.path()));

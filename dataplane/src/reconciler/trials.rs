@@ -119,6 +119,7 @@ impl Trials {
 
     pub(super) fn on_interfaces(&mut self, interfaces: &Interfaces) {
         if let Some(running) = &mut self.running {
+            running.calculator.keep_bindings();
             running.calculator.on_interfaces(interfaces);
         }
     }

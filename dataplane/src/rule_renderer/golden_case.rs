@@ -60,7 +60,7 @@ fn read_node(text: &str) -> (String, Interfaces) {
         let name = words.next().expect("an interface name").to_owned();
         let up = words.next() == Some("up");
         let addresses = words.map(|address| address.parse().expect("an address")).collect();
-        (name, Interface { up, addresses, port_of: None })
+        (name, Interface { up, addresses, ..Interface::default() })
     };
     (node, lines.map(interface).collect())
 }

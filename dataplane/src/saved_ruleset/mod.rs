@@ -3,6 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `ruleset.nft`, `ruleset.previous.nft` | the last two enforced rulesets as nft scripts with checksums (`script_files`) |
+//! | `notes` | the interfaces that the endpoints have protected, and hashes of the chains (`notes`) |
 //! | `revision` | the revision of the policy in the kernel, and whether `ruleset.nft` is that policy (`revision_file`) |
 //!
 //! `restore` loads a script at start if the kernel has no policy. `writer` writes the files while policy is enforced.
@@ -15,6 +16,7 @@
 //! leader.
 
 mod checksum;
+mod notes;
 mod restore;
 mod revision_file;
 mod script_files;
@@ -22,6 +24,7 @@ mod script_files;
 mod tests;
 mod writer;
 
+pub(crate) use notes::Notes;
 pub use restore::{RestoreError, Restored, restore};
 pub use revision_file::last_revision;
 pub use script_files::{PREVIOUS_FILE, RULESET_FILE, ScriptFileError};

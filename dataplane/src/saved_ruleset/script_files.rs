@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use tracing::{error, warn};
 
 use crate::saved_ruleset::checksum;
+use crate::saved_ruleset::notes::Notes;
 use crate::saved_ruleset::revision_file::{self, REVISION_FILE};
 
 /// The last enforced ruleset.
@@ -67,6 +68,7 @@ pub(crate) struct SavedScripts {
     pub(crate) scripts: Vec<SavedScript>,
     /// Whether the first script was the policy in the kernel when the program ended.
     pub(crate) match_kernel: bool,
+    pub(crate) notes: Notes,
 }
 
 impl SavedScripts {
@@ -74,7 +76,7 @@ impl SavedScripts {
         let scripts = read(directory)?;
         let newest = scripts.first().is_some_and(|best| best.valid && best.is_newest());
         let match_kernel = newest && revision_file::read(directory).is_some_and(|record| record.saved);
-        Ok(SavedScripts { scripts, match_kernel })
+        Ok(SavedScripts { scripts, match_kernel, notes: Notes::read(directory) })
     }
 }
 

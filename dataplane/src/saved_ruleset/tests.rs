@@ -108,13 +108,13 @@ async fn saved_ruleset_matches_the_kernel_until_the_next_change() {
     let matches = || SavedScripts::read(directory.path()).unwrap().match_kernel;
     let mut writer = RulesetWriter::new(directory.path());
     writer.record_revision(7).await;
-    writer.save(&ruleset("a"));
+    writer.save(&ruleset("a"), super::Notes::default());
     writer.finish().await;
     assert!(matches());
     let mut writer = RulesetWriter::new(directory.path());
     writer.record_revision(8).await;
     assert!(writer.is_save_needed() && !matches(), "the kernel may have a newer policy");
-    writer.save(&ruleset("a"));
+    writer.save(&ruleset("a"), super::Notes::default());
     writer.finish().await;
     assert!(matches());
     assert_eq!(last_revision(directory.path()), Some(8));
@@ -137,7 +137,7 @@ async fn hanging_disk_delays_a_change_only_until_the_time_limit() {
     let mut writer = RulesetWriter::new(directory.path());
     let ruleset_file = hang_writes(directory.path(), "ruleset.nft.new");
     writer.record_revision(1).await;
-    writer.save(&ruleset("a"));
+    writer.save(&ruleset("a"), super::Notes::default());
     writer.record_revision(2).await;
     assert_eq!(last_revision(directory.path()), Some(2), "the hanging ruleset does not delay the revision");
 

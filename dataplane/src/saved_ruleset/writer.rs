@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use crate::nft::{Ruleset, script};
+use crate::saved_ruleset::notes::Notes;
 use crate::saved_ruleset::revision_file::{self, RevisionRecord};
 use crate::saved_ruleset::script_files::{self, SavedScripts};
 
@@ -46,7 +47,7 @@ pub(crate) struct RulesetWriter {
     /// The number of the last change whose revision was written, or could not be written.
     written: watch::Receiver<u64>,
     /// The ruleset to save, with the number of its change.
-    ruleset: watch::Sender<(u64, Ruleset)>,
+    ruleset: watch::Sender<(u64, Ruleset, Notes)>,
     tasks: [JoinHandle<()>; 2],
     reading: Option<JoinHandle<io::Result<SavedScripts>>>,
 }
@@ -57,7 +58,7 @@ impl RulesetWriter {
         let (directory, threads) = (directory.to_owned(), dedicated_threads());
         let (change, changes) = watch::channel(Change::default());
         let (written_sender, written) = watch::channel(0);
-        let (ruleset, rulesets) = watch::channel((0, Ruleset::default()));
+        let (ruleset, rulesets) = watch::channel((0, Ruleset::default(), Notes::default()));
         let tasks = [
             tokio::spawn(write_revisions(directory.clone(), threads.clone(), changes, written_sender)),
             tokio::spawn(write_rulesets(directory.clone(), threads.clone(), rulesets, change.clone())),
@@ -82,8 +83,8 @@ impl RulesetWriter {
     }
 
     /// Starts to save `enforced`, the ruleset in the kernel.
-    pub(crate) fn save(&self, enforced: &Ruleset) {
-        self.ruleset.send_replace((self.change.borrow().number, enforced.clone()));
+    pub(crate) fn save(&self, enforced: &Ruleset, notes: Notes) {
+        self.ruleset.send_replace((self.change.borrow().number, enforced.clone(), notes));
     }
 
     /// Reads the saved scripts.
@@ -147,20 +148,23 @@ async fn write_revisions(
 async fn write_rulesets(
     directory: PathBuf,
     threads: Handle,
-    mut rulesets: watch::Receiver<(u64, Ruleset)>,
+    mut rulesets: watch::Receiver<(u64, Ruleset, Notes)>,
     change: watch::Sender<Change>,
 ) {
     let mut on_disk = None;
     while rulesets.changed().await.is_ok() {
-        let (number, ruleset) = rulesets.borrow_and_update().clone();
-        if on_disk.take().as_ref() != Some(&ruleset) {
-            let (directory, enforced) = (directory.clone(), ruleset.clone());
-            let write =
-                threads.spawn_blocking(move || script_files::write(&directory, &script::boot(&enforced)));
-            if let Err(error) = write.await.unwrap_or_else(|panic| Err(panic.into())) {
-                warn!("cannot save the last ruleset for the next boot: {error}");
-                continue;
-            }
+        let (number, ruleset, notes) = rulesets.borrow_and_update().clone();
+        let changed = (on_disk.take().as_ref() != Some(&ruleset)).then(|| ruleset.clone());
+        let directory = directory.clone();
+        let write = threads.spawn_blocking(move || {
+            changed
+                .iter()
+                .try_for_each(|enforced| script_files::write(&directory, &script::boot(enforced)))?;
+            notes.write(&directory)
+        });
+        if let Err(error) = write.await.unwrap_or_else(|panic| Err(panic.into())) {
+            warn!("cannot save the last ruleset for the next boot: {error}");
+            continue;
         }
         on_disk = Some(ruleset);
         // A newer change is not in this ruleset.

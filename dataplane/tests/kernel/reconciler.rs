@@ -325,9 +325,9 @@ fn endpoints_follow_interfaces_and_addresses() {
             namespace.run("ip link set d1 up");
             namespace.run("ip link set d0 up");
             namespace.run("ip addr add 10.77.0.1/24 dev d0");
-            state("by-address", EndpointState::Up, &["d0"]).await;
+            state("by-address", EndpointState::Up, &["d0", "veth1"]).await;
             let moved = listing(namespace);
-            assert!(moved.contains("\"d0\" :") && !moved.contains("\"veth1\" :"), "{moved}");
+            assert!(moved.contains("\"d0\" :") && moved.contains("\"veth1\" :"), "{moved}");
             namespace.run("ip link del veth0");
             state("named", EndpointState::Error, &[]).await;
             running.kill().await;

@@ -9,13 +9,13 @@
 
 mod elements;
 pub mod events;
+mod handles;
 mod members;
 mod other_tables;
 mod timed_set;
 pub(crate) mod trace;
 pub(crate) mod wire;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Mutex;
@@ -28,8 +28,7 @@ use tokio::io::unix::AsyncFd;
 pub(crate) use crate::nft::netlink::elements::SetChange;
 use crate::nft::netlink::elements::{Batch, INET, SUBSYSTEM, batch};
 use crate::nft::netlink::wire::{
-    Message, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, Writer, be32, be64,
-    messages, text,
+    Message, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, Writer, be32, messages,
 };
 
 const GET_TABLE: u16 = SUBSYSTEM << 8 | 1;
@@ -53,8 +52,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const RECEIVE_BYTES: usize = 128 * 1_024;
 /// A larger batch (about 600,000 prefixes) goes through nft, which does not need one buffer for it.
 const BATCH_BYTES_MAX: usize = 48 * 1_024 * 1_024;
-/// Maximum number of attempts if other processes commit during a listing.
-const DUMP_ATTEMPTS: usize = 8;
 const ERESTART: i32 = 85;
 const ENOENT: i32 = 2;
 const EPERM: i32 = 1;
@@ -137,23 +134,6 @@ impl Netlink {
         }
     }
 
-    /// The handles of all rules of `table`, by chain, in order.
-    pub fn handles(&self, table: &str) -> io::Result<BTreeMap<String, Vec<u64>>> {
-        for _ in 0..DUMP_ATTEMPTS {
-            let mut handles: BTreeMap<String, Vec<u64>> = BTreeMap::new();
-            let each = |answer: Message<'_>| {
-                if let Some((chain, handle)) = rule_handle(&answer) {
-                    handles.entry(chain).or_default().push(handle);
-                }
-            };
-            let request = |request: &mut Writer| name_table(request, table);
-            if self.locked().ask(GET_RULE, NLM_F_DUMP, request, each)? {
-                return Ok(handles);
-            }
-        }
-        Err(io::Error::other("other processes keep changing the ruleset"))
-    }
-
     /// Commits all `changes` in one transaction. Fails if another process has committed after `generation`.
     pub(crate) fn change(
         &self,
@@ -216,13 +196,6 @@ fn name_table(request: &mut Writer, table: &str) {
 
 fn table_flags(message: &Message<'_>) -> u32 {
     message.attribute(TABLE_FLAGS).and_then(be32).unwrap_or_default()
-}
-
-fn rule_handle(answer: &Message<'_>) -> Option<(String, u64)> {
-    if answer.kind != NEW_RULE {
-        return None;
-    }
-    Some((text(answer.attribute(RULE_CHAIN)?), be64(answer.attribute(RULE_HANDLE)?)?))
 }
 
 /// A netlink socket in the network namespace of the calling thread, listening to `groups`.

@@ -37,7 +37,7 @@ fn interfaces(host: &Host) -> Interfaces {
     let interface = |addresses: &Vec<_>| Interface {
         up: true,
         addresses: addresses.iter().copied().collect(),
-        port_of: None,
+        ..Interface::default()
     };
     host.interfaces.iter().map(|(name, addresses)| (name.clone(), interface(addresses))).collect()
 }

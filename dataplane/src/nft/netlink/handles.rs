@@ -1,0 +1,57 @@
+//! Reads what identifies each rule of a table.
+//!
+//! `nft replace rule` keeps the handle and can keep the comment, so a hash of the expressions is added to the handle.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io;
+
+use crate::nft::netlink::wire::{Message, NLM_F_DUMP, Writer, attribute, attributes, be64, text};
+use crate::nft::netlink::{GET_RULE, NEW_RULE, Netlink, RULE_CHAIN, RULE_HANDLE, name_table};
+
+const RULE_EXPRESSIONS: u16 = 4;
+const EXPRESSION_NAME: u16 = 1;
+const EXPRESSION_DATA: u16 = 2;
+
+/// Maximum number of attempts if other processes commit during a listing.
+const DUMP_ATTEMPTS: usize = 8;
+
+impl Netlink {
+    /// The handles of all rules of `table`, by chain, in order. The upper 32 bits are the hash.
+    pub fn handles(&self, table: &str) -> io::Result<BTreeMap<String, Vec<u64>>> {
+        for _ in 0..DUMP_ATTEMPTS {
+            let mut handles: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+            let each = |answer: Message<'_>| {
+                if let Some((chain, handle)) = rule_handle(&answer) {
+                    handles.entry(chain).or_default().push(handle);
+                }
+            };
+            let request = |request: &mut Writer| name_table(request, table);
+            if self.locked().ask(GET_RULE, NLM_F_DUMP, request, each)? {
+                return Ok(handles);
+            }
+        }
+        Err(io::Error::other("other processes keep changing the ruleset"))
+    }
+}
+
+fn rule_handle(answer: &Message<'_>) -> Option<(String, u64)> {
+    if answer.kind != NEW_RULE {
+        return None;
+    }
+    let hash = hash(answer.attribute(RULE_EXPRESSIONS).unwrap_or_default());
+    Some((text(answer.attribute(RULE_CHAIN)?), hash << 32 ^ be64(answer.attribute(RULE_HANDLE)?)?))
+}
+
+/// Leaves out what differs between two listings: counters, and the empty attributes that align others.
+fn hash(expressions: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for (_, expression) in attributes(expressions) {
+        let name = attribute(expression, EXPRESSION_NAME).unwrap_or_default();
+        name.hash(&mut hasher);
+        let data =
+            attribute(expression, EXPRESSION_DATA).filter(|_| name != b"counter\0").unwrap_or_default();
+        attributes(data).filter(|(_, value)| !value.is_empty()).for_each(|field| field.hash(&mut hasher));
+    }
+    hasher.finish()
+}

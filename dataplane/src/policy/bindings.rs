@@ -1,0 +1,58 @@
+//! The interfaces that each HostEndpoint has protected. They stay protected when their names or addresses change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::interfaces::Interface;
+
+/// Names, and hardware addresses, that an endpoint remembers. A virtual interface gets a new address whenever it is created.
+const REMEMBERED_MAX: usize = 64;
+
+/// By the name of the endpoint.
+pub(crate) type Bindings = BTreeMap<String, Binding>;
+
+/// What identifies the interfaces of one endpoint.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Binding {
+    /// The name or the addresses by which the endpoint chooses its interface. With others, it begins again.
+    pub(super) chosen_by: Vec<String>,
+    pub(super) names: BTreeSet<String>,
+    hardware: BTreeSet<String>,
+    /// After a boot, other interfaces have these numbers.
+    #[serde(skip)]
+    indexes: BTreeSet<u32>,
+}
+
+impl Binding {
+    pub(super) fn new(chosen_by: Vec<String>) -> Binding {
+        Binding { chosen_by, ..Binding::default() }
+    }
+
+    pub(super) fn has(&self, name: &str, interface: Option<&Interface>) -> bool {
+        self.names.contains(name)
+            || interface.is_some_and(|interface| {
+                interface.index.is_some_and(|index| self.indexes.contains(&index))
+                    || interface.hardware.as_ref().is_some_and(|hardware| self.hardware.contains(hardware))
+                    || interface.alternative_names.iter().any(|name| self.names.contains(name))
+            })
+    }
+
+    /// Adds the interfaces that the endpoint protects now.
+    pub(super) fn add(&mut self, protected: &[(&String, &Interface)]) {
+        remember(&mut self.names, protected.iter().map(|(name, _)| (*name).clone()).collect());
+        remember(
+            &mut self.hardware,
+            protected.iter().filter_map(|(_, interface)| interface.hardware.clone()).collect(),
+        );
+        remember(&mut self.indexes, protected.iter().filter_map(|(_, interface)| interface.index).collect());
+    }
+}
+
+/// Adds `current`. At the limit, only those stay.
+fn remember<T: Ord + Clone>(known: &mut BTreeSet<T>, current: BTreeSet<T>) {
+    known.extend(current.iter().cloned());
+    if known.len() > REMEMBERED_MAX && !current.is_empty() {
+        *known = current;
+    }
+}
