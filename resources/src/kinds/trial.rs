@@ -247,7 +247,7 @@ mod tests {
         let many: Vec<Value> = (0..301).map(|number| tier(&number.to_string())).collect();
         assert!(errors(&json!({"duration": "60s", "put": many}), None).contains("at most 300 items"));
         let large =
-            json!([{"kind": "Tier", "metadata": {"annotations": {"a": "x".repeat(OBJECT_BYTES_MAX)}}}]);
+            json!([{"kind": "Tier", "metadata": {"annotations": {"a": "x".repeat(4 * 1024 * 1024)}}}]);
         assert!(
             errors(&json!({"duration": "60s", "put": large}), None)
                 .contains("the limit for a trial is 4194304")
