@@ -12,15 +12,15 @@
 //! Such an element is dangerous, because a packet reads rules as of its entry into the base chain, but maps as they
 //! are now. It can reach a chain that has no rules yet for this packet (measured: 1 packet in 6 million).
 //!
-//! If a rule and the members of its set change together, both orders are wrong. Then the rule first uses a temporary
-//! copy of the set with the new members, and returns to the set after that has changed. An unchanged chain that is
+//! If a rule and the members of its set change together, both orders are wrong. Then all rules with this set first use a
+//! temporary copy with the new members, and return to the set after that has changed. An unchanged chain that is
 //! reached for the first time can meet members that are removed a moment later.
 
 use std::collections::BTreeSet;
 
 use ipnet::IpNet;
 
-use crate::nft::actual::Actual;
+use crate::nft::actual::{Actual, ActualRule};
 use crate::nft::diff::{Changes, diff};
 use crate::nft::interim::interim_ruleset;
 use crate::nft::ruleset::{Chain, Delta, Element, Elements, Expr, Rule, Ruleset, Set, SetKind};
@@ -54,7 +54,7 @@ pub fn plan(actual: &Actual, wanted: &Ruleset, mode: LoadMode) -> Vec<Transactio
     if mode == LoadMode::InterimFirst && !actual.table {
         return interim_first(wanted, None);
     }
-    steps(&changes, actual, wanted)
+    steps(changes, actual, wanted)
 }
 
 fn interim_first(wanted: &Ruleset, before: Option<Operation>) -> Vec<Transaction> {
@@ -64,8 +64,16 @@ fn interim_first(wanted: &Ruleset, before: Option<Operation>) -> Vec<Transaction
     [before.into_iter().chain(load_interim).collect()].into_iter().chain(load_wanted).collect()
 }
 
-fn steps(changes: &Changes<'_>, actual: &Actual, wanted: &Ruleset) -> Vec<Transaction> {
-    let copied = copied_sets(changes);
+fn steps<'a>(mut changes: Changes<'a>, actual: &Actual, wanted: &'a Ruleset) -> Vec<Transaction> {
+    let copied = copied_sets(&changes, actual);
+    // Otherwise a packet could meet the old members of a set in one chain, and the new ones in the next.
+    for (name, chain) in wanted.chains.iter().filter(|(_, chain)| !copied.is_empty() && uses(chain, &copied))
+    {
+        if !changes.new_chains.contains_key(name.as_str()) {
+            changes.changed_chains.insert(name, chain);
+        }
+    }
+    let changes = &changes;
     let (copied_sets, other_sets) = changes.changed_sets.iter().partition(|(name, _)| copied.contains(*name));
     let [additions_first, removals_last] = additions_and_removals(other_sets);
     let copies = copied.iter().filter_map(|name| Some((temporary_name(name), wanted.sets.get(*name)?)));
@@ -85,7 +93,6 @@ fn steps(changes: &Changes<'_>, actual: &Actual, wanted: &Ruleset) -> Vec<Transa
     } else {
         plan.push([prepare, switch].concat());
     }
-    // Unchanged chains use the originals, and an address can move between two sets of one selector.
     plan.extend(additions_and_removals(copied_sets));
     plan.extend([return_to_sets(changes, &copied), removals_last, clean_up(changes, actual)]);
     plan.retain(|transaction| !transaction.is_empty());
@@ -126,12 +133,30 @@ fn reaches_new_chain(changes: &Changes<'_>) -> bool {
     !changes.table_missing && targets.any(|chain| changes.new_chains.contains_key(chain))
 }
 
-/// The sets whose members change together with a rule that uses them.
-fn copied_sets<'a>(changes: &Changes<'a>) -> BTreeSet<&'a str> {
-    let rules =
-        changes.changed_chains.values().chain(changes.new_chains.values()).flat_map(|chain| &chain.rules);
-    let used: BTreeSet<&str> = rules.flat_map(|rule| &rule.exprs).filter_map(Expr::set).collect();
+/// The sets whose members change together with a chain that uses them, before or after its change.
+fn copied_sets<'a>(changes: &Changes<'a>, actual: &Actual) -> BTreeSet<&'a str> {
+    let mut rules: Vec<&Rule> = changes
+        .changed_chains
+        .values()
+        .chain(changes.new_chains.values())
+        .flat_map(|chain| &chain.rules)
+        .collect();
+    let replaced = changes.changed_chains.keys().chain(changes.stale_chains.iter().map(|(name, _)| name));
+    for rule in replaced.filter_map(|name| actual.chains.get(*name)).flat_map(|chain| &chain.rules) {
+        match rule {
+            ActualRule::Committed { rule, .. } => rules.push(rule),
+            // A listing does not tell which sets a rule uses.
+            ActualRule::Listed { .. } | ActualRule::Unknown => {
+                return changes.changed_sets.keys().copied().collect();
+            }
+        }
+    }
+    let used: BTreeSet<&str> = rules.iter().flat_map(|rule| &rule.exprs).filter_map(Expr::set).collect();
     changes.changed_sets.keys().copied().filter(|name| used.contains(name)).collect()
+}
+
+fn uses(chain: &Chain, sets: &BTreeSet<&str>) -> bool {
+    chain.rules.iter().flat_map(|rule| &rule.exprs).filter_map(Expr::set).any(|set| sets.contains(set))
 }
 
 /// Splits a delta into additions, which come first, and removals, which come last. The kernel refuses overlaps, so a
@@ -197,9 +222,8 @@ fn switch(changes: &Changes<'_>, copied: &BTreeSet<&str>) -> Transaction {
 /// Makes rules that use temporary sets use the original ones again.
 fn return_to_sets(changes: &Changes<'_>, copied: &BTreeSet<&str>) -> Transaction {
     let mut step = Transaction::new();
-    let uses = |rule: &Rule| rule.exprs.iter().filter_map(Expr::set).any(|set| copied.contains(set));
     let written = changes.changed_chains.iter().chain(&changes.new_chains);
-    for (name, chain) in written.filter(|(_, chain)| chain.rules.iter().any(uses)) {
+    for (name, chain) in written.filter(|(_, chain)| uses(chain, copied)) {
         step.push(Operation::FlushChain { name: (*name).to_owned() });
         step.extend(add_rules(name, chain, &BTreeSet::new()));
     }
@@ -376,6 +400,20 @@ mod tests {
                 "flush ep; rule ep; rule ep; delete a_temporary"
             ]
         );
+    }
+
+    #[test]
+    fn all_chains_with_a_set_switch_together_if_one_begins_or_ends_to_use_it() {
+        let with = |member, uses_set: bool| {
+            let mut wanted = ruleset("a", SetKind::Addresses(Family::V4), &[member]);
+            let rule = wanted.chains["ep"].rules[usize::from(!uses_set)].clone();
+            wanted.chains.insert("p".into(), Chain::new(vec![rule]));
+            wanted
+        };
+        for used_before in [true, false] {
+            let plan = between(&with("10.0.0.1/32", used_before), &with("10.0.0.2/32", !used_before));
+            assert_eq!(plan[0], "set a_temporary; flush ep; rule ep; rule ep; flush p; rule p");
+        }
     }
 
     #[test]

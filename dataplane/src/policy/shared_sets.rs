@@ -2,7 +2,7 @@
 //!
 //! Network sets with the same labels are a group: no selector can separate them. Groups that the same selectors match are
 //! joined, so a rule needs few lookups also for many network sets. A shared set is named after the labels of its groups. So it
-//! stays in the kernel when selectors change, and it never gets a member that a rule which uses it does not select.
+//! stays in the kernel unless a selector separates them, and it never gets a member that a rule which uses it does not select.
 
 use std::collections::BTreeMap;
 
