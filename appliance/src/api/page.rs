@@ -69,9 +69,10 @@ async fn records_at(
     registry.wait_until_fresh(Freshness::Exact(revision.0)).await?;
     let prefix = prefix(scope, &options.selection);
     let mut records = if Kind::POLICY.contains(&scope.kind) {
-        // The key of one object is also the prefix of longer names, whose old versions may be missing.
-        let single = Some(prefix.clone()).filter(|prefix| !prefix.as_bytes().ends_with(b"/"));
-        let is_wanted = move |key: &Key| single.as_ref().is_none_or(|single| key == single);
+        // The old versions of objects with other names may be missing.
+        let ending = options.selection.required_name().map(|name| format!("/{name}"));
+        let is_wanted =
+            move |key: &Key| ending.as_ref().is_none_or(|ending| key.as_bytes().ends_with(ending.as_bytes()));
         match registry.history().list_at(prefix, is_wanted, revision).await {
             Err(ListError::TooOld { .. }) => return Ok(None),
             Err(error @ ListError::Removed { oldest, .. }) => {

@@ -72,17 +72,23 @@ impl Retained {
             }
     }
 
-    /// Retains less if the records, each with its revision and its size, exceed the limit.
+    /// Retains less if the records, each with its revision and its size, exceed the limit. Small changes of policy go last.
     pub(super) fn within(self, records: &[(Revision, Class, u64)], bytes_max: u64) -> Retained {
         let mut kept: Vec<_> =
             records.iter().filter(|(revision, class, _)| self.keeps(*revision, *class)).collect();
-        kept.sort_by_key(|(revision, class, _)| (*class != Class::LargePolicy, *revision));
+        kept.sort_by_key(|(revision, class, _)| {
+            (*class == Class::Policy, *class == Class::Object, *revision)
+        });
         let (mut retained, mut bytes) = (self, kept.iter().map(|(.., bytes)| bytes).sum::<u64>());
         for (revision, class, size) in kept {
             if bytes <= bytes_max {
                 break;
             }
-            let first = if *class == Class::LargePolicy { &mut retained.large } else { &mut retained.policy };
+            let first = match class {
+                Class::LargePolicy => &mut retained.large,
+                Class::Object | Class::Internal => &mut retained.objects,
+                Class::Policy => &mut retained.policy,
+            };
             (*first, bytes) = (revision.next(), bytes - size);
         }
         retained
@@ -118,13 +124,13 @@ mod tests {
     }
 
     #[test]
-    fn large_records_are_removed_first() {
+    fn large_records_are_removed_first_and_policy_last() {
         let records = [(1, Policy, 10), (2, LargePolicy, 100), (3, Object, 10), (4, LargePolicy, 100)];
         let records = records.map(|(revision, class, bytes)| (Revision(revision), class, bytes));
         let within = |bytes| Retained::default().within(&records, bytes);
         assert_eq!(
-            [220, 219, 20, 19].map(within),
-            [retained(0, 0, 0), retained(0, 3, 0), retained(0, 5, 0), retained(2, 5, 0)]
+            [220, 219, 20, 19, 9].map(within),
+            [retained(0, 0, 0), retained(0, 3, 0), retained(0, 5, 0), retained(0, 5, 4), retained(2, 5, 4)]
         );
     }
 }

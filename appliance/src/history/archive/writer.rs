@@ -10,7 +10,7 @@ use super::encoding::encode;
 use super::{
     Part, RangeRecord, StoredChange, StoredValue, change_prefix, range_key, read_range, value_prefix,
 };
-use crate::history::retention::{Retained, is_policy};
+use crate::history::retention::Retained;
 use crate::members::record_store::{self, RecordStore, RecordStoreError, TxnResult};
 
 /// Maximum size of a record. A transaction ends when its records reach this size.
@@ -118,7 +118,7 @@ impl Writer<'_> {
 fn encode_change(change: PastChange, separates_values: bool) -> io::Result<Vec<(String, Vec<u8>)>> {
     let is_separate = |record: &Record| separates_values && record.value.len() >= LARGE_VALUE_BYTES;
     let mut encoded = Vec::new();
-    for event in change.events.iter().filter(|event| is_policy(&event.key)) {
+    for event in &change.events {
         if let Some(before) = event.before.as_ref().filter(|before| is_separate(before)) {
             let prefix =
                 format!("{}{:020}/", value_prefix(&event.key, before.mod_revision), change.revision.0);
