@@ -51,7 +51,7 @@ impl Store {
     pub fn open(dir: &Path, options: StoreOptions) -> Result<Store, OpenError> {
         let Opened { directory, exports, db, loaded, repair } = open::open(dir, &options)?;
         let Loaded { cluster, state, history, requests } = loaded;
-        let CheckedHistory { index, superseded, chains, sizes } = history;
+        let CheckedHistory { index, superseded, chains, sizes, .. } = history;
         let watch_cache = WatchCache::new(progress(&state), options.watch_cache_events);
         let core = Core::new(db, state, index, sizes, cluster);
         let shared = Arc::new(Shared::new(core, watch_cache, exports, &options));
@@ -191,7 +191,7 @@ impl Store {
         let options = StoreOptions { cluster, ..self.options.clone() };
         let (db, loaded) = build(&self.directory, stream, &options, self.applied_index())?;
         let Loaded { cluster, state, history, requests } = loaded;
-        let CheckedHistory { index, superseded, chains, sizes } = history;
+        let CheckedHistory { index, superseded, chains, sizes, .. } = history;
         let progress = progress(&state);
         {
             let _writing = self.shared.writing();

@@ -302,7 +302,7 @@ impl<'a> Batch<'a> {
         let Some((replaced, record)) = entry.before.zip(before.as_ref()) else { return 0 };
         if let Mutation::Delta { .. } = entry.mutation {
             self.chains.extend(key, replaced);
-            self.rows.push(identity::format_row());
+            self.rows.push(identity::format_row(identity::DATABASE_FORMAT));
             return 0;
         }
         self.superseded.extend(self.chains.end(key, replaced, *revision, saturated(record.value.len())));

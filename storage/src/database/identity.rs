@@ -16,20 +16,22 @@ const FORMAT_KEY: &[u8] = b"format";
 /// Key of the cluster id in `meta`.
 const CLUSTER_KEY: &[u8] = b"cluster";
 
-/// The format of a database that may have deltas. One of format 1 has none, and gets this format with its first delta. Older
-/// versions then refuse to open it, and do not take it for damaged.
+/// The format of a new database. An older version can open it, so a host can return to that version during an upgrade.
+const FIRST_FORMAT: u32 = 1;
+
+/// The format that a database gets with its first delta. Older versions then refuse to open it, and do not take it for damaged.
 pub(crate) const DATABASE_FORMAT: u32 = 2;
 
 /// The row of the format.
-pub(crate) fn format_row() -> Row {
-    let format = DATABASE_FORMAT.to_be_bytes();
+pub(crate) fn format_row(format: u32) -> Row {
+    let format = format.to_be_bytes();
     let value = [format, crc32fast::hash(&format).to_be_bytes()].concat();
     Row { tree: Tree::Meta, key: FORMAT_KEY.to_vec(), value: Some(value) }
 }
 
 /// The rows of a new database.
 pub(crate) fn rows(cluster: Option<ClusterId>) -> Vec<Row> {
-    let mut rows = vec![format_row()];
+    let mut rows = vec![format_row(FIRST_FORMAT)];
     if let Some(ClusterId(id)) = cluster {
         rows.extend(chunk::put_rows(Tree::Meta, CLUSTER_KEY, &id));
     }

@@ -202,6 +202,7 @@ pub(crate) struct CheckedHistory {
     pub(crate) superseded: VecDeque<Superseded>,
     pub(crate) chains: Chains,
     pub(crate) sizes: HistorySizes,
+    pub(crate) has_deltas: bool,
 }
 
 impl<'a> HistoryCheck<'a> {
@@ -211,6 +212,7 @@ impl<'a> HistoryCheck<'a> {
             superseded: VecDeque::new(),
             chains: Chains::default(),
             sizes: HistorySizes::new(state.first_retained()),
+            has_deltas: false,
         };
         let (position, records) = (Position::first(state), Fingerprint::default());
         HistoryCheck { state, position, history, records, broken_chains: BTreeSet::new() }
@@ -232,9 +234,10 @@ impl<'a> HistoryCheck<'a> {
     /// Adds the next entry of a range, before the range itself is added.
     pub(crate) fn add_entry(&mut self, entry: CheckedEntry) -> Result<(), String> {
         let CheckedEntry { at, key, written, before, overhead_bytes } = entry;
-        let CheckedHistory { index, superseded, chains, sizes } = &mut self.history;
+        let CheckedHistory { index, superseded, chains, sizes, has_deltas } = &mut self.history;
         let replaced = index.get(&key).map(|replaced| (replaced.counters, replaced.footprint));
         let is_delta = written.as_ref().is_some_and(|written| written.delta_bytes.is_some());
+        *has_deltas |= is_delta;
         let follows = replaced.map(|(counters, _)| counters.at) == before;
         let is_broken = self.broken_chains.remove(&key) || !follows;
         // In the compacted part, the replaced record may be purged.

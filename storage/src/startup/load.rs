@@ -70,6 +70,11 @@ pub(crate) fn load(
         None => State::empty(),
     };
     let history = verify_history(db, &state, cache_bytes)?;
+    // A snapshot has brought the deltas.
+    if history.has_deltas && identity::read_format(db)? != Some(identity::DATABASE_FORMAT) {
+        db.commit(&[identity::format_row(identity::DATABASE_FORMAT)])?;
+        db.sync()?;
+    }
     let mut requests = Requests::default();
     db.scan_blobs::<Fatal>(Tree::Sm, REQUESTS_KEY, |blob| Ok(requests.load(blob)?))?;
     Ok(Loaded { cluster, state, history, requests })
