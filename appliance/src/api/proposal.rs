@@ -12,6 +12,9 @@ use crate::members::feature_level::{self, LARGE_VALUES};
 /// A trial contains objects. The rest of the store's limit is for the status at its end.
 const TRIAL_BYTES_MAX: usize = VALUE_BYTES_MAX - 64 * 1024;
 
+/// What the mark of a deletion adds to an object.
+const DELETION_BYTES: usize = 256;
+
 /// Does `then` if every compare holds.
 #[derive(Clone)]
 pub(super) struct Proposal {
@@ -25,7 +28,7 @@ pub(super) struct Proposal {
 /// lose its finalizers.
 pub(super) fn check_object_size(object: &AnyResource, bytes: usize) -> Result<(), ApiError> {
     let limit = if object.kind() == Kind::Trial { TRIAL_BYTES_MAX } else { OBJECT_BYTES_MAX };
-    if bytes <= limit || object.meta().deletion_timestamp.is_some() {
+    if bytes <= limit + object.meta().deletion_timestamp.as_ref().map_or(0, |_| DELETION_BYTES) {
         return Ok(());
     }
     let advice = match object.kind() {

@@ -34,10 +34,13 @@ pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
     })?;
     let warnings = env.console.warnings();
     let change = |stored: &Value| {
-        let mut node = Node::from_value(patched(args.patch_type, stored, &patch)?, 1);
+        let typed = patched(args.patch_type, stored, &patch)?;
+        let mut node = Node::from_value(typed.clone(), 1);
         warnings
             .add(manifest::normalize(kind, &mut node).iter().map(|warning| format!("{target}: {warning}")));
-        Ok(node.to_value())
+        let mut object = node.to_value();
+        keep_untouched(&mut object, &typed, stored);
+        Ok(object)
     };
 
     let client = env.client()?;
@@ -62,6 +65,32 @@ pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
     env.console.out(&format!("Successfully patched 1 '{}' resource{suffix}\n", kind.name()));
     wait::until_enforced(&client, &args.write, revision, &[target]).await?;
     Ok(ExitStatus::Success)
+}
+
+/// Undoes the normalising of values that the patch has not changed. A stored port `8000-9000` is a name, and must not become a range.
+fn keep_untouched(normalized: &mut Value, typed: &Value, stored: &Value) {
+    match normalized {
+        _ if typed == stored => *normalized = stored.clone(),
+        Value::Object(members) => {
+            for (name, member) in members {
+                if let Some((typed, stored)) = typed.get(name).zip(stored.get(name)) {
+                    keep_untouched(member, typed, stored);
+                }
+            }
+        }
+        // Only rules and the like: a list of networks is long, and may have lost repeated items.
+        Value::Array(items) if items.iter().all(Value::is_object) => {
+            let stored = stored.as_array().map_or(&[][..], Vec::as_slice);
+            for (index, (item, typed)) in
+                items.iter_mut().zip(typed.as_array().into_iter().flatten()).enumerate()
+            {
+                if let Some(stored) = stored.iter().find(|stored| *stored == typed).or(stored.get(index)) {
+                    keep_untouched(item, typed, stored);
+                }
+            }
+        }
+        _ => {}
+    }
 }
 
 /// Parses a patch. `serde_json` would keep only the last of two equal keys.
@@ -148,6 +177,21 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn only_values_of_the_patch_are_normalized() {
+        let rule = |action, port| json!({"action": action, "ports": [port]});
+        let stored = json!({"ingress": [rule("Allow", "1-2")], "egress": [rule("Allow", "1-2")]});
+        let typed =
+            json!({"ingress": [rule("deny", "3-4"), rule("Allow", "1-2")], "egress": [rule("deny", "1-2")]});
+        let mut object =
+            json!({"ingress": [rule("Deny", "3:4"), rule("Allow", "1:2")], "egress": [rule("Deny", "1:2")]});
+        keep_untouched(&mut object, &typed, &stored);
+        assert_eq!(
+            object,
+            json!({"ingress": [rule("Deny", "3:4"), rule("Allow", "1-2")], "egress": [rule("Deny", "1-2")]})
+        );
+    }
 
     fn check_strategic(document: Value, patch: Value, expected: Value) {
         let mut object = document;

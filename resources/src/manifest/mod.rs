@@ -165,8 +165,8 @@ pub fn is_foreign(text: &str) -> bool {
     fn names_field(text: &str) -> bool {
         text.split([':', ' ']).any(|word| FIELDS.iter().any(|field| word.eq_ignore_ascii_case(field)))
     }
-    // Most manifests are recognized without parsing them twice.
-    if text.lines().any(|line| line.starts_with("apiVersion:")) {
+    // Most manifests are recognized without parsing them twice, also those that were indented below another key.
+    if text.lines().any(|line| line.trim_start_matches([' ', '-']).starts_with("apiVersion:")) {
         return false;
     }
     let documents = yaml::documents_with_any_tags(text);

@@ -197,6 +197,7 @@ fn only_valid_yaml_without_the_fields_of_an_object_is_foreign() {
         "a: [",
         "a: 1\na: 2",
         "kind:Tier",
+        "policies:\n- apiVersion: a",
         "items: []",
         "",
     ] {

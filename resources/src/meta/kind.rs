@@ -124,11 +124,6 @@ impl Kind {
         Kind::find(|kind| kind.name() == name)
     }
 
-    /// The kind whose lists have this exact name.
-    pub fn from_list_name(name: &str) -> Option<Kind> {
-        name.strip_suffix("List").and_then(Kind::from_name)
-    }
-
     /// The kind with this plural in a URL.
     pub fn from_plural(group: &str, plural: &str) -> Option<Kind> {
         Kind::find(|kind| kind.plural() == plural && kind.group() == group)
@@ -164,7 +159,6 @@ mod tests {
         for kind in Kind::ALL {
             assert_eq!(kind.name(), format!("{kind:?}"));
             assert_eq!(Kind::from_name(kind.name()), Some(*kind));
-            assert_eq!(Kind::from_list_name(&kind.list_name()), Some(*kind));
             assert_eq!(Kind::from_plural(kind.group(), kind.plural()), Some(*kind));
             for alias in [kind.name(), kind.plural()].iter().chain(kind.info().ctl_names) {
                 assert_eq!(Kind::from_alias(&alias.to_uppercase()), Some(*kind), "{alias}");
