@@ -215,7 +215,7 @@ mod tests {
         assert_eq!(read(9, 1, 1), Ok(hello()), "a newer peer that still supports this version");
         assert_eq!(read(1, 1, 1), Ok(hello()), "an older peer");
         assert_eq!(read(1, 1, 2), Err(HelloError::Protocol), "too old for the cluster");
-        assert_eq!(read(9, 4, 1), Err(HelloError::Protocol));
+        assert_eq!(read(9, 5, 1), Err(HelloError::Protocol));
         assert_eq!(read(0, 0, 1), Err(HelloError::Protocol));
     }
 
