@@ -118,6 +118,16 @@ fn interface_stays_filtered_without_its_address_and_after_a_rename_while_the_nod
 }
 
 #[test]
+fn selectors_find_the_addresses_of_a_renamed_interface() {
+    let endpoint = object("HostEndpoint", "name: here", "node: h1, interfaceName: eth0");
+    let testbed = Testbed::enforcing(&endpoint);
+    let _ = testbed.h1.namespace.shell("ip link set eth0 down && ip link set eth0 name lan0 up");
+    testbed.h1.add_address("lan0", [172, 17, 0, 99].into());
+    let described = || testbed.node.ctl(&["describe", "hep", "here"]).success();
+    eventually("the new address", described, |text| text.contains("172.17.0.99") && text.contains("lan0"));
+}
+
+#[test]
 fn bridge_gets_the_endpoint_of_its_port() {
     let testbed = Testbed::enforcing(BARE);
     let _ = testbed.h1.namespace.shell(

@@ -9,7 +9,10 @@ use std::time::Duration;
 use appliance_dataplane::interfaces::{self, Interfaces, Monitor};
 use appliance_dataplane::policy::{NodeSettings, effective_settings};
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
-use appliance_resources::{FelixConfiguration, HostEndpoint, InterfaceAddresses, Kind, Node, ResourceKey};
+use appliance_resources::{
+    EndpointReport, EnforcementState, FelixConfiguration, HostEndpoint, InterfaceAddresses, Kind, Node,
+    NodeReportStatus, ResourceKey,
+};
 use appliance_storage::{Compare, Fatal, Key, Op, Reader};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -34,7 +37,11 @@ const ALARM: &str = "addresses";
 const REASON: &str = "addresses of a host";
 
 /// Runs until it is aborted. A host that does not report only deletes what it has reported before.
-pub(crate) async fn run(cluster: ClusterHandle, is_enabled: bool) {
+pub(crate) async fn run(
+    cluster: ClusterHandle,
+    is_enabled: bool,
+    enforced: watch::Receiver<NodeReportStatus>,
+) {
     if !is_enabled {
         while let Err(error) = report(&cluster, |_| Ok(InterfaceAddresses::default())).await {
             tracing::debug!("cannot delete the reported addresses, will try again: {error}");
@@ -45,7 +52,7 @@ pub(crate) async fn run(cluster: ClusterHandle, is_enabled: bool) {
     match Monitor::open().and_then(|mut monitor| Ok((monitor.first()?, monitor))) {
         Ok((first, monitor)) => {
             let (sender, interfaces) = watch::channel(first);
-            tokio::join!(interfaces::follow(monitor, sender), follow(&cluster, interfaces));
+            tokio::join!(interfaces::follow(monitor, sender), follow(&cluster, interfaces, enforced));
         }
         Err(error) => cluster.alarms.raise(
             ALARM,
@@ -55,23 +62,43 @@ pub(crate) async fn run(cluster: ClusterHandle, is_enabled: bool) {
 }
 
 /// Reports the addresses after each change of the interfaces or the endpoints.
-async fn follow(cluster: &ClusterHandle, mut interfaces: watch::Receiver<Option<Interfaces>>) {
-    if interfaces.wait_for(Option::is_some).await.is_err() {
-        return;
-    }
+async fn follow(
+    cluster: &ClusterHandle,
+    mut interfaces: watch::Receiver<Option<Interfaces>>,
+    mut enforced: watch::Receiver<NodeReportStatus>,
+) {
+    // A report before both are known could lack addresses.
+    drop(interfaces.wait_for(Option::is_some).await);
+    drop(enforced.wait_for(|status| status.state != EnforcementState::WaitingForSync).await);
     let mut endpoints = cluster.records.watch(Key::from(ResourceKey::prefix(Kind::HostEndpoint, None)));
     loop {
         let current = interfaces.borrow_and_update().clone().unwrap_or_default();
-        match report(cluster, |reader| wanted(reader, &cluster.node_name, &current)).await {
+        let protected = enforced.borrow().endpoints.clone();
+        match report(cluster, |reader| wanted(reader, &cluster.node_name, &current, &protected)).await {
             Ok(()) => tokio::select! {
                 () = endpoints.changed(CHECK_INTERVAL) => {}
                 Ok(()) = interfaces.changed() => {}
+                () = other_interfaces(&mut enforced, &protected) => {}
             },
             Err(error) => {
                 tracing::debug!("cannot report the addresses of this host, will try again: {error}");
             }
         }
         tokio::time::sleep(WRITE_PAUSE).await;
+    }
+}
+
+/// Waits until an endpoint applies to other interfaces than in `known`.
+async fn other_interfaces(enforced: &mut watch::Receiver<NodeReportStatus>, known: &[EndpointReport]) {
+    let differs = |status: &NodeReportStatus| {
+        !status
+            .endpoints
+            .iter()
+            .map(|endpoint| &endpoint.interfaces)
+            .eq(known.iter().map(|endpoint| &endpoint.interfaces))
+    };
+    if enforced.wait_for(differs).await.is_err() {
+        std::future::pending().await
     }
 }
 
@@ -112,12 +139,19 @@ fn change(
     })
 }
 
-/// The addresses that the endpoints of this host need.
-fn wanted(reader: &Reader, node: &str, interfaces: &Interfaces) -> Result<InterfaceAddresses, Fatal> {
+/// The addresses that the endpoints of this host need. The name in an endpoint stands for all interfaces that the endpoint protects.
+fn wanted(
+    reader: &Reader,
+    node: &str,
+    interfaces: &Interfaces,
+    protected: &[EndpointReport],
+) -> Result<InterfaceAddresses, Fatal> {
     let endpoints = objects::<HostEndpoint>(reader, Kind::HostEndpoint)?.into_iter();
     let silent =
         endpoints.filter(|endpoint| endpoint.spec.node == node && endpoint.spec.expected_ips.is_empty());
-    let named: BTreeSet<String> = silent.map(|endpoint| endpoint.spec.interface_name).collect();
+    let silent: BTreeMap<String, String> =
+        silent.map(|endpoint| (endpoint.metadata.name, endpoint.spec.interface_name)).collect();
+    let named: BTreeSet<&str> = silent.values().map(String::as_str).collect();
     if named.is_empty() {
         return Ok(InterfaceAddresses::default());
     }
@@ -128,8 +162,17 @@ fn wanted(reader: &Reader, node: &str, interfaces: &Interfaces) -> Result<Interf
     };
     let is_wanted = |name: &str| named.contains(name) || named.contains(ANY_INTERFACE);
     let reported = interfaces.iter().filter(|(name, _)| is_wanted(name) && is_host_interface(name));
-    let reported: BTreeMap<_, _> =
+    let mut reported: BTreeMap<_, _> =
         reported.map(|(name, interface)| (name.clone(), interface.addresses.clone())).collect();
+    for endpoint in protected.iter().filter(|endpoint| endpoint.kind == Kind::HostEndpoint.name()) {
+        let Some(name) = silent.get(&endpoint.name) else { continue };
+        let addresses = endpoint
+            .interfaces
+            .iter()
+            .filter_map(|name| interfaces.get(name))
+            .flat_map(|interface| &interface.addresses);
+        reported.entry(name.clone()).or_default().extend(addresses);
+    }
     Ok(reported.into())
 }
 
@@ -193,7 +236,7 @@ mod tests {
 
     /// Reports, and returns what all hosts know then, and the revision of the store.
     async fn reported(api: &Harness, interfaces: &Interfaces) -> (Value, Revision) {
-        report(&api.cluster, |reader| wanted(reader, "n1", interfaces)).await.expect("reported");
+        report(&api.cluster, |reader| wanted(reader, "n1", interfaces, &[])).await.expect("reported");
         let answer = api.send("GET", "/cluster/addresses", &[], "").await;
         assert_eq!(answer.code, 200, "{}", answer.summary());
         (answer.value(), api.cluster.records.reader().revision())
@@ -248,7 +291,7 @@ mod tests {
         let api = cluster().await;
         let some = serde_json::from_value(json!({"eth0": ["10.0.0.1"]})).expect("addresses");
         report(&api.cluster, |_| Ok(InterfaceAddresses::clone(&some))).await.expect("reported");
-        run(api.cluster.clone(), false).await;
+        run(api.cluster.clone(), false, watch::channel(NodeReportStatus::default()).1).await;
         assert_eq!(reported_addresses::all(api.cluster.records.reader()).expect("read"), Default::default());
     }
 }

@@ -177,7 +177,11 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     tasks.extend(start_store_tasks(&config, &data_dir, &cluster, registry.history()));
     if !identity.removed {
         tasks.push(tokio::spawn(successor::run(cluster.clone(), identity.clone())));
-        tasks.push(tokio::spawn(address_reporter::run(cluster.clone(), config.report_addresses)));
+        tasks.push(tokio::spawn(address_reporter::run(
+            cluster.clone(),
+            config.report_addresses,
+            enforcer.report(),
+        )));
         tasks.push(tokio::spawn(lost_nodes::run(cluster.clone())));
         tasks.push(tokio::spawn(expiry::run(registry.clone(), identity.node_name.clone())));
         tasks.push(tokio::spawn(registry.clone().prepare_for_writes()));

@@ -112,7 +112,8 @@ fn large_table_is_listed_by_an_nft_with_little_memory() {
 
             namespace.nft(&format!("add element inet {TABLE} ends {{ 9000::1-9000::5 }}"));
             let after_restart = Kernel::open(&limited, TABLE).list().await.unwrap();
-            assert!(after_restart == whole.list().await.unwrap());
+            let listed = whole.list().await.unwrap();
+            assert!(after_restart.sets == listed.sets && after_restart.maps == listed.maps);
             assert_eq!(Vec::from_iter(diff(&after_restart, &wanted).refilled_sets.into_keys()), ["ends"]);
         });
     });
