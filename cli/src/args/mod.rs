@@ -213,7 +213,7 @@ pub(crate) enum Command {
         # List what would change\n  appliance ctl rollback 4700 --dry-run\n\n  \
         # Try it for a minute, and ask whether to keep it\n  appliance ctl rollback 4700\n\n  \
         # Restore one policy as it was two hours ago, without a trial\n  appliance ctl rollback 2h --only gnp/allow-http --now\n\n\
-        All changes are made in one new revision, or none of them. Nodes and workload endpoints stay as they are.")]
+        All changes are made in one new revision, or none of them. Nodes, workload endpoints, PolicyTests and SafetySettings stay as they are.")]
     Rollback(Rollback),
     /// Show, confirm or end a change on trial, which `--confirm` has started
     #[command(subcommand)]

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use appliance_resources::kinds::tier;
-use appliance_resources::{Kind, ResourceKey};
+use appliance_resources::{Kind, OBJECT_BYTES_MAX, ResourceKey};
 use serde_json::{Value, json};
 
 use crate::api_path::{collection_of, object_path, with_query};
@@ -232,7 +232,15 @@ pub(crate) fn check_offline(manifest: &Manifest) -> Result<(), Refusal> {
     check_name(manifest)?;
     let mut resource = manifest.resource.clone();
     resource.set_defaults();
-    Ok(resource.validate_write(None)?)
+    resource.validate_write(None)?;
+    let bytes = serde_json::to_vec(&resource).map_or(0, |json| json.len());
+    if bytes > OBJECT_BYTES_MAX && resource.kind() != Kind::Trial {
+        let cause = format!(
+            "limit is {OBJECT_BYTES_MAX} bytes for an object, it has {bytes}; divide it into several objects"
+        );
+        return Err(Refusal::Object(cause));
+    }
+    Ok(())
 }
 
 /// Checks a manifest before `create`, as calicoctl does.

@@ -108,7 +108,7 @@ pub(crate) fn warn(manifests: &[Manifest], console: &mut Console) {
         if let Some(earlier) = origins.insert(origin.clone()).filter(|_| !target.name.is_empty()) {
             let (earlier, later) = (earlier.file_and_line(""), origin.file_and_line(""));
             console.warn(&format!(
-                "{target} is twice in the input, and only one can be stored ({earlier} and {later})"
+                "{target} is twice in the input, and `apply` keeps only the later one ({earlier} and {later})"
             ));
         }
         let useless = no_effect::rules(resource, &comparer);

@@ -194,7 +194,7 @@ fn warnings_have_file_and_line() {
     let expected = format!(
         "Warning: GlobalNetworkPolicy(mypolicy1): spec.ingress[0].source.nets has no entries, so it matches every address ({file}:15)\n\
          Warning: GlobalNetworkPolicy(mypolicy1): spec.egress has no effect, because spec.types lacks Egress ({file}:9)\n\
-         Warning: GlobalNetworkPolicy(mypolicy1) is twice in the input, and only one can be stored ({file}:1 and {file}:19)\n"
+         Warning: GlobalNetworkPolicy(mypolicy1) is twice in the input, and `apply` keeps only the later one ({file}:1 and {file}:19)\n"
     );
     assert_eq!(node.ctl(&format!("apply -f {file}"), "").err, expected);
     assert_eq!(node.ctl(&format!("delete --skip-not-exists -f {file}"), "").err, "");

@@ -16,6 +16,9 @@ pub const HISTORY_MIB_DEFAULT: i64 = 64;
 /// The smallest limit for the history. One transaction can replace half as much.
 const HISTORY_MIB_MIN: i64 = 32;
 
+/// The largest one. A number above it was meant as bytes.
+const HISTORY_MIB_MAX: i64 = 1024 * 1024;
+
 kind! {
     /// Rules for changes of policy. The only object has the name default.
     SafetySettings {
@@ -37,8 +40,14 @@ impl Definition for SafetySettings {
     };
 
     fn check(&self, checker: &mut Checker) {
-        if let Some(limit) = self.spec.history_limit_mib.filter(|limit| *limit < HISTORY_MIB_MIN) {
-            checker.invalid("spec.historyLimitMiB", limit, format!("must be at least {HISTORY_MIB_MIN}"));
+        if let Some(limit) =
+            self.spec.history_limit_mib.filter(|limit| !(HISTORY_MIB_MIN..=HISTORY_MIB_MAX).contains(limit))
+        {
+            checker.invalid(
+                "spec.historyLimitMiB",
+                limit,
+                format!("must be at least {HISTORY_MIB_MIN} and at most {HISTORY_MIB_MAX}, in MiB"),
+            );
         }
     }
 }

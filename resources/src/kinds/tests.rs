@@ -153,13 +153,14 @@ fn stored_settings_stay_valid_if_only_calico_uses_the_wrong_one() {
 
 #[test]
 fn range_with_a_hyphen_is_refused_before_a_write() {
-    let rule =
-        json!({"action": "Deny", "protocol": "TCP", "destination": {"ports": ["6000-6010", "http-2"]}});
+    let rule = json!({"action": "Deny", "protocol": "TCP", "destination": {"ports": ["6000-6010", "1024-", "http-2"]}});
     let policy = defaulted(Kind::GlobalNetworkPolicy, json!({"name": "p"}), json!({"ingress": [rule]}));
     assert_eq!(policy.validate(), Ok(()), "an older object is still enforced");
     let errors = policy.validate_write(None).unwrap_err().to_string();
     assert!(
-        errors.contains("a range is written with a colon: 6000:6010") && !errors.contains("http"),
+        errors.contains("a range is written with a colon: 6000:6010")
+            && errors.contains(": 1024:65535")
+            && !errors.contains("http"),
         "{errors}"
     );
 }

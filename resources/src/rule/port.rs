@@ -75,6 +75,9 @@ impl Port {
             let max = max.map_err(|_| malformed(format!("invalid maximum port number in range ({text})")))?;
             return Port::range(min, max);
         }
+        if text.split([',', ' ', '/']).next().is_some_and(|first| first != text && number(first).is_some()) {
+            return Err(malformed("invalid name for named port: write a list such as [80, 443], and the protocol in its own field".to_owned()));
+        }
         let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
         if text.is_empty() || text.len() > PORT_NAME_MAX || !text.bytes().all(legal) {
             return Err(malformed(format!(
@@ -174,7 +177,8 @@ mod tests {
                 "minimum port number (90) is greater than maximum port number (80) in port range",
             ),
             (json!("1:2:3"), "invalid port range (1:2:3)"),
-            (json!("1,3"), "invalid name for named port"),
+            (json!("1,3"), "write a list"),
+            (json!("80/tcp"), "the protocol in its own field"),
             (json!(""), "invalid name for named port"),
             (json!("a b"), "invalid name for named port"),
             (json!("a".repeat(129)), "invalid name for named port"),

@@ -47,7 +47,10 @@ pub(crate) fn refuse_hyphen_ranges(checker: &mut Checker, path: &str, rules: &[R
             for port in ports {
                 let text = port.to_string();
                 if port.is_named() && is_range(&text) {
-                    let reason = format!("a range is written with a colon: {}", text.replace('-', ":"));
+                    let (min, max) = text.split_once('-').unwrap_or_default();
+                    let [min, max] = [(min, "1"), (max, "65535")]
+                        .map(|(end, open)| if end.is_empty() { open } else { end });
+                    let reason = format!("a range is written with a colon: {min}:{max}");
                     checker.invalid(&format!("{path}[{index}].{field}"), text, reason);
                 }
             }

@@ -5,7 +5,7 @@
 use serde_json::Value;
 
 use super::scalar::{Style, double_quoted, style};
-use crate::number;
+use crate::{number, text::lookalike};
 
 /// Writes a document that ends with a newline.
 pub fn write(value: &Value) -> String {
@@ -22,7 +22,8 @@ fn write_node(out: &mut String, value: &Value, indent: usize) {
             members.sort_by_key(|(key, _)| *key);
             for (index, (key, member)) in members.into_iter().enumerate() {
                 indent_next(out, index, indent);
-                out.push_str(&inline_text(key));
+                // The reader refuses such characters in a key without quotes.
+                out.push_str(&if lookalike(key).is_some() { double_quoted(key) } else { inline_text(key) });
                 out.push(':');
                 match member {
                     Value::Object(members) if !members.is_empty() => new_line(out, indent + 2),
@@ -159,6 +160,7 @@ spec:
                 "<<",
                 "é\u{85}",
                 "a\u{feff}",
+                "a\u{a0}b",
                 "\u{2028}"
             ])
             .prop_map(str::to_owned),

@@ -211,7 +211,7 @@
   rule: {action: Allow, protocol: TCP, destination: {ports: ["1:2:3", "1,3", "", "a b", "a!"]}}
   errors:
   - 'spec.ingress[0].destination.ports[0]: Invalid value: "1:2:3": invalid port range (1:2:3)'
-  - 'spec.ingress[0].destination.ports[1]: Invalid value: "1,3": invalid name for named port: use 1 to 128 letters, digits, ''_'', ''.'' or ''-'''
+  - 'spec.ingress[0].destination.ports[1]: Invalid value: "1,3": invalid name for named port: write a list such as [80, 443], and the protocol in its own field'
   - 'spec.ingress[0].destination.ports[2]: Invalid value: "": invalid name for named port: use 1 to 128 letters, digits, ''_'', ''.'' or ''-'''
   - 'spec.ingress[0].destination.ports[3]: Invalid value: "a b": invalid name for named port: use 1 to 128 letters, digits, ''_'', ''.'' or ''-'''
   - 'spec.ingress[0].destination.ports[4]: Invalid value: "a!": invalid name for named port: use 1 to 128 letters, digits, ''_'', ''.'' or ''-'''
