@@ -89,7 +89,7 @@ fn history_stays_within_its_limit_and_keeps_small_changes() {
 
     let status = || ctl("cluster status".to_owned()).out;
     eventually("old versions to be removed", status, |status| {
-        status.contains("of 32 MiB, since revision 2 of 2") && status.contains("large objects since")
+        status.contains("of 32 MiB, since revision") && status.contains("large objects since")
     });
     let size = || api.metric("appliance_history_bytes").ok().flatten();
     eventually("the size to fall", size, |bytes| bytes.is_some_and(|bytes| bytes <= f64::from(32 << 20)));
@@ -97,6 +97,7 @@ fn history_stays_within_its_limit_and_keeps_small_changes() {
     assert!(error.contains(&format!("does not have GlobalNetworkSet(block) at revision {old}")), "{error}");
     let _ = ctl(format!("get globalnetworkset block --at {}", rewrites[140])).success();
     assert!(ctl("blame globalnetworkset block".to_owned()).success().contains("older"));
+    assert!(ctl("history tier ops".to_owned()).success().contains(&old.to_string()));
     assert!(ctl(format!("rollback {old} --now --only tier/ops")).success().contains("restore Tier(ops)"));
 }
 

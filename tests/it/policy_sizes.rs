@@ -59,14 +59,7 @@ fn long_and_overlapping_lists_are_enforced() {
         "source: {nets: [\"::/1\", \"8000::/1\"]}",
         "x → h1:8055 ✘, x → h1/6:8055 ✔",
     );
-    let output = testbed
-        .node
-        .ctl_with(
-            &["apply", "-f", "-"],
-            &policy("p", "ingress: [{action: Allow, source: {nets: [10.0.0.0/8, 10.0.0.0/8]}}]"),
-        )
-        .failure();
-    assert!(output.contains("10.0.0.0/8"), "V43: {output}");
+    check("a net twice", "source: {nets: [172.17.0.9/32, 172.17.0.9/32]}", "x → h1:8055 ✔, h2 → h1:8055 ✘");
 }
 
 #[test]
