@@ -29,8 +29,8 @@ use crate::live_trace::local::LocalTracer;
 use crate::members::node_reports::NodeReports;
 use crate::trials::in_force::{self, TrialInForce};
 
-/// Messages between the syncer and the reconciler. Each message is a batch.
-const INPUTS_MAX: usize = 64;
+/// Messages between the syncer and the reconciler. Each message is a batch, and can have a large network set.
+const INPUTS_MAX: usize = 8;
 
 /// Endpoints that an error message names.
 const LISTED_ENDPOINTS_MAX: usize = 8;

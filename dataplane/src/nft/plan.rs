@@ -29,9 +29,13 @@ use crate::nft::transaction::{Operation, Transaction};
 /// The end of the name of a temporary set. No other set has such a name.
 const TEMPORARY: &str = "_temporary";
 
-/// A new set with more members is created empty, and filled with this number in each transaction. Netlink is much faster
-/// than nft, which also needs more than 1 KB for each member.
-const FILL_MEMBERS: usize = 10_000;
+/// A new set with more members is created empty, and filled by netlink. That is much faster than nft, which also needs more
+/// than 1 KB for each member.
+const LARGE_MEMBERS: usize = 10_000;
+
+/// The members in each transaction of such a set. Newer kernels walk the whole set at each commit, so there should be few
+/// transactions, but the events of one must fit into the buffer for them.
+const FILL_MEMBERS: usize = 25_000;
 
 /// How an empty table is filled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +82,7 @@ fn steps<'a>(mut changes: Changes<'a>, actual: &Actual, wanted: &'a Ruleset) -> 
     let [additions_first, removals_last] = additions_and_removals(other_sets);
     let copies = copied.iter().filter_map(|name| Some((temporary_name(name), wanted.sets.get(*name)?)));
     let new_sets = changes.new_sets.iter().map(|(name, set)| ((*name).to_owned(), *set)).chain(copies);
-    let (large, small): (Vec<_>, Vec<_>) = new_sets.partition(|(_, set)| set.elements.len() > FILL_MEMBERS);
+    let (large, small): (Vec<_>, Vec<_>) = new_sets.partition(|(_, set)| set.elements.len() > LARGE_MEMBERS);
     let (prepare, switch) = (prepare(changes, small, &copied), switch(changes, &copied));
     let separate = reaches_new_chain(changes)
         || changes.new_sets.values().any(|set| set.kind.is_interval())
