@@ -1,6 +1,6 @@
 //! The configuration of the node.
 //!
-//! [`sources`] reads flags, environment variables and the configuration file. [`file`] parses the file,
+//! [`sources`] reads flags, environment variables and the configuration file. [`mod@file`] parses the file,
 //! [`settings`] chooses the value of each setting, and [`resolve`] parses and validates the values.
 
 mod file;
