@@ -56,13 +56,13 @@ fn endpoint_by_address_follows_the_address() {
 
     testbed.h1.remove_address("eth0", moving);
     testbed.h1.add_address("eth1", moving);
-    eventually_true("eth0 to open after the address was moved", || testbed.reaches(8055));
     let report = eventually(
         "the report to name the new interface",
         || testbed.node.report(),
-        |report| report["status"]["endpoints"][0]["interfaces"][0] == "eth1",
+        |report| report["status"]["endpoints"][0]["interfaces"][1] == "eth1",
     );
     assert_eq!(report["status"]["endpoints"][0]["state"], "up", "{report:#}");
+    assert!(!testbed.reaches(8055), "eth0 stays protected");
 }
 
 #[test]

@@ -419,7 +419,10 @@ impl<N: Nft> ControlLoop<N> {
         self.save_at = None;
         if let (Some(writer), Some(wanted), State::Enforced) = (&self.writer, &self.wanted, &self.state) {
             let bindings = self.calculator.bindings().clone();
-            writer.save(&wanted.ruleset, Notes { bindings, chains: self.enforcer.digests() });
+            let mut chains = self.enforcer.digests();
+            // Those of a trial or a live trace are not saved.
+            chains.retain(|name, _| wanted.ruleset.chains.contains_key(name));
+            writer.save(&wanted.ruleset, Notes { bindings, chains });
         }
     }
 }
