@@ -67,6 +67,14 @@ impl Step {
     }
 }
 
+impl FieldPath {
+    /// For an item of a set: the path of the set, and the item as JSON.
+    fn item(&self) -> Option<(&[Step], &str)> {
+        let (Step::Item(text), set) = self.0.split_last()? else { return None };
+        Some((set, text))
+    }
+}
+
 impl fmt::Display for FieldPath {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         for step in &self.0 {
@@ -155,8 +163,16 @@ fn collect(shape: &Shape, value: &Value, path: &mut FieldPath, leaves: &mut Leav
     }
 }
 
-/// Sets a field, or adds an item to a set.
-pub(crate) fn set(object: &mut Value, path: &FieldPath, value: &Value) {
+/// Sets fields, and adds items to sets.
+pub(crate) fn set(object: &mut Value, leaves: &Leaves) {
+    let mut known = KnownItems::new();
+    leaves.iter().for_each(|(path, value)| set_one(object, path, value, &mut known));
+}
+
+/// The items of each set as JSON. A network set is too long for a search in its list.
+type KnownItems<'a> = BTreeMap<&'a [Step], BTreeSet<String>>;
+
+fn set_one<'a>(object: &mut Value, path: &'a FieldPath, value: &Value, known: &mut KnownItems<'a>) {
     let mut at = object;
     for (index, step) in path.0.iter().enumerate() {
         match step {
@@ -169,12 +185,15 @@ pub(crate) fn set(object: &mut Value, path: &FieldPath, value: &Value) {
                     *at = value.clone();
                 }
             }
-            Step::Item(_) => {
+            Step::Item(text) => {
                 if !at.is_array() {
                     *at = Value::Array(Vec::new());
                 }
                 if let Some(items) = at.as_array_mut()
-                    && !items.contains(value)
+                    && known
+                        .entry(&path.0[..index])
+                        .or_insert_with(|| items.iter().map(Value::to_string).collect())
+                        .insert(text.clone())
                 {
                     items.push(value.clone());
                 }
@@ -184,17 +203,22 @@ pub(crate) fn set(object: &mut Value, path: &FieldPath, value: &Value) {
     }
 }
 
-/// Removes a field or an item, and the objects and lists that are empty then.
-pub(crate) fn remove(object: &mut Value, path: &FieldPath) {
-    remove_steps(object, &path.0);
+/// Removes fields and items, and the objects and lists that are empty then. Each set is read once, if the paths are sorted.
+pub(crate) fn remove(object: &mut Value, paths: &[&FieldPath]) {
+    let is_same_set =
+        |a: &&FieldPath, b: &&FieldPath| a.item().zip(b.item()).is_some_and(|(a, b)| a.0 == b.0);
+    for group in paths.chunk_by(is_same_set) {
+        let items = group.iter().filter_map(|path| Some(path.item()?.1)).collect();
+        remove_steps(object, &group[0].0, &items);
+    }
 }
 
-fn remove_steps(at: &mut Value, steps: &[Step]) {
+fn remove_steps(at: &mut Value, steps: &[Step], removed: &BTreeSet<&str>) {
     match (steps, at) {
         ([Step::Field(name)], Value::Object(object)) => drop(object.remove(name)),
         ([Step::Field(name), rest @ ..], Value::Object(object)) => {
             let Some(member) = object.get_mut(name) else { return };
-            remove_steps(member, rest);
+            remove_steps(member, rest, removed);
             let is_empty =
                 member.as_object().is_some_and(Map::is_empty) || member.as_array().is_some_and(Vec::is_empty);
             // An object always has its metadata and its spec.
@@ -202,9 +226,8 @@ fn remove_steps(at: &mut Value, steps: &[Step]) {
                 object.remove(name);
             }
         }
-        ([Step::Item(text)], Value::Array(items)) => {
-            let removed: Option<Value> = serde_json::from_str(text).ok();
-            items.retain(|item| Some(item) != removed.as_ref());
+        ([Step::Item(_)], Value::Array(items)) => {
+            items.retain(|item| !removed.contains(item.to_string().as_str()))
         }
         _ => {}
     }

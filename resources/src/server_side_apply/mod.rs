@@ -105,14 +105,11 @@ pub fn apply(
             owned.retain(|path| !taken.contains(path) && !is_last_applied(path));
         }
     }
-    for (path, value) in &wanted_leaves {
-        set(&mut object, path, value);
-    }
+    set(&mut object, &wanted_leaves);
     let others: BTreeSet<&FieldPath> =
         owners.iter().filter(|(entry, _)| !is_own(entry)).flat_map(|(_, owned)| owned).collect();
-    for path in before.iter().filter(|path| !wanted_leaves.contains_key(*path) && !others.contains(path)) {
-        remove(&mut object, path);
-    }
+    let dropped = before.iter().filter(|path| !wanted_leaves.contains_key(*path) && !others.contains(path));
+    remove(&mut object, &dropped.collect::<Vec<_>>());
     let wanted_paths = wanted_leaves.into_keys().collect();
     own(&mut owners, kind, writer, "Apply", wanted_paths);
     Ok(Applied { object, managed: managed(owners) })

@@ -109,3 +109,20 @@ fn other_write_takes_over_the_fields_that_it_changes() {
     assert_eq!((managed[1].manager.as_str(), managed[1].operation.as_str()), ("editor", "Update"));
     assert_eq!(update(&old, &old, writer("editor")), old.meta().managed_fields);
 }
+
+#[test]
+fn large_set_gains_and_loses_many_networks_at_once() {
+    let nets = |numbers: std::ops::Range<u32>| -> BTreeSet<String> {
+        numbers.map(|number| format!("{}/32", std::net::Ipv4Addr::from(number))).collect()
+    };
+    let set = |numbers| json!({"apiVersion": "projectcalico.org/v3", "kind": "GlobalNetworkSet", "metadata": {"name": "a"}, "spec": {"nets": nets(numbers)}});
+    let writer = Writer { manager: "a", time: "2026-01-01T00:00:00Z" };
+    let first = super::apply(Kind::GlobalNetworkSet, None, &set(0..10_000), writer, false).unwrap();
+    let mut stored = AnyResource::from_value(first.object, Unknown::Refuse).unwrap();
+    stored.meta_mut().managed_fields = first.managed;
+    let second =
+        super::apply(Kind::GlobalNetworkSet, Some(&stored), &set(5_000..15_000), writer, false).unwrap();
+    let mut found: Vec<String> = serde_json::from_value(second.object["spec"]["nets"].clone()).unwrap();
+    found.sort();
+    assert!(found.iter().eq(&nets(5_000..15_000)));
+}

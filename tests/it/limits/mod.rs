@@ -18,7 +18,8 @@ const ABOUT: &str = "\
 A request beyond a limit is refused before it changes anything. The message names the limit, the actual size and what to do. Objects that an
 older version has stored beyond a limit can still be read, replaced and deleted.
 
-The size of an object is that of its compact JSON, with defaults and metadata; 4 MiB are about 220,000 IPv4 networks. Until all members have
+The size of an object is that of its compact JSON, with defaults and metadata; 4 MiB are about 220,000 IPv4 networks. Server-side apply
+stores each network once more for each manager. Until all members have
 feature level 7, a write can have 1.5 MiB: after compression in a transaction, and otherwise before.
 ";
 
