@@ -1,7 +1,7 @@
 //! Reads manifests: YAML or JSON files with one or more objects.
 //!
 //! A file is a stream of documents. A document is an object, a list object (`kind: HostEndpointList` or `kind: List`), or a
-//! YAML list of them. Field names may have any case, and [`normalize`] gives the values their canonical form. Unknown and
+//! YAML list of them. Field names may have any case, and [`normalize()`] gives the values their canonical form. Unknown and
 //! duplicate fields are errors. All errors are collected, because `ctl` sends nothing if one object is wrong. Defaults and
 //! validation are up to the caller.
 
