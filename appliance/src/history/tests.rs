@@ -164,7 +164,7 @@ async fn large_object_has_its_old_value_or_an_error_that_names_a_revision_with_o
     let api = Harness::start_upgraded().await;
     let (store, reader) = (&api.cluster.records, api.registry.reader());
     let leader = Compactor { kept: 25, ..compactor(store) };
-    let (mut rng, mut value, mut copies, mut removed) = (Rng::new(seed()), Vec::new(), BTreeMap::new(), 0);
+    let (mut rng, mut value, mut copies, mut removed) = (Rng::new(seed()), noise(100), BTreeMap::new(), 0);
     for _ in 0..200 {
         match rng.below(25) {
             0 => value = noise(100),

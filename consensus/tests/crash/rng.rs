@@ -4,13 +4,14 @@
 pub(crate) struct Rng(u64);
 
 impl Rng {
-    /// Takes the seed from `SEED` or from the clock, and prints it with the name of the test.
+    /// Takes the seed from `APPLIANCE_SEED` or from the clock, and prints it with the name of the test.
     pub(crate) fn new(name: &str) -> Rng {
-        let seed = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or_else(|| {
-            let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-            now.map_or(1, |now| now.as_nanos() as u64)
-        });
-        eprintln!("{name}: SEED={seed}");
+        let seed =
+            std::env::var("APPLIANCE_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or_else(|| {
+                let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+                now.map_or(1, |now| now.as_nanos() as u64)
+            });
+        eprintln!("{name}: APPLIANCE_SEED={seed}");
         Rng(seed)
     }
 
