@@ -10,6 +10,7 @@ mod admin;
 mod api;
 mod args;
 mod auth;
+mod clock;
 mod config;
 mod connections;
 mod data_dir;

@@ -100,6 +100,7 @@ impl From<JoinRefusal> for ApiError {
             // The new node repeats its request, to this or another member. This completes the join, even if the first
             // request was committed.
             JoinRefusal::TooManyJoins
+            | JoinRefusal::Copy { .. }
             | JoinRefusal::Conflict
             | JoinRefusal::Change(_)
             | JoinRefusal::Issue(IssuerError::NoAuthority | IssuerError::Issue(IssueError::NoKey)) => {

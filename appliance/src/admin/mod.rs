@@ -6,6 +6,7 @@ mod ca;
 mod credentials;
 mod errors;
 mod feature_level;
+mod join;
 #[cfg(test)]
 mod join_tests;
 mod lifetime;
@@ -34,11 +35,9 @@ use crate::api::body::{self, RequestBody};
 use crate::api::call::Call;
 use crate::api::respond::{self, ApiError, unavailable};
 use crate::api::{Answer, Api};
-use crate::join::forward::forward;
 use crate::members::record_store::{self, TxnResult};
 use crate::members::records;
 use crate::members::reported_addresses;
-use crate::pki::authority::IssueError;
 
 /// Enough for a certificate request. Unauthenticated clients can send requests to join.
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
@@ -77,17 +76,7 @@ pub(crate) async fn respond<B: RequestBody>(
             let reported = reported_addresses::all(api.cluster().records.reader())?;
             Ok(respond::json(StatusCode::OK, &reported))
         }
-        ClusterTarget::Join => {
-            let cluster = api.cluster();
-            if cluster.keyring.seal().is_none() {
-                if call.is_forwarded() {
-                    return Err(unavailable(IssueError::NoKey).into());
-                }
-                return Ok(respond::json(StatusCode::OK, &forward(cluster, &body).await?));
-            }
-            let joined = cluster.join_service.join(&cluster.records, call.caller, &body, call.now).await;
-            Ok(respond::json(StatusCode::OK, &joined?))
-        }
+        ClusterTarget::Join => join::post(api, call, &body).await,
         ClusterTarget::Promote(member) => members::promote(api, call, member).await,
         ClusterTarget::Demote(member) => members::demote(api, call, member, &body).await,
         ClusterTarget::Remove(member) => members::remove(api, call, member).await,

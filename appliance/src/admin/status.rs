@@ -134,7 +134,10 @@ fn stored_hosts(cluster: &ClusterHandle) -> Result<Hosts, ApiError> {
         let Some(record) = cluster.records.reader().get(&key)? else { continue };
         if let Ok(NodeReport { status, .. }) = serde_json::from_slice(&record.value) {
             let NodeReportStatus { state, revision, .. } = status;
-            hosts.insert(member.id, HostStatus { state, revision, connected: false, age_ms: 0 });
+            hosts.insert(
+                member.id,
+                HostStatus { state, revision, connected: false, age_ms: 0, alarms: Vec::new() },
+            );
         }
     }
     Ok(hosts)

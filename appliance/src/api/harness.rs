@@ -171,7 +171,7 @@ impl Harness {
         let identity = NodeIdentity::founder(CLUSTER.to_owned(), MemberId(1), "n1".to_owned());
         let cluster = ClusterHandle {
             records: RecordStore::new(raft.clone(), reader.clone()),
-            join_service: Arc::new(JoinService::new(&identity, keyring.clone())),
+            join_service: Arc::new(JoinService::new(&identity, keyring.clone(), Duration::from_millis(100))),
             keyring,
             alarms: Alarms::default(),
             transport: appliance_consensus::transport::TransportStatus::default(),
@@ -183,6 +183,7 @@ impl Harness {
             replace_after: None,
             replica_only: false,
             site: String::new(),
+            hardware: String::new(),
             recovered_from: None,
             reports: NodeReports::new(dir.path(), MemberId(1)),
             removed,

@@ -11,6 +11,7 @@ use sha2::{Digest, Sha256};
 use time::OffsetDateTime;
 
 use crate::auth::role::Role;
+use crate::clock;
 use crate::members::records::{CredentialRecord, TokenRecord};
 
 /// Kind and version of a join token.
@@ -139,7 +140,10 @@ pub(crate) enum TokenRefusal {
     /// The message does not reveal whether the id or the secret is wrong.
     #[error("the token is not valid: it has a typing error, was revoked, or belongs to another cluster")]
     Wrong,
-    #[error("the token expired at {at}; create a new one with \"appliance ctl token create\"")]
+    #[error(
+        "the token expired at {at}{}; create a new one with \"appliance ctl token create\"",
+        if *at < clock::EARLIEST { ", because the clock of the member that created it was not set" } else { "" }
+    )]
     Expired { at: OffsetDateTime },
     #[error(
         "the token is used up, by {}; create a new one with \"appliance ctl token create\"",

@@ -12,6 +12,9 @@ pub(crate) const LOCK: &str = "lock";
 /// The cluster and the member that the directory belongs to.
 pub(crate) const IDENTITY: &str = "identity.json";
 
+/// The hardware on which the member ran first.
+pub(crate) const HARDWARE: &str = "hardware.json";
+
 /// The replicated store.
 pub(crate) const STORE: &str = "store";
 

@@ -4,6 +4,7 @@
 //! directory private would break the host.
 
 pub(crate) mod files;
+pub(crate) mod hardware;
 pub(crate) mod layout;
 pub(crate) mod node_identity;
 

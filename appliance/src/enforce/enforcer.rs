@@ -26,6 +26,7 @@ use crate::enforce::status_writer::StatusWriter;
 use crate::enforce::syncer::{SyncError, Syncer};
 use crate::enforce::translator::Refusals;
 use crate::live_trace::local::LocalTracer;
+use crate::members::alarms::Alarms;
 use crate::members::node_reports::NodeReports;
 use crate::trials::in_force::{self, TrialInForce};
 
@@ -68,6 +69,7 @@ pub(crate) struct EnforcerContext<'a> {
     /// Whether this member was removed from its cluster, so that its own copy of the policy is the newest it can get.
     pub(crate) removed: bool,
     pub(crate) reports: &'a NodeReports,
+    pub(crate) alarms: &'a Alarms,
     pub(crate) tracer: &'a LocalTracer,
 }
 
@@ -206,6 +208,7 @@ impl Enforcer {
             report: counted,
             refusals,
             reports: context.reports.clone(),
+            alarms: context.alarms.clone(),
         };
         Enforcer { tasks, writer: tokio::spawn(writer.run()), report, trial }
     }

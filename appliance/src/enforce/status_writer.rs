@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use crate::api::registry::Registry;
 use crate::api::respond::ApiError;
 use crate::enforce::translator::Refusals;
+use crate::members::alarms::Alarms;
 use crate::members::author;
 use crate::members::feature_level::{self, REPLICAS};
 use crate::members::node_reports::NodeReports;
@@ -32,14 +33,17 @@ pub(crate) struct StatusWriter {
     pub(crate) report: watch::Receiver<NodeReportStatus>,
     pub(crate) refusals: watch::Receiver<Refusals>,
     pub(crate) reports: NodeReports,
+    pub(crate) alarms: Alarms,
 }
 
 impl StatusWriter {
-    /// Runs until the dataplane and the syncer have ended.
+    /// Runs until it is aborted.
     pub(crate) async fn run(mut self) {
-        let mut written = None;
+        let (mut written, mut alarms) = (None, self.alarms.subscribe());
         loop {
+            alarms.mark_unchanged();
             let status = status(&self.report.borrow_and_update(), &self.refusals.borrow_and_update());
+            let status = NodeReportStatus { alarms: self.alarms.texts(), ..status };
             if written.as_ref() != Some(&status) {
                 match self.write(&status).await {
                     Ok(()) => written = Some(status),
@@ -47,8 +51,12 @@ impl StatusWriter {
                 }
             }
             tokio::time::sleep(INTERVAL).await;
-            if written.is_some() && !self.changed().await {
-                return;
+            if written.is_some() {
+                tokio::select! {
+                    Ok(()) = self.report.changed() => {}
+                    Ok(()) = self.refusals.changed() => {}
+                    _ = alarms.changed() => {}
+                }
             }
         }
     }
@@ -59,17 +67,11 @@ impl StatusWriter {
             return Ok(());
         }
         // If the stored report is the same, for example after a restart, the registry writes nothing.
-        let report = NodeReport { metadata: ObjectMeta::named(&self.node_name), status: status.clone() };
+        let report = NodeReport {
+            metadata: ObjectMeta::named(&self.node_name),
+            status: NodeReportStatus { alarms: Vec::new(), ..status.clone() },
+        };
         self.registry.put(author::node(&self.node_name, REASON), report.into()).await.map(drop)
-    }
-
-    /// Waits for a change of either source. Returns false if both have ended.
-    async fn changed(&mut self) -> bool {
-        tokio::select! {
-            Ok(()) = self.report.changed() => true,
-            Ok(()) = self.refusals.changed() => true,
-            else => false,
-        }
     }
 }
 

@@ -29,6 +29,8 @@ pub(crate) struct JoinAttempt<'a> {
     pub(crate) clusters: [Option<&'a String>; 2],
     pub(crate) request: &'a JoinRequest,
     pub(crate) now: OffsetDateTime,
+    /// Whether the node is known to answer at its addresses.
+    pub(crate) is_reachable: bool,
 }
 
 /// The conditions and writes of the transaction that makes a node a member.
@@ -114,7 +116,7 @@ impl JoinAttempt<'_> {
         if let Some(member) = name_owner {
             return Err(JoinRefusal::NameTaken { name: name.clone(), member });
         }
-        check_addresses(self.request, &self.records.members_local()?)?;
+        check_addresses(self.request, self.is_reachable, &self.records.members_local()?)?;
         add.compare.push(token.unchanged());
         add.then.push(record_store::put(token.key.clone(), &count_use(token.value, name))?);
         add.then.push(record_store::put(records::member_key(candidate.id), candidate)?);
@@ -193,15 +195,17 @@ impl JoinAttempt<'_> {
     }
 }
 
-/// Refuses a node to which the other members could not connect, because it advertises the address of another member or
-/// only loopback addresses. If all members use loopback addresses, they run on one host, for a test.
-///
-/// Two concurrent joins with the same address can both succeed. Then one of the nodes stays an unreachable learner.
-fn check_addresses(request: &JoinRequest, members: &[MemberRecord]) -> Result<(), JoinRefusal> {
+/// Refuses a node that advertises only loopback addresses, or that answers at the address of another member. If all members use
+/// loopback addresses, they run on one host, for a test. Hosts behind different NAT routers often have the same address.
+fn check_addresses(
+    request: &JoinRequest,
+    is_reachable: bool,
+    members: &[MemberRecord],
+) -> Result<(), JoinRefusal> {
     if only_loopback(&request.peer) && !members.iter().all(|member| only_loopback(&member.peer)) {
         return Err(JoinRefusal::Loopback { address: request.peer.join(", ") });
     }
-    let taken = members.iter().find_map(|member| {
+    let taken = members.iter().filter(|_| is_reachable).find_map(|member| {
         let address = request.peer.iter().find(|address| member.peer.contains(address))?;
         Some((address.clone(), member.name.clone(), member.id))
     });
@@ -229,9 +233,9 @@ mod tests {
             peer: vec!["n5.lab:2380".to_owned(), peer.to_owned()],
             ..MemberRecord::new(MemberId(5), "n5", NOW)
         };
-        check_addresses(&request(), &[at("10.0.0.3:2380"), at("10.0.0.2:3380")])
+        check_addresses(&request(), true, &[at("10.0.0.3:2380"), at("10.0.0.2:3380")])
             .expect("another host, another port");
-        let refusal = check_addresses(&request(), &[at("10.0.0.2:2380")]).expect_err("refused");
+        let refusal = check_addresses(&request(), true, &[at("10.0.0.2:2380")]).expect_err("refused");
         let text = refusal.to_string();
         assert!(text.contains("10.0.0.2:2380 belongs to member 0000000000000005 (n5)"), "{text}");
         assert_eq!(ApiError::from(refusal).status().code, 409);
@@ -244,8 +248,8 @@ mod tests {
             ..MemberRecord::new(MemberId(5), "n5", NOW)
         };
         let joining = JoinRequest { peer: vec!["127.0.0.1:3380".to_owned()], ..request() };
-        check_addresses(&joining, &[member("127.0.0.1:2380")]).expect("all on one host");
-        let refusal = check_addresses(&joining, &[member("127.0.0.1:2380"), member("10.0.0.3:2380")]);
+        check_addresses(&joining, true, &[member("127.0.0.1:2380")]).expect("all on one host");
+        let refusal = check_addresses(&joining, true, &[member("127.0.0.1:2380"), member("10.0.0.3:2380")]);
         let text = refusal.expect_err("refused").to_string();
         assert!(text.contains("127.0.0.1:3380") && text.contains("--advertise-address"), "{text}");
     }

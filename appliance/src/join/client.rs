@@ -3,6 +3,7 @@
 //! The id and the key of the new member are written to `join.json` before the first request, so an interrupted join
 //! continues as the same member. The identity is written last: with it, the data directory belongs to a member.
 
+use std::convert::Infallible;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,16 +12,18 @@ use std::time::Duration;
 use http::Method;
 use rustls::ClientConfig;
 use serde::{Deserialize, Serialize};
+use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use crate::auth::token::{JoinToken, NotAToken};
 use crate::config::{JoinTarget, Secret};
 use crate::data_dir::files::{self, FileError, cannot};
-use crate::data_dir::layout;
 use crate::data_dir::node_identity::{self, IdentityError, NodeIdentity};
+use crate::data_dir::{hardware, layout};
 use crate::faults;
 use crate::join::pinned_ca;
 use crate::join::protocol::{JoinRequest, JoinResponse, PATH};
+use crate::join::reachability;
 use crate::members::author;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::feature_level;
@@ -28,6 +31,7 @@ use crate::members::member_client::{self, Identity, RequestError, Server};
 use crate::members::peers_file::{self, MemberAddresses};
 use crate::members::record_store::RecordStoreError;
 use crate::members::records::MemberId;
+use crate::node::host;
 use crate::pki::authority::Pem;
 use crate::pki::certificate::split_bundle;
 use crate::pki::key_files::{KeyFiles, KeyFilesError};
@@ -121,6 +125,8 @@ pub(crate) struct JoiningNode<'a> {
     pub(crate) api: Vec<String>,
     /// Whether it never enters the Raft group.
     pub(crate) replica_only: bool,
+    /// The peer port, on which a member checks whether it can connect.
+    pub(crate) listener: Option<&'a TcpListener>,
     /// What the node waits for, and the last error. Clients of the node see it.
     pub(crate) progress: watch::Sender<String>,
 }
@@ -216,6 +222,9 @@ impl JoiningNode<'_> {
             api: self.api.clone(),
             replaces: join.replaces,
             replica_only: self.replica_only,
+            has_moved: join
+                .replaces
+                .is_some_and(|old| hardware::has_moved(self.data_dir, old, &host::hardware_addresses())),
             ..new_request(join.member, &join.name)
         };
         let waits_for = match join.replaces {
@@ -239,12 +248,22 @@ impl JoiningNode<'_> {
             let request = JoinRequest { now_ms: author::now_ms(), ..request.clone() };
             async move {
                 let server = server.ok_or(RequestError::NoAddress)?;
-                let response = send(&server, tls.clone(), &request, REQUEST_TIMEOUT).await?;
+                let response = tokio::select! {
+                    response = send(&server, tls.clone(), &request, REQUEST_TIMEOUT) => response?,
+                    never = self.answer_check(join) => match never {},
+                };
                 Ok((server.address, response))
             }
         });
         let (added_by, response) = response.await?;
         Ok(Answer { added_by, response, admin_key })
+    }
+
+    async fn answer_check(&self, join: &UnfinishedJoin) -> Infallible {
+        match self.listener.filter(|_| join.replaces.is_none()) {
+            Some(listener) => reachability::answer(listener, join.member, self.peer.len()).await,
+            None => std::future::pending().await,
+        }
     }
 
     /// Writes the keys and the addresses of the members. The identity is returned, not written.
@@ -376,6 +395,7 @@ fn new_request(member: MemberId, name: &str) -> JoinRequest {
         now_ms: author::now_ms(),
         replaces: None,
         replica_only: false,
+        has_moved: false,
         belongs_to: None,
     }
 }
@@ -404,6 +424,7 @@ mod tests {
             peer: Vec::new(),
             api: Vec::new(),
             replica_only: false,
+            listener: None,
             progress,
         }
     }

@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
+use crate::clock;
 use crate::config::{ADVERTISE_ADDRESSES_MAX, Host, JoinTarget, parse_member_address, parse_node_name};
 use crate::data_dir::node_identity::cluster_number;
 use crate::join::refusal::JoinRefusal;
@@ -14,10 +15,6 @@ use crate::members::records::{JOIN_PROTOCOL, MemberId};
 
 /// The path of the request.
 pub(crate) const PATH: &str = "/cluster/join";
-
-/// Upper limit for the difference between two clocks. With a larger difference, certificates and tokens would expire
-/// at the wrong time.
-const CLOCK_TOLERANCE_MS: u64 = 10 * 60 * 1_000;
 
 /// The request of a node that wants to become a member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -55,6 +52,9 @@ pub(crate) struct JoinRequest {
     /// The node never enters the Raft group.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) replica_only: bool,
+    /// The data of the replaced member was first used on other hardware, so it may be a copy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_moved: bool,
     /// Set by a node that does not join, because its data belongs to this other cluster. The member logs it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) belongs_to: Option<String>,
@@ -118,10 +118,10 @@ impl JoinRequest {
         if request.belongs_to.as_ref().is_some_and(|cluster| cluster_number(cluster).is_none()) {
             return Err(JoinRefusal::Malformed("belongsTo is not a cluster id".to_owned()));
         }
-        check_clock(
-            request.now_ms,
-            u64::try_from(now.unix_timestamp_nanos() / 1_000_000).unwrap_or_default(),
-        )?;
+        let theirs = clock::from_ms(request.now_ms);
+        if !clock::agree(theirs, now) {
+            return Err(JoinRefusal::Clock { node: request.name, theirs, ours: now, wrong: None });
+        }
         Ok(request)
     }
 
@@ -142,20 +142,6 @@ impl JoinRequest {
         }
         Ok(hosts)
     }
-}
-
-fn check_clock(theirs: u64, ours: u64) -> Result<(), JoinRefusal> {
-    let difference = theirs.abs_diff(ours);
-    if difference <= CLOCK_TOLERANCE_MS {
-        return Ok(());
-    }
-    let minutes = difference / 60_000;
-    let by = match minutes {
-        0..=119 => format!("{minutes} minutes"),
-        120..=2_879 => format!("{} hours", minutes / 60),
-        _ => format!("{} days", minutes / 1_440),
-    };
-    Err(JoinRefusal::Clock { by, than: if theirs > ours { "ahead of" } else { "behind" } })
 }
 
 #[cfg(test)]
@@ -201,8 +187,8 @@ pub(crate) mod tests {
         let hour = u64::try_from(NOW.unix_timestamp()).expect("after 1970") * 1_000 + 3_600_000;
         for (field, value, code, reason) in [
             ("protocol", json!(2), 426, "version 9 of the new node has protocol 2"),
-            ("nowMs", json!(hour), 412, "60 minutes ahead of"),
-            ("nowMs", json!(0), 412, "days behind"),
+            ("nowMs", json!(hour), 412, "n2 shows 2026-11-20 13:00 UTC"),
+            ("nowMs", json!(0), 412, "n2 shows 1970-01-01"),
             ("name", json!("-x"), 400, "node name"),
             ("member", json!("0"), 400, "16 hexadecimal"),
             ("peer", json!([]), 400, "1 to 16 addresses"),

@@ -3,8 +3,10 @@
 //! The member logs the text, and the new node shows it to its operator. So every text says what to do.
 
 use appliance_consensus::ChangeError;
+use time::OffsetDateTime;
 
 use crate::auth::token::TokenRefusal;
+use crate::clock;
 use crate::members::record_store::RecordStoreError;
 use crate::members::records::{JOIN_PROTOCOL, MemberId};
 use crate::pki::issuer::IssuerError;
@@ -25,9 +27,17 @@ pub(crate) enum JoinRefusal {
     )]
     Outdated { version: String, theirs: u32, level: u32 },
     #[error(
-        "the clock of the new node is {by} {than} the clock of this member; correct the wrong clock, and try again"
+        "the clock of {node} shows {}, and the clock of this member {}; set {}, and try again",
+        clock::show(*theirs),
+        clock::show(*ours),
+        wrong.as_ref().map_or_else(|| "the wrong one".to_owned(), |host| format!("the clock of {host}, which is wrong"))
     )]
-    Clock { by: String, than: &'static str },
+    Clock { node: String, theirs: OffsetDateTime, ours: OffsetDateTime, wrong: Option<String> },
+    #[error(
+        "the data of the node was first used on other hardware, and member {old} may still run there. If the data is a copy, move \
+         everything except dataplane/ out of the data directory, and join under another name. Otherwise the node joins within ten minutes"
+    )]
+    Copy { old: MemberId },
     #[error(
         "the data directory of the new node belongs to a member of cluster {cluster}; start the node without \
          --join to continue as that member, or with another --data-dir to join this cluster"

@@ -3,11 +3,12 @@
 //! 1. Parse the request, and check the token or the certificate of the node.
 //! 2. Issue the new certificate. This comes before step 3, because an invalid certificate request must not use up a token.
 //! 3. Write the record of the new member, and count the use of the token, in one transaction.
-//! 4. Add the member to Raft as a learner, unless the Raft group is large enough. Then the node is a replica.
+//! 4. Add the member to Raft as a learner, unless the Raft group is large enough or cannot connect to it. Then the node is a replica.
 //!
 //! After a crash at any step, the node sends the same request again to any member, and the join continues.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use appliance_consensus::{GROUP_SIZE, MemberChange, Status};
 use appliance_storage::Author;
@@ -18,6 +19,7 @@ use crate::auth::caller::Caller;
 use crate::data_dir::node_identity::{self, NodeIdentity};
 use crate::join::attempt::JoinAttempt;
 use crate::join::protocol::{JoinRequest, JoinResponse};
+use crate::join::reachability;
 use crate::join::refusal::JoinRefusal;
 use crate::members::feature_level;
 use crate::members::peers_file::MemberAddresses;
@@ -37,12 +39,20 @@ const JOINS_MAX: usize = 256;
 /// How often the transaction is repeated when another write changed one of its conditions.
 const ATTEMPTS: usize = 10;
 
+/// Data from other hardware replaces a member only after this time without contact. The real host may be restarting.
+const COPY_WAIT: Duration = Duration::from_secs(600);
+
+/// The same at the member's own address, where the real host cannot be as well.
+const COPY_WAIT_AT_ADDRESS: Duration = Duration::from_secs(5);
+
 /// Adds nodes to the cluster.
 pub(crate) struct JoinService {
     cluster_id: String,
     /// The cluster from whose data a recovery has made this one. Its nodes may join with their certificates.
     recovered_from: Option<String>,
     keyring: Arc<Keyring>,
+    /// The length of one tick of Raft.
+    tick: Duration,
     running: Semaphore,
     /// Taken while a node is added. Concurrent joins would change the same token, and could make the Raft group too large.
     writing: Mutex<()>,
@@ -50,11 +60,11 @@ pub(crate) struct JoinService {
 }
 
 impl JoinService {
-    pub(crate) fn new(identity: &NodeIdentity, keyring: Arc<Keyring>) -> JoinService {
+    pub(crate) fn new(identity: &NodeIdentity, keyring: Arc<Keyring>, tick: Duration) -> JoinService {
         let NodeIdentity { cluster_id, recovered_from, .. } = identity.clone();
         let running = Semaphore::new(JOINS_MAX);
         let (writing, refusal_log) = (Mutex::default(), LogLimit::default());
-        JoinService { cluster_id, recovered_from, keyring, running, writing, refusal_log }
+        JoinService { cluster_id, recovered_from, keyring, tick, running, writing, refusal_log }
     }
 
     /// Adds the node that sent the request. A refusal is logged and returned.
@@ -69,7 +79,8 @@ impl JoinService {
         let (name, result) = match JoinRequest::parse(body, now) {
             Ok(request) => {
                 let clusters = [Some(&self.cluster_id), self.recovered_from.as_ref()];
-                let attempt = JoinAttempt { records, caller, clusters, request: &request, now };
+                let attempt =
+                    JoinAttempt { records, caller, clusters, request: &request, now, is_reachable: false };
                 (request.name.clone(), self.add(attempt).await)
             }
             Err(refusal) => ("unknown".to_owned(), Err(refusal)),
@@ -95,8 +106,16 @@ impl JoinService {
             let (theirs, version) = (request.feature_level, request.version.clone());
             return Err(JoinRefusal::Outdated { version, theirs, level });
         }
+        self.check_not_a_copy(records, request)?;
+        // A cluster with older members has no replicas.
+        let is_reachable = level < feature_level::REPLICAS
+            || (request.replaces.is_none()
+                && !request.replica_only
+                && records.raft().status().group().count() < GROUP_SIZE
+                && reachability::check(&request.peer, request.member).await);
+        let attempt = JoinAttempt { is_reachable, ..attempt };
         let writing = self.writing.lock().await;
-        let enters_raft = enters_raft(&records.raft().status(), request, level);
+        let enters_raft = enters_raft(&records.raft().status(), attempt, level);
         let issued = self.write_record(attempt, enters_raft).await?;
         if enters_raft {
             add_to_raft(records, request).await?;
@@ -124,6 +143,21 @@ impl JoinService {
             seal_key: self.keyring.seal().filter(|_| enters_raft).map(|seal| seal.to_base64()),
             members: members.iter().map(MemberAddresses::from).collect(),
         })
+    }
+
+    /// The older log of a copied disk looks like lost data. If the copy replaced the member, the real host would be cut off.
+    fn check_not_a_copy(&self, records: &RecordStore, request: &JoinRequest) -> Result<(), JoinRefusal> {
+        let Some(old) = request.replaces.filter(|_| request.has_moved) else { return Ok(()) };
+        let Some(record) = records.get_local::<MemberRecord>(&records::member_key(old))? else {
+            return Ok(());
+        };
+        let wait = if record.value.peer == request.peer { COPY_WAIT_AT_ADDRESS } else { COPY_WAIT };
+        match records.raft().status().peers.get(&old.0) {
+            Some(peer) if self.tick.saturating_mul(peer.last_contact_ticks) < wait => {
+                Err(JoinRefusal::Copy { old })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Issues the certificates, and writes the member's record unless the node is a member already.
@@ -172,14 +206,16 @@ fn candidate(request: &JoinRequest, certificate: &Certificate, now: OffsetDateTi
 
 /// Whether the node belongs to the Raft group after this request. A large cluster has enough members in it, so all further
 /// nodes are replicas. If joins at several members add too many, the leader removes them from the group again.
-fn enters_raft(status: &Status, request: &JoinRequest, level: u32) -> bool {
+fn enters_raft(status: &Status, attempt: JoinAttempt<'_>, level: u32) -> bool {
+    let JoinAttempt { request, is_reachable, .. } = attempt;
     let is_replaced = |old: MemberId| status.is_in_group(old.0);
     if status.is_in_group(request.member.0) || request.is_renewal() {
         return status.is_in_group(request.member.0);
     }
     level < feature_level::REPLICAS
         || !request.replica_only
-            && (status.group().count() < GROUP_SIZE || request.replaces.is_some_and(is_replaced))
+            && ((is_reachable && status.group().count() < GROUP_SIZE)
+                || request.replaces.is_some_and(is_replaced))
 }
 
 /// Adds the member to Raft, unless it was removed after its record was written. If it is removed between the check

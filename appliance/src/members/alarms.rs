@@ -1,32 +1,43 @@
-//! Problems that an operator should look at now, shown by `/cluster/status` and in the log.
+//! Problems that an operator should look at now. They are in the log, in the node's report, and so in `/cluster/status` on every node.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
 
-/// The alarms of this node, by name. Clones share the same alarms.
+use tokio::sync::watch;
+
+/// The texts of the alarms, by name.
+type Texts = BTreeMap<&'static str, Vec<String>>;
+
+/// The alarms of this node. Clones share the same alarms.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Alarms(Arc<Mutex<BTreeMap<&'static str, String>>>);
+pub(crate) struct Alarms(watch::Sender<Texts>);
 
 impl Alarms {
-    /// Sets an alarm. Logs it if it is new or has changed.
     pub(crate) fn raise(&self, name: &'static str, text: String) {
-        let mut alarms = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if alarms.get(name) != Some(&text) {
-            tracing::warn!("alarm: {text}");
-            alarms.insert(name, text);
-        }
+        self.set(name, vec![text]);
     }
 
     pub(crate) fn clear(&self, name: &'static str) {
-        let cleared = self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
-        if let Some(text) = cleared {
-            tracing::info!("alarm is over: {text}");
-        }
+        self.set(name, Vec::new());
+    }
+
+    /// Replaces the alarms with this name, and logs the difference.
+    pub(crate) fn set(&self, name: &'static str, texts: Vec<String>) {
+        self.0.send_if_modified(|alarms| {
+            let old = alarms.entry(name).or_default();
+            texts.iter().filter(|text| !old.contains(text)).for_each(|text| tracing::warn!("alarm: {text}"));
+            old.iter().filter(|_| texts.is_empty()).for_each(|text| tracing::info!("alarm is over: {text}"));
+            std::mem::replace(old, texts) != *old
+        });
     }
 
     /// The texts of all alarms, in the order of their names.
     pub(crate) fn texts(&self) -> Vec<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
+        self.0.borrow().values().flatten().cloned().collect()
+    }
+
+    /// Notifies of each change.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Texts> {
+        self.0.subscribe()
     }
 }
 

@@ -46,6 +46,8 @@ pub(crate) struct ClusterHandle {
     pub(crate) replica_only: bool,
     /// The site of this host, or empty.
     pub(crate) site: String,
+    /// A hardware address of this host, or empty.
+    pub(crate) hardware: String,
     /// Whether the cluster has removed this member.
     pub(crate) removed: bool,
     pub(crate) data_dir: PathBuf,

@@ -21,6 +21,9 @@ pub(crate) fn reachable_within(tick: Duration) -> Duration {
     tick.max(Duration::from_secs(1)).saturating_mul(3)
 }
 
+/// Alarms of other nodes that are listed.
+const ALARMS_MAX: usize = 20;
+
 /// The response for users.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -39,6 +42,9 @@ pub(crate) struct ClusterStatus {
     autopilot: Autopilot,
     /// Problems that no other field shows.
     alarms: Vec<String>,
+    /// What an operator should know, and may have intended.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notes: Vec<String>,
 }
 
 /// The response for nodes.
@@ -152,6 +158,7 @@ impl StatusInputs<'_> {
             self.records.iter().map(|record| (record.id, record)).collect();
         let mut members: Vec<MemberStatus> =
             ids.into_iter().map(|id| self.member(id, records.get(&id).copied())).collect();
+        alarms.extend(self.alarms_of_others());
         alarms.extend(members.iter().filter(|member| member.diverged).map(|member| {
             format!("the data of member {} ({}) differs from that of the others", member.id, member.name)
         }));
@@ -176,7 +183,40 @@ impl StatusInputs<'_> {
             members,
             autopilot: Autopilot { replace_after_seconds: self.replace_after.map(|after| after.as_secs()) },
             alarms,
+            notes: Vec::from_iter(self.missing_voters()),
         }
+    }
+
+    /// The alarms in the reports of other nodes, each with the first node that has it.
+    fn alarms_of_others(&self) -> Vec<String> {
+        let mut nodes: BTreeMap<&String, &str> = BTreeMap::new();
+        for record in self.records.iter().filter(|record| record.id != self.own) {
+            let host = self.hosts.get(&record.id).filter(|host| host.connected);
+            for alarm in
+                host.iter().flat_map(|host| &host.alarms).filter(|alarm| !self.alarms.contains(alarm))
+            {
+                nodes.entry(alarm).or_insert(&record.name);
+            }
+        }
+        let more = nodes.len().saturating_sub(ALARMS_MAX);
+        let listed =
+            nodes.into_iter().take(ALARMS_MAX).map(|(alarm, node)| format!("{node} reports: {alarm}"));
+        let more =
+            (more > 0).then(|| format!("{more} more; to see them all: appliance ctl get nodereport -o yaml"));
+        listed.chain(more).collect()
+    }
+
+    /// Why a cluster with enough hosts has too few voters to survive the loss of one.
+    fn missing_voters(&self) -> Option<String> {
+        let is_outside = |record: &&MemberRecord| record.may_vote() && !self.raft.is_in_group(record.id.0);
+        let MemberRecord { name, peer, .. } = self.records.iter().find(is_outside)?;
+        (self.raft.group().count() < 3 && !self.removed).then(|| {
+            format!(
+                "{name} stays a replica until the leader can connect to {}. Behind NAT that is normal. Otherwise open this port, or \
+                 correct the address with --advertise-address",
+                peer.join(", ")
+            )
+        })
     }
 
     /// A problem with a member's connections that needs an operator. An unreachable member may come back by itself.
@@ -357,8 +397,13 @@ mod tests {
         records: &[MemberRecord],
         connections: &BTreeMap<u64, PeerConnections>,
     ) -> ClusterStatus {
-        let host =
-            HostStatus { revision: 39, state: EnforcementState::Enforcing, connected: true, age_ms: 0 };
+        let host = HostStatus {
+            revision: 39,
+            state: EnforcementState::Enforcing,
+            connected: true,
+            age_ms: 0,
+            alarms: Vec::new(),
+        };
         let inputs = StatusInputs {
             cluster: "c0ffee",
             own: MemberId(1),

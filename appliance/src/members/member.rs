@@ -33,7 +33,8 @@ use crate::members::own_addresses::OwnAddresses;
 use crate::members::peer_directory::{
     LocalMember, PeerDirectory, Peers, RaftGroup, RemovedMembers, send_if_changed,
 };
-use crate::members::{author, leader_cleanup, own_record, questions, raft_group};
+use crate::members::records::MemberId;
+use crate::members::{incidents, leader_cleanup, own_record, questions, raft_group};
 use crate::pki::keyring::Keyring;
 use crate::pki::renewal_task;
 
@@ -121,6 +122,10 @@ pub(crate) struct MemberOptions<'a> {
     pub(crate) addresses: OwnAddresses,
     /// The site of this host, or empty.
     pub(crate) site: String,
+    /// The address in `--join`.
+    pub(crate) join: Option<String>,
+    /// Whether the member ran first on other hardware.
+    pub(crate) has_moved: bool,
     pub(crate) keyring: &'a Keyring,
     /// The keepalive interval of this node while it is a replica.
     pub(crate) replica_keepalive: Duration,
@@ -151,6 +156,8 @@ impl Member {
             identity,
             addresses,
             site,
+            join,
+            has_moved,
             keyring,
             replica_keepalive,
             reports,
@@ -163,6 +170,7 @@ impl Member {
             cluster: identity.cluster_id.clone(),
             addresses,
             site,
+            join,
             data_dir: data_dir.path().to_owned(),
         };
         let directory = PeerDirectory::start(local.clone(), reader.clone());
@@ -175,8 +183,9 @@ impl Member {
                 let options = Options {
                     member: identity.member_id.0,
                     cluster: identity.cluster_number(),
-                    // Differs between two starts, which is all that peers need.
-                    incarnation: author::now_ms(),
+                    incarnation: MemberId::random().0,
+                    has_moved,
+                    learned: directory.published.learned.clone(),
                     advertise: local.addresses.peer(),
                     incoming_dir: local.data_dir.join(layout::INCOMING),
                     tls: keyring.peer_tls(),
@@ -219,6 +228,7 @@ impl Member {
         }
         self.tasks.extend([
             tokio::spawn(own_record::run(cluster.clone(), self.local.addresses.clone())),
+            tokio::spawn(incidents::run(cluster.clone())),
             tokio::spawn(leader_cleanup::run(cluster.clone())),
             tokio::spawn(raft_group::run(cluster.clone())),
             tokio::spawn(report_demoted(self.raft.clone(), self.directory.published.peers.subscribe())),
@@ -259,7 +269,11 @@ async fn publish_group(raft: Raft, published: watch::Sender<RaftGroup>) {
     loop {
         let group = {
             let roles = roles.borrow_and_update();
-            RaftGroup { members: roles.group.clone(), follows_member: roles.source.is_some() }
+            RaftGroup {
+                members: roles.group.clone(),
+                follows_member: roles.source.is_some(),
+                has_leader: roles.leader.is_some(),
+            }
         };
         send_if_changed(&published, group);
         if roles.changed().await.is_err() {

@@ -14,14 +14,16 @@ use http::header::{CONTENT_TYPE, HOST, HeaderName};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
 use rustls::{CertificateError, ClientConfig};
-use rustls_pki_types::ServerName;
+use rustls_pki_types::{ServerName, UnixTime};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use time::OffsetDateTime;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use crate::clock;
 use crate::members::record_store::RecordStoreError;
 use crate::members::records::MemberId;
 use crate::pki::authority::COMMON_SERVER_NAME;
@@ -201,13 +203,17 @@ pub(crate) async fn connect(
         Some(problem) => RequestError::Untrusted { target: target.to_owned(), reason: describe(&problem) },
         None => failed(error),
     })?;
-    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    let certificate = certificate.and_then(|der| Certificate::from_der(der).ok());
-    let uri = certificate.and_then(|certificate| certificate.uris.into_iter().next()).unwrap_or_default();
-    match server.identity.accepts(&uri) {
+    match server.identity.accepts(&uri_of(&stream)) {
         true => Ok(stream),
         false => Err(RequestError::OtherMember { target: target.to_owned() }),
     }
+}
+
+/// The URI in the certificate of the member; empty if it has none.
+pub(crate) fn uri_of(stream: &TlsStream<TcpStream>) -> String {
+    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+    let certificate = certificate.and_then(|der| Certificate::from_der(der).ok());
+    certificate.and_then(|certificate| certificate.uris.into_iter().next()).unwrap_or_default()
 }
 
 /// Why the member's certificate was rejected; `None` if the handshake failed for another reason.
@@ -219,13 +225,17 @@ fn certificate_problem(error: &io::Error) -> Option<CertificateError> {
 }
 
 fn describe(problem: &CertificateError) -> String {
+    let by_clock = |what: &str, time: &UnixTime| {
+        format!(
+            "it {what} {}, but the clock of this host shows {}; set the clock of this host, or if this time is right, the clock of \
+             that member",
+            clock::show(clock::from_ms(time.as_secs().saturating_mul(1_000))),
+            clock::show(OffsetDateTime::now_utc())
+        )
+    };
     match problem {
-        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            "it is not valid yet by this host's clock; set the clock".to_owned()
-        }
-        CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-            "it has expired by this host's clock; set the clock".to_owned()
-        }
+        CertificateError::NotValidYetContext { not_before, .. } => by_clock("is valid from", not_before),
+        CertificateError::ExpiredContext { not_after, .. } => by_clock("has expired at", not_after),
         other => format!("it is not valid: {other:?}"),
     }
 }

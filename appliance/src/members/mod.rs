@@ -11,6 +11,7 @@ pub(crate) mod cluster_handle;
 pub(crate) mod cluster_status;
 pub(crate) mod disk_space;
 pub(crate) mod feature_level;
+pub(crate) mod incidents;
 pub(crate) mod leader_cleanup;
 pub(crate) mod lost_nodes;
 pub(crate) mod member;

@@ -62,12 +62,15 @@ pub(crate) struct HostStatus {
     pub(crate) connected: bool,
     /// The time since the last report or since the end of the connection.
     pub(crate) age_ms: u64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) alarms: Vec<String>,
 }
 
 /// The last report of a node.
 struct LatestReport {
     state: EnforcementState,
     revision: u64,
+    alarms: Vec<String>,
     /// A [`NodeReportStatus`].
     status: Vec<u8>,
     received: Instant,
@@ -174,6 +177,7 @@ impl NodeReports {
         let host = |report: &LatestReport| HostStatus {
             state: report.state,
             revision: report.revision,
+            alarms: report.alarms.clone(),
             connected: report.disconnected_since().is_none(),
             age_ms: milliseconds(report.disconnected_since().unwrap_or(report.received).elapsed()),
         };
@@ -251,7 +255,7 @@ impl NodeReports {
         for ReceivedReport { node, report } in batch {
             let id = MemberId(node);
             match report.as_deref().map(serde_json::from_slice::<NodeReportStatus>) {
-                Some(Ok(NodeReportStatus { state, revision, .. })) => {
+                Some(Ok(NodeReportStatus { state, revision, alarms, .. })) => {
                     let status = report.unwrap_or_default();
                     let is_known = |old: &LatestReport| old.disconnected.is_none() && old.status == status;
                     if latest.get(&id).is_some_and(is_known) {
@@ -260,7 +264,15 @@ impl NodeReports {
                     let received = Instant::now();
                     latest.insert(
                         id,
-                        LatestReport { state, revision, status, received, disconnected: None, lost: None },
+                        LatestReport {
+                            state,
+                            revision,
+                            alarms,
+                            status,
+                            received,
+                            disconnected: None,
+                            lost: None,
+                        },
                     );
                 }
                 Some(Err(error)) => {

@@ -1,8 +1,10 @@
 //! The addresses on which others reach this node.
 //!
 //! Without `--advertise-address`, they are those of the default route's interface. A node that starts without a default
-//! route uses the addresses in its record until there is a route, because no other host can connect to a loopback address.
+//! route uses the addresses in its record until there is a route, because no other host can connect to a loopback address. A
+//! running node keeps its addresses as long as the host has them.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use tokio::sync::watch;
@@ -18,8 +20,16 @@ pub(crate) struct OwnAddresses {
     hosts: watch::Sender<Vec<Host>>,
     /// `host:port` for its peers.
     peer: watch::Sender<Vec<String>>,
-    /// Whether the node started without a default route, and needs the address of one.
-    awaits_route: bool,
+    origin: Origin,
+}
+
+/// Where the addresses come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Origin {
+    Setting,
+    Route,
+    /// The node started without a default route, and needs the address of one.
+    AwaitsRoute,
 }
 
 impl OwnAddresses {
@@ -30,25 +40,32 @@ impl OwnAddresses {
         api_port: u16,
         peer_port: u16,
     ) -> OwnAddresses {
-        let (hosts, awaits_route) = choose_hosts(config, default_route_hosts(), recorded);
-        OwnAddresses { awaits_route, ..OwnAddresses::new(hosts, api_port, peer_port) }
+        let (hosts, origin) = choose_hosts(config, default_route_hosts(), recorded);
+        OwnAddresses { origin, ..OwnAddresses::new(hosts, api_port, peer_port) }
     }
 
     pub(crate) fn new(hosts: Vec<Host>, api_port: u16, peer_port: u16) -> OwnAddresses {
         let peer = watch::Sender::new(on_port(&hosts, peer_port));
-        OwnAddresses { api_port, peer_port, hosts: watch::Sender::new(hosts), peer, awaits_route: false }
+        OwnAddresses { api_port, peer_port, hosts: watch::Sender::new(hosts), peer, origin: Origin::Setting }
     }
 
-    /// Uses the address of a default route that has appeared since the start. Returns the new hosts.
+    /// Uses the addresses of the default route if the node waits for one, or if the host has lost an address. Returns the new hosts.
     ///
-    /// Later changes of the route count at the next start only: a VPN may change it for a short time.
+    /// Another change of the route counts at the next start only: a VPN may change it for a short time.
     pub(crate) fn update_from_route(&mut self) -> Option<Vec<Host>> {
-        let hosts = if self.awaits_route { default_route_hosts() } else { Vec::new() };
-        if hosts.is_empty() {
+        let (old, route) = (self.hosts(), default_route_hosts());
+        if self.origin == Origin::Setting
+            || route.is_empty()
+            || (self.origin == Origin::Route && route == old)
+        {
             return None;
         }
-        tracing::info!("there is a default route now; the advertised address is {}", join(&hosts));
-        self.awaits_route = false;
+        let hosts = match self.origin {
+            Origin::Route => replace_lost(&old, &host::addresses()?, route)?,
+            _ => route,
+        };
+        tracing::info!("the advertised address is {} now (from the default route)", join(&hosts));
+        self.origin = Origin::Route;
         self.hosts.send_replace(hosts.clone());
         self.peer.send_replace(on_port(&hosts, self.peer_port));
         Some(hosts)
@@ -63,6 +80,11 @@ impl OwnAddresses {
         on_port(&self.hosts.borrow(), self.api_port)
     }
 
+    /// The URL of the API, for `admin.kubeconfig`.
+    pub(crate) fn server(&self) -> String {
+        format!("https://{}", self.api().first().map_or("localhost", String::as_str))
+    }
+
     /// `host:port` for the peers, and every later version of it.
     pub(crate) fn peer(&self) -> watch::Receiver<Vec<String>> {
         self.peer.subscribe()
@@ -73,24 +95,34 @@ fn on_port(hosts: &[Host], port: u16) -> Vec<String> {
     hosts.iter().map(|host| format!("{}:{port}", host.in_url())).collect()
 }
 
-/// Returns the hosts, and whether the address of a default route must replace them.
-fn choose_hosts(config: &Config, default_route: Vec<Host>, recorded: Vec<Host>) -> (Vec<Host>, bool) {
+/// The addresses that the host still has, and those of the route for the other families. `None` if nothing changes.
+fn replace_lost(old: &[Host], assigned: &BTreeSet<IpAddr>, route: Vec<Host>) -> Option<Vec<Host>> {
+    let family = |host: &Host| matches!(host, Host::Address(IpAddr::V6(_)));
+    let is_kept = |host: &&Host| matches!(host, Host::Address(address) if assigned.contains(address));
+    let mut hosts: Vec<Host> = old.iter().filter(is_kept).cloned().collect();
+    let kept: Vec<bool> = hosts.iter().map(family).collect();
+    hosts.extend(route.into_iter().filter(|host| !kept.contains(&family(host))));
+    hosts.sort_by_key(family);
+    (hosts != old).then_some(hosts)
+}
+
+fn choose_hosts(config: &Config, default_route: Vec<Host>, recorded: Vec<Host>) -> (Vec<Host>, Origin) {
     let listen = config.api_listen.ip();
     if !config.advertise.is_empty() {
-        (config.advertise.clone(), false)
+        (config.advertise.clone(), Origin::Setting)
     } else if !listen.is_unspecified() {
-        (vec![Host::Address(listen)], false)
+        (vec![Host::Address(listen)], Origin::Setting)
     } else if !default_route.is_empty() {
         tracing::info!("advertised address is {} (from the default route)", join(&default_route));
-        (default_route, false)
+        (default_route, Origin::Route)
     } else if !recorded.is_empty() {
         tracing::warn!("there is no default route; the advertised address stays {}", join(&recorded));
-        (recorded, true)
+        (recorded, Origin::AwaitsRoute)
     } else {
         tracing::warn!(
             "there is no default route, so no other host can connect to this node; set --advertise-address"
         );
-        (vec![Host::Address(IpAddr::V4(Ipv4Addr::LOCALHOST))], true)
+        (vec![Host::Address(IpAddr::V4(Ipv4Addr::LOCALHOST))], Origin::AwaitsRoute)
     }
 }
 
@@ -124,8 +156,19 @@ mod tests {
     fn check(flag: Option<(&'static str, &str)>, route: &[&str], recorded: &[&str], expected: (&str, bool)) {
         let flags = flag.into_iter().map(|(name, value)| (name, value.to_owned())).collect();
         let config = config::resolve(&Layers { flags, ..Layers::default() }).expect("valid");
-        let (chosen, awaits_route) = choose_hosts(&config, hosts(route), hosts(recorded));
-        assert_eq!((join(&chosen).as_str(), awaits_route), expected);
+        let (chosen, origin) = choose_hosts(&config, hosts(route), hosts(recorded));
+        assert_eq!((join(&chosen).as_str(), origin == Origin::AwaitsRoute), expected);
+    }
+
+    #[test]
+    fn only_a_lost_address_is_replaced() {
+        let replace = |assigned: &[&str], route: &[&str]| {
+            let assigned = assigned.iter().map(|address| address.parse().expect("an address")).collect();
+            replace_lost(&hosts(&["10.0.0.1", "fd00::1"]), &assigned, hosts(route)).map(|hosts| join(&hosts))
+        };
+        assert_eq!(replace(&["10.0.0.1", "fd00::1", "10.8.0.2"], &["10.8.0.2"]), None, "a VPN");
+        let moved = replace(&["10.0.0.7", "fd00::1", "fd00::2"], &["10.0.0.7", "fd00::2"]);
+        assert_eq!(moved.as_deref(), Some("10.0.0.7, fd00::1"));
     }
 
     #[test]

@@ -1,10 +1,12 @@
 //! Keeps this member's own record up to date: its addresses, version, certificate, and whether its disk is nearly full.
 //!
 //! The member that added this node has written the first record. The founder of a cluster writes its own here, and so
-//! does the only member of a cluster that was restored from a snapshot.
+//! does the only member of a cluster that was restored from a snapshot. If another process overwrites the record, a copy of this
+//! member runs.
 
 use std::time::Duration;
 
+use appliance_consensus::transport::Incident;
 use appliance_storage::{Compare, Key, Op};
 use time::OffsetDateTime;
 
@@ -13,6 +15,7 @@ use crate::members::cluster_handle::ClusterHandle;
 use crate::members::disk_space::DiskSpace;
 use crate::members::feature_level;
 use crate::members::own_addresses::OwnAddresses;
+use crate::members::raft_group;
 use crate::members::record_store::{self, RecordStoreError, TxnResult};
 use crate::members::records::{self, MemberId, MemberRecord, RemovedRecord};
 use crate::pki::node_keys::KeySummary;
@@ -24,6 +27,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Before the next attempt after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// The longest pause before a record that another process has overwritten is written again. The pause doubles each time.
+const OVERWRITTEN_PAUSE_MAX: Duration = Duration::from_secs(20);
 
 /// The name of the alarm.
 const ALARM: &str = "member-record";
@@ -44,13 +50,27 @@ pub(crate) async fn write_first(cluster: &ClusterHandle, addresses: &OwnAddresse
 pub(crate) async fn run(cluster: ClusterHandle, mut addresses: OwnAddresses) {
     let mut record = cluster.records.watch(records::member_key(cluster.member));
     let mut keys = cluster.keyring.keys();
+    let (mut written, mut overwritten_pause) = (None, Duration::ZERO);
     loop {
         if let Some(hosts) = addresses.update_from_route() {
-            cluster.keyring.set_hosts(&hosts);
+            cluster.keyring.set_addresses(&hosts, addresses.server());
+        }
+        if let Some(other) = written.take().and_then(|written: Vec<String>| overwritten(&cluster, &written)) {
+            cluster.transport.suspect_copy();
+            // At first a member finds out which of the two is the copy. That fails if they reach different members only.
+            if overwritten_pause == OVERWRITTEN_PAUSE_MAX {
+                cluster.transport.add_incident(Incident::Copy {
+                    member: cluster.member.0,
+                    address: other.peer.join(", "),
+                });
+            }
+            tokio::time::sleep(overwritten_pause).await;
+            overwritten_pause = (overwritten_pause * 2).clamp(RETRY_PAUSE, OVERWRITTEN_PAUSE_MAX);
         }
         keys.mark_unchanged();
         let pause = match update(&cluster, &addresses).await {
             Ok(()) => {
+                written = Some(addresses.peer().borrow().clone());
                 cluster.alarms.clear(ALARM);
                 CHECK_INTERVAL
             }
@@ -65,6 +85,12 @@ pub(crate) async fn run(cluster: ClusterHandle, mut addresses: OwnAddresses) {
             Ok(()) = keys.changed() => {}
         }
     }
+}
+
+/// The record, if it names another host than the one with these peer addresses.
+fn overwritten(cluster: &ClusterHandle, peer: &[String]) -> Option<MemberRecord> {
+    let record = cluster.records.get_local::<MemberRecord>(&records::member_key(cluster.member)).ok()??.value;
+    (record.peer != *peer || record.hardware != cluster.hardware).then_some(record)
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -100,6 +126,9 @@ async fn update(cluster: &ClusterHandle, addresses: &OwnAddresses) -> Result<(),
     }
     let put = record_store::put(key, &record)?;
     write(cluster, vec![old.unchanged()], vec![put]).await?;
+    if record.peer != old.value.peer && !cluster.records.raft().status().is_replica {
+        tokio::spawn(raft_group::announce_address(cluster.clone()));
+    }
     if record.disk_low && !old.value.disk_low {
         tracing::warn!("the file system of {} is nearly full; free some space", cluster.data_dir.display());
     }
@@ -129,6 +158,7 @@ fn describe(
         feature_level: feature_level::supported(),
         replica_only: cluster.replica_only,
         site: cluster.site.clone(),
+        hardware: cluster.hardware.clone(),
         ..record
     }
 }

@@ -58,6 +58,8 @@ pub(crate) struct LocalMember {
     pub(crate) addresses: OwnAddresses,
     /// The site of this host, or empty.
     pub(crate) site: String,
+    /// The address in `--join`, where the node looks for its cluster.
+    pub(crate) join: Option<String>,
     pub(crate) data_dir: PathBuf,
 }
 
@@ -67,6 +69,7 @@ pub(crate) struct RaftGroup {
     pub(crate) members: BTreeSet<u64>,
     /// Whether this node is a replica and follows one of them. Then it connects to no other host.
     pub(crate) follows_member: bool,
+    pub(crate) has_leader: bool,
 }
 
 /// Values calculated from the records, for other parts of the node. Clones share them.
@@ -77,6 +80,8 @@ pub(crate) struct PublishedPeers {
     pub(crate) peers: watch::Sender<Peers>,
     /// Where the transport connects to.
     pub(crate) addresses: watch::Sender<PeerAddresses>,
+    /// Set by the transport: addresses that are not in the records yet.
+    pub(crate) learned: watch::Sender<PeerAddresses>,
     /// The other members in the site of this host.
     pub(crate) same_site: watch::Sender<BTreeSet<u64>>,
     /// Members whose connections the transport refuses.
@@ -198,8 +203,13 @@ impl Publisher {
         let (peers, group) = (self.published.peers.borrow(), self.published.group.borrow());
         let is_used = |peer: &&MemberAddresses| !group.follows_member || group.members.contains(&peer.id.0);
         let members = peers.members.iter().filter(is_used);
-        let members: Vec<String> =
+        let mut members: Vec<String> =
             members.flat_map(|peer| peer.peer.iter().chain(&peer.api)).cloned().collect();
+        let learned = self.published.learned.borrow();
+        let is_member = |(id, _): &(&u64, &Vec<String>)| !peers.removed.contains(&MemberId(**id));
+        members.extend(learned.iter().filter(is_member).flat_map(|(_, addresses)| addresses).cloned());
+        // A stale setting must not open the way to a host that is no member any more.
+        members.extend(self.local.join.clone().filter(|_| !group.has_leader));
         let own = &self.local.addresses;
         members.into_iter().chain(own.peer().borrow().clone()).chain(own.api())
     }
@@ -232,6 +242,7 @@ async fn follow(mut publisher: Publisher, reader: Reader, mut revision: Revision
     let mut group = publisher.published.group.subscribe();
     // Raft may have set it before this task began.
     group.mark_changed();
+    let mut learned = publisher.published.learned.subscribe();
     loop {
         if let Ok(mut watcher) = reader.watch(&Key::from(records::PREFIX), revision) {
             loop {
@@ -245,6 +256,7 @@ async fn follow(mut publisher: Publisher, reader: Reader, mut revision: Revision
                     }
                     _ = refresh.tick() => publisher.names.refresh(),
                     Ok(()) = group.changed() => publisher.use_group(),
+                    Ok(()) = learned.changed() => publisher.use_group(),
                     changed = publisher.names.next_change() => if changed { publisher.publish_always_open() },
                 }
             }
@@ -321,6 +333,7 @@ mod tests {
             cluster: "c0ffee".to_owned(),
             addresses: OwnAddresses::new(vec!["10.0.0.1".parse().expect("host")], 6443, 2380),
             site: String::new(),
+            join: None,
             data_dir: data_dir.to_owned(),
         }
     }
@@ -347,7 +360,7 @@ mod tests {
         let zone = Zone::default();
         zone.lock().expect("zone").insert("n4.example:2380".to_owned(), Ok(vec![address]));
         let mut publisher = Publisher::new(local(directory.path()), resolver(&zone));
-        let group = |members| RaftGroup { members, follows_member: true };
+        let group = |members| RaftGroup { members, follows_member: true, has_leader: true };
         publisher.published.group.send_replace(group([2].into()));
         let (peer, api) = (vec!["n4.example:2380".to_owned()], Vec::new());
         let new = MemberAddresses { id: MemberId(4), name: "n4".to_owned(), peer, api, site: String::new() };

@@ -2,13 +2,14 @@
 //!
 //! The group has five voters and two learners, which replace lost voters (`consensus::membership::autopilot`). The leader
 //! removes surplus and lost learners, and adds replicas in their place. It adds only a host to which it has connected several
-//! times without a failure. A node that enters or leaves the group keeps its log, its vote and its id.
+//! times without a failure, and removes a host that runs but to which it cannot connect. A node that enters or leaves the group keeps its log, its vote and its id.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use appliance_consensus::transport::PeerConnections;
 use appliance_consensus::{ChangeError, GROUP_SIZE, MemberChange, Status};
+use futures_util::{StreamExt, stream};
 
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::feature_level::{self, REPLICAS};
@@ -25,28 +26,59 @@ const PROBES: u32 = 5;
 /// A slower host stays a replica. Heartbeats to it would arrive late.
 const PROBE_TIME_MAX: Duration = Duration::from_millis(500);
 
+/// A member leaves the group after this many successive passes in which only its own connections work.
+const ONE_WAY_PASSES: u32 = 5;
+
+/// Pauses before the attempts to tell a replica a new address. The last one is after the end of the replica's old connection.
+const ANNOUNCE_PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(10), Duration::from_secs(20)];
+
+/// Replicas that are told a new address at the same time.
+const ANNOUNCES_MAX: usize = 32;
+
 /// A replica that the leader may add, and the number of successful connections.
 type Candidate = (MemberId, u32);
+
+/// What the leader has found in earlier passes.
+#[derive(Default)]
+struct Findings {
+    candidate: Option<Candidate>,
+    /// Replicas to which a connection failed, numbered in that order. Hosts behind NAT must not keep the others from being tried.
+    failures: BTreeMap<MemberId, u32>,
+    /// Successive passes in which a member had a connection to the leader, and the leader none to it.
+    one_way: BTreeMap<MemberId, u32>,
+}
 
 /// Runs on every member; only the leader does anything.
 pub(crate) async fn run(cluster: ClusterHandle) {
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut candidate = None;
+    let mut findings = Findings::default();
     loop {
         ticks.tick().await;
         if !cluster.records.raft().status().is_leader() {
-            candidate = None;
-        } else if let Err(error) = run_once(&cluster, &mut candidate).await {
+            findings = Findings::default();
+        } else if let Err(error) = run_once(&cluster, &mut findings).await {
             tracing::debug!("cannot check the size of the Raft group: {error}");
         }
     }
 }
 
-async fn run_once(
-    cluster: &ClusterHandle,
-    candidate: &mut Option<Candidate>,
-) -> Result<(), RecordStoreError> {
+/// Connects to each replica, which learns the new address of this member from that. It may know no other member.
+pub(crate) async fn announce_address(cluster: ClusterHandle) {
+    let status = cluster.records.raft().status();
+    let members = cluster.records.members_local().unwrap_or_default().into_iter();
+    let mut replicas: Vec<u64> =
+        members.map(|member| member.id.0).filter(|id| !status.is_in_group(*id)).collect();
+    let transport = &cluster.transport;
+    for pause in ANNOUNCE_PAUSES {
+        tokio::time::sleep(pause).await;
+        let failures =
+            stream::iter(replicas).map(|id| async move { transport.probe(id).await.is_none().then_some(id) });
+        replicas = failures.buffer_unordered(ANNOUNCES_MAX).filter_map(std::future::ready).collect().await;
+    }
+}
+
+async fn run_once(cluster: &ClusterHandle, findings: &mut Findings) -> Result<(), RecordStoreError> {
     if feature_level::of_cluster(cluster.records.reader())? < REPLICAS {
         return Ok(());
     }
@@ -58,18 +90,29 @@ async fn run_once(
         change(cluster, MemberChange::Demote(voter.0)).await;
         return Ok(());
     }
+    findings.one_way = group.one_way().map(|id| (id, findings.one_way.get(&id).unwrap_or(&0) + 1)).collect();
+    if let Some((id, _)) = findings.one_way.iter().find(|(_, passes)| **passes >= ONE_WAY_PASSES) {
+        change(cluster, MemberChange::Remove(id.0)).await;
+        return Ok(());
+    }
     if let Some(learner) = group.surplus_learner() {
         change(cluster, MemberChange::Remove(learner.0)).await;
         return Ok(());
     }
-    *candidate = match group.next_replica(*candidate) {
+    findings.failures.retain(|id, _| group.record(*id).is_some());
+    findings.candidate = match group.next_replica(findings.candidate, &findings.failures) {
         Some((id, PROBES)) => {
             change(cluster, MemberChange::AddLearner(id.0)).await;
             None
         }
         Some((id, probes)) => {
             let time = cluster.transport.probe(id.0).await;
-            time.is_some_and(|time| time <= PROBE_TIME_MAX).then_some((id, probes + 1))
+            let is_fast = time.is_some_and(|time| time <= PROBE_TIME_MAX);
+            if !is_fast {
+                let most = findings.failures.values().copied().max().unwrap_or_default();
+                findings.failures.insert(id, most.saturating_add(1));
+            }
+            is_fast.then_some((id, probes + 1))
         }
         None => None,
     };
@@ -100,6 +143,13 @@ impl Group<'_> {
         voters.find(|id| self.is_replica_only(*id))
     }
 
+    /// The members that run, but to which the leader cannot connect. They receive no policy until they are replicas.
+    fn one_way(&self) -> impl Iterator<Item = MemberId> {
+        let is_one_way =
+            |peer: &PeerConnections| (peer.inbound || peer.follows) && peer.outbound.problem().is_some();
+        self.status.group().filter(move |id| self.connections.get(id).is_some_and(is_one_way)).map(MemberId)
+    }
+
     fn is_replica_only(&self, id: MemberId) -> bool {
         self.record(id).is_some_and(|record| record.replica_only)
     }
@@ -123,7 +173,11 @@ impl Group<'_> {
     }
 
     /// The replica to check next, if the group is too small.
-    fn next_replica(&self, candidate: Option<Candidate>) -> Option<Candidate> {
+    fn next_replica(
+        &self,
+        candidate: Option<Candidate>,
+        failures: &BTreeMap<MemberId, u32>,
+    ) -> Option<Candidate> {
         if self.status.group().count() >= GROUP_SIZE {
             return None;
         }
@@ -131,7 +185,8 @@ impl Group<'_> {
         candidate.filter(is_candidate).or_else(|| {
             // The leader knows that its own replicas run. Each pass without a candidate tries another one.
             let follows = |id: &MemberId| self.connections.get(&id.0).is_some_and(|peer| peer.follows);
-            let order = |id: &MemberId| (!follows(id), getrandom::u32().unwrap_or_default());
+            let order =
+                |id: &MemberId| (failures.get(id), !follows(id), getrandom::u32().unwrap_or_default());
             let mut replicas: Vec<MemberId> = self.replicas().collect();
             replicas.sort_by_cached_key(order);
             replicas.first().map(|id| (*id, 0))
@@ -140,10 +195,7 @@ impl Group<'_> {
 
     /// The replicas that may enter the group.
     fn replicas(&self) -> impl Iterator<Item = MemberId> {
-        let is_allowed = |record: &&MemberRecord| {
-            let MemberRecord { id, demoted, replica_only, leaving, .. } = record;
-            !demoted && !replica_only && !leaving && !self.status.is_in_group(id.0)
-        };
+        let is_allowed = |record: &&MemberRecord| record.may_vote() && !self.status.is_in_group(record.id.0);
         self.records.iter().filter(is_allowed).map(|record| record.id)
     }
 
@@ -209,22 +261,28 @@ mod tests {
     #[test]
     fn group_grows_to_its_size_with_replicas_that_may_enter_it() {
         let full = Cluster::new(&[1, 2, 3, 4, 5], &[6, 7], &[]);
-        assert_eq!(full.group().next_replica(None), None);
+        assert_eq!(full.group().next_replica(None, &BTreeMap::new()), None);
 
         let mut small = Cluster::new(&[1, 2, 3, 4, 5], &[6], &[]);
         small.records[6].demoted = true;
         small.records[7].replica_only = true;
         small.records[8].leaving = true;
-        assert_eq!(small.group().next_replica(None), Some((MemberId(10), 0)));
+        assert_eq!(small.group().next_replica(None, &BTreeMap::new()), Some((MemberId(10), 0)));
         small.records[6].demoted = false;
         assert_eq!(
-            small.group().next_replica(Some((MemberId(7), 3))),
+            small.group().next_replica(Some((MemberId(7), 3)), &BTreeMap::new()),
             Some((MemberId(7), 3)),
             "it continues"
         );
         let follows = PeerConnections { follows: true, ..PeerConnections::default() };
         small.connections.insert(7, follows);
-        assert_eq!(small.group().next_replica(None), Some((MemberId(7), 0)), "it runs");
+        assert_eq!(small.group().next_replica(None, &BTreeMap::new()), Some((MemberId(7), 0)), "it runs");
+        let failures = BTreeMap::from([(MemberId(7), 1)]);
+        assert_eq!(
+            small.group().next_replica(None, &failures),
+            Some((MemberId(10), 0)),
+            "the other is behind NAT"
+        );
     }
 
     #[test]

@@ -157,6 +157,9 @@ pub(crate) struct MemberRecord {
     /// The site of its host. Replicas prefer to follow a member in their own site.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) site: String,
+    /// A hardware address of its host. Two processes of one member overwrite each other's, also if they have the same IP address.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) hardware: String,
     /// The file system of its data directory is nearly full.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) disk_low: bool,
@@ -172,6 +175,11 @@ impl MemberRecord {
     /// newer version, but writes its own protocol.
     pub(crate) fn supported_level(&self) -> u32 {
         if self.protocol < PROTOCOL_WITH_LEVELS { 0 } else { self.feature_level }
+    }
+
+    /// Whether the leader may add the member to the Raft group by itself.
+    pub(crate) fn may_vote(&self) -> bool {
+        !self.demoted && !self.replica_only && !self.leaving
     }
 
     /// A record without addresses and certificate.
@@ -192,6 +200,7 @@ impl MemberRecord {
             demoted: false,
             replica_only: false,
             site: String::new(),
+            hardware: String::new(),
             disk_low: false,
             leaving: false,
             other: Other::new(),

@@ -1,7 +1,10 @@
 //! Reads the name, kernel and addresses of this host, and raises the limit on open files.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::path::Path;
 
+use appliance_dataplane::interfaces::{Interfaces, Monitor};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Documentation addresses (RFC 5737, RFC 3849). They use the default route and belong to no host.
@@ -30,6 +33,27 @@ pub(crate) fn name() -> String {
 pub(crate) fn kernel() -> String {
     let uname = rustix::system::uname();
     format!("{} {}", uname.sysname().to_string_lossy(), uname.release().to_string_lossy())
+}
+
+/// The hardware addresses of the network cards; in a container, those of the virtual interfaces. systemd derives the address of a
+/// virtual interface from the machine id, which a copied disk has too.
+pub(crate) fn hardware_addresses() -> BTreeSet<String> {
+    let all = interfaces()
+        .unwrap_or_default()
+        .into_iter()
+        .filter_map(|(name, interface)| Some((name, interface.hardware?)));
+    let (cards, others): (Vec<_>, Vec<_>) =
+        all.partition(|(name, _)| Path::new("/sys/class/net").join(name).join("device").exists());
+    if cards.is_empty() { others } else { cards }.into_iter().map(|(_, address)| address).collect()
+}
+
+/// The addresses of all interfaces; `None` if they cannot be listed now.
+pub(crate) fn addresses() -> Option<BTreeSet<IpAddr>> {
+    Some(interfaces()?.into_values().flat_map(|interface| interface.addresses).collect())
+}
+
+fn interfaces() -> Option<Interfaces> {
+    Monitor::open().and_then(|mut monitor| monitor.list()).ok()
 }
 
 /// The addresses of the default route's interface, IPv4 first. Empty without a default route.

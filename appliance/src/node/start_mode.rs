@@ -1,8 +1,8 @@
 //! Decides at start-up whether this node continues as the member in its data directory, forms a new cluster, or joins
 //! the cluster that `--join` names.
 //!
-//! If the data directory contains an identity, the node keeps it. Flags that agree with the identity are ignored, and
-//! flags that contradict it are refused. `--join` contradicts it only if another cluster answers at that address: the members of a
+//! If the data directory contains an identity, the node keeps it. Flags that
+//! contradict it are refused. `--join` contradicts it only if another cluster answers at that address: the members of a
 //! cluster change, and the flag may stay in a configuration file. If a crash interrupts a join, the next start with the same flags continues it.
 
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::config::{Config, Host, JoinTarget, misread_name, parse_node_name};
 use crate::data_dir::DataDir;
 use crate::data_dir::node_identity::{self, IdentityError, NodeIdentity};
 use crate::join::client::{self, JoinError, JoiningNode};
-use crate::members::member_client::{self, Identity, RequestError, Server};
+use crate::join::search::{self, Answer};
 use crate::members::peers_file;
 use crate::members::records::MemberId;
 use crate::node::host;
@@ -144,7 +144,8 @@ impl StartMode {
     }
 }
 
-/// Refuses `--join` on a host that is a member already, if another cluster answers at that address. Otherwise the flag is ignored.
+/// Refuses a new `--join` on a host that is a member already, if another cluster answers at that address. Otherwise logs what the
+/// flag does.
 pub(crate) async fn check_join(
     config: &Config,
     data_dir: &DataDir,
@@ -153,25 +154,27 @@ pub(crate) async fn check_join(
     let (StartMode::Member(identity), Some(target)) = (mode, &config.join) else { return Ok(()) };
     let (address, cluster) = (target.to_string(), identity.cluster_id.clone());
     let members = peers_file::load(data_dir.path(), &cluster);
-    if identity.joined.as_ref() == Some(&address)
-        || members.iter().any(|member| member.api.contains(&address))
-    {
-        return Ok(());
-    }
-    if is_other_cluster(data_dir.path(), &address).await {
+    let is_known = identity.joined.as_ref() == Some(&address)
+        || members.iter().any(|member| member.api.contains(&address));
+    if !is_known && is_other_cluster(data_dir.path(), identity, target).await {
         return Err(StartModeError::OtherCluster { cluster, wanted: address });
     }
-    tracing::warn!("--join {address} is ignored: this host belongs to cluster {cluster} already");
+    match identity.removed {
+        true => tracing::warn!("--join {address} is ignored: cluster {cluster} has removed this host"),
+        false => tracing::info!(
+            "this host belongs to cluster {cluster} already; --join {address} only tells it where to look if it finds no leader"
+        ),
+    }
     Ok(())
 }
 
-/// Whether a host with the certificate of another authority answers.
-async fn is_other_cluster(data_dir: &Path, address: &str) -> bool {
+async fn is_other_cluster(data_dir: &Path, identity: &NodeIdentity, target: &JoinTarget) -> bool {
     let keys = KeyFiles::open(data_dir).ok().and_then(|files| files.load().ok()?);
     let Some(tls) = keys.and_then(|keys| tls::peer_tls(&keys).ok()) else { return false };
-    let server = Server { address: address.to_owned(), identity: Identity::Any };
-    let connected = timeout(JOIN_CHECK_TIMEOUT, member_client::connect(&server, tls.client)).await;
-    matches!(connected, Ok(Err(RequestError::OtherAuthority { .. })))
+    matches!(
+        timeout(JOIN_CHECK_TIMEOUT, search::ask(target, identity, tls.client)).await,
+        Ok(Answer::OtherCluster)
+    )
 }
 
 /// Reports to the member that `--join` names why this node does not join. That member also logs the reason.

@@ -23,12 +23,13 @@ use crate::api::registry::Registry;
 use crate::config::{Config, Host};
 use crate::connections::local::LocalConnections;
 use crate::data_dir::node_identity::{self, NodeIdentity};
-use crate::data_dir::{DataDir, layout};
+use crate::data_dir::{DataDir, hardware, layout};
 use crate::disarm::reporter::DisarmReporter;
 use crate::enforce::address_reporter;
 use crate::enforce::enforcer::{Enforcer, EnforcerContext};
 use crate::history::{History, compaction};
 use crate::join::client::JoiningNode;
+use crate::join::search;
 use crate::join::service::JoinService;
 use crate::live_trace::local::LocalTracer;
 use crate::members::alarms::Alarms;
@@ -144,6 +145,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         always_open: member.directory.published.always_open.subscribe(),
         removed: identity.removed,
         reports: &cluster.reports,
+        alarms: &cluster.alarms,
         tracer: &tracer,
     };
     last_ruleset.release().await;
@@ -177,6 +179,14 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     tasks.extend(start_store_tasks(&config, &data_dir, &cluster, registry.history()));
     if !identity.removed {
         tasks.push(tokio::spawn(successor::run(cluster.clone(), identity.clone())));
+        if let Some(target) = config.join.clone() {
+            tasks.push(tokio::spawn(search::run(
+                cluster.clone(),
+                identity.clone(),
+                target,
+                addresses.peer_port,
+            )));
+        }
         tasks.push(tokio::spawn(address_reporter::run(
             cluster.clone(),
             config.report_addresses,
@@ -266,7 +276,15 @@ async fn enter_mode(
     };
     let (peer, api) = (addresses.peer().borrow().clone(), addresses.api());
     let replica_only = config.replica_only;
-    let joiner = JoiningNode { data_dir: data_dir.path(), name: &name, peer, api, replica_only, progress };
+    let joiner = JoiningNode {
+        data_dir: data_dir.path(),
+        name: &name,
+        peer,
+        api,
+        replica_only,
+        listener: Some(&listeners.peer),
+        progress,
+    };
     let identity = unavailable.during(mode.apply(config, &joiner)).await?;
     tracing::info!("member {} of cluster {}", identity.member_id, identity.cluster_id);
     Ok(identity)
@@ -288,6 +306,8 @@ async fn start_member(
         identity,
         addresses: addresses.clone(),
         site: config.site.clone(),
+        join: config.join.as_ref().map(ToString::to_string),
+        has_moved: hardware::has_moved(data_dir.path(), identity.member_id, &host::hardware_addresses()),
         keyring: &keyring,
         replica_keepalive: config.replica_keepalive,
         reports: reports.clone(),
@@ -356,14 +376,14 @@ fn open_keyring(
     reader: &Reader,
 ) -> Result<Keyring, BoxError> {
     let NodeIdentity { cluster_id, member_id, node_name, has_log, .. } = identity;
-    let (hosts, api) = (addresses.hosts(), addresses.api());
+    let hosts = addresses.hosts();
     let options = KeyringOptions {
         data_dir: data_dir.path(),
         cluster_id,
         subject: NodeSubject::new(identity.cluster_number(), member_id.0, node_name, &hosts),
         formed: *has_log,
         joined: identity.joined.is_some(),
-        server: format!("https://{}", api.first().map_or("localhost", String::as_str)),
+        server: addresses.server(),
     };
     let record = record_store::get_local(reader, &records::ca_key()).map_err(KeyringError::from)?;
     let keyring = Keyring::open(options, record.as_ref(), OffsetDateTime::now_utc())?;
@@ -381,7 +401,7 @@ fn cluster_handle(
 ) -> ClusterHandle {
     ClusterHandle {
         records: RecordStore::new(member.raft.clone(), member.reader.clone()),
-        join_service: Arc::new(JoinService::new(identity, keyring.clone())),
+        join_service: Arc::new(JoinService::new(identity, keyring.clone(), config.heartbeat_interval)),
         keyring,
         alarms: Alarms::default(),
         reports,
@@ -395,6 +415,7 @@ fn cluster_handle(
         replace_after: config.replace_lost_voters_after,
         replica_only: config.replica_only,
         site: config.site.clone(),
+        hardware: host::hardware_addresses().pop_first().unwrap_or_default(),
         removed: identity.removed,
         data_dir: data_dir.path().to_owned(),
     }

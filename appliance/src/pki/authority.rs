@@ -10,13 +10,14 @@ use rcgen::{
 use rustls_pki_types::{CertificateDer, pem::PemObject};
 use time::{Duration, OffsetDateTime};
 
+use crate::clock;
 use crate::config::Host;
 use crate::pki::certificate::{Certificate, InvalidCertificate};
 
 /// Longer than a host is used. `appliance ctl ca rotate` replaces a CA earlier.
 const AUTHORITY_LIFETIME: Duration = Duration::days(20 * 365);
 
-/// Certificates are valid from this time before they are issued, for hosts whose clock is behind.
+/// The certificates of clients are valid from this time before they are issued, for hosts whose clock is behind.
 const CLOCK_SKEW: Duration = Duration::hours(24);
 
 const SERIAL_BYTES: usize = 16;
@@ -91,15 +92,24 @@ impl Authority {
             0 | 1 => format!("appliance cluster {cluster_id}"),
             _ => format!("appliance cluster {cluster_id} authority {generation}"),
         };
-        let key = KeyPair::generate()?;
+        Authority::self_signed(&name, &KeyPair::generate()?, now)
+    }
+
+    /// The same CA with a certificate that is valid at `now`, and at all times at which the old one is.
+    pub(crate) fn extended(&self, now: OffsetDateTime) -> Result<Authority, IssueError> {
+        let issued = now.max(self.certificate.not_after - AUTHORITY_LIFETIME);
+        Authority::self_signed(&self.certificate.common_name, &KeyPair::from_pem(&self.pem.key)?, issued)
+    }
+
+    fn self_signed(name: &str, key: &KeyPair, now: OffsetDateTime) -> Result<Authority, IssueError> {
         let mut params = CertificateParams::default();
-        params.distinguished_name = subject(&name, None);
-        params.not_before = now - CLOCK_SKEW;
-        params.not_after = now + AUTHORITY_LIFETIME;
+        params.distinguished_name = subject(name, None);
+        params.not_before = OffsetDateTime::UNIX_EPOCH;
+        params.not_after = now.max(clock::EARLIEST) + AUTHORITY_LIFETIME;
         params.serial_number = Some(serial()?);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let certificate = params.self_signed(&key)?;
+        let certificate = params.self_signed(key)?;
         let pem = Pem { certificate: certificate.pem(), key: key.serialize_pem() };
         Authority::from_pem(pem).map_err(IssueError::Failed)
     }
@@ -179,8 +189,8 @@ impl Authority {
         }
     }
 
-    /// The certificate of a node is valid from the same time as the CA, so that it is valid even if it was issued
-    /// while the clock was ahead.
+    /// The certificate of a node is valid from 1970 on, like that of the CA: also for hosts without a clock, and if it was issued while
+    /// the clock was ahead.
     fn sign(
         &self,
         profile: &Profile<'_>,
@@ -189,15 +199,12 @@ impl Authority {
         now: OffsetDateTime,
     ) -> Result<String, IssueError> {
         let issuer = self.issuer.as_ref().ok_or(IssueError::NoKey)?;
-        let ca_start = self.certificate.not_before;
-        // An earlier time is wrong, and the certificate would have expired on other hosts.
-        let now = now.max(ca_start + CLOCK_SKEW);
         let mut params = profile.params()?;
         params.not_before = match profile {
-            Profile::Node { .. } => ca_start,
-            Profile::Client { .. } => ca_start.max(now - CLOCK_SKEW),
+            Profile::Node { .. } => OffsetDateTime::UNIX_EPOCH,
+            Profile::Client { .. } => OffsetDateTime::UNIX_EPOCH.max(now - CLOCK_SKEW),
         };
-        params.not_after = now + lifetime;
+        params.not_after = now.max(clock::EARLIEST) + lifetime;
         params.serial_number = Some(serial()?);
         Ok(params.signed_by(key, issuer)?.pem())
     }
@@ -348,6 +355,28 @@ mod tests {
             !valid_at(&client.certificate, NOW),
             "a client certificate is valid for the requested time only"
         );
+    }
+
+    #[test]
+    fn authority_from_a_wrong_clock_is_valid_now() {
+        for wrong in [OffsetDateTime::UNIX_EPOCH, NOW + 400 * DAY] {
+            let read = Authority::create("c0ffee", 1, wrong).expect("created").certificate;
+            assert!(read.not_before <= NOW && NOW + 365 * DAY < read.not_after, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn extended_authority_has_the_same_key_and_certificates() {
+        let (old, later) = (authority(), NOW + 30 * 365 * DAY);
+        let issued = read(&old.issue(&node(), DAY, NOW).expect("issued").certificate);
+        let new = old.extended(later).expect("extended").certificate;
+        assert!(issued.is_issued_by(&new) && later < new.not_after);
+        assert_eq!(
+            (&new.key_hash, &new.common_name),
+            (&old.certificate.key_hash, &old.certificate.common_name)
+        );
+        let unchanged = old.extended(OffsetDateTime::UNIX_EPOCH).expect("extended").certificate;
+        assert_eq!(unchanged.not_after, old.certificate.not_after);
     }
 
     #[test]

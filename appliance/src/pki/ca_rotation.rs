@@ -16,9 +16,10 @@
 
 use time::OffsetDateTime;
 
+use crate::clock;
 use crate::members::records::{CaPhase, CaRecord, MemberRecord};
 use crate::pki::authority::Authority;
-use crate::pki::ca_record::{CaError, bundle, bundle_hash, sealed};
+use crate::pki::ca_record::{Authorities, CaError, bundle, bundle_hash, sealed};
 use crate::pki::certificate::Certificate;
 use crate::pki::seal::SealKey;
 
@@ -60,6 +61,21 @@ pub(crate) fn begin(
         (CaPhase::Stable, false) => Err(RotationError::Unfinished),
         (CaPhase::Distributing | CaPhase::Issuing, _) => Ok(record.clone()),
     }
+}
+
+/// The record with a new certificate for the same CA, if the old one is not valid at `now`. Older versions took its dates from a
+/// clock that may have been wrong. Tokens and issued certificates stay valid.
+pub(crate) fn extend(
+    record: &CaRecord,
+    seal: &SealKey,
+    now: OffsetDateTime,
+) -> Result<Option<CaRecord>, CaError> {
+    let Certificate { not_before, not_after, .. } = Certificate::from_pem(&record.current.certificate)?;
+    if (not_before..not_after).contains(&now) || now < clock::EARLIEST || record.phase != CaPhase::Stable {
+        return Ok(None);
+    }
+    let extended = Authorities::unseal(record, seal)?.current.extended(now)?;
+    Ok(Some(CaRecord { current: sealed(&extended, seal)?, ..record.clone() }))
 }
 
 /// The members that have not completed the current step; in a stable cluster, those for which [`finish`] waits.

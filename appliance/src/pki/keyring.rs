@@ -88,7 +88,7 @@ pub(crate) struct Keyring {
     /// Only the members of the Raft group have it.
     seal: Mutex<Option<SealKey>>,
     subject: Mutex<NodeSubject>,
-    server: String,
+    server: Mutex<String>,
     kubeconfig: PathBuf,
     /// A CA that is not in the store yet.
     new_authority: Mutex<Option<Authority>>,
@@ -153,7 +153,7 @@ impl Keyring {
             keys: watch::Sender::new(Arc::new(keys)),
             new_authority: Mutex::new(new_authority),
             kubeconfig: data_dir.join(layout::ADMIN_KUBECONFIG),
-            server,
+            server: Mutex::new(server),
             subject: Mutex::new(subject),
             files,
             seal: Mutex::new(seal),
@@ -182,9 +182,10 @@ impl Keyring {
         self.peer_tls.subscribe()
     }
 
-    /// Sets the addresses in this node's certificates. The next renewal notices the change.
-    pub(crate) fn set_hosts(&self, hosts: &[Host]) {
+    /// Sets the addresses in this node's certificates and kubeconfig. The next renewal notices the change.
+    pub(crate) fn set_addresses(&self, hosts: &[Host], server: String) {
         self.subject.lock().unwrap_or_else(PoisonError::into_inner).set_hosts(hosts);
+        *self.server.lock().unwrap_or_else(PoisonError::into_inner) = server;
     }
 
     /// The seal key, or `None` on a replica.
@@ -312,7 +313,8 @@ impl Keyring {
         let keys = self.keys.borrow().clone();
         let Some(admin) = &keys.admin else { return Ok(()) };
         let credentials = NewCredentials::Certificate { certificate: &admin.certificate, key: &admin.key };
-        let text = write_kubeconfig("admin", &[&self.server], &keys.bundle.concat(), &credentials);
+        let server = self.server.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let text = write_kubeconfig("admin", &[&server], &keys.bundle.concat(), &credentials);
         if matches!(files::read_text(&self.kubeconfig), Ok(Some(current)) if current == text) {
             return Ok(());
         }

@@ -188,7 +188,7 @@ async fn damaged_certificate_is_replaced_but_not_without_the_seal_key() {
     let replica = start(directory.path(), true).await.expect("starts, because it may be a replica");
     assert!(replica.keyring.seal().is_none());
     let hosts = ["10.0.0.2".parse().expect("host")];
-    replica.keyring.set_hosts(&hosts);
+    replica.keyring.set_addresses(&hosts, "https://10.0.0.2:6443".to_owned());
     let renewed = replica.keyring.renew(&replica.record(), OffsetDateTime::now_utc());
     assert!(matches!(renewed, Err(KeyringError::Issue(IssueError::NoKey))), "{renewed:?}");
     replica.stop().await;

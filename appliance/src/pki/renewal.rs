@@ -74,7 +74,8 @@ impl Renewal<'_> {
         match key {
             Some(key) => {
                 let profile = subject.profile();
-                let certificate = authorities.current.issue_for_key(&profile, &key, NODE_LIFETIME, now)?;
+                let certificate =
+                    authorities.current.issue_for_key(&profile, &key, NODE_LIFETIME, self.issued())?;
                 Ok(Pem { certificate, key })
             }
             None => authorities.current.issue(&subject.profile(), NODE_LIFETIME, now),
@@ -83,7 +84,7 @@ impl Renewal<'_> {
 
     /// During a rotation, clients still get a certificate of the previous authority.
     fn api(&mut self, node: &Pem) -> Result<Option<String>, IssueError> {
-        let Renewal { old, authorities, subject, now, .. } = *self;
+        let Renewal { old, authorities, subject, .. } = *self;
         let old_api = old.and_then(|old| old.api.as_ref());
         let Some(previous) = &authorities.previous else {
             let reason = old_api.map(|_| "removed, because the rotation is finished".to_owned());
@@ -96,7 +97,9 @@ impl Renewal<'_> {
         let reason = kept.as_ref().map_or_else(missing, |kept| self.check_node(kept, previous));
         match (self.add_reason("the certificate for clients", reason), kept) {
             (false, Some(kept)) => Ok(Some(kept.certificate)),
-            _ => previous.issue_for_key(&subject.profile(), &node.key, NODE_LIFETIME, now).map(Some),
+            _ => {
+                previous.issue_for_key(&subject.profile(), &node.key, NODE_LIFETIME, self.issued()).map(Some)
+            }
         }
     }
 
@@ -123,6 +126,12 @@ impl Renewal<'_> {
         let changed = self.old.is_some_and(|old| bundle_hash(&old.bundle) != bundle_hash(&bundle));
         self.add_reason("the trusted CAs", changed.then(|| format!("now {}", bundle.len())));
         bundle
+    }
+
+    /// The time from which the lifetime of a new certificate of the node counts. The clock may have been set back since the old one.
+    fn issued(&self) -> OffsetDateTime {
+        let old = self.old.and_then(NodeKeys::summary);
+        old.map_or(self.now, |old| self.now.max(old.expires - NODE_LIFETIME))
     }
 
     /// Why a certificate of the node must be renewed.
@@ -329,7 +338,7 @@ mod tests {
         let (cluster, subject) = (Cluster::new(), subject("10.0.0.1"));
         let (keys, _) = cluster.renew(None, &subject, NOW);
         for wrong in [OffsetDateTime::UNIX_EPOCH, NOW - 300 * DAY, NOW + 89 * DAY, NOW + 5_000 * DAY] {
-            let (renewed, _) = cluster.renew(Some(&keys), &subject, wrong);
+            let (renewed, _) = cluster.renew(Some(&keys), &self::subject("10.0.0.2"), wrong);
             let read = Certificate::from_pem(&renewed.node.certificate).expect("read");
             assert!(read.not_before <= NOW && NOW < read.not_after, "valid on hosts with the right time");
             assert!(expires(&renewed) >= expires(&keys), "{wrong}");

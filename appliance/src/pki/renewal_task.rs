@@ -35,9 +35,15 @@ const ALARM_SEAL: &str = "seal-key";
 /// Runs until it is aborted.
 pub(crate) async fn run(cluster: ClusterHandle) {
     let mut record = cluster.records.watch(records::ca_key());
+    let mut roles = cluster.records.raft().roles();
     loop {
         let interval = check(&cluster).await;
-        record.changed(interval).await;
+        let was_replica = roles.borrow_and_update().is_replica;
+        tokio::select! {
+            () = record.changed(interval) => {}
+            // A node that enters the Raft group needs the seal key.
+            true = async { roles.wait_for(|roles| roles.is_replica != was_replica).await.is_ok() } => {}
+        }
     }
 }
 
@@ -61,6 +67,9 @@ async fn check(cluster: &ClusterHandle) -> Duration {
     check_keys(cluster, &addresses, &record, now).await;
     check_authority(cluster, &record.value, now);
     if cluster.records.raft().status().is_leader() {
+        if let Err(error) = extend_authority(cluster, &record, now).await {
+            tracing::warn!("cannot correct the dates of the CA: {error}");
+        }
         match advance_rotation(cluster, &record).await {
             Ok(waiting) if waiting.is_empty() => cluster.alarms.clear(ALARM_ROTATION),
             Ok(waiting) => cluster.alarms.raise(ALARM_ROTATION, RotationError::Waiting(waiting).to_string()),
@@ -160,6 +169,23 @@ fn check_authority(cluster: &ClusterHandle, record: &CaRecord, now: OffsetDateTi
         ),
         _ => cluster.alarms.clear(ALARM_AUTHORITY),
     }
+}
+
+/// Replaces a certificate of the CA that is not valid now.
+async fn extend_authority(
+    cluster: &ClusterHandle,
+    record: &Versioned<CaRecord>,
+    now: OffsetDateTime,
+) -> Result<(), KeyringError> {
+    let Some(seal) = cluster.keyring.seal() else { return Ok(()) };
+    let Some(extended) = ca_rotation::extend(&record.value, &seal, now)? else { return Ok(()) };
+    tracing::warn!(
+        "the certificate of the CA is not valid by the clock of this host; it gets new dates, and keeps its key"
+    );
+    let put = record_store::put(record.key.clone(), &extended)?;
+    let author = author::node(&cluster.node_name, "dates of the CA");
+    cluster.records.txn(author, vec![record.unchanged()], vec![put]).await?;
+    Ok(())
 }
 
 /// Takes the next step if it is due. Otherwise returns the members that the rotation waits for.

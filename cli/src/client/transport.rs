@@ -196,7 +196,14 @@ fn explain(error: &rustls::Error) -> String {
         }
         rustls::Error::InvalidCertificate(
             CertificateError::Expired | CertificateError::ExpiredContext { .. },
-        ) => "its certificate has expired; check the clocks of both hosts".to_string(),
+        ) => format!(
+            "its certificate has expired by the clock of this host, which shows {}; if that is right, the clock of the node is behind",
+            time::OffsetDateTime::now_utc().date()
+        ),
+        rustls::Error::AlertReceived(rustls::AlertDescription::CertificateExpired) => {
+            "by the clock of the node, the client certificate has expired or is not valid yet; create a new kubeconfig, or set that clock"
+                .to_string()
+        }
         rustls::Error::AlertReceived(alert) => {
             format!("it rejected the client certificate ({alert:?}); is this the kubeconfig of this cluster?")
         }

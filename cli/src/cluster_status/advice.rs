@@ -175,7 +175,9 @@ impl MemberStatus {
         }
         match self.certificate_left(now).map(|left| left.whole_days()) {
             Some(days) if days < 0 => advice.push(format!(
-                "The certificate of {name} has expired, so other members reject it. Check its clock and its log, then restart it."
+                "The certificate of {name} has expired by the clock of this host, which shows {}. If that is right, other members reject \
+                 {name}: set its clock, and check its log.",
+                now.date()
             )),
             Some(days) if days < CERTIFICATE_DAYS_MIN => advice.push(format!(
                 "The certificate of {name} expires in {days} days and was not renewed automatically: check its log."

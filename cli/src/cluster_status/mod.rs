@@ -22,6 +22,8 @@ pub(crate) struct ClusterStatus {
     pub(crate) node: String,
     pub(crate) members: Vec<MemberStatus>,
     pub(crate) alarms: Vec<String>,
+    /// What an operator may have intended.
+    pub(crate) notes: Vec<String>,
     /// Members of older versions do not report it.
     pub(crate) history: Option<History>,
 }

@@ -16,14 +16,15 @@ use super::{
     accepted::Replaced,
     certificate::ClusterMember,
     connection::Connection,
-    handshake::{HANDSHAKE_TIMEOUT, HandshakeError},
+    handshake::{Expiry, HANDSHAKE_TIMEOUT, HandshakeError},
     inbound::{self, InboundConnection},
+    incidents::Incident,
     peers::Peer,
     pending::{PendingConnection, PendingConnections, PendingLimits},
     shared::Shared,
     wire::{
         frame::Kind,
-        hello::{HELLO_BYTES_MAX, Hello, HelloError, PROTOCOL, Purpose},
+        hello::{HELLO_BYTES_MAX, Hello, HelloError, PROTOCOL},
         rejection::Rejection,
     },
 };
@@ -82,14 +83,21 @@ async fn handshake(shared: &Shared, stream: TcpStream, address: SocketAddr) -> O
         // A port scanner or a health check.
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return None,
         Err(error) => {
-            log_failure(shared, &address, &HandshakeError::Tls(error));
+            let error = HandshakeError::Tls(error);
+            log_failure(shared, &address, &error);
+            if error.expiry() == Some(Expiry::There) {
+                shared.incidents.add(Incident::ExpiredThere(address));
+            }
             return None;
         }
     };
     let sender = ClusterMember::of_certificates(stream.get_ref().1.peer_certificates());
     let mut connection = Connection::new(stream);
-    match receive_hello(shared, &mut connection, sender).await {
-        Ok((peer, purpose, replaced)) => Some(InboundConnection { connection, peer, purpose, replaced }),
+    match receive_hello(shared, &mut connection, sender, &address).await {
+        Ok((peer, Hello { purpose, incarnation, .. }, replaced)) => {
+            shared.incidents.remove(&Incident::ExpiredThere(address));
+            Some(InboundConnection { connection, peer, purpose, incarnation, replaced })
+        }
         Err(error) => {
             let client = sender.map_or(address, |sender| format!("{:016x}", sender.id));
             log_failure(shared, &client, &error);
@@ -120,7 +128,8 @@ async fn receive_hello(
     shared: &Shared,
     connection: &mut Connection,
     sender: Option<ClusterMember>,
-) -> Result<(Arc<Peer>, Purpose, Replaced), HandshakeError> {
+    address: &str,
+) -> Result<(Arc<Peer>, Hello, Replaced), HandshakeError> {
     let first = connection.reader.frame(HELLO_BYTES_MAX).await?;
     if first.kind == Kind::Rejection {
         return Err(HandshakeError::RejectedByPeer(Rejection::read(&first.body)));
@@ -135,15 +144,12 @@ async fn receive_hello(
     inbound::check_role(&shared.raft.roles.borrow(), hello.from, hello.purpose)
         .map_err(HandshakeError::Rejected)?;
     let peer = shared.peers.get_or_add(hello.from).ok_or(HandshakeError::Rejected(Rejection::Busy))?;
-    let replaced = lock(&shared.accepted)
-        .add(hello.from, hello.incarnation, hello.purpose)
-        .map_err(HandshakeError::Rejected)?;
+    shared.received_hello(&peer, hello.clone(), address).map_err(HandshakeError::Rejected)?;
+    let replaced = lock(&shared.accepted).add(hello.from, hello.purpose).map_err(HandshakeError::Rejected)?;
     shared.hello(hello.from, hello.purpose).write(oldest, connection.writer.out());
     connection.writer.flush().await?;
-    let purpose = hello.purpose;
-    shared.received_hello(&peer, hello);
     if !peer.is_connected() {
         peer.peer_connected.notify_one();
     }
-    Ok((peer, purpose, replaced))
+    Ok((peer, hello, replaced))
 }

@@ -1,13 +1,8 @@
 //! The connections that other members have opened to this one.
 //!
-//! A new connection replaces the last connection of the same member and purpose, which may be broken without an error so
-//! far. When a member restarts, its new process replaces the old one, and connections of the old process are rejected.
+//! A new connection replaces the last connection of the same member and purpose, which may be broken without an error so far.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    convert::Infallible,
-    time::Duration,
-};
+use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
 use tokio::{sync::oneshot, time::Instant};
 
@@ -15,9 +10,6 @@ use super::wire::{hello::Purpose, rejection::Rejection};
 
 /// Snapshots received at once. Each one writes a whole state to disk.
 const SNAPSHOTS_MAX: usize = 2;
-
-/// Former processes of one member whose connections are rejected.
-const FORMER_MAX: usize = 8;
 
 /// Returns an error when a newer connection replaces this one. Dropping it marks the connection as ended.
 pub(crate) type Replaced = oneshot::Receiver<Infallible>;
@@ -28,11 +20,8 @@ pub(crate) struct AcceptedConnections {
     members: BTreeMap<u64, MemberConnections>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct MemberConnections {
-    incarnation: u64,
-    /// The incarnations of former processes.
-    former: VecDeque<u64>,
     raft: Slot,
     snapshot: Slot,
     follow: Slot,
@@ -61,38 +50,14 @@ impl Slot {
 }
 
 impl AcceptedConnections {
-    /// Adds a connection, unless its process was replaced or too many snapshots are being received.
-    pub(crate) fn add(
-        &mut self,
-        member: u64,
-        incarnation: u64,
-        purpose: Purpose,
-    ) -> Result<Replaced, Rejection> {
+    /// Adds a connection, unless too many snapshots are being received.
+    pub(crate) fn add(&mut self, member: u64, purpose: Purpose) -> Result<Replaced, Rejection> {
         let others = self.members.iter().filter(|(id, _)| **id != member);
         let snapshots = others.filter(|(_, connections)| connections.snapshot.is_open()).count();
         if purpose == Purpose::Snapshot && snapshots >= SNAPSHOTS_MAX {
             return Err(Rejection::Busy);
         }
-        let connections = self.members.entry(member).or_insert_with(|| MemberConnections {
-            incarnation,
-            former: VecDeque::new(),
-            raft: Slot::default(),
-            snapshot: Slot::default(),
-            follow: Slot::default(),
-        });
-        if connections.former.contains(&incarnation) {
-            return Err(Rejection::Superseded);
-        }
-        if connections.incarnation != incarnation {
-            connections.former.push_back(connections.incarnation);
-            if connections.former.len() > FORMER_MAX {
-                connections.former.pop_front();
-            }
-            connections.incarnation = incarnation;
-            connections.raft = Slot::default();
-            connections.snapshot = Slot::default();
-            connections.follow = Slot::default();
-        }
+        let connections = self.members.entry(member).or_default();
         Ok(match purpose {
             Purpose::Raft => connections.raft.replace(),
             Purpose::Snapshot => connections.snapshot.replace(),
@@ -129,8 +94,8 @@ mod tests {
 
     use super::*;
 
-    fn add(accepted: &mut AcceptedConnections, member: u64, incarnation: u64, purpose: Purpose) -> Replaced {
-        accepted.add(member, incarnation, purpose).unwrap()
+    fn add(accepted: &mut AcceptedConnections, member: u64, purpose: Purpose) -> Replaced {
+        accepted.add(member, purpose).unwrap()
     }
 
     fn is_replaced(connection: &mut Replaced) -> bool {
@@ -140,10 +105,10 @@ mod tests {
     #[test]
     fn new_connection_replaces_the_last_one_of_its_purpose() {
         let mut accepted = AcceptedConnections::default();
-        let mut first = add(&mut accepted, 1, 7, Purpose::Raft);
-        let mut snapshot = add(&mut accepted, 1, 7, Purpose::Snapshot);
+        let mut first = add(&mut accepted, 1, Purpose::Raft);
+        let mut snapshot = add(&mut accepted, 1, Purpose::Snapshot);
         assert!(!is_replaced(&mut first));
-        let mut second = add(&mut accepted, 1, 7, Purpose::Raft);
+        let mut second = add(&mut accepted, 1, Purpose::Raft);
         assert!(is_replaced(&mut first));
         drop(first);
         assert!(accepted.has_raft(1), "the second one is open");
@@ -153,32 +118,17 @@ mod tests {
     }
 
     #[test]
-    fn new_process_replaces_the_old_one_for_good() {
-        let mut accepted = AcceptedConnections::default();
-        let mut raft = add(&mut accepted, 1, 7, Purpose::Raft);
-        let mut snapshot = add(&mut accepted, 1, 7, Purpose::Snapshot);
-        add(&mut accepted, 1, 8, Purpose::Raft);
-        assert!(is_replaced(&mut raft) && is_replaced(&mut snapshot));
-        assert_eq!(accepted.add(1, 7, Purpose::Raft).unwrap_err(), Rejection::Superseded);
-        for incarnation in 9..100 {
-            add(&mut accepted, 1, incarnation, Purpose::Raft);
-        }
-        assert_eq!(accepted.members[&1].former.len(), FORMER_MAX);
-    }
-
-    #[test]
     fn number_of_snapshots_is_limited() {
         let mut accepted = AcceptedConnections::default();
-        let mut snapshots: Vec<Replaced> = (1..=SNAPSHOTS_MAX as u64)
-            .map(|member| add(&mut accepted, member, 1, Purpose::Snapshot))
-            .collect();
-        assert_eq!(accepted.add(9, 1, Purpose::Snapshot).unwrap_err(), Rejection::Busy);
-        snapshots[0] = add(&mut accepted, 1, 1, Purpose::Snapshot);
-        assert_eq!(accepted.add(9, 1, Purpose::Snapshot).unwrap_err(), Rejection::Busy);
+        let mut snapshots: Vec<Replaced> =
+            (1..=SNAPSHOTS_MAX as u64).map(|member| add(&mut accepted, member, Purpose::Snapshot)).collect();
+        assert_eq!(accepted.add(9, Purpose::Snapshot).unwrap_err(), Rejection::Busy);
+        snapshots[0] = add(&mut accepted, 1, Purpose::Snapshot);
+        assert_eq!(accepted.add(9, Purpose::Snapshot).unwrap_err(), Rejection::Busy);
         snapshots.remove(0);
-        let _ninth = add(&mut accepted, 9, 1, Purpose::Snapshot);
-        assert_eq!(accepted.add(1, 1, Purpose::Snapshot).unwrap_err(), Rejection::Busy);
+        let _ninth = add(&mut accepted, 9, Purpose::Snapshot);
+        assert_eq!(accepted.add(1, Purpose::Snapshot).unwrap_err(), Rejection::Busy);
         accepted.remove(9);
-        add(&mut accepted, 1, 1, Purpose::Snapshot);
+        add(&mut accepted, 1, Purpose::Snapshot);
     }
 }

@@ -13,7 +13,8 @@ use tokio_rustls::{TlsConnector, TlsStream};
 use super::{
     certificate::{ClusterMember, SERVER_NAME},
     connection::Connection,
-    handshake::{HANDSHAKE_TIMEOUT, HandshakeError},
+    handshake::{Expiry, HANDSHAKE_TIMEOUT, HandshakeError},
+    incidents::Incident,
     peers::Peer,
     shared::Shared,
     wire::{
@@ -68,19 +69,19 @@ pub(crate) async fn connect(
     peer: &Peer,
     purpose: Purpose,
 ) -> Result<Established, ConnectError> {
-    let addresses = peer.addresses(shared.addresses.borrow().get(&peer.member));
     let (mut unreachable, mut rejected) = (None, None);
-    for address in addresses {
-        let handshake = timeout(HANDSHAKE_TIMEOUT, handshake(shared, peer.member, &address, purpose)).await;
+    for address in shared.addresses_of(peer.member) {
+        let handshake = timeout(HANDSHAKE_TIMEOUT, handshake(shared, peer, &address, purpose)).await;
         let error = match handshake.unwrap_or(Err(HandshakeError::Timeout)) {
-            Ok((connection, hello)) => {
+            Ok((connection, incarnation)) => {
                 shared.log_dedup.clear(&log_subject(peer));
-                let incarnation = hello.incarnation;
-                shared.received_hello(peer, hello);
                 return Ok(Established { connection, address, incarnation });
             }
             Err(error) => error,
         };
+        if error.expiry() == Some(Expiry::Here) {
+            shared.incidents.add(Incident::ExpiredHere);
+        }
         if let HandshakeError::RejectedByPeer(rejection) = &error {
             // The certificate was checked before, so this answer comes from the peer itself.
             shared.rejected(peer.member, rejection).await;
@@ -91,9 +92,9 @@ pub(crate) async fn connect(
         } else {
             log_failure(shared, peer, &reason);
         }
-        match error {
-            HandshakeError::Rejected(_) | HandshakeError::RejectedByPeer(_) => rejected = Some(reason),
-            _ => unreachable = Some(reason),
+        match error.rejection() {
+            None | Some(Rejection::Busy) => unreachable = Some(reason),
+            Some(_) => rejected = Some(reason),
         }
     }
     Err(match (unreachable, rejected) {
@@ -113,12 +114,14 @@ fn log_subject(peer: &Peer) -> String {
     format!("to {:016x}", peer.member)
 }
 
+/// Returns the connection, and the incarnation of the peer.
 async fn handshake(
     shared: &Shared,
-    member: u64,
+    peer: &Peer,
     address: &str,
     purpose: Purpose,
-) -> Result<(Connection, Hello), HandshakeError> {
+) -> Result<(Connection, u64), HandshakeError> {
+    let member = peer.member;
     let stream = connect_tcp(address).await.map_err(HandshakeError::Tcp)?;
     if matches!(purpose, Purpose::Follow { .. }) {
         let timeout = Some(ACKNOWLEDGE_TIMEOUT);
@@ -145,7 +148,10 @@ async fn handshake(
     if hello.from != member || hello.to != shared.options.member || hello.cluster != shared.options.cluster {
         return Err(HandshakeError::NotPeer);
     }
-    Ok((connection, hello))
+    let incarnation = hello.incarnation;
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    shared.received_hello(peer, hello, host).map_err(HandshakeError::Rejected)?;
+    Ok((connection, incarnation))
 }
 
 async fn connect_tcp(address: &str) -> io::Result<TcpStream> {

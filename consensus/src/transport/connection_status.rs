@@ -21,8 +21,8 @@ pub struct PeerConnections {
     pub received: u64,
     /// Payloads dropped since the start, because a queue was full or the peer was unreachable.
     pub dropped: u64,
-    /// How far the peer's clock was ahead of the local clock at its last hello, in milliseconds.
-    pub clock_offset_ms: Option<i64>,
+    /// What the peer's clock shows now unless it was set after its last hello, in milliseconds since 1970.
+    pub clock_ms: Option<u64>,
 }
 
 /// The state of the connection to a peer.

@@ -3,7 +3,7 @@
 //! The connection delivers everything in order, so nothing on it may be lost: if raft's queue is full, this side waits. When a
 //! connection ends, the replica connects to another member, which continues after the last entry that the replica has.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 
@@ -12,6 +12,7 @@ use super::{
     connect::{Established, connect},
     connection::{Connection, ConnectionError, FrameReader},
     connection_status::OutboundState,
+    incidents::Incident,
     outbound::write_queued,
     peers::Peer,
     shared::Shared,
@@ -71,10 +72,15 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 
 /// Follows the first member that accepts this replica, until the connection ends.
 async fn follow_any(shared: &Shared, leaderless: &mut Leaderless) {
+    let superseded = shared.suspects_copy.subscribe();
     for member in candidates(shared, leaderless.member.take()) {
         if let Some(peer) = shared.peers.get_or_add(member)
             && follow(shared, &peer, leaderless).await.is_ok()
         {
+            return;
+        }
+        // Another member would accept a copy, because it does not know the real host.
+        if superseded.has_changed().unwrap_or_default() {
             return;
         }
     }
@@ -82,13 +88,21 @@ async fn follow_any(shared: &Shared, leaderless: &mut Leaderless) {
 
 /// The nodes to try, in random order: first the members of the raft group in the same site, then its other members with `leaderless` as
 /// the last, and then a few other nodes.
+///
+/// Two processes of one replica that know of each other use the same order. So they reach the same member, which rejects the copy.
 fn candidates(shared: &Shared, leaderless: Option<u64>) -> Vec<u64> {
     let members = shared.raft.roles.borrow().group.clone();
-    let mut nodes: Vec<u64> = shared.addresses.borrow().keys().copied().collect();
+    let mut nodes: BTreeSet<u64> = shared.addresses.borrow().keys().copied().collect();
+    nodes.extend(shared.options.learned.borrow().keys());
+    let mut nodes = Vec::from_iter(nodes);
     let same_site = shared.options.same_site.borrow().clone();
+    let suspects_copy = *shared.suspects_copy.borrow();
     nodes.sort_by_cached_key(|id| {
-        let is_leaderless = leaderless == Some(*id);
-        (!members.contains(id), is_leaderless, !same_site.contains(id), getrandom::u32().unwrap_or_default())
+        let order = match suspects_copy && members.contains(id) {
+            true => id ^ shared.options.member,
+            false => getrandom::u64().unwrap_or_default(),
+        };
+        (!members.contains(id), leaderless == Some(*id), !same_site.contains(id), order)
     });
     let known = nodes.iter().filter(|id| members.contains(id)).count();
     nodes.truncate(known + OTHERS_MAX);
@@ -103,14 +117,18 @@ async fn follow(shared: &Shared, peer: &Peer, leaderless: &mut Leaderless) -> Re
         connected = connect(shared, peer, Purpose::Follow { keepalive_seconds }) => connected.map_err(drop)?,
         () = shared.stopping() => return Ok(()),
     };
-    let Established { mut connection, address, .. } = connected;
+    let Established { mut connection, address, incarnation } = connected;
+    shared.incidents.remove(&Incident::Superseded);
     connection.use_for_replica(keepalive);
     tracing::info!("following member {:016x} at {address}", peer.member);
     // Requests from before this connection have failed already.
     peer.clear_queue().report(&shared.raft, peer.member, &Refusal::NoLeader);
     peer.set_state(OutboundState::Connected { address });
     shared.raft.until_queued(|raft| raft.set_source(Some(peer.member))).await;
-    let reason = follow_until_end(shared, peer, &mut connection, leaderless).await;
+    let reason = tokio::select! {
+        reason = follow_until_end(shared, peer, &mut connection, leaderless) => reason,
+        () = peer.replaced(incarnation) => "it has restarted".to_owned(),
+    };
     shared.raft.until_queued(|raft| raft.set_source(None)).await;
     peer.set_state(OutboundState::Connecting { failure: None });
     tracing::info!(
@@ -127,6 +145,8 @@ async fn follow_until_end(
     leaderless: &mut Leaderless,
 ) -> String {
     let mut roles = shared.raft.roles.clone();
+    let mut advertise = shared.options.advertise.clone();
+    advertise.mark_unchanged();
     let Connection { reader, writer } = connection;
     tokio::select! {
         result = receive(shared, peer, reader) => {
@@ -139,6 +159,8 @@ async fn follow_until_end(
             "it has no leader".to_owned()
         }
         () = nearer_member(shared, peer.member) => "a member in the same site is reachable".to_owned(),
+        () = copy_elsewhere(shared, peer.member) => "a copy of this replica may follow another member".to_owned(),
+        Ok(()) = advertise.changed() => "the address of this node has changed".to_owned(),
         _ = roles.wait_for(|roles| !roles.is_replica) => "this node is in the raft group now".to_owned(),
     }
 }
@@ -184,6 +206,12 @@ async fn nearer_member(shared: &Shared, followed: u64) {
             }
         }
     }
+}
+
+/// Returns when a copy of this replica is suspected, and both must follow another member than this one.
+async fn copy_elsewhere(shared: &Shared, followed: u64) {
+    let mut suspected = shared.suspects_copy.subscribe();
+    while suspected.changed().await.is_ok() && candidates(shared, None).first() == Some(&followed) {}
 }
 
 /// Passes to raft what the member sends.

@@ -18,7 +18,8 @@ pub(crate) enum HandshakeError {
     Tls(io::Error),
     #[error("no answer within {HANDSHAKE_TIMEOUT:?}")]
     Timeout,
-    #[error("{0}")]
+    /// With TLS 1.3, a client learns only here that its certificate was rejected.
+    #[error("{}", describe_connection(.0))]
     Connection(#[from] ConnectionError),
     #[error("the other side is not a member: it sent no hello")]
     NotPeer,
@@ -29,26 +30,71 @@ pub(crate) enum HandshakeError {
     RejectedByPeer(Rejection),
 }
 
+/// By whose clock a certificate has expired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Expiry {
+    Here,
+    There,
+}
+
 impl HandshakeError {
-    /// A node tries others to find a member of the raft group, so these rejections are normal.
+    /// A node tries others to find a member of the raft group, and a restarted one waits for the end of its old connections. So these
+    /// rejections are normal.
     pub(crate) fn is_expected(&self) -> bool {
-        use HandshakeError::{Rejected, RejectedByPeer};
-        matches!(
-            self,
-            Rejected(Rejection::NotInGroup | Rejection::Replica)
-                | RejectedByPeer(Rejection::NotInGroup | Rejection::Replica)
-        )
+        matches!(self.rejection(), Some(Rejection::NotInGroup | Rejection::Replica | Rejection::Busy))
+    }
+
+    pub(crate) fn rejection(&self) -> Option<&Rejection> {
+        match self {
+            HandshakeError::Rejected(rejection) | HandshakeError::RejectedByPeer(rejection) => {
+                Some(rejection)
+            }
+            _ => None,
+        }
+    }
+
+    pub(crate) fn expiry(&self) -> Option<Expiry> {
+        let HandshakeError::Tls(error) = self else { return None };
+        expiry(tls_error(error)?)
+    }
+}
+
+fn tls_error(error: &io::Error) -> Option<&Error> {
+    error.get_ref()?.downcast_ref()
+}
+
+fn expiry(error: &Error) -> Option<Expiry> {
+    match error {
+        Error::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
+            Some(Expiry::Here)
+        }
+        Error::AlertReceived(AlertDescription::CertificateExpired) => Some(Expiry::There),
+        _ => None,
+    }
+}
+
+fn describe_connection(error: &ConnectionError) -> String {
+    match error {
+        ConnectionError::Io(error) if tls_error(error).is_some() => describe(error),
+        other => other.to_string(),
     }
 }
 
 /// Adds the meaning of the error in a cluster to the text of rustls.
 fn describe(error: &io::Error) -> String {
-    let meaning = match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
-        // Another authority with the same name, such as the one before a rotation, shows as a bad signature.
-        Some(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => {
-            "; the other side shows no certificate of this cluster"
+    let meaning = match (tls_error(error), tls_error(error).and_then(expiry)) {
+        (_, Some(Expiry::Here)) => {
+            "; by the clock of this host, the certificate of the other side has expired"
         }
-        Some(Error::AlertReceived(AlertDescription::UnknownCA)) => {
+        (_, Some(Expiry::There)) => {
+            "; by the clock of the other side, the certificate of this host is not valid"
+        }
+        // Another authority with the same name, such as the one before a rotation, shows as a bad signature.
+        (
+            Some(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)),
+            _,
+        ) => "; the other side shows no certificate of this cluster",
+        (Some(Error::AlertReceived(AlertDescription::UnknownCA)), _) => {
             "; for the other side, this member belongs to another cluster"
         }
         _ => "",

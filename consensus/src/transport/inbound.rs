@@ -36,13 +36,15 @@ pub(crate) struct InboundConnection {
     pub(crate) connection: Connection,
     pub(crate) peer: Arc<Peer>,
     pub(crate) purpose: Purpose,
+    /// The process that opened it.
+    pub(crate) incarnation: u64,
     /// Returns when a newer connection replaces this one.
     pub(crate) replaced: Replaced,
 }
 
 /// Receives until the connection ends, a newer one replaces it, or the member is removed from the cluster.
 pub(crate) async fn serve(shared: &Shared, inbound: InboundConnection) {
-    let InboundConnection { mut connection, peer, purpose, replaced } = inbound;
+    let InboundConnection { mut connection, peer, purpose, incarnation, replaced } = inbound;
     update_status(shared, &peer);
     let mut removed = shared.removed.clone();
     let mut roles = shared.raft.roles.clone();
@@ -69,6 +71,7 @@ pub(crate) async fn serve(shared: &Shared, inbound: InboundConnection) {
             check_role(&shared.raft.roles.borrow(), peer.member, purpose).err()
         }
         _ = replaced => None,
+        () = peer.replaced(incarnation) => None,
         () = shared.stopping() => None,
     };
     if let Some(rejection) = rejection {

@@ -22,6 +22,11 @@ pub struct Options {
     pub cluster: u128,
     /// A random number for this process. It lets peers tell a restart from a second copy of this member.
     pub incarnation: u64,
+    /// Whether this member runs on other hardware than at first. Of two processes of a member, peers prefer one that does not.
+    pub has_moved: bool,
+    /// The addresses that members of the raft group have advertised. They are tried after the recorded ones. The transport keeps them
+    /// up to date, and the caller can add some.
+    pub learned: watch::Sender<Addresses>,
     /// The addresses of this member's peer port, as `host:port`. Each hello contains them. A change renews the connections.
     pub advertise: watch::Receiver<Vec<String>>,
     /// The directory for snapshots that are being received. The transport removes old snapshots from it.

@@ -76,9 +76,11 @@ pub(crate) enum Ended {
 pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
     let mut backoff = Backoff::new(CONNECT_MIN, CONNECT_MAX);
     let mut addresses = shared.addresses.clone();
+    let mut learned = shared.options.learned.subscribe();
     let mut tls = shared.options.tls.clone();
     while !*shared.stop.borrow() {
         addresses.mark_unchanged();
+        learned.mark_unchanged();
         tls.mark_unchanged();
         let wait = match attempt(&shared, &peer).await {
             Attempt::Succeeded => {
@@ -103,6 +105,7 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
             () = sleep(wait.saturating_sub(RETRY_MIN)) => {}
             () = peer.peer_connected.notified() => {}
             _ = addresses.changed() => {}
+            _ = learned.changed() => {}
             _ = tls.changed() => {}
             () = shared.stopping() => return,
         }
@@ -165,7 +168,6 @@ async fn send_until_end(
     connection: &mut Connection,
     incarnation: u64,
 ) -> Ended {
-    let mut current = peer.incarnation.subscribe();
     let mut oldest_protocol = shared.options.oldest_protocol.clone();
     oldest_protocol.mark_unchanged();
     let mut advertise = shared.options.advertise.clone();
@@ -173,7 +175,7 @@ async fn send_until_end(
     tokio::select! {
         ended = receive_rejection(&mut connection.reader) => ended,
         ended = write_queued(shared, peer, &mut connection.writer) => ended,
-        _ = current.wait_for(|current| *current != incarnation) => Ended::Restarted,
+        () = peer.replaced(incarnation) => Ended::Restarted,
         // The next handshake finds out whether the peer is too old.
         Ok(()) = oldest_protocol.changed() => Ended::Outdated,
         // The next hello has the new addresses of this member.

@@ -8,14 +8,21 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use tokio::sync::{Notify, watch};
+use tokio::{
+    sync::{Notify, watch},
+    time::Instant,
+};
 
 use super::{
     connection_status::{OutboundState, PeerConnections},
     options::Removed,
+    process::{Admission, Contact, Process},
     queue::{PushResult, Queue},
     snapshot::job::{SnapshotJob, SnapshotReports},
-    wire::payload,
+    wire::{
+        hello::{Hello, Purpose},
+        payload,
+    },
 };
 use crate::{
     driver::handle::Raft,
@@ -111,11 +118,13 @@ pub(crate) struct Peer {
     pub(crate) snapshot_queued: Notify,
     /// Notified when the peer has connected to this member, so that it is probably reachable now.
     pub(crate) peer_connected: Notify,
-    /// The latest process of the peer; 0 before its first hello.
-    pub(crate) incarnation: watch::Sender<u64>,
-    /// The addresses in the peer's last hello.
-    advertised: Mutex<Vec<String>>,
-    /// Without the queue, which [`Peer::connections`] adds.
+    /// The process that speaks for the peer.
+    process: Mutex<Option<Process>>,
+    /// The incarnation of that process; 0 before its first hello.
+    incarnation: watch::Sender<u64>,
+    /// The peer's clock at its last hello, in milliseconds since 1970, and when that was.
+    clock: Mutex<Option<(u64, Instant)>>,
+    /// Without the queue and the clock, which [`Peer::connections`] adds.
     connections: Mutex<PeerConnections>,
 }
 
@@ -129,7 +138,8 @@ impl Peer {
             snapshot_queued: Notify::new(),
             peer_connected: Notify::new(),
             incarnation: watch::Sender::new(0),
-            advertised: Mutex::default(),
+            process: Mutex::default(),
+            clock: Mutex::default(),
             connections: Mutex::default(),
         }
     }
@@ -188,22 +198,32 @@ impl Peer {
         lock(&self.snapshot).is_some()
     }
 
-    /// Stores which process answers for the peer, at which addresses, and how far its clock is ahead.
-    pub(crate) fn received_hello(&self, incarnation: u64, advertised: Vec<String>, clock_offset_ms: i64) {
-        self.update(|connections| connections.clock_offset_ms = Some(clock_offset_ms));
-        *lock(&self.advertised) = advertised;
-        self.incarnation.send_if_modified(|before| std::mem::replace(before, incarnation) != incarnation);
+    /// Decides whether the sender of a hello speaks for the peer. `is_replica` is the role of this node.
+    pub(crate) fn admit(&self, hello: &Hello, address: &str, is_replica: bool) -> Admission {
+        let PeerConnections { inbound, follows, .. } = self.connections();
+        let contact = match self.is_connected() {
+            is_connected if inbound || (is_connected && !is_replica) => Contact::Recent,
+            is_connected if follows || is_connected => Contact::Idle,
+            _ => Contact::None,
+        };
+        let mut process = lock(&self.process);
+        let admission = process.get_or_insert_with(|| Process::new(hello, address)).admit(
+            Process::new(hello, address),
+            contact,
+            hello.purpose == Purpose::Probe,
+        );
+        if matches!(admission, Admission::Accepted | Admission::ReplacesCopy(_)) {
+            *lock(&self.clock) = Some((hello.now_ms, Instant::now()));
+            self.incarnation
+                .send_if_modified(|before| std::mem::replace(before, hello.incarnation) != hello.incarnation);
+        }
+        admission
     }
 
-    /// The addresses to try: those in the peer's record first, then those it advertised itself.
-    pub(crate) fn addresses(&self, recorded: Option<&Vec<String>>) -> Vec<String> {
-        let mut addresses = recorded.cloned().unwrap_or_default();
-        for address in lock(&self.advertised).iter() {
-            if !addresses.contains(address) {
-                addresses.push(address.clone());
-            }
-        }
-        addresses
+    /// Returns when another process than this one speaks for the peer.
+    pub(crate) async fn replaced(&self, incarnation: u64) {
+        // The sender exists as long as `self`.
+        let _ = self.incarnation.subscribe().wait_for(|current| *current != incarnation).await;
     }
 
     /// Changes what is reported about the connections.
@@ -228,7 +248,10 @@ impl Peer {
             let outbox = lock(&self.outbox);
             (outbox.queue.len(), outbox.queue.bytes())
         };
-        PeerConnections { queued, queued_bytes, ..lock(&self.connections).clone() }
+        let clock_ms = lock(&self.clock).map(|(then, at)| {
+            then.saturating_add(u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX))
+        });
+        PeerConnections { queued, queued_bytes, clock_ms, ..lock(&self.connections).clone() }
     }
 }
 

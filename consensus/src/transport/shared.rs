@@ -6,14 +6,19 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::{
+    sync::{Notify, Semaphore, watch},
+    time::Instant,
+};
 
 use super::{
     accepted::AcceptedConnections,
     certificate::ClusterMember,
+    incidents::{Incident, Incidents},
     log_dedup::LogDedup,
     options::{Addresses, Options, Removed},
     peers::{Peer, Peers},
+    process::Admission,
     questions::Questions,
     report_queue::ReportQueue,
     wire::{
@@ -57,6 +62,10 @@ pub(crate) struct Shared {
     pub(crate) report_senders: Mutex<ReportSenders>,
     pub(crate) stop: watch::Receiver<bool>,
     pub(crate) log_dedup: LogDedup,
+    pub(crate) incidents: Incidents,
+    /// Whether a second process may run as this replica. Each new sign of it notifies the receivers.
+    pub(crate) suspects_copy: watch::Sender<bool>,
+    started: Instant,
 }
 
 impl Shared {
@@ -90,6 +99,9 @@ impl Shared {
             report_senders: Mutex::default(),
             stop,
             log_dedup: LogDedup::default(),
+            incidents: Incidents::default(),
+            suspects_copy: watch::Sender::new(false),
+            started: Instant::now(),
         }
     }
 
@@ -108,14 +120,55 @@ impl Shared {
             incarnation: self.options.incarnation,
             advertise: self.options.advertise.borrow().clone(),
             now_ms: now_ms(),
+            has_moved: self.options.has_moved,
+            running_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
         }
     }
 
-    /// Stores what a peer reports about itself.
-    pub(crate) fn received_hello(&self, peer: &Peer, hello: Hello) {
+    /// Stores what the process at `address` reports about itself, if it speaks for the peer.
+    pub(crate) fn received_hello(&self, peer: &Peer, hello: Hello, address: &str) -> Result<(), Rejection> {
+        let is_replica = self.raft.roles.borrow().is_replica;
+        let add_copy = |address| self.incidents.add(Incident::Copy { member: peer.member, address });
+        match peer.admit(&hello, address, is_replica) {
+            Admission::Accepted => {}
+            Admission::ReplacesCopy(address) => add_copy(address),
+            Admission::Later => return Err(Rejection::Busy),
+            Admission::Copy => {
+                add_copy(address.to_owned());
+                return Err(Rejection::Superseded);
+            }
+        }
         let offset_ms = i64::try_from(i128::from(hello.now_ms) - i128::from(now_ms())).unwrap_or(i64::MAX);
         self.log_clock_offset(peer.member, offset_ms);
-        peer.received_hello(hello.incarnation, hello.advertise, offset_ms);
+        self.learn_addresses(hello);
+        Ok(())
+    }
+
+    fn learn_addresses(&self, Hello { from, purpose, advertise, .. }: Hello) {
+        let group = self.raft.roles.borrow().group.clone();
+        // The change that has added a member may not be applied here yet.
+        if purpose != Purpose::Raft && !group.contains(&from) {
+            return;
+        }
+        self.options.learned.send_if_modified(|learned| {
+            let is_new = learned.get(&from) != Some(&advertise);
+            if is_new {
+                learned.retain(|member, _| group.is_empty() || group.contains(member));
+                learned.insert(from, advertise);
+            }
+            is_new
+        });
+    }
+
+    /// The addresses to try: those in the member's record first, then the learned ones.
+    pub(crate) fn addresses_of(&self, member: u64) -> Vec<String> {
+        let mut addresses = self.addresses.borrow().get(&member).cloned().unwrap_or_default();
+        for address in self.options.learned.borrow().get(&member).into_iter().flatten() {
+            if !addresses.contains(address) {
+                addresses.push(address.clone());
+            }
+        }
+        addresses
     }
 
     fn log_clock_offset(&self, member: u64, offset_ms: i64) {
@@ -153,6 +206,10 @@ impl Shared {
                 if self.removal_reported.send_if_modified(|reported| !std::mem::replace(reported, true)) =>
             {
                 tracing::warn!("member {by:016x} reports that this member was removed from the cluster");
+            }
+            Rejection::Superseded => {
+                self.incidents.add(Incident::Superseded);
+                self.suspects_copy.send_replace(true);
             }
             Rejection::NotInGroup => self.raft.until_queued(Raft::left_group).await,
             _ => {}

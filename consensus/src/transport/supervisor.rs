@@ -14,8 +14,8 @@ use tokio::{
 };
 
 use super::{
-    accept, connect::connect, connection_status::PeerConnections, follow, options::Removed, outbound,
-    peers::Peer, reports, shared::Shared, snapshot, wire::hello::Purpose,
+    accept, connect::connect, connection_status::PeerConnections, follow, incidents::Incident,
+    options::Removed, outbound, peers::Peer, reports, shared::Shared, snapshot, wire::hello::Purpose,
 };
 use crate::{panics::lock, status::Roles};
 
@@ -51,6 +51,31 @@ impl TransportStatus {
     /// On the leader: the members to which each node is connected, by their reports.
     pub fn report_senders(&self) -> BTreeMap<u64, BTreeSet<u64>> {
         self.shared.as_ref().map(|shared| lock(&shared.report_senders).clone()).unwrap_or_default()
+    }
+
+    /// The failures of the last seconds that need an operator.
+    pub fn incidents(&self) -> Vec<Incident> {
+        self.shared.as_ref().map(|shared| shared.incidents.recent()).unwrap_or_default()
+    }
+
+    /// Adds an incident that the caller has noticed.
+    pub fn add_incident(&self, incident: Incident) {
+        self.shared.iter().for_each(|shared| shared.incidents.add(incident.clone()));
+    }
+
+    /// A second process may run as this member. If it is a replica, both go to the same member, which rejects the copy.
+    pub fn suspect_copy(&self) {
+        self.shared.iter().for_each(|shared| shared.suspects_copy.send_modify(|suspects| *suspects = true));
+    }
+
+    /// Adds an address at which a member may be found.
+    pub fn add_address(&self, member: u64, address: String) {
+        let Some(shared) =
+            self.shared.as_ref().filter(|shared| !shared.addresses_of(member).contains(&address))
+        else {
+            return;
+        };
+        shared.options.learned.send_modify(|learned| drop(learned.insert(member, vec![address])));
     }
 
     /// Asks every node, and returns the answers by node. Ends when the nodes in `expected` have answered, or after the time limit.

@@ -62,6 +62,8 @@ object! {
         "disconnected" => disconnected: Option<String>,
         /// A message about the state.
         "message" => message: String,
+        /// Problems that need an operator. `cluster status` shows them on every host.
+        "alarms" => alarms: Vec<String>,
         /// The endpoints of the host.
         "endpoints" => endpoints: Vec<EndpointReport>,
         /// The objects that the host cannot enforce.

@@ -113,6 +113,8 @@ impl LightReplicas {
                 member,
                 cluster,
                 incarnation: 1,
+                has_moved: false,
+                learned: watch::Sender::default(),
                 advertise: watch::channel(Vec::new()).1,
                 incoming_dir: directory.path().to_owned(),
                 tls: watch::channel(tls).1,

@@ -40,6 +40,8 @@ async fn node(authority: &Authority, member: u64, origin: Origin) -> Node {
         member,
         cluster: CLUSTER,
         incarnation: 1,
+        has_moved: false,
+        learned: watch::Sender::default(),
         advertise: watch::channel(vec![address.to_string()]).1,
         incoming_dir: folder.path().join("incoming"),
         tls: tls_receiver,

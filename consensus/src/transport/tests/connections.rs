@@ -39,7 +39,7 @@ async fn member_receives_messages_and_proposals_of_another_member() {
     one.wait_until(2, |peer| is_connected(peer) && peer.sent >= 3).await;
     let connections = one.connections(2);
     assert!(connections.sent_bytes > 100, "{connections:?}");
-    assert!(connections.clock_offset_ms.is_some_and(|offset| offset.abs() < 60_000), "{connections:?}");
+    assert!(connections.clock_ms.is_some_and(|clock| clock > 1_700_000_000_000), "{connections:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -150,23 +150,28 @@ async fn running_member_announces_its_new_address() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restarted_member_replaces_its_old_process() {
+async fn second_process_of_a_member_is_accepted_only_after_the_end_of_the_first() {
     let authority = Authority::new();
     let (mut one, mut two) = pair(&authority).await;
     one.send_until_received(&mut two, 1).await;
     two.send_until_received(&mut one, 2).await;
 
-    // The old process still runs, and its connections stay open, as after a power failure.
-    let new = Spec { incarnation: 2, ..Spec::new(&authority, 2) };
-    let mut new = new.start().await;
-    new.set_addresses(&[(1, one.address)]);
-    one.set_addresses(&[(2, new.address)]);
-    one.send_until_received(&mut new, 3).await;
-    new.send_until_received(&mut one, 4).await;
+    let mut copy = Spec { incarnation: 2, ..Spec::new(&authority, 2) }.start().await;
+    copy.set_addresses(&[(1, one.address)]);
+    one.set_addresses(&[(2, copy.address)]);
+    copy.wait_until(
+        1,
+        |peer| matches!(&peer.outbound, OutboundState::Rejected { reason } if reason.contains("a copy")),
+    )
+    .await;
+    let incident = crate::transport::Incident::Copy { member: 2, address: "127.0.0.1".to_owned() };
+    assert_eq!(one.transport.status().incidents(), [incident]);
+    one.send_until_received(&mut two, 3).await;
+    two.send_until_received(&mut one, 4).await;
 
-    // The old process is rejected.
-    two.wait_until(1, |peer| matches!(&peer.outbound, OutboundState::Rejected { reason } if reason.contains("another process"))).await;
-    new.send_until_received(&mut one, 5).await;
+    two.transport.stop().await;
+    one.send_until_received(&mut copy, 5).await;
+    copy.send_until_received(&mut one, 6).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -21,7 +21,17 @@ use crate::transport::{
 
 /// The hello of a member that the test imitates.
 pub(super) fn hello(from: u64, to: u64, purpose: Purpose) -> Hello {
-    Hello { purpose, cluster: CLUSTER, from, to, incarnation: 1, advertise: Vec::new(), now_ms: 0 }
+    Hello {
+        purpose,
+        cluster: CLUSTER,
+        from,
+        to,
+        incarnation: 1,
+        advertise: Vec::new(),
+        now_ms: 0,
+        has_moved: false,
+        running_ms: 0,
+    }
 }
 
 /// Connects to a member, and sends nothing yet.

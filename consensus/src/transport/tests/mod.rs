@@ -125,6 +125,8 @@ impl Spec {
             member: self.member,
             cluster: self.cluster,
             incarnation: self.incarnation,
+            has_moved: false,
+            learned: watch::Sender::default(),
             advertise: self.advertise.subscribe(),
             incoming_dir: folder.path().join("incoming"),
             tls: tls_receiver,

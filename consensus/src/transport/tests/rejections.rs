@@ -137,18 +137,19 @@ async fn unsupported_protocol_version_is_rejected_with_the_supported_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn old_process_of_a_member_is_rejected() {
+async fn process_that_has_run_longer_replaces_a_copy() {
     let authority = Authority::new();
     let one = Spec::new(&authority, 1).start().await;
     let tls = authority.tls(CLUSTER, 2);
-    let hello_of = |incarnation| Hello { incarnation, ..hello(2, 1, Purpose::Raft) };
-    let (_first, answer) = connect_with(one.address, &tls, &hello_of(1)).await;
+    let copy = hello(2, 1, Purpose::Raft);
+    let (_copy, answer) = connect_with(one.address, &tls, &copy).await;
     assert_eq!(answer.kind, Kind::Hello);
-    let (_second, answer) = connect_with(one.address, &tls, &hello_of(2)).await;
+    one.wait_until(2, |peer| peer.inbound).await;
+    let real = Hello { incarnation: 2, running_ms: 3_600_000, ..copy.clone() };
+    let (_real, answer) = connect_with(one.address, &tls, &real).await;
     assert_eq!(answer.kind, Kind::Hello);
-    assert_eq!(rejection(one.address, &tls, hello_of(1)).await, Rejection::Superseded);
-    let (_second, answer) = connect_with(one.address, &tls, &hello_of(2)).await;
-    assert_eq!(answer.kind, Kind::Hello);
+    one.wait_until(2, |peer| peer.inbound).await;
+    assert_eq!(rejection(one.address, &tls, copy).await, Rejection::Superseded);
 }
 
 #[tokio::test(flavor = "multi_thread")]

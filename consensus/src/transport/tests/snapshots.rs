@@ -178,7 +178,7 @@ async fn receiver_that_cannot_write_sends_the_reason() {
 
     // The sender gets the reason, although it was still writing.
     let tls = authority.tls(CLUSTER, 1);
-    let hello = Hello { incarnation: 2, ..hello(1, 2, Purpose::Snapshot) };
+    let hello = hello(1, 2, Purpose::Snapshot);
     let (mut connection, answer) = connect_with(two.address, &tls, &hello).await;
     assert_eq!(answer.kind, Kind::Hello);
     let begin = Payload::Snapshot { message: snapshot_message(1, 2, 7), state: body(7, 0).0 };

@@ -27,6 +27,9 @@ const ADVERTISED_MAX: usize = 8;
 /// Bytes of one address: the longest DNS name, a colon and a port.
 const ADDRESS_BYTES_MAX: usize = 253 + 6;
 
+/// The values of the last fields, for a hello of an older version.
+const MISSING_FIELDS: [u8; 2] = [0, 0];
+
 const MAGIC: [u8; 8] = *b"APPLPEER";
 
 const BINCODE: Bincode<HELLO_BYTES_MAX> = bincode::config::standard().with_limit::<HELLO_BYTES_MAX>();
@@ -61,6 +64,10 @@ pub(crate) struct Hello {
     pub(crate) advertise: Vec<String>,
     /// The sender's clock, in milliseconds since 1970. It only serves to measure the difference between the clocks.
     pub(crate) now_ms: u64,
+    /// Whether the sender runs on other hardware than at first. Older versions send neither this field nor the next.
+    pub(crate) has_moved: bool,
+    /// How long the sender's process has run.
+    pub(crate) running_ms: u64,
 }
 
 /// The start of every hello, in every version.
@@ -104,8 +111,8 @@ impl Hello {
         if prelude.protocol.min(PROTOCOL) < prelude.oldest.max(oldest) {
             return Err(HelloError::Protocol);
         }
-        let rest = frame.body.get(length..).unwrap_or_default();
-        let (mut hello, _): (Hello, usize) = bincode::decode_from_slice(rest, BINCODE).map_err(not_hello)?;
+        let rest = [frame.body.get(length..).unwrap_or_default(), &MISSING_FIELDS].concat();
+        let (mut hello, _): (Hello, usize) = bincode::decode_from_slice(&rest, BINCODE).map_err(not_hello)?;
         hello.advertise.retain(|address| is_address(address));
         hello.advertise.truncate(ADVERTISED_MAX);
         Ok(hello)
@@ -179,6 +186,8 @@ mod tests {
             incarnation: 7,
             advertise: vec!["10.0.0.1:2380".to_owned(), "[fd00::1]:2380".to_owned()],
             now_ms: 1_700_000_000_000,
+            has_moved: true,
+            running_ms: 9,
         }
     }
 
@@ -203,6 +212,10 @@ mod tests {
         later.extend_from_slice(b"new fields");
         let later = Frame { kind: Kind::Hello, body: later.into() };
         assert_eq!(Hello::read(&later, 1), Ok(hello()));
+
+        let body = frame(&bytes).body;
+        let older = Frame { kind: Kind::Hello, body: body[..body.len() - 2].to_vec().into() };
+        assert_eq!(Hello::read(&older, 1), Ok(Hello { has_moved: false, running_ms: 0, ..hello() }));
     }
 
     #[test]

@@ -30,9 +30,9 @@ pub(crate) enum Rejection {
     OwnAddress,
     /// The connecting member was removed from the cluster.
     Removed,
-    /// A newer process with the same member id has connected.
+    /// Another process with the same member id is connected, and precedes the connecting one.
     Superseded,
-    /// The rejecting member receives too many snapshots.
+    /// The rejecting member receives too many snapshots, or waits for the end of an earlier process.
     Busy,
     /// The snapshot was not accepted.
     Snapshot { reason: String },
@@ -95,10 +95,12 @@ impl fmt::Display for Rejection {
             Rejection::Removed => write!(f, "the connecting member was removed from the cluster"),
             Rejection::Superseded => write!(
                 f,
-                "another process with the same member id has connected since: its data directory may be a copy; stop \
-                 the copy, then start this member again"
+                "another process with the same member id is connected; the data directory of this one is a copy"
             ),
-            Rejection::Busy => write!(f, "the rejecting member is receiving other snapshots"),
+            Rejection::Busy => write!(
+                f,
+                "the rejecting member is busy with other snapshots, or with an earlier process of this member"
+            ),
             Rejection::NotInGroup => {
                 write!(f, "the connecting node has left the raft group and continues as a replica")
             }
