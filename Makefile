@@ -6,11 +6,12 @@ ROOT := $(if $(filter 0,$(shell id -u)),,sudo -E)
 RUNNER := $(if $(ROOT),--config 'target."cfg(all())".runner = "$(ROOT)"',)
 RUN_DIR := target/run
 
-.PHONY: help run build test check demo bench bench-fleet deny setup setup-test setup-bench clean
+.PHONY: help run build test test-platforms check demo bench bench-fleet deny setup setup-test setup-bench clean
 
 help:
 	@echo 'make run     install missing packages, build, start one node on this host (data in $(RUN_DIR))'
 	@echo 'make test    install missing packages, build, run all tests (namespaces, real packets, kubectl)'
+	@echo 'make test-platforms  run the packet tests with nft 1.1, and on kernel 6.1 in a virtual machine'
 	@echo 'make demo    show allowed traffic before and after a policy, between two network namespaces'
 	@echo 'make bench   compare the speed with etcd, kubectl and nft (release build, some minutes)'
 	@echo 'make bench-fleet  measure a cluster of 250 hosts, and one with 5000 replicas without a store (some minutes; NODES=100 REPLICAS=1000 for other sizes)'
@@ -36,6 +37,11 @@ test: setup-test
 	cargo test --workspace --no-fail-fast $(RUNNER)
 	tests/fuzz/run
 
+test-platforms: setup-test
+	@tests/setup platforms
+	cargo build --workspace --all-targets
+	$(ROOT) tests/platforms
+
 demo: setup-test
 	cargo build --release -p appliance -p appliance-tests
 	$(ROOT) target/release/demo
@@ -58,6 +64,7 @@ bench-fleet: setup-bench
 
 check:
 	cargo fmt --all --check
+	shellcheck tests/platforms
 	cargo clippy --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --document-private-items
 

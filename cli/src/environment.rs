@@ -14,6 +14,7 @@ use crate::config::{self, EnvironmentVariables};
 use crate::console::Console;
 use crate::exit::CommandError;
 use crate::offline::Offline;
+use crate::ssh_ports;
 
 /// Upper limit for a typed answer.
 pub(crate) const LINE_BYTES_MAX: u64 = 1_024;
@@ -143,7 +144,12 @@ impl Environment {
             changes: self.changes,
             checks_version: self.checks_version,
         };
-        Ok(Client::new(&resolved.connection, options, &self.console)?)
+        let mut client = Client::new(&resolved.connection, options, &self.console)?;
+        client.set_session((self.ssh_connection)());
+        if self.changes && client.is_local() {
+            client.set_ssh_ports(&ssh_ports::find(client.session()));
+        }
+        Ok(client)
     }
 }
 

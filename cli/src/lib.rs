@@ -67,6 +67,7 @@ mod output;
 mod past;
 mod progress;
 mod refusal;
+mod ssh_ports;
 mod suggestion;
 mod usage;
 mod wait;
@@ -78,7 +79,7 @@ pub use args::Args;
 pub use completion::complete;
 pub use config::{NewCredentials, write_kubeconfig};
 pub use environment::ssh_connection;
-pub use offline::{Offline, RestoreArgs};
+pub use offline::{Offline, RestoreArgs, TriedModule};
 
 use args::{Calicoctl, Command};
 use console::Console;

@@ -76,15 +76,40 @@ pub(crate) fn not_enforced(reports: &[Value]) -> Vec<NotEnforced> {
     found
 }
 
-/// The host endpoints whose node is not a member.
-pub(crate) fn endpoints_without_member(
+/// The host endpoints whose node is not a member, or does not enforce any policy.
+pub(crate) fn unreported_endpoints(
     endpoints: &[Value],
     members: &[MemberStatus],
 ) -> impl Iterator<Item = NotEnforced> {
-    let is_member = |endpoint: &&Value| members.iter().any(|member| member.name == node_of(endpoint));
-    endpoints.iter().filter(move |endpoint| !is_member(endpoint)).map(|endpoint| {
+    endpoints.iter().filter_map(|endpoint| {
         let id = ResourceKey::global(Kind::HostEndpoint, object::name(endpoint)).to_string();
-        NotEnforced::without_member(id, endpoint)
+        let unreported = NotEnforced::without_member(id, endpoint);
+        match members.iter().find(|member| member.name == unreported.node) {
+            None => Some(unreported),
+            Some(member) if member.enforcement.as_deref() == Some("Disabled") => {
+                Some(NotEnforced { reason: "the node runs with --no-enforce".to_string(), ..unreported })
+            }
+            Some(_) => None,
+        }
+    })
+}
+
+/// The sentence about the open interfaces of a protected host, if it has any.
+pub(crate) fn uncovered(report: &Value) -> Option<String> {
+    let describe = |interface: &Value| {
+        format!(
+            "{} ({})",
+            object::text(interface, "/name"),
+            object::text(interface, "/addresses").replace(',', ", ")
+        )
+    };
+    let open: Vec<String> = object::array(report, "/status/uncovered").iter().map(describe).collect();
+    (!open.is_empty()).then(|| {
+        format!(
+            "{} accepts all traffic on {}: no endpoint applies there",
+            object::name(report),
+            open.join(", ")
+        )
     })
 }
 

@@ -1,4 +1,4 @@
-//! Functions that work on files of the store, without a running node.
+//! Functions that work on files of the store or on the kernel, without a running node.
 //!
 //! The binary passes them in, so that this crate does not depend on the store.
 
@@ -15,6 +15,8 @@ pub struct Offline {
     pub restore: fn(RestoreArgs) -> Result<Value, String>,
     /// Writes a reseed request into the data directory of a stopped node: `{node, message}`.
     pub reseed: fn(&Path) -> Result<Value, String>,
+    /// Tries the kernel modules that the rules use. The error says why nft does not work.
+    pub try_modules: fn() -> Result<Vec<TriedModule>, String>,
 }
 
 /// The arguments of `snapshot restore`.
@@ -28,4 +30,13 @@ pub struct RestoreArgs {
     pub node_name: Option<String>,
     /// How many revisions are skipped after the highest known one.
     pub revision_jump: u64,
+}
+
+/// A kernel module that the rules use.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TriedModule {
+    /// Its name.
+    pub name: &'static str,
+    /// What does not work, if the kernel lacks it.
+    pub problem: Option<String>,
 }

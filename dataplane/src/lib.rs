@@ -29,6 +29,7 @@ pub mod disarm;
 pub mod filtered_endpoints;
 pub mod interfaces;
 pub mod live_trace;
+pub mod nat;
 pub mod nft;
 pub mod policy;
 pub mod reconciler;
@@ -37,6 +38,7 @@ pub mod rule_renderer;
 pub mod saved_ruleset;
 pub mod trial;
 
+pub use nft::features::{Feature, kernel_features};
 pub use nft::{NftVersion, ProbeError, probe};
 pub use policy::Update;
 pub use reconciler::{Input, Options, StartError};

@@ -61,6 +61,7 @@ impl Reporter {
         self.report.message.clear();
         self.report.endpoints.clone_from(&desired.endpoints);
         self.report.refusals.clone_from(&desired.refusals);
+        self.report.uncovered.clone_from(&desired.uncovered);
         self.report.settings.clone_from(&desired.settings);
         for (key, reason) in quarantined {
             self.add_quarantined(key, reason);

@@ -71,7 +71,7 @@ pub use crate::{
         node::{Node, NodeAddress, NodeBgp, NodeSpec, NodeStatus, OrchRef},
         node_report::{
             DriftReport, EndpointReport, EndpointState, EnforcementState, NodeReport, NodeReportStatus,
-            Refusal, SettingReport, StagedReport, TrialReport, TrialState,
+            Refusal, SettingReport, StagedReport, TrialReport, TrialState, UncoveredInterface,
         },
         policy_spec::{PolicySpec, PolicyType},
         policy_test::{OnFailure, PolicyTest, PolicyTestCase, PolicyTestEnd, PolicyTestSpec},
@@ -94,7 +94,9 @@ pub use crate::{
     },
     openapi::{definition, field_definition},
     patch::PatchError,
-    reported_addresses::{InterfaceAddresses, REPORTED_ADDRESSES_MAX, ReportedAddresses},
+    reported_addresses::{
+        InterfaceAddresses, REPORTED_ADDRESSES_MAX, ReportedAddresses, is_visible_to_others,
+    },
     rule::{
         Action, EntityRule, Icmp, Rule, RuleMetadata, ServiceAccountMatch, ServiceMatch,
         cidr::{parse_cidr, parse_net},

@@ -50,7 +50,7 @@ impl InterfaceAddresses {
 }
 
 /// Link-local addresses are the same on many links, so they do not identify a host.
-fn is_visible_to_others(address: &IpAddr) -> bool {
+pub fn is_visible_to_others(address: &IpAddr) -> bool {
     let is_link_local = match address {
         IpAddr::V4(address) => address.is_link_local() || address.is_broadcast(),
         IpAddr::V6(address) => address.is_unicast_link_local(),

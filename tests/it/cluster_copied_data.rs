@@ -1,41 +1,97 @@
-//! A copied data directory: two processes run as the same member. The other members accept only the later one, and the
-//! earlier one raises an alarm.
+//! A copied data directory: two processes run as the same member. The real host keeps following, and every node names the copy.
 
 use std::process::Command;
 
 use appliance_tests::cluster::{Cluster, name};
 use appliance_tests::ctl::run;
+use appliance_tests::netns::Host;
 use appliance_tests::node::Node;
 use appliance_tests::rng::seed;
 
-#[test]
-fn copied_data_directory_raises_an_alarm() {
-    let mut cluster = Cluster::form(3, seed());
+/// Copies the data of a node to another host. Both nodes are stopped then.
+fn copy_of(cluster: &mut Cluster, number: usize) -> (Node, Host) {
     let host = cluster.network.host(77);
-    let address = host.ipv4.to_string();
-    let mut copy = Node::prepare(&host, &name(2), &["--no-enforce", "--advertise-address", &address]);
-    cluster.nodes[2].kill();
-    let _ =
-        run(Command::new("cp").arg("-a").args([cluster.nodes[2].data_dir(), copy.data_dir()]), "").success();
+    let copy =
+        Node::prepare(&host, &name(number), &["--no-enforce", "--advertise-address", &host.ipv4.to_string()]);
+    cluster.nodes[number].kill();
+    let _ = run(Command::new("cp").arg("-a").args([cluster.nodes[number].data_dir(), copy.data_dir()]), "")
+        .success();
+    (copy, host)
+}
+
+fn write(cluster: &Cluster, at: usize, name: &str) {
+    let set =
+        format!("{{apiVersion: projectcalico.org/v3, kind: GlobalNetworkSet, metadata: {{name: {name}}}}}");
+    cluster.eventually(
+        "a write",
+        || cluster.nodes[at].ctl_with(&["apply", "-f", "-"], &set),
+        |apply| apply.code == 0,
+    );
+}
+
+/// Checks that all nodes name the copy, that the real node follows, and that nothing else is written.
+fn check_real_host_wins(cluster: &Cluster, real: usize) {
+    let alarm = format!("the host at 172.17.0.77 runs with a copy of the data directory of {}", name(real));
+    for number in cluster.running() {
+        let status = || cluster.ctl(number, &["cluster", "status"]).out;
+        cluster.eventually("the alarm", status, |status| {
+            status.contains(&alarm) && status.contains("under its own name")
+        });
+    }
+    let address = format!("{}:2380", cluster.hosts[real].ipv4);
+    cluster.eventually(
+        "the real address",
+        || cluster.member_seen_by(0, real).unwrap_or_default(),
+        |member| member["peer"][0] == address,
+    );
+    write(cluster, 0, "later");
+    let _ = cluster.nodes[real].object("globalnetworkset", "later");
+    let revision = cluster.status(0).expect("a status")["revision"].as_u64();
+    assert!(revision < Some(60), "{revision:?} revisions");
+}
+
+#[test]
+fn copy_of_a_running_voter_is_rejected() {
+    let mut cluster = Cluster::form(3, seed());
+    let (mut copy, _host) = copy_of(&mut cluster, 2);
     cluster.nodes[2].spawn();
     cluster.wait_healthy();
-
     copy.spawn();
-    let alarms = || cluster.status(2).map(|status| status["alarms"].to_string()).unwrap_or_default();
-    let output =
-        cluster.eventually("the alarm of the original", alarms, |alarms| alarms.contains("may be a copy"));
-    assert!(
-        output.contains(&name(0)) || output.contains(&name(1)),
-        "the alarm names the member that rejects it: {output}"
+    check_real_host_wins(&cluster, 2);
+    cluster.eventually(
+        "the alarm of the copy",
+        || copy.ctl(&["cluster", "status"]).out,
+        |status| status.contains("this host runs with a copy"),
     );
-    // The other two members have a majority.
-    let set = "{apiVersion: projectcalico.org/v3, kind: GlobalNetworkSet, metadata: {name: kept}, spec: {}}";
-    let _ = cluster.nodes[0].ctl_with(&["create", "-f", "-"], set).success();
-    let _ = cluster.nodes[1].object("globalnetworkset", "kept");
-
-    copy.kill();
-    cluster.restart(2);
-    cluster.wait_healthy();
-    let _ = cluster.nodes[2].object("globalnetworkset", "kept");
     cluster.wait_same_history();
+}
+
+#[test]
+fn older_copy_does_not_replace_a_voter_that_restarts() {
+    let mut cluster = Cluster::form(3, seed());
+    cluster.make_leader(0);
+    let (mut copy, _host) = copy_of(&mut cluster, 2);
+    cluster.nodes[2].spawn();
+    write(&cluster, 2, "newer");
+    cluster.nodes[2].kill();
+    copy.spawn();
+    let _ = copy.logged("was first used on other hardware");
+    cluster.nodes[2].spawn();
+    check_real_host_wins(&cluster, 2);
+}
+
+#[test]
+fn replica_takes_its_place_back_from_a_copy() {
+    let mut cluster = Cluster::form(3, seed());
+    let replica = cluster.add_host();
+    cluster.nodes[replica].set_environment("APPLIANCE_REPLICA_ONLY", "true");
+    cluster.begin_join(replica, 0);
+    cluster.wait_healthy();
+    let (mut copy, _host) = copy_of(&mut cluster, replica);
+    copy.set_environment("APPLIANCE_REPLICA_ONLY", "true");
+    copy.spawn();
+    let seen = || cluster.member_seen_by(0, replica).unwrap_or_default();
+    cluster.eventually("the copy to follow", seen, |member| member["peer"][0] == "172.17.0.77:2380");
+    cluster.nodes[replica].spawn();
+    check_real_host_wins(&cluster, replica);
 }

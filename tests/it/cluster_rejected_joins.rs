@@ -151,7 +151,7 @@ impl JoinTest {
 
     fn reject_wrong_clocks(&self) {
         let offset_file = self.clocks.path().join("joiner");
-        for (offset, words) in [(ONE_HOUR, "60 minutes ahead of"), (-ONE_HOUR, "60 minutes behind")] {
+        for offset in [ONE_HOUR, -ONE_HOUR, -50 * 365 * 86_400] {
             set_clock_offset(&offset_file, offset);
             let mut joiner = self.joiner("h3", &self.cluster.token(0, &[]));
             for (variable, value) in clock_environment(&offset_file) {
@@ -161,7 +161,7 @@ impl JoinTest {
             rejected.assert_same_reason(
                 "unknown",
                 self.outsider.ipv4,
-                &["the clock of the new node is", words],
+                &["the clock of h3 shows", "set the clock of h3, which is wrong"],
             );
         }
     }

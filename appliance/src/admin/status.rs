@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use appliance_consensus::transport::OutboundState;
 use appliance_resources::{Kind, NodeReport, NodeReportStatus, ResourceKey};
-use appliance_storage::Key;
+use appliance_storage::{Key, Outline, Reader, Revision};
 use http::{Method, StatusCode};
 use serde::Serialize;
 use tokio::time::timeout;
@@ -16,6 +16,7 @@ use crate::api::leader_proxy::leader_servers;
 use crate::api::respond::{ApiError, json, unavailable};
 use crate::api::{Answer, Api};
 use crate::auth::role::Role;
+use crate::enforce::translator::POLICY_PREFIX;
 use crate::history::Usage;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::cluster_status::{ClusterStatus, StatusInputs};
@@ -23,13 +24,19 @@ use crate::members::feature_level::{self, REPLICAS};
 use crate::members::node_reports::HostStatus;
 use crate::members::peers_file::{self, MemberAddresses};
 use crate::members::records::MemberId;
-use crate::members::{lost_nodes, member_client};
+use crate::members::{author, lost_nodes, member_client};
 
 /// The path of [`received_hosts`].
 const HOSTS_PATH: &str = "/cluster/hosts";
 
 /// Time limit for the answer of the leader. The status must also work while the network does not.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A node enforces and reports a change within this time.
+const REPORT_TIME_MS: u64 = 10_000;
+
+/// The revisions that are searched for the last change of policy.
+const REVISIONS_MAX: usize = 1_000;
 
 /// What each node has reported last.
 type Hosts = BTreeMap<MemberId, HostStatus>;
@@ -67,6 +74,7 @@ pub(super) async fn status(api: &Api) -> Result<ClusterStatus, ApiError> {
         raft: &raft,
         tick: cluster.tick,
         revision: reader.revision().0,
+        policy_revision: settled_policy(reader),
         feature_level: feature_level::of_cluster(reader)?,
         records: &cluster.records.members_local()?,
         hosts: &hosts(api).await?,
@@ -76,6 +84,18 @@ pub(super) async fn status(api: &Api) -> Result<ClusterStatus, ApiError> {
         connections: &cluster.transport.connections(),
     };
     Ok(inputs.status())
+}
+
+/// The last change of an object that is older than [`REPORT_TIME_MS`], or 0.
+fn settled_policy(reader: &Reader) -> u64 {
+    let is_settled = |outline: Outline| {
+        author::now_ms().abs_diff(outline.author.time) > REPORT_TIME_MS
+            && outline.changes.iter().any(|change| change.key.starts_with(&Key::from(POLICY_PREFIX)))
+    };
+    let mut revisions = (reader.compacted().0..=reader.revision().0).rev().take(REVISIONS_MAX);
+    revisions
+        .find(|revision| reader.outline(Revision(*revision)).ok().flatten().is_some_and(is_settled))
+        .unwrap_or(0)
 }
 
 /// What a member without data waits for: it has joined, but no member has sent it the state of the cluster yet.

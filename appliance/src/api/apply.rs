@@ -57,7 +57,7 @@ pub(crate) async fn apply(api: &Api, call: &Call<'_>, scope: &Scope, body: &Byte
         }
         updated => (StatusCode::OK, updated?),
     };
-    api.write_response(&renderer, code, written, warnings)
+    api.write_response(call, &renderer, code, written, warnings)
 }
 
 fn merge(

@@ -35,6 +35,10 @@ const REQUEST_HEADER: HeaderName = HeaderName::from_static("appliance-request");
 /// The value of `SSH_CONNECTION` in the shell of the operator.
 const SESSION_HEADER: HeaderName = HeaderName::from_static("appliance-session");
 
+/// The ports of the SSH server on this host, with commas between them. The node may not look into other processes, but `ctl` may.
+const SSH_PORTS_HEADER: HeaderName = HeaderName::from_static("appliance-ssh-ports");
+const SSH_PORTS_MAX: usize = 8;
+
 /// Length of a request id, in hexadecimal digits.
 const REQUEST_ID_DIGITS: usize = 32;
 
@@ -66,6 +70,12 @@ impl<'a> Call<'a> {
 
     pub(crate) fn header(&self, name: &HeaderName) -> Option<&'a str> {
         self.head.headers.get(name).and_then(|value| std::str::from_utf8(value.as_bytes()).ok())
+    }
+
+    /// The ports of this host's SSH server. Empty if they are not known.
+    pub(crate) fn ssh_ports(&self) -> Vec<u16> {
+        let ports = self.header(&SSH_PORTS_HEADER).unwrap_or_default().split(',');
+        ports.filter_map(|port| port.parse().ok()).take(SSH_PORTS_MAX).collect()
     }
 
     /// The SSH session in which `ctl` runs.

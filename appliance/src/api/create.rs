@@ -23,7 +23,7 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, scope: &Scope, body: &Byt
     // The URL has no name, so the permission for this object could not be checked before.
     call.authorise(Verb::Create, &Scope { name, ..scope.clone() })?;
     let written = store(api, call, resource, &options).await?;
-    api.write_response(&renderer, StatusCode::CREATED, written, warnings)
+    api.write_response(call, &renderer, StatusCode::CREATED, written, warnings)
 }
 
 /// Attempts to generate a free name.

@@ -1,7 +1,7 @@
 //! DELETE of one object, with its dependents. An object with finalizers stays until they are removed.
 
-use appliance_resources::{ResourceKey, Status};
-use appliance_storage::Record;
+use appliance_resources::{Kind, ResourceKey, Status};
+use appliance_storage::{Op, Record};
 use bytes::Bytes;
 use http::StatusCode;
 
@@ -14,15 +14,18 @@ use super::registry::finalizers;
 use super::representation::Stored;
 use super::request::Scope;
 use super::respond::{ApiError, answer, json, warn};
+use super::warnings::unprotected;
 use super::{Answer, Api};
 
 pub(crate) async fn delete(api: &Api, call: &Call<'_>, scope: &Scope, body: &Bytes) -> Answer {
     let options = delete_options(call.query, call.decode(body)?.map(|body| body.value))?;
     let renderer = call.renderer()?;
     let key = scope.key();
+    let opened = opened_by(api, &key);
     match remove(api, call, &key, &options).await? {
         Deleted::Removed(record) => {
-            Ok(json(StatusCode::OK, &Status::success(key.kind, &key.name, uid_of(&record.value).as_deref())))
+            let status = Status::success(key.kind, &key.name, uid_of(&record.value).as_deref());
+            Ok(warn(json(StatusCode::OK, &status), &opened))
         }
         Deleted::Waiting(record) => {
             let body = renderer.object(Stored::of(key.kind, &record))?;
@@ -30,6 +33,17 @@ pub(crate) async fn delete(api: &Api, call: &Call<'_>, scope: &Scope, body: &Byt
             Ok(warn(response, &[waits(&key, &record)]))
         }
     }
+}
+
+/// The warnings about the endpoints that are deleted together with a Node.
+pub(super) fn opened_by(api: &Api, key: &ResourceKey) -> Vec<String> {
+    let reader = api.registry.reader();
+    let Some(cascade) = (key.kind == Kind::Node).then(|| dependents(reader, key).ok()).flatten() else {
+        return Vec::new();
+    };
+    let deletions: Vec<Op> =
+        cascade.dependents.iter().map(|record| Op::Delete { key: record.key.clone() }).collect();
+    unprotected::without(reader, &deletions, &cascade.dependents)
 }
 
 /// The warning for an operator who expects that the object is gone.

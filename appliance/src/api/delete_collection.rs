@@ -7,11 +7,11 @@ use bytes::Bytes;
 use http::StatusCode;
 
 use super::call::Call;
-use super::delete::remove;
+use super::delete::{opened_by, remove};
 use super::options::{DeleteOptions, delete_options, list_options};
 use super::registry::deletion::{Deleted, after_deleting};
 use super::request::Scope;
-use super::respond::answer;
+use super::respond::{answer, warn};
 use super::{Answer, Api, page};
 
 pub(crate) async fn delete_collection(api: &Api, call: &Call<'_>, scope: &Scope, body: &Bytes) -> Answer {
@@ -20,11 +20,13 @@ pub(crate) async fn delete_collection(api: &Api, call: &Call<'_>, scope: &Scope,
     let renderer = call.renderer()?;
     let page = page::read(&api.registry, scope, &list).await?;
     let mut deleted: Vec<Record> = Vec::with_capacity(page.records.len());
+    let mut opened = Vec::new();
     for record in page.records {
         let Some(key) = record.key.as_str().and_then(ResourceKey::parse) else { continue };
         // The version is a precondition: an object that has changed may not match the selectors any more.
         let resource_version = options.resource_version.or(Some(record.mod_revision.0));
         let options = DeleteOptions { resource_version, ..options.clone() };
+        opened.extend(opened_by(api, &key));
         match remove(api, call, &key, &options).await {
             Ok(Deleted::Removed(object) | Deleted::Waiting(object)) => deleted.push(object),
             Err(error) if error.is_not_found() => {}
@@ -32,7 +34,7 @@ pub(crate) async fn delete_collection(api: &Api, call: &Call<'_>, scope: &Scope,
         }
     }
     let body = renderer.list(scope.kind, &page.metadata, &deleted)?;
-    Ok(answer(StatusCode::OK, renderer.representation.format, body))
+    Ok(warn(answer(StatusCode::OK, renderer.representation.format, body), &opened))
 }
 
 #[cfg(test)]

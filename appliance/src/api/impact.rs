@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use appliance_resources::evaluator::Changes;
 use appliance_resources::impact::RuleImpact;
 use appliance_resources::policy_tests::Check;
 use appliance_resources::{Kind, Status, TrialDeletion};
@@ -16,10 +17,12 @@ use super::options::Freshness;
 use super::request::{Scope, Verb};
 use super::respond::ApiError;
 use super::{Answer, Api, queries};
+use crate::connections::login::LoginHost;
 use crate::connections::messages::{Found, Operator, Purpose, Reply, Search};
 use crate::members::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
 use crate::members::feature_level::{self, REPLICAS};
 use crate::members::questions::Question;
+use crate::node::host;
 use crate::preview::changes;
 use crate::trials::tcp_connections::TcpConnection;
 
@@ -29,6 +32,9 @@ struct ImpactSpec {
     /// Objects that are created, or that replace the stored ones.
     objects: Vec<Value>,
     delete: Vec<TrialDeletion>,
+    /// Only asks whether the change closes SSH. No other node is asked.
+    #[serde(rename = "sshOnly")]
+    ssh_only: bool,
 }
 
 /// The denied connections of all nodes.
@@ -71,8 +77,11 @@ pub(super) fn authorise_sever(call: &Call<'_>) -> Result<(), ApiError> {
 }
 
 pub(super) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
-    let ImpactSpec { objects, delete } = queries::read_spec(call, "Impact", body)?;
+    let ImpactSpec { objects, delete, ssh_only } = queries::read_spec(call, "Impact", body)?;
     let changes = changes::of_request(&objects, &delete)?;
+    if ssh_only {
+        return closed_logins(api, call, changes).await;
+    }
     api.registry.wait_until_fresh(Freshness::Latest).await?;
     api.registry.check_preview(&changes).await?;
     let stored = api.registry.policy().await?;
@@ -96,6 +105,20 @@ pub(super) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     }
     let status = json!({"revision": revision, "rules": rules, "connections": connections, "tests": tests});
     queries::created("Impact", &json!({}), &status)
+}
+
+async fn closed_logins(api: &Api, call: &Call<'_>, changes: Changes) -> Answer {
+    api.registry.check_preview(&changes).await?;
+    let stored = api.registry.policy().await?;
+    let host = LoginHost {
+        name: api.cluster().node_name.clone(),
+        interfaces: host::interfaces().unwrap_or_default(),
+    };
+    let (session, ports) = (call.session().and_then(|session| session.parse().ok()), call.ssh_ports());
+    let closed = queries::calculate(move |_| {
+        host.closed([&stored.tracer, &stored.tracer.with_changes(changes)], session, &ports)
+    });
+    queries::created("Impact", &json!({}), &json!({"closedLogins": closed.await?}))
 }
 
 pub(super) async fn sever(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {

@@ -131,6 +131,7 @@ impl Api {
     /// the time, and log each warning.
     fn write_response(
         &self,
+        call: &call::Call<'_>,
         renderer: &Renderer,
         code: StatusCode,
         written: Written,
@@ -142,7 +143,9 @@ impl Api {
         let body = renderer.object(Stored { kind: object.kind, value: &value, revision })?;
         let unstored: Vec<Op> = dry_run.then(|| Op::Put { key, value: value.to_vec() }).into_iter().collect();
         let written = [object];
-        warnings.extend(warnings::after_write(self.registry.reader(), &unstored, &written));
+        let reader = self.registry.reader();
+        warnings.extend(warnings::unprotected::after_write(reader, revision, &unstored));
+        warnings.extend(warnings::after_write(reader, &unstored, &written, &call.ssh_ports()));
         if code == StatusCode::CREATED {
             warnings.extend(warnings::notes(written.iter()));
         }

@@ -68,7 +68,7 @@ async fn change(
         update(resource, &current.resource)
     };
     let written = api.update(call, call.author_with_request_id()?, &key, &options, plan).await?;
-    api.write_response(&renderer, StatusCode::OK, written, warnings)
+    api.write_response(call, &renderer, StatusCode::OK, written, warnings)
 }
 
 /// The patch, and its duplicate fields.

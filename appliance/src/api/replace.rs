@@ -38,7 +38,7 @@ pub(crate) async fn replace(
         update(resource, &current.resource)
     };
     let written = api.update(call, call.author_with_request_id()?, &key, &options, plan).await?;
-    api.write_response(&renderer, StatusCode::OK, written, warnings)
+    api.write_response(call, &renderer, StatusCode::OK, written, warnings)
 }
 
 /// A client that does not know a field does not send it back. The field is kept, or the write is refused.

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use appliance_dataplane::connections::{CONNECTIONS_MAX, Connection, Connections};
 use appliance_dataplane::interfaces::Monitor;
-use appliance_resources::evaluator::{AlwaysOpen, Evaluator, Host, Verdict};
+use appliance_resources::evaluator::{Evaluator, Host, Verdict};
 use appliance_resources::tracer::Tracer;
 
 use super::messages::{Example, Found, Purpose, Search};
@@ -17,18 +17,17 @@ use crate::trials::tcp_connections;
 /// Maximum number of examples in the answer of a node.
 const EXAMPLES_MAX: usize = 10;
 
-/// Finds the denied connections, and ends them if the search asks for it.
+/// Finds the denied connections, and ends them if the search asks for it. `host` has no interfaces yet.
 pub(super) fn search(
     policy: &Tracer,
-    name: String,
-    always_open: AlwaysOpen,
+    host: Host,
     search: &Search,
     may_continue: MayContinue<'_>,
 ) -> io::Result<Found> {
     let listed = Monitor::open()?.list()?;
     let interfaces =
         listed.iter().map(|(name, interface)| (name.clone(), interface.addresses.iter().copied().collect()));
-    let evaluator = policy.evaluator_for(Host { name, interfaces: interfaces.collect(), always_open });
+    let evaluator = policy.evaluator_for(Host { interfaces: interfaces.collect(), ..host });
     let mut kernel = Connections::open(listed)?;
     let sockets = tcp_connections::established()?.into_iter().map(|socket| (socket.local, socket.remote));
     let connections = kernel.list(sockets.collect())?;

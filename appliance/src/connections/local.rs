@@ -1,9 +1,10 @@
 //! Answers the question about denied connections for this host.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use appliance_resources::evaluator::{AlwaysOpen, Changes};
-use appliance_resources::{EnforcementState, NodeReportStatus, TrialState};
+use appliance_resources::evaluator::{AlwaysOpen, Changes, Host};
+use appliance_resources::{EnforcementState, Kind, NodeReportStatus, ResourceKey, TrialState};
 use appliance_storage::{Key, Revision};
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::timeout;
@@ -50,7 +51,7 @@ impl LocalConnections {
         });
     }
 
-    async fn search(mut self, search: Search) -> Reply {
+    pub(super) async fn search(mut self, search: Search) -> Reply {
         if self.report.borrow().state == EnforcementState::Disabled {
             return Ok(Found::default());
         }
@@ -76,16 +77,28 @@ impl LocalConnections {
                 return Err("has ended nothing, because the policy has changed again".to_owned());
             }
             let always_open = self.always_open.borrow().clone();
+            let protected = self.protected_interfaces(&changes);
             denied::search(
                 &stored.tracer.with_changes(changes),
-                self.node_name,
-                always_open,
+                Host { name: self.node_name, always_open, protected, ..Host::default() },
                 &search,
                 may_continue,
             )
             .map_err(|error| format!("cannot read its connections: {error}"))
         });
         found.await.map_err(|error| format!("has failed: {}", error.message))?
+    }
+
+    /// The HostEndpoint of each interface in the kernel, unless the change concerns it.
+    fn protected_interfaces(&self, changes: &Changes) -> BTreeMap<String, String> {
+        let report = self.report.borrow();
+        let unchanged = report.endpoints.iter().filter(|endpoint| {
+            endpoint.kind == Kind::HostEndpoint.name()
+                && !changes.contains_key(&ResourceKey::global(Kind::HostEndpoint, &endpoint.name))
+        });
+        unchanged
+            .flat_map(|endpoint| endpoint.interfaces.iter().map(|name| (name.clone(), endpoint.name.clone())))
+            .collect()
     }
 
     /// Waits until the kernel enforces the stored policy. Otherwise a client could connect again, or lose an allowed connection.

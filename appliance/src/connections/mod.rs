@@ -4,6 +4,8 @@
 //! and `--sever` ends them after it. The member with the request sends one of the [`messages`] to all nodes. On each of them,
 //! [`local`] waits for the policy, and [`denied`] evaluates the connections of the kernel.
 
+pub(crate) mod after_repair;
 mod denied;
 pub(crate) mod local;
+pub(crate) mod login;
 pub(crate) mod messages;

@@ -12,7 +12,9 @@ use std::sync::Arc;
 
 use appliance_dataplane::nft::NftError;
 use appliance_dataplane::saved_ruleset::{self, Restored};
-use appliance_dataplane::{Options, ProbeError, StartError, filtered_endpoints, probe, reconciler};
+use appliance_dataplane::{
+    Options, ProbeError, StartError, filtered_endpoints, kernel_features, probe, reconciler,
+};
 use appliance_resources::evaluator::AlwaysOpen;
 use appliance_resources::{EnforcementState, NodeReportStatus};
 use tokio::sync::{mpsc, watch};
@@ -41,6 +43,8 @@ const LISTED_ENDPOINTS_MAX: usize = 8;
 pub(crate) enum EnforcerError {
     #[error("cannot enforce policy on this host: {0}; or run only the store and the API with --no-enforce")]
     Probe(#[from] ProbeError),
+    #[error("cannot enforce policy on this host: {0}; or run only the store and the API with --no-enforce")]
+    Kernel(String),
     #[error(
         "this host already enforces policy in table inet {table} (host endpoints {endpoints}), and a new cluster without these \
          endpoints would open it. If the data volume is not mounted, mount it. To join the cluster that wrote the policy, \
@@ -119,6 +123,12 @@ impl Enforcer {
         if config.enforce {
             let version = probe(&config.nft)?;
             tracing::info!("nft is {version}");
+            for (feature, _) in kernel_features(&config.nft).into_iter().filter(|(_, is_there)| !is_there) {
+                match feature.needed_by {
+                    None => return Err(EnforcerError::Kernel(feature.problem())),
+                    Some(_) => tracing::warn!("{}", feature.problem()),
+                }
+            }
         } else {
             tracing::warn!("enforcement is off (--no-enforce): the firewall of this host is not changed");
         }

@@ -6,6 +6,7 @@
 
 pub(crate) mod address_reporter;
 pub(crate) mod enforcer;
+pub(crate) mod nat_reporter;
 pub(crate) mod status_writer;
 pub(crate) mod syncer;
 pub(crate) mod translator;

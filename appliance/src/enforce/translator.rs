@@ -1,6 +1,7 @@
 //! Converts the records of the store to updates for the dataplane.
 //!
-//! An object that cannot be decoded is passed on as deleted, and the NodeReport lists it. NodeReports have another key prefix,
+//! An object with a value that this version cannot read closes the endpoints that depend on it. A record that is no object at all is
+//! passed on as deleted, and the NodeReport lists it. NodeReports have another key prefix,
 //! so the status never influences policy.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +9,7 @@ use std::sync::Arc;
 
 use appliance_dataplane::Update;
 use appliance_resources::{
-    AnyResource, DecodeError, FieldErrors, InterfaceAddresses, Kind, Refusal, ResourceKey, Unknown,
+    AnyResource, DecodeError, FieldErrors, InterfaceAddresses, Refusal, ResourceKey, Unknown,
 };
 use appliance_storage::{Event, Key, Record};
 use serde_json::Value;
@@ -16,7 +17,7 @@ use serde_json::Value;
 use crate::members::reported_addresses;
 
 /// The prefix of all Calico resources. Our own kinds have another prefix.
-pub(super) const POLICY_PREFIX: &str = "/calico/resources/v3/projectcalico.org/";
+pub(crate) const POLICY_PREFIX: &str = "/calico/resources/v3/projectcalico.org/";
 
 /// Whether the dataplane needs the record with this key: an object, or the addresses that a host reports.
 pub(super) fn is_policy(key: &Key) -> bool {
@@ -133,7 +134,7 @@ pub(crate) enum Unreadable {
 pub(crate) fn decode(key: &ResourceKey, value: &[u8]) -> Result<AnyResource, Unreadable> {
     let mut resource = match AnyResource::from_stored_policy(key.kind, value) {
         Some(policy) => policy,
-        None => decode_any(key.kind, value)?,
+        None => decode_any(value)?,
     };
     if resource.key() != *key {
         return Err(Unreadable::Resource(format!("the record describes {}", resource.key())));
@@ -142,14 +143,10 @@ pub(crate) fn decode(key: &ResourceKey, value: &[u8]) -> Result<AnyResource, Unr
     Ok(resource)
 }
 
-fn decode_any(kind: Kind, value: &[u8]) -> Result<AnyResource, Unreadable> {
+fn decode_any(value: &[u8]) -> Result<AnyResource, Unreadable> {
     let object = serde_json::from_slice(value).map_err(Unreadable::Json)?;
     let decoded = AnyResource::from_value(object, Unknown::Keep).or_else(|error| match &error {
-        DecodeError::Invalid { errors, .. }
-            if matches!(kind, Kind::GlobalNetworkPolicy | Kind::NetworkPolicy) =>
-        {
-            policy_without_rules(value, errors).ok_or(error)
-        }
+        DecodeError::Invalid { errors, .. } => readable_part(value, errors).ok_or(error),
         _ => Err(error),
     });
     decoded.map_err(|error| Unreadable::Resource(error.to_string()))
@@ -162,25 +159,25 @@ pub(super) fn decode_unstored(object: Value) -> Result<AnyResource, String> {
     Ok(resource)
 }
 
-/// Returns a policy without its rules, if this version cannot read a value in them. The first such value becomes an
-/// unknown field, so that the selected endpoints are denied. Without this policy they could be more open than
-/// intended.
-fn policy_without_rules(value: &[u8], errors: &FieldErrors) -> Option<AnyResource> {
-    const SELECTION: [&str; 5] =
-        ["tier", "selector", "namespaceSelector", "serviceAccountSelector", "applyOnForward"];
+/// Returns an object without the fields of its spec that have a value which this version cannot read. The first such value becomes an
+/// unknown field, so that the endpoints that depend on the object are denied. Without it they could be more open than intended. A policy
+/// without its selector applies to all endpoints.
+fn readable_part(value: &[u8], errors: &FieldErrors) -> Option<AnyResource> {
     let mut object: Value = serde_json::from_slice(value).ok()?;
-    let field = errors.0.first()?.path.strip_prefix("spec.")?.to_owned();
     let spec = object.get_mut("spec")?.as_object_mut()?;
-    spec.retain(|name, _| SELECTION.contains(&name.as_str()));
-    if spec.insert(field, Value::Null).is_some() {
-        // The invalid value is in the selection, so the selected endpoints are unknown.
-        return None;
-    }
+    let paths: Vec<&str> =
+        errors.0.iter().map(|error| error.path.strip_prefix("spec.")).collect::<Option<_>>()?;
+    spec.retain(|name, _| !paths.iter().any(|path| path.split(['.', '[']).next() == Some(name)));
+    let first = paths.first()?;
+    let unknown =
+        if first.contains(['.', '[']) { (*first).to_owned() } else { format!("{first} with this value") };
+    spec.insert(unknown, Value::Null);
     AnyResource::from_value(object, Unknown::Keep).ok()
 }
 
 #[cfg(test)]
 mod tests {
+    use appliance_resources::Kind;
     use appliance_storage::Revision;
     use serde_json::json;
 

@@ -132,6 +132,8 @@ pub(crate) struct StatusInputs<'a> {
     pub(crate) tick: Duration,
     /// The revision of this member's store.
     pub(crate) revision: u64,
+    /// The last change of policy that each member has had time to enforce.
+    pub(crate) policy_revision: u64,
     /// The feature level of the cluster.
     pub(crate) feature_level: u32,
     /// The members' records.
@@ -163,6 +165,7 @@ impl StatusInputs<'_> {
             format!("the data of member {} ({}) differs from that of the others", member.id, member.name)
         }));
         alarms.extend(members.iter().filter_map(|member| self.connection_problem(member)));
+        alarms.extend(self.behind(&members).filter(|_| quorum));
         alarms.extend(self.outdated_members());
         alarms.extend(self.records.iter().filter(|record| record.disk_low).map(|record| {
             format!(
@@ -255,6 +258,22 @@ impl StatusInputs<'_> {
             )),
             _ => None,
         }
+    }
+
+    /// An alarm about the members that answer, but do not report the current policy. Other states have their own advice.
+    fn behind(&self, members: &[MemberStatus]) -> Option<String> {
+        let behind = members.iter().filter(|member| {
+            let enforces = member.enforcement.is_none_or(|state| state == EnforcementState::Enforcing);
+            member.reachable && enforces && member.enforced_revision.unwrap_or(0) < self.policy_revision
+        });
+        let names: Vec<&str> = behind.map(|member| member.name.as_str()).take(ALARMS_MAX).collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "the policy of revision {} is not reported by {}: if this stays, see the log there",
+                self.policy_revision,
+                names.join(", ")
+            )
+        })
     }
 
     /// Alarms about members that are too old for the feature level of the cluster.
@@ -405,6 +424,7 @@ mod tests {
             alarms: Vec::new(),
         };
         let inputs = StatusInputs {
+            policy_revision: 0,
             cluster: "c0ffee",
             own: MemberId(1),
             raft,

@@ -227,7 +227,11 @@ impl Member {
             return;
         }
         self.tasks.extend([
-            tokio::spawn(own_record::run(cluster.clone(), self.local.addresses.clone())),
+            tokio::spawn(own_record::run(
+                cluster.clone(),
+                self.local.addresses.clone(),
+                self.directory.published.always_open.subscribe(),
+            )),
             tokio::spawn(incidents::run(cluster.clone())),
             tokio::spawn(leader_cleanup::run(cluster.clone())),
             tokio::spawn(raft_group::run(cluster.clone())),

@@ -229,6 +229,7 @@ pub(crate) async fn delete_records(
         then.push(Op::Delete { key: name_key });
         then.push(Op::Delete { key: Key::from(report.path()) });
         then.push(Op::Delete { key: reported_addresses::key(&member.name) });
+        then.push(Op::Delete { key: records::nat_key(&member.name) });
     }
     let author = Author { request: None, ..author.clone() };
     // After a conflict another member has the name now. The cleanup of the leader tries again.

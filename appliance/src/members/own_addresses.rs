@@ -5,11 +5,11 @@
 //! running node keeps its addresses as long as the host has them.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use tokio::sync::watch;
 
-use crate::config::{self, Config, Host};
+use crate::config::{self, ADVERTISE_ADDRESSES_MAX, Config, Host};
 use crate::node::host;
 
 /// The addresses of this node. Clones share them.
@@ -21,6 +21,8 @@ pub(crate) struct OwnAddresses {
     /// `host:port` for its peers.
     peer: watch::Sender<Vec<String>>,
     origin: Origin,
+    /// The addresses of this host behind the names in `hosts`.
+    pub(crate) resolved: Vec<IpAddr>,
 }
 
 /// Where the addresses come from.
@@ -46,7 +48,14 @@ impl OwnAddresses {
 
     pub(crate) fn new(hosts: Vec<Host>, api_port: u16, peer_port: u16) -> OwnAddresses {
         let peer = watch::Sender::new(on_port(&hosts, peer_port));
-        OwnAddresses { api_port, peer_port, hosts: watch::Sender::new(hosts), peer, origin: Origin::Setting }
+        OwnAddresses {
+            api_port,
+            peer_port,
+            hosts: watch::Sender::new(hosts),
+            peer,
+            origin: Origin::Setting,
+            resolved: Vec::new(),
+        }
     }
 
     /// Uses the addresses of the default route if the node waits for one, or if the host has lost an address. Returns the new hosts.
@@ -69,6 +78,18 @@ impl OwnAddresses {
         self.hosts.send_replace(hosts.clone());
         self.peer.send_replace(on_port(&hosts, self.peer_port));
         Some(hosts)
+    }
+
+    /// Finds the own addresses among those that the names of all members have. Debian's `/etc/hosts` gives the own name a loopback
+    /// address; then the default route decides.
+    pub(crate) fn resolve_names(&mut self, looked_up: &BTreeSet<SocketAddr>) {
+        let has_name = self.hosts().iter().any(|host| matches!(host, Host::Name(_)) && !host.is_loopback());
+        let Some(assigned) = has_name.then(host::addresses).flatten() else { return };
+        let is_looked_up =
+            |own: &IpAddr| !own.is_loopback() && looked_up.contains(&SocketAddr::new(*own, self.peer_port));
+        let found: Vec<IpAddr> =
+            assigned.into_iter().filter(is_looked_up).take(ADVERTISE_ADDRESSES_MAX).collect();
+        self.resolved = if found.is_empty() { host::default_route_addresses() } else { found };
     }
 
     pub(crate) fn hosts(&self) -> Vec<Host> {

@@ -7,8 +7,10 @@
 use std::time::Duration;
 
 use appliance_consensus::transport::Incident;
+use appliance_resources::evaluator::AlwaysOpen;
 use appliance_storage::{Compare, Key, Op};
 use time::OffsetDateTime;
+use tokio::sync::watch;
 
 use crate::members::author;
 use crate::members::cluster_handle::ClusterHandle;
@@ -47,7 +49,11 @@ pub(crate) async fn write_first(cluster: &ClusterHandle, addresses: &OwnAddresse
 }
 
 /// Runs until it is aborted.
-pub(crate) async fn run(cluster: ClusterHandle, mut addresses: OwnAddresses) {
+pub(crate) async fn run(
+    cluster: ClusterHandle,
+    mut addresses: OwnAddresses,
+    open: watch::Receiver<AlwaysOpen>,
+) {
     let mut record = cluster.records.watch(records::member_key(cluster.member));
     let mut keys = cluster.keyring.keys();
     let (mut written, mut overwritten_pause) = (None, Duration::ZERO);
@@ -67,6 +73,8 @@ pub(crate) async fn run(cluster: ClusterHandle, mut addresses: OwnAddresses) {
             tokio::time::sleep(overwritten_pause).await;
             overwritten_pause = (overwritten_pause * 2).clamp(RETRY_PAUSE, OVERWRITTEN_PAUSE_MAX);
         }
+        let looked_up = open.borrow().outbound.clone();
+        addresses.resolve_names(&looked_up);
         keys.mark_unchanged();
         let pause = match update(&cluster, &addresses).await {
             Ok(()) => {
@@ -153,6 +161,7 @@ fn describe(
         disk_low: disk.is_some_and(|disk| disk.is_low(record.disk_low)),
         peer: addresses.peer().borrow().clone(),
         api: addresses.api(),
+        resolved: addresses.resolved.clone(),
         version: version::VERSION.to_owned(),
         protocol: appliance_consensus::transport::PROTOCOL,
         feature_level: feature_level::supported(),

@@ -6,8 +6,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::IpAddr;
 use std::str::FromStr;
 
+use appliance_resources::tracer::NatRule;
 use appliance_storage::Key;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -33,6 +35,9 @@ pub(crate) const CREDENTIALS: &str = "/appliance/v1/credentials/";
 
 /// [`AddressRecord`](crate::members::reported_addresses::AddressRecord), by node name.
 pub(crate) const ADDRESSES: &str = "/appliance/v1/addresses/";
+
+/// [`NatRecord`], by node name.
+pub(crate) const NAT: &str = "/appliance/v1/nat/";
 
 /// [`CaRecord`]
 pub(crate) const CA: &str = "/appliance/v1/ca";
@@ -129,6 +134,9 @@ pub(crate) struct MemberRecord {
     pub(crate) peer: Vec<String>,
     /// `host:port` of its API.
     pub(crate) api: Vec<String>,
+    /// The addresses behind the names in `peer` and `api`, for traces.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) resolved: Vec<IpAddr>,
     /// SHA-256 of its public key, in hexadecimal. A repeated join request must have the same key.
     pub(crate) key: String,
     /// The version it runs.
@@ -189,6 +197,7 @@ impl MemberRecord {
             name: name.into(),
             peer: Vec::new(),
             api: Vec::new(),
+            resolved: Vec::new(),
             key: String::new(),
             version: String::new(),
             protocol: appliance_consensus::transport::PROTOCOL_OLDEST,
@@ -206,6 +215,12 @@ impl MemberRecord {
             other: Other::new(),
         }
     }
+}
+
+/// The DNAT rules of the other tables on a host. Only traces and tests use them.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct NatRecord {
+    pub(crate) rules: Vec<NatRule>,
 }
 
 /// The tombstone of a removed member.
@@ -348,6 +363,10 @@ pub(crate) fn member_key(id: MemberId) -> Key {
 
 pub(crate) fn name_key(node_name: &str) -> Key {
     Key::from(format!("{NAMES}{node_name}"))
+}
+
+pub(crate) fn nat_key(node_name: &str) -> Key {
+    Key::from(format!("{NAT}{node_name}"))
 }
 
 pub(crate) fn removed_key(id: MemberId) -> Key {

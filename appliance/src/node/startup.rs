@@ -21,12 +21,13 @@ use tokio::task::JoinHandle;
 
 use crate::api::registry::Registry;
 use crate::config::{Config, Host};
+use crate::connections::after_repair;
 use crate::connections::local::LocalConnections;
 use crate::data_dir::node_identity::{self, NodeIdentity};
 use crate::data_dir::{DataDir, hardware, layout};
 use crate::disarm::reporter::DisarmReporter;
-use crate::enforce::address_reporter;
 use crate::enforce::enforcer::{Enforcer, EnforcerContext};
+use crate::enforce::{address_reporter, nat_reporter};
 use crate::history::{History, compaction};
 use crate::join::client::JoiningNode;
 use crate::join::search;
@@ -54,6 +55,7 @@ use crate::node::start_mode::{self, StartMode};
 use crate::node::systemd;
 use crate::pki::keyring::{Keyring, KeyringError, KeyringOptions};
 use crate::pki::node_keys::NodeSubject;
+use crate::preview::published_ports;
 use crate::recovery::periodic_snapshots;
 use crate::recovery::recover;
 use crate::recovery::reseed;
@@ -158,12 +160,10 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         always_open: context.always_open.clone(),
         report: enforcer.report(),
     };
-    let mut tasks = Vec::from_iter(
-        member
-            .questions
-            .take()
-            .map(|asked| tokio::spawn(questions::run(asked, connections, tracer, enforcer.report()))),
-    );
+    let mut tasks =
+        Vec::from_iter(member.questions.take().map(|asked| {
+            tokio::spawn(questions::run(asked, connections.clone(), tracer, enforcer.report()))
+        }));
     if identity.has_log || identity.joined.is_some() {
         // An existing cluster may have no leader now, and the start does not wait for one.
         tasks.push(tokio::spawn(retry_default_objects(cluster.clone(), registry.clone(), objects)));
@@ -192,6 +192,9 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
             config.report_addresses,
             enforcer.report(),
         )));
+        tasks.push(tokio::spawn(nat_reporter::run(cluster.clone(), enforcer.report())));
+        tasks.push(tokio::spawn(published_ports::run(registry.clone(), cluster.alarms.clone())));
+        tasks.push(tokio::spawn(after_repair::run(connections, cluster.alarms.clone())));
         tasks.push(tokio::spawn(lost_nodes::run(cluster.clone())));
         tasks.push(tokio::spawn(expiry::run(registry.clone(), identity.node_name.clone())));
         tasks.push(tokio::spawn(registry.clone().prepare_for_writes()));

@@ -1,7 +1,7 @@
 //! The policy of this member at one revision, and what else decides about packets: addresses and members.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use appliance_resources::evaluator::{AlwaysOpen, Changes};
@@ -10,9 +10,12 @@ use appliance_resources::{Kind, ReportedAddresses, ResourceKey};
 use appliance_storage::{Fatal, Key, Reader, Record, Revision};
 
 use crate::enforce::translator;
-use crate::members::records::{self, ADDRESSES, MEMBERS, MemberRecord};
+use crate::members::records::{self, ADDRESSES, MEMBERS, MemberRecord, NAT, NatRecord};
 use crate::members::reported_addresses;
 use crate::parallel::in_parts;
+
+/// The records about the hosts.
+const HOST_PREFIXES: [&str; 3] = [MEMBERS, ADDRESSES, NAT];
 
 /// The policy and its tests, prepared for many questions. The default is an empty store.
 #[derive(Default)]
@@ -22,7 +25,7 @@ pub(crate) struct Prepared {
     pub(crate) tracer: Arc<Tracer>,
     /// The stored objects.
     pub(crate) records: Records,
-    /// The records of the members and of their addresses.
+    /// The records of the members, of their addresses and of their DNAT rules.
     hosts: Vec<Record>,
     /// The last change that was tried, and its result. It often becomes the next revision.
     last_change: Mutex<Option<(Changes, Arc<Tracer>)>>,
@@ -45,9 +48,7 @@ impl Prepared {
         for record in all {
             if let Some(key) = object_key(&record.key) {
                 records.insert(key, record);
-            } else if [MEMBERS, ADDRESSES]
-                .iter()
-                .any(|prefix| record.key.as_bytes().starts_with(prefix.as_bytes()))
+            } else if HOST_PREFIXES.iter().any(|prefix| record.key.as_bytes().starts_with(prefix.as_bytes()))
             {
                 hosts.push(record);
             }
@@ -101,7 +102,7 @@ pub(crate) fn kinds() -> impl Iterator<Item = Kind> {
 /// The prefixes of all records that [`Prepared`] needs.
 pub(crate) fn prefixes() -> Vec<Key> {
     let objects = kinds().map(|kind| Key::from(ResourceKey::prefix(kind, None)));
-    objects.chain([MEMBERS, ADDRESSES].map(Key::from)).collect()
+    objects.chain(HOST_PREFIXES.map(Key::from)).collect()
 }
 
 /// The object with this key, if it has one of the [`kinds`].
@@ -124,35 +125,52 @@ fn changes(before: &Records, after: &Records, also: Option<Kind>) -> Changes {
 }
 
 fn decode_hosts(host_records: &[Record]) -> (ReportedAddresses, Vec<Member>) {
-    let (mut members, mut reported) = (Vec::new(), ReportedAddresses::default());
+    let (mut members, mut reported, mut nat) = (Vec::new(), ReportedAddresses::default(), BTreeMap::new());
     for Record { key, value, .. } in host_records {
         if let Some(node) = reported_addresses::node_of(key) {
             reported.set(node, reported_addresses::decode(key, value));
+        } else if let Some(node) = key.as_str().and_then(|key| key.strip_prefix(NAT)) {
+            nat.insert(node, records::decode::<NatRecord>(value).unwrap_or_default().rules);
         } else {
             members.extend(records::decode::<MemberRecord>(value));
         }
     }
-    (reported, hosts(&members))
+    let with_nat = |member: Member| Member { nat: nat.remove(&*member.name).unwrap_or_default(), ..member };
+    (reported, hosts(&members).into_iter().map(with_nat).collect())
 }
 
 /// The members, with the connections that their policy cannot close.
 fn hosts(members: &[MemberRecord]) -> Vec<Member> {
-    let parse = |addresses: &[String]| -> BTreeSet<SocketAddr> {
-        addresses.iter().filter_map(|address| address.parse().ok()).collect()
-    };
-    let all = members.iter().flat_map(|member| [parse(&member.peer), parse(&member.api)]);
-    let common = AlwaysOpen::for_node(BTreeSet::new(), all.flatten().collect());
-    let host = |member: &MemberRecord| {
-        let own: Vec<String> = member.peer.iter().chain(&member.api).cloned().collect();
-        let ports = own.iter().filter_map(|address| address.rsplit_once(':')?.1.parse().ok());
-        let addresses: BTreeSet<IpAddr> = parse(&own).iter().map(SocketAddr::ip).collect();
-        Member {
-            name: member.name.clone(),
-            addresses: addresses.into_iter().filter(|address| !address.is_loopback()).collect(),
-            always_open: AlwaysOpen { inbound: ports.collect(), ..common.clone() },
-        }
+    let common = AlwaysOpen::for_node(BTreeSet::new(), members.iter().flat_map(socket_addresses).collect());
+    let host = |member: &MemberRecord| Member {
+        name: member.name.clone(),
+        addresses: socket_addresses(member)
+            .map(|address| address.ip())
+            .filter(|address| !address.is_loopback())
+            .collect(),
+        always_open: AlwaysOpen {
+            inbound: member.peer.iter().chain(&member.api).filter_map(|own| port(own)).collect(),
+            ..common.clone()
+        },
+        nat: Vec::new(),
     };
     members.iter().map(host).collect()
+}
+
+/// Where others connect to a member, also by a name.
+fn socket_addresses(member: &MemberRecord) -> impl Iterator<Item = SocketAddr> {
+    member.peer.iter().chain(&member.api).flat_map(|text| match text.parse() {
+        Ok(address) => vec![address],
+        Err(_) => member
+            .resolved
+            .iter()
+            .filter_map(|address| Some(SocketAddr::new(*address, port(text)?)))
+            .collect(),
+    })
+}
+
+fn port(address: &str) -> Option<u16> {
+    address.rsplit_once(':')?.1.parse().ok()
 }
 
 #[cfg(test)]

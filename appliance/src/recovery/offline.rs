@@ -11,6 +11,7 @@ use crate::pki::key_files::KeyFiles;
 use crate::recovery::{OperatorError, reseed, restore};
 
 pub(crate) const FUNCTIONS: Offline = Offline {
+    try_modules: crate::node::host::try_modules,
     inspect: |file| restore::inspect(file).map_err(|error| error.to_string()),
     restore: |args| restore::restore(&args).map_err(|error| error.to_string()),
     reseed: |data_dir| request_reseed(data_dir).map_err(|error| error.to_string()),

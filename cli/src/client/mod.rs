@@ -13,6 +13,7 @@ mod retry;
 mod transport;
 mod warnings;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -47,6 +48,8 @@ const VERSION_HEADER: &str = "appliance-version";
 const REQUEST_HEADER: &str = "appliance-request";
 /// Request header for the SSH session of the operator. A node needs it if the confirmation of a trial comes from its own host.
 const SESSION_HEADER: &str = "appliance-session";
+/// Request header for the ports of the SSH server on the host of the node.
+const SSH_PORTS_HEADER: &str = "appliance-ssh-ports";
 
 type Body = Full<Bytes>;
 
@@ -55,6 +58,8 @@ pub(crate) struct Client {
     transport: Transport,
     options: ClientOptions,
     session: Option<String>,
+    /// The value of [`SSH_PORTS_HEADER`].
+    ssh_ports: Option<String>,
     /// Time limit for the head of a response.
     response_timeout: Duration,
     warnings: Warnings,
@@ -100,6 +105,7 @@ impl Client {
             transport,
             options,
             session: None,
+            ssh_ports: None,
             response_timeout: RESPONSE_TIMEOUT,
             warnings: console.warnings(),
             progress: console.progress(),
@@ -172,6 +178,16 @@ impl Client {
     /// Tells the node about the SSH session of the operator.
     pub(crate) fn set_session(&mut self, session: Option<String>) {
         self.session = session;
+    }
+
+    pub(crate) fn set_ssh_ports(&mut self, ports: &BTreeSet<u16>) {
+        self.ssh_ports =
+            (!ports.is_empty()).then(|| ports.iter().map(u16::to_string).collect::<Vec<_>>().join(","));
+    }
+
+    /// Whether the node learns how the operator logs in.
+    pub(crate) fn knows_ssh(&self) -> bool {
+        self.session.is_some() || self.ssh_ports.is_some()
     }
 
     pub(crate) fn session(&self) -> Option<&str> {
@@ -326,6 +342,9 @@ impl Client {
             }
             if let Some(reason) = &self.options.skip_tests {
                 builder = builder.header(SKIP_TESTS_HEADER, reason.as_bytes());
+            }
+            if let Some(ports) = &self.ssh_ports {
+                builder = builder.header(SSH_PORTS_HEADER, ports);
             }
             if let Some(session) = &self.session {
                 builder = builder.header(SESSION_HEADER, session.as_bytes());

@@ -9,6 +9,7 @@ use crate::args::trial::TrialFlags;
 use crate::args::{DryRun, Input, WriteFlags};
 use crate::client::Client;
 use crate::commands::held_warnings::HeldWarnings;
+use crate::commands::login_check;
 use crate::commands::transaction::{self, Change, TransactionError};
 use crate::commands::trial::start;
 use crate::commands::writer::{
@@ -58,6 +59,12 @@ pub(crate) async fn run(
         return batch.commit(env, &client, &changes).await;
     }
     let client = env.client()?;
+    login_check::warn(
+        env,
+        &client,
+        manifests.iter().map(|manifest| Change::of_manifest(verb.infinitive(), manifest)),
+    )
+    .await;
     let writer = Writer::new(&client, flags.dry_run);
     let progress = env.console.progress();
     let activity = progress.begin("");
@@ -133,6 +140,7 @@ impl<'a> Batch<'a> {
         client: &Client,
         changes: &[Change],
     ) -> Result<ExitStatus, CommandError> {
+        login_check::warn(env, client, changes.iter().cloned()).await;
         let results = match transaction::commit(client, changes, self.flags.dry_run.is_some()).await {
             Ok(results) => results,
             Err(TransactionError::Request(error)) => return Err(error.into()),

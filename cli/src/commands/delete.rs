@@ -10,6 +10,7 @@ use crate::api_path::{collection_of, collection_path, with_query};
 use crate::args::{Delete, DryRun};
 use crate::client::Client;
 use crate::commands::batch::Batch;
+use crate::commands::login_check;
 use crate::commands::transaction::Change;
 use crate::commands::trial::start;
 use crate::commands::writer::{WriteError, Writer, Written};
@@ -145,6 +146,9 @@ async fn delete_all(
         }
         let changes: Vec<Change> = deletions.iter().map(Deletion::change).collect();
         return batch.commit(env, client, &changes).await;
+    }
+    if let Some(client) = client {
+        login_check::warn(env, client, deletions.iter().map(Deletion::change)).await;
     }
     let waits = args.write.wait && args.write.dry_run.is_none();
     for deletion in deletions {

@@ -11,6 +11,7 @@ use similar::TextDiff;
 use crate::api_path::{collection_of, collection_path, object_path, with_query};
 use crate::args::Diff;
 use crate::client::Client;
+use crate::commands::login_check::IMPACTS;
 use crate::commands::writer::check_name;
 use crate::environment::Environment;
 use crate::error::{ClientError, cause, own_cause, refusal};
@@ -20,8 +21,6 @@ use crate::object;
 use crate::output::impact;
 use crate::past;
 use crate::refusal::NOT_FOUND;
-
-const IMPACTS: &str = "/apis/appliance/v1/impacts";
 
 /// After this time, the difference is still correct but may be longer than necessary.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);

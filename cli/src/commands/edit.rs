@@ -14,6 +14,7 @@ use tempfile::NamedTempFile;
 use crate::api_path::object_path;
 use crate::args::Edit;
 use crate::commands::kind;
+use crate::commands::login_check;
 use crate::commands::transaction::Change;
 use crate::commands::trial::start;
 use crate::commands::writer::{WriteError, Writer};
@@ -68,6 +69,8 @@ pub(super) async fn run(args: &Edit, env: &mut Environment) -> Result<ExitStatus
                 };
             }
             (Ok(object), None) => {
+                login_check::warn(env, &client, [Change::new("replace", target.clone(), object.clone())])
+                    .await;
                 let change = |stored: &Value| Ok(with_status(object.clone(), stored));
                 Writer::new(&client, None).change("edit", &target, &change).await
             }

@@ -41,11 +41,9 @@ impl HeldWarnings {
         }
         let is_judged_again =
             self.accepted.len() > 1 && transaction::commit(client, &self.accepted, true).await.is_ok();
-        // The dry run changes nothing, so it breaks no test.
-        self.console.add(
-            self.texts
-                .into_iter()
-                .filter(|text| !is_judged_again || text.starts_with(Kind::PolicyTest.name())),
-        );
+        // The dry run changes nothing, so it breaks no test and opens no host.
+        self.console.add(self.texts.into_iter().filter(|text| {
+            !is_judged_again || [Kind::PolicyTest.name(), "host "].iter().any(|start| text.starts_with(start))
+        }));
     }
 }

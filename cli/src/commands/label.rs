@@ -6,6 +6,7 @@ use crate::api_path::object_path;
 use crate::args::{DryRun, Label};
 use crate::commands::batch::dry_run_suffix;
 use crate::commands::kind;
+use crate::commands::login_check;
 use crate::commands::transaction::Change;
 use crate::commands::trial::start;
 use crate::commands::writer::Writer;
@@ -47,6 +48,7 @@ pub(super) async fn run(args: &Label, env: &mut Environment) -> Result<ExitStatu
     }
     let mut revision = 0;
     if args.write.dry_run != Some(DryRun::Client) {
+        login_check::warn(env, &client, [Change::new("replace", target.clone(), object)]).await;
         let change = |stored: &Value| change_label(&what, key, change, stored);
         let result = Writer::new(&client, args.write.dry_run).change("update", &target, &change).await;
         let written = result.map_err(|error| {

@@ -22,6 +22,7 @@ mod held_warnings;
 mod history;
 mod label;
 mod local_node;
+mod login_check;
 mod patch;
 mod rollback;
 mod sever;

@@ -12,6 +12,7 @@ use crate::api_path::object_path;
 use crate::args::{DryRun, Patch, PatchType};
 use crate::commands::batch::dry_run_suffix;
 use crate::commands::kind;
+use crate::commands::login_check;
 use crate::commands::transaction::Change;
 use crate::commands::trial::start;
 use crate::commands::writer::Writer;
@@ -58,6 +59,12 @@ pub(super) async fn run(args: &Patch, env: &mut Environment) -> Result<ExitStatu
         let stored = stored.map_err(|error| format!("hit error: {}", cause("patch", &target, &error)))?;
         change(&stored).and_then(check).map_err(patch_error)?;
     } else {
+        if client.knows_ssh()
+            && let Some(object) =
+                client.get(&object_path(&target)).await.ok().and_then(|stored| change(&stored).ok())
+        {
+            login_check::warn(env, &client, [Change::new("replace", target.clone(), object)]).await;
+        }
         let result = Writer::new(&client, args.write.dry_run).change("patch", &target, &change).await;
         revision = result.map_err(|error| error.into_command_error(patch_error))?.revision;
     }

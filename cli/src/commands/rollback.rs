@@ -16,6 +16,7 @@ use crate::args::Rollback;
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
 use crate::commands::kind;
+use crate::commands::login_check;
 use crate::commands::transaction::{self, Change, TransactionError};
 use crate::commands::trial::start;
 use crate::environment::Environment;
@@ -51,7 +52,9 @@ pub(super) async fn run(args: &Rollback, env: &mut Environment) -> Result<ExitSt
         let flags = TrialFlags { confirm, probe, detach: args.detach, at_console: args.at_console };
         return start::run(env, &flags, args.confirm, &changes).await;
     }
-    match transaction::commit(&env.client()?, &changes, args.dry_run).await {
+    let client = env.client()?;
+    login_check::warn(env, &client, changes.iter().cloned()).await;
+    match transaction::commit(&client, &changes, args.dry_run).await {
         Ok(_) if args.dry_run => Ok(ExitStatus::Success),
         Ok(written) => {
             let new = written.first().map(|written| written.revision).unwrap_or_default();

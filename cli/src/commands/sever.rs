@@ -11,8 +11,7 @@ use crate::output::impact;
 const PATH: &str = "/apis/appliance/v1/severs";
 
 pub(super) async fn run(args: &Sever, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let mut client = env.client()?;
-    client.set_session((env.ssh_connection)());
+    let client = env.client()?;
     let answer =
         client.create(&with_query(PATH, &[("dryRun", args.dry_run.then_some("All"))]), &json!({})).await?;
     let title = if args.dry_run { "Open connections that the policy denies" } else { "Ended connections" };

@@ -20,6 +20,7 @@ const PATH: &str = "/apis/appliance/v1/transactions";
 const LISTED_MAX: usize = 100;
 
 /// The change of one object.
+#[derive(Clone)]
 pub(crate) struct Change {
     /// `create`, `replace`, `apply` or `delete`.
     pub(crate) operation: &'static str,

@@ -17,7 +17,7 @@ pub(crate) fn status(status: &ClusterStatus, refused: &[String], now: OffsetDate
     text.push_str(&members_with_summary(status, now, wide).render());
     let advice = status.advice(now);
     let sections = [("Alarms", &status.alarms[..]), ("Not enforced", refused), ("What to do", &advice)];
-    for (title, lines) in sections {
+    for (title, lines) in [("Notes", &status.notes[..])].into_iter().chain(sections) {
         if !lines.is_empty() {
             text.push_str(&format!("{title}:\n"));
             text.extend(lines.iter().map(|line| format!("  - {}\n", printable(line))));

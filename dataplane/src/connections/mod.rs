@@ -6,7 +6,7 @@
 
 mod connection;
 mod conntrack;
-mod routes;
+pub(crate) mod routes;
 mod sockets;
 
 use std::collections::BTreeSet;

@@ -21,7 +21,7 @@ const OUTPUT_INTERFACE: u16 = 4;
 const LOCAL: u8 = 2;
 const BROADCAST: u8 = 3;
 
-pub(super) struct Routes {
+pub(crate) struct Routes {
     netlink: Socket,
     /// The name of an interface can be asked on any socket.
     names: UnixDatagram,
@@ -33,7 +33,7 @@ struct Route {
 }
 
 impl Routes {
-    pub(super) fn open() -> io::Result<Routes> {
+    pub(crate) fn open() -> io::Result<Routes> {
         Ok(Routes { netlink: Socket::open(None)?, names: UnixDatagram::unbound()? })
     }
 
@@ -52,6 +52,14 @@ impl Routes {
         let leaves = !is_receiver && (is_sender || !is_for_all);
         let leaving = leaves.then(|| self.interface(server, is_sender.then_some(client)));
         Ok((arriving.transpose()?, leaving.transpose()?))
+    }
+
+    /// The interface that leads to an address. `None` stands for this host.
+    pub(crate) fn leaving(&mut self, to: IpAddr) -> io::Result<Option<String>> {
+        let route = self.route(to, None)?;
+        Ok((route.r#type != LOCAL)
+            .then(|| netdevice::index_to_name(&self.names, route.interface))
+            .transpose()?)
     }
 
     fn interface(&mut self, to: IpAddr, from: Option<IpAddr>) -> io::Result<String> {

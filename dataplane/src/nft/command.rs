@@ -4,6 +4,7 @@
 //! run has a time limit; after that, nft is killed. nft's messages are always in English.
 
 use std::io;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use std::time::Duration;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::nft::NftError;
+use crate::nft::netlink::Netlink;
 
 /// Loading 50,000 rules takes 3 seconds, and listing them while another process writes takes 9.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
@@ -20,6 +22,8 @@ const STDERR_MAX: usize = 2_000;
 const STDERR_BYTES: u64 = 4 * STDERR_MAX as u64;
 /// Older versions process the whole ruleset for every command (docs/design/nftables.md 2).
 const OLDEST: NftVersion = NftVersion(1, 0, 1);
+
+const SIGSEGV: i32 = 11;
 
 /// Whether a text listing is of a dormant table.
 pub(crate) fn is_dormant(listing: &str) -> bool {
@@ -37,6 +41,10 @@ impl NftCommand {
     /// `path` is a path, or a name to search for in `PATH`.
     pub fn new(path: &Path) -> NftCommand {
         NftCommand { path: path.to_owned() }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
     }
 
     /// Commits a transaction in JSON.
@@ -117,8 +125,22 @@ impl NftCommand {
         match output.status.code() {
             Some(0) => Ok(output),
             Some(_) => Err(refused(stderr(&output))),
+            None if output.status.signal() == Some(SIGSEGV) => Err(interrupted(crash_reason())),
             None => Err(interrupted(output.status.to_string())),
         }
+    }
+}
+
+/// nft reads the sets of all tables before it adds a rule, so no command avoids those of a newer version.
+fn crash_reason() -> String {
+    let tables = Netlink::open().and_then(|netlink| netlink.tables_with_described_sets()).unwrap_or_default();
+    match tables.is_empty() {
+        true => "it crashed (SIGSEGV)".to_owned(),
+        false => format!(
+            "it crashed (SIGSEGV), as older versions do on a set that nft 1.1.2 or newer has written, for example in a container; see \
+             table {}. Install nft 1.1.2 or newer, or name it with --nft, or delete that table",
+            Vec::from_iter(tables).join(", ")
+        ),
     }
 }
 
@@ -226,6 +248,11 @@ pub fn probe(nft: &Path) -> Result<NftVersion, ProbeError> {
     let document = r#"{"nftables":[{"add":{"table":{"family":"inet","name":"appliance-probe"}}}]}"#;
     let answer = run_blocking(nft, &["-j", "-c", "-f", "-"], document)?;
     if answer.status.success() { Ok(version) } else { Err(probe_error(stderr(&answer))) }
+}
+
+/// Whether the kernel would accept a script.
+pub(super) fn accepts(nft: &Path, script: &str) -> bool {
+    run_blocking(nft, &["-c", "-f", "-"], script).is_ok_and(|answer| answer.status.success())
 }
 
 fn probe_error(stderr: String) -> ProbeError {

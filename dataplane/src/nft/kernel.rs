@@ -13,7 +13,7 @@ use crate::nft::command::NftCommand;
 use crate::nft::netlink::events::{Event, Events};
 use crate::nft::netlink::{Netlink, NetlinkError, SetChange};
 use crate::nft::transaction::{Operation, changes_only_members};
-use crate::nft::{Generations, Nft, NftError, Set, SetKind, json, listing};
+use crate::nft::{Generations, Nft, NftError, Set, SetKind, features, json, listing};
 
 /// Changes of this many members take some milliseconds and run on the async thread. Larger ones get their own thread.
 const INLINE_MEMBERS: usize = 1_000;
@@ -132,8 +132,21 @@ impl Kernel {
 
     async fn run_nft(&mut self, transaction: &[Operation]) -> Result<Generations, NftError> {
         let before = self.generation()?;
-        self.command.run(json::document(&self.table, transaction)).await?;
+        let result = self.command.run(json::document(&self.table, transaction)).await;
+        self.with_missing_feature(result, transaction).await?;
         Ok(Generations { before, after: self.generation()? })
+    }
+
+    /// The kernel has the same error for a missing module as for a chain that another process has deleted.
+    async fn with_missing_feature(
+        &self,
+        result: Result<(), NftError>,
+        transaction: &[Operation],
+    ) -> Result<(), NftError> {
+        let Err(error @ NftError::Stale(_)) = result else { return result };
+        let (nft, document) = (self.command.path().to_owned(), json::document(&self.table, transaction));
+        let missing = on_thread(move || features::missing_for(&nft, &document)).await.ok().flatten();
+        Err(missing.map_or(error, NftError::Refused))
     }
 }
 
@@ -224,7 +237,8 @@ impl Nft for Kernel {
     }
 
     async fn check(&mut self, transaction: &[Operation]) -> Result<(), NftError> {
-        self.command.check(json::document(&self.table, transaction)).await
+        let result = self.command.check(json::document(&self.table, transaction)).await;
+        self.with_missing_feature(result, transaction).await
     }
 
     fn generation(&mut self) -> Result<Option<u32>, NftError> {

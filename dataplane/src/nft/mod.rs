@@ -12,6 +12,7 @@ pub mod elements;
 #[cfg(test)]
 pub(crate) mod fake;
 pub mod family;
+pub mod features;
 pub mod fingerprint;
 pub mod interim;
 pub mod json;

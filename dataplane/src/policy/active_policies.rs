@@ -1,14 +1,15 @@
 //! Parses policies and profiles, and finds the endpoints of this node that each policy selects.
 //!
 //! A policy is parsed when it changes, not when it is used. A policy that cannot be enforced is kept, so that the
-//! endpoints it selects can be denied. If its selector cannot be parsed, it selects no endpoint and is only reported.
+//! endpoints it selects can be denied. If its selector cannot be parsed, it could stand for every endpoint.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use appliance_resources::stage::PolicyClass;
 use appliance_resources::{
-    AnyResource, Labels, PolicySpec, PolicyType, Profile, ResourceKey, Rule, kinds::policy_spec::DEFAULT_TIER,
+    AnyResource, Labels, PolicySpec, PolicyType, Profile, ResourceKey, Rule, Selector,
+    kinds::policy_spec::DEFAULT_TIER,
 };
 
 use crate::policy::desired::{Rules, SetId};
@@ -32,14 +33,6 @@ pub(crate) struct Policy {
     pub(crate) prepared: Prepared,
 }
 
-impl Policy {
-    /// Whether a rule has a selector for an object with these labels.
-    pub(crate) fn selects_addresses_of(&self, labels: &Labels) -> bool {
-        let Prepared::Ready { sets, .. } = &self.prepared else { return false };
-        sets.values().any(|set| set.selector().matches(labels))
-    }
-}
-
 /// The rules of a policy or profile, or the reason why they cannot be enforced.
 #[derive(Clone, Debug)]
 pub(crate) enum Prepared {
@@ -58,6 +51,12 @@ pub(crate) enum Prepared {
 }
 
 impl Prepared {
+    /// Whether a rule has a selector for an object with these labels.
+    pub(crate) fn selects_addresses_of(&self, labels: &Labels) -> bool {
+        let Prepared::Ready { sets, .. } = self else { return false };
+        sets.values().any(|set| set.selector().matches(labels))
+    }
+
     /// Why the rules cannot be enforced, if so.
     pub(crate) fn problem(&self) -> Option<&str> {
         match self {
@@ -72,8 +71,6 @@ impl Prepared {
 pub(crate) struct ActivePolicies {
     index: LabelIndex<ResourceKey, ResourceKey>,
     policies: BTreeMap<ResourceKey, Policy>,
-    /// Policies with an invalid selector, and the error.
-    unreadable: BTreeMap<ResourceKey, String>,
 }
 
 impl ActivePolicies {
@@ -83,26 +80,19 @@ impl ActivePolicies {
         if key.kind.enforced_kind().is_some() && !matches!(spec.staged_action.as_str(), "" | "Set") {
             return self.remove_policy(key);
         }
-        let selector = match policy_selector(spec, key.namespace.as_deref()) {
-            Ok(selector) => selector,
-            Err(error) => {
-                self.remove_policy(key);
-                if refusal.is_none() {
-                    self.unreadable.insert(key.clone(), error.to_string());
-                }
-                return;
-            }
-        };
-        self.unreadable.remove(key);
-        self.index.set_selector(key.clone(), selector);
-        self.policies.insert(key.clone(), prepare_policy(key, spec, refusal));
+        let selector = policy_selector(spec, key.namespace.as_deref());
+        let mut policy = prepare_policy(key, spec, refusal);
+        if let (Err(error), None) = (&selector, refusal) {
+            policy.prepared = Prepared::Unsupported { reason: error.to_string() };
+        }
+        self.index.set_selector(key.clone(), selector.unwrap_or_else(|_| Selector::all()));
+        self.policies.insert(key.clone(), policy);
     }
 
     /// Removes a policy.
     pub(crate) fn remove_policy(&mut self, key: &ResourceKey) {
         self.index.remove_selector(key);
         self.policies.remove(key);
-        self.unreadable.remove(key);
     }
 
     /// Adds, replaces or removes an endpoint of this node.
@@ -129,11 +119,10 @@ impl ActivePolicies {
 
     /// Valid policies that cannot be enforced, with the reason.
     pub(crate) fn problems(&self) -> impl Iterator<Item = (&ResourceKey, &str)> {
-        let unsupported = self.policies.values().filter_map(|policy| match &policy.prepared {
+        self.policies.values().filter_map(|policy| match &policy.prepared {
             Prepared::Unsupported { reason } => Some((&policy.key, reason.as_str())),
             Prepared::Ready { .. } | Prepared::Invalid { .. } => None,
-        });
-        unsupported.chain(self.unreadable.iter().map(|(key, reason)| (key, reason.as_str())))
+        })
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use appliance_resources::stage::PolicyClass;
 use appliance_resources::{
-    Action, EndpointReport, PolicyType, Refusal, ResourceKey, SettingReport, TierAction,
+    Action, EndpointReport, PolicyType, Refusal, ResourceKey, SettingReport, TierAction, UncoveredInterface,
 };
 use ipnet::IpNet;
 
@@ -287,6 +287,8 @@ pub struct DesiredReport {
     pub endpoints: Vec<EndpointReport>,
     /// Resources that are not enforced as written, sorted by kind and name.
     pub refusals: Vec<Refusal>,
+    /// The open interfaces of a host that has endpoints.
+    pub uncovered: Vec<UncoveredInterface>,
     /// The effective settings.
     pub settings: Vec<SettingReport>,
 }

@@ -47,12 +47,16 @@ pub(crate) enum StoredResource {
 }
 
 impl StoredResource {
+    /// The resource as it is in the store.
+    pub(crate) fn resource(&self) -> &Arc<AnyResource> {
+        match self {
+            StoredResource::Valid(resource) | StoredResource::Invalid { resource, .. } => resource,
+        }
+    }
+
     /// The resource, if it may be used.
     pub(crate) fn valid(&self) -> Option<&Arc<AnyResource>> {
-        match self {
-            StoredResource::Valid(resource) => Some(resource),
-            StoredResource::Invalid { .. } => None,
-        }
+        matches!(self, StoredResource::Valid(_)).then(|| self.resource())
     }
 }
 
@@ -99,10 +103,18 @@ impl Inputs {
         (before != now).then_some(ResourceChange { key, before, now })
     }
 
-    /// The valid resources of one kind.
+    /// The resources of one kind, with the invalid ones.
     pub(crate) fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&ResourceKey, &AnyResource)> {
         let known = self.resources.get(&kind).into_iter().flatten();
-        known.filter_map(|(key, known)| Some((key, known.valid()?.as_ref())))
+        known.map(|(key, known)| (key, known.resource().as_ref()))
+    }
+
+    /// Why a resource cannot be enforced as written.
+    pub(crate) fn problem(&self, key: &ResourceKey) -> Option<String> {
+        match self.resources.get(&key.kind)?.get(key)? {
+            StoredResource::Valid(resource) => newer_fields(resource.meta()),
+            StoredResource::Invalid { reason, .. } => Some(reason.clone()),
+        }
     }
 
     /// The number of resources of one kind, with the invalid ones.
@@ -123,10 +135,13 @@ impl Inputs {
     }
 }
 
-/// The effect of an invalid resource. An invalid policy is not ignored: without it, its endpoints could be open.
+/// The effect of an invalid resource. Calico ignores it, which can open a host or empty a block list.
 fn consequence(kind: Kind) -> &'static str {
     match kind {
         Kind::GlobalNetworkPolicy | Kind::NetworkPolicy => "denying the endpoints its selector picks",
+        Kind::HostEndpoint => "denying its traffic",
+        Kind::GlobalNetworkSet | Kind::NetworkSet | Kind::Tier => "denying the endpoints that use it",
+        Kind::FelixConfiguration | Kind::Node => "using it as it is",
         _ => "treating as missing",
     }
 }
@@ -157,7 +172,7 @@ fn validated(resource: AnyResource) -> StoredResource {
 /// | HostEndpoint, WorkloadEndpoint | the endpoint |
 /// | GlobalNetworkSet, NetworkSet | the endpoints that have a policy with a selector for it |
 ///
-/// Unknown settings of a Node or FelixConfiguration are ignored. A setting that older versions must not ignore needs a
+/// An invalid object has the same effect. Unknown settings of a Node or FelixConfiguration are ignored. A setting that older versions must not ignore needs a
 /// feature level.
 pub(crate) fn newer_fields(metadata: &ObjectMeta) -> Option<String> {
     let fields = metadata.unknown_fields.in_spec();

@@ -14,14 +14,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use appliance_resources::{
-    AnyResource, EndpointState, HostEndpoint, ResourceKey, WorkloadEndpoint,
-    kinds::host_endpoint::ANY_INTERFACE,
+    AnyResource, EndpointState, HostEndpoint, ResourceKey, UncoveredInterface, WorkloadEndpoint,
+    is_visible_to_others, kinds::host_endpoint::ANY_INTERFACE,
 };
 
 use crate::interfaces::Interfaces;
 use crate::policy::bindings::{Binding, Bindings};
 use crate::policy::desired::Settings;
 use crate::policy::settings::InterfaceExclude;
+
+/// Uncovered interfaces in a report, and addresses of each.
+const UNCOVERED_MAX: usize = 16;
 
 /// The endpoint of each interface, and the state of each endpoint.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -32,6 +35,8 @@ pub(crate) struct LocalEndpoints {
     pub(crate) any_interface: Option<ResourceKey>,
     /// Every endpoint of this node.
     pub(crate) states: BTreeMap<ResourceKey, LocalState>,
+    /// The interfaces with an address and without an endpoint, if the host has endpoints.
+    pub(crate) uncovered: Vec<UncoveredInterface>,
     /// The earlier bindings that still hold, with the interfaces that are protected now.
     pub(crate) bindings: Bindings,
 }
@@ -67,6 +72,9 @@ pub(crate) fn resolve(
     let mut found = resolver.find(&matches);
     let states = matches.iter().map(|(key, wanted)| ((*key).clone(), resolver.state(key, wanted, &found)));
     found.states = states.collect();
+    if found.any_interface.is_none() && !found.bindings.is_empty() {
+        found.uncovered = resolver.uncovered(&found);
+    }
     found
 }
 
@@ -97,10 +105,10 @@ impl<'a> InterfaceMatch<'a> {
     fn of_host(endpoint: &'a HostEndpoint) -> InterfaceMatch<'a> {
         match endpoint.spec.interface_name.as_str() {
             ANY_INTERFACE => InterfaceMatch::Any,
-            "" => InterfaceMatch::Addresses(
+            name if is_possible_name(name) => InterfaceMatch::Name(name),
+            _ => InterfaceMatch::Addresses(
                 endpoint.spec.expected_ips.iter().filter_map(|address| address.parse().ok()).collect(),
             ),
-            name => InterfaceMatch::Name(name),
         }
     }
 
@@ -212,6 +220,21 @@ impl Resolver<'_> {
         }
     }
 
+    fn uncovered(&self, found: &LocalEndpoints) -> Vec<UncoveredInterface> {
+        // No packet from the network arrives at `lo`.
+        let open = self.interfaces.iter().filter(|(name, _)| {
+            *name != "lo" && self.workload_prefix(name).is_none() && !found.interfaces.contains_key(*name)
+        });
+        let open = open.map(|(name, interface)| {
+            let addresses = interface.addresses.iter().filter(|address| is_visible_to_others(address));
+            UncoveredInterface {
+                name: name.clone(),
+                addresses: addresses.take(UNCOVERED_MAX).map(IpAddr::to_string).collect(),
+            }
+        });
+        open.filter(|interface| !interface.addresses.is_empty()).take(UNCOVERED_MAX).collect()
+    }
+
     /// The endpoint of each workload interface.
     fn workloads(&self, matches: &Matches<'_>) -> BTreeMap<String, ResourceKey> {
         let mut found: BTreeMap<&str, (WorkloadId, &ResourceKey)> = BTreeMap::new();
@@ -300,7 +323,12 @@ impl Resolver<'_> {
                 }
             }
             InterfaceMatch::Addresses(addresses) => {
-                let names: Vec<&str> = self.with_address(addresses).collect();
+                let names: Vec<&str> = self
+                    .interfaces
+                    .keys()
+                    .map(String::as_str)
+                    .filter(|name| self.applies(wanted, name))
+                    .collect();
                 if names.is_empty() {
                     let texts: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
                     return format!("no interface has {}", texts.join(" or "));
@@ -320,14 +348,6 @@ impl Resolver<'_> {
         }
     }
 
-    /// The interfaces that have at least one of these addresses.
-    fn with_address(&self, addresses: &BTreeSet<IpAddr>) -> impl Iterator<Item = &str> {
-        let interfaces = self.interfaces.iter();
-        interfaces
-            .filter(|(_, interface)| !interface.addresses.is_disjoint(addresses))
-            .map(|(name, _)| name.as_str())
-    }
-
     /// The configured prefix that marks `interface` as a workload interface, if there is one.
     fn workload_prefix(&self, interface: &str) -> Option<&str> {
         self.settings
@@ -336,6 +356,12 @@ impl Resolver<'_> {
             .map(String::as_str)
             .find(|prefix| interface.starts_with(prefix))
     }
+}
+
+/// An invalid endpoint can have a name for which nft would refuse the whole ruleset.
+fn is_possible_name(name: &str) -> bool {
+    (1..=15).contains(&name.len())
+        && name.chars().all(|letter| letter.is_ascii_graphic() && !"/\"*\\".contains(letter))
 }
 
 /// Orchestrator, workload and endpoint, by which Calico compares workload endpoints.

@@ -17,8 +17,7 @@
 //! incrementally, because a set can have 100,000. The endpoints of one node and their policies are few, so they are
 //! resolved again after every change.
 //!
-//! An invalid HostEndpoint is ignored, as in Calico: its interface is open, and the operator is warned. An
-//! invalid policy denies everything on the endpoints that it selects, because without it they could be open.
+//! An invalid object never opens a host: the endpoints that depend on it deny everything (`inputs::newer_fields`).
 
 mod active_policies;
 pub(crate) mod bindings;
@@ -142,11 +141,14 @@ impl Calculator {
 
     fn on_change(&mut self, change: &ResourceChange) {
         self.notices.extend(change.notice());
+        let stored = change.now.as_ref().map(StoredResource::resource).cloned();
         let usable = change.now.as_ref().and_then(StoredResource::valid).cloned();
         let changed = match change.key.kind {
-            Kind::HostEndpoint | Kind::WorkloadEndpoint => self.on_endpoint(&change.key, usable),
+            Kind::HostEndpoint | Kind::WorkloadEndpoint => {
+                self.on_endpoint(&change.key, stored, usable.is_some())
+            }
             Kind::GlobalNetworkSet | Kind::NetworkSet => {
-                self.ip_sets.on_resource(&change.key, usable);
+                self.ip_sets.on_resource(&change.key, stored);
                 Changed::Members
             }
             Kind::GlobalNetworkPolicy
@@ -157,7 +159,7 @@ impl Calculator {
                 Changed::Structure
             }
             Kind::Profile => {
-                self.on_profile(&change.key.name, usable.as_deref());
+                self.on_profile(&change.key.name, stored.as_deref(), usable.is_some());
                 Changed::Structure
             }
             Kind::Node if change.key.name != self.node => Changed::Nothing,
@@ -301,10 +303,18 @@ impl Calculator {
         }
     }
 
-    fn on_endpoint(&mut self, key: &ResourceKey, usable: Option<Arc<AnyResource>>) -> Changed {
-        let with_addresses = self.host_addresses.on_endpoint(key, usable.clone());
+    fn on_endpoint(
+        &mut self,
+        key: &ResourceKey,
+        stored: Option<Arc<AnyResource>>,
+        is_valid: bool,
+    ) -> Changed {
+        let with_addresses = self.host_addresses.on_endpoint(key, stored.clone());
         self.ip_sets.on_resource(key, with_addresses);
-        let local = usable.filter(|resource| node_of(resource) == Some(&self.node));
+        // The interface of a workload is closed without an endpoint.
+        let local = stored.filter(|resource| {
+            node_of(resource) == Some(&self.node) && (is_valid || key.kind == Kind::HostEndpoint)
+        });
         self.policies.on_endpoint(key, local.as_deref());
         if local.is_none() && key.kind == Kind::HostEndpoint {
             // It may be created again before the next result.
@@ -334,13 +344,14 @@ impl Calculator {
         }
     }
 
-    fn on_profile(&mut self, name: &str, usable: Option<&AnyResource>) {
-        let profile = match usable {
+    fn on_profile(&mut self, name: &str, stored: Option<&AnyResource>, is_valid: bool) {
+        let profile = match stored {
             Some(AnyResource::Profile(profile)) => Some(profile),
             _ => None,
         };
         let labels = profile.map(|profile| profile.spec.labels_to_apply.clone()).unwrap_or_default();
-        self.profiles.set(name, profile);
+        // Without the labels of an invalid profile, a policy that denies could lose its endpoints.
+        self.profiles.set(name, profile.filter(|_| is_valid));
         self.ip_sets.on_profile_labels(name, labels.clone());
         self.policies.on_profile_labels(name, labels);
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use appliance_resources::{
-    AnyResource, EndpointReport, EndpointState, Kind, Labels, ObjectMeta, Refusal, ResourceKey, Tier,
+    AnyResource, EndpointReport, EndpointState, Kind, Labels, Refusal, ResourceKey, Tier,
 };
 
 use crate::interfaces::Interfaces;
@@ -13,7 +13,7 @@ use crate::policy::active_policies::{ActivePolicies, Policy, Prepared};
 use crate::policy::bindings::Bindings;
 use crate::policy::desired::{DesiredReport, Endpoint, ProfileRef, SetId, Structure};
 use crate::policy::effective_labels::{labels_of, profiles_of};
-use crate::policy::inputs::{Inputs, newer_fields};
+use crate::policy::inputs::Inputs;
 use crate::policy::local_endpoints::{self, LocalEndpoints};
 use crate::policy::policy_resolver::{self, ResolvedEndpoint};
 use crate::policy::profiles::Profiles;
@@ -74,22 +74,52 @@ impl NodePolicyInputs<'_> {
     fn resolve_endpoints(&self) -> BTreeMap<&ResourceKey, ResolvedEndpoint> {
         let tiers = self.tiers();
         let sets = [Kind::GlobalNetworkSet, Kind::NetworkSet];
-        let newer_sets: Vec<(&AnyResource, Labels)> = sets
+        let unusable_sets: Vec<(&ResourceKey, Labels)> = sets
             .into_iter()
             .flat_map(|kind| self.inputs.of_kind(kind))
-            .map(|(_, set)| set)
-            .filter(|set| newer_fields(set.meta()).is_some())
-            .map(|set| (set, self.with_inherited_labels(set)))
+            .filter(|(key, _)| self.inputs.problem(key).is_some())
+            .map(|(key, set)| (key, self.with_inherited_labels(set)))
             .collect();
         let resolve = |key: &ResourceKey, endpoint: &AnyResource| {
             let policies = self.policies.selecting(key);
             let mut resolved = policy_resolver::resolve(endpoint, &policies, &tiers, self.profiles);
-            if let Some(refusal) = newer_object(endpoint, &policies, &tiers, &newer_sets) {
+            if let Some(refusal) = self.unusable_object(key, &resolved.profiles, &policies, &unusable_sets) {
                 resolved.deny(refusal);
             }
             resolved
         };
         self.endpoints.iter().map(|(key, endpoint)| (key, resolve(key, endpoint))).collect()
+    }
+
+    /// The first object that an endpoint depends on, and that is invalid or has fields of a newer version. The resolver has handled such
+    /// policies and profiles.
+    fn unusable_object(
+        &self,
+        endpoint: &ResourceKey,
+        profiles: &[String],
+        policies: &[&Policy],
+        unusable_sets: &[(&ResourceKey, Labels)],
+    ) -> Option<Refusal> {
+        let tiers: BTreeSet<&str> = policies.iter().map(|policy| policy.tier.as_str()).collect();
+        let tiers = tiers.into_iter().map(|tier| ResourceKey::global(Kind::Tier, tier));
+        let rules = || {
+            policies
+                .iter()
+                .map(|policy| &policy.prepared)
+                .chain(profiles.iter().filter_map(|name| self.profiles.get(name)))
+        };
+        let sets = unusable_sets
+            .iter()
+            .filter(|(_, labels)| rules().any(|rules| rules.selects_addresses_of(labels)));
+        let mut needed =
+            std::iter::once(endpoint.clone()).chain(tiers).chain(sets.map(|(key, _)| (*key).clone()));
+        needed.find_map(|key| {
+            Some(Refusal {
+                reason: self.inputs.problem(&key)?,
+                kind: key.kind.name().to_owned(),
+                name: key.full_name(),
+            })
+        })
     }
 
     /// All labels that selectors match.
@@ -176,7 +206,12 @@ impl NodePolicyInputs<'_> {
         });
         let refusals = self.inputs.refusals().chain(not_enforced.iter().cloned());
         let refusals = sorted(refusals.collect());
-        DesiredReport { endpoints: endpoints.collect(), refusals, settings: Vec::new() }
+        DesiredReport {
+            endpoints: endpoints.collect(),
+            refusals,
+            uncovered: local_endpoints.uncovered.clone(),
+            settings: Vec::new(),
+        }
     }
 
     fn not_enforced(&self, resolved: &BTreeMap<&ResourceKey, ResolvedEndpoint>) -> Vec<Refusal> {
@@ -188,27 +223,6 @@ impl NodePolicyInputs<'_> {
         let partly = resolved.values().flat_map(|resolved| resolved.refusals.iter().cloned());
         sorted(unusable.chain(partly).collect())
     }
-}
-
-/// The first object with fields of a newer version that the policy of an endpoint depends on. Policies and profiles
-/// with such fields are invalid already.
-fn newer_object(
-    endpoint: &AnyResource,
-    policies: &[&Policy],
-    tiers: &BTreeMap<&str, &Tier>,
-    newer_sets: &[(&AnyResource, Labels)],
-) -> Option<Refusal> {
-    let refusal = |kind: Kind, metadata: &ObjectMeta| {
-        let (kind, name) = (kind.name().to_owned(), metadata.name.clone());
-        newer_fields(metadata).map(|reason| Refusal { kind, name, reason })
-    };
-    let tiers = policies.iter().filter_map(|policy| tiers.get(policy.tier.as_str()));
-    let used = |(_, labels): &&(&AnyResource, Labels)| {
-        policies.iter().any(|policy| policy.selects_addresses_of(labels))
-    };
-    refusal(endpoint.kind(), endpoint.meta())
-        .or_else(|| tiers.map(|tier| &tier.metadata).find_map(|tier| refusal(Kind::Tier, tier)))
-        .or_else(|| newer_sets.iter().find(used).and_then(|(set, _)| refusal(set.kind(), set.meta())))
 }
 
 fn sorted(mut refusals: Vec<Refusal>) -> Vec<Refusal> {

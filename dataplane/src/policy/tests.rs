@@ -145,20 +145,37 @@ fn set_with_its_first_prefix_becomes_another_kernel_set() {
 }
 
 #[test]
-fn invalid_endpoint_is_ignored_and_reported_once() {
+fn invalid_object_closes_the_endpoints_that_depend_on_it() {
+    let policy = "kind: GlobalNetworkPolicy\nmetadata: {name: t.p}\n\
+                  spec: {tier: t, ingress: [{action: Deny, source: {selector: has(blocked)}}, {action: Allow}]}";
+    let denies = |invalid: &str| {
+        let mut calculator =
+            in_sync(vec![set(ENDPOINT), set("kind: Tier\nmetadata: {name: t}"), set(policy), set(invalid)]);
+        let result = calculator.flush().expect("a result");
+        assert!(result.notices.iter().any(|notice| notice.contains("Validation failed")), "{invalid}");
+        result.structure.endpoints.values().any(|endpoint| !endpoint.denied.is_empty())
+    };
+    assert!(denies(
+        "kind: GlobalNetworkSet\nmetadata: {name: s, labels: {blocked: y}}\nspec: {nets: [10.0.0.0/33]}"
+    ));
+    assert!(denies("kind: GlobalNetworkPolicy\nmetadata: {name: q}\nspec: {selector: 'a =='}"));
+    assert!(denies("kind: Tier\nmetadata: {name: t, labels: {'a b': c}}"));
+    assert!(!denies("kind: GlobalNetworkSet\nmetadata: {name: unused}\nspec: {nets: [10.0.0.0/33]}"));
+    assert!(!denies("kind: HostEndpoint\nmetadata: {name: other, labels: {blocked: y}}\nspec: {node: h2}"));
+}
+
+#[test]
+fn invalid_endpoint_is_closed_and_reported_once() {
     let mut calculator = in_sync(vec![set(ENDPOINT)]);
     assert_eq!(calculator.flush().expect("a result").structure.interfaces.len(), 1);
-    let invalid = "kind: HostEndpoint\nmetadata: {name: h1-eth0}\nspec: {node: h1}";
+    let invalid = "kind: HostEndpoint\nmetadata: {name: h1-eth0}\nspec: {node: h1, interfaceName: eth0, expectedIPs: [x]}";
     calculator.on_update(set(invalid));
     let result = calculator.flush().expect("a result");
-    assert!(result.structure.interfaces.is_empty());
-    assert_eq!(result.notices.len(), 1);
-    let notice = &result.notices[0];
-    for part in ["Validation failed", "h1-eth0", "treating as missing", "expectedIPs"] {
-        assert!(notice.contains(part), "{notice}");
+    assert!(result.structure.endpoints.values().all(|endpoint| !endpoint.denied.is_empty()));
+    assert_eq!(result.structure.interfaces.len(), 1);
+    for part in ["Validation failed", "h1-eth0", "denying its traffic", "expectedIPs"] {
+        assert!(result.notices[0].contains(part), "{:?}", result.notices);
     }
-    assert_eq!(result.report.endpoints, []);
-    assert_eq!(result.report.refusals.len(), 1);
     calculator.on_update(set(invalid));
     assert_eq!(calculator.flush(), None, "reported already");
 }

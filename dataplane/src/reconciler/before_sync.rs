@@ -72,7 +72,7 @@ impl<N: Nft> ControlLoop<N> {
         if !self.compared_with_disk {
             self.calculator.on_saved_bindings(saved.notes.bindings.clone());
             if saved.match_kernel {
-                self.enforcer.compare_digests(&saved.notes.chains);
+                self.enforcer.expect_digests(saved.notes.chains.clone());
             }
         }
         Ok(saved)

@@ -40,8 +40,8 @@ pub(crate) struct Enforcer<N> {
     commits: Commits,
     /// Changes by other processes that `enforce` found. They are reported later.
     found_drift: Vec<Difference>,
-    /// Chains that the next change writes again, whatever their comments say.
-    suspect: Vec<String>,
+    /// The hashes of the chains that the last process left, until the first change.
+    saved_digests: BTreeMap<String, u64>,
 }
 
 impl<N: Nft> Enforcer<N> {
@@ -51,7 +51,7 @@ impl<N: Nft> Enforcer<N> {
             cache: TableCache::Empty,
             commits: Commits::default(),
             found_drift: Vec::new(),
-            suspect: Vec::new(),
+            saved_digests: BTreeMap::new(),
         }
     }
 
@@ -59,12 +59,10 @@ impl<N: Nft> Enforcer<N> {
     pub(crate) async fn enforce(&mut self, wanted: &Ruleset, mode: LoadMode) -> Result<(), NftError> {
         let mut last_error = NftError::Stale("other processes keep changing the table".to_owned());
         for _ in 0..ATTEMPTS_MAX {
-            self.cached_table().await?;
-            self.forget_suspect_rules();
             let transactions = plan(self.cached_table().await?, wanted, mode);
             match self.run(transactions).await {
                 Ok(structure_changed) => {
-                    self.suspect.clear();
+                    self.saved_digests.clear();
                     self.update_cache(wanted, structure_changed);
                     return Ok(());
                 }
@@ -118,7 +116,7 @@ impl<N: Nft> Enforcer<N> {
     pub(crate) async fn load(&mut self, script: String) -> Result<(), NftError> {
         self.cache = TableCache::Empty;
         let committed = self.nft.load(script).await?;
-        self.suspect.clear();
+        self.saved_digests.clear();
         self.commits.record(committed);
         self.audit().await.map(drop)
     }
@@ -149,24 +147,10 @@ impl<N: Nft> Enforcer<N> {
         actual.digests()
     }
 
-    /// Finds the chains that differ from those that the last process left. That proves no change by another process: after a boot, another
-    /// nft or kernel can encode the same rule differently.
-    pub(crate) fn compare_digests(&mut self, saved: &BTreeMap<String, u64>) {
-        let differs = |(name, digest): &(String, u64)| saved.get(name).is_some_and(|saved| saved != digest);
-        self.suspect = self.digests().into_iter().filter(differs).map(|(name, _)| name).collect();
-        if !self.suspect.is_empty() {
-            info!(
-                "these chains differ from those of the last run, and are written again: {}",
-                self.suspect.join(", ")
-            );
-        }
-    }
-
-    fn forget_suspect_rules(&mut self) {
-        let TableCache::Valid(actual) = &mut self.cache else { return };
-        for name in &self.suspect {
-            actual.chains.get_mut(name).into_iter().for_each(|chain| chain.rules.fill(ActualRule::Unknown));
-        }
+    /// The first change writes the chains again that differ from these, whatever their comments say. That proves no change by another
+    /// process: after a boot, another nft or kernel can encode the same rule differently.
+    pub(crate) fn expect_digests(&mut self, saved: BTreeMap<String, u64>) {
+        self.saved_digests = saved;
     }
 
     /// Checks whether the kernel would accept `wanted`.
@@ -277,8 +261,11 @@ impl<N: Nft> Enforcer<N> {
             let found = self.audit().await?;
             self.found_drift.extend(found);
         }
-        match &self.cache {
-            TableCache::Valid(actual) => Ok(actual),
+        match &mut self.cache {
+            TableCache::Valid(actual) => {
+                forget_other_rules(actual, &self.saved_digests);
+                Ok(actual)
+            }
             TableCache::Empty | TableCache::Stale(_) => Err(NftError::Stale("nothing was listed".to_owned())),
         }
     }
@@ -303,6 +290,21 @@ impl<N: Nft> Enforcer<N> {
         if let TableCache::Valid(actual) = &mut self.cache {
             actual.share_members(wanted);
             actual.set_handles(&handles.unwrap_or_default());
+        }
+    }
+}
+
+/// Marks the rules of the chains with another hash than the saved one as unknown.
+fn forget_other_rules(actual: &mut Actual, saved: &BTreeMap<String, u64>) {
+    if saved.is_empty() {
+        return;
+    }
+    for (name, digest) in actual.digests() {
+        if let Some(chain) =
+            actual.chains.get_mut(&name).filter(|_| saved.get(&name).is_some_and(|saved| *saved != digest))
+        {
+            info!("chain {name} differs from that of the last run, and is written again");
+            chain.rules.fill(ActualRule::Unknown);
         }
     }
 }

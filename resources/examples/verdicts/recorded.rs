@@ -78,7 +78,8 @@ pub(crate) fn read(line: &str) -> Result<Scenario, String> {
         objects.push(object);
     }
     let always_open = AlwaysOpen::default();
-    let host = Host { name: line.host.name, interfaces: line.host.interfaces, always_open };
+    let host =
+        Host { name: line.host.name, interfaces: line.host.interfaces, always_open, ..Host::default() };
     let probes = line.probes.into_iter().map(probe).collect::<Result<_, _>>()?;
     Ok(Scenario { number: line.scenario, host, objects, probes })
 }

@@ -21,6 +21,8 @@ pub struct Host {
     pub name: String,
     /// The interfaces with their addresses.
     pub interfaces: BTreeMap<String, Vec<IpAddr>>,
+    /// The names of the HostEndpoints that keep an interface although it has another name or address now, by interface.
+    pub protected: BTreeMap<String, String>,
     /// What policy cannot close.
     pub always_open: AlwaysOpen,
 }

@@ -36,7 +36,8 @@ impl Interfaces {
             .filter(|name| !name.is_empty() && *name != ANY_INTERFACE && settings.can_have_endpoint(name))
             .filter_map(|name| {
                 let addresses = host.interfaces.get(name).map(Vec::as_slice).unwrap_or_default();
-                Some((name.to_owned(), find(&|endpoint| is_at(endpoint, name, addresses))?))
+                let earlier = || find(&|endpoint| host.protected.get(name) == Some(&endpoint.metadata.name));
+                Some((name.to_owned(), find(&|endpoint| is_at(endpoint, name, addresses)).or_else(earlier)?))
             })
             .collect();
         own.extend(workloads(host, settings, objects));

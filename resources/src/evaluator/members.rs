@@ -13,7 +13,7 @@ use super::{
     address_set::{AddressSet, Addresses, PortSet},
     objects::Objects,
 };
-use crate::{AnyResource, Labels, Protocol, ResourceKey, Selector, parse_net, selector::Restriction};
+use crate::{AnyResource, Kind, Labels, Protocol, ResourceKey, Selector, parse_net, selector::Restriction};
 
 /// Small sets are joined up to about this number of networks, so that a selector needs few lookups.
 const JOINED_MAX: usize = 1_024;
@@ -222,7 +222,9 @@ impl Contributor {
             }
             _ => return None,
         };
-        let unusable = (!objects.is_usable(key)).then(|| key.clone());
+        // One invalid endpoint must not close all hosts. Its addresses count as far as they can be read.
+        let is_set = matches!(key.kind, Kind::GlobalNetworkSet | Kind::NetworkSet);
+        let unusable = (is_set && !objects.is_usable(key)).then(|| key.clone());
         let with_addresses = |(name, protocol, port): &(String, Protocol, u16)| -> Vec<_> {
             nets.iter()
                 .filter_map(|net| Some((name.clone(), *protocol, *port, parse_net(net)?.addr())))

@@ -66,6 +66,8 @@ object! {
         "alarms" => alarms: Vec<String>,
         /// The endpoints of the host.
         "endpoints" => endpoints: Vec<EndpointReport>,
+        /// On a host with endpoints: the interfaces that have an address and no endpoint. They accept all traffic.
+        "uncovered" => uncovered: Vec<UncoveredInterface>,
         /// The objects that the host cannot enforce.
         "refusals" => refusals: Vec<Refusal>,
         /// Changes of other programs in the rules of the host, which it has repaired.
@@ -138,6 +140,15 @@ object! {
         "egressPolicies" => egress_policies: Vec<String>,
         /// The profiles of the endpoint in their order.
         "profiles" => profiles: Vec<String>,
+    }
+
+    /// An interface without an endpoint.
+    #[derive(Eq)]
+    pub struct UncoveredInterface {
+        /// The name of the interface.
+        "name" => name: String,
+        /// Its addresses, except link-local ones.
+        "addresses" => addresses: Vec<String>,
     }
 
     /// An object that the host cannot enforce.

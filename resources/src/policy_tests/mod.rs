@@ -180,5 +180,5 @@ fn boundaries(states: &[&Tracer]) -> Boundaries {
     let are_needed = all.any(|(.., case)| {
         case.expect == Verdict::Deny || !case.from.nets.is_empty() || !case.to.nets.is_empty()
     });
-    Boundaries::new(&states.iter().filter(|_| are_needed).map(|state| state.objects()).collect::<Vec<_>>())
+    Boundaries::new(if are_needed { states } else { &[] })
 }

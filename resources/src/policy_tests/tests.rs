@@ -227,7 +227,7 @@ fn large_network_set_is_one_class_of_addresses() {
     let nets: Vec<String> = (0..200).map(|number| format!("198.51.{number}.1")).collect();
     let set = objects(&format!("GlobalNetworkSet | name: blocked | nets: [{}]", nets.join(", ")));
     let cluster = Tracer::new(set, &ReportedAddresses::default(), Vec::new());
-    let parts: Vec<String> = Boundaries::new(&[cluster.objects()])
+    let parts: Vec<String> = Boundaries::new(&[&cluster])
         .parts("0.0.0.0/0".parse().unwrap())
         .map(|part| part.to_string())
         .collect();

@@ -23,7 +23,7 @@ pub(crate) struct Comparison<'t> {
 /// What has changed for the connections of one address.
 #[derive(Clone)]
 pub(crate) enum AtAddress<'t> {
-    /// The address belongs to another host or interface now.
+    /// The address belongs to another host or interface now, or its host can send the packet to any host and port.
     Moved,
     /// The differences at the hosts that have the address.
     Hosts(Rc<[Rc<Difference<'t>>]>),
@@ -48,7 +48,10 @@ impl<'t> Comparison<'t> {
         let (before, after) = (&self.before.topology, &self.after.topology);
         let nodes = || after.with_address(address).map(|site| site.node.as_str());
         let has_same_interfaces = |node| before.interfaces(node).eq(after.interfaces(node));
-        if before.with_address(address).ne(after.with_address(address)) || !nodes().all(has_same_interfaces) {
+        let translates =
+            |node| before.nat(node).iter().chain(after.nat(node)).any(|rule| rule.target.is_some());
+        let has_moved = before.with_address(address).ne(after.with_address(address));
+        if has_moved || !nodes().all(has_same_interfaces) || nodes().any(translates) {
             return AtAddress::Moved;
         }
         let difference = |node: &str| {

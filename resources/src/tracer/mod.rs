@@ -11,6 +11,7 @@
 
 mod answer;
 mod comparison;
+mod nat;
 mod places;
 mod question;
 mod route;
@@ -19,11 +20,16 @@ mod topology;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, net::IpAddr, sync::OnceLock};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::OnceLock,
+};
 
 pub(crate) use self::comparison::{AtAddress, Comparison};
 pub use self::{
     answer::{Answer, Change, Choice, Half, Origin, Reference, Step},
+    nat::{NatCondition, NatRule, NatTarget},
     places::Places,
     question::{Message, Peer, Question, QuestionError},
     topology::Member,
@@ -34,7 +40,9 @@ use self::{
 };
 use crate::{
     AnyResource, HostEndpoint, Kind, ReportedAddresses, ResourceKey,
-    evaluator::{Changes, ClusterPolicy, Evaluation, Evaluator, Host, Objects, StageTrace, Steps, Verdict},
+    evaluator::{
+        Changes, ClusterPolicy, Evaluation, Evaluator, Host, Objects, Path, StageTrace, Steps, Verdict,
+    },
     kinds::host_endpoint::ANY_INTERFACE,
     stage::InterfaceSide,
 };
@@ -78,6 +86,11 @@ impl Tracer {
         Tracer { policy, topology, evaluators }
     }
 
+    /// The same cluster as if no host translated destinations. `None` if none does.
+    pub fn without_nat(&self) -> Option<Tracer> {
+        self.nat_rules().next().map(|_| self.changed(&self.topology.without_nat(), Changes::new()))
+    }
+
     /// Does work in advance that the first questions would have to do.
     pub fn prepare_rules(&self) {
         self.policy.prepare_rules();
@@ -86,6 +99,15 @@ impl Tracer {
     /// The policy for a host whose interfaces the caller knows.
     pub fn evaluator_for(&self, host: Host) -> Evaluator {
         Evaluator::in_cluster(host, &self.policy)
+    }
+
+    /// The same for a member, with these interfaces instead of those that the cluster knows.
+    pub fn evaluator_with(&self, node: &str, interfaces: BTreeMap<String, Vec<IpAddr>>) -> Evaluator {
+        self.evaluator_for(Host { interfaces, ..self.topology.host(node) })
+    }
+
+    pub(crate) fn nat_rules(&self) -> impl Iterator<Item = &NatRule> {
+        self.topology.nodes().flat_map(|node| self.topology.nat(node))
     }
 
     /// The policy, with the addresses that the hosts report.
@@ -245,7 +267,9 @@ impl Tracer {
         }
         // A route with policy explains more than one without.
         let halves = routes.iter().map(halves).find(|halves| !halves.is_empty()).unwrap_or_default();
-        let mut notes = self.notes(verdicts[0], &halves);
+        let hops = routes.iter().flat_map(|route| &route.hops);
+        let notes: BTreeSet<String> = hops.flat_map(|hop| nat_notes(hop, verdicts[0])).collect();
+        let mut notes = [Vec::from_iter(notes), self.notes(verdicts[0], &halves)].concat();
         if routes.iter().all(|route| route.hops.is_empty()) {
             notes.push(
                 "no host is known to have one of these addresses; if one has, add it to expectedIPs"
@@ -269,6 +293,27 @@ impl Tracer {
         }
         notes
     }
+}
+
+/// What the DNAT rules of a host mean for the answer.
+fn nat_notes(hop: &Hop<'_>, verdict: Verdict) -> Vec<String> {
+    let (node, packet) = (hop.node, &hop.evaluation.request.packet);
+    let found = hop.nat.found.zip(packet.translated_to).map(|((table, _), to)| {
+        let forwarded = match packet.path {
+            Path::Through { .. } => {
+                "; the packet is forwarded, so only policies with applyOnForward apply on this host"
+            }
+            _ => "",
+        };
+        format!("{node} publishes this port: table {table} translates it to {to} (DNAT){forwarded}")
+    });
+    let doubt = hop.nat.doubt.filter(|_| verdict == Verdict::Deny).map(|table| {
+        format!(
+            "the port may be open nevertheless: {node} cannot tell whether a DNAT rule in table {table} forwards the packet; check \
+             with --live, or name the new destination with --dnat"
+        )
+    });
+    found.into_iter().chain(doubt).collect()
 }
 
 fn unknown_host(name: &str) -> String {

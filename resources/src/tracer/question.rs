@@ -84,7 +84,7 @@ struct Parts<'a> {
 
 impl Question {
     /// A connection between two ends, on the way that their addresses decide.
-    pub(crate) fn between(from: Peer, to: Peer, message: Message) -> Question {
+    pub fn between(from: Peer, to: Peer, message: Message) -> Question {
         Question { from, to, message, interface: None, out_interface: None, via: None, translated_to: None }
     }
 

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::{
     Tracer,
+    nat::{Arrival, NatTarget, Translation},
     question::Question,
     topology::{Site, Topology},
 };
@@ -31,6 +32,7 @@ pub(super) struct Route<'t> {
 pub(super) struct Hop<'t> {
     pub(super) node: &'t str,
     pub(super) path: Path,
+    pub(super) nat: Translation<'t>,
     pub(super) evaluation: ConnectionEvaluation<'t>,
 }
 
@@ -128,69 +130,105 @@ impl<'t, 'q> Search<'t, 'q> {
     }
 
     fn host(&mut self, node: &'t str, entry: Entry<'t>, destination: SocketAddr) -> Result<(), TooMany> {
-        let translated_to = self.question.translated_to.filter(|_| self.translator == Some(node));
-        let last = translated_to.unwrap_or(destination);
-        let evaluator = self.tracer.evaluator(node);
-        for path in self.paths(node, entry, destination, last) {
-            let first = self.question.message.first_packet(path.clone(), self.from.address, destination);
-            let packet = Packet { translated_to, ..first };
-            let evaluation = evaluator.connection(&packet, self.steps);
-            // An untracked packet keeps its destination.
-            let packet = &evaluation.request.packet;
-            let last = packet.translated_to.unwrap_or(packet.destination);
-            let stays = self.tracer.topology.site(node, last.ip()).is_some();
-            self.hops.push(Hop { node, path, evaluation });
-            if stays {
-                self.arrived()?
-            } else {
-                self.network(last)?
+        let asked = self.question.translated_to.filter(|_| self.translator == Some(node));
+        for arriving in self.arriving(node, entry, destination) {
+            let nat = match (asked, &arriving) {
+                (None, Some(interface)) => self.translation(node, interface, destination),
+                _ => Translation::default(),
+            };
+            let target = nat.found.map(|(_, target)| target);
+            let translated_to = asked.or(target.map(|target| target.apply(destination)));
+            for path in self.paths(node, entry, arriving, translated_to.unwrap_or(destination), target) {
+                let first = self.question.message.first_packet(path.clone(), self.from.address, destination);
+                let evaluation =
+                    self.tracer.evaluator(node).connection(&Packet { translated_to, ..first }, self.steps);
+                // An untracked packet keeps its destination.
+                let packet = &evaluation.request.packet;
+                let last = packet.translated_to.unwrap_or(packet.destination);
+                let stays = matches!(packet.path, Path::In { .. })
+                    || self.tracer.topology.site(node, last.ip()).is_some();
+                self.hops.push(Hop { node, path, nat, evaluation });
+                if stays {
+                    self.arrived()?
+                } else {
+                    self.network(last)?
+                }
+                self.hops.pop();
             }
-            self.hops.pop();
         }
         Ok(())
     }
 
-    /// The ways through a host to the destination `last`. `first` is the destination when the packet arrives.
-    fn paths(&self, node: &str, entry: Entry<'t>, first: SocketAddr, last: SocketAddr) -> Vec<Path> {
-        let (topology, question) = (&self.tracer.topology, self.question);
-        let is_asked = question.via.as_deref().is_none_or(|via| via == node);
-        // `address` is that of the host itself, if it has one in the packet.
-        let interfaces = |given: &Option<String>, address: Option<IpAddr>| {
-            let own =
-                address.and_then(|address| topology.site(node, address)).filter(|site| !site.is_workload);
-            match given.clone().filter(|_| is_asked) {
-                Some(name) => vec![Some(name)],
-                None => candidates(topology, node, own).into_iter().map(Some).collect(),
-            }
-        };
-        // `None` stands for a process of the host.
-        let arriving = match entry {
+    /// The interfaces where the packet can arrive. `None` stands for a process of the host.
+    fn arriving(&self, node: &str, entry: Entry<'t>, destination: SocketAddr) -> Vec<Option<String>> {
+        match entry {
             Entry::Process => vec![None],
             Entry::Workload(interface) => vec![Some(interface.to_owned())],
-            Entry::Network => interfaces(&question.interface, Some(first.ip())),
-        };
+            Entry::Network => self.interfaces(node, &self.question.interface, Some(destination.ip())),
+        }
+    }
+
+    fn translation(&self, node: &str, interface: &str, destination: SocketAddr) -> Translation<'t> {
+        let topology = &self.tracer.topology;
+        let rules = topology.nat(node);
+        if rules.is_empty() {
+            return Translation::default();
+        }
+        // An address stands for an interface whose name is not known.
+        let interface =
+            Some(interface).filter(|name| *name != ANY_INTERFACE && name.parse::<IpAddr>().is_err());
+        let is_local = topology.site(node, destination.ip()).is_some_and(|site| !site.is_workload);
+        let (protocol, source) = (self.question.message.protocol, self.from.address);
+        Arrival { interface, protocol, source, destination, is_local }.translate(rules)
+    }
+
+    /// The ways through a host to the destination `last`. `target` is that of the rule that has translated it.
+    fn paths(
+        &self,
+        node: &str,
+        entry: Entry<'t>,
+        arriving: Option<String>,
+        last: SocketAddr,
+        target: Option<&NatTarget>,
+    ) -> Vec<Path> {
+        let question = self.question;
         let sender = matches!(entry, Entry::Process).then_some(self.from.address);
-        let target = topology.site(node, last.ip());
-        let leaving = match target {
-            Some(site) if site.is_workload => vec![site.interface.clone()],
-            Some(_) => vec![None],
-            None => interfaces(&question.out_interface, sender),
+        let site = self.tracer.topology.site(node, last.ip());
+        let leaving = match (site, target) {
+            (Some(site), _) if site.is_workload => vec![site.interface.clone()],
+            (Some(_), _) => vec![None],
+            (None, Some(target)) => vec![target.interface.clone()],
+            (None, None) => self.interfaces(node, &question.out_interface, sender),
         };
-        let is_forwarded = matches!(entry, Entry::Network) && target.is_none();
+        let is_guessed = matches!(entry, Entry::Network) && site.is_none() && target.is_none();
         // A router can send a packet back through the same interface. This is rare, so the question must name it twice.
-        let allows_same =
-            !is_forwarded || (is_asked && question.interface.is_some() && question.out_interface.is_some());
-        let pairs = arriving.iter().flat_map(|from| leaving.iter().map(move |to| (from.clone(), to.clone())));
-        pairs
-            .filter(|(from, to)| allows_same || from != to || from.as_deref() == Some(ANY_INTERFACE))
-            .take(ROUTES_MAX + 1)
-            .map(|pair| match pair {
+        let allows_same = !is_guessed
+            || (self.is_asked(node) && question.interface.is_some() && question.out_interface.is_some());
+        leaving
+            .into_iter()
+            .filter(|to| allows_same || arriving != *to || to.as_deref() == Some(ANY_INTERFACE))
+            .map(|to| match (arriving.clone(), to) {
                 (None, None) => Path::Loopback,
                 (None, Some(to)) => Path::Out { to },
                 (Some(from), None) => Path::In { from },
                 (Some(from), Some(to)) => Path::Through { from, to },
             })
             .collect()
+    }
+
+    /// The interface that the question names, or all possible ones. `address` is that of the host itself, if the packet has one.
+    fn interfaces(&self, node: &str, given: &Option<String>, address: Option<IpAddr>) -> Vec<Option<String>> {
+        let topology = &self.tracer.topology;
+        let own = address.and_then(|address| topology.site(node, address)).filter(|site| !site.is_workload);
+        match given.clone().filter(|_| self.is_asked(node)) {
+            Some(name) => vec![Some(name)],
+            None => candidates(topology, node, own).into_iter().map(Some).collect(),
+        }
+    }
+
+    /// Whether the interfaces in the question are those of this host.
+    fn is_asked(&self, node: &str) -> bool {
+        self.question.via.as_deref().is_none_or(|via| via == node)
     }
 }
 

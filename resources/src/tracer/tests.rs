@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use serde_json::json;
 
 use super::*;
-use crate::evaluator::{AlwaysOpen, tests::objects};
+use crate::evaluator::tests::objects;
 
 /// Two hosts with a policy each, and one without.
 const HOSTS: &str = "
@@ -17,7 +17,7 @@ const HOSTS: &str = "
 
 fn member(name: &str, address: &str) -> Member {
     let addresses = [address.parse().expect("an address")].into();
-    Member { name: name.to_owned(), addresses, always_open: AlwaysOpen::default() }
+    Member { name: name.to_owned(), addresses, ..Member::default() }
 }
 
 fn tracer(text: &str) -> Tracer {

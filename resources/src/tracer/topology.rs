@@ -8,6 +8,7 @@ use std::{
     sync::Arc,
 };
 
+use super::nat::NatRule;
 use crate::{
     AnyResource, HostEndpoint, ReportedAddresses,
     evaluator::{AlwaysOpen, Host, Objects},
@@ -24,6 +25,8 @@ pub struct Member {
     pub addresses: BTreeSet<IpAddr>,
     /// The connections that its policy cannot close.
     pub always_open: AlwaysOpen,
+    /// The DNAT rules of its other tables, in their order.
+    pub nat: Vec<NatRule>,
 }
 
 /// An address of a host or of a workload.
@@ -53,6 +56,15 @@ impl Topology {
     pub(super) fn new(reported: &ReportedAddresses, members: Vec<Member>) -> Topology {
         let members = Arc::new(members.into_iter().map(|member| (member.name.clone(), member)).collect());
         Topology { members, reported: Arc::new(reported.clone()), ..Topology::default() }
+    }
+
+    pub(super) fn without_nat(&self) -> Topology {
+        let members = self.members.values().map(|member| Member { nat: Vec::new(), ..member.clone() });
+        Topology::new(&self.reported, members.collect())
+    }
+
+    pub(super) fn nat(&self, node: &str) -> &[NatRule] {
+        self.members.get(node).map_or(&[], |member| &member.nat)
     }
 
     /// The same hosts with these objects. The HostEndpoints must have the reported addresses already.
@@ -185,6 +197,6 @@ impl Topology {
             Some(member) => member.always_open.clone(),
             None => AlwaysOpen::for_node(BTreeSet::new(), BTreeSet::new()),
         };
-        Host { name: node.to_owned(), interfaces, always_open }
+        Host { name: node.to_owned(), interfaces, always_open, ..Host::default() }
     }
 }

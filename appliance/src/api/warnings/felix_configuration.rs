@@ -6,9 +6,11 @@ use appliance_resources::{FelixConfiguration, FelixConfigurationSpec, Kind, Prot
 use super::Written;
 use super::objects::Objects;
 
+/// The port of SSH if the real ones are not known.
 const SSH: u16 = 22;
 
-pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>) -> Vec<String> {
+pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, ssh_ports: &[u16]) -> Vec<String> {
+    let ssh_ports = if ssh_ports.is_empty() { &[SSH] } else { ssh_ports };
     let mut warnings = Vec::new();
     for key in written.of_kind(Kind::FelixConfiguration) {
         let Some(FelixConfiguration { spec, .. }) = objects.get(key) else { continue };
@@ -21,7 +23,9 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>) -> Vec<String>
         }
         let host = key.name.strip_prefix(NODE_PREFIX).filter(|name| !objects.has_host(name));
         warnings.extend(host.map(|name| format!("{key} applies to no host: there is no host {name}")));
-        warnings.extend(ssh(&spec).map(|problem| {
+        // One open port is enough for a login.
+        let problems: Option<Vec<String>> = ssh_ports.iter().map(|port| ssh(&spec, *port)).collect();
+        warnings.extend(problems.into_iter().flatten().map(|problem| {
             format!("{key}: {problem}, so a policy can close SSH and lock you out of your hosts")
         }));
         if spec.ipv6_support == Some(false) {
@@ -32,15 +36,15 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>) -> Vec<String>
 }
 
 /// How the failsafe ports restrict SSH.
-fn ssh(spec: &FelixConfigurationSpec) -> Option<String> {
+fn ssh(spec: &FelixConfigurationSpec, number: u16) -> Option<String> {
     let ports = spec.failsafe_inbound_host_ports.as_ref()?;
-    let ssh = ports.iter().filter(|port| port.protocol == ProtocolName::Tcp && port.port == SSH);
+    let ssh = ports.iter().filter(|port| port.protocol == ProtocolName::Tcp && port.port == number);
     let nets: Vec<&str> = ssh.map(|port| port.net.as_deref().unwrap_or_default()).collect();
     let is_everywhere =
         |net: &&str| net.is_empty() || parse_net(net).is_some_and(|net| net.prefix_len() == 0);
     match nets.as_slice() {
-        [] => Some(format!("failsafeInboundHostPorts lacks TCP port {SSH}")),
+        [] => Some(format!("failsafeInboundHostPorts lacks TCP port {number}")),
         nets if nets.iter().any(is_everywhere) => None,
-        nets => Some(format!("failsafeInboundHostPorts has TCP port {SSH} only for {}", nets.join(", "))),
+        nets => Some(format!("failsafeInboundHostPorts has TCP port {number} only for {}", nets.join(", "))),
     }
 }

@@ -10,6 +10,7 @@ mod objects;
 mod policy_order;
 mod rules;
 mod selectors;
+pub(super) mod unprotected;
 
 use std::collections::BTreeSet;
 
@@ -24,11 +25,16 @@ use self::selectors::Matcher;
 pub(super) const WARNINGS_MAX: usize = 32;
 
 /// The warnings about the `written` objects, the most important ones first. `unstored` has the changes of a dry run, which are
-/// not in the store.
-pub(super) fn after_write(reader: &Reader, unstored: &[Op], written: &[ResourceKey]) -> Vec<String> {
+/// not in the store. `ssh_ports` are those of this host, if they are known.
+pub(super) fn after_write(
+    reader: &Reader,
+    unstored: &[Op],
+    written: &[ResourceKey],
+    ssh_ports: &[u16],
+) -> Vec<String> {
     let objects = Objects::new(reader, unstored);
     let written = Written(written.iter().collect());
-    let mut warnings = felix_configuration::check(&objects, &written);
+    let mut warnings = felix_configuration::check(&objects, &written, ssh_ports);
     warnings.extend(endpoints::first_workload(&objects, &written));
     warnings.extend(endpoints::check(&objects, &written));
     let (matcher, comparer) = (Matcher::new(&objects), Comparer::default());

@@ -14,7 +14,7 @@ use crate::cluster_status::ClusterStatus;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
-use crate::node_reports::{self, endpoints_without_member, not_enforced};
+use crate::node_reports::{self, not_enforced, unreported_endpoints};
 use crate::object;
 use crate::output::cluster_status;
 
@@ -23,7 +23,7 @@ const REFUSED_MAX: usize = 20;
 
 pub(crate) async fn run(args: &OutputFlag, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
-    let (answer, status, without_quorum) = best_status(&client).await?;
+    let (answer, mut status, without_quorum) = best_status(&client).await?;
     if !without_quorum.is_empty() {
         env.console.err(&format!(
             "{} has no quorum; this is the status of {}.\n",
@@ -32,7 +32,7 @@ pub(crate) async fn run(args: &OutputFlag, env: &mut Environment) -> Result<Exit
         ));
     }
     let refused = match args.output {
-        OutputFormat::Table | OutputFormat::Wide => refused_objects(&client, &status).await,
+        OutputFormat::Table | OutputFormat::Wide => refused_objects(&client, &mut status).await,
         OutputFormat::Json | OutputFormat::Yaml => Vec::new(),
     };
     let now = env.now;
@@ -43,8 +43,8 @@ pub(crate) async fn run(args: &OutputFlag, env: &mut Environment) -> Result<Exit
 }
 
 /// The objects that nodes do not enforce, one line each. They are read from the local copy of the member, which needs no
-/// quorum.
-async fn refused_objects(client: &Client, status: &ClusterStatus) -> Vec<String> {
+/// quorum. Adds the open interfaces of protected hosts to the notes.
+async fn refused_objects(client: &Client, status: &mut ClusterStatus) -> Vec<String> {
     let list = async |kind| {
         let path = with_query(&collection_path(kind, None), &[("resourceVersion", Some("0"))]);
         client.get_without_retry(&path).await
@@ -56,8 +56,14 @@ async fn refused_objects(client: &Client, status: &ClusterStatus) -> Vec<String>
         }
     };
     let mut refused = not_enforced(object::items(&reports));
-    refused.extend(endpoints_without_member(object::items(&endpoints), &status.members));
-    let mut lines = node_reports::lines(&refused);
+    refused.extend(unreported_endpoints(object::items(&endpoints), &status.members));
+    status
+        .notes
+        .extend(limited(object::items(&reports).iter().filter_map(node_reports::uncovered).collect()));
+    limited(node_reports::lines(&refused))
+}
+
+fn limited(mut lines: Vec<String>) -> Vec<String> {
     if lines.len() > REFUSED_MAX {
         let more = lines.len() - REFUSED_MAX;
         lines.truncate(REFUSED_MAX);

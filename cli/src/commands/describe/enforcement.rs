@@ -39,6 +39,7 @@ impl Reports {
             Err(reason) => format!("no: {reason}"),
         };
         let mut lines = line("Enforced", &[state]);
+        lines += &self.uncovered(&node);
         let Some(reported) = self.entry(&node, &target.to_string()) else { return lines };
         lines += &line("Interfaces", &[text(reported, "/interfaces").replace(',', ", ")]);
         let directions = [("ingress", "/ingressPolicies"), ("egress", "/egressPolicies")];
@@ -56,6 +57,12 @@ impl Reports {
             }
         };
         lines + &line("Profiles", &[text(reported, "/profiles").replace(',', ", ")])
+    }
+
+    /// The line about the open interfaces of a protected host. Empty if it has none.
+    pub(super) fn uncovered(&self, node: &str) -> String {
+        let report = self.reports.iter().find(|report| object::name(report) == node);
+        report.and_then(node_reports::uncovered).map(|text| line("Uncovered", &[text])).unwrap_or_default()
     }
 
     /// What a staged policy would have denied on each node.

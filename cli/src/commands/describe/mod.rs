@@ -85,6 +85,10 @@ async fn describe(reader: &Reader, target: &ResourceKey) -> Result<String, Clien
     if kind.note().is_some() {
         return Ok(text);
     }
+    if kind == Kind::Node {
+        let reports = Reports::new(&reader.get(&collection_path(Kind::NodeReport, None)).await?);
+        return Ok(text + &reports.uncovered(&target.name));
+    }
     if has(relations::TIER) {
         let policies = reader.with_fields(relations::POLICY).await?;
         let rows = relations::policies_of_tier(&policies, &object);

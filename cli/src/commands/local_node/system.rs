@@ -6,6 +6,7 @@ use std::process::Command;
 
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
+use crate::offline::TriedModule;
 
 /// The oldest kernel with all nftables features that the rules use.
 const KERNEL_MIN: (u32, u32) = (5, 13);
@@ -43,8 +44,9 @@ pub(super) fn run(config: Option<&Path>, env: &mut Environment) -> Result<ExitSt
     let loaded = loaded.map(|module| format!("{}\n", module.file_name().display())).collect::<String>();
     let kernel = Kernel { modules: lists.map(|path| read(&path)).concat() + &loaded, release, config };
     let (text, is_complete) = report(&kernel);
-    env.console.out(&text);
-    if !is_complete {
+    let (tried, all_work) = report_tried((env.offline.try_modules)());
+    env.console.out(&(text + &tried));
+    if !is_complete || !all_work {
         return Err("system doesn't meet one or more minimum systems requirements to run Calico".into());
     }
     env.console.out("System meets minimum system requirements to run Calico!\n");
@@ -73,6 +75,17 @@ fn report(kernel: &Kernel) -> (String, bool) {
     });
     let complete = missing.count() == 0 && is_new;
     (text, complete)
+}
+
+/// A module that is listed may still not load, for example after an upgrade of the kernel without a reboot.
+fn report_tried(tried: Result<Vec<TriedModule>, String>) -> (String, bool) {
+    let modules = tried.unwrap_or_else(|problem| vec![TriedModule { name: "nft", problem: Some(problem) }]);
+    let mut text = "Trying the rules of the firewall...\n".to_string();
+    for TriedModule { name, problem } in &modules {
+        text.extend(problem.iter().map(|problem| format!("WARNING: {problem}\n")));
+        text += &line(name, problem.is_none());
+    }
+    (text, modules.iter().all(|module| module.problem.is_none()))
 }
 
 fn line(name: &str, ok: bool) -> String {

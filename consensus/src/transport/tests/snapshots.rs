@@ -22,7 +22,7 @@ use crate::{
         connection::Connection,
         snapshot::chunks::BodyChecksum,
         wire::frame::{self, FRAME_BYTES_MAX, Kind},
-        wire::hello::{Hello, Purpose},
+        wire::hello::Purpose,
         wire::payload,
         wire::rejection::Rejection,
     },

@@ -6,32 +6,23 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 
-use crate::nft::netlink::wire::{Message, NLM_F_DUMP, Writer, attribute, attributes, be64, text};
+use crate::nft::netlink::wire::{Message, attribute, attributes, be64, text};
 use crate::nft::netlink::{GET_RULE, NEW_RULE, Netlink, RULE_CHAIN, RULE_HANDLE, name_table};
 
 const RULE_EXPRESSIONS: u16 = 4;
 const EXPRESSION_NAME: u16 = 1;
 const EXPRESSION_DATA: u16 = 2;
 
-/// Maximum number of attempts if other processes commit during a listing.
-const DUMP_ATTEMPTS: usize = 8;
-
 impl Netlink {
     /// The handles of all rules of `table`, by chain, in order. The upper 32 bits are the hash.
     pub fn handles(&self, table: &str) -> io::Result<BTreeMap<String, Vec<u64>>> {
-        for _ in 0..DUMP_ATTEMPTS {
-            let mut handles: BTreeMap<String, Vec<u64>> = BTreeMap::new();
-            let each = |answer: Message<'_>| {
-                if let Some((chain, handle)) = rule_handle(&answer) {
-                    handles.entry(chain).or_default().push(handle);
-                }
-            };
-            let request = |request: &mut Writer| name_table(request, table);
-            if self.locked().ask(GET_RULE, NLM_F_DUMP, request, each)? {
-                return Ok(handles);
-            }
+        let mut handles: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+        for (chain, handle) in
+            self.dump(GET_RULE, |request| name_table(request, table), |answer| rule_handle(&answer))?
+        {
+            handles.entry(chain).or_default().push(handle);
         }
-        Err(io::Error::other("other processes keep changing the ruleset"))
+        Ok(handles)
     }
 }
 

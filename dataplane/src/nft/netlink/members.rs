@@ -9,16 +9,15 @@ use crate::nft::netlink::elements::{
     DATA_VALUE, ELEMENT_FLAGS, ELEMENT_KEY, INET, INTERVAL_END, LIST_ELEMENTS, LIST_SET, LIST_TABLE,
     NEW_ELEMENTS, SUBSYSTEM,
 };
+use crate::nft::netlink::other_tables::GET_SETS;
 use crate::nft::netlink::wire::{Message, NLM_F_DUMP, Writer, attribute, attributes, be32, text};
 use crate::nft::netlink::{Netlink, name_table};
 use crate::nft::ruleset::{Element, Elements};
 
 /// `NFT_MSG_NEWSET`.
 const NEW_SET: u16 = SUBSYSTEM << 8 | 9;
-/// `NFT_MSG_GETSET`.
-const GET_SETS: u16 = SUBSYSTEM << 8 | 10;
 /// `NFT_MSG_GETSETELEM`.
-const GET_ELEMENTS: u16 = SUBSYSTEM << 8 | 13;
+pub(super) const GET_ELEMENTS: u16 = SUBSYSTEM << 8 | 13;
 /// `NFTA_SET_NAME`.
 const SET_NAME: u16 = 2;
 
@@ -28,11 +27,9 @@ type Edge = (IpAddr, bool);
 impl Netlink {
     /// Whether the sets of `table` have more than `limit` members together.
     pub(crate) fn has_more_members(&self, table: &str, limit: usize) -> io::Result<bool> {
-        let mut sets = Vec::new();
-        let each = |answer: Message<'_>| {
-            sets.extend(answer.attribute(SET_NAME).filter(|_| answer.kind == NEW_SET).map(text))
-        };
-        self.locked().ask(GET_SETS, NLM_F_DUMP, |request| name_table(request, table), each)?;
+        let name =
+            |answer: Message<'_>| answer.attribute(SET_NAME).filter(|_| answer.kind == NEW_SET).map(text);
+        let sets = self.dump(GET_SETS, |request| name_table(request, table), name)?;
         let mut members = 0;
         for set in sets {
             self.each_element(table, &set, |element| members += usize::from(flags(element) != INTERVAL_END))?;

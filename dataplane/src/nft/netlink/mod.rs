@@ -11,6 +11,8 @@ mod elements;
 pub mod events;
 mod handles;
 mod members;
+mod nat_expressions;
+mod nat_rules;
 mod other_tables;
 mod timed_set;
 pub(crate) mod trace;
@@ -52,6 +54,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const RECEIVE_BYTES: usize = 128 * 1_024;
 /// A larger batch (about 600,000 prefixes) goes through nft, which does not need one buffer for it.
 const BATCH_BYTES_MAX: usize = 48 * 1_024 * 1_024;
+/// Maximum number of attempts if other processes commit during a listing.
+const DUMP_ATTEMPTS: usize = 8;
 const ERESTART: i32 = 85;
 const ENOENT: i32 = 2;
 const EPERM: i32 = 1;
@@ -170,6 +174,22 @@ impl Netlink {
                 return refused.map_or(Ok(()), |(errno, set)| Err(batch_error(errno, set)));
             }
         }
+    }
+
+    /// Lists objects, and repeats that if a change made the listing inconsistent.
+    fn dump<T>(
+        &self,
+        kind: u16,
+        request: impl Fn(&mut Writer),
+        read: impl Fn(Message<'_>) -> Option<T>,
+    ) -> io::Result<Vec<T>> {
+        for _ in 0..DUMP_ATTEMPTS {
+            let mut found = Vec::new();
+            if self.locked().ask(kind, NLM_F_DUMP, &request, |answer| found.extend(read(answer)))? {
+                return Ok(found);
+            }
+        }
+        Err(io::Error::other("other processes keep changing the ruleset"))
     }
 
     fn locked(&self) -> std::sync::MutexGuard<'_, Socket> {

@@ -1,24 +1,30 @@
-//! Finds other tables of the host that can drop packets.
+//! Finds other tables of the host that can drop packets, or that an older nft cannot read.
 
 use std::collections::BTreeSet;
 use std::io;
 
 use crate::nft::netlink::elements::{INET, SUBSYSTEM};
-use crate::nft::netlink::wire::{Message, NLM_F_DUMP, attribute, attributes, be32, text};
+use crate::nft::netlink::wire::{Message, attribute, attributes, be32, text};
 use crate::nft::netlink::{GET_RULE, NEW_RULE, Netlink};
 
 // Constants of the kernel, from `linux/netfilter/nf_tables.h`.
 
 /// `NFT_MSG_GETCHAIN`.
-const GET_CHAIN: u16 = SUBSYSTEM << 8 | 4;
+pub(super) const GET_CHAIN: u16 = SUBSYSTEM << 8 | 4;
 /// `NFT_MSG_NEWCHAIN`.
 const NEW_CHAIN: u16 = SUBSYSTEM << 8 | 3;
-/// `NFTA_CHAIN_TABLE` and `NFTA_RULE_TABLE`.
-const TABLE: u16 = 1;
+/// `NFT_MSG_GETSET`.
+pub(super) const GET_SETS: u16 = SUBSYSTEM << 8 | 10;
+/// `NFTA_SET_USERDATA`.
+const SET_USER_DATA: u16 = 13;
+/// `NFTNL_UDATA_SET_KEY_TYPEOF` of libnftnl.
+const KEY_DESCRIPTION: u8 = 3;
+/// `NFTA_CHAIN_TABLE`, `NFTA_RULE_TABLE` and `NFTA_SET_TABLE`.
+pub(super) const TABLE: u16 = 1;
 /// `NFTA_CHAIN_POLICY`.
 const CHAIN_POLICY: u16 = 5;
 /// `NFTA_RULE_EXPRESSIONS`.
-const RULE_EXPRESSIONS: u16 = 4;
+pub(super) const RULE_EXPRESSIONS: u16 = 4;
 /// `NFTA_EXPR_NAME` and `NFTA_TARGET_NAME`.
 const NAME: u16 = 1;
 /// `NFTA_EXPR_DATA`, `NFTA_IMMEDIATE_DATA` and `NFTA_DATA_VERDICT`.
@@ -31,26 +37,38 @@ const DROP: u32 = 0;
 impl Netlink {
     /// The tables besides `inet own` with a rule or a chain policy that drops or rejects packets, for example `ip filter`.
     pub(crate) fn other_tables_that_drop(&self, own: &str) -> io::Result<BTreeSet<String>> {
-        let mut tables = BTreeSet::new();
-        let mut each = |answer: Message<'_>| {
+        let read = |answer: Message<'_>| {
             let drops = match answer.kind {
                 NEW_CHAIN => answer.attribute(CHAIN_POLICY).and_then(be32) == Some(DROP),
                 NEW_RULE => answer.attribute(RULE_EXPRESSIONS).is_some_and(has_drop),
                 _ => false,
             };
-            let is_own = |family: u8, table: &str| family == INET && table == own;
-            if let (true, Some(family), Some(table)) =
-                (drops, answer.payload.first(), answer.attribute(TABLE).map(text))
-                && !is_own(*family, &table)
-            {
-                tables.insert(format!("{} {table}", family_name(*family)));
-            }
+            table_of(&answer).filter(|table| drops && table.strip_prefix("inet ") != Some(own))
         };
-        for kind in [GET_CHAIN, GET_RULE] {
-            self.locked().ask(kind, NLM_F_DUMP, |request| request.nfgen(0, 0), &mut each)?;
-        }
-        Ok(tables)
+        let [chains, rules] =
+            [GET_CHAIN, GET_RULE].map(|kind| self.dump(kind, |request| request.nfgen(0, 0), read));
+        Ok(chains?.into_iter().chain(rules?).collect())
     }
+
+    /// The tables with a set whose user data describes its key. nft writes that for each set from version 1.1.2 on.
+    pub(crate) fn tables_with_described_sets(&self) -> io::Result<BTreeSet<String>> {
+        let read = |answer: Message<'_>| {
+            let mut data = answer.attribute(SET_USER_DATA)?;
+            while let [kind, length, rest @ ..] = data {
+                if *kind == KEY_DESCRIPTION {
+                    return table_of(&answer);
+                }
+                data = rest.get(usize::from(*length)..)?;
+            }
+            None
+        };
+        Ok(self.dump(GET_SETS, |request| request.nfgen(0, 0), read)?.into_iter().collect())
+    }
+}
+
+/// The table of an object as nft names it, for example `ip filter`.
+pub(super) fn table_of(answer: &Message<'_>) -> Option<String> {
+    Some(format!("{} {}", family_name(*answer.payload.first()?), text(answer.attribute(TABLE)?)))
 }
 
 /// Whether one of the expressions drops or rejects the packet.

@@ -46,7 +46,7 @@ fn host() -> Host {
             ("eth0".to_owned(), addresses("10.0.0.1 fd00:a::1")),
             ("eth1".to_owned(), addresses("10.0.1.1 fd00:b::1")),
         ]),
-        always_open: AlwaysOpen::default(),
+        ..Host::default()
     }
 }
 

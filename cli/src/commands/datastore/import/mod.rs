@@ -13,6 +13,7 @@ use super::belongs_to_cluster;
 use crate::api_path::collection_path;
 use crate::args::Import;
 use crate::client::Client;
+use crate::commands::login_check;
 use crate::commands::transaction::{self, Change, TransactionError};
 use crate::commands::writer::Written;
 use crate::environment::Environment;
@@ -30,6 +31,7 @@ pub(super) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStat
     keep_addresses_of_hosts(&client, &mut changes).await?;
     // The summary names these kinds.
     env.console.warnings().ignore(Kind::ALL.iter().filter_map(|kind| kind.note()));
+    login_check::warn(env, &client, changes.iter().cloned()).await;
     let written = match transaction::commit(&client, &changes, args.dry_run).await {
         Ok(written) => written,
         Err(TransactionError::Request(error)) => return Err(error.into()),

@@ -1,0 +1,37 @@
+//! Warns before a write that closes SSH. A warning in the response to the write could come too late.
+
+use appliance_resources::tracer::KINDS;
+use serde_json::{Value, json};
+
+use crate::client::Client;
+use crate::commands::transaction::Change;
+use crate::environment::Environment;
+use crate::object::{array, text};
+
+pub(super) const IMPACTS: &str = "/apis/appliance/v1/impacts";
+
+/// Prints the warning. The write itself reports all errors, and a node of an older version cannot answer.
+pub(super) async fn warn(env: &mut Environment, client: &Client, changes: impl IntoIterator<Item = Change>) {
+    if !client.knows_ssh() {
+        return;
+    }
+    let changes = changes.into_iter().filter(|change| KINDS.contains(&change.target.kind));
+    let (deleted, written): (Vec<Change>, Vec<Change>) =
+        changes.partition(|change| change.operation == "delete");
+    if deleted.is_empty() && written.is_empty() {
+        return;
+    }
+    let objects: Vec<Value> = written.into_iter().map(|change| change.object).collect();
+    let delete = deleted.iter().map(|Change { target, .. }| json!({"kind": target.kind.name(), "namespace": target.namespace, "name": target.name}));
+    let spec = json!({"spec": {"objects": objects, "delete": delete.collect::<Vec<_>>(), "sshOnly": true}});
+    let answer = client.create(IMPACTS, &spec).await.unwrap_or_default();
+    let closed = array(&answer, "/status/closedLogins");
+    let Some(first) = closed.first() else { return };
+    let servers: Vec<String> = closed.iter().map(|login| text(login, "/to")).collect();
+    let client = first["from"].as_str().map(|from| format!(" for your address {from}")).unwrap_or_default();
+    env.console.err(&format!(
+        "Warning: this change closes SSH at {}{client}, so it can lock you out. Allow the port in a policy or add it to \
+         failsafeInboundHostPorts. With --confirm 60s, a change ends by itself unless you can log in again\n",
+        servers.join(", ")
+    ));
+}

@@ -1,0 +1,60 @@
+//! The DNAT rules of other programs on this host, such as the published ports of Docker. They are only read, for traces.
+
+use std::io;
+
+use appliance_resources::tracer::{NatCondition, NatRule};
+
+use crate::connections::routes::Routes;
+use crate::nft::netlink::Netlink;
+
+/// The tables of iptables-legacy for IPv4 and for IPv6. nftables cannot see their rules.
+const LEGACY_TABLES: [(&str, bool); 2] =
+    [("/proc/thread-self/net/ip_tables_names", true), ("/proc/thread-self/net/ip6_tables_names", false)];
+
+/// Reads the rules in the network namespace of the thread that opens it.
+pub struct NatReader {
+    netlink: Netlink,
+    routes: Routes,
+    /// The last rules, and the generation of the ruleset then.
+    known: Option<(u32, Vec<NatRule>)>,
+}
+
+impl NatReader {
+    /// Fails without netlink.
+    pub fn open() -> io::Result<NatReader> {
+        Ok(NatReader { netlink: Netlink::open()?, routes: Routes::open()?, known: None })
+    }
+
+    /// The rules in their order. While the ruleset is the same, this only asks for the routes to the targets.
+    pub fn rules(&mut self) -> io::Result<Vec<NatRule>> {
+        let generation = self.netlink.generation()?;
+        let mut rules = match &self.known {
+            Some((known, rules)) if *known == generation => rules.clone(),
+            _ => self.known.insert((generation, self.netlink.nat_rules()?)).1.clone(),
+        };
+        for rule in &mut rules {
+            let Some(target) = &mut rule.target else { continue };
+            match target.address.map(|address| self.routes.leaving(address)) {
+                Some(Ok(interface)) => target.interface = interface,
+                // The route can appear at any time.
+                Some(Err(_)) => rule.target = None,
+                None => {}
+            }
+        }
+        rules.extend(LEGACY_TABLES.into_iter().filter(|(path, _)| has_nat_table(path)).map(
+            |(_, is_ipv4)| NatRule {
+                table: "nat of iptables-legacy".to_owned(),
+                conditions: vec![NatCondition::Ipv4(is_ipv4)],
+                unless: Vec::new(),
+                target: None,
+            },
+        ));
+        Ok(rules)
+    }
+}
+
+fn has_nat_table(path: &str) -> bool {
+    #[expect(clippy::disallowed_methods, reason = "only this file of the kernel shows the tables")]
+    let tables = std::fs::read_to_string(path);
+    tables.is_ok_and(|tables| tables.lines().any(|table| table == "nat"))
+}

@@ -1,0 +1,78 @@
+//! Tries the kernel modules that the rules need. Without one, nft only says "No such file or directory".
+
+use std::path::Path;
+
+use crate::nft::command::accepts;
+
+/// A part of the kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Feature {
+    /// The name of the module.
+    pub module: &'static str,
+    /// What needs it. `None`: each ruleset.
+    pub needed_by: Option<&'static str>,
+    /// A rule that needs it.
+    rule: &'static str,
+    /// How it appears in a transaction.
+    json: &'static str,
+}
+
+const FEATURES: [Feature; 5] = [
+    Feature { module: "nft_ct", needed_by: None, rule: "ct state established", json: "\"ct\":" },
+    Feature { module: "nft_fib_inet", needed_by: None, rule: "fib saddr type local", json: "\"fib\":" },
+    Feature {
+        module: "nft_log",
+        needed_by: Some("rules with the action Log"),
+        rule: "log",
+        json: "\"log\":",
+    },
+    Feature {
+        module: "nft_limit",
+        needed_by: Some("live traces and a limited rate of log lines"),
+        rule: "limit rate 1/second",
+        json: "\"limit\":",
+    },
+    Feature {
+        module: "nft_reject_inet",
+        needed_by: Some("the deny action Reject"),
+        rule: "reject",
+        json: "\"reject\":",
+    },
+];
+
+/// Each feature, and whether the kernel has it. Empty if nft cannot check any rule. Nothing is changed.
+pub fn kernel_features(nft: &Path) -> Vec<(Feature, bool)> {
+    let works = |features: &[Feature]| {
+        let rules: String = features.iter().map(|feature| format!("{}\n", feature.rule)).collect();
+        accepts(
+            nft,
+            &format!(
+                "table inet appliance-probe {{\nchain input {{\ntype filter hook input priority 0\n{rules}}}\n}}\n"
+            ),
+        )
+    };
+    let all = works(&FEATURES);
+    if !all && !works(&[]) {
+        return Vec::new();
+    }
+    FEATURES.into_iter().map(|feature| (feature, all || works(&[feature]))).collect()
+}
+
+/// The error for a transaction in JSON that needs a missing feature.
+pub(super) fn missing_for(nft: &Path, document: &str) -> Option<String> {
+    let missing = kernel_features(nft)
+        .into_iter()
+        .find(|(feature, is_there)| !is_there && document.contains(feature.json));
+    missing.map(|(feature, _)| feature.problem())
+}
+
+impl Feature {
+    /// The message for a kernel without it.
+    pub fn problem(&self) -> String {
+        format!(
+            "the kernel lacks the module {}, which is needed for {}: load it with modprobe, or reboot if the kernel was upgraded",
+            self.module,
+            self.needed_by.unwrap_or("each ruleset")
+        )
+    }
+}

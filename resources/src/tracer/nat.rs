@@ -1,0 +1,170 @@
+//! The rules of other tables that change the destination of a packet (DNAT), as their host reports them.
+//!
+//! A published port of a container is such a rule. The packet is then forwarded, and meets other policies than one for the host.
+
+use std::net::{IpAddr, SocketAddr};
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+/// A rule with the conditions of all jumps that lead to it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NatRule {
+    /// The table as nft names it, for example `ip nat`.
+    pub table: String,
+    /// All of these must be true.
+    pub conditions: Vec<NatCondition>,
+    /// The conditions of each earlier rule that ends the search.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unless: Vec<Vec<NatCondition>>,
+    /// `None` if the host cannot read it.
+    pub target: Option<NatTarget>,
+}
+
+/// A condition of a rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum NatCondition {
+    /// The packet is IPv4 (true) or IPv6.
+    Ipv4(bool),
+    /// The protocol has this number.
+    Protocol(u8),
+    /// The source is in one of these networks.
+    Source(Vec<IpNet>),
+    /// The destination is in one of these networks.
+    Destination(Vec<IpNet>),
+    /// The destination is an address of the host.
+    Local,
+    /// The destination port is in one of these ranges.
+    Ports(Vec<(u16, u16)>),
+    /// The packet arrives at this interface. A `*` at the end stands for any text.
+    Interface(String),
+    /// The opposite of a condition.
+    Not(Box<NatCondition>),
+    /// The host cannot read the condition.
+    Unknown,
+}
+
+/// The new destination.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NatTarget {
+    /// `None` for a redirection to the host itself.
+    pub address: Option<IpAddr>,
+    /// `None` if the port stays.
+    pub port: Option<u16>,
+    /// The interface that leads to the address. `None` if the host itself has it.
+    pub interface: Option<String>,
+}
+
+/// A packet that arrives at a host.
+pub(super) struct Arrival<'a> {
+    /// `None` for an interface to the network whose name is not known.
+    pub(super) interface: Option<&'a str>,
+    pub(super) protocol: u8,
+    pub(super) source: IpAddr,
+    pub(super) destination: SocketAddr,
+    pub(super) is_local: bool,
+}
+
+/// What the rules of a host do with a packet.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Translation<'a> {
+    /// The table and the target of the first rule that is known to match.
+    pub(super) found: Option<(&'a str, &'a NatTarget)>,
+    /// The table of an earlier rule that may match.
+    pub(super) doubt: Option<&'a str>,
+}
+
+impl Arrival<'_> {
+    pub(super) fn translate<'r>(&self, rules: &'r [NatRule]) -> Translation<'r> {
+        let mut translation = Translation::default();
+        for rule in rules {
+            let exceptions =
+                rule.unless.iter().map(|conditions| self.meets_all(conditions).map(|meets| !meets));
+            match (all(exceptions.chain([self.meets_all(&rule.conditions)])), &rule.target) {
+                (Some(false), _) => {}
+                (Some(true), Some(target)) => {
+                    return Translation { found: Some((&rule.table, target)), ..translation };
+                }
+                _ => translation.doubt = translation.doubt.or(Some(&rule.table)),
+            }
+        }
+        translation
+    }
+
+    fn meets_all(&self, conditions: &[NatCondition]) -> Option<bool> {
+        all(conditions.iter().map(|condition| self.meets(condition)))
+    }
+
+    /// `None` if that is not known.
+    fn meets(&self, condition: &NatCondition) -> Option<bool> {
+        let port = self.destination.port();
+        Some(match condition {
+            NatCondition::Ipv4(is_ipv4) => self.source.is_ipv4() == *is_ipv4,
+            NatCondition::Protocol(protocol) => self.protocol == *protocol,
+            NatCondition::Source(nets) => nets.iter().any(|net| net.contains(&self.source)),
+            NatCondition::Destination(nets) => nets.iter().any(|net| net.contains(&self.destination.ip())),
+            NatCondition::Local => self.is_local,
+            NatCondition::Ports(ranges) => {
+                ranges.iter().any(|(first, last)| (*first..=*last).contains(&port))
+            }
+            NatCondition::Interface(name) => match name.strip_suffix('*') {
+                Some(prefix) => self.interface?.starts_with(prefix),
+                None => self.interface? == name,
+            },
+            // Docker excludes its own bridge, where no packet from the network arrives.
+            NatCondition::Not(other)
+                if self.interface.is_none() && matches!(**other, NatCondition::Interface(_)) =>
+            {
+                true
+            }
+            NatCondition::Not(other) => !self.meets(other)?,
+            NatCondition::Unknown => return None,
+        })
+    }
+}
+
+impl NatRule {
+    /// The lists of networks that the rule tells from other addresses.
+    pub(crate) fn nets(&self) -> impl Iterator<Item = &[IpNet]> {
+        self.conditions.iter().chain(self.unless.iter().flatten()).filter_map(NatCondition::nets)
+    }
+}
+
+impl NatCondition {
+    /// The opposite condition.
+    pub fn negated(self) -> NatCondition {
+        match self {
+            NatCondition::Not(other) => *other,
+            NatCondition::Unknown => NatCondition::Unknown,
+            other => NatCondition::Not(Box::new(other)),
+        }
+    }
+
+    fn nets(&self) -> Option<&[IpNet]> {
+        match self {
+            NatCondition::Source(nets) | NatCondition::Destination(nets) => Some(nets),
+            NatCondition::Not(other) => other.nets(),
+            _ => None,
+        }
+    }
+}
+
+impl NatTarget {
+    pub(super) fn apply(&self, to: SocketAddr) -> SocketAddr {
+        SocketAddr::new(self.address.unwrap_or(to.ip()), self.port.unwrap_or(to.port()))
+    }
+}
+
+/// Whether all are true. `None` if that depends on an unknown one.
+fn all(values: impl Iterator<Item = Option<bool>>) -> Option<bool> {
+    let mut result = Some(true);
+    for value in values {
+        match value {
+            Some(false) => return value,
+            Some(true) => {}
+            None => result = None,
+        }
+    }
+    result
+}

@@ -1,0 +1,128 @@
+//! Ports that other programs publish by DNAT. Traces and PolicyTests must say what real packets do.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use appliance_tests::eventually::eventually;
+use appliance_tests::netns::{Host, Namespace};
+use appliance_tests::packets::{self, Listeners};
+
+use crate::testbed::{BARE, Testbed, policy};
+
+/// As Docker and Podman's CNI plugin write them.
+const IPTABLES: &str = "
+    nat() { iptables-nft -t nat \"$@\"; }
+    nat -N DOCKER; nat -A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER; nat -A DOCKER -i docker0 -j RETURN
+    nat -A DOCKER ! -i docker0 -p tcp --dport 7001 -j DNAT --to 10.88.0.2:80
+    nat -A DOCKER -d 127.0.0.1 ! -i docker0 -p tcp --dport 7002 -j DNAT --to 10.88.0.2:80
+    nat -N CNI; nat -A DOCKER -p tcp -m comment --comment podman -m multiport --dports 7003,7010:7012 -j CNI
+    nat -A CNI -s 10.88.0.0/16 -j MARK --set-mark 1; nat -A CNI -p tcp -j DNAT --to 10.88.0.2:80
+    nat -A DOCKER -p tcp --dport 7004 -j REDIRECT --to-ports 22";
+
+const NFT: &str = "nft 'table inet own { chain pre { type nat hook prerouting priority -90;
+    ip saddr 172.17.0.0/30 tcp dport 7005 accept
+    iifname \"eth*\" tcp dport { 7005, 7020-7022 } dnat ip to 10.88.0.2:80
+    ip saddr != { 172.17.0.9, 10.0.0.0/8 } tcp dport 7006-7007 dnat ip to 10.88.0.2:80
+    udp dport 7008 dnat ip to 10.88.0.2:80
+    tcp dport 7009 redirect to 8055
+    tcp dport 7030 meta mark 0 dnat ip to 10.88.0.2:80
+    }; }'";
+
+/// A container behind `docker0` of h1, with a server on port 80.
+fn container(testbed: &Testbed) -> (Host, Listeners) {
+    let host = Host {
+        namespace: Arc::new(Namespace::new("container")),
+        ipv4: [10, 88, 0, 2].into(),
+        ipv6: testbed.h1.ipv6,
+    };
+    let _ = testbed.h1.namespace.shell(&format!(
+        "ip link add docker0 up type veth peer name eth0 netns {} && ip address add 10.88.0.1/16 dev docker0 && \
+         echo 1 >/proc/sys/net/ipv4/ip_forward",
+        host.namespace.name()
+    ));
+    let _ = host.namespace.shell(
+        "ip address add 10.88.0.2/16 dev eth0 && ip link set eth0 up && ip route add default via 10.88.0.1",
+    );
+    let listeners = Listeners::new(&host.namespace, &[80]);
+    (host, listeners)
+}
+
+fn trace(testbed: &Testbed, from: &Host, port: u16) -> String {
+    testbed.node.ctl(&["trace", "--from", &from.ipv4.to_string(), "--to", &format!("h1:{port}/tcp")]).out
+}
+
+fn publish(testbed: &Testbed) {
+    let _ = testbed.h1.namespace.shell(&format!("set -e\n{IPTABLES}\n{NFT}"));
+    eventually(
+        "the rules to be reported",
+        || trace(testbed, &testbed.x, 7005),
+        |trace| trace.contains("table inet own"),
+    );
+}
+
+#[test]
+fn trace_agrees_with_real_packets() {
+    let testbed = Testbed::enforcing(BARE);
+    let _container = container(&testbed);
+    publish(&testbed);
+    let open_ports = |client: &Host| {
+        let ports = (7001..=7009).chain([7012, 7013, 7022, 7023]);
+        let probe = |port| packets::tcp(&client.namespace, IpAddr::V4(testbed.h1.ipv4), port).then_some(port);
+        let open: Vec<u16> = std::thread::scope(|scope| {
+            let probes: Vec<_> = ports.clone().map(|port| scope.spawn(move || probe(port))).collect();
+            probes.into_iter().filter_map(|probe| probe.join().expect("a probe")).collect()
+        });
+        for port in ports {
+            let (trace, expected) =
+                (trace(&testbed, client, port), if open.contains(&port) { "Allow" } else { "Deny" });
+            assert!(
+                trace.starts_with(expected) && !trace.contains("cannot tell"),
+                "{} to {port}: {trace}",
+                client.ipv4
+            );
+        }
+        open
+    };
+    assert_eq!(open_ports(&testbed.x), [7001, 7003, 7004, 7005, 7012, 7022]);
+    assert_eq!(open_ports(&testbed.h2), [7001, 7003, 7004, 7006, 7007, 7012, 7022]);
+    assert!(trace(&testbed, &testbed.x, 7001).contains("table ip nat translates it to 10.88.0.2:80"));
+    let unknown = trace(&testbed, &testbed.x, 7030);
+    assert!(
+        unknown.starts_with("Deny") && unknown.contains("cannot tell whether a DNAT rule in table inet own"),
+        "{unknown}"
+    );
+
+    testbed.node.apply(&policy("forwarded", "applyOnForward: true, types: [Ingress]"));
+    assert_eq!(open_ports(&testbed.x), [7004]);
+}
+
+#[test]
+fn test_that_a_published_port_breaks_is_an_alarm_and_blocks_no_other_write() {
+    let test = |name: &str, expect: &str| {
+        format!(
+            "---\napiVersion: appliance/v1\nkind: PolicyTest\nmetadata: {{name: {name}}}\nspec: {{cases: [{{from: {{nets: [172.17.0.8/29]}}, \
+             to: {{endpoint: h1-eth0}}, protocol: TCP, ports: [7001], expect: {expect}}}]}}\n"
+        )
+    };
+    let testbed = Testbed::enforcing(&format!("{BARE}{}", test("closed", "Deny")));
+    let _container = container(&testbed);
+    publish(&testbed);
+    let status = || testbed.node.ctl(&["cluster", "status"]).out;
+    eventually("the alarm", status, |status| {
+        status.contains("PolicyTest(closed) case 1 fails because a host publishes the port")
+    });
+    assert_ne!(testbed.node.ctl(&["test"]).code, 0);
+    testbed.node.apply(&policy(
+        "unrelated",
+        "ingress: [{action: Allow, protocol: TCP, destination: {ports: [443]}}]",
+    ));
+
+    // The rule has only the translated port.
+    testbed.node.apply(&test("open", "Allow"));
+    let closing = policy(
+        "closing",
+        "applyOnForward: true, ingress: [{action: Deny, protocol: TCP, destination: {ports: [80]}}]",
+    );
+    let refused = testbed.node.ctl_with(&["apply", "-f", "-"], &closing).failure();
+    assert!(refused.contains("PolicyTest(open)"), "{refused}");
+}
