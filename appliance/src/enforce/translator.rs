@@ -270,7 +270,7 @@ mod tests {
         let mut translator = Translator::default();
         let mut garbage = good("a");
         garbage.value = b"{".as_slice().into();
-        for bad in [garbage, record("a", json!({"node": 7}))] {
+        for bad in [garbage, record("a", json!("no spec"))] {
             assert_eq!(event(&mut translator, set(good("a"))), ["+a"]);
             assert!(translator.refusals.is_empty());
             assert_eq!(event(&mut translator, set(bad)), ["-a"]);
@@ -297,7 +297,9 @@ mod tests {
             let spec = resource.policy().expect("a policy");
             assert_eq!(spec.selector, "a == 'b'");
             assert_eq!(spec.apply_on_forward, on_forward == true);
-            decode(policy(json!({"selector": 7, "ingress": rules}))).expect_err("no selector");
+            let everywhere = decode(policy(json!({"selector": 7, "ingress": rules}))).expect("a policy");
+            assert!(!everywhere.meta().unknown_fields.in_spec().is_empty(), "it cannot be enforced");
+            assert_eq!(everywhere.policy().expect("a policy").selector, "");
         }
     }
 

@@ -322,6 +322,9 @@ impl Resolver<'_> {
                     existing.and_then(applied).unwrap_or_else(|| format!("there is no interface {name}"))
                 }
             }
+            InterfaceMatch::Addresses(addresses) if addresses.is_empty() => {
+                "it has no valid interfaceName or address".to_owned()
+            }
             InterfaceMatch::Addresses(addresses) => {
                 let names: Vec<&str> = self
                     .interfaces

@@ -220,8 +220,13 @@ impl NodePolicyInputs<'_> {
             name: key.full_name(),
             reason: format!("cannot be enforced: {reason}"),
         });
-        let partly = resolved.values().flat_map(|resolved| resolved.refusals.iter().cloned());
-        sorted(unusable.chain(partly).collect())
+        // The report lists the invalid objects already.
+        let invalid: Vec<Refusal> = self.inputs.refusals().collect();
+        let is_new = |new: &&Refusal| {
+            !invalid.iter().any(|known| known.kind == new.kind && known.name == new.name)
+        };
+        let partly = resolved.values().flat_map(|resolved| &resolved.refusals).filter(is_new);
+        sorted(unusable.chain(partly.cloned()).collect())
     }
 }
 
