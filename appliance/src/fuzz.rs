@@ -21,8 +21,9 @@ use tokio::runtime::Runtime;
 use crate::api::body::ApiBody;
 use crate::api::harness::{Harness, endpoint, policy};
 use crate::auth::token::{BearerToken, JoinToken};
+use crate::config;
+use crate::config::host::Host;
 use crate::config::settings::Layers;
-use crate::config::{self, Host};
 use crate::members::records::MemberId;
 
 /// A request for a future revision waits some seconds. This client does not.

@@ -11,8 +11,8 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::admin::decode;
 use crate::api::call::Call;
-use crate::api::respond::{self, ApiError, unavailable};
-use crate::api::{Answer, Api};
+use crate::api::error::{ApiError, unavailable};
+use crate::api::{Answer, Api, respond};
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::record_store::{self, TxnResult, Versioned};
 use crate::members::records::{self, CaPhase, CaRecord, MemberRecord};

@@ -14,8 +14,8 @@ use time::{Duration, OffsetDateTime};
 
 use crate::admin::{create_record, decode, lifetime};
 use crate::api::call::Call;
-use crate::api::respond::{self, ApiError, unavailable};
-use crate::api::{Answer, Api};
+use crate::api::error::{ApiError, unavailable};
+use crate::api::{Answer, Api, respond};
 use crate::auth::role::Role;
 use crate::auth::token::{BearerToken, client_role};
 use crate::members::cluster_handle::ClusterHandle;

@@ -3,7 +3,7 @@
 use appliance_consensus::ChangeError;
 use appliance_resources::{Reason, Status};
 
-use crate::api::respond::{ApiError, unavailable};
+use crate::api::error::{ApiError, unavailable};
 use crate::auth::token::TokenRefusal;
 use crate::join::refusal::JoinRefusal;
 use crate::members::member_client::RequestError;

@@ -8,8 +8,8 @@ use serde_json::json;
 
 use super::{decode, status};
 use crate::api::call::Call;
-use crate::api::respond::{self, ApiError};
-use crate::api::{Answer, Api};
+use crate::api::error::ApiError;
+use crate::api::{Answer, Api, respond};
 use crate::members::raise_feature_level::{self, Raised};
 
 /// The request has no fields yet.

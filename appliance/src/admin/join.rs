@@ -4,7 +4,8 @@ use appliance_consensus::transport::Incident;
 use http::StatusCode;
 
 use crate::api::call::Call;
-use crate::api::respond::{json, unavailable};
+use crate::api::error::unavailable;
+use crate::api::respond::json;
 use crate::api::{Answer, Api};
 use crate::clock;
 use crate::join::forward::forward;
@@ -19,7 +20,7 @@ pub(super) async fn post(api: &Api, call: &Call<'_>, body: &[u8]) -> Answer {
         }
         return Ok(json(StatusCode::OK, &forward(cluster, body).await?));
     }
-    let mut joined = cluster.join_service.join(&cluster.records, call.caller, body, call.now).await;
+    let mut joined = api.join_service.join(&cluster.records, call.caller, body, call.now).await;
     match &mut joined {
         Err(JoinRefusal::Copy { old }) => {
             let address = call.caller.address.parse::<std::net::SocketAddr>();

@@ -188,7 +188,7 @@ async fn removed_member_cannot_rejoin_with_its_certificate() {
     let author = author::node("n1", "test");
     let name_record = record_store::put(records::name_key("n2"), &"00000000000000ff").expect("encodes");
     api.cluster.records.txn(author, Vec::new(), vec![name_record]).await.expect("written");
-    let join_service = &api.cluster.join_service;
+    let join_service = &api.api.join_service;
     let body = replacement.replacement_of("00000000000000ff").to_string();
     let now = time::OffsetDateTime::now_utc();
     let refusal = join_service.join(&api.cluster.records, member.caller(), body.as_bytes(), now).await;

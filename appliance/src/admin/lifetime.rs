@@ -3,7 +3,7 @@
 use appliance_resources::Status;
 use time::Duration;
 
-use crate::api::respond::ApiError;
+use crate::api::error::ApiError;
 
 /// With a shorter lifetime, a small difference between two clocks could make a new token invalid.
 const TTL_MIN: Duration = Duration::MINUTE;

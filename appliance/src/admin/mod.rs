@@ -33,11 +33,10 @@ use crate::admin::lifetime::lifetime;
 use crate::admin::route::ClusterTarget;
 use crate::api::body::{self, RequestBody};
 use crate::api::call::Call;
-use crate::api::respond::{self, ApiError, unavailable};
-use crate::api::{Answer, Api};
+use crate::api::error::{ApiError, unavailable};
+use crate::api::{Answer, Api, respond};
 use crate::members::record_store::{self, TxnResult};
-use crate::members::records;
-use crate::members::reported_addresses;
+use crate::members::{records, reported_addresses};
 
 /// Enough for a certificate request. Unauthenticated clients can send requests to join.
 const REQUEST_BYTES_MAX: usize = 64 * 1024;

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use super::decode;
 use crate::api::call::Call;
-use crate::api::respond::{self, ApiError, unavailable};
-use crate::api::{Answer, Api};
+use crate::api::error::{ApiError, unavailable};
+use crate::api::{Answer, Api, respond};
 use crate::members::ask_nodes::AskNodes;
 use crate::members::feature_level::{self, REPLICAS};
 use crate::members::questions::Question;

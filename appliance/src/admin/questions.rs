@@ -5,8 +5,8 @@ use http::StatusCode;
 
 use super::decode;
 use super::ping::TIMEOUT_MAX;
-use crate::api::respond::{self, unavailable};
-use crate::api::{Answer, Api};
+use crate::api::error::unavailable;
+use crate::api::{Answer, Api, respond};
 use crate::members::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
 
 /// Enough for the largest question, and the names of all nodes.

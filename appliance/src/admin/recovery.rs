@@ -13,8 +13,8 @@ use serde_json::json;
 
 use crate::admin::decode;
 use crate::api::call::Call;
-use crate::api::respond::{self, ApiError};
-use crate::api::{Answer, Api};
+use crate::api::error::ApiError;
+use crate::api::{Answer, Api, respond};
 use crate::data_dir::node_identity;
 use crate::members::cluster_status::reachable_within;
 use crate::recovery::{quorum_probe, recover, reseed};

@@ -15,8 +15,8 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 
 use crate::api::body::ApiBody;
 use crate::api::call::Call;
-use crate::api::options::Freshness;
-use crate::api::respond::ApiError;
+use crate::api::error::ApiError;
+use crate::api::registry_options::Freshness;
 use crate::api::{Answer, Api};
 
 /// Upper limit for concurrent downloads. Each uses a thread, and its revisions cannot be compacted.

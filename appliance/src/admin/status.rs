@@ -12,11 +12,12 @@ use serde::Serialize;
 use tokio::time::timeout;
 
 use crate::api::call::Call;
+use crate::api::error::{ApiError, unavailable};
 use crate::api::leader_proxy::leader_servers;
-use crate::api::respond::{ApiError, json, unavailable};
+use crate::api::respond::json;
+use crate::api::stored::POLICY_PREFIX;
 use crate::api::{Answer, Api};
 use crate::auth::role::Role;
-use crate::enforce::translator::POLICY_PREFIX;
 use crate::history::Usage;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::cluster_status::{ClusterStatus, StatusInputs};

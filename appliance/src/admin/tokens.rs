@@ -12,7 +12,8 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::admin::{create_record, decode, lifetime};
 use crate::api::call::Call;
-use crate::api::respond::{self, ApiError, warn};
+use crate::api::error::ApiError;
+use crate::api::respond::{self, warn};
 use crate::api::{Answer, Api};
 use crate::auth::token::JoinToken;
 use crate::members::cluster_handle::ClusterHandle;

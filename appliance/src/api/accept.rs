@@ -3,6 +3,10 @@
 //! The first alternative that is supported wins, higher `q` first. If none is supported, the request is refused.
 //! Protobuf and CBOR are not supported.
 
+use appliance_resources::Status;
+
+use crate::api::error::ApiError;
+
 /// Which part of an object the response contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Shape {
@@ -167,6 +171,12 @@ pub(crate) fn discovery(accept: Option<&str>) -> Option<Aggregated> {
         _ => None,
     };
     alternatives(accept.unwrap_or("")).iter().find_map(wanted).flatten()
+}
+
+impl From<NotAcceptable> for ApiError {
+    fn from(_: NotAcceptable) -> ApiError {
+        Status::not_acceptable(NotAcceptable::OFFERED).into()
+    }
 }
 
 #[cfg(test)]

@@ -3,13 +3,14 @@
 //! [`required_objects`] returns the objects that must exist. The registry checks them, and compares them again in the
 //! transaction.
 
-use appliance_resources::kinds::{profile::DEFAULT_ALLOW_PROFILE, tier};
+use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
+use appliance_resources::kinds::tier;
 use appliance_resources::{
     AnyResource, Cause, FieldError, FieldErrors, Kind, OwnerReference, ResourceKey, Status, Unknown,
 };
 use serde_json::Value;
 
-use super::respond::ApiError;
+use super::error::ApiError;
 use super::selection::is_label_key;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -230,6 +231,19 @@ pub(crate) fn missing_object(resource: &AnyResource, required: &ResourceKey) -> 
         cause: Cause::Invalid,
     }]);
     Status::invalid(resource.kind(), &resource.meta().name, &errors).into()
+}
+
+/// A client that does not know a field does not send it back. The field is kept, or the write is refused.
+pub(crate) fn keep_unknown_fields(resource: &mut AnyResource, stored: &AnyResource) -> Result<(), ApiError> {
+    let reason = "a newer version wrote this field into a list entry that you changed, and this member cannot keep it: \
+                  send the change to a member of the newer version, or as a patch";
+    let lost = resource.restore_unknown_fields(stored);
+    if lost.is_empty() {
+        return Ok(());
+    }
+    let error = |path| FieldError { path, value: None, reason: reason.to_owned(), cause: Cause::Forbidden };
+    let errors = FieldErrors(lost.into_iter().map(error).collect());
+    Err(Status::invalid(resource.kind(), &resource.meta().name, &errors).into())
 }
 
 #[cfg(test)]

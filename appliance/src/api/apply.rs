@@ -10,11 +10,11 @@ use serde_json::Value;
 
 use super::admission::{self, Operation};
 use super::call::Call;
+use super::error::ApiError;
 use super::incoming::{self, Expected};
-use super::options::WriteOptions;
 use super::registry::{Current, creation_time};
+use super::registry_options::WriteOptions;
 use super::request::{Scope, Verb};
-use super::respond::ApiError;
 use super::{Answer, Api, decode};
 
 /// The media type of the patch. JSON is also YAML.

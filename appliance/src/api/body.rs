@@ -5,11 +5,13 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use appliance_resources::OBJECT_BYTES_MAX;
+use appliance_resources::{OBJECT_BYTES_MAX, Status};
 use bytes::Bytes;
 use futures_util::Stream;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body, Frame, SizeHint};
+
+use crate::api::error::ApiError;
 
 /// Limit for a request body: the largest object, with indentation.
 pub(crate) const BODY_BYTES_MAX: usize = 2 * OBJECT_BYTES_MAX;
@@ -131,6 +133,22 @@ pub(crate) async fn discard<B: RequestBody>(body: B, limit: DrainLimit) {
     };
     // The response is the same in any case.
     let _ = tokio::time::timeout(limit.timeout, drain).await;
+}
+
+impl From<ReadBodyError> for ApiError {
+    fn from(error: ReadBodyError) -> ApiError {
+        match error {
+            ReadBodyError::TooLarge { size, limit } => {
+                let size = size.map_or_else(|| "more".to_owned(), |size| size.to_string());
+                let advice =
+                    format!("send fewer or smaller objects, each of at most {OBJECT_BYTES_MAX} bytes");
+                Status::too_large(format!("limit is {limit} bytes, the request has {size}; {advice}")).into()
+            }
+            ReadBodyError::Broken(_) | ReadBodyError::TooSlow => {
+                Status::bad_request(error.to_string()).into()
+            }
+        }
+    }
 }
 
 #[cfg(test)]

@@ -6,19 +6,20 @@
 use appliance_resources::Status;
 use appliance_storage::{AUTHOR_FIELD_BYTES_MAX, Author};
 use bytes::Bytes;
+use http::Uri;
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderName, USER_AGENT};
-use http::{Uri, request::Parts};
+use http::request::Parts;
 use time::OffsetDateTime;
 
-use super::accept;
 use super::body::DrainLimit;
-use super::decode;
-use super::options::{WriteOptions, apply_options, write_options};
+use super::error::ApiError;
+use super::options::{apply_options, write_options};
+use super::registry_options::WriteOptions;
 use super::representation::Renderer;
 use super::request::{Scope, Verb};
-use super::respond::{ApiError, Warnings};
-use super::test_check::TestCheck;
-use super::write_request;
+use super::test_check::{TestCheck, Warnings};
+use super::{accept, decode, write_request};
+use crate::api::incoming::Decoded;
 use crate::auth::caller::{Caller, Identity};
 use crate::auth::permissions;
 use crate::members::member_client::FORWARDED;
@@ -195,7 +196,7 @@ impl<'a> Call<'a> {
     }
 
     /// Decodes the body. An empty one is `None`.
-    pub(crate) fn decode(&self, body: &Bytes) -> Result<Option<decode::Decoded>, ApiError> {
+    pub(crate) fn decode(&self, body: &Bytes) -> Result<Option<Decoded>, ApiError> {
         if body.is_empty() {
             return Ok(None);
         }

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use http::StatusCode;
 
 use super::call::Call;
+use super::error::ApiError;
 use super::incoming::{self, Expected};
-use super::options::WriteOptions;
 use super::registry::Written;
+use super::registry_options::WriteOptions;
 use super::request::{Scope, Verb};
-use super::respond::ApiError;
 use super::{Answer, Api, write_request};
 
 pub(crate) async fn create(api: &Api, call: &Call<'_>, scope: &Scope, body: &Bytes) -> Answer {

@@ -4,18 +4,13 @@
 
 use std::fmt;
 
-use appliance_resources::text;
 use appliance_resources::yaml::{self, YamlError};
+use appliance_resources::{Status, text};
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
-/// A decoded body and its duplicate fields.
-#[derive(Debug, PartialEq)]
-pub(crate) struct Decoded {
-    pub(crate) value: Value,
-    /// One message for each: `duplicate field "spec.node"`.
-    pub(crate) duplicates: Vec<String>,
-}
+use crate::api::error::ApiError;
+use crate::api::incoming::Decoded;
 
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub(crate) enum DecodeError {
@@ -170,6 +165,15 @@ impl<'de> Visitor<'de> for Tracked<'_> {
             map.insert(name, value);
         }
         Ok(Value::Object(map))
+    }
+}
+
+impl From<DecodeError> for ApiError {
+    fn from(error: DecodeError) -> ApiError {
+        match error {
+            DecodeError::MediaType(accepted) => Status::unsupported_media_type(accepted).into(),
+            DecodeError::Malformed(_) => Status::bad_request(error.to_string()).into(),
+        }
     }
 }
 

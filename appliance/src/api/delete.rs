@@ -7,13 +7,15 @@ use http::StatusCode;
 
 use super::admission::{self, Operation};
 use super::call::Call;
-use super::options::{DeleteOptions, delete_options};
+use super::error::ApiError;
+use super::options::delete_options;
 use super::registry::deletion::{Deleted, uid_of};
 use super::registry::dependents::dependents;
 use super::registry::finalizers;
+use super::registry_options::DeleteOptions;
 use super::representation::Stored;
 use super::request::Scope;
-use super::respond::{ApiError, answer, json, warn};
+use super::respond::{answer, json, warn};
 use super::warnings::unprotected;
 use super::{Answer, Api};
 

@@ -8,8 +8,9 @@ use http::StatusCode;
 
 use super::call::Call;
 use super::delete::{opened_by, remove};
-use super::options::{DeleteOptions, delete_options, list_options};
+use super::options::{delete_options, list_options};
 use super::registry::deletion::{Deleted, after_deleting};
+use super::registry_options::DeleteOptions;
 use super::request::Scope;
 use super::respond::{answer, warn};
 use super::{Answer, Api, page};

@@ -7,28 +7,27 @@ use appliance_resources::Kind;
 use http::{Response, StatusCode};
 use serde_json::{Value, json};
 
-use super::Answer;
 use super::accept::{self, Aggregated};
 use super::body::ApiBody;
 use super::call::Call;
 use super::core_v1::kind::CoreKind;
 use super::representation::Described as _;
 use super::request::{GROUPS, STATUS_VERBS, Verb, version_of};
-use super::{document, respond};
-use crate::version::{COMMIT, VERSION};
+use super::{Answer, document, respond};
+use crate::version::VERSION;
 
 /// The Kubernetes API level that clients may expect. Our own version follows it.
 const KUBERNETES_MAJOR: &str = "1";
 const KUBERNETES_MINOR: &str = "33";
 
 /// `GET /version`
-pub(crate) fn version() -> Answer {
+pub(crate) fn version(commit: &str) -> Answer {
     let git_version = format!("v{KUBERNETES_MAJOR}.{KUBERNETES_MINOR}.0-appliance.{VERSION}");
     let platform = format!("linux/{}", go_architecture(std::env::consts::ARCH));
     Ok(respond::json(
         StatusCode::OK,
         &json!({"major": KUBERNETES_MAJOR, "minor": KUBERNETES_MINOR, "gitVersion": git_version,
-            "gitCommit": COMMIT, "gitTreeState": "clean", "buildDate": "1970-01-01T00:00:00Z", "goVersion": "",
+            "gitCommit": commit, "gitTreeState": "clean", "buildDate": "1970-01-01T00:00:00Z", "goVersion": "",
             "compiler": "rustc", "platform": platform}),
     ))
 }

@@ -24,8 +24,6 @@ use super::registry::Registry;
 use super::{Api, ApiOptions};
 use crate::auth::caller::{Caller, Identity, Proof};
 use crate::auth::role::Role;
-use crate::data_dir::node_identity::NodeIdentity;
-use crate::join::service::JoinService;
 use crate::members::alarms::Alarms;
 use crate::members::author;
 use crate::members::cluster_handle::ClusterHandle;
@@ -168,10 +166,8 @@ impl Harness {
         let shutdown = CancellationToken::new();
         let load = Arc::new(Load::default());
         let keyring = Arc::new(keyring);
-        let identity = NodeIdentity::founder(CLUSTER.to_owned(), MemberId(1), "n1".to_owned());
         let cluster = ClusterHandle {
             records: RecordStore::new(raft.clone(), reader.clone()),
-            join_service: Arc::new(JoinService::new(&identity, keyring.clone(), Duration::from_millis(100))),
             keyring,
             alarms: Alarms::default(),
             transport: appliance_consensus::transport::TransportStatus::default(),
@@ -194,7 +190,8 @@ impl Harness {
         let options = ApiOptions {
             node_name: "n1".to_owned(),
             cluster: cluster.clone(),
-            metrics: Metrics::new(None),
+            commit: "test",
+            metrics: Metrics::new("test", None),
             load: load.clone(),
             trial,
             shutdown: shutdown.clone(),

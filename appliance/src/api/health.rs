@@ -9,8 +9,9 @@ use futures_util::FutureExt;
 use http::StatusCode;
 
 use super::call::Call;
+use super::error::ApiError;
 use super::request::Probe;
-use super::respond::{ApiError, typed};
+use super::respond::typed;
 use super::{Answer, Api};
 
 /// Time limit for the leader to confirm its leadership.

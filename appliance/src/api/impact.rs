@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::call::Call;
-use super::options::Freshness;
+use super::error::ApiError;
+use super::registry_options::Freshness;
 use super::request::{Scope, Verb};
-use super::respond::ApiError;
 use super::{Answer, Api, queries};
 use crate::connections::login::LoginHost;
 use crate::connections::messages::{Found, Operator, Purpose, Reply, Search};

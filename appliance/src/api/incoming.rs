@@ -5,9 +5,8 @@
 use appliance_resources::{AnyResource, DecodeError, Kind, Status, Unknown, UnknownFields};
 use serde_json::{Map, Value};
 
-use super::decode;
-use super::options::FieldValidation;
-use super::respond::ApiError;
+use super::error::ApiError;
+use super::registry_options::FieldValidation;
 
 /// A resource from a request, before its unknown fields are checked.
 #[derive(Clone, Debug)]
@@ -32,10 +31,10 @@ pub(crate) struct Expected<'a> {
 /// Decodes the resource.
 pub(crate) fn read(
     expected: Expected<'_>,
-    body: decode::Decoded,
+    body: Decoded,
     validation: FieldValidation,
 ) -> Result<Incoming, ApiError> {
-    let decode::Decoded { mut value, duplicates } = body;
+    let Decoded { mut value, duplicates } = body;
     let Some(object) = value.as_object_mut() else {
         return Err(Status::bad_request("the body of the request is not an object").into());
     };
@@ -154,11 +153,20 @@ fn malformed(kind: Kind, why: &str) -> ApiError {
     Status::bad_request(format!("{name} in version {version:?} cannot be handled as a {name}: {why}")).into()
 }
 
+/// A decoded body and its duplicate fields.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Decoded {
+    pub(crate) value: Value,
+    /// One message for each: `duplicate field "spec.node"`.
+    pub(crate) duplicates: Vec<String>,
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::api::decode;
 
     type Accepted = (AnyResource, Vec<String>);
 

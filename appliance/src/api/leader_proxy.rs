@@ -11,7 +11,7 @@ use hyper_util::rt::TokioIo;
 
 use super::body::ApiBody;
 use super::call::Call;
-use super::respond::unavailable;
+use super::error::unavailable;
 use super::{Answer, Api};
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::member_client::{self, FORWARDED, RequestError, Server};

@@ -30,12 +30,13 @@ mod delete;
 mod delete_collection;
 mod discovery;
 mod document;
+pub(crate) mod error;
 mod get;
 #[cfg(test)]
 pub(crate) mod harness;
 mod health;
 mod impact;
-mod incoming;
+pub(crate) mod incoming;
 pub(crate) mod leader_proxy;
 mod list;
 pub(crate) mod load;
@@ -49,6 +50,7 @@ mod proposal;
 mod protobuf;
 mod queries;
 pub(crate) mod registry;
+pub(crate) mod registry_options;
 mod replace;
 mod representation;
 pub(crate) mod request;
@@ -57,6 +59,7 @@ mod reviews;
 mod revisions;
 mod router;
 mod selection;
+pub(crate) mod stored;
 mod test_check;
 mod test_run;
 mod trace;
@@ -74,13 +77,13 @@ use http::StatusCode;
 use tokio_util::sync::CancellationToken;
 
 use self::body::ApiBody;
+use self::error::ApiError;
 use self::load::Load;
 use self::registry::{Registry, Written};
 use self::representation::{Renderer, Stored};
-use self::respond::ApiError;
+use crate::join::service::JoinService;
 use crate::members::cluster_handle::ClusterHandle;
-use crate::members::feature_level;
-use crate::members::lost_nodes;
+use crate::members::{feature_level, lost_nodes};
 use crate::node::metrics::Metrics;
 use crate::trials::in_force::TrialInForce;
 
@@ -91,6 +94,8 @@ pub(crate) type Answer = Result<http::Response<ApiBody>, ApiError>;
 pub(crate) struct ApiOptions {
     /// Sent with every response: one address may lead to several nodes.
     pub(crate) node_name: String,
+    /// The commit that the binary was built from.
+    pub(crate) commit: &'static str,
     /// For the requests below `/cluster/`.
     pub(crate) cluster: ClusterHandle,
     pub(crate) metrics: Arc<Metrics>,
@@ -105,11 +110,12 @@ pub(crate) struct ApiOptions {
 pub(crate) struct Api {
     pub(crate) registry: Registry,
     pub(crate) options: ApiOptions,
+    pub(crate) join_service: JoinService,
 }
 
 impl Api {
     pub(crate) fn new(registry: Registry, options: ApiOptions) -> Arc<Api> {
-        Arc::new(Api { registry, options })
+        Arc::new(Api { registry, join_service: JoinService::new(&options.cluster), options })
     }
 
     /// Where objects of this kind are read.

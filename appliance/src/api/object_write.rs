@@ -5,9 +5,9 @@ use appliance_storage::Author;
 
 use super::Api;
 use super::call::Call;
-use super::options::{Freshness, WriteOptions};
+use super::error::ApiError;
 use super::registry::{Current, Written};
-use super::respond::ApiError;
+use super::registry_options::{Freshness, WriteOptions};
 use crate::members::record_store::Versioned;
 
 impl Api {

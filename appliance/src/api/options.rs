@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use appliance_resources::Kind;
+use appliance_resources::{Kind, Reason, Status, StatusCause, StatusDetails};
 use serde::Deserialize;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -14,6 +14,8 @@ use time::format_description::well_known::Rfc3339;
 use super::continue_token::ContinueToken;
 use super::request::is_true;
 use super::selection::Selection;
+use crate::api::error::ApiError;
+use crate::api::registry_options::{DeleteOptions, FieldValidation, Freshness, WriteOptions};
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum OptionsError {
@@ -30,19 +32,6 @@ pub(crate) enum Rule {
     NotSupported,
     Invalid,
     Required,
-}
-
-/// How recent the state must be for a read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Freshness {
-    /// No version requested: linearizable.
-    Latest,
-    /// `resourceVersion=0`: the state of this node, even without quorum.
-    Any,
-    /// At least this revision.
-    NotOlderThan(u64),
-    /// Exactly this revision.
-    Exact(u64),
 }
 
 #[derive(Debug, PartialEq)]
@@ -77,32 +66,6 @@ pub(crate) struct WatchOptions {
 
 /// The longest watch. Larger values would overflow the clock, and clients must expect that a watch ends early.
 const WATCH_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-
-/// What to do with unknown and duplicate fields.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum FieldValidation {
-    Ignore,
-    #[default]
-    Warn,
-    Strict,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct WriteOptions {
-    pub(crate) dry_run: bool,
-    /// The name of the program that writes; empty if it sent none.
-    pub(crate) manager: String,
-    /// A server-side apply takes over fields of other programs.
-    pub(crate) force: bool,
-    pub(crate) field_validation: FieldValidation,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct DeleteOptions {
-    pub(crate) dry_run: bool,
-    pub(crate) uid: Option<String>,
-    pub(crate) resource_version: Option<u64>,
-}
 
 /// The query of a request.
 #[derive(Clone, Copy)]
@@ -377,6 +340,40 @@ fn unreadable_version(text: &str) -> OptionsError {
     OptionsError::Unreadable(format!("resourceVersion: Invalid value: {text:?}: must be a decimal number"))
 }
 
+impl From<OptionsError> for ApiError {
+    fn from(error: OptionsError) -> ApiError {
+        match error {
+            OptionsError::Unreadable(message) => Status::bad_request(message).into(),
+            OptionsError::Invalid { options, field, rule, detail } => {
+                invalid_options(options, field, rule, &detail).into()
+            }
+        }
+    }
+}
+
+/// Options are not a resource, but their errors have the same form.
+fn invalid_options(options: &str, field: &str, rule: Rule, detail: &str) -> Status {
+    let (cause, message) = match rule {
+        Rule::Forbidden => ("FieldValueForbidden", format!("Forbidden: {detail}")),
+        Rule::NotSupported => ("FieldValueNotSupported", format!("Unsupported value: {detail}")),
+        Rule::Invalid => ("FieldValueInvalid", format!("Invalid value: {detail}")),
+        Rule::Required => ("FieldValueRequired", format!("Required value: {detail}")),
+    };
+    Status {
+        status: "Failure".to_owned(),
+        message: format!("{options}.meta.k8s.io \"\" is invalid: {field}: {message}"),
+        reason: Some(Reason::Invalid),
+        code: 422,
+        details: Some(StatusDetails {
+            group: "meta.k8s.io".to_owned(),
+            kind: options.to_owned(),
+            causes: vec![StatusCause { reason: cause.to_owned(), message, field: field.to_owned() }],
+            ..StatusDetails::default()
+        }),
+        ..Status::default()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -506,5 +503,16 @@ mod tests {
         assert_eq!(delete_options("", None), Ok(DeleteOptions::default()));
         assert!(refused(delete_options("", Some(json!({"dryRun": ["Some"]})))).starts_with("422 dryRun"));
         assert!(refused(delete_options("", Some(json!({"dryRun": "All"})))).starts_with("400 "));
+    }
+
+    #[test]
+    fn option_errors_have_the_form_of_resource_errors() {
+        let status = invalid_options("ListOptions", "sendInitialEvents", Rule::Forbidden, "not here");
+        assert_eq!(
+            status.message,
+            "ListOptions.meta.k8s.io \"\" is invalid: sendInitialEvents: Forbidden: not here"
+        );
+        assert_eq!(status.code, 422);
+        assert_eq!(status.details.unwrap().causes[0].reason, "FieldValueForbidden");
     }
 }

@@ -7,11 +7,12 @@ use appliance_resources::{Kind, ResourceKey, Status};
 use appliance_storage::{Fatal, Key, Record, Revision, WatchClosed};
 
 use super::continue_token::ContinueToken;
-use super::options::{Freshness, ListOptions};
+use super::error::{ApiError, expired};
+use super::options::ListOptions;
 use super::registry::Registry;
+use super::registry_options::Freshness;
 use super::representation::ListMetadata;
 use super::request::Scope;
-use super::respond::{ApiError, expired};
 use super::selection::Selection;
 use crate::history::ListError;
 

@@ -12,13 +12,12 @@ use serde_json::Value;
 
 use super::admission::{self, Operation};
 use super::call::Call;
-use super::decode::{self, Decoded};
-use super::incoming::{self, Expected};
+use super::error::ApiError;
+use super::incoming::{self, Decoded, Expected};
 use super::registry::Current;
 use super::representation::{self, Stored};
 use super::request::Scope;
-use super::respond::ApiError;
-use super::{Answer, Api, apply};
+use super::{Answer, Api, apply, decode};
 
 /// The media types of patches of an object.
 pub(crate) const ACCEPTED: [&str; 3] =

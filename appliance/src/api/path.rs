@@ -1,6 +1,9 @@
 //! Decodes path segments.
 
+use appliance_resources::Status;
 use percent_encoding::percent_decode_str;
+
+use crate::api::error::ApiError;
 
 /// Why no handler fits a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,4 +23,13 @@ pub(crate) fn segment(raw: &str) -> Result<String, RouteError> {
         return Err(RouteError::NotFound);
     }
     Ok(decoded.into_owned())
+}
+
+impl From<RouteError> for ApiError {
+    fn from(error: RouteError) -> ApiError {
+        match error {
+            RouteError::NotFound => Status::no_such_path().into(),
+            RouteError::MethodNotAllowed => Status::method_not_allowed().into(),
+        }
+    }
 }

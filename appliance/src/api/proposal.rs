@@ -6,7 +6,7 @@ use appliance_storage::{
     Reader, VALUE_BYTES_MAX,
 };
 
-use super::respond::ApiError;
+use super::error::ApiError;
 use crate::members::feature_level::{self, LARGE_VALUES};
 
 /// A trial contains objects. The rest of the store's limit is for the status at its end.

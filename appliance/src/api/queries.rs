@@ -14,10 +14,10 @@ use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::Answer;
 use super::call::Call;
+use super::error::{ApiError, unavailable};
 use super::request::{Scope, Verb};
-use super::respond::{self, ApiError, unavailable};
+use super::{Answer, respond};
 use crate::parallel::{self, MayContinue};
 
 const API_VERSION: &str = "appliance/v1";

@@ -7,11 +7,12 @@ use http::StatusCode;
 
 use super::admission::{self, Operation};
 use super::call::Call;
+use super::error::ApiError;
 use super::incoming::{self, Expected};
 use super::registry::Current;
 use super::request::Scope;
-use super::respond::ApiError;
 use super::{Answer, Api};
+use crate::api::admission::keep_unknown_fields;
 
 pub(crate) async fn replace(
     api: &Api,
@@ -39,19 +40,6 @@ pub(crate) async fn replace(
     };
     let written = api.update(call, call.author_with_request_id()?, &key, &options, plan).await?;
     api.write_response(call, &renderer, StatusCode::OK, written, warnings)
-}
-
-/// A client that does not know a field does not send it back. The field is kept, or the write is refused.
-pub(super) fn keep_unknown_fields(resource: &mut AnyResource, stored: &AnyResource) -> Result<(), ApiError> {
-    let reason = "a newer version wrote this field into a list entry that you changed, and this member cannot keep it: \
-                  send the change to a member of the newer version, or as a patch";
-    let lost = resource.restore_unknown_fields(stored);
-    if lost.is_empty() {
-        return Ok(());
-    }
-    let error = |path| FieldError { path, value: None, reason: reason.to_owned(), cause: Cause::Forbidden };
-    let errors = FieldErrors(lost.into_iter().map(error).collect());
-    Err(Status::invalid(resource.kind(), &resource.meta().name, &errors).into())
 }
 
 /// Refuses a body without the current version.

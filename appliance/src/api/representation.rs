@@ -3,13 +3,14 @@
 //! Plain JSON is by far the most frequent, so it is created without parsing: only `metadata.resourceVersion` is
 //! inserted into the stored bytes. An event then costs one copy for each watcher.
 
-use appliance_resources::Kind;
+use appliance_resources::{Kind, Status};
 use appliance_storage::{Record, Revision};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
 use super::accept::{Format, IncludeObject, MetaVersion, Representation, Shape};
 use super::columns;
+use crate::api::error::ApiError;
 
 /// A stored object and the revision that the response shows.
 #[derive(Clone, Copy, Debug)]
@@ -355,6 +356,12 @@ fn metadata(api_version: &str, mut object: Value) -> Value {
         ("apiVersion", api_version.into()),
         ("metadata", object["metadata"].take()),
     ])
+}
+
+impl From<Unreadable> for ApiError {
+    fn from(error: Unreadable) -> ApiError {
+        Status::internal(error).into()
+    }
 }
 
 #[cfg(test)]

@@ -7,16 +7,12 @@ use bytes::Bytes;
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::Answer;
 use super::call::Call;
-use super::core_v1::{
-    self,
-    kind::{CORE, CoreKind},
-};
+use super::core_v1::kind::{CORE, CoreKind};
 use super::decode::media_type;
-use super::protobuf;
+use super::error::ApiError;
 use super::request::{Review, Scope, Verb};
-use super::respond::{self, ApiError};
+use super::{Answer, core_v1, protobuf, respond};
 use crate::auth::permissions::{self, NODE_KINDS, NODE_VERBS, operator_kinds};
 use crate::auth::role::Role;
 

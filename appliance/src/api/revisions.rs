@@ -14,12 +14,12 @@ use tokio::task::coop::consume_budget;
 
 use super::call::Call;
 use super::continue_token::ContinueToken;
+use super::error::ApiError;
 use super::options::{ListOptions, get_options, list_options};
 use super::registry::{Registry, creation_time};
 use super::representation::{ListMetadata, Stored};
 use super::request::{Scope, Verb};
-use super::respond::{self, ApiError};
-use super::{Answer, Api};
+use super::{Answer, Api, respond};
 use crate::history::History;
 
 pub(crate) async fn respond(api: &Api, call: &Call<'_>, verb: Verb, scope: &Scope) -> Answer {

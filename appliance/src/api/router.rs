@@ -10,9 +10,10 @@ use time::OffsetDateTime;
 
 use super::body::{self, ApiBody, RequestBody};
 use super::call::Call;
+use super::error::ApiError;
 use super::path::RouteError;
 use super::request::{self, Scope, Target, Verb};
-use super::respond::{ApiError, error_response, warn};
+use super::respond::{error_response, warn};
 use super::{
     Answer, Api, admission, compression, core_v1, create, delete, delete_collection, discovery, get, health,
     impact, leader_proxy, list, openapi, patch, queries, replace, reviews, revisions, test_run, trace,
@@ -88,7 +89,7 @@ impl Api {
         match target.map_err(|error| ApiError::from(*error))? {
             Target::Probe(probe) => health::probe(self, *probe, call).await,
             Target::Metrics => health::metrics(self),
-            Target::Version => discovery::version(),
+            Target::Version => discovery::version(self.options.commit),
             Target::CoreVersions => discovery::core_versions(call),
             Target::CoreResources => discovery::core_resources(),
             Target::Core(target) => Box::pin(core_v1::respond(self, call, target)).await,

@@ -1,9 +1,11 @@
 //! What broken PolicyTests mean for a request: a refusal, or warnings.
 
+use std::sync::{Arc, Mutex, PoisonError};
+
 use appliance_resources::policy_tests::CaseReport;
 use appliance_resources::{OnFailure, Reason, ResourceKey, Status, StatusCause, StatusDetails};
 
-use super::respond::{ApiError, Warnings};
+use super::error::ApiError;
 
 /// Maximum number of cases in an answer. The others are counted.
 const LISTED_MAX: usize = 20;
@@ -55,4 +57,18 @@ pub(super) fn refusal(object: &ResourceKey, broken: &[CaseReport]) -> Option<Api
     let (kind, name) = (object.kind.name().to_owned(), object.name.clone());
     let details = Some(StatusDetails { kind, name, causes, ..StatusDetails::default() });
     Some(Status { details, ..ApiError::new(422, Some(Reason::Invalid), message).status().clone() }.into())
+}
+
+/// The warnings for the response to one request. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Warnings(Arc<Mutex<Vec<String>>>);
+
+impl Warnings {
+    pub(crate) fn add(&self, warnings: impl IntoIterator<Item = String>) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(warnings);
+    }
+
+    pub(crate) fn take(&self) -> Vec<String> {
+        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
 }

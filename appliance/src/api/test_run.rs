@@ -5,8 +5,8 @@ use bytes::Bytes;
 use serde_json::json;
 
 use super::call::Call;
-use super::options::Freshness;
 use super::queries::{self, EmptySpec};
+use super::registry_options::Freshness;
 use super::{Answer, Api};
 
 pub(super) async fn run(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {

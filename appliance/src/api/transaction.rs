@@ -21,13 +21,12 @@ use serde_json::{Value, json};
 
 use super::admission::{self, Operation};
 use super::call::Call;
-use super::decode::Decoded;
-use super::incoming::{self, Expected};
-use super::options::{DeleteOptions, FieldValidation, WriteOptions};
+use super::error::ApiError;
+use super::incoming::{self, Decoded, Expected};
 use super::registry::transaction::{Action, Change, Committed, Effect, Mode, Refused};
+use super::registry_options::{DeleteOptions, FieldValidation, WriteOptions};
 use super::request::{Scope, Verb};
-use super::respond::{self, ApiError};
-use super::{Answer, Api, revisions, warnings};
+use super::{Answer, Api, respond, revisions, warnings};
 
 /// Limit for the body, which has up to [`BULK_OPS_MAX`] objects.
 pub(crate) const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;

@@ -13,8 +13,8 @@ use appliance_storage::{Author, Command, Key, Op, Outcome, Reader, Record, Reply
 use sha2::{Digest, Sha256};
 
 use super::change_cause;
+use super::error::ApiError;
 use super::proposal::Proposal;
-use super::respond::ApiError;
 use crate::members::proposal::{self, WhenBusy};
 use crate::members::record_store::new_request_id;
 

@@ -224,6 +224,16 @@ fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
     Some(bytes)
 }
 
+/// A token as the operator gave it, before it is parsed. `Debug` does not print it.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct TokenText(pub(crate) String);
+
+impl fmt::Debug for TokenText {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("(secret)")
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use time::Duration;

@@ -1,8 +1,10 @@
-//! Addresses and names of hosts in the configuration.
+//! Addresses and names of hosts, as an operator writes them.
 
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
+
+use appliance_resources::validate::name;
 
 /// The longest DNS name.
 const NAME_BYTES_MAX: usize = 253;
@@ -76,4 +78,26 @@ impl fmt::Display for JoinTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.host.in_url(), self.port)
     }
+}
+
+/// Upper limit, because the node's certificate contains all of them.
+pub(crate) const ADVERTISE_ADDRESSES_MAX: usize = 16;
+
+/// Parses the `host:port` of a member.
+pub(crate) fn parse_member_address(text: &str) -> Result<JoinTarget, String> {
+    let target = || {
+        if let Ok(address) = text.parse::<SocketAddr>() {
+            return Some(JoinTarget { host: Host::Address(address.ip()), port: address.port() });
+        }
+        let (host, port) = text.rsplit_once(':')?;
+        Some(JoinTarget { host: host.parse().ok()?, port: port.parse().ok()? })
+    };
+    target().ok_or_else(|| {
+        "must be the address or name of a member and its API port, as in 10.0.0.1:6443".to_owned()
+    })
+}
+
+/// The name must be valid in `spec.node` of an endpoint.
+pub(crate) fn parse_node_name(text: &str) -> Result<String, String> {
+    name::subdomain(text).map(|()| text.to_owned())
 }

@@ -4,7 +4,7 @@
 //! [`settings`] chooses the value of each setting, and [`resolve`] parses and validates the values.
 
 mod file;
-mod host;
+pub(crate) mod host;
 pub(crate) mod settings;
 pub(crate) mod sources;
 
@@ -16,11 +16,16 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use appliance_resources::{parse_duration, text::lookalike, validate::name, yaml};
+use appliance_resources::text::lookalike;
+use appliance_resources::{parse_duration, yaml};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
+use crate::auth::token::TokenText;
+use crate::config::host::{ADVERTISE_ADDRESSES_MAX, Host, JoinTarget, parse_member_address, parse_node_name};
+use crate::enforce::enforcer::EnforcerSettings;
+use crate::members::member::RaftSettings;
+
 pub(crate) use crate::config::file::misread_name;
-pub(crate) use crate::config::host::{Host, JoinTarget};
 use crate::config::settings::{ConfigFileError, Layers, SETTINGS, Source, SourcedValue};
 use crate::recovery::periodic_snapshots::Schedule;
 
@@ -29,9 +34,6 @@ const WORKER_THREADS_MAX: usize = 64;
 
 /// The highest number of snapshots to keep.
 const SNAPSHOTS_KEPT_MAX: usize = 1_000;
-
-/// Upper limit, because the node's certificate contains all of them.
-pub(crate) const ADVERTISE_ADDRESSES_MAX: usize = 16;
 
 /// The configuration of a node.
 #[derive(Clone, Debug)]
@@ -47,7 +49,7 @@ pub(crate) struct Config {
     pub(crate) advertise: Vec<Host>,
     /// The member to join, or `None` to form a cluster.
     pub(crate) join: Option<JoinTarget>,
-    pub(crate) token: Option<Secret>,
+    pub(crate) token: Option<TokenText>,
     /// How long a voter may be unreachable before a learner replaces it. `None`: never replace.
     pub(crate) replace_lost_voters_after: Option<Duration>,
     /// Whether this node never enters the Raft group.
@@ -83,6 +85,30 @@ pub(crate) struct Config {
     pub(crate) unknown_variables: Vec<String>,
 }
 
+impl Config {
+    /// The addresses that the settings give this node. Empty if the node must choose them.
+    pub(crate) fn own_hosts(&self) -> Vec<Host> {
+        let listen = self.api_listen.ip();
+        if self.advertise.is_empty() && !listen.is_unspecified() {
+            return vec![Host::Address(listen)];
+        }
+        self.advertise.clone()
+    }
+
+    pub(crate) fn raft(&self) -> RaftSettings {
+        RaftSettings {
+            heartbeat_interval: self.heartbeat_interval,
+            replace_lost_voters_after: self.replace_lost_voters_after,
+            checkpoint_entries: self.checkpoint_entries,
+            retained_entries: self.retained_entries,
+        }
+    }
+
+    pub(crate) fn enforcer(&self) -> EnforcerSettings<'_> {
+        EnforcerSettings { enforce: self.enforce, nft: &self.nft, data_dir: &self.data_dir }
+    }
+}
+
 /// A setting as it is logged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LoggedSetting {
@@ -90,16 +116,6 @@ pub(crate) struct LoggedSetting {
     /// The value, or a placeholder for a secret or missing value.
     pub(crate) value: String,
     pub(crate) source: Source,
-}
-
-/// A text that `Debug` does not print.
-#[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Secret(pub(crate) String);
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("(secret)")
-    }
 }
 
 /// Why the configuration is invalid.
@@ -128,7 +144,7 @@ pub(crate) fn resolve(layers: &Layers) -> Result<Config, ConfigError> {
         peer_listen: values.parse("peer-listen", parse_listen)?,
         advertise: values.optional("advertise-address", parse_advertise)?.unwrap_or_default(),
         join: values.optional("join", parse_member_address)?,
-        token: values.optional("token", |text| Ok(Secret(text.to_owned())))?,
+        token: values.optional("token", |text| Ok(TokenText(text.to_owned())))?,
         replace_lost_voters_after: values.parse("replace-lost-voters-after", parse_time_or_off)?,
         replica_only: values.parse("replica-only", parse_switch)?,
         site: values.optional("site", parse_node_name)?.unwrap_or_default(),
@@ -245,25 +261,6 @@ fn parse_advertised(text: &str) -> Result<Host, String> {
         }
         host => Ok(host),
     }
-}
-
-/// Parses the `host:port` of a member.
-pub(crate) fn parse_member_address(text: &str) -> Result<JoinTarget, String> {
-    let target = || {
-        if let Ok(address) = text.parse::<SocketAddr>() {
-            return Some(JoinTarget { host: Host::Address(address.ip()), port: address.port() });
-        }
-        let (host, port) = text.rsplit_once(':')?;
-        Some(JoinTarget { host: host.parse().ok()?, port: port.parse().ok()? })
-    };
-    target().ok_or_else(|| {
-        "must be the address or name of a member and its API port, as in 10.0.0.1:6443".to_owned()
-    })
-}
-
-/// The name must be valid in `spec.node` of an endpoint.
-pub(crate) fn parse_node_name(text: &str) -> Result<String, String> {
-    name::subdomain(text).map(|()| text.to_owned())
 }
 
 /// An invalid name in a file, such as `NO`, can belong to a node that an earlier version has started. The first start refuses it.
@@ -458,5 +455,18 @@ mod tests {
         let target = |text| with(&[("join", text)]).expect("valid").join.expect("given");
         assert_eq!(target("[fd00::1]:6443").host.in_url(), "[fd00::1]");
         assert_eq!(target("node-1:7443").port, 7443);
+    }
+
+    #[test]
+    fn advertised_address_comes_before_the_listen_address() {
+        let hosts = |flags: &[(&'static str, &str)]| {
+            let flags = flags.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
+            let config = resolve(&Layers { flags, ..Layers::default() }).expect("valid");
+            config.own_hosts().iter().map(Host::to_string).collect::<Vec<_>>()
+        };
+        let listen = ("api-listen", "10.0.0.5:6443");
+        assert!(hosts(&[]).is_empty());
+        assert_eq!(hosts(&[listen]), ["10.0.0.5"]);
+        assert_eq!(hosts(&[listen, ("advertise-address", "n1.lab")]), ["n1.lab"]);
     }
 }

@@ -11,8 +11,8 @@ use tokio::time::timeout;
 
 use super::denied;
 use super::messages::{Found, Purpose, Reply, Search};
-use crate::api::options::Freshness;
 use crate::api::registry::Registry;
+use crate::api::registry_options::Freshness;
 use crate::enforce::syncer::is_needed;
 use crate::parallel;
 use crate::preview::changes;

@@ -6,7 +6,6 @@ use std::fs::OpenOptions;
 use std::io::{self, IsTerminal, Write, stdin};
 use std::path::PathBuf;
 use std::sync::mpsc;
-use std::time::Duration;
 
 use appliance_dataplane::report::format_time;
 use appliance_resources::DisarmSpec;
@@ -16,9 +15,7 @@ use crate::args::RunArgs;
 use crate::config::settings::SETTINGS;
 use crate::config::sources;
 use crate::data_dir::{files, layout};
-
-/// A disk that fails may never answer.
-pub(super) const DISK_TIMEOUT: Duration = Duration::from_secs(5);
+use crate::disarm::reporter::DISK_TIMEOUT;
 
 /// The kernel refuses longer lines.
 const KERNEL_LINE_BYTES_MAX: usize = 900;

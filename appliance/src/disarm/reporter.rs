@@ -11,11 +11,13 @@ use appliance_resources::{
 };
 use tokio::sync::watch;
 
-use super::record::DISK_TIMEOUT;
+use crate::api::error::ApiError;
 use crate::api::registry::Registry;
-use crate::api::respond::ApiError;
 use crate::data_dir::files;
 use crate::members::author;
+
+/// How long `disarm` and `arm` wait for the disk to accept their record. A disk that fails may never answer.
+pub(crate) const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Between two attempts to write to the store.
 const RETRY: Duration = Duration::from_secs(10);

@@ -7,7 +7,7 @@
 //!
 //! With `--no-enforce` only the status writer runs.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use appliance_dataplane::nft::NftError;
@@ -22,7 +22,6 @@ use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::api::registry::Registry;
-use crate::config::Config;
 use crate::data_dir::{DataDir, layout};
 use crate::enforce::status_writer::StatusWriter;
 use crate::enforce::syncer::{SyncError, Syncer};
@@ -63,9 +62,19 @@ pub(crate) enum EnforcerError {
     Ended { part: &'static str, reason: String },
 }
 
+/// The settings that enforcement needs before the store is open.
+#[derive(Clone, Copy)]
+pub(crate) struct EnforcerSettings<'a> {
+    /// Whether to enforce policy on this host.
+    pub(crate) enforce: bool,
+    /// The nft program.
+    pub(crate) nft: &'a Path,
+    pub(crate) data_dir: &'a Path,
+}
+
 /// What the enforcer needs to know about the node.
 pub(crate) struct EnforcerContext<'a> {
-    pub(crate) config: &'a Config,
+    pub(crate) settings: EnforcerSettings<'a>,
     pub(crate) data_dir: &'a DataDir,
     pub(crate) node_name: &'a str,
     /// Connections of the cluster that policy must not close.
@@ -119,11 +128,11 @@ enum Tasks {
 
 impl Enforcer {
     /// Checks that nft works and may be used, unless enforcement is off.
-    pub(crate) fn check(config: &Config) -> Result<(), EnforcerError> {
-        if config.enforce {
-            let version = probe(&config.nft)?;
+    pub(crate) fn check(settings: EnforcerSettings<'_>) -> Result<(), EnforcerError> {
+        if settings.enforce {
+            let version = probe(settings.nft)?;
             tracing::info!("nft is {version}");
-            for (feature, _) in kernel_features(&config.nft).into_iter().filter(|(_, is_there)| !is_there) {
+            for (feature, _) in kernel_features(settings.nft).into_iter().filter(|(_, is_there)| !is_there) {
                 match feature.needed_by {
                     None => return Err(EnforcerError::Kernel(feature.problem())),
                     Some(_) => tracing::warn!("{}", feature.problem()),
@@ -139,12 +148,12 @@ impl Enforcer {
     ///
     /// This is the first step of a start, because later steps can fail or wait for a long time. An existing table is
     /// not changed: another process may be using it, since the data directory is not locked yet.
-    pub(crate) async fn restore_last_ruleset(config: &Config) {
-        if !config.enforce {
+    pub(crate) async fn restore_last_ruleset(settings: EnforcerSettings<'_>) {
+        if !settings.enforce {
             return;
         }
         let table = Options::new("").table;
-        match saved_ruleset::restore(&config.nft, &config.data_dir.join(layout::DATAPLANE), &table).await {
+        match saved_ruleset::restore(settings.nft, &settings.data_dir.join(layout::DATAPLANE), &table).await {
             Ok(Restored::NotNeeded) => {
                 tracing::info!("the kernel has our policy; it stays in force until the store is read")
             }
@@ -163,13 +172,13 @@ impl Enforcer {
 
     /// Refuses to form a new cluster on a host that already enforces policy: the new cluster has no endpoints, so it
     /// would open the host.
-    pub(crate) async fn check_not_enforcing(config: &Config) -> Result<(), EnforcerError> {
-        if !config.enforce {
+    pub(crate) async fn check_not_enforcing(settings: EnforcerSettings<'_>) -> Result<(), EnforcerError> {
+        if !settings.enforce {
             return Ok(());
         }
         let table = Options::new("").table;
         let filtered =
-            filtered_endpoints::in_kernel(&config.nft, &table).await.map_err(EnforcerError::ReadKernel)?;
+            filtered_endpoints::in_kernel(settings.nft, &table).await.map_err(EnforcerError::ReadKernel)?;
         if filtered.is_empty() {
             return Ok(());
         }
@@ -178,26 +187,26 @@ impl Enforcer {
             endpoints.truncate(LISTED_ENDPOINTS_MAX);
             endpoints.push(format!("{more} more"));
         }
-        let saved = config.data_dir.join(layout::DATAPLANE);
+        let saved = settings.data_dir.join(layout::DATAPLANE);
         Err(EnforcerError::AlreadyEnforcing { table, endpoints: endpoints.join(", "), saved })
     }
 
     /// Keeps the last ruleset in force and undoes changes by others, until the returned value is released or dropped.
     /// Used while the node waits for other members or opens its store.
-    pub(crate) fn keep_last_ruleset(config: &Config, data_dir: &DataDir) -> LastRulesetGuard {
+    pub(crate) fn keep_last_ruleset(settings: EnforcerSettings<'_>, data_dir: &DataDir) -> LastRulesetGuard {
         let options = Options {
-            nft: config.nft.clone(),
+            nft: settings.nft.to_owned(),
             state_dir: Some(data_dir.join(layout::DATAPLANE)),
             ..Options::new("")
         };
-        LastRulesetGuard(config.enforce.then(|| tokio::spawn(reconciler::keep_last_ruleset(options))))
+        LastRulesetGuard(settings.enforce.then(|| tokio::spawn(reconciler::keep_last_ruleset(options))))
     }
 
     /// Starts the tasks. Nothing new reaches the kernel before the whole store is read.
     pub(crate) fn start(context: &EnforcerContext<'_>, registry: &Registry) -> Enforcer {
         let (report_sender, report) = watch::channel(NodeReportStatus::default());
         let (refusals_sender, refusals) = watch::channel(Refusals::new());
-        let tasks = if context.config.enforce {
+        let tasks = if context.settings.enforce {
             start_tasks(context, registry, report_sender, refusals_sender)
         } else {
             report_sender.send_replace(switched_off());
@@ -263,7 +272,7 @@ fn start_tasks(
     context.tracer.connect(&inputs);
     let shutdown = CancellationToken::new();
     let options = Options {
-        nft: context.config.nft.clone(),
+        nft: context.settings.nft.to_owned(),
         state_dir: Some(context.data_dir.join(layout::DATAPLANE)),
         always_open: context.always_open.clone(),
         ..Options::new(context.node_name)

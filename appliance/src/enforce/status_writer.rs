@@ -9,8 +9,8 @@ use std::time::Duration;
 use appliance_resources::{NodeReport, NodeReportStatus, ObjectMeta, Status};
 use tokio::sync::watch;
 
+use crate::api::error::ApiError;
 use crate::api::registry::Registry;
-use crate::api::respond::ApiError;
 use crate::enforce::translator::Refusals;
 use crate::members::alarms::Alarms;
 use crate::members::author;

@@ -14,7 +14,8 @@ use appliance_storage::{Fatal, Key, Reader, Revision, WatchClosed, Watcher};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::enforce::translator::{self, POLICY_PREFIX, Refusals, Translator};
+use crate::api::stored::POLICY_PREFIX;
+use crate::enforce::translator::{self, Refusals, Translator};
 use crate::enforce::trial_events::TrialEvents;
 use crate::members::feature_level;
 use crate::members::records::ADDRESSES;

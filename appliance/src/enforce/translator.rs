@@ -8,16 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use appliance_dataplane::Update;
-use appliance_resources::{
-    AnyResource, DecodeError, FieldErrors, InterfaceAddresses, Refusal, ResourceKey, Unknown,
-};
+use appliance_resources::{InterfaceAddresses, Refusal, ResourceKey};
 use appliance_storage::{Event, Key, Record};
-use serde_json::Value;
 
+use crate::api::stored::{POLICY_PREFIX, Unreadable, decode};
 use crate::members::reported_addresses;
-
-/// The prefix of all Calico resources. Our own kinds have another prefix.
-pub(crate) const POLICY_PREFIX: &str = "/calico/resources/v3/projectcalico.org/";
 
 /// Whether the dataplane needs the record with this key: an object, or the addresses that a host reports.
 pub(super) fn is_policy(key: &Key) -> bool {
@@ -119,60 +114,6 @@ fn no_addresses(node: String) -> Update {
 /// Returns `None` for other records, and for kinds that this version does not serve.
 fn resource_key(key: &Key) -> Option<ResourceKey> {
     key.as_str().filter(|key| key.starts_with(POLICY_PREFIX)).and_then(ResourceKey::parse)
-}
-
-/// Why a record could not be decoded.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Unreadable {
-    #[error("cannot be read from the store: {0}")]
-    Json(serde_json::Error),
-    #[error("Validation failed: {0}")]
-    Resource(String),
-}
-
-/// Decodes a record, and sets defaults that older versions did not know.
-pub(crate) fn decode(key: &ResourceKey, value: &[u8]) -> Result<AnyResource, Unreadable> {
-    let mut resource = match AnyResource::from_stored_policy(key.kind, value) {
-        Some(policy) => policy,
-        None => decode_any(value)?,
-    };
-    if resource.key() != *key {
-        return Err(Unreadable::Resource(format!("the record describes {}", resource.key())));
-    }
-    resource.set_defaults();
-    Ok(resource)
-}
-
-fn decode_any(value: &[u8]) -> Result<AnyResource, Unreadable> {
-    let object = serde_json::from_slice(value).map_err(Unreadable::Json)?;
-    let decoded = AnyResource::from_value(object, Unknown::Keep).or_else(|error| match &error {
-        DecodeError::Invalid { errors, .. } => readable_part(value, errors).ok_or(error),
-        _ => Err(error),
-    });
-    decoded.map_err(|error| Unreadable::Resource(error.to_string()))
-}
-
-/// Decodes an object that is not in the store, and sets the same defaults.
-pub(super) fn decode_unstored(object: Value) -> Result<AnyResource, String> {
-    let mut resource = AnyResource::from_value(object, Unknown::Keep).map_err(|error| error.to_string())?;
-    resource.set_defaults();
-    Ok(resource)
-}
-
-/// Returns an object without the fields of its spec that have a value which this version cannot read. The first such value becomes an
-/// unknown field, so that the endpoints that depend on the object are denied. Without it they could be more open than intended. A policy
-/// without its selector applies to all endpoints.
-fn readable_part(value: &[u8], errors: &FieldErrors) -> Option<AnyResource> {
-    let mut object: Value = serde_json::from_slice(value).ok()?;
-    let spec = object.get_mut("spec")?.as_object_mut()?;
-    let paths: Vec<&str> =
-        errors.0.iter().map(|error| error.path.strip_prefix("spec.")).collect::<Option<_>>()?;
-    spec.retain(|name, _| !paths.iter().any(|path| path.split(['.', '[']).next() == Some(name)));
-    let first = paths.first()?;
-    let unknown =
-        if first.contains(['.', '[']) { (*first).to_owned() } else { format!("{first} with this value") };
-    spec.insert(unknown, Value::Null);
-    AnyResource::from_value(object, Unknown::Keep).ok()
 }
 
 #[cfg(test)]
@@ -280,27 +221,6 @@ mod tests {
         }
         assert_eq!(event(&mut translator, deleted(&good("a"))), ["-a"]);
         assert!(translator.refusals.is_empty(), "a deleted object is not refused");
-    }
-
-    #[test]
-    fn policy_with_a_value_of_a_newer_version_selects_its_endpoints() {
-        let global = ResourceKey::global(Kind::GlobalNetworkPolicy, "p");
-        let namespaced = ResourceKey::namespaced(Kind::NetworkPolicy, "prod", "p");
-        for (key, on_forward) in [(global, json!(true)), (namespaced, Value::Null)] {
-            let metadata = json!({"name": key.name, "namespace": key.namespace});
-            let policy = |spec| json!({"apiVersion": "projectcalico.org/v3", "kind": key.kind.name(), "metadata": metadata, "spec": spec});
-            let decode = |value: Value| decode(&key, value.to_string().as_bytes());
-            let rules = json!([{"action": "Reject"}]);
-            let newer = json!({"selector": "a == 'b'", "applyOnForward": on_forward, "ingress": rules});
-            let resource = decode(policy(newer)).expect("a policy");
-            assert!(resource.meta().unknown_fields.in_spec().join(" ").ends_with("spec.ingress[0].action"));
-            let spec = resource.policy().expect("a policy");
-            assert_eq!(spec.selector, "a == 'b'");
-            assert_eq!(spec.apply_on_forward, on_forward == true);
-            let everywhere = decode(policy(json!({"selector": 7, "ingress": rules}))).expect("a policy");
-            assert!(!everywhere.meta().unknown_fields.in_spec().is_empty(), "it cannot be enforced");
-            assert_eq!(everywhere.policy().expect("a policy").selector, "");
-        }
     }
 
     #[test]

@@ -13,7 +13,7 @@ use appliance_storage::{Event, Key, Reader, Record, Revision};
 use serde_json::Value;
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::enforce::translator;
+use crate::api::stored;
 
 /// Pause between two requests for the leader's commit index.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
@@ -175,7 +175,7 @@ fn phase(record: Option<&Record>) -> Option<TrialPhase> {
 fn read(record: &Record) -> Result<Trial, String> {
     let trial: TrialObject = serde_json::from_slice(&record.value).map_err(|error| error.to_string())?;
     let TrialSpec { put, delete, .. } = &trial.spec;
-    let put = put.iter().map(|object| translator::decode_unstored(Value::Object(object.clone())));
+    let put = put.iter().map(|object| stored::decode_unstored(Value::Object(object.clone())));
     let delete = delete.iter().map(|deletion| {
         ResourceKey::of_deletion(deletion).ok_or_else(|| format!("unknown kind {}", deletion.kind))
     });

@@ -6,6 +6,7 @@ use appliance_consensus::{Export, SnapshotBody, StateMachine};
 use appliance_storage::Store;
 
 use crate::data_dir::{files, layout};
+use crate::faults;
 
 /// The write that contains this text is changed.
 const TRIGGER: &[u8] = b"diverge-me";
@@ -21,8 +22,8 @@ pub(crate) struct DivergingStore {
 }
 
 impl DivergingStore {
-    pub(crate) fn new(store: Store, data_dir: &Path, enabled: bool) -> DivergingStore {
-        DivergingStore { store, enabled: enabled && !has_replaced_its_data(data_dir) }
+    pub(crate) fn new(store: Store, data_dir: &Path) -> DivergingStore {
+        DivergingStore { store, enabled: faults::diverges() && !has_replaced_its_data(data_dir) }
     }
 }
 

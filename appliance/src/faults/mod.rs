@@ -6,12 +6,8 @@
 #[cfg(debug_assertions)]
 pub(crate) mod divergence;
 
-use std::path::Path;
-
 use appliance_resources::AnyResource;
-use appliance_storage::{Op, Reply, Revision, Store};
-
-use crate::members::records::JOIN_PROTOCOL;
+use appliance_storage::{Op, Reply, Revision};
 
 /// Whether linearizable reads return the local state without asking the leader.
 pub(crate) fn stale_read() -> bool {
@@ -40,9 +36,15 @@ pub(crate) fn skipped_event() -> bool {
     selected::sometimes("skipped-event")
 }
 
-/// The protocol version that a joining node reports.
-pub(crate) fn protocol() -> u32 {
-    JOIN_PROTOCOL + u32::from(selected::is("newer-protocol")) - u32::from(selected::is("older-protocol"))
+/// Whether the store applies one write with another value than the other members.
+#[cfg(debug_assertions)]
+pub(crate) fn diverges() -> bool {
+    selected::is("diverged")
+}
+
+/// The protocol version that a joining node reports instead of its own.
+pub(crate) fn protocol(own: u32) -> u32 {
+    own + u32::from(selected::is("newer-protocol")) - u32::from(selected::is("older-protocol"))
 }
 
 /// Whether this process acts as the next version, which supports one more feature level.
@@ -53,18 +55,6 @@ pub(crate) fn newer_version() -> bool {
 /// Whether only the next version can enforce an object.
 pub(crate) fn uses_newer_feature(resource: &AnyResource) -> bool {
     newer_version() && resource.meta().annotations.contains_key("appliance/newer-feature")
-}
-
-/// The state machine: the store.
-#[cfg(not(debug_assertions))]
-pub(crate) fn state_machine(store: Store, _: &Path) -> Store {
-    store
-}
-
-/// The state machine: the store, with the fault that makes it differ from the other members.
-#[cfg(debug_assertions)]
-pub(crate) fn state_machine(store: Store, data_dir: &Path) -> crate::faults::divergence::DivergingStore {
-    crate::faults::divergence::DivergingStore::new(store, data_dir, selected::is("diverged"))
 }
 
 #[cfg(not(debug_assertions))]

@@ -224,7 +224,7 @@ fn count_use(mut token: TokenRecord, node_name: &str) -> TokenRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::respond::ApiError;
+    use crate::api::error::ApiError;
     use crate::join::protocol::tests::{NOW, request};
 
     #[test]

@@ -15,22 +15,19 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::auth::token::{JoinToken, NotAToken};
-use crate::config::{JoinTarget, Secret};
+use crate::auth::token::{JoinToken, NotAToken, TokenText};
+use crate::config::host::JoinTarget;
 use crate::data_dir::files::{self, FileError, cannot};
 use crate::data_dir::node_identity::{self, IdentityError, NodeIdentity};
 use crate::data_dir::{hardware, layout};
-use crate::faults;
-use crate::join::pinned_ca;
 use crate::join::protocol::{JoinRequest, JoinResponse, PATH};
-use crate::join::reachability;
-use crate::members::author;
+use crate::join::{pinned_ca, reachability};
 use crate::members::cluster_handle::ClusterHandle;
-use crate::members::feature_level;
 use crate::members::member_client::{self, Identity, RequestError, Server};
 use crate::members::peers_file::{self, MemberAddresses};
 use crate::members::record_store::RecordStoreError;
-use crate::members::records::MemberId;
+use crate::members::records::{JOIN_PROTOCOL, MemberId};
+use crate::members::{author, feature_level};
 use crate::node::host;
 use crate::pki::authority::Pem;
 use crate::pki::certificate::split_bundle;
@@ -39,7 +36,7 @@ use crate::pki::node_keys::NodeKeys;
 use crate::pki::seal::{SealError, SealKey};
 use crate::retry::Retry;
 use crate::serve::tls::{self, TlsError};
-use crate::version;
+use crate::{faults, version};
 
 /// The format of `join.json`.
 const FORMAT: u32 = 1;
@@ -136,7 +133,7 @@ impl JoiningNode<'_> {
     pub(crate) async fn join(
         &self,
         target: &JoinTarget,
-        token: Option<&Secret>,
+        token: Option<&TokenText>,
     ) -> Result<NodeIdentity, JoinError> {
         let token = token.ok_or_else(|| JoinError::NoToken { target: target.to_string() })?.0.trim();
         let tls = pinned_ca::client_config(&token.parse::<JoinToken>().map_err(JoinError::Token)?.pin)?;
@@ -341,7 +338,7 @@ pub(crate) async fn renew_keys(
 /// look for the reason in the log of that member.
 ///
 /// The request contains no certificate request, so no version of a member can add this node. Errors are only logged.
-pub(crate) async fn report_other_cluster(target: &JoinTarget, token: &Secret, identity: &NodeIdentity) {
+pub(crate) async fn report_other_cluster(target: &JoinTarget, token: &TokenText, identity: &NodeIdentity) {
     let text = token.0.trim();
     let pin = text.parse::<JoinToken>().map(|token| token.pin);
     let Some(tls) = pin.ok().and_then(|pin| pinned_ca::client_config(&pin).ok()) else { return };
@@ -390,7 +387,7 @@ fn new_request(member: MemberId, name: &str) -> JoinRequest {
         peer: Vec::new(),
         api: Vec::new(),
         version: version::VERSION.to_owned(),
-        protocol: faults::protocol(),
+        protocol: faults::protocol(JOIN_PROTOCOL),
         feature_level: feature_level::supported(),
         now_ms: author::now_ms(),
         replaces: None,

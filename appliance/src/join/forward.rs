@@ -3,7 +3,7 @@
 use appliance_resources::Status;
 use serde_json::Value;
 
-use crate::api::respond::{ApiError, unavailable};
+use crate::api::error::{ApiError, unavailable};
 use crate::auth::token::{JoinToken, TokenRefusal};
 use crate::join::client::REQUEST_TIMEOUT;
 use crate::join::pinned_ca;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
 use crate::clock;
-use crate::config::{ADVERTISE_ADDRESSES_MAX, Host, JoinTarget, parse_member_address, parse_node_name};
+use crate::config::host::{ADVERTISE_ADDRESSES_MAX, Host, JoinTarget, parse_member_address, parse_node_name};
 use crate::data_dir::node_identity::cluster_number;
 use crate::join::refusal::JoinRefusal;
 use crate::members::peers_file::MemberAddresses;
@@ -150,7 +150,7 @@ pub(crate) mod tests {
     use time::macros::datetime;
 
     use super::*;
-    use crate::api::respond::ApiError;
+    use crate::api::error::ApiError;
 
     pub(crate) const NOW: OffsetDateTime = datetime!(2026-11-20 12:00 UTC);
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rustls::ClientConfig;
 
-use crate::config::{JoinTarget, parse_member_address};
+use crate::config::host::{JoinTarget, parse_member_address};
 use crate::data_dir::node_identity::NodeIdentity;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::member_client::{self, Identity, RequestError, Server};

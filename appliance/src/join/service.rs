@@ -16,16 +16,16 @@ use time::OffsetDateTime;
 use tokio::sync::{Mutex, Semaphore};
 
 use crate::auth::caller::Caller;
-use crate::data_dir::node_identity::{self, NodeIdentity};
+use crate::data_dir::node_identity;
 use crate::join::attempt::JoinAttempt;
 use crate::join::protocol::{JoinRequest, JoinResponse};
 use crate::join::reachability;
 use crate::join::refusal::JoinRefusal;
-use crate::members::feature_level;
+use crate::members::cluster_handle::ClusterHandle;
 use crate::members::peers_file::MemberAddresses;
-use crate::members::proposal;
 use crate::members::record_store::{RecordStore, RecordStoreError, TxnResult};
 use crate::members::records::{self, MemberId, MemberRecord, RemovedRecord};
+use crate::members::{feature_level, proposal};
 use crate::pki::certificate::Certificate;
 use crate::pki::issuer::{IssuedNode, Issuer, NodeRequests};
 use crate::pki::keyring::Keyring;
@@ -60,8 +60,8 @@ pub(crate) struct JoinService {
 }
 
 impl JoinService {
-    pub(crate) fn new(identity: &NodeIdentity, keyring: Arc<Keyring>, tick: Duration) -> JoinService {
-        let NodeIdentity { cluster_id, recovered_from, .. } = identity.clone();
+    pub(crate) fn new(cluster: &ClusterHandle) -> JoinService {
+        let ClusterHandle { cluster_id, recovered_from, keyring, tick, .. } = cluster.clone();
         let running = Semaphore::new(JOINS_MAX);
         let (writing, refusal_log) = (Mutex::default(), LogLimit::default());
         JoinService { cluster_id, recovered_from, keyring, tick, running, writing, refusal_log }

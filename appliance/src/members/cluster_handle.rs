@@ -10,7 +10,6 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use crate::data_dir::node_identity::cluster_number;
-use crate::join::service::JoinService;
 use crate::members::alarms::Alarms;
 use crate::members::member_client::{self, Identity, RequestError, Server};
 use crate::members::node_reports::NodeReports;
@@ -36,7 +35,6 @@ pub(crate) struct ClusterHandle {
     /// The id of this member.
     pub(crate) member: MemberId,
     pub(crate) node_name: String,
-    pub(crate) join_service: Arc<JoinService>,
     pub(crate) restart: Restart,
     /// The length of one tick of Raft.
     pub(crate) tick: Duration,

@@ -6,7 +6,7 @@ use appliance_consensus::transport::Incident;
 use time::OffsetDateTime;
 
 use crate::clock;
-use crate::config::parse_member_address;
+use crate::config::host::parse_member_address;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::records::MemberRecord;
 

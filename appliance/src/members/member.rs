@@ -23,10 +23,8 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use crate::config::Config;
 use crate::data_dir::node_identity::NodeIdentity;
 use crate::data_dir::{DataDir, layout};
-use crate::faults;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::node_reports::{self, NodeReports};
 use crate::members::own_addresses::OwnAddresses;
@@ -34,12 +32,26 @@ use crate::members::peer_directory::{
     LocalMember, PeerDirectory, Peers, RaftGroup, RemovedMembers, send_if_changed,
 };
 use crate::members::records::MemberId;
-use crate::members::{incidents, leader_cleanup, own_record, questions, raft_group};
+use crate::members::{incidents, leader_cleanup, own_record, raft_group};
 use crate::pki::keyring::Keyring;
 use crate::pki::renewal_task;
 
 /// Before the next attempt when the queue of Raft is full.
 const QUEUE_FULL_PAUSE: Duration = Duration::from_millis(100);
+
+/// Questions of other members that may wait for their answer.
+const QUESTIONS_WAITING_MAX: usize = 64;
+
+/// The settings of Raft that an operator can change.
+pub(crate) struct RaftSettings {
+    pub(crate) heartbeat_interval: Duration,
+    /// `None`: never.
+    pub(crate) replace_lost_voters_after: Option<Duration>,
+    /// `None`: the default.
+    pub(crate) checkpoint_entries: Option<u64>,
+    /// `None`: the default.
+    pub(crate) retained_entries: Option<u64>,
+}
 
 /// Why a member did not start.
 #[derive(Debug, thiserror::Error)]
@@ -86,7 +98,7 @@ pub(crate) struct OpenMember {
 impl OpenMember {
     /// Opens both concurrently. This may take long after a power failure.
     pub(crate) async fn open(
-        config: &Config,
+        settings: &RaftSettings,
         data_dir: &DataDir,
         identity: &NodeIdentity,
     ) -> Result<OpenMember, MemberError> {
@@ -102,7 +114,7 @@ impl OpenMember {
             }
             Ok(store)
         });
-        let raft = raft_config(config, identity, data_dir.path());
+        let raft = raft_config(settings, identity, data_dir.path());
         let log_config = raft.clone();
         let log = spawn_blocking(move || LogFiles::open(&log_config));
         let (store, log) = tokio::join!(store, log);
@@ -176,7 +188,7 @@ impl Member {
         let directory = PeerDirectory::start(local.clone(), reader.clone());
         let origin = if identity.joined.is_some() { Origin::Join } else { Origin::NewCluster };
         let (received, receiver) = mpsc::channel(node_reports::WAITING_MAX);
-        let (questions, asked) = mpsc::channel(questions::WAITING_MAX);
+        let (questions, asked) = mpsc::channel(QUESTIONS_WAITING_MAX);
         let (sender, transport) = match identity.removed {
             true => (discard_messages(), None),
             false => {
@@ -200,9 +212,10 @@ impl Member {
                 (sender, Some(transport))
             }
         };
-        let state_machine = faults::state_machine(store, data_dir.path());
+        #[cfg(debug_assertions)]
+        let store = crate::faults::divergence::DivergingStore::new(store, data_dir.path());
         let raft = spawn_blocking(move || {
-            appliance_consensus::start_with_log(log, raft_config, state_machine, origin, sender)
+            appliance_consensus::start_with_log(log, raft_config, store, origin, sender)
         });
         let raft = raft.await.map_err(|_| MemberError::Thread)??;
         let transport = transport.map(|transport| {
@@ -306,16 +319,16 @@ async fn wait_for<T>(mut values: watch::Receiver<T>, condition: impl FnMut(&T) -
     }
 }
 
-fn raft_config(config: &Config, identity: &NodeIdentity, data_dir: &Path) -> RaftConfig {
+fn raft_config(settings: &RaftSettings, identity: &NodeIdentity, data_dir: &Path) -> RaftConfig {
     let defaults = RaftConfig::new(identity.member_id.0, data_dir);
-    let tick = config.heartbeat_interval;
+    let tick = settings.heartbeat_interval;
     RaftConfig {
         cluster: identity.log_cluster(),
         tick,
         removed: identity.removed,
-        replace_after_ticks: config.replace_lost_voters_after.map(|after| ticks(after, tick)),
-        checkpoint_entries: config.checkpoint_entries.unwrap_or(defaults.checkpoint_entries),
-        retained_entries: config.retained_entries.unwrap_or(defaults.retained_entries),
+        replace_after_ticks: settings.replace_lost_voters_after.map(|after| ticks(after, tick)),
+        checkpoint_entries: settings.checkpoint_entries.unwrap_or(defaults.checkpoint_entries),
+        retained_entries: settings.retained_entries.unwrap_or(defaults.retained_entries),
         ..defaults
     }
 }

@@ -24,12 +24,13 @@ use time::format_description::well_known::Rfc3339;
 use tokio::sync::{mpsc, watch};
 
 use crate::data_dir::files;
-use crate::members::author;
 use crate::members::feature_level::{REPLICAS, SETTINGS};
 use crate::members::peer_directory::{Peers, send_if_changed};
-use crate::members::record_store;
 use crate::members::records::{self, MemberId, MemberRecord};
-use crate::recovery::OperatorError;
+use crate::members::{author, record_store};
+
+/// A failure of the store of the reports. No caller distinguishes the reasons.
+type ReportsError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Reports that may wait for the store.
 pub(crate) const WAITING_MAX: usize = 16 * 1024;
@@ -98,7 +99,7 @@ struct ReceivedReports {
 
 impl ReceivedReports {
     /// Writes the latest reports of some nodes as objects, if their store is open.
-    fn write_objects(&mut self, nodes: BTreeSet<MemberId>, records: &Reader) -> Result<(), OperatorError> {
+    fn write_objects(&mut self, nodes: BTreeSet<MemberId>, records: &Reader) -> Result<(), ReportsError> {
         let Some(store) = &mut self.objects else { return Ok(()) };
         let mut puts = Vec::new();
         for id in nodes {
@@ -151,7 +152,7 @@ impl NodeReports {
     }
 
     /// Reads the reports as `NodeReport` objects. `records` has the members' names.
-    pub(crate) fn reader(&self, records: &Reader) -> Result<Reader, OperatorError> {
+    pub(crate) fn reader(&self, records: &Reader) -> Result<Reader, ReportsError> {
         // The report of this node may not have arrived yet.
         let own = self.own.borrow().clone();
         if !own.is_empty() {
@@ -189,7 +190,7 @@ impl NodeReports {
         &self,
         lost: &BTreeMap<MemberId, Duration>,
         records: &Reader,
-    ) -> Result<(), OperatorError> {
+    ) -> Result<(), ReportsError> {
         let mut received = lock(&self.received);
         let (now, mut changed) = (Instant::now(), BTreeSet::new());
         for (id, report) in &mut received.latest {
@@ -247,7 +248,7 @@ impl NodeReports {
         }
     }
 
-    fn receive(&self, batch: Vec<ReceivedReport>, records: &Reader) -> Result<(), OperatorError> {
+    fn receive(&self, batch: Vec<ReceivedReport>, records: &Reader) -> Result<(), ReportsError> {
         let mut received = lock(&self.received);
         let latest = &mut received.latest;
         // The store refuses a transaction that writes a key twice.
@@ -290,13 +291,13 @@ impl NodeReports {
     }
 
     /// Writes the objects that waited for the records of their nodes.
-    fn write_missing(&self, records: &Reader) -> Result<(), OperatorError> {
+    fn write_missing(&self, records: &Reader) -> Result<(), ReportsError> {
         let mut received = lock(&self.received);
         let nodes = std::mem::take(&mut received.without_record);
         received.write_objects(nodes, records)
     }
 
-    fn delete_removed(&self, records: &Reader) -> Result<(), OperatorError> {
+    fn delete_removed(&self, records: &Reader) -> Result<(), ReportsError> {
         let ReceivedReports { latest, objects, .. } = &mut *lock(&self.received);
         for id in latest.keys().copied().collect::<Vec<MemberId>>() {
             if records.get(&records::member_key(id))?.is_none() {
@@ -319,7 +320,7 @@ impl NodeReports {
 
 /// Writes a report as an object. It needs the record of the node, which this member may not have applied yet, and which a removed
 /// node does not have.
-fn put(id: MemberId, report: &LatestReport, records: &Reader) -> Result<Option<Op>, OperatorError> {
+fn put(id: MemberId, report: &LatestReport, records: &Reader) -> Result<Option<Op>, ReportsError> {
     let member = record_store::get_local::<MemberRecord>(records, &records::member_key(id))?;
     let Some(member) = member.map(|member| member.value) else { return Ok(None) };
     let time = |at: Instant| (OffsetDateTime::now_utc() - at.elapsed()).format(&Rfc3339).ok();
@@ -336,7 +337,7 @@ fn put(id: MemberId, report: &LatestReport, records: &Reader) -> Result<Option<O
 }
 
 /// Writes to the store of the reports, and removes its old history.
-fn write(store: &mut Store, then: Vec<Op>) -> Result<(), OperatorError> {
+fn write(store: &mut Store, then: Vec<Op>) -> Result<(), ReportsError> {
     let author = author::node("", "reports of nodes");
     let mut commands = vec![Command::Txn { author, compare: Vec::new(), then, otherwise: Vec::new() }];
     if let Some(before) = store.reader().compaction_due(author::now_ms())? {
@@ -351,7 +352,7 @@ fn write(store: &mut Store, then: Vec<Op>) -> Result<(), OperatorError> {
 }
 
 /// Creates an empty store whose first revision is the current time.
-fn open(directory: &Path) -> Result<Store, OperatorError> {
+fn open(directory: &Path) -> Result<Store, ReportsError> {
     if directory.exists() {
         files::remove_directory(directory)?;
     }

@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use tokio::sync::watch;
 
-use crate::config::{self, ADVERTISE_ADDRESSES_MAX, Config, Host};
+use crate::config::host::{ADVERTISE_ADDRESSES_MAX, Host, parse_member_address};
 use crate::node::host;
 
 /// The addresses of this node. Clones share them.
@@ -35,14 +35,14 @@ enum Origin {
 }
 
 impl OwnAddresses {
-    /// Chooses the addresses at the start. `recorded` are the ones in this member's record.
+    /// Chooses the addresses at the start. `configured` are those of the settings, `recorded` those in this member's record.
     pub(crate) fn choose(
-        config: &Config,
+        configured: Vec<Host>,
         recorded: Vec<Host>,
         api_port: u16,
         peer_port: u16,
     ) -> OwnAddresses {
-        let (hosts, origin) = choose_hosts(config, default_route_hosts(), recorded);
+        let (hosts, origin) = choose_hosts(configured, default_route_hosts(), recorded);
         OwnAddresses { origin, ..OwnAddresses::new(hosts, api_port, peer_port) }
     }
 
@@ -127,12 +127,9 @@ fn replace_lost(old: &[Host], assigned: &BTreeSet<IpAddr>, route: Vec<Host>) -> 
     (hosts != old).then_some(hosts)
 }
 
-fn choose_hosts(config: &Config, default_route: Vec<Host>, recorded: Vec<Host>) -> (Vec<Host>, Origin) {
-    let listen = config.api_listen.ip();
-    if !config.advertise.is_empty() {
-        (config.advertise.clone(), Origin::Setting)
-    } else if !listen.is_unspecified() {
-        (vec![Host::Address(listen)], Origin::Setting)
+fn choose_hosts(configured: Vec<Host>, default_route: Vec<Host>, recorded: Vec<Host>) -> (Vec<Host>, Origin) {
+    if !configured.is_empty() {
+        (configured, Origin::Setting)
     } else if !default_route.is_empty() {
         tracing::info!("advertised address is {} (from the default route)", join(&default_route));
         (default_route, Origin::Route)
@@ -157,7 +154,7 @@ fn join(hosts: &[Host]) -> String {
 
 /// The host in `host:port`; `None` for a loopback address, to which no other host can connect.
 pub(crate) fn reachable_host(address: &str) -> Option<Host> {
-    config::parse_member_address(address).ok().map(|target| target.host).filter(|host| !host.is_loopback())
+    parse_member_address(address).ok().map(|target| target.host).filter(|host| !host.is_loopback())
 }
 
 /// Whether no other host can connect to any of these `host:port`.
@@ -168,16 +165,13 @@ pub(crate) fn only_loopback(addresses: &[String]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::settings::Layers;
 
     fn hosts(texts: &[&str]) -> Vec<Host> {
         texts.iter().map(|text| text.parse().expect("host")).collect()
     }
 
-    fn check(flag: Option<(&'static str, &str)>, route: &[&str], recorded: &[&str], expected: (&str, bool)) {
-        let flags = flag.into_iter().map(|(name, value)| (name, value.to_owned())).collect();
-        let config = config::resolve(&Layers { flags, ..Layers::default() }).expect("valid");
-        let (chosen, origin) = choose_hosts(&config, hosts(route), hosts(recorded));
+    fn check(configured: &[&str], route: &[&str], recorded: &[&str], expected: (&str, bool)) {
+        let (chosen, origin) = choose_hosts(hosts(configured), hosts(route), hosts(recorded));
         assert_eq!((join(&chosen).as_str(), origin == Origin::AwaitsRoute), expected);
     }
 
@@ -194,11 +188,10 @@ mod tests {
 
     #[test]
     fn recorded_address_stays_without_a_default_route() {
-        check(None, &["10.0.0.1"], &["10.0.0.9"], ("10.0.0.1", false));
-        check(None, &[], &["10.0.0.9"], ("10.0.0.9", true));
-        check(None, &[], &[], ("127.0.0.1", true));
-        check(Some(("api-listen", "10.0.0.5:6443")), &["10.0.0.1"], &["10.0.0.9"], ("10.0.0.5", false));
-        check(Some(("advertise-address", "n1.lab")), &["10.0.0.1"], &["10.0.0.9"], ("n1.lab", false));
+        check(&[], &["10.0.0.1"], &["10.0.0.9"], ("10.0.0.1", false));
+        check(&[], &[], &["10.0.0.9"], ("10.0.0.9", true));
+        check(&[], &[], &[], ("127.0.0.1", true));
+        check(&["n1.lab"], &["10.0.0.1"], &["10.0.0.9"], ("n1.lab", false));
     }
 
     #[test]

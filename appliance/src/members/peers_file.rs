@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::Host;
+use crate::config::host::Host;
 use crate::data_dir::files::{self, FileError};
 use crate::data_dir::layout;
 use crate::data_dir::node_identity::NodeIdentity;

@@ -10,9 +10,6 @@ use crate::connections::messages::Search;
 use crate::live_trace::local::{LocalTracer, TraceRequest};
 use crate::trials::in_force;
 
-/// Questions that may wait.
-pub(crate) const WAITING_MAX: usize = 64;
-
 /// A question to every node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

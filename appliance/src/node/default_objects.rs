@@ -12,10 +12,10 @@ use appliance_resources::{
 };
 
 use crate::api::admission;
-use crate::api::options::WriteOptions;
+use crate::api::error::ApiError;
 use crate::api::registry::{Current, Registry};
-use crate::api::respond::ApiError;
-use crate::config::Host;
+use crate::api::registry_options::WriteOptions;
+use crate::config::host::Host;
 use crate::members::author;
 use crate::retry::Retry;
 

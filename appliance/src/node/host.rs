@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 
-use appliance_cli::TriedModule;
 use appliance_dataplane::interfaces::{Interfaces, Monitor};
-use appliance_dataplane::{Feature, kernel_features, probe};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Documentation addresses (RFC 5737, RFC 3849). They use the default route and belong to no host.
@@ -35,18 +33,6 @@ pub(crate) fn name() -> String {
 pub(crate) fn kernel() -> String {
     let uname = rustix::system::uname();
     format!("{} {}", uname.sysname().to_string_lossy(), uname.release().to_string_lossy())
-}
-
-/// Tries the kernel modules with the nft in `PATH`, for `node checksystem`.
-pub(crate) fn try_modules() -> Result<Vec<TriedModule>, String> {
-    let nft = Path::new("nft");
-    probe(nft).map_err(|error| error.to_string())?;
-    let tried = |(feature, is_there): (Feature, bool)| TriedModule {
-        name: feature.module,
-        problem: (!is_there).then(|| feature.problem()),
-    };
-    let modules: Vec<TriedModule> = kernel_features(nft).into_iter().map(tried).collect();
-    if modules.is_empty() { Err("nft cannot add a chain of the family inet".to_owned()) } else { Ok(modules) }
 }
 
 /// The hardware addresses of the network cards; in a container, those of the virtual interfaces. systemd derives the address of a

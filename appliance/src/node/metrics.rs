@@ -52,12 +52,12 @@ pub(crate) struct OpenConnection(Gauge);
 
 impl Metrics {
     /// Creates the metrics. `gauges` are read whenever a client requests `/metrics`.
-    pub(crate) fn new(gauges: Option<NodeGauges>) -> Arc<Metrics> {
+    pub(crate) fn new(commit: &'static str, gauges: Option<NodeGauges>) -> Arc<Metrics> {
         let histogram: fn() -> Histogram = || Histogram::new(DURATIONS);
         let (requests, connections) = (Family::default(), Family::default());
         let durations = Family::new_with_constructor(histogram);
         let mut registry = Registry::with_prefix("appliance");
-        let build = Info::new([("version", version::VERSION), ("commit", version::COMMIT)]);
+        let build = Info::new([("version", version::VERSION), ("commit", commit)]);
         registry.register("build", "Version and commit of this binary", build);
         registry.register("api_requests", "Answered API requests", requests.clone());
         registry.register_with_unit(
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn request_is_counted() {
-        let metrics = Metrics::new(None);
+        let metrics = Metrics::new("test", None);
         metrics.request("list", "tiers", 200, Duration::from_millis(3));
         let text = metrics.encode().expect("encodes");
 
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn connection_is_counted_while_it_is_open() {
-        let metrics = Metrics::new(None);
+        let metrics = Metrics::new("test", None);
         let open = metrics.connection("tls");
         let line = |count: u32| format!("appliance_api_connections{{listener=\"tls\"}} {count}\n");
         assert!(metrics.encode().expect("encodes").contains(&line(1)));

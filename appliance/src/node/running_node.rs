@@ -24,6 +24,7 @@ use crate::recovery::reseed;
 use crate::serve::connection::Responder;
 use crate::serve::tls_listener::TlsListener;
 use crate::serve::unix_listener::SocketListener;
+use crate::version::COMMIT;
 
 /// When Raft stops, the enforcer may notice the closed store first. Raft reports the reason within this time.
 const RAFT_STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -133,19 +134,30 @@ impl ApiServers {
     ) -> ApiServers {
         let shutdown = CancellationToken::new();
         let load = Arc::new(Load::default());
-        let metrics = Metrics::new(Some(NodeGauges {
-            raft: registry.raft().clone(),
-            reader: registry.reader().clone(),
-            history: registry.history().clone(),
-            data_dir: cluster.data_dir.clone(),
-            report: enforcer.report(),
-            load: load.clone(),
-            tick: cluster.tick,
-            start: SystemTime::now(),
-        }));
+        let metrics = Metrics::new(
+            COMMIT,
+            Some(NodeGauges {
+                raft: registry.raft().clone(),
+                reader: registry.reader().clone(),
+                history: registry.history().clone(),
+                data_dir: cluster.data_dir.clone(),
+                report: enforcer.report(),
+                load: load.clone(),
+                tick: cluster.tick,
+                start: SystemTime::now(),
+            }),
+        );
         let (node_name, tls) = (cluster.node_name.clone(), cluster.keyring.api_tls());
         let trial = enforcer.trial.clone();
-        let options = ApiOptions { node_name, cluster, metrics, load, trial, shutdown: shutdown.clone() };
+        let options = ApiOptions {
+            node_name,
+            commit: COMMIT,
+            cluster,
+            metrics,
+            load,
+            trial,
+            shutdown: shutdown.clone(),
+        };
         let api = Responder::Api(Api::new(registry.clone(), options));
         let socket = tokio::spawn(socket.serve(api.clone(), shutdown.clone()));
         let network = tokio::spawn(network.serve(tls, api, shutdown.clone()));

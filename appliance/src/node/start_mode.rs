@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
+use crate::config::host::{Host, JoinTarget, parse_node_name};
 use crate::config::settings::Source;
-use crate::config::{Config, Host, JoinTarget, misread_name, parse_node_name};
+use crate::config::{Config, misread_name};
 use crate::data_dir::DataDir;
 use crate::data_dir::node_identity::{self, IdentityError, NodeIdentity};
 use crate::join::client::{self, JoinError, JoiningNode};

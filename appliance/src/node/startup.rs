@@ -20,7 +20,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::api::registry::Registry;
-use crate::config::{Config, Host};
+use crate::config::Config;
+use crate::config::host::Host;
 use crate::connections::after_repair;
 use crate::connections::local::LocalConnections;
 use crate::data_dir::node_identity::{self, NodeIdentity};
@@ -31,35 +32,23 @@ use crate::enforce::{address_reporter, nat_reporter};
 use crate::history::{History, compaction};
 use crate::join::client::JoiningNode;
 use crate::join::search;
-use crate::join::service::JoinService;
 use crate::live_trace::local::LocalTracer;
 use crate::members::alarms::Alarms;
-use crate::members::author;
 use crate::members::cluster_handle::ClusterHandle;
-use crate::members::lost_nodes;
 use crate::members::member::{Member, MemberError, MemberOptions, OpenMember};
 use crate::members::node_reports::NodeReports;
 use crate::members::own_addresses::OwnAddresses;
-use crate::members::own_record;
-use crate::members::peers_file;
-use crate::members::questions;
 use crate::members::record_store::{self, RecordStore};
-use crate::members::records;
-use crate::node::default_objects;
-use crate::node::host;
-use crate::node::logging;
+use crate::members::{author, lost_nodes, own_record, peers_file, questions, records};
 use crate::node::restart::Restart;
 use crate::node::running_node::{ApiServers, BoxError, Ending, RunningNode};
 use crate::node::signals::Signals;
 use crate::node::start_mode::{self, StartMode};
-use crate::node::systemd;
+use crate::node::{default_objects, host, logging, systemd};
 use crate::pki::keyring::{Keyring, KeyringError, KeyringOptions};
 use crate::pki::node_keys::NodeSubject;
 use crate::preview::published_ports;
-use crate::recovery::periodic_snapshots;
-use crate::recovery::recover;
-use crate::recovery::reseed;
-use crate::recovery::successor;
+use crate::recovery::{periodic_snapshots, recover, reseed, successor};
 use crate::serve::bind::{self, ListenError};
 use crate::serve::tls_listener::TlsListener;
 use crate::serve::unavailable::UnavailableResponder;
@@ -113,13 +102,13 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     let start = Instant::now();
     log_settings(&config);
     host::raise_open_files();
-    Enforcer::restore_last_ruleset(&config).await;
-    Enforcer::check(&config)?;
+    Enforcer::restore_last_ruleset(config.enforcer()).await;
+    Enforcer::check(config.enforcer())?;
 
     let (data_dir, mode) = open_data_dir(&config).await?;
     let listeners = Listeners::bind(&config).await?;
     // Now no other node enforces on this host, and changes by others in its table can be reverted.
-    let last_ruleset = Enforcer::keep_last_ruleset(&config, &data_dir);
+    let last_ruleset = Enforcer::keep_last_ruleset(config.enforcer(), &data_dir);
     let addresses = listeners.addresses(&config, mode.recorded_hosts(data_dir.path()));
     let mut identity = enter_mode(mode, &config, &data_dir, &listeners, &addresses).await?;
     if identity.removed {
@@ -141,7 +130,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     let registry = Registry::new(member.raft.clone(), member.reader.clone());
     let tracer = LocalTracer::new(&identity.node_name);
     let context = EnforcerContext {
-        config: &config,
+        settings: config.enforcer(),
         data_dir: &data_dir,
         node_name: &identity.node_name,
         always_open: member.directory.published.always_open.subscribe(),
@@ -235,7 +224,7 @@ async fn open_data_dir(config: &Config) -> Result<(DataDir, StartMode), BoxError
         }
     };
     if matches!(mode, StartMode::NewCluster(_)) {
-        Enforcer::check_not_enforcing(config).await?;
+        Enforcer::check_not_enforcing(config.enforcer()).await?;
     }
     Ok((data_dir, mode))
 }
@@ -257,7 +246,7 @@ impl Listeners {
 
     /// The addresses on which others reach the listeners.
     fn addresses(&self, config: &Config, recorded: Vec<Host>) -> OwnAddresses {
-        OwnAddresses::choose(config, recorded, self.network.address().port(), self.peer_port)
+        OwnAddresses::choose(config.own_hosts(), recorded, self.network.address().port(), self.peer_port)
     }
 }
 
@@ -301,7 +290,7 @@ async fn start_member(
     addresses: &OwnAddresses,
     listener: TcpListener,
 ) -> Result<(Member, ClusterHandle), BoxError> {
-    let open = OpenMember::open(config, data_dir, identity).await?;
+    let open = OpenMember::open(&config.raft(), data_dir, identity).await?;
     let keyring = Arc::new(open_keyring(data_dir, identity, addresses, &open.reader())?);
     let reports = NodeReports::new(&config.run_dir, identity.member_id);
     let options = MemberOptions {
@@ -404,7 +393,6 @@ fn cluster_handle(
 ) -> ClusterHandle {
     ClusterHandle {
         records: RecordStore::new(member.raft.clone(), member.reader.clone()),
-        join_service: Arc::new(JoinService::new(identity, keyring.clone(), config.heartbeat_interval)),
         keyring,
         alarms: Alarms::default(),
         reports,

@@ -7,11 +7,12 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType, SerialNumber,
 };
-use rustls_pki_types::{CertificateDer, pem::PemObject};
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject;
 use time::{Duration, OffsetDateTime};
 
 use crate::clock;
-use crate::config::Host;
+use crate::config::host::Host;
 use crate::pki::certificate::{Certificate, InvalidCertificate};
 
 /// Longer than a host is used. `appliance ctl ca rotate` replaces a CA earlier.

@@ -5,14 +5,15 @@
 
 use std::net::IpAddr;
 
-use rustls_pki_types::{CertificateDer, pem::PemObject};
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject;
 use sha2::{Digest, Sha256};
 use time::OffsetDateTime;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use crate::auth::token::hex;
-use crate::config::Host;
+use crate::config::host::Host;
 
 /// A parsed certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]

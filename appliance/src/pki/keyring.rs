@@ -22,7 +22,7 @@ use rustls::ServerConfig;
 use time::OffsetDateTime;
 use tokio::sync::watch;
 
-use crate::config::Host;
+use crate::config::host::Host;
 use crate::data_dir::files::{self, FileError};
 use crate::data_dir::layout;
 use crate::members::record_store::{self, RecordStore, RecordStoreError, TxnResult, Versioned};

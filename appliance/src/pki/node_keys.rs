@@ -3,7 +3,7 @@
 use appliance_consensus::transport::member_uri;
 use time::OffsetDateTime;
 
-use crate::config::Host;
+use crate::config::host::Host;
 use crate::pki::authority::{COMMON_SERVER_NAME, Pem, Profile};
 use crate::pki::ca_record::bundle_hash;
 use crate::pki::certificate::Certificate;

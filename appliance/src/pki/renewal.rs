@@ -6,7 +6,7 @@
 use sha2::{Digest, Sha256};
 use time::{Duration, OffsetDateTime};
 
-use crate::config::Host;
+use crate::config::host::Host;
 use crate::pki::authority::{ADMIN_GROUP, Authority, IssueError, Pem, Profile};
 use crate::pki::ca_record::{Authorities, bundle_hash};
 use crate::pki::certificate::Certificate;

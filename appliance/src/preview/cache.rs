@@ -10,7 +10,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 
 use super::prepared::Prepared;
-use crate::api::respond::ApiError;
+use crate::api::error::ApiError;
 
 /// After this time without a request, the memory is released: about 10 MB for 1,000 policies. A policy with tests stays,
 /// because each write needs it.

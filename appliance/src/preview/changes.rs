@@ -6,8 +6,8 @@ use appliance_storage::Op;
 use serde_json::Value;
 
 use super::prepared::{kinds, object_key};
-use crate::api::respond::ApiError;
-use crate::enforce::translator;
+use crate::api::error::ApiError;
+use crate::api::stored;
 
 /// Reads the objects of a request, with the checks of a write that need no other object.
 pub(crate) fn of_request(objects: &[Value], deletions: &[TrialDeletion]) -> Result<Changes, ApiError> {
@@ -33,7 +33,7 @@ pub(crate) fn of_write(ops: &[Op]) -> Changes {
     let change = |op: &Op| {
         let key = object_key(op.key())?;
         match op {
-            Op::Put { value, .. } => Some((key.clone(), translator::decode(&key, value).ok())),
+            Op::Put { value, .. } => Some((key.clone(), stored::decode(&key, value).ok())),
             Op::Delete { .. } => Some((key, None)),
             Op::Get { .. } => None,
         }

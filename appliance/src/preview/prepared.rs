@@ -9,7 +9,7 @@ use appliance_resources::tracer::{KINDS, Member, Tracer};
 use appliance_resources::{Kind, ReportedAddresses, ResourceKey};
 use appliance_storage::{Fatal, Key, Reader, Record, Revision};
 
-use crate::enforce::translator;
+use crate::api::stored;
 use crate::members::records::{self, ADDRESSES, MEMBERS, MemberRecord, NAT, NatRecord};
 use crate::members::reported_addresses;
 use crate::parallel::in_parts;
@@ -119,7 +119,7 @@ fn changes(before: &Records, after: &Records, also: Option<Kind>) -> Changes {
         .collect();
     // An object that cannot be read has no effect on the hosts either.
     let decode =
-        |&(key, record): &(&ResourceKey, &Record)| (key.clone(), translator::decode(key, &record.value).ok());
+        |&(key, record): &(&ResourceKey, &Record)| (key.clone(), stored::decode(key, &record.value).ok());
     let decoded = in_parts(written.len(), |part| written[part].iter().map(decode).collect::<Vec<_>>());
     decoded.into_iter().flatten().chain(deleted).collect()
 }

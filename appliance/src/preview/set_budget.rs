@@ -11,8 +11,8 @@ use appliance_resources::evaluator::Changes;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
 use appliance_storage::{Fatal, Key, Op, Reader, Record};
 
-use crate::api::respond::ApiError;
-use crate::enforce::translator;
+use crate::api::error::ApiError;
+use crate::api::stored;
 use crate::parallel::{self, MayContinue};
 
 /// Upper limit for the networks in all GlobalNetworkSets and NetworkSets together.
@@ -131,7 +131,7 @@ fn refusal(before: &[Arc<SetUse>], after: &[Arc<SetUse>], may_continue: MayConti
 
 /// An object that cannot be read has no effect on the hosts either.
 fn decode(key: &ResourceKey, value: &[u8]) -> SetUse {
-    translator::decode(key, value).map(|object| SetUse::of(&object)).unwrap_or_default()
+    stored::decode(key, value).map(|object| SetUse::of(&object)).unwrap_or_default()
 }
 
 fn object_key(key: &Key) -> Option<ResourceKey> {

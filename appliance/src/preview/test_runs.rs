@@ -15,7 +15,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
 use super::prepared::Prepared;
-use crate::api::respond::ApiError;
+use crate::api::error::ApiError;
 use crate::parallel::{self, MayContinue, in_parts};
 
 /// How long a request waits for a run.

@@ -4,13 +4,12 @@
 //! other files is refused.
 
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use appliance_cli::RestoreArgs;
 use appliance_storage::inspect as inspect_snapshot;
 use serde_json::{Value, json};
 
-use crate::config::parse_node_name;
+use crate::config::host::parse_node_name;
 use crate::data_dir::files::{self, FileError, cannot};
 use crate::data_dir::node_identity::{self, NodeIdentity};
 use crate::data_dir::{DataDir, layout};
@@ -27,6 +26,16 @@ const EXPECTED: [&str; 5] = [layout::LOCK, "lost+found", layout::PKI, layout::SN
 /// With a shorter jump, revisions that were written after the snapshot could be used again.
 const REVISION_JUMP_MIN: u64 = 1_000_000;
 
+/// What to restore, and where.
+pub(crate) struct Options {
+    pub(crate) file: PathBuf,
+    pub(crate) data_dir: PathBuf,
+    /// By default the name in the data directory, or the host name.
+    pub(crate) node_name: Option<String>,
+    /// How many revisions are skipped after the highest known one.
+    pub(crate) revision_jump: u64,
+}
+
 /// Verifies a snapshot file and describes it.
 pub(crate) fn inspect(file: &Path) -> Result<Value, OperatorError> {
     let info = inspect_snapshot(file).map_err(|error| format!("{}: {error}", file.display()))?;
@@ -42,18 +51,18 @@ pub(crate) fn inspect(file: &Path) -> Result<Value, OperatorError> {
 }
 
 /// Makes the data directory of a new one-node cluster. After an error the directory is unchanged.
-pub(crate) fn restore(args: &RestoreArgs) -> Result<Value, OperatorError> {
-    if args.revision_jump < REVISION_JUMP_MIN {
+pub(crate) fn restore(options: &Options) -> Result<Value, OperatorError> {
+    if options.revision_jump < REVISION_JUMP_MIN {
         return Err(format!(
             "--revision-jump {} is too little: clients could see a revision again with other data; use at least \
              {REVISION_JUMP_MIN}, or omit the flag",
-            args.revision_jump
+            options.revision_jump
         )
         .into());
     }
-    inspect(&args.file)?;
-    accept_seal_key(&args.data_dir)?;
-    let data_dir = DataDir::open(&args.data_dir)?;
+    inspect(&options.file)?;
+    accept_seal_key(&options.data_dir)?;
+    let data_dir = DataDir::open(&options.data_dir)?;
     let data_dir = data_dir.path();
     staging::finish(data_dir)?;
     let stored = node_identity::load(data_dir)?;
@@ -67,8 +76,8 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<Value, OperatorError> {
         )
         .into());
     }
-    let is_default_name = args.node_name.is_none() && stored.is_none();
-    let node_name = node_name(args, stored.as_ref())?;
+    let is_default_name = options.node_name.is_none() && stored.is_none();
+    let node_name = node_name(options, stored.as_ref())?;
     let identity = match stored {
         Some(stored) => stored.into_new_cluster(node_name),
         None => NodeIdentity::founder(node_identity::new_cluster_id(), MemberId::random(), node_name),
@@ -76,16 +85,16 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<Value, OperatorError> {
     let plan = Plan {
         data_dir,
         identity: &identity,
-        revision_jump: args.revision_jump,
+        revision_jump: options.revision_jump,
         is_backup: true,
         is_default_name,
     };
-    plan.run(&args.file, Staging::begin(data_dir)?)
+    plan.run(&options.file, Staging::begin(data_dir)?)
 }
 
 /// The name in the arguments, or that of the earlier node in the directory, or else the host name.
-fn node_name(args: &RestoreArgs, stored: Option<&NodeIdentity>) -> Result<String, OperatorError> {
-    let name = args.node_name.clone().or_else(|| stored.map(|stored| stored.node_name.clone()));
+fn node_name(options: &Options, stored: Option<&NodeIdentity>) -> Result<String, OperatorError> {
+    let name = options.node_name.clone().or_else(|| stored.map(|stored| stored.node_name.clone()));
     let name = name.unwrap_or_else(|| host::name().to_lowercase());
     let invalid = |reason: String| {
         format!("\"{name}\" is not a valid node name: it {reason}; name the node with --node-name")

@@ -20,7 +20,8 @@ use tokio_util::sync::CancellationToken;
 use super::limits::{Activity, RequestInProgress};
 use crate::api::Api;
 use crate::api::body::ApiBody;
-use crate::api::respond::{error_response, unavailable};
+use crate::api::error::unavailable;
+use crate::api::respond::error_response;
 use crate::auth::caller::Caller;
 use crate::node::metrics::OpenConnection;
 

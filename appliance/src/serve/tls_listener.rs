@@ -19,7 +19,7 @@ use super::bind::{self, ListenError};
 use super::connection::{self, Protocol, Responder};
 use super::limits::{Activity, ConnectionLimits};
 use super::log_limit::LogLimit;
-use super::tls;
+use crate::auth::authenticate::caller_of_connection;
 use crate::auth::caller::Caller;
 
 /// Time limit for a TLS handshake. Slow networks need one second.
@@ -117,8 +117,10 @@ impl Shared {
             Some(b"h2") => Protocol::Http2,
             _ => Protocol::Http1,
         };
-        let caller =
-            Caller { is_local, ..tls::caller(session.peer_certificates(), address.to_string(), connected) };
+        let caller = Caller {
+            is_local,
+            ..caller_of_connection(session.peer_certificates(), address.to_string(), connected)
+        };
         let activity = Activity::default();
         let served = connection::serve(
             stream,

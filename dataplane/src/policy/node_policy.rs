@@ -222,9 +222,8 @@ impl NodePolicyInputs<'_> {
         });
         // The report lists the invalid objects already.
         let invalid: Vec<Refusal> = self.inputs.refusals().collect();
-        let is_new = |new: &&Refusal| {
-            !invalid.iter().any(|known| known.kind == new.kind && known.name == new.name)
-        };
+        let is_new =
+            |new: &&Refusal| !invalid.iter().any(|known| known.kind == new.kind && known.name == new.name);
         let partly = resolved.values().flat_map(|resolved| &resolved.refusals).filter(is_new);
         sorted(unusable.chain(partly.cloned()).collect())
     }

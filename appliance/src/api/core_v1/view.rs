@@ -8,11 +8,11 @@ use serde_json::Value;
 
 use super::kind::CoreKind;
 use super::objects::{DEFAULT_NAMESPACE, NamespaceTemplate, UsedNamespaces, namespace_of, node};
+use crate::api::error::{ApiError, expired};
 use crate::api::page;
 use crate::api::registry::Registry;
 use crate::api::representation::{EventType, Renderer, Unreadable};
 use crate::api::request::Scope;
-use crate::api::respond::{ApiError, expired};
 use crate::api::selection::Selection;
 use crate::api::watch::View;
 

@@ -12,8 +12,8 @@ use appliance_storage::{Author, Compare, Key, Op, Reader, Record, Reply};
 
 use super::finalizers::{DeletionStep, deletion_step};
 use super::{ATTEMPTS, Registry, Written, creation_time, deleted_object};
-use crate::api::options::{DeleteOptions, Freshness};
-use crate::api::respond::ApiError;
+use crate::api::error::ApiError;
+use crate::api::registry_options::{DeleteOptions, Freshness};
 use crate::api::write_request::{Txn, WriteRequest};
 
 /// Upper limit for the dependents in one transaction, well below [`appliance_storage::TXN_OPS_MAX`].

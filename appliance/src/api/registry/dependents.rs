@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use super::deletion::Cascade;
 use crate::api::admission;
-use crate::api::respond::ApiError;
+use crate::api::error::ApiError;
 use crate::api::selection::Selection;
 use crate::trials::open_trial;
 

@@ -26,9 +26,9 @@ use time::OffsetDateTime;
 use time::macros::format_description;
 
 use super::admission::{self, NewMetadata};
-use super::options::Freshness;
+use super::error::{ApiError, expired, too_new, unavailable};
 use super::proposal::{Proposal, check_object_size};
-use super::respond::{ApiError, expired, too_new, unavailable};
+use super::registry_options::Freshness;
 use super::test_check::TestCheck;
 use super::write_request::{Txn, WriteRequest};
 use crate::faults;

@@ -8,7 +8,7 @@ use appliance_storage::{Author, Key, Op};
 
 use super::Registry;
 use super::dependents::dependents;
-use crate::api::respond::ApiError;
+use crate::api::error::ApiError;
 
 impl Registry {
     /// Checks the deletion of an object, and of the endpoints that are deleted with a Node. A deletion can need several

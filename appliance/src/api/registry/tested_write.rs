@@ -15,8 +15,8 @@ use appliance_storage::{Compare, Key, Op, Revision};
 use tokio::time::timeout;
 
 use super::Registry;
+use crate::api::error::{ApiError, unavailable};
 use crate::api::proposal::Proposal;
-use crate::api::respond::{ApiError, unavailable};
 use crate::api::test_check::refusal;
 use crate::api::write_request::{Proposed, WriteRequest};
 use crate::members::records::TEST_GUARD;

@@ -13,11 +13,10 @@ use appliance_storage::{Author, Compare, Key, Op, Record, Revision};
 use super::dependents::{After, remaining_dependents};
 use super::finalizers::{DeletionStep, deletion_step};
 use super::{ATTEMPTS, Current, Registry, creation_time, encode_within_limit, new_metadata};
-use crate::api::admission;
+use crate::api::admission::{self, keep_unknown_fields};
+use crate::api::error::ApiError;
 use crate::api::incoming::Incoming;
-use crate::api::options::{DeleteOptions, Freshness, WriteOptions};
-use crate::api::replace::keep_unknown_fields;
-use crate::api::respond::ApiError;
+use crate::api::registry_options::{DeleteOptions, Freshness, WriteOptions};
 use crate::members::feature_level::{self, BULK_WRITES};
 
 /// The change of one object.

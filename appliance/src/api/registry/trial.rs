@@ -15,8 +15,8 @@ use super::{
     Current, NEWER_REVISION_WAIT, Registry, Written, creation_time, encode, encode_within_limit, new_metadata,
 };
 use crate::api::admission;
-use crate::api::options::{Freshness, WriteOptions};
-use crate::api::respond::ApiError;
+use crate::api::error::ApiError;
+use crate::api::registry_options::{Freshness, WriteOptions};
 use crate::api::write_request::{WriteRequest, read_version};
 use crate::members::record_store::{self, Versioned};
 use crate::members::records::{OPEN_TRIAL, Other};

@@ -11,8 +11,8 @@ use super::{
     ATTEMPTS, Current, Registry, Written, all_exist, creation_time, encode, encode_within_limit, finalizers,
 };
 use crate::api::admission;
-use crate::api::options::{Freshness, WriteOptions};
-use crate::api::respond::ApiError;
+use crate::api::error::ApiError;
+use crate::api::registry_options::{Freshness, WriteOptions};
 use crate::api::write_request::Txn;
 
 /// The write that an update needs.

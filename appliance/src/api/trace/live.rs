@@ -13,7 +13,7 @@ use super::authors::Authors;
 use super::{Spec, prepare};
 use crate::api::Api;
 use crate::api::call::Call;
-use crate::api::respond::ApiError;
+use crate::api::error::ApiError;
 use crate::auth::role::Role;
 use crate::live_trace::session::{self, Host};
 use crate::members::feature_level::{self, REPLICAS};

@@ -25,12 +25,13 @@ use tokio::time::timeout;
 
 use self::authors::Authors;
 use super::call::Call;
-use super::options::Freshness;
-use super::respond::ApiError;
+use super::error::ApiError;
+use super::registry_options::Freshness;
 use super::{Answer, Api, queries};
 use crate::history::History;
 use crate::parallel::MayContinue;
-use crate::preview::{self, prepared::Prepared};
+use crate::preview;
+use crate::preview::prepared::Prepared;
 
 const KIND: &str = "Trace";
 

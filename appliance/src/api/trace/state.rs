@@ -5,10 +5,10 @@ use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
 use appliance_storage::Revision;
 use time::OffsetDateTime;
 
-use crate::api::options::Freshness;
+use crate::api::error::ApiError;
 use crate::api::queries;
 use crate::api::registry::Registry;
-use crate::api::respond::ApiError;
+use crate::api::registry_options::Freshness;
 use crate::api::revisions::revision_at;
 use crate::history::{History, ListError};
 use crate::members::records::{self, OPEN_TRIAL};

@@ -7,7 +7,7 @@ use appliance_storage::Revision;
 use tokio::time::timeout;
 
 use super::first_of;
-use crate::api::respond::ApiError;
+use crate::api::error::ApiError;
 use crate::members::ask_nodes::AskNodes;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::questions::Question;

@@ -17,11 +17,11 @@ use tokio::time::timeout;
 use self::hosts::Hosts;
 use super::body::ApiBody;
 use super::call::Call;
-use super::options::{FieldValidation, WriteOptions};
+use super::error::ApiError;
 use super::registry::Written;
 use super::registry::transaction::{Change, Refused};
-use super::respond::{self, ApiError};
-use super::{Answer, Api, transaction};
+use super::registry_options::{FieldValidation, WriteOptions};
+use super::{Answer, Api, respond, transaction};
 use crate::members::record_store::Versioned;
 use crate::trials::open_trial;
 
