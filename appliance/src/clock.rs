@@ -1,5 +1,6 @@
 //! What a node can know about wall clocks. A device without a battery starts in 1970, and any clock can be set wrong.
 
+use appliance_storage::{Reader, Revision};
 use time::OffsetDateTime;
 use time::macros::{datetime, format_description};
 
@@ -10,6 +11,9 @@ pub(crate) const EARLIEST: OffsetDateTime = datetime!(2026-11-01 0:00 UTC);
 /// at the wrong time.
 const TOLERANCE: time::Duration = time::Duration::minutes(10);
 
+/// The revisions that are searched for a possible time. The latest ones may be those of this host.
+const REVISIONS_READ: usize = 256;
+
 /// The time of a clock that was sent in milliseconds since 1970.
 pub(crate) fn from_ms(milliseconds: u64) -> OffsetDateTime {
     let milliseconds = i64::try_from(milliseconds).unwrap_or(i64::MAX);
@@ -18,6 +22,16 @@ pub(crate) fn from_ms(milliseconds: u64) -> OffsetDateTime {
 
 pub(crate) fn agree(one: OffsetDateTime, other: OffsetDateTime) -> bool {
     (one - other).abs() <= TOLERANCE
+}
+
+/// The time for the expiry of credentials. An impossible clock would accept expired ones, so then the latest write counts.
+pub(crate) fn for_expiry(reader: &Reader, now: OffsetDateTime) -> OffsetDateTime {
+    if now >= EARLIEST {
+        return now;
+    }
+    let newest = (1..=reader.revision().0).rev().take(REVISIONS_READ);
+    let authors = newest.filter_map(|revision| reader.author(Revision(revision)).ok()?);
+    authors.map(|author| from_ms(author.time)).find(|time| *time >= EARLIEST).unwrap_or(now)
 }
 
 /// A time for a message.

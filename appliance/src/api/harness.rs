@@ -194,6 +194,7 @@ impl Harness {
             metrics: Metrics::new("test", None),
             load: load.clone(),
             trial,
+            report: watch::channel(Default::default()).1,
             shutdown: shutdown.clone(),
         };
         let identity = Identity::User { name: "root".to_owned(), role: Role::Admin };

@@ -113,11 +113,10 @@ async fn closed_logins(api: &Api, call: &Call<'_>, changes: Changes) -> Answer {
     let host = LoginHost {
         name: api.cluster().node_name.clone(),
         interfaces: host::interfaces().unwrap_or_default(),
+        report: api.options.report.borrow().clone(),
     };
     let (session, ports) = (call.session().and_then(|session| session.parse().ok()), call.ssh_ports());
-    let closed = queries::calculate(move |_| {
-        host.closed([&stored.tracer, &stored.tracer.with_changes(changes)], session, &ports)
-    });
+    let closed = queries::calculate(move |_| host.closed(&stored.tracer, changes, session, &ports));
     queries::created("Impact", &json!({}), &json!({"closedLogins": closed.await?}))
 }
 

@@ -71,7 +71,7 @@ mod write_request;
 
 use std::sync::Arc;
 
-use appliance_resources::{Kind, ResourceKey, Status};
+use appliance_resources::{Kind, NodeReportStatus, ResourceKey, Status};
 use appliance_storage::Op;
 use http::StatusCode;
 use tokio_util::sync::CancellationToken;
@@ -102,6 +102,8 @@ pub(crate) struct ApiOptions {
     pub(crate) load: Arc<Load>,
     /// The trial that this host enforces.
     pub(crate) trial: tokio::sync::watch::Receiver<Option<Arc<TrialInForce>>>,
+    /// What this host enforces.
+    pub(crate) report: tokio::sync::watch::Receiver<NodeReportStatus>,
     /// Ends the watches.
     pub(crate) shutdown: CancellationToken,
 }
@@ -151,11 +153,15 @@ impl Api {
         let written = [object];
         let reader = self.registry.reader();
         warnings.extend(warnings::unprotected::after_write(reader, revision, &unstored));
-        warnings.extend(warnings::after_write(reader, &unstored, &written, &call.ssh_ports()));
+        warnings.extend(warnings::after_write(reader, &unstored, &written, &self.ssh_ports(call)));
         if code == StatusCode::CREATED {
             warnings.extend(warnings::notes(written.iter()));
         }
         Ok(respond::warn(respond::answer(code, renderer.representation.format, body), &warnings))
+    }
+
+    fn ssh_ports(&self, call: &call::Call<'_>) -> warnings::SshPorts<'_> {
+        warnings::SshPorts { node: &self.options.node_name, ports: call.ssh_ports() }
     }
 
     /// Whether the nodes send their reports to the leader. Older versions write them to the store.

@@ -7,13 +7,13 @@ use serde_json::json;
 use super::call::Call;
 use super::queries::{self, EmptySpec};
 use super::registry_options::Freshness;
-use super::{Answer, Api};
+use super::{Answer, Api, respond};
 
 pub(super) async fn run(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let spec: EmptySpec = queries::read_spec(call, "TestRun", body)?;
     api.registry.wait_until_fresh(Freshness::Latest).await?;
     let stored = api.registry.policy().await?;
-    let revision = stored.revision.0;
+    let (revision, warnings) = (stored.revision.0, Vec::from_iter(stored.tracer.nat_warnings()));
     let run = queries::calculate(move |may_continue| {
         let size = policy_tests::check_size(&stored.tracer, may_continue);
         size.map(|()| policy_tests::run(&stored.tracer, may_continue).unwrap_or_default())
@@ -21,5 +21,5 @@ pub(super) async fn run(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let cases = run.await?.map_err(|error| Status::bad_request(error.to_string()))?;
     let status =
         json!({"revision": revision, "passed": cases.iter().all(|case| case.passed), "cases": cases});
-    queries::created("TestRun", &spec, &status)
+    Ok(respond::warn(queries::created("TestRun", &spec, &status)?, &warnings))
 }

@@ -67,7 +67,7 @@ pub(crate) async fn transact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
             let written: Vec<ResourceKey> = written.map(|change| change.key.clone()).collect();
             let reader = api.registry.reader();
             let mut warnings = warnings::unprotected::after_write(reader, revision, &unstored);
-            warnings.extend(warnings::after_write(reader, &unstored, &written, &call.ssh_ports()));
+            warnings.extend(warnings::after_write(reader, &unstored, &written, &api.ssh_ports(call)));
             warnings.extend(warnings::notes(written.iter()));
             let results = changes.iter().zip(effects).map(|(change, effect)| result(change, effect));
             let answer = json!({

@@ -16,6 +16,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use crate::auth::caller::{Caller, Identity, Proof};
 use crate::auth::role::Role;
 use crate::auth::token::BearerToken;
+use crate::clock;
 use crate::members::records::{self, CredentialRecord, MemberId, RemovedRecord};
 use crate::pki::certificate::Certificate;
 
@@ -53,7 +54,7 @@ fn anonymous(caller: Caller) -> Caller {
 pub(crate) fn is_valid(reader: &Reader, caller: &Caller, now: OffsetDateTime) -> bool {
     let is_proven = match &caller.proof {
         Proof::Connection => true,
-        Proof::Certificate { ends } => now <= *ends,
+        Proof::Certificate { ends } => clock::for_expiry(reader, now) <= *ends,
         Proof::Token(token) => {
             identity_of(reader, token, now).is_some_and(|identity| identity == caller.identity)
         }
@@ -75,7 +76,7 @@ fn identity_of(reader: &Reader, token: &BearerToken, now: OffsetDateTime) -> Opt
     let record = reader.get(&records::credential_key(&token.id));
     let record = record.map_err(|error| tracing::warn!("cannot read a credential: {error}")).ok()??;
     let record: CredentialRecord = records::decode(&record.value).ok()?;
-    match record.check(now, &token.secret) {
+    match record.check(clock::for_expiry(reader, now), &token.secret) {
         Ok(role) => Some(Identity::User { name: record.user, role }),
         Err(error) => {
             tracing::debug!("credential {}: {error}", token.id);
@@ -205,5 +206,16 @@ mod tests {
             Identity::Anonymous,
             "the name of a node has a prefix"
         );
+    }
+
+    #[tokio::test]
+    async fn clock_in_1970_does_not_accept_an_expired_certificate() {
+        let api = crate::api::harness::Harness::start().await;
+        let is_valid_in_1970 = |ends| {
+            let caller = Caller { proof: Proof::Certificate { ends }, ..api.caller().clone() };
+            is_valid(api.registry.reader(), &caller, OffsetDateTime::UNIX_EPOCH)
+        };
+        let (now, day) = (OffsetDateTime::now_utc(), time::Duration::DAY);
+        assert_eq!([is_valid_in_1970(now - day), is_valid_in_1970(now + day)], [false, true]);
     }
 }

@@ -17,14 +17,17 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The name of the alarm.
 const ALARM: &str = "after-repair";
 
-/// Runs until the reports end.
-pub(crate) async fn run(local: LocalConnections, alarms: Alarms) {
+/// Runs until the reports end. `was_open`: the node has found no rules at its start.
+pub(crate) async fn run(local: LocalConnections, alarms: Alarms, mut was_open: bool) {
     let (mut report, mut repairs) = (local.report.clone(), 0);
     while report
-        .wait_for(|status| status.state == EnforcementState::Enforcing && status.drift.repairs > repairs)
+        .wait_for(|status| {
+            status.state == EnforcementState::Enforcing && (was_open || status.drift.repairs > repairs)
+        })
         .await
         .is_ok()
     {
+        was_open = false;
         let mut pause = FIRST_PAUSE;
         loop {
             tokio::time::sleep(pause).await;
@@ -48,7 +51,7 @@ fn describe(node: &str, found: &Found) -> String {
     servers.sort_unstable();
     servers.dedup();
     format!(
-        "another program has changed the rules of {node}, and now connections are open that the policy denies: {} to {}; to see them: \
+        "the rules of {node} were missing or changed for a time, and now connections are open that the policy denies: {} to {}; to see them: \
          appliance ctl sever --dry-run; to end them: appliance ctl sever",
         found.count,
         servers.join(", ")

@@ -77,7 +77,7 @@ impl LocalConnections {
                 return Err("has ended nothing, because the policy has changed again".to_owned());
             }
             let always_open = self.always_open.borrow().clone();
-            let protected = self.protected_interfaces(&changes);
+            let protected = protected_interfaces(&self.report.borrow(), &changes);
             denied::search(
                 &stored.tracer.with_changes(changes),
                 Host { name: self.node_name, always_open, protected, ..Host::default() },
@@ -87,18 +87,6 @@ impl LocalConnections {
             .map_err(|error| format!("cannot read its connections: {error}"))
         });
         found.await.map_err(|error| format!("has failed: {}", error.message))?
-    }
-
-    /// The HostEndpoint of each interface in the kernel, unless the change concerns it.
-    fn protected_interfaces(&self, changes: &Changes) -> BTreeMap<String, String> {
-        let report = self.report.borrow();
-        let unchanged = report.endpoints.iter().filter(|endpoint| {
-            endpoint.kind == Kind::HostEndpoint.name()
-                && !changes.contains_key(&ResourceKey::global(Kind::HostEndpoint, &endpoint.name))
-        });
-        unchanged
-            .flat_map(|endpoint| endpoint.interfaces.iter().map(|name| (name.clone(), endpoint.name.clone())))
-            .collect()
     }
 
     /// Waits until the kernel enforces the stored policy. Otherwise a client could connect again, or lose an allowed connection.
@@ -129,4 +117,15 @@ impl LocalConnections {
             outline.is_some_and(|outline| outline.changes.iter().any(|change| is_of_interest(&change.key)))
         })
     }
+}
+
+/// The HostEndpoint of each interface in the kernel, unless the change concerns it.
+pub(super) fn protected_interfaces(report: &NodeReportStatus, changes: &Changes) -> BTreeMap<String, String> {
+    let unchanged = report.endpoints.iter().filter(|endpoint| {
+        endpoint.kind == Kind::HostEndpoint.name()
+            && !changes.contains_key(&ResourceKey::global(Kind::HostEndpoint, &endpoint.name))
+    });
+    unchanged
+        .flat_map(|endpoint| endpoint.interfaces.iter().map(|name| (name.clone(), endpoint.name.clone())))
+        .collect()
 }

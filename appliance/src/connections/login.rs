@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use appliance_dataplane::interfaces::Interfaces;
-use appliance_resources::evaluator::{Packet, Path, Verdict};
-use appliance_resources::is_visible_to_others;
+use appliance_resources::evaluator::{Changes, Packet, Path, Verdict};
 use appliance_resources::tracer::{Message, Peer, Question, Tracer};
+use appliance_resources::{NodeReportStatus, is_visible_to_others};
 use serde::Serialize;
 
+use super::local::protected_interfaces;
 use crate::trials::tcp_connections::TcpConnection;
 
 const TCP: u8 = 6;
@@ -32,13 +33,15 @@ pub(crate) struct Login {
 pub(crate) struct LoginHost {
     pub(crate) name: String,
     pub(crate) interfaces: Interfaces,
+    pub(crate) report: NodeReportStatus,
 }
 
 impl LoginHost {
     /// The logins that a change closes: one like the session if there is one, otherwise those at the ports of this host's SSH server.
     pub(crate) fn closed(
         &self,
-        [before, after]: [&Tracer; 2],
+        stored: &Tracer,
+        changes: Changes,
         session: Option<TcpConnection>,
         ports: &[u16],
     ) -> Vec<Login> {
@@ -55,14 +58,22 @@ impl LoginHost {
                 })
                 .collect(),
         };
+        let before = protected_interfaces(&self.report, &Changes::new());
+        let after = protected_interfaces(&self.report, &changes);
+        let changed = stored.with_changes(changes);
         logins.retain(|login| {
-            self.verdict(before, login) == Some(Verdict::Allow)
-                && self.verdict(after, login) == Some(Verdict::Deny)
+            self.verdict(stored, before.clone(), login) == Some(Verdict::Allow)
+                && self.verdict(&changed, after.clone(), login) == Some(Verdict::Deny)
         });
         logins
     }
 
-    fn verdict(&self, policy: &Tracer, login: &Login) -> Option<Verdict> {
+    fn verdict(
+        &self,
+        policy: &Tracer,
+        mut protected: BTreeMap<String, String>,
+        login: &Login,
+    ) -> Option<Verdict> {
         let client = login.from.unwrap_or(ANY_CLIENT[usize::from(login.to.is_ipv6())]);
         let Some((name, _)) =
             self.interfaces.iter().find(|(_, interface)| interface.addresses.contains(&login.to.ip()))
@@ -81,6 +92,54 @@ impl LoginHost {
             .collect();
         let packet =
             Packet::new(Path::In { from: name.clone() }, TCP, SocketAddr::new(client, CLIENT_PORT), login.to);
-        Some(policy.evaluator_with(&self.name, interfaces).verdict(&packet))
+        if let Some(endpoint) = self.related(name).find_map(|other| policy.endpoint_at(&self.name, other)) {
+            protected.entry(name.clone()).or_insert(endpoint);
+        }
+        Some(policy.evaluator_with(&self.name, interfaces, protected).verdict(&packet))
+    }
+
+    /// The other names of an interface, and those of the devices below it. Their endpoints protect it too.
+    fn related<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        let mut found = vec![name];
+        let mut next = 0;
+        while let Some(upper) = found.get(next).copied() {
+            next += 1;
+            let Some(interface) = self.interfaces.get(upper) else { continue };
+            let ports = self.interfaces.iter().filter(|(_, port)| port.port_of.as_deref() == Some(upper));
+            for other in
+                ports.map(|(port, _)| port).chain(&interface.on_top_of).chain(&interface.alternative_names)
+            {
+                if !found.contains(&other.as_str()) {
+                    found.push(other);
+                }
+            }
+        }
+        found.into_iter()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_dataplane::interfaces::Interface;
+    use appliance_resources::{AnyResource, ReportedAddresses, Unknown};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn new_endpoint_of_a_port_closes_ssh_at_the_address_of_its_bond() {
+        let bond = Interface { addresses: ["10.0.0.1".parse().unwrap()].into(), ..Interface::default() };
+        let port = Interface { port_of: Some("bond0".to_owned()), ..Interface::default() };
+        let interfaces = [("bond0", bond), ("eth0", port), ("eth1", Interface::default())];
+        let interfaces = interfaces.map(|(name, interface)| (name.to_owned(), interface)).into();
+        let host = LoginHost { name: "h1".to_owned(), interfaces, report: NodeReportStatus::default() };
+        let stored = Tracer::new(Vec::new(), &ReportedAddresses::default(), Vec::new());
+        let closed = |interface: &str| {
+            let endpoint = json!({"apiVersion": "projectcalico.org/v3", "kind": "HostEndpoint",
+                "metadata": {"name": "e"}, "spec": {"node": "h1", "interfaceName": interface}});
+            let endpoint = AnyResource::from_value(endpoint, Unknown::Refuse).unwrap();
+            host.closed(&stored, Changes::from([(endpoint.key(), Some(endpoint))]), None, &[2222]).len()
+        };
+        assert_eq!([closed("eth0"), closed("eth1")], [1, 0]);
     }
 }

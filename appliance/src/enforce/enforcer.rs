@@ -147,13 +147,15 @@ impl Enforcer {
     /// Loads the last enforced ruleset if our table is missing or empty.
     ///
     /// This is the first step of a start, because later steps can fail or wait for a long time. An existing table is
-    /// not changed: another process may be using it, since the data directory is not locked yet.
-    pub(crate) async fn restore_last_ruleset(settings: EnforcerSettings<'_>) {
+    /// not changed: another process may be using it, since the data directory is not locked yet. Returns whether the host was open.
+    pub(crate) async fn restore_last_ruleset(settings: EnforcerSettings<'_>) -> bool {
         if !settings.enforce {
-            return;
+            return false;
         }
         let table = Options::new("").table;
-        match saved_ruleset::restore(settings.nft, &settings.data_dir.join(layout::DATAPLANE), &table).await {
+        let restored =
+            saved_ruleset::restore(settings.nft, &settings.data_dir.join(layout::DATAPLANE), &table).await;
+        match &restored {
             Ok(Restored::NotNeeded) => {
                 tracing::info!("the kernel has our policy; it stays in force until the store is read")
             }
@@ -168,6 +170,7 @@ impl Enforcer {
             Ok(Restored::NothingSaved) => tracing::info!("no policy has been enforced on this host yet"),
             Err(error) => tracing::error!("cannot load the last enforced ruleset: {error}"),
         }
+        matches!(restored, Ok(Restored::MissingTable | Restored::EmptyTable))
     }
 
     /// Refuses to form a new cluster on a host that already enforces policy: the new cluster has no endpoints, so it

@@ -10,6 +10,7 @@ use time::OffsetDateTime;
 use crate::auth::caller::{Caller, Identity};
 use crate::auth::role::Role;
 use crate::auth::token::{JoinToken, TokenRefusal};
+use crate::clock;
 use crate::data_dir::node_identity;
 use crate::join::protocol::JoinRequest;
 use crate::join::refusal::JoinRefusal;
@@ -172,7 +173,7 @@ impl JoinAttempt<'_> {
         let token: JoinToken = text.parse().map_err(|_| TokenRefusal::Wrong)?;
         let record = self.records.get_local::<TokenRecord>(&records::token_key(&token.id))?;
         let record = record.ok_or(TokenRefusal::Wrong)?;
-        match record.value.check(self.now, &token.secret) {
+        match record.value.check(clock::for_expiry(self.records.reader(), self.now), &token.secret) {
             Err(TokenRefusal::Expired { .. } | TokenRefusal::UsedUp { .. }) if is_member => {}
             checked => checked?,
         }

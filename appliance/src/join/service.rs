@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_consensus::{GROUP_SIZE, MemberChange, Status};
+use appliance_consensus::{GROUP_SIZE, MemberChange, PeerStatus, Status};
 use appliance_storage::Author;
 use time::OffsetDateTime;
 use tokio::sync::{Mutex, Semaphore};
@@ -39,7 +39,7 @@ const JOINS_MAX: usize = 256;
 /// How often the transaction is repeated when another write changed one of its conditions.
 const ATTEMPTS: usize = 10;
 
-/// Data from other hardware replaces a member only after this time without contact. The real host may be restarting.
+/// Data from other hardware or another address replaces a member only after this time without contact. The real host may be restarting.
 const COPY_WAIT: Duration = Duration::from_secs(600);
 
 /// The same at the member's own address, where the real host cannot be as well.
@@ -107,11 +107,15 @@ impl JoinService {
             return Err(JoinRefusal::Outdated { version, theirs, level });
         }
         self.check_not_a_copy(records, request)?;
+        let may_enter = !request.replica_only && records.raft().status().group().count() < GROUP_SIZE;
+        // Hosts behind NAT may have the same address, but not a host that answers there.
+        let has_address = |member: &MemberRecord| {
+            member.id != request.member && member.peer.iter().any(|address| request.peer.contains(address))
+        };
         // A cluster with older members has no replicas.
         let is_reachable = level < feature_level::REPLICAS
             || (request.replaces.is_none()
-                && !request.replica_only
-                && records.raft().status().group().count() < GROUP_SIZE
+                && (may_enter || records.members_local()?.iter().any(has_address))
                 && reachability::check(&request.peer, request.member).await);
         let attempt = JoinAttempt { is_reachable, ..attempt };
         let writing = self.writing.lock().await;
@@ -147,15 +151,15 @@ impl JoinService {
 
     /// The older log of a copied disk looks like lost data. If the copy replaced the member, the real host would be cut off.
     fn check_not_a_copy(&self, records: &RecordStore, request: &JoinRequest) -> Result<(), JoinRefusal> {
-        let Some(old) = request.replaces.filter(|_| request.has_moved) else { return Ok(()) };
+        let Some(old) = request.replaces else { return Ok(()) };
         let Some(record) = records.get_local::<MemberRecord>(&records::member_key(old))? else {
             return Ok(());
         };
-        let wait = if record.value.peer == request.peer { COPY_WAIT_AT_ADDRESS } else { COPY_WAIT };
+        let wait = copy_wait(&record.value.peer, &request.peer, request.has_moved);
+        // After a power failure, the copy may start before the real host was ever heard.
+        let silent = |peer: &PeerStatus| peer.last_contact_ticks.min(peer.silent_ticks);
         match records.raft().status().peers.get(&old.0) {
-            Some(peer) if self.tick.saturating_mul(peer.last_contact_ticks) < wait => {
-                Err(JoinRefusal::Copy { old })
-            }
+            Some(peer) if self.tick.saturating_mul(silent(peer)) < wait => Err(JoinRefusal::Copy { old }),
             _ => Ok(()),
         }
     }
@@ -185,6 +189,16 @@ impl JoinService {
             }
         }
         Err(JoinRefusal::Conflict)
+    }
+}
+
+/// How long a member must be silent before its data may replace it. An image from an older version does not know its hardware, so
+/// another address counts too.
+fn copy_wait(recorded: &[String], requested: &[String], has_moved: bool) -> Duration {
+    match (requested.iter().any(|address| recorded.contains(address)), has_moved) {
+        (true, false) => Duration::ZERO,
+        (true, true) if recorded == requested => COPY_WAIT_AT_ADDRESS,
+        _ => COPY_WAIT,
     }
 }
 
@@ -262,5 +276,13 @@ mod tests {
         let refusal = add_to_raft(&api.cluster.records, &request).await.expect_err("refused");
         assert!(matches!(refusal, JoinRefusal::IdRemoved(id) if id == request.member), "{refusal}");
         assert_eq!(api.raft.status().learners, Vec::<u64>::new());
+    }
+
+    #[test]
+    fn data_at_another_address_or_on_other_hardware_may_be_a_copy() {
+        let (own, other) = (["10.0.0.1:2380".to_owned()], ["10.0.0.2:2380".to_owned()]);
+        assert_eq!(copy_wait(&own, &own, false), Duration::ZERO);
+        assert_eq!(copy_wait(&own, &own, true), COPY_WAIT_AT_ADDRESS);
+        assert_eq!([copy_wait(&own, &other, false), copy_wait(&own, &other, true)], [COPY_WAIT; 2]);
     }
 }

@@ -67,7 +67,11 @@ pub(crate) async fn run(
             if overwritten_pause == OVERWRITTEN_PAUSE_MAX {
                 cluster.transport.add_incident(Incident::Copy {
                     member: cluster.member.0,
-                    address: other.peer.join(", "),
+                    address: format!(
+                        "{} or the one at {}",
+                        other.peer.join(", "),
+                        addresses.peer().borrow().join(", ")
+                    ),
                 });
             }
             tokio::time::sleep(overwritten_pause).await;

@@ -5,7 +5,7 @@
 //! times without a failure, and removes a host that runs but to which it cannot connect. A node that enters or leaves the group keeps its log, its vote and its id.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use appliance_consensus::transport::PeerConnections;
 use appliance_consensus::{ChangeError, GROUP_SIZE, MemberChange, Status};
@@ -29,6 +29,9 @@ const PROBE_TIME_MAX: Duration = Duration::from_millis(500);
 /// A member leaves the group after this many successive passes in which only its own connections work.
 const ONE_WAY_PASSES: u32 = 5;
 
+/// If the leadership returns within this time, the other voter could not connect either.
+const HANDOVER_MEMORY: Duration = Duration::from_secs(60);
+
 /// Pauses before the attempts to tell a replica a new address. The last one is after the end of the replica's old connection.
 const ANNOUNCE_PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(10), Duration::from_secs(20)];
 
@@ -46,6 +49,8 @@ struct Findings {
     failures: BTreeMap<MemberId, u32>,
     /// Successive passes in which a member had a connection to the leader, and the leader none to it.
     one_way: BTreeMap<MemberId, u32>,
+    /// When this member last gave up the leadership because it could not connect to a voter.
+    handed_over: Option<Instant>,
 }
 
 /// Runs on every member; only the leader does anything.
@@ -56,7 +61,7 @@ pub(crate) async fn run(cluster: ClusterHandle) {
     loop {
         ticks.tick().await;
         if !cluster.records.raft().status().is_leader() {
-            findings = Findings::default();
+            findings = Findings { handed_over: findings.handed_over, ..Findings::default() };
         } else if let Err(error) = run_once(&cluster, &mut findings).await {
             tracing::debug!("cannot check the size of the Raft group: {error}");
         }
@@ -92,7 +97,17 @@ async fn run_once(cluster: &ClusterHandle, findings: &mut Findings) -> Result<()
     }
     findings.one_way = group.one_way().map(|id| (id, findings.one_way.get(&id).unwrap_or(&0) + 1)).collect();
     if let Some((id, _)) = findings.one_way.iter().find(|(_, passes)| **passes >= ONE_WAY_PASSES) {
-        change(cluster, MemberChange::Remove(id.0)).await;
+        let is_retry = findings.handed_over.is_some_and(|at| at.elapsed() < HANDOVER_MEMORY);
+        match group.second_opinion(*id).filter(|_| !is_retry) {
+            Some(next) => {
+                tracing::info!("cannot connect to voter {id}; member {next} leads next, and tries it too");
+                findings.handed_over = Some(Instant::now());
+                if let Err(error) = cluster.records.raft().transfer_leadership(Some(next.0)).await {
+                    tracing::debug!("cannot transfer the leadership: {error}");
+                }
+            }
+            None => change(cluster, MemberChange::Remove(id.0)).await,
+        }
         return Ok(());
     }
     if let Some(learner) = group.surplus_learner() {
@@ -148,6 +163,17 @@ impl Group<'_> {
         let is_one_way =
             |peer: &PeerConnections| (peer.inbound || peer.follows) && peer.outbound.problem().is_some();
         self.status.group().filter(move |id| self.connections.get(id).is_some_and(is_one_way)).map(MemberId)
+    }
+
+    /// The voter that must lead before this one is removed. The fault may be the leader's, and with two voters the cluster would
+    /// survive no failure.
+    fn second_opinion(&self, unreachable: MemberId) -> Option<MemberId> {
+        let voters = &self.status.voters;
+        let is_other = |id: &MemberId| {
+            Some(id.0) != self.status.leader && *id != unreachable && self.one_way().all(|other| other != *id)
+        };
+        let is_needed = voters.len() == 3 && voters.contains(&unreachable.0);
+        voters.iter().map(|id| MemberId(*id)).find(is_other).filter(|_| is_needed)
     }
 
     fn is_replica_only(&self, id: MemberId) -> bool {
@@ -292,5 +318,16 @@ mod tests {
         assert_eq!((cluster.group().unwanted_voter(), cluster.surplus()), (None, Some(5)));
         cluster.records[1].replica_only = true;
         assert_eq!(cluster.group().unwanted_voter(), Some(MemberId(2)));
+    }
+
+    #[test]
+    fn one_of_three_voters_is_removed_only_after_another_leader_has_failed_too() {
+        let next = |voters: &[u64], unreachable| {
+            let mut cluster = Cluster::new(voters, &[6], &[]);
+            cluster.status.leader = Some(1);
+            cluster.group().second_opinion(MemberId(unreachable)).map(|id| id.0)
+        };
+        assert_eq!([next(&[1, 2, 3], 2), next(&[1, 2, 3], 3)], [Some(3), Some(2)]);
+        assert_eq!([next(&[1, 2, 3], 6), next(&[1, 2, 3, 4, 5], 2), next(&[1, 2], 2)], [None; 3]);
     }
 }

@@ -151,6 +151,7 @@ impl ApiServers {
         let trial = enforcer.trial.clone();
         let options = ApiOptions {
             node_name,
+            report: enforcer.report(),
             commit: COMMIT,
             cluster,
             metrics,

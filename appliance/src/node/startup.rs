@@ -102,7 +102,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     let start = Instant::now();
     log_settings(&config);
     host::raise_open_files();
-    Enforcer::restore_last_ruleset(config.enforcer()).await;
+    let was_open = Enforcer::restore_last_ruleset(config.enforcer()).await;
     Enforcer::check(config.enforcer())?;
 
     let (data_dir, mode) = open_data_dir(&config).await?;
@@ -183,7 +183,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         )));
         tasks.push(tokio::spawn(nat_reporter::run(cluster.clone(), enforcer.report())));
         tasks.push(tokio::spawn(published_ports::run(registry.clone(), cluster.alarms.clone())));
-        tasks.push(tokio::spawn(after_repair::run(connections, cluster.alarms.clone())));
+        tasks.push(tokio::spawn(after_repair::run(connections, cluster.alarms.clone(), was_open)));
         tasks.push(tokio::spawn(lost_nodes::run(cluster.clone())));
         tasks.push(tokio::spawn(expiry::run(registry.clone(), identity.node_name.clone())));
         tasks.push(tokio::spawn(registry.clone().prepare_for_writes()));

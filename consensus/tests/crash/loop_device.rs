@@ -34,6 +34,8 @@ pub(crate) fn make_image(image: &Path, bytes: u64) {
 
 /// Copies an image that is not mounted.
 pub(crate) fn copy_image(from: &Path, to: &Path) {
+    // A new mount namespace of another test can keep the old file mounted, and then the kernel still writes to it.
+    let _ = fs::remove_file(to);
     let copied = run("cp", &["--sparse=always", &text(from), &text(to)]);
     copied.unwrap_or_else(|error| panic!("{error}"));
 }

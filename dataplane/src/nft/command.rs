@@ -252,7 +252,9 @@ pub fn probe(nft: &Path) -> Result<NftVersion, ProbeError> {
 
 /// Whether the kernel would accept a script.
 pub(super) fn accepts(nft: &Path, script: &str) -> bool {
-    run_blocking(nft, &["-c", "-f", "-"], script).is_ok_and(|answer| answer.status.success())
+    run_blocking(nft, &["-c", "-f", "-"], script)
+        // A crash, which the table of another program can cause, says nothing about the script.
+        .is_ok_and(|answer| answer.status.success() || answer.status.code().is_none())
 }
 
 fn probe_error(stderr: String) -> ProbeError {

@@ -85,6 +85,9 @@ impl ActivePolicies {
         if let (Err(error), None) = (&selector, refusal) {
             policy.prepared = Prepared::Unsupported { reason: error.to_string() };
         }
+        // A selector with an error could stand for every endpoint of the policy's namespace.
+        let selector =
+            selector.or_else(|_| policy_selector(&PolicySpec::default(), key.namespace.as_deref()));
         self.index.set_selector(key.clone(), selector.unwrap_or_else(|_| Selector::all()));
         self.policies.insert(key.clone(), policy);
     }

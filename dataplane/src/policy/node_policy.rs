@@ -83,7 +83,9 @@ impl NodePolicyInputs<'_> {
         let resolve = |key: &ResourceKey, endpoint: &AnyResource| {
             let policies = self.policies.selecting(key);
             let mut resolved = policy_resolver::resolve(endpoint, &policies, &tiers, self.profiles);
-            if let Some(refusal) = self.unusable_object(key, &resolved.profiles, &policies, &unusable_sets) {
+            let mut enforced = policies;
+            enforced.retain(|policy| policy.key.kind.enforced_kind().is_none());
+            if let Some(refusal) = self.unusable_object(key, &resolved.profiles, &enforced, &unusable_sets) {
                 resolved.deny(refusal);
             }
             resolved

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tracing::{debug, info};
+use tracing::debug;
 
 use crate::live_trace;
 use crate::nft::actual::{Actual, ActualRule, ActualSet, Difference};
@@ -263,7 +263,7 @@ impl<N: Nft> Enforcer<N> {
         }
         match &mut self.cache {
             TableCache::Valid(actual) => {
-                forget_other_rules(actual, &self.saved_digests);
+                self.found_drift.extend(forget_other_rules(actual, &self.saved_digests));
                 Ok(actual)
             }
             TableCache::Empty | TableCache::Stale(_) => Err(NftError::Stale("nothing was listed".to_owned())),
@@ -294,19 +294,21 @@ impl<N: Nft> Enforcer<N> {
     }
 }
 
-/// Marks the rules of the chains with another hash than the saved one as unknown.
-fn forget_other_rules(actual: &mut Actual, saved: &BTreeMap<String, u64>) {
+/// Marks the rules of the chains with another hash than the saved one as unknown, and returns the differences.
+fn forget_other_rules(actual: &mut Actual, saved: &BTreeMap<String, u64>) -> Vec<Difference> {
+    let mut found = Vec::new();
     if saved.is_empty() {
-        return;
+        return found;
     }
     for (name, digest) in actual.digests() {
         if let Some(chain) =
             actual.chains.get_mut(&name).filter(|_| saved.get(&name).is_some_and(|saved| *saved != digest))
         {
-            info!("chain {name} differs from that of the last run, and is written again");
             chain.rules.fill(ActualRule::Unknown);
+            found.push(Difference(format!("chain {name} was changed while the node was stopped")));
         }
     }
+    found
 }
 
 /// Who changed the table.

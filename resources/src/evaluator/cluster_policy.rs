@@ -1,20 +1,18 @@
 //! The part of the preparation that all hosts share: the order of the policies, their selectors and their rules.
 
-use std::{
-    cmp::Ordering,
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, OnceLock},
-};
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
 
-use super::{
-    address_set::Addresses,
-    host::Settings,
-    members::Members,
-    objects::{AllLabels, Changes, Objects},
-    policies::Rules,
-    selectors::policy_selector,
-};
-use crate::{AnyResource, Kind, ResourceKey, Selector, TierAction, node_configuration, stage::Stage};
+use super::address_set::Addresses;
+use super::host::Settings;
+use super::members::Members;
+use super::objects::{AllLabels, Changes, Objects};
+use super::policies::Rules;
+use super::selectors::policy_selector;
+use crate::labels::NAMESPACE;
+use crate::stage::Stage;
+use crate::{AnyResource, Kind, ResourceKey, Selector, TierAction, node_configuration};
 
 /// The policies that are enforced.
 const POLICY_KINDS: [Kind; 2] = [Kind::GlobalNetworkPolicy, Kind::NetworkPolicy];
@@ -179,11 +177,14 @@ impl TieredPolicy {
         })
     }
 
-    /// Whether the policy applies to an endpoint. A selector with an error could stand for every endpoint.
+    /// Whether the policy applies to an endpoint. A selector with an error could stand for every endpoint of its namespace.
     fn selects(&self, labels: &AllLabels<'_>) -> bool {
-        self.selector
-            .as_ref()
-            .is_none_or(|selector| selector.matches_with(&|label| labels.get(label).copied()))
+        match &self.selector {
+            Some(selector) => selector.matches_with(&|label| labels.get(label).copied()),
+            None => {
+                self.key.namespace.as_deref().is_none_or(|own| labels.get(NAMESPACE).copied() == Some(own))
+            }
+        }
     }
 
     /// Whether the rules are prepared, and need no other members than those of these sets.

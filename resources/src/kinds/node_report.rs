@@ -62,7 +62,7 @@ object! {
         "disconnected" => disconnected: Option<String>,
         /// A message about the state.
         "message" => message: String,
-        /// Problems that need an operator. `cluster status` shows them on every host.
+        /// Problems that need an operator. The status of the cluster shows them on every host.
         "alarms" => alarms: Vec<String>,
         /// The endpoints of the host.
         "endpoints" => endpoints: Vec<EndpointReport>,

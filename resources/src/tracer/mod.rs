@@ -102,8 +102,33 @@ impl Tracer {
     }
 
     /// The same for a member, with these interfaces instead of those that the cluster knows.
-    pub fn evaluator_with(&self, node: &str, interfaces: BTreeMap<String, Vec<IpAddr>>) -> Evaluator {
-        self.evaluator_for(Host { interfaces, ..self.topology.host(node) })
+    pub fn evaluator_with(
+        &self,
+        node: &str,
+        interfaces: BTreeMap<String, Vec<IpAddr>>,
+        protected: BTreeMap<String, String>,
+    ) -> Evaluator {
+        self.evaluator_for(Host { interfaces, protected, ..self.topology.host(node) })
+    }
+
+    /// The name of the HostEndpoint that names this interface.
+    pub fn endpoint_at(&self, node: &str, interface: &str) -> Option<String> {
+        self.objects().of_kind(Kind::HostEndpoint).find_map(|(key, object)| {
+            let AnyResource::HostEndpoint(endpoint) = object else { return None };
+            (endpoint.spec.node == node && endpoint.spec.interface_name == interface)
+                .then(|| key.name.clone())
+        })
+    }
+
+    /// A warning for each table with a DNAT rule that its host cannot read completely.
+    pub fn nat_warnings(&self) -> BTreeSet<String> {
+        let of_node = |node| {
+            self.topology.nat(node).iter().filter(|rule| !rule.is_known()).map(move |rule| {
+                let table = &rule.table;
+                format!("{node} cannot read all DNAT rules in table {table}, so a port may be open although a Deny passes")
+            })
+        };
+        self.topology.nodes().flat_map(of_node).collect()
     }
 
     pub(crate) fn nat_rules(&self) -> impl Iterator<Item = &NatRule> {

@@ -125,6 +125,10 @@ impl Arrival<'_> {
 }
 
 impl NatRule {
+    pub(super) fn is_known(&self) -> bool {
+        self.target.is_some() && !self.conditions.contains(&NatCondition::Unknown)
+    }
+
     /// The lists of networks that the rule tells from other addresses.
     pub(crate) fn nets(&self) -> impl Iterator<Item = &[IpNet]> {
         self.conditions.iter().chain(self.unless.iter().flatten()).filter_map(NatCondition::nets)

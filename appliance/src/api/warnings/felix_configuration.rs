@@ -9,8 +9,14 @@ use super::objects::Objects;
 /// The port of SSH if the real ones are not known.
 const SSH: u16 = 22;
 
-pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, ssh_ports: &[u16]) -> Vec<String> {
-    let ssh_ports = if ssh_ports.is_empty() { &[SSH] } else { ssh_ports };
+/// The ports of the SSH server on this host.
+pub(crate) struct SshPorts<'a> {
+    pub(crate) node: &'a str,
+    /// Empty if they are not known.
+    pub(crate) ports: Vec<u16>,
+}
+
+pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, own: &SshPorts<'_>) -> Vec<String> {
     let mut warnings = Vec::new();
     for key in written.of_kind(Kind::FelixConfiguration) {
         let Some(FelixConfiguration { spec, .. }) = objects.get(key) else { continue };
@@ -23,6 +29,8 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, ssh_ports: &[u
         }
         let host = key.name.strip_prefix(NODE_PREFIX).filter(|name| !objects.has_host(name));
         warnings.extend(host.map(|name| format!("{key} applies to no host: there is no host {name}")));
+        let is_other_host = key.name.strip_prefix(NODE_PREFIX).is_some_and(|name| name != own.node);
+        let ssh_ports = if is_other_host || own.ports.is_empty() { &[SSH] } else { own.ports.as_slice() };
         // One open port is enough for a login.
         let problems: Option<Vec<String>> = ssh_ports.iter().map(|port| ssh(&spec, *port)).collect();
         warnings.extend(problems.into_iter().flatten().map(|problem| {

@@ -18,6 +18,7 @@ use appliance_resources::rule::overlap::Comparer;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Op, Reader};
 
+pub(crate) use self::felix_configuration::SshPorts;
 use self::objects::Objects;
 use self::selectors::Matcher;
 
@@ -25,12 +26,12 @@ use self::selectors::Matcher;
 pub(super) const WARNINGS_MAX: usize = 32;
 
 /// The warnings about the `written` objects, the most important ones first. `unstored` has the changes of a dry run, which are
-/// not in the store. `ssh_ports` are those of this host, if they are known.
+/// not in the store.
 pub(super) fn after_write(
     reader: &Reader,
     unstored: &[Op],
     written: &[ResourceKey],
-    ssh_ports: &[u16],
+    ssh_ports: &SshPorts<'_>,
 ) -> Vec<String> {
     let objects = Objects::new(reader, unstored);
     let written = Written(written.iter().collect());
