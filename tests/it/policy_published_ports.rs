@@ -23,6 +23,7 @@ const NFT: &str = "nft 'table inet own { chain pre { type nat hook prerouting pr
     ip saddr 172.17.0.0/30 tcp dport 7005 accept
     iifname \"eth*\" tcp dport { 7005, 7020-7022 } dnat ip to 10.88.0.2:80
     ip saddr != { 172.17.0.9, 10.0.0.0/8 } tcp dport 7006-7007 dnat ip to 10.88.0.2:80
+    iif eth0 meta l4proto { tcp, udp } th dport 7013 dnat ip to 10.88.0.2:80
     udp dport 7008 dnat ip to 10.88.0.2:80
     tcp dport 7009 redirect to 8055
     tcp dport 7030 meta mark 0 dnat ip to 10.88.0.2:80
@@ -83,8 +84,8 @@ fn trace_agrees_with_real_packets() {
         }
         open
     };
-    assert_eq!(open_ports(&testbed.x), [7001, 7003, 7004, 7005, 7012, 7022]);
-    assert_eq!(open_ports(&testbed.h2), [7001, 7003, 7004, 7006, 7007, 7012, 7022]);
+    assert_eq!(open_ports(&testbed.x), [7001, 7003, 7004, 7005, 7012, 7013, 7022]);
+    assert_eq!(open_ports(&testbed.h2), [7001, 7003, 7004, 7006, 7007, 7012, 7013, 7022]);
     assert!(trace(&testbed, &testbed.x, 7001).contains("table ip nat translates it to 10.88.0.2:80"));
     let unknown = trace(&testbed, &testbed.x, 7030);
     assert!(
@@ -92,8 +93,22 @@ fn trace_agrees_with_real_packets() {
         "{unknown}"
     );
 
+    let tested = testbed.node.ctl(&["test"]).err;
+    assert!(tested.contains("h1 cannot read all DNAT rules in table inet own"), "{tested}");
+
     testbed.node.apply(&policy("forwarded", "applyOnForward: true, types: [Ingress]"));
     assert_eq!(open_ports(&testbed.x), [7004]);
+}
+
+#[test]
+fn rule_for_a_bridge_above_the_endpoint_is_followed() {
+    let testbed = Testbed::enforcing(BARE);
+    let _container = container(&testbed);
+    let _ = testbed.h1.namespace.shell(
+        "ip link add br0 up type bridge && ip link set eth0 master br0 && \
+         iptables-nft -t nat -A PREROUTING -i br0 -p tcp --dport 7001 -j DNAT --to 10.88.0.2:80",
+    );
+    eventually("an Allow", || trace(&testbed, &testbed.x, 7001), |trace| trace.starts_with("Allow"));
 }
 
 #[test]

@@ -111,3 +111,24 @@ fn connection_that_got_in_during_a_foreign_change_is_an_alarm_until_it_ends() {
     drop(connection);
     eventually_true("the alarm to end", || status(&testbed).contains("No problems found"));
 }
+
+#[test]
+fn connection_that_got_in_while_the_node_was_stopped_is_an_alarm() {
+    let replace = "set -- $(nft -a list chain inet appliance hep/h1-eth0/input | sed -n 's/.*drop comment \"\\(.*no rule.*\\)\" # handle \\(.*\\)/\\2 \\1/p'); \
+                   handle=$1; shift; nft replace rule inet appliance hep/h1-eth0/input handle $handle accept comment \"\\\"$*\\\"\"";
+    // The other table keeps connections tracked.
+    let flush = "nft 'table inet other { chain c { type filter hook input priority 9; ct state new; }; }; delete table inet appliance'";
+    for change in [replace, flush] {
+        let mut testbed = Testbed::enforcing(BARE);
+        testbed.node.stop();
+        let _ = testbed.h1.namespace.shell(change);
+        let _connection =
+            packets::open(&testbed.x.namespace, IpAddr::V4(testbed.h1.ipv4), 8055).expect("it is open");
+        testbed.node.run();
+        eventually(
+            "the alarm",
+            || status(&testbed),
+            |status| status.contains("that the policy denies: 1 to"),
+        );
+    }
+}

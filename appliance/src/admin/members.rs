@@ -52,7 +52,7 @@ pub(crate) async fn remove(api: &Api, call: &Call<'_>, member: &str) -> Answer {
         call,
         &member,
         "is removed. Its node keeps enforcing the last policy, and its certificates are not valid any more. If the \
-         host was stolen, replace the CA, too: see \"A stolen host\" in docs/clusters.md",
+         host was stolen, replace the CA, too: see \"A stolen host\" in docs/security.md",
     )
 }
 

@@ -2,12 +2,15 @@
 //!
 //! The client was authorised here. The leader sees the certificate of this node.
 
+use std::error::Error as _;
+use std::io;
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use http::header::{ACCEPT, CONTENT_TYPE, HOST, HeaderValue};
 use http_body_util::{BodyDataStream, Empty};
 use hyper_util::rt::TokioIo;
+use rustls::AlertDescription;
 
 use super::body::ApiBody;
 use super::call::Call;
@@ -72,5 +75,17 @@ async fn send(
     if let Some(accept) = call.accept().and_then(|accept| HeaderValue::from_str(accept).ok()) {
         request.headers_mut().insert(ACCEPT, accept);
     }
-    sender.send_request(request).await.map_err(|error| unavailable(error.to_string()))
+    let response = sender.send_request(request).await;
+    response.map_err(|error| unavailable(reason(&error)))
+}
+
+/// With TLS 1.3, a client learns only with the response that its certificate was rejected.
+fn reason(error: &hyper::Error) -> String {
+    let io = error.source().and_then(|source| source.downcast_ref::<io::Error>());
+    match io.and_then(|io| io.get_ref()?.downcast_ref()) {
+        Some(rustls::Error::AlertReceived(AlertDescription::CertificateExpired)) => {
+            "by its clock, the certificate of this node has expired; check the clock of that host".to_owned()
+        }
+        _ => error.to_string(),
+    }
 }

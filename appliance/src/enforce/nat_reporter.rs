@@ -2,16 +2,21 @@
 //!
 //! A host without an endpoint reports none, because all its ports are open anyway.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use appliance_dataplane::nat::NatReader;
+use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::tracer::NatRule;
-use appliance_resources::{EnforcementState, NodeReportStatus};
-use appliance_storage::{Compare, Op};
+use appliance_resources::{
+    AnyResource, EndpointReport, EnforcementState, Kind, NodeReportStatus, ResourceKey,
+};
+use appliance_storage::{Compare, Key, Op, Reader};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
+use crate::api::stored;
 use crate::members::author;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::record_store::{self, RecordStoreError};
@@ -35,7 +40,12 @@ pub(crate) async fn run(cluster: ClusterHandle, mut enforced: watch::Receiver<No
             let Ok(read) = spawn_blocking(move || (read(&mut reader), reader)).await else { return };
             (rules, reader) = read;
         }
-        match report(&cluster, NatRecord { rules }).await {
+        let interfaces = if rules.is_empty() {
+            BTreeMap::new()
+        } else {
+            real_interfaces(cluster.records.reader(), &enforced.borrow())
+        };
+        match report(&cluster, NatRecord { rules, interfaces }).await {
             Ok(false) => {}
             Ok(true) => sleep(WRITE_PAUSE).await,
             Err(error) => {
@@ -44,6 +54,27 @@ pub(crate) async fn run(cluster: ClusterHandle, mut enforced: watch::Receiver<No
         }
         sleep(CHECK_INTERVAL).await;
     }
+}
+
+/// The interfaces of each endpoint that has others than the one that it names.
+fn real_interfaces(reader: &Reader, report: &NodeReportStatus) -> BTreeMap<String, Vec<String>> {
+    let differing = |endpoint: &EndpointReport| {
+        let key = ResourceKey::global(Kind::HostEndpoint, &endpoint.name);
+        let record = reader.get(&Key::from(key.path())).ok()??;
+        let AnyResource::HostEndpoint(stored) = stored::decode(&key, &record.value).ok()? else {
+            return None;
+        };
+        let name = stored.spec.interface_name;
+        let is_named = !["", ANY_INTERFACE].contains(&name.as_str());
+        let differs = endpoint.interfaces.iter().any(|interface| *interface != name);
+        (is_named && differs).then(|| (name, endpoint.interfaces.clone()))
+    };
+    report
+        .endpoints
+        .iter()
+        .filter(|endpoint| endpoint.kind == Kind::HostEndpoint.name())
+        .filter_map(differing)
+        .collect()
 }
 
 /// Rules that cannot be read may translate any packet.

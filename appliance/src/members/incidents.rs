@@ -8,7 +8,7 @@ use time::OffsetDateTime;
 use crate::clock;
 use crate::config::host::parse_member_address;
 use crate::members::cluster_handle::ClusterHandle;
-use crate::members::records::MemberRecord;
+use crate::members::records::{self, MemberId, MemberRecord};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
@@ -29,15 +29,33 @@ pub(crate) async fn run(cluster: ClusterHandle) {
                 now.date()
             ));
         }
+        let status = cluster.records.raft().status();
+        if status.has_quorum() && is_ahead(&cluster, &status.voters, now) {
+            texts.push(format!(
+                "the clock of {} is wrong: it shows {}, when the certificates of the other voters have expired; set it",
+                cluster.node_name,
+                now.date()
+            ));
+        }
         if !incidents.is_empty() {
             let members = cluster.records.members_local().unwrap_or_default();
-            let has_quorum = cluster.records.raft().status().has_quorum();
+            let has_quorum = status.has_quorum();
             let observer = Observer { name: &cluster.node_name, members: &members, has_quorum, now };
             texts.extend(incidents.iter().filter_map(|incident| observer.describe(incident)));
         }
         cluster.alarms.set(ALARM, texts);
         tokio::time::sleep(INTERVAL).await;
     }
+}
+
+/// Whether the certificates of all other voters seem to have expired. Connections from before a jump of the clock go on working.
+fn is_ahead(cluster: &ClusterHandle, voters: &[u64], now: OffsetDateTime) -> bool {
+    let others = voters.iter().map(|id| MemberId(*id)).filter(|id| *id != cluster.member);
+    let end = |id| {
+        cluster.records.get_local::<MemberRecord>(&records::member_key(id)).ok()??.value.certificate_expires
+    };
+    // An end before the earliest possible time shows that the other clock is wrong.
+    others.filter_map(end).max().is_some_and(|last| (clock::EARLIEST..now).contains(&last))
 }
 
 /// This node.

@@ -221,6 +221,9 @@ impl MemberRecord {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct NatRecord {
     pub(crate) rules: Vec<NatRule>,
+    /// The interfaces that an `interfaceName` stands for, where these are others: after a rename, or below a bridge.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) interfaces: BTreeMap<String, Vec<String>>,
 }
 
 /// The tombstone of a removed member.

@@ -130,12 +130,15 @@ fn decode_hosts(host_records: &[Record]) -> (ReportedAddresses, Vec<Member>) {
         if let Some(node) = reported_addresses::node_of(key) {
             reported.set(node, reported_addresses::decode(key, value));
         } else if let Some(node) = key.as_str().and_then(|key| key.strip_prefix(NAT)) {
-            nat.insert(node, records::decode::<NatRecord>(value).unwrap_or_default().rules);
+            nat.insert(node, records::decode::<NatRecord>(value).unwrap_or_default());
         } else {
             members.extend(records::decode::<MemberRecord>(value));
         }
     }
-    let with_nat = |member: Member| Member { nat: nat.remove(&*member.name).unwrap_or_default(), ..member };
+    let with_nat = |member: Member| {
+        let NatRecord { rules, interfaces } = nat.remove(&*member.name).unwrap_or_default();
+        Member { nat: rules, real_interfaces: interfaces, ..member }
+    };
     (reported, hosts(&members).into_iter().map(with_nat).collect())
 }
 
@@ -152,7 +155,7 @@ fn hosts(members: &[MemberRecord]) -> Vec<Member> {
             inbound: member.peer.iter().chain(&member.api).filter_map(|own| port(own)).collect(),
             ..common.clone()
         },
-        nat: Vec::new(),
+        ..Member::default()
     };
     members.iter().map(host).collect()
 }

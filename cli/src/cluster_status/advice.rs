@@ -118,6 +118,9 @@ impl ClusterStatus {
                 needed - reachable,
                 lost.join(", ")
             ),
+            "If they run, follow the alarms about copies and clocks. If they have new addresses, start this node with \
+             --join ADDRESS:6443."
+                .to_string(),
             match all {
                 // One member of two has no quorum, so it cannot give the other a new copy of the data.
                 2 => "Only if the host is lost permanently, or its log says that its data is unusable, run on this host: \
@@ -254,15 +257,15 @@ mod tests {
             "Start 1 of these hosts (`systemctl start appliance`), or repair the network to them: b (b:2380, last contact 5m \
              ago), c (c:2380, last contact 5m ago)."
         );
-        assert!(advice[2].ends_with("appliance ctl recover"));
+        assert!(advice[3].ends_with("appliance ctl recover"));
     }
 
     #[test]
     fn one_of_two_voters_recovers_if_the_data_of_the_other_is_unusable() {
         let status = status(false, &[("a", false, 5, 5), ("b", false, 5, 5)]);
         let advice = status.advice(NOW);
-        assert!(advice[2].contains("its log says that its data is unusable"), "{advice:?}");
-        assert!(advice[2].ends_with("appliance ctl recover"), "{advice:?}");
+        assert!(advice[3].contains("its log says that its data is unusable"), "{advice:?}");
+        assert!(advice[3].ends_with("appliance ctl recover"), "{advice:?}");
     }
 
     #[test]

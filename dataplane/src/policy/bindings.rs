@@ -15,7 +15,7 @@ pub(crate) type Bindings = BTreeMap<String, Binding>;
 /// What identifies the interfaces of one endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Binding {
-    /// The name or the addresses by which the endpoint chooses its interface. With others, it begins again.
+    /// The name or the addresses by which the endpoint chooses its interface. Without one of them, it begins again.
     pub(super) chosen_by: Vec<String>,
     pub(super) names: BTreeSet<String>,
     hardware: BTreeSet<String>,
@@ -25,8 +25,10 @@ pub(crate) struct Binding {
 }
 
 impl Binding {
-    pub(super) fn new(chosen_by: Vec<String>) -> Binding {
-        Binding { chosen_by, ..Binding::default() }
+    /// The binding for the current name or addresses of its endpoint. A further address releases no interface.
+    pub(super) fn for_choice(self, chosen_by: Vec<String>) -> Binding {
+        let is_kept = self.chosen_by.iter().all(|earlier| chosen_by.contains(earlier));
+        Binding { chosen_by, ..if is_kept { self } else { Binding::default() } }
     }
 
     pub(super) fn has(&self, name: &str, interface: Option<&Interface>) -> bool {
@@ -54,5 +56,19 @@ fn remember<T: Ord + Clone>(known: &mut BTreeSet<T>, current: BTreeSet<T>) {
     known.extend(current.iter().cloned());
     if known.len() > REMEMBERED_MAX && !current.is_empty() {
         *known = current;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_removed_address_releases_the_interface() {
+        let texts = |addresses: &[&str]| addresses.iter().map(|address| (*address).to_owned()).collect();
+        let mut binding = Binding::default().for_choice(texts(&["10.0.0.1"]));
+        binding.add(&[(&"eth0".to_owned(), &Interface::default())]);
+        assert!(binding.clone().for_choice(texts(&["fd00::1", "10.0.0.1"])).has("eth0", None));
+        assert!(!binding.for_choice(texts(&["fd00::1"])).has("eth0", None));
     }
 }

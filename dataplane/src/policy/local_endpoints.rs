@@ -185,11 +185,10 @@ impl Resolver<'_> {
         !self.exclude.contains(interface) && self.workload_prefix(interface).is_none()
     }
 
-    /// The binding of each endpoint with a name or with addresses. It is empty if these have changed.
+    /// The binding of each endpoint with a name or with addresses. It is empty if one of these was removed.
     fn bindings_of<'k>(&self, matches: &Matches<'k>) -> Vec<(&'k ResourceKey, Binding)> {
         let binding = |key: &ResourceKey, chosen_by: Vec<String>| {
-            let earlier = self.bindings.get(&key.name).filter(|binding| binding.chosen_by == chosen_by);
-            earlier.cloned().unwrap_or_else(|| Binding::new(chosen_by))
+            self.bindings.get(&key.name).cloned().unwrap_or_default().for_choice(chosen_by)
         };
         matches.iter().filter_map(|(key, wanted)| Some((*key, binding(key, wanted.chosen_by()?)))).collect()
     }

@@ -160,8 +160,19 @@ fn invalid_object_closes_the_endpoints_that_depend_on_it() {
     ));
     assert!(denies("kind: GlobalNetworkPolicy\nmetadata: {name: q}\nspec: {selector: 'a =='}"));
     assert!(denies("kind: Tier\nmetadata: {name: t, labels: {'a b': c}}"));
+    assert!(!denies("kind: NetworkPolicy\nmetadata: {name: q, namespace: n}\nspec: {selector: 'a =='}"));
     assert!(!denies("kind: GlobalNetworkSet\nmetadata: {name: unused}\nspec: {nets: [10.0.0.0/33]}"));
     assert!(!denies("kind: HostEndpoint\nmetadata: {name: other, labels: {blocked: y}}\nspec: {node: h2}"));
+}
+
+#[test]
+fn invalid_set_of_a_staged_policy_closes_nothing() {
+    let staged = "kind: StagedGlobalNetworkPolicy\nmetadata: {name: p}\n\
+                  spec: {ingress: [{action: Deny, source: {selector: has(blocked)}}]}";
+    let invalid =
+        "kind: GlobalNetworkSet\nmetadata: {name: s, labels: {blocked: y}}\nspec: {nets: [10.0.0.0/33]}";
+    let result = in_sync(vec![set(ENDPOINT), set(staged), set(invalid)]).flush().expect("a result");
+    assert!(result.structure.endpoints.values().all(|endpoint| endpoint.denied.is_empty()));
 }
 
 #[test]

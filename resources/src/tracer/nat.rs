@@ -27,8 +27,8 @@ pub struct NatRule {
 pub enum NatCondition {
     /// The packet is IPv4 (true) or IPv6.
     Ipv4(bool),
-    /// The protocol has this number.
-    Protocol(u8),
+    /// The protocol has one of these numbers.
+    Protocols(Vec<u8>),
     /// The source is in one of these networks.
     Source(Vec<IpNet>),
     /// The destination is in one of these networks.
@@ -101,7 +101,7 @@ impl Arrival<'_> {
         let port = self.destination.port();
         Some(match condition {
             NatCondition::Ipv4(is_ipv4) => self.source.is_ipv4() == *is_ipv4,
-            NatCondition::Protocol(protocol) => self.protocol == *protocol,
+            NatCondition::Protocols(numbers) => numbers.contains(&self.protocol),
             NatCondition::Source(nets) => nets.iter().any(|net| net.contains(&self.source)),
             NatCondition::Destination(nets) => nets.iter().any(|net| net.contains(&self.destination.ip())),
             NatCondition::Local => self.is_local,

@@ -179,7 +179,14 @@ impl<'t, 'q> Search<'t, 'q> {
             Some(interface).filter(|name| *name != ANY_INTERFACE && name.parse::<IpAddr>().is_err());
         let is_local = topology.site(node, destination.ip()).is_some_and(|site| !site.is_workload);
         let (protocol, source) = (self.question.message.protocol, self.from.address);
-        Arrival { interface, protocol, source, destination, is_local }.translate(rules)
+        let at = |interface| Arrival { interface, protocol, source, destination, is_local }.translate(rules);
+        let Some(real) = interface.and_then(|name| topology.real_interfaces(node, name)) else {
+            return at(interface);
+        };
+        // It is not known at which of them the packet arrives, so the one that publishes the port counts.
+        let all = real.iter().map(|name| at(Some(name.as_str())));
+        all.max_by_key(|translation| (translation.found.is_some(), translation.doubt.is_some()))
+            .unwrap_or_default()
     }
 
     /// The ways through a host to the destination `last`. `target` is that of the rule that has translated it.

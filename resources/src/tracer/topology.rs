@@ -27,6 +27,8 @@ pub struct Member {
     pub always_open: AlwaysOpen,
     /// The DNAT rules of its other tables, in their order.
     pub nat: Vec<NatRule>,
+    /// The names that these rules see, for each `interfaceName` that stands for other interfaces.
+    pub real_interfaces: BTreeMap<String, Vec<String>>,
 }
 
 /// An address of a host or of a workload.
@@ -61,6 +63,10 @@ impl Topology {
     pub(super) fn without_nat(&self) -> Topology {
         let members = self.members.values().map(|member| Member { nat: Vec::new(), ..member.clone() });
         Topology::new(&self.reported, members.collect())
+    }
+
+    pub(super) fn real_interfaces(&self, node: &str, interface: &str) -> Option<&[String]> {
+        self.members.get(node)?.real_interfaces.get(interface).map(Vec::as_slice)
     }
 
     pub(super) fn nat(&self, node: &str) -> &[NatRule] {

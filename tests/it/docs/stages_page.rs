@@ -1,4 +1,4 @@
-//! The reference page of the stages, from the table in `appliance_resources::stage`. The README, `ARCHITECTURE.md` and this page have
+//! The reference page of the stages, from the table in `appliance_resources::stage`. `docs/concepts.md`, `ARCHITECTURE.md` and this page have
 //! the same diagram.
 
 use std::path::Path;
@@ -33,7 +33,7 @@ pub(super) fn page() -> String {
         "{ABOUT}\n```text\n{}```\n\n\
          | stage | hook, priority | endpoint | policies |\n|---|---|---|---|\n{rows}\n\
          | stage | Allow | Deny | no rule matches | open before policy | applies to `*` endpoints |\n|---|---|---|---|---|---|\n{details}{NOTES}",
-        diagram("README.md")
+        diagram("docs/concepts.md")
     )
 }
 
@@ -102,9 +102,9 @@ fn diagram(page: &str) -> String {
 
 #[test]
 fn diagram_has_every_stage_and_is_the_same_on_all_pages() {
-    let readme = diagram("README.md");
-    assert_eq!(readme, diagram("ARCHITECTURE.md"));
+    let concepts = diagram("docs/concepts.md");
+    assert_eq!(concepts, diagram("ARCHITECTURE.md"));
     for stage in Stage::ALL {
-        assert!(readme.contains(stage.info().name), "{} is missing", stage.info().name);
+        assert!(concepts.contains(stage.info().name), "{} is missing", stage.info().name);
     }
 }

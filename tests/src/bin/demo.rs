@@ -1,4 +1,4 @@
-//! `make demo`: runs the tour of the README on two hosts in network namespaces, and removes them afterwards.
+//! `make demo`: shows a policy at work on two hosts in network namespaces, and removes them afterwards.
 
 use std::net::IpAddr;
 

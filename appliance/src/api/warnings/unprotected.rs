@@ -49,8 +49,18 @@ pub(in crate::api) fn without(reader: &Reader, unstored: &[Op], before: &[Record
             name => name.to_owned(),
         };
         let (node, name) = (&old.spec.node, &old.metadata.name);
+        // Only the host knows which interface has an address.
+        let new = all.iter().find(|new| new.metadata.name == *name && new.spec.node == *node);
+        let exception =
+            match new.map(|new| (&new.spec.interface_name[..], &old.spec.interface_name[..], &new.spec)) {
+                Some(("", old, new)) if old != ANY_INTERFACE => {
+                    format!(", unless it has {}", new.expected_ips.join(" or "))
+                }
+                Some((new, "", _)) => format!(", unless it is {new}"),
+                _ => String::new(),
+            };
         format!(
-            "host {node} accepts all traffic on {place} now: HostEndpoint({name}) does not protect it any more"
+            "host {node} accepts all traffic on {place} now{exception}: HostEndpoint({name}) does not protect it any more"
         )
     };
     before.iter().filter(|old| !all.iter().any(|other| covers(other, old))).map(warning).collect()
@@ -61,6 +71,7 @@ fn covers(Labelled { spec: new, .. }: &Labelled, Labelled { spec: old, .. }: &La
     let is_same = match (new.interface_name.as_str(), old.interface_name.as_str()) {
         (ANY_INTERFACE, _) => true,
         (_, ANY_INTERFACE) => false,
+        ("", "") => old.expected_ips.iter().all(|address| new.expected_ips.contains(address)),
         ("", _) | (_, "") => new.expected_ips.iter().any(|address| old.expected_ips.contains(address)),
         (new, old) => new == old,
     };

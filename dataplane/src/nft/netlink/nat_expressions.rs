@@ -7,6 +7,7 @@ use std::net::IpAddr;
 
 use appliance_resources::tracer::{NatCondition, NatTarget};
 use ipnet::{IpNet, IpSubnets, Ipv4Subnets, Ipv6Subnets};
+use rustix::net::{AddressFamily, SocketType, netdevice, socket};
 
 use crate::nft::netlink::wire::{attribute, attributes, be32, text};
 
@@ -33,6 +34,7 @@ enum Field {
     Family,
     Protocol,
     Interface,
+    InterfaceIndex,
     /// With the number of bytes in an address.
     Source(usize),
     Destination(usize),
@@ -198,7 +200,16 @@ impl RuleReader<'_> {
             Field::Destination(bytes) => NatCondition::Destination(nets(bytes)?),
             _ if !is_whole => return None,
             Field::Family => NatCondition::Ipv4(only? == [2]),
-            Field::Protocol => NatCondition::Protocol(u8::from_be_bytes(only?.try_into().ok()?)),
+            Field::Protocol => {
+                let numbers = |(first, last): &Range| {
+                    Some(*first.first()?..=*last.first().filter(|_| last.len() == 1)?)
+                };
+                let ranges: Vec<_> = ranges.iter().map(numbers).collect::<Option<_>>()?;
+                NatCondition::Protocols(ranges.into_iter().flatten().collect())
+            }
+            Field::InterfaceIndex => {
+                NatCondition::Interface(name_of(u32::from_ne_bytes(only?.try_into().ok()?))?)
+            }
             Field::Interface => NatCondition::Interface(interface(only?)),
             // `RTN_LOCAL`.
             Field::DestinationType => (only? == 2_u32.to_ne_bytes()).then_some(NatCondition::Local)?,
@@ -229,6 +240,7 @@ impl RuleReader<'_> {
 
 fn meta_field(key: u32) -> Option<Field> {
     match key {
+        4 => Some(Field::InterfaceIndex),
         6 => Some(Field::Interface),
         15 => Some(Field::Family),
         16 => Some(Field::Protocol),
@@ -318,6 +330,11 @@ fn interface(value: &[u8]) -> String {
         Some(end) => text(&value[..end]),
         None => format!("{}*", text(value)),
     }
+}
+
+fn name_of(interface: u32) -> Option<String> {
+    let socket = socket(AddressFamily::UNIX, SocketType::DGRAM, None).ok()?;
+    netdevice::index_to_name(&socket, interface).ok()
 }
 
 fn address(bytes: &[u8]) -> Option<IpAddr> {
