@@ -7,24 +7,24 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use appliance_cluster::access::token::{BearerToken, JoinToken};
+use appliance_cluster::address::Host;
+use appliance_cluster::records::MemberId;
 use appliance_resources::rule::overlap::Comparer;
 use appliance_resources::validate::no_effect;
 use appliance_resources::{
     AnyResource, ResourceKey, Selector, Unknown, manifest, parse_duration, parse_net, text, yaml,
 };
+use appliance_server::harness::{Harness, endpoint, policy};
+use appliance_server::response::body::ApiBody;
 use http::Request;
 use http_body_util::Full;
 use libfuzzer_sys::fuzz_target;
 use serde_json::json;
 use tokio::runtime::Runtime;
 
-use crate::api::body::ApiBody;
-use crate::api::harness::{Harness, endpoint, policy};
-use crate::auth::token::{BearerToken, JoinToken};
 use crate::config;
-use crate::config::host::Host;
 use crate::config::settings::Layers;
-use crate::members::records::MemberId;
 
 /// A request for a future revision waits some seconds. This client does not.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(50);

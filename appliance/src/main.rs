@@ -6,35 +6,13 @@
 // libFuzzer has its own `main`.
 #![cfg_attr(fuzzing, no_main)]
 
-mod admin;
-mod api;
 mod args;
-mod auth;
-mod clock;
 mod config;
-mod connections;
-mod data_dir;
 mod disarm;
-mod enforce;
-mod faults;
 #[cfg(fuzzing)]
 mod fuzz;
-mod history;
-mod join;
-mod live_trace;
-mod members;
 mod node;
-mod parallel;
-mod pki;
-mod preview;
-mod recovery;
-mod retry;
-#[cfg(test)]
-#[path = "../../tests/src/rng.rs"]
-#[expect(unreachable_pub, reason = "the file belongs to the library of the end-to-end tests")]
-mod rng;
-mod serve;
-mod trials;
+mod offline;
 mod version;
 
 use std::io::{Write, stderr, stdout};
@@ -52,11 +30,11 @@ fn main() -> ExitCode {
         Command::Run(run) => {
             match config::sources::load(*run).map_err(Into::into).and_then(node::startup::run) {
                 Ok(Ending::Stop) => ExitCode::SUCCESS,
-                Ok(Ending::Restart) => fail(&node::restart::exec()),
+                Ok(Ending::Restart) => fail(&appliance_cluster::restart::exec()),
                 Err(error) => fail(error.as_ref()),
             }
         }
-        Command::Ctl(ctl) => appliance_cli::run(*ctl, version::COMMIT, recovery::offline::FUNCTIONS),
+        Command::Ctl(ctl) => appliance_cli::run(*ctl, version::COMMIT, offline::FUNCTIONS),
         Command::Disarm(args) => exit_code(disarm::disarm(args)),
         Command::Arm(args) => exit_code(disarm::arm(args)),
         // Standard output may be closed, for example by `head`.

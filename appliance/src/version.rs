@@ -2,10 +2,7 @@
 
 use std::path::Path;
 
-use crate::node::host;
-
-/// The version from `Cargo.toml`.
-pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
+use appliance_cluster::{VERSION, host};
 
 /// The commit of the build, or `unknown`.
 pub(crate) const COMMIT: &str = env!("APPLIANCE_BUILD_COMMIT");

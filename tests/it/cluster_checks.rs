@@ -76,7 +76,7 @@ fn release_build_contains_no_injected_faults() {
     let release = manifest.split("[profile.release]").nth(1).expect("a release profile");
     assert!(!release.contains("debug-assertions"), "faults are compiled in with debug assertions");
     let source =
-        std::fs::read_to_string(workspace.join("appliance/src/faults/mod.rs")).expect("read the source");
+        std::fs::read_to_string(workspace.join("appliance/cluster/src/faults.rs")).expect("read the source");
     let before = source.split("APPLIANCE_FAULT\")").next().expect("the variable");
     assert!(
         before.ends_with("#[cfg(debug_assertions)]")

@@ -4,7 +4,6 @@
 //! [`settings`] chooses the value of each setting, and [`resolve`] parses and validates the values.
 
 mod file;
-pub(crate) mod host;
 pub(crate) mod settings;
 pub(crate) mod sources;
 
@@ -16,18 +15,20 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use appliance_agent::enforce::enforcer::EnforcerSettings;
+use appliance_cluster::access::token::TokenText;
+use appliance_cluster::address::{
+    ADVERTISE_ADDRESSES_MAX, Host, JoinTarget, parse_member_address, parse_node_name,
+};
+use appliance_cluster::running::member::RaftSettings;
 use appliance_resources::text::lookalike;
 use appliance_resources::{parse_duration, yaml};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
-use crate::auth::token::TokenText;
-use crate::config::host::{ADVERTISE_ADDRESSES_MAX, Host, JoinTarget, parse_member_address, parse_node_name};
-use crate::enforce::enforcer::EnforcerSettings;
-use crate::members::member::RaftSettings;
-
 pub(crate) use crate::config::file::misread_name;
+use appliance_cluster::recovery::periodic_snapshots::Schedule;
+
 use crate::config::settings::{ConfigFileError, Layers, SETTINGS, Source, SourcedValue};
-use crate::recovery::periodic_snapshots::Schedule;
 
 /// More threads would only wait for the Raft thread.
 const WORKER_THREADS_MAX: usize = 64;

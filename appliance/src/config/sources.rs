@@ -3,10 +3,11 @@
 use std::io;
 use std::path::Path;
 
+use appliance_cluster::data_dir::files::{self, FileError, cannot};
+
 use crate::args::RunArgs;
 use crate::config::settings::{CONFIG_FILE, ENVIRONMENT_PREFIX, Layers};
 use crate::config::{self, Config, ConfigError};
-use crate::data_dir::files::{self, FileError, cannot};
 
 /// Why the configuration could not be loaded.
 #[derive(Debug, thiserror::Error)]

@@ -5,11 +5,11 @@
 
 pub(crate) mod args;
 mod record;
-pub(crate) mod reporter;
 
 use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin, stdout};
 use std::time::Duration;
 
+use appliance_cluster::host;
 use appliance_dataplane::Options;
 use appliance_dataplane::disarm::{DisarmError, Firewall};
 use appliance_dataplane::report::format_time;
@@ -17,7 +17,6 @@ use appliance_resources::DisarmSpec;
 use time::OffsetDateTime;
 
 use crate::disarm::args::{ArmArgs, DisarmArgs};
-use crate::node::host;
 
 /// Upper limit for the length of the answer to the question.
 const ANSWER_BYTES_MAX: u64 = 1_024;

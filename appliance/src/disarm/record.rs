@@ -7,6 +7,8 @@ use std::io::{self, IsTerminal, Write, stdin};
 use std::path::PathBuf;
 use std::sync::mpsc;
 
+use appliance_agent::disarm_reporter::DISK_TIMEOUT;
+use appliance_cluster::data_dir::{files, layout};
 use appliance_dataplane::report::format_time;
 use appliance_resources::DisarmSpec;
 use time::OffsetDateTime;
@@ -14,8 +16,6 @@ use time::OffsetDateTime;
 use crate::args::RunArgs;
 use crate::config::settings::SETTINGS;
 use crate::config::sources;
-use crate::data_dir::{files, layout};
-use crate::disarm::reporter::DISK_TIMEOUT;
 
 /// The kernel refuses longer lines.
 const KERNEL_LINE_BYTES_MAX: usize = 900;

@@ -5,19 +5,18 @@
 
 use std::time::Duration;
 
+use appliance_cluster::address::Host;
+use appliance_cluster::records::author;
+use appliance_cluster::retry::Retry;
+use appliance_registry::error::ApiError;
+use appliance_registry::options::WriteOptions;
+use appliance_registry::registry::{Current, Registry};
+use appliance_registry::write::admission;
 use appliance_resources::{
     Action, AnyResource, ClusterInformation, ClusterInformationSpec, FelixConfiguration, Kind, Node,
     NodeAddress, NodeSpec, ObjectMeta, Profile, ProfileSpec, Reason, ResourceKey, Rule, Tier, TierAction,
     TierSpec,
 };
-
-use crate::api::admission;
-use crate::api::error::ApiError;
-use crate::api::registry::{Current, Registry};
-use crate::api::registry_options::WriteOptions;
-use crate::config::host::Host;
-use crate::members::author;
-use crate::retry::Retry;
 
 /// The reason that is stored with each revision.
 const REASON: &str = "objects of a new cluster";
@@ -141,10 +140,10 @@ mod tests {
     use std::cell::Cell;
 
     use appliance_resources::Status;
+    use appliance_server::harness::{Harness, Reply};
     use serde_json::json;
 
     use super::*;
-    use crate::api::harness::{Harness, Reply};
 
     fn all() -> Vec<AnyResource> {
         let hosts = ["10.0.0.1", "127.0.0.1", "node.example"].map(|host| host.parse().expect("host"));

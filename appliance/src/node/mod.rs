@@ -6,11 +6,7 @@
 #[cfg(target_env = "gnu")]
 mod allocator;
 pub(crate) mod default_objects;
-pub(crate) mod gauges;
-pub(crate) mod host;
 pub(crate) mod logging;
-pub(crate) mod metrics;
-pub(crate) mod restart;
 pub(crate) mod running_node;
 pub(crate) mod signals;
 pub(crate) mod start_mode;

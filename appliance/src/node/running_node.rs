@@ -4,26 +4,26 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use appliance_agent::enforce::enforcer::{Enforcer, EnforcerError};
+use appliance_cluster::data_dir::DataDir;
+use appliance_cluster::data_dir::node_identity::{self, NodeIdentity};
+use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::recovery::reseed;
+use appliance_cluster::running::member::Member;
 use appliance_consensus::StopReason;
+use appliance_registry::registry::Registry;
+use appliance_server::api::{Api, ApiOptions};
+use appliance_server::listen::connection::Responder;
+use appliance_server::listen::tls_listener::TlsListener;
+use appliance_server::listen::unix_listener::SocketListener;
+use appliance_server::load::Load;
+use appliance_server::metrics::Metrics;
+use appliance_server::metrics::gauges::NodeGauges;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::api::load::Load;
-use crate::api::registry::Registry;
-use crate::api::{Api, ApiOptions};
-use crate::data_dir::DataDir;
-use crate::data_dir::node_identity::{self, NodeIdentity};
-use crate::enforce::enforcer::{Enforcer, EnforcerError};
-use crate::members::cluster_handle::ClusterHandle;
-use crate::members::member::Member;
-use crate::node::gauges::NodeGauges;
-use crate::node::metrics::Metrics;
 use crate::node::signals::Signals;
 use crate::node::systemd;
-use crate::recovery::reseed;
-use crate::serve::connection::Responder;
-use crate::serve::tls_listener::TlsListener;
-use crate::serve::unix_listener::SocketListener;
 use crate::version::COMMIT;
 
 /// When Raft stops, the enforcer may notice the closed store first. Raft reports the reason within this time.

@@ -8,21 +8,21 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use appliance_cluster::address::{Host, JoinTarget, parse_node_name};
+use appliance_cluster::data_dir::DataDir;
+use appliance_cluster::data_dir::node_identity::{self, IdentityError, NodeIdentity};
+use appliance_cluster::host;
+use appliance_cluster::join::client::{self, JoinError, JoiningNode};
+use appliance_cluster::join::search::{self, Answer};
+use appliance_cluster::peers::peers_file;
+use appliance_cluster::pki::key_files::KeyFiles;
+use appliance_cluster::pki::tls;
+use appliance_cluster::records::MemberId;
+use appliance_cluster::recovery::reseed::{self, ReseedError};
 use tokio::time::timeout;
 
-use crate::config::host::{Host, JoinTarget, parse_node_name};
 use crate::config::settings::Source;
 use crate::config::{Config, misread_name};
-use crate::data_dir::DataDir;
-use crate::data_dir::node_identity::{self, IdentityError, NodeIdentity};
-use crate::join::client::{self, JoinError, JoiningNode};
-use crate::join::search::{self, Answer};
-use crate::members::peers_file;
-use crate::members::records::MemberId;
-use crate::node::host;
-use crate::pki::key_files::KeyFiles;
-use crate::recovery::reseed::{self, ReseedError};
-use crate::serve::tls;
 
 /// The start does not wait longer for the host that `--join` names. All hosts may start at the same time.
 const JOIN_CHECK_TIMEOUT: Duration = Duration::from_secs(2);

@@ -12,48 +12,53 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use appliance_agent::connections::after_repair;
+use appliance_agent::connections::local::LocalConnections;
+use appliance_agent::disarm_reporter::DisarmReporter;
+use appliance_agent::enforce::enforcer::{Enforcer, EnforcerContext};
+use appliance_agent::enforce::{address_reporter, nat_reporter};
+use appliance_agent::live_trace::local::LocalTracer;
+use appliance_agent::questions;
+use appliance_cluster::address::Host;
+use appliance_cluster::data_dir::node_identity::{self, NodeIdentity};
+use appliance_cluster::data_dir::{DataDir, hardware, layout};
+use appliance_cluster::join::client::JoiningNode;
+use appliance_cluster::join::search;
+use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::members::lost_nodes;
+use appliance_cluster::peers::own_addresses::OwnAddresses;
+use appliance_cluster::peers::peers_file;
+use appliance_cluster::pki::keyring::{Keyring, KeyringError, KeyringOptions};
+use appliance_cluster::pki::node_keys::NodeSubject;
+use appliance_cluster::records::record_store::{self, RecordStore};
+use appliance_cluster::records::{self, author};
+use appliance_cluster::recovery::{periodic_snapshots, recover, reseed, successor};
+use appliance_cluster::restart::Restart;
+use appliance_cluster::running::member::{Member, MemberError, MemberOptions, OpenMember};
+use appliance_cluster::running::own_record;
+use appliance_cluster::status::alarms::Alarms;
+use appliance_cluster::status::node_reports::NodeReports;
+use appliance_cluster::{VERSION, host};
+use appliance_registry::history::{History, compaction};
+use appliance_registry::published_ports;
+use appliance_registry::registry::Registry;
+use appliance_registry::write::trial_expiry;
 use appliance_resources::AnyResource;
+use appliance_server::listen::bind::{self, ListenError};
+use appliance_server::listen::tls_listener::TlsListener;
+use appliance_server::listen::unavailable::UnavailableResponder;
+use appliance_server::listen::unix_listener::SocketListener;
 use appliance_storage::Reader;
 use time::OffsetDateTime;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::api::registry::Registry;
 use crate::config::Config;
-use crate::config::host::Host;
-use crate::connections::after_repair;
-use crate::connections::local::LocalConnections;
-use crate::data_dir::node_identity::{self, NodeIdentity};
-use crate::data_dir::{DataDir, hardware, layout};
-use crate::disarm::reporter::DisarmReporter;
-use crate::enforce::enforcer::{Enforcer, EnforcerContext};
-use crate::enforce::{address_reporter, nat_reporter};
-use crate::history::{History, compaction};
-use crate::join::client::JoiningNode;
-use crate::join::search;
-use crate::live_trace::local::LocalTracer;
-use crate::members::alarms::Alarms;
-use crate::members::cluster_handle::ClusterHandle;
-use crate::members::member::{Member, MemberError, MemberOptions, OpenMember};
-use crate::members::node_reports::NodeReports;
-use crate::members::own_addresses::OwnAddresses;
-use crate::members::record_store::{self, RecordStore};
-use crate::members::{author, lost_nodes, own_record, peers_file, questions, records};
-use crate::node::restart::Restart;
 use crate::node::running_node::{ApiServers, BoxError, Ending, RunningNode};
 use crate::node::signals::Signals;
 use crate::node::start_mode::{self, StartMode};
-use crate::node::{default_objects, host, logging, systemd};
-use crate::pki::keyring::{Keyring, KeyringError, KeyringOptions};
-use crate::pki::node_keys::NodeSubject;
-use crate::preview::published_ports;
-use crate::recovery::{periodic_snapshots, recover, reseed, successor};
-use crate::serve::bind::{self, ListenError};
-use crate::serve::tls_listener::TlsListener;
-use crate::serve::unavailable::UnavailableResponder;
-use crate::serve::unix_listener::SocketListener;
-use crate::trials::expiry;
+use crate::node::{default_objects, logging, systemd};
 use crate::version;
 
 /// Between two attempts to create the default objects.
@@ -185,7 +190,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         tasks.push(tokio::spawn(published_ports::run(registry.clone(), cluster.alarms.clone())));
         tasks.push(tokio::spawn(after_repair::run(connections, cluster.alarms.clone(), was_open)));
         tasks.push(tokio::spawn(lost_nodes::run(cluster.clone())));
-        tasks.push(tokio::spawn(expiry::run(registry.clone(), identity.node_name.clone())));
+        tasks.push(tokio::spawn(trial_expiry::run(registry.clone(), identity.node_name.clone())));
         tasks.push(tokio::spawn(registry.clone().prepare_for_writes()));
         let reporter = DisarmReporter {
             registry: registry.clone(),
@@ -346,13 +351,7 @@ fn start_store_tasks(
 }
 
 fn log_settings(config: &Config) {
-    tracing::info!(
-        "appliance {} ({}, {}) on {}",
-        version::VERSION,
-        version::COMMIT,
-        version::TARGET,
-        host::kernel()
-    );
+    tracing::info!("appliance {} ({}, {}) on {}", VERSION, version::COMMIT, version::TARGET, host::kernel());
     for setting in &config.logged_settings {
         tracing::info!("setting {} is {} (from {})", setting.name, setting.value, setting.source);
     }

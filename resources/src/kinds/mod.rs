@@ -2,7 +2,7 @@
 //!
 //! A file has everything that distinguishes its kind: the fields with their descriptions, and in `Definition` the names,
 //! table columns, defaults and checks. To add a kind, write its file, and add it to the two lists below. A kind without an effect on
-//! packets sets `no_effect`. One with an effect also needs a feature level (`appliance/src/members/feature_level.rs`), because
+//! packets sets `no_effect`. One with an effect also needs a feature level (`appliance/cluster/src/records/feature_level.rs`), because
 //! older members would ignore its objects.
 //!
 //! The macro `kind!` gives each kind its metadata and the JSON format of Calico: `kind`, `apiVersion`, `metadata` and

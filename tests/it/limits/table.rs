@@ -55,7 +55,7 @@ const OBJECTS: &[Limit] = &[
         .past(|bytes| apply(&[], &large_policy("p", bytes))),
     limit("annotations of an object or a rule", "resources/src/validate/metadata.rs ANNOTATIONS_BYTES_MAX", Bytes, "shorten them, or use kubectl apply with --server-side")
         .past(|bytes| rule(json!({"metadata": {"annotations": {"a": "x".repeat(bytes)}}}))),
-    limit("finalizers, and owners", "appliance/src/api/incoming.rs REFERENCES_MAX", Count, "remove some")
+    limit("finalizers, and owners", "appliance/registry/src/write/incoming.rs REFERENCES_MAX", Count, "remove some")
         .past(|count| Input::Api("POST", POLICIES, JSON, json!({"metadata": {"name": "p", "finalizers": vec!["a.b/c"; count]}}))),
     limit("rules in one direction of a policy", "resources/src/validate/rule.rs RULES_MAX", Count, "move the others to a second policy")
         .past(|count| apply(&[], &policy("p", json!({"ingress": vec![json!({"action": "Allow"}); count]})))),
@@ -73,17 +73,17 @@ const OBJECTS: &[Limit] = &[
 
 #[rustfmt::skip]
 const SETS: &[Limit] = &[
-    limit("networks in all sets together", "appliance/src/preview/set_budget.rs NETWORKS_MAX", Count, "join neighbouring networks, or delete a set"),
-    limit("cost of all selectors that match sets, counted in networks", "appliance/src/preview/set_budget.rs SELECTOR_COST_MAX", Count, "use fewer rules or narrower selectors, or join sets"),
+    limit("networks in all sets together", "appliance/registry/src/policy_cache/set_budget.rs NETWORKS_MAX", Count, "join neighbouring networks, or delete a set"),
+    limit("cost of all selectors that match sets, counted in networks", "appliance/registry/src/policy_cache/set_budget.rs SELECTOR_COST_MAX", Count, "use fewer rules or narrower selectors, or join sets"),
 ];
 
 #[rustfmt::skip]
 const REQUESTS: &[Limit] = &[
-    limit("body of a request", "appliance/src/api/body.rs BODY_BYTES_MAX", Bytes, "send fewer or smaller objects")
+    limit("body of a request", "appliance/server/src/response/body.rs BODY_BYTES_MAX", Bytes, "send fewer or smaller objects")
         .past(|bytes| Input::Api("POST", POLICIES, JSON, "x".repeat(bytes).into())),
-    limit("body of a transaction", "appliance/src/api/transaction.rs BODY_BYTES_MAX", Bytes, "send fewer or smaller objects")
+    limit("body of a transaction", "appliance/server/src/verbs/transaction.rs BODY_BYTES_MAX", Bytes, "send fewer or smaller objects")
         .past(|bytes| Input::Api("POST", TRANSACTIONS, JSON, "x".repeat(bytes).into())),
-    limit("values in a body", "appliance/src/api/decode.rs VALUES_MAX", Count, "send fewer objects")
+    limit("values in a body", "appliance/server/src/request/decode.rs VALUES_MAX", Count, "send fewer objects")
         .past(|count| Input::Api("POST", TRANSACTIONS, JSON, vec![0; count].into())),
     limit("objects in a transaction (`--atomic`)", "storage/src/apply/limits.rs BULK_OPS_MAX", Count, "write fewer at once")
         .past(|count| Input::Api("POST", TRANSACTIONS, JSON, json!({"operations": vec![json!({}); count]}))),
@@ -113,8 +113,8 @@ const CALCULATIONS: &[Limit] = &[
     limit("connections in a case", "resources/src/policy_tests/case.rs CASE_CONNECTIONS_MAX", Count, "choose fewer clients or servers"),
     limit("connections in all PolicyTests", "resources/src/policy_tests/mod.rs CONNECTIONS_MAX", Count, "choose fewer clients, servers or ports, or run large tests with `appliance ctl test -f`"),
     limit("connections of PolicyTests that one change concerns", "resources/src/policy_tests/mod.rs COMPARED_MAX", Count, "the same, or `--skip-tests`"),
-    limit("time for the tests of a write, an impact or a trace", "appliance/src/parallel.rs CALCULATION_TIME_MAX", Seconds, "make the change or the PolicyTests smaller"),
-    limit("size of a change whose impact on open connections is shown", "appliance/src/members/ask_nodes.rs QUESTION_BYTES_MAX", Bytes, "the impact names the hosts that were not asked"),
+    limit("time for the tests of a write, an impact or a trace", "appliance/registry/src/parallel.rs CALCULATION_TIME_MAX", Seconds, "make the change or the PolicyTests smaller"),
+    limit("size of a change whose impact on open connections is shown", "appliance/agent/src/questions/ask_nodes.rs QUESTION_BYTES_MAX", Bytes, "the impact names the hosts that were not asked"),
     limit("open connections that a host checks for an impact", "dataplane/src/connections/mod.rs CONNECTIONS_MAX", Count, "the impact says that it is incomplete"),
     limit("objects in a trial", "resources/src/kinds/trial.rs OBJECTS_MAX", Count, "try them one after the other")
         .past(|count| trial((0..count).map(|number| policy(&format!("p{number}"), json!({}))).collect())),
@@ -128,23 +128,23 @@ const CALCULATIONS: &[Limit] = &[
 #[rustfmt::skip]
 const HISTORY: &[Limit] = &[
     limit("[size](../history.md#size), by default", "resources/src/kinds/safety_settings.rs HISTORY_MIB_DEFAULT", Mebibytes, "old versions of large objects are removed first"),
-    limit("changes of policy, and rewrites of large objects", "appliance/src/history/compaction.rs POLICY_CHANGES", Count, "the oldest are removed"),
+    limit("changes of policy, and rewrites of large objects", "appliance/registry/src/history/compaction.rs POLICY_CHANGES", Count, "the oldest are removed"),
     limit("versions that `blame` compares", "cli/src/commands/blame.rs VERSIONS_MAX", Count, "older lines have no author"),
-    limit("ended trials", "appliance/src/api/registry/trial.rs ENDED_KEPT", Count, "the oldest are deleted"),
-    limit("size of the ended trials", "appliance/src/api/registry/trial.rs ENDED_BYTES_MAX", Bytes, "the oldest are deleted"),
+    limit("ended trials", "appliance/registry/src/write/trial.rs ENDED_KEPT", Count, "the oldest are deleted"),
+    limit("size of the ended trials", "appliance/registry/src/write/trial.rs ENDED_BYTES_MAX", Bytes, "the oldest are deleted"),
 ];
 
 #[rustfmt::skip]
 const CLUSTER: &[Limit] = &[
-    limit("join tokens", "appliance/src/admin/tokens.rs TOKENS_MAX", Count, "revoke some"),
-    limit("lifetime of a join token", "appliance/src/admin/tokens.rs TTL_MAX", Seconds, "choose a shorter one"),
-    limit("tokens of clients", "appliance/src/admin/credentials.rs CREDENTIALS_MAX", Count, "revoke some"),
-    limit("lifetime of a client's credential", "appliance/src/admin/credentials.rs TTL_MAX", Seconds, "choose a shorter one"),
+    limit("join tokens", "appliance/server/src/admin/tokens.rs TOKENS_MAX", Count, "revoke some"),
+    limit("lifetime of a join token", "appliance/server/src/admin/tokens.rs TTL_MAX", Seconds, "choose a shorter one"),
+    limit("tokens of clients", "appliance/server/src/admin/credentials.rs CREDENTIALS_MAX", Count, "revoke some"),
+    limit("lifetime of a client's credential", "appliance/server/src/admin/credentials.rs TTL_MAX", Seconds, "choose a shorter one"),
     limit("duration of `appliance disarm`", "appliance/src/disarm/args.rs DURATION_MAX", Seconds, "choose a shorter one"),
     limit("addresses that a host reports", "resources/src/reported_addresses.rs REPORTED_ADDRESSES_MAX", Count, "selectors find the others only by `expectedIPs`"),
-    limit("advertised addresses of a node", "appliance/src/config/mod.rs ADVERTISE_ADDRESSES_MAX", Count, "name fewer"),
-    limit("connections of authenticated clients to a node", "appliance/src/serve/limits.rs AUTHENTICATED_MAX", Count, "use other members too"),
-    limit("connections to the socket of a node", "appliance/src/serve/unix_listener.rs CONNECTIONS_MAX", Count, "further ones wait"),
+    limit("advertised addresses of a node", "appliance/cluster/src/address.rs ADVERTISE_ADDRESSES_MAX", Count, "name fewer"),
+    limit("connections of authenticated clients to a node", "appliance/server/src/listen/limits.rs AUTHENTICATED_MAX", Count, "use other members too"),
+    limit("connections to the socket of a node", "appliance/server/src/listen/unix_listener.rs CONNECTIONS_MAX", Count, "further ones wait"),
 ];
 
 const POLICIES: &str = "/apis/projectcalico.org/v3/globalnetworkpolicies";

@@ -1,0 +1,131 @@
+//! Answers the question about denied connections for this host.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use appliance_registry::options::Freshness;
+use appliance_registry::parallel;
+use appliance_registry::policy_cache::changes;
+use appliance_registry::policy_cache::prepared::{Prepared, object_key};
+use appliance_registry::registry::Registry;
+use appliance_resources::evaluator::{AlwaysOpen, Changes, Host};
+use appliance_resources::{EnforcementState, Kind, NodeReportStatus, ResourceKey, TrialState};
+use appliance_storage::{Key, Revision};
+use tokio::sync::{Mutex, Semaphore, watch};
+use tokio::time::timeout;
+
+use super::denied;
+use super::messages::{Found, Purpose, Reply, Search};
+use crate::enforce::syncer::is_needed;
+
+/// Upper limit for the searches that run or wait.
+static SEARCHES: Semaphore = Semaphore::const_new(8);
+
+/// One search runs at a time, because it needs memory for all policies and connections.
+static RUNNING: Mutex<()> = Mutex::const_new(());
+
+/// What a search needs of this node.
+#[derive(Clone)]
+pub struct LocalConnections {
+    pub registry: Registry,
+    pub node_name: String,
+    pub always_open: watch::Receiver<AlwaysOpen>,
+    pub report: watch::Receiver<NodeReportStatus>,
+}
+
+impl LocalConnections {
+    /// Searches in the background, and calls `answer` with the encoded [`Reply`].
+    pub fn answer(&self, search: Search, answer: impl FnOnce(Vec<u8>) + Send + 'static) {
+        let local = self.clone();
+        tokio::spawn(async move {
+            // Nobody waits for a later preview. Severing has an effect, so it has the longer limit of each calculation.
+            let reply = match search.purpose {
+                Purpose::Sever => local.search(search).await,
+                Purpose::Preview { .. } => {
+                    let limit = search.purpose.time_limit();
+                    let late = |_| Err(format!("did not answer within {}s", limit.as_secs()));
+                    timeout(limit, local.search(search)).await.unwrap_or_else(late)
+                }
+            };
+            answer(serde_json::to_vec(&reply).unwrap_or_default());
+        });
+    }
+
+    pub async fn search(mut self, search: Search) -> Reply {
+        if self.report.borrow().state == EnforcementState::Disabled {
+            return Ok(Found::default());
+        }
+        let _permit = SEARCHES.try_acquire().map_err(|_| "is busy with other such questions")?;
+        let fresh = self.registry.wait_until_fresh(Freshness::NotOlderThan(search.revision)).await;
+        fresh.map_err(|_| format!("does not have revision {} yet", search.revision))?;
+        let running = RUNNING.lock().await;
+        let changes = match &search.purpose {
+            Purpose::Preview { objects, delete } => changes::of_request(objects, delete)
+                .map_err(|error| format!("cannot read the change: {error}"))?,
+            Purpose::Sever => self.wait_enforced(&search).await.map(|()| Changes::new())?,
+        };
+        let found = parallel::calculate(move |may_continue| {
+            let _running = running;
+            // The policy is not kept: most hosts need it only for this answer.
+            let stored = Prepared::read(self.registry.reader(), &Prepared::default())
+                .map_err(|error| format!("cannot read the policy: {error}"))?;
+            // A late question must not end connections under the unfinished change of another user.
+            let later = search.revision.saturating_add(1)..=stored.revision.0;
+            if matches!(search.purpose, Purpose::Sever)
+                && self.last_change(later, |key| object_key(key).is_some()).is_some()
+            {
+                return Err("has ended nothing, because the policy has changed again".to_owned());
+            }
+            let always_open = self.always_open.borrow().clone();
+            let protected = protected_interfaces(&self.report.borrow(), &changes);
+            denied::search(
+                &stored.tracer.with_changes(changes),
+                Host { name: self.node_name, always_open, protected, ..Host::default() },
+                &search,
+                may_continue,
+            )
+            .map_err(|error| format!("cannot read its connections: {error}"))
+        });
+        found.await.map_err(|error| format!("has failed: {}", error.message))?
+    }
+
+    /// Waits until the kernel enforces the stored policy. Otherwise a client could connect again, or lose an allowed connection.
+    async fn wait_enforced(&mut self, search: &Search) -> Result<(), String> {
+        if let Some(trial) = self.registry.open_trial_name().map_err(|error| error.to_string())? {
+            return Err(format!("enforces trial {trial}; confirm or abort it first"));
+        }
+        // A report does not follow the revisions that have no effect on the kernel.
+        let reported = self.report.borrow().revision;
+        let needed = self.last_change(reported..=search.revision, is_needed).unwrap_or(reported);
+        let reached = self.report.wait_for(|report| report.revision >= needed);
+        let Ok(Ok(report)) = timeout(search.purpose.time_limit() / 2, reached).await else {
+            return Err(format!("does not enforce revision {needed} yet"));
+        };
+        match (&report.state, &report.trial) {
+            (_, Some(trial)) if trial.state == TrialState::InForce => {
+                Err(format!("enforces trial {}; confirm or abort it first", trial.name))
+            }
+            (EnforcementState::Enforcing, _) => Ok(()),
+            (state, _) => Err(format!("is in the state {state:?}")),
+        }
+    }
+
+    /// The last of these revisions that changes a key of interest.
+    fn last_change(&self, revisions: RangeInclusive<u64>, is_of_interest: fn(&Key) -> bool) -> Option<u64> {
+        revisions.rev().find(|revision| {
+            let outline = self.registry.reader().outline(Revision(*revision)).ok().flatten();
+            outline.is_some_and(|outline| outline.changes.iter().any(|change| is_of_interest(&change.key)))
+        })
+    }
+}
+
+/// The HostEndpoint of each interface in the kernel, unless the change concerns it.
+pub fn protected_interfaces(report: &NodeReportStatus, changes: &Changes) -> BTreeMap<String, String> {
+    let unchanged = report.endpoints.iter().filter(|endpoint| {
+        endpoint.kind == Kind::HostEndpoint.name()
+            && !changes.contains_key(&ResourceKey::global(Kind::HostEndpoint, &endpoint.name))
+    });
+    unchanged
+        .flat_map(|endpoint| endpoint.interfaces.iter().map(|name| (name.clone(), endpoint.name.clone())))
+        .collect()
+}

@@ -1,0 +1,145 @@
+//! Finds out before a write whether it closes SSH on this host, or for the session of the operator.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use appliance_dataplane::interfaces::Interfaces;
+use appliance_resources::evaluator::{Changes, Packet, Path, Verdict};
+use appliance_resources::tracer::{Message, Peer, Question, Tracer};
+use appliance_resources::{NodeReportStatus, is_visible_to_others};
+use serde::Serialize;
+
+use super::local::protected_interfaces;
+use crate::trials::tcp_connections::TcpConnection;
+
+const TCP: u8 = 6;
+
+/// Any port of a client.
+const CLIENT_PORT: u16 = 40_000;
+
+/// Stand for a client anywhere (RFC 5737, RFC 3849).
+const ANY_CLIENT: [IpAddr; 2] =
+    [IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1))];
+
+/// A new SSH connection.
+#[derive(Serialize)]
+pub struct Login {
+    /// `None` for a client anywhere.
+    from: Option<IpAddr>,
+    to: SocketAddr,
+}
+
+/// This host.
+pub struct LoginHost {
+    pub name: String,
+    pub interfaces: Interfaces,
+    pub report: NodeReportStatus,
+}
+
+impl LoginHost {
+    /// The logins that a change closes: one like the session if there is one, otherwise those at the ports of this host's SSH server.
+    pub fn closed(
+        &self,
+        stored: &Tracer,
+        changes: Changes,
+        session: Option<TcpConnection>,
+        ports: &[u16],
+    ) -> Vec<Login> {
+        let addresses = self
+            .interfaces
+            .values()
+            .flat_map(|interface| &interface.addresses)
+            .filter(|own| is_visible_to_others(own));
+        let mut logins: Vec<Login> = match session.filter(|session| !session.is_internal()) {
+            Some(session) => vec![Login { from: Some(session.remote.ip()), to: session.local }],
+            None => addresses
+                .flat_map(|own| {
+                    ports.iter().map(|port| Login { from: None, to: SocketAddr::new(*own, *port) })
+                })
+                .collect(),
+        };
+        let before = protected_interfaces(&self.report, &Changes::new());
+        let after = protected_interfaces(&self.report, &changes);
+        let changed = stored.with_changes(changes);
+        logins.retain(|login| {
+            self.verdict(stored, before.clone(), login) == Some(Verdict::Allow)
+                && self.verdict(&changed, after.clone(), login) == Some(Verdict::Deny)
+        });
+        logins
+    }
+
+    fn verdict(
+        &self,
+        policy: &Tracer,
+        mut protected: BTreeMap<String, String>,
+        login: &Login,
+    ) -> Option<Verdict> {
+        let client = login.from.unwrap_or(ANY_CLIENT[usize::from(login.to.is_ipv6())]);
+        let Some((name, _)) =
+            self.interfaces.iter().find(|(_, interface)| interface.addresses.contains(&login.to.ip()))
+        else {
+            // The session is on another host.
+            let message =
+                Message { protocol: TCP, source_port: CLIENT_PORT, port: login.to.port(), icmp: None };
+            return policy
+                .verdict(&Question::between(Peer::Address(client), Peer::Address(login.to.ip()), message))
+                .ok()?;
+        };
+        let interfaces: BTreeMap<String, Vec<IpAddr>> = self
+            .interfaces
+            .iter()
+            .map(|(name, interface)| (name.clone(), interface.addresses.iter().copied().collect()))
+            .collect();
+        let packet =
+            Packet::new(Path::In { from: name.clone() }, TCP, SocketAddr::new(client, CLIENT_PORT), login.to);
+        if let Some(endpoint) = self.related(name).find_map(|other| policy.endpoint_at(&self.name, other)) {
+            protected.entry(name.clone()).or_insert(endpoint);
+        }
+        Some(policy.evaluator_with(&self.name, interfaces, protected).verdict(&packet))
+    }
+
+    /// The other names of an interface, and those of the devices below it. Their endpoints protect it too.
+    fn related<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        let mut found = vec![name];
+        let mut next = 0;
+        while let Some(upper) = found.get(next).copied() {
+            next += 1;
+            let Some(interface) = self.interfaces.get(upper) else { continue };
+            let ports = self.interfaces.iter().filter(|(_, port)| port.port_of.as_deref() == Some(upper));
+            for other in
+                ports.map(|(port, _)| port).chain(&interface.on_top_of).chain(&interface.alternative_names)
+            {
+                if !found.contains(&other.as_str()) {
+                    found.push(other);
+                }
+            }
+        }
+        found.into_iter()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_dataplane::interfaces::Interface;
+    use appliance_resources::{AnyResource, ReportedAddresses, Unknown};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn new_endpoint_of_a_port_closes_ssh_at_the_address_of_its_bond() {
+        let bond = Interface { addresses: ["10.0.0.1".parse().unwrap()].into(), ..Interface::default() };
+        let port = Interface { port_of: Some("bond0".to_owned()), ..Interface::default() };
+        let interfaces = [("bond0", bond), ("eth0", port), ("eth1", Interface::default())];
+        let interfaces = interfaces.map(|(name, interface)| (name.to_owned(), interface)).into();
+        let host = LoginHost { name: "h1".to_owned(), interfaces, report: NodeReportStatus::default() };
+        let stored = Tracer::new(Vec::new(), &ReportedAddresses::default(), Vec::new());
+        let closed = |interface: &str| {
+            let endpoint = json!({"apiVersion": "projectcalico.org/v3", "kind": "HostEndpoint",
+                "metadata": {"name": "e"}, "spec": {"node": "h1", "interfaceName": interface}});
+            let endpoint = AnyResource::from_value(endpoint, Unknown::Refuse).unwrap();
+            host.closed(&stored, Changes::from([(endpoint.key(), Some(endpoint))]), None, &[2222]).len()
+        };
+        assert_eq!([closed("eth0"), closed("eth1")], [1, 0]);
+    }
+}

@@ -1,0 +1,11 @@
+//! The open connections that a policy denies: those that could not be opened again.
+//!
+//! A host accepts the packets of an open connection under any policy. `ctl diff --impact` lists such connections before a change,
+//! and `--sever` ends them after it. The member with the request sends one of the [`messages`] to all nodes. On each of them,
+//! [`local`] waits for the policy, and [`denied`] evaluates the connections of the kernel.
+
+pub mod after_repair;
+pub mod denied;
+pub mod local;
+pub mod login;
+pub mod messages;

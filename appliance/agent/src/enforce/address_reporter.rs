@@ -1,0 +1,289 @@
+//! Reports the addresses of this host's interfaces to the cluster, for its HostEndpoints without `expectedIPs`.
+//!
+//! The rules of all hosts use them for selectors that match these endpoints. The record is written only if it changes, and
+//! there is none if no endpoint needs it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::records::record_store::{self, RecordStoreError, TxnResult};
+use appliance_cluster::records::reported_addresses::{self, AddressRecord};
+use appliance_cluster::records::{self, author};
+use appliance_dataplane::interfaces::{self, Interfaces, Monitor};
+use appliance_dataplane::policy::{NodeSettings, effective_settings};
+use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::{
+    EndpointReport, EnforcementState, FelixConfiguration, HostEndpoint, InterfaceAddresses, Kind, Node,
+    NodeReportStatus, ResourceKey,
+};
+use appliance_storage::{Compare, Fatal, Key, Op, Reader};
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+
+/// From a change to its write, and so between two writes: a host writes at most 12 times in a minute. An address that is missing
+/// for a shorter time causes no write.
+const WRITE_PAUSE: Duration = Duration::from_secs(5);
+
+/// After this time the settings are read again. They decide which interfaces an endpoint for all interfaces has.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The name of the alarm.
+const ALARM: &str = "addresses";
+
+/// The reason in the author of each write.
+const REASON: &str = "addresses of a host";
+
+/// Runs until it is aborted. A host that does not report only deletes what it has reported before.
+pub async fn run(cluster: ClusterHandle, is_enabled: bool, enforced: watch::Receiver<NodeReportStatus>) {
+    if !is_enabled {
+        while let Err(error) = report(&cluster, |_| Ok(InterfaceAddresses::default())).await {
+            tracing::debug!("cannot delete the reported addresses, will try again: {error}");
+            tokio::time::sleep(WRITE_PAUSE).await;
+        }
+        return;
+    }
+    match Monitor::open().and_then(|mut monitor| Ok((monitor.first()?, monitor))) {
+        Ok((first, monitor)) => {
+            let (sender, interfaces) = watch::channel(first);
+            tokio::join!(interfaces::follow(monitor, sender), follow(&cluster, interfaces, enforced));
+        }
+        Err(error) => cluster.alarms.raise(
+            ALARM,
+            format!("cannot list the interfaces, so this host does not report their addresses: {error}"),
+        ),
+    }
+}
+
+/// Reports the addresses after each change of the interfaces or the endpoints.
+async fn follow(
+    cluster: &ClusterHandle,
+    mut interfaces: watch::Receiver<Option<Interfaces>>,
+    mut enforced: watch::Receiver<NodeReportStatus>,
+) {
+    // A report before both are known could lack addresses.
+    drop(interfaces.wait_for(Option::is_some).await);
+    drop(enforced.wait_for(|status| status.state != EnforcementState::WaitingForSync).await);
+    let mut endpoints = cluster.records.watch(Key::from(ResourceKey::prefix(Kind::HostEndpoint, None)));
+    loop {
+        let current = interfaces.borrow_and_update().clone().unwrap_or_default();
+        let protected = enforced.borrow().endpoints.clone();
+        match report(cluster, |reader| wanted(reader, &cluster.node_name, &current, &protected)).await {
+            Ok(()) => tokio::select! {
+                () = endpoints.changed(CHECK_INTERVAL) => {}
+                Ok(()) = interfaces.changed() => {}
+                () = other_interfaces(&mut enforced, &protected) => {}
+            },
+            Err(error) => {
+                tracing::debug!("cannot report the addresses of this host, will try again: {error}");
+            }
+        }
+        tokio::time::sleep(WRITE_PAUSE).await;
+    }
+}
+
+/// Waits until an endpoint applies to other interfaces than in `known`.
+async fn other_interfaces(enforced: &mut watch::Receiver<NodeReportStatus>, known: &[EndpointReport]) {
+    let differs = |status: &NodeReportStatus| {
+        !status
+            .endpoints
+            .iter()
+            .map(|endpoint| &endpoint.interfaces)
+            .eq(known.iter().map(|endpoint| &endpoint.interfaces))
+    };
+    if enforced.wait_for(differs).await.is_err() {
+        std::future::pending().await
+    }
+}
+
+/// Writes or deletes the record of this host, if it differs from `wanted`.
+async fn report(
+    cluster: &ClusterHandle,
+    wanted: impl Fn(&Reader) -> Result<InterfaceAddresses, Fatal>,
+) -> Result<(), RecordStoreError> {
+    if change(cluster, &wanted)?.is_none() {
+        return Ok(());
+    }
+    // This node may not have received the newest endpoints yet.
+    cluster.records.catch_up().await?;
+    let Some(change) = change(cluster, &wanted)? else { return Ok(()) };
+    // A removed member has no record, and must not report.
+    let compare = vec![Compare::Exists { key: records::member_key(cluster.member) }];
+    match cluster.records.txn(author::node(&cluster.node_name, REASON), compare, vec![change]).await? {
+        TxnResult::Committed(_) => Ok(()),
+        TxnResult::Conflict => Err(RecordStoreError::Removed),
+    }
+}
+
+/// The operation that brings the record of this host up to date. `None` if it is.
+fn change(
+    cluster: &ClusterHandle,
+    wanted: impl Fn(&Reader) -> Result<InterfaceAddresses, Fatal>,
+) -> Result<Option<Op>, RecordStoreError> {
+    let key = reported_addresses::key(&cluster.node_name);
+    let interfaces = wanted(cluster.records.reader())?;
+    // Other hosts ignore a record that they cannot read, so this one may replace it.
+    let old = cluster.records.reader().get(&key)?;
+    let old: Option<AddressRecord> = old.map(|old| records::decode(&old.value).unwrap_or_default());
+    Ok(match old {
+        Some(old) if old.interfaces == interfaces => None,
+        None if interfaces.is_empty() => None,
+        Some(_) if interfaces.is_empty() => Some(Op::Delete { key }),
+        old => Some(record_store::put(key, &AddressRecord { interfaces, ..old.unwrap_or_default() })?),
+    })
+}
+
+/// The addresses that the endpoints of this host need. The name in an endpoint stands for all interfaces that the endpoint protects.
+fn wanted(
+    reader: &Reader,
+    node: &str,
+    interfaces: &Interfaces,
+    protected: &[EndpointReport],
+) -> Result<InterfaceAddresses, Fatal> {
+    let endpoints = objects::<HostEndpoint>(reader, Kind::HostEndpoint)?.into_iter();
+    let silent =
+        endpoints.filter(|endpoint| endpoint.spec.node == node && endpoint.spec.expected_ips.is_empty());
+    let silent: BTreeMap<String, String> =
+        silent.map(|endpoint| (endpoint.metadata.name, endpoint.spec.interface_name)).collect();
+    let named: BTreeSet<&str> = silent.values().map(String::as_str).collect();
+    if named.is_empty() {
+        return Ok(InterfaceAddresses::default());
+    }
+    let settings = settings(reader, node)?;
+    let is_host_interface = |name: &str| {
+        let prefixes = &settings.settings.workload_prefixes;
+        !settings.exclude.contains(name) && !prefixes.iter().any(|prefix| name.starts_with(prefix))
+    };
+    let is_wanted = |name: &str| named.contains(name) || named.contains(ANY_INTERFACE);
+    let reported = interfaces.iter().filter(|(name, _)| is_wanted(name) && is_host_interface(name));
+    let mut reported: BTreeMap<_, _> =
+        reported.map(|(name, interface)| (name.clone(), interface.addresses.clone())).collect();
+    for endpoint in protected.iter().filter(|endpoint| endpoint.kind == Kind::HostEndpoint.name()) {
+        let Some(name) = silent.get(&endpoint.name) else { continue };
+        let addresses = endpoint
+            .interfaces
+            .iter()
+            .filter_map(|name| interfaces.get(name))
+            .flat_map(|interface| &interface.addresses);
+        reported.entry(name.clone()).or_default().extend(addresses);
+    }
+    Ok(reported.into())
+}
+
+fn settings(reader: &Reader, node: &str) -> Result<NodeSettings, Fatal> {
+    let configurations = objects::<FelixConfiguration>(reader, Kind::FelixConfiguration)?;
+    let configurations = configurations
+        .iter()
+        .map(|configuration| (configuration.metadata.name.clone(), configuration))
+        .collect();
+    let key = Key::from(ResourceKey::global(Kind::Node, node).path());
+    let own: Option<Node> = reader.get(&key)?.and_then(|record| serde_json::from_slice(&record.value).ok());
+    let labels = own.map(|node| node.metadata.labels).unwrap_or_default();
+    Ok(effective_settings(&configurations, node, &labels))
+}
+
+/// All objects of a kind that this version can read.
+fn objects<T: DeserializeOwned>(reader: &Reader, kind: Kind) -> Result<Vec<T>, Fatal> {
+    let (_, records) = reader.list(&Key::from(ResourceKey::prefix(kind, None)))?;
+    Ok(records.iter().filter_map(|record| serde_json::from_slice(&record.value).ok()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_cluster::members::membership::{self, MemberRef};
+    use appliance_cluster::records::MemberRecord;
+    use appliance_dataplane::interfaces::Interface;
+    use appliance_registry::testing::TestRegistry;
+    use appliance_storage::Revision;
+    use serde_json::{Value, json};
+    use time::OffsetDateTime;
+
+    use super::*;
+
+    /// A cluster whose only node is a member with a record.
+    async fn cluster() -> TestRegistry {
+        let local = TestRegistry::start().await;
+        let member = MemberRecord::new(local.cluster.member, "n1", OffsetDateTime::UNIX_EPOCH);
+        let then = vec![
+            record_store::put(records::member_key(member.id), &member).expect("encodes"),
+            record_store::put(records::name_key("n1"), &member.id).expect("encodes"),
+        ];
+        local.cluster.records.txn(author::node("n1", "test"), Vec::new(), then).await.expect("written");
+        local
+    }
+
+    fn interfaces(eth0: &str) -> Interfaces {
+        let interface = |(name, address): (&str, &str)| {
+            let addresses = [address, "fe80::1"].map(|address| address.parse().expect("an address"));
+            (name.to_owned(), Interface { up: true, addresses: addresses.into(), ..Interface::default() })
+        };
+        [
+            ("lo", "127.0.0.1"),
+            ("eth0", eth0),
+            ("eth1", "10.1.0.1"),
+            ("cali7", "10.2.0.1"),
+            ("kube-ipvs0", "10.3.0.1"),
+        ]
+        .map(interface)
+        .into()
+    }
+
+    /// Reports, and returns what all hosts know then, and the revision of the store.
+    async fn reported(local: &TestRegistry, interfaces: &Interfaces) -> (Value, Revision) {
+        report(&local.cluster, |reader| wanted(reader, "n1", interfaces, &[])).await.expect("reported");
+        let reader = local.cluster.records.reader();
+        (json!(reported_addresses::all(reader).expect("read")), reader.revision())
+    }
+
+    #[tokio::test]
+    async fn host_reports_what_its_endpoints_need() {
+        let local = cluster().await;
+        let endpoint = |name, spec| local.put("HostEndpoint", name, spec);
+        let before = interfaces("10.0.0.1");
+        endpoint("other", json!({"node": "n2", "interfaceName": "eth0"})).await;
+        endpoint("a", json!({"node": "n1", "interfaceName": "eth1", "expectedIPs": ["10.9.0.1"]})).await;
+        let revision = local.cluster.records.reader().revision();
+        assert_eq!(reported(&local, &before).await, (json!({}), revision), "nothing needs a report");
+
+        endpoint("b", json!({"node": "n1", "interfaceName": "eth0"})).await;
+        let (found, revision) = reported(&local, &before).await;
+        assert_eq!(found, json!({"n1": {"eth0": ["10.0.0.1"]}}));
+        assert_eq!(reported(&local, &before).await, (found, revision), "nothing changed");
+        let after = interfaces("10.0.0.2");
+        assert_eq!(reported(&local, &after).await.0, json!({"n1": {"eth0": ["10.0.0.2"]}}));
+
+        endpoint("b", json!({"node": "n1", "interfaceName": "*"})).await;
+        let all = json!({"n1": {"eth0": ["10.0.0.2"], "eth1": ["10.1.0.1"]}});
+        assert_eq!(reported(&local, &after).await.0, all, "not workloads and excluded interfaces");
+        endpoint("b", json!({"node": "n2", "interfaceName": "*"})).await;
+        assert_eq!(reported(&local, &after).await.0, json!({}));
+    }
+
+    #[tokio::test]
+    async fn removed_host_has_no_addresses_and_cannot_report() {
+        let local = cluster().await;
+        let some = || serde_json::from_value(json!({"eth0": ["10.0.0.1"]})).expect("addresses");
+        let known = || reported_addresses::all(local.cluster.records.reader()).expect("read");
+        report(&local.cluster, |_| Ok(some())).await.expect("reported");
+        assert!(!known().of_interface("n1", "eth0").is_empty());
+        let member = MemberRef { id: local.cluster.member, name: "n1".to_owned() };
+        membership::delete_records(&local.cluster, &author::node("n1", "test"), &member)
+            .await
+            .expect("deleted");
+        assert!(known().of_interface("n1", "eth0").is_empty());
+        report(&local.cluster, |_| Ok(some())).await.expect_err("not a member");
+        assert!(known().of_interface("n1", "eth0").is_empty());
+    }
+
+    #[tokio::test]
+    async fn host_that_stops_reporting_deletes_its_record() {
+        let local = cluster().await;
+        let some = serde_json::from_value(json!({"eth0": ["10.0.0.1"]})).expect("addresses");
+        report(&local.cluster, |_| Ok(InterfaceAddresses::clone(&some))).await.expect("reported");
+        run(local.cluster.clone(), false, watch::channel(NodeReportStatus::default()).1).await;
+        assert_eq!(
+            reported_addresses::all(local.cluster.records.reader()).expect("read"),
+            Default::default()
+        );
+    }
+}

@@ -1,0 +1,309 @@
+//! Starts and stops the tasks that enforce policy.
+//!
+//! ```text
+//!   store ──► syncer ──updates──► reconciler ──report──► status writer ──► store
+//!                └──────────── refused objects ──────────────┘
+//! ```
+//!
+//! With `--no-enforce` only the status writer runs.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use appliance_cluster::data_dir::{DataDir, layout};
+use appliance_cluster::status::alarms::Alarms;
+use appliance_cluster::status::node_reports::NodeReports;
+use appliance_dataplane::nft::NftError;
+use appliance_dataplane::saved_ruleset::{self, Restored};
+use appliance_dataplane::{
+    Options, ProbeError, StartError, filtered_endpoints, kernel_features, probe, reconciler,
+};
+use appliance_registry::registry::Registry;
+use appliance_resources::evaluator::AlwaysOpen;
+use appliance_resources::{EnforcementState, NodeReportStatus};
+use tokio::sync::{mpsc, watch};
+use tokio::task::{JoinError, JoinHandle};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::enforce::status_writer::StatusWriter;
+use crate::enforce::syncer::{SyncError, Syncer};
+use crate::enforce::translator::Refusals;
+use crate::live_trace::local::LocalTracer;
+use crate::trials::in_force::{self, TrialInForce};
+
+/// Messages between the syncer and the reconciler. Each message is a batch, and can have a large network set.
+const INPUTS_MAX: usize = 8;
+
+/// Endpoints that an error message names.
+const LISTED_ENDPOINTS_MAX: usize = 8;
+
+/// Why policy cannot be enforced on this host.
+#[derive(Debug, thiserror::Error)]
+pub enum EnforcerError {
+    #[error("cannot enforce policy on this host: {0}; or run only the store and the API with --no-enforce")]
+    Probe(#[from] ProbeError),
+    #[error("cannot enforce policy on this host: {0}; or run only the store and the API with --no-enforce")]
+    Kernel(String),
+    #[error(
+        "this host already enforces policy in table inet {table} (host endpoints {endpoints}), and a new cluster without these \
+         endpoints would open it. If the data volume is not mounted, mount it. To join the cluster that wrote the policy, \
+         start with --join and --token, as \"appliance ctl token create\" prints them. To restore a backup, run \"appliance \
+         ctl snapshot restore\". To start without the policy, remove {saved} and run \"nft delete table inet {table}\". Or \
+         run only the store and the API with --no-enforce", saved = .saved.display()
+    )]
+    AlreadyEnforcing { table: String, endpoints: String, saved: PathBuf },
+    #[error("cannot find out whether this host already enforces policy: {0}")]
+    ReadKernel(NftError),
+    #[error("cannot start enforcement: {0}; the kernel keeps its policy")]
+    Start(#[from] StartError),
+    #[error("cannot read policy from the store: {0}; the kernel keeps its policy")]
+    Sync(#[from] SyncError),
+    #[error("{part} ended unexpectedly: {reason}; the kernel keeps its policy")]
+    Ended { part: &'static str, reason: String },
+}
+
+/// The settings that enforcement needs before the store is open.
+#[derive(Clone, Copy)]
+pub struct EnforcerSettings<'a> {
+    /// Whether to enforce policy on this host.
+    pub enforce: bool,
+    /// The nft program.
+    pub nft: &'a Path,
+    pub data_dir: &'a Path,
+}
+
+/// What the enforcer needs to know about the node.
+pub struct EnforcerContext<'a> {
+    pub settings: EnforcerSettings<'a>,
+    pub data_dir: &'a DataDir,
+    pub node_name: &'a str,
+    /// Connections of the cluster that policy must not close.
+    pub always_open: watch::Receiver<AlwaysOpen>,
+    /// Whether this member was removed from its cluster, so that its own copy of the policy is the newest it can get.
+    pub removed: bool,
+    pub reports: &'a NodeReports,
+    pub alarms: &'a Alarms,
+    pub tracer: &'a LocalTracer,
+}
+
+/// The running tasks.
+pub struct Enforcer {
+    tasks: Tasks,
+    writer: JoinHandle<()>,
+    report: watch::Receiver<NodeReportStatus>,
+    /// The trial that this host enforces.
+    pub trial: watch::Receiver<Option<Arc<TrialInForce>>>,
+}
+
+/// While this exists, the last ruleset stays in force and changes by others are undone.
+pub struct LastRulesetGuard(Option<JoinHandle<()>>);
+
+impl LastRulesetGuard {
+    /// Stops this. A transaction that has started is completed or has no effect.
+    pub async fn release(mut self) {
+        if let Some(task) = self.0.take() {
+            task.abort();
+            let _ = task.await;
+        }
+    }
+}
+
+impl Drop for LastRulesetGuard {
+    fn drop(&mut self) {
+        if let Some(task) = &self.0 {
+            task.abort();
+        }
+    }
+}
+
+enum Tasks {
+    Off,
+    On {
+        /// Dropping it stops the reconciler.
+        running: DropGuard,
+        syncer: JoinHandle<Result<(), SyncError>>,
+        reconciler: JoinHandle<Result<(), StartError>>,
+    },
+}
+
+impl Enforcer {
+    /// Checks that nft works and may be used, unless enforcement is off.
+    pub fn check(settings: EnforcerSettings<'_>) -> Result<(), EnforcerError> {
+        if settings.enforce {
+            let version = probe(settings.nft)?;
+            tracing::info!("nft is {version}");
+            for (feature, _) in kernel_features(settings.nft).into_iter().filter(|(_, is_there)| !is_there) {
+                match feature.needed_by {
+                    None => return Err(EnforcerError::Kernel(feature.problem())),
+                    Some(_) => tracing::warn!("{}", feature.problem()),
+                }
+            }
+        } else {
+            tracing::warn!("enforcement is off (--no-enforce): the firewall of this host is not changed");
+        }
+        Ok(())
+    }
+
+    /// Loads the last enforced ruleset if our table is missing or empty.
+    ///
+    /// This is the first step of a start, because later steps can fail or wait for a long time. An existing table is
+    /// not changed: another process may be using it, since the data directory is not locked yet. Returns whether the host was open.
+    pub async fn restore_last_ruleset(settings: EnforcerSettings<'_>) -> bool {
+        if !settings.enforce {
+            return false;
+        }
+        let table = Options::new("").table;
+        let restored =
+            saved_ruleset::restore(settings.nft, &settings.data_dir.join(layout::DATAPLANE), &table).await;
+        match &restored {
+            Ok(Restored::NotNeeded) => {
+                tracing::info!("the kernel has our policy; it stays in force until the store is read")
+            }
+            Ok(Restored::MissingTable) => {
+                tracing::info!("the kernel had no policy; the last enforced ruleset is in force again")
+            }
+            Ok(Restored::EmptyTable) => {
+                tracing::warn!(
+                    "another program emptied or disabled our table; the last enforced ruleset is in force again"
+                )
+            }
+            Ok(Restored::NothingSaved) => tracing::info!("no policy has been enforced on this host yet"),
+            Err(error) => tracing::error!("cannot load the last enforced ruleset: {error}"),
+        }
+        matches!(restored, Ok(Restored::MissingTable | Restored::EmptyTable))
+    }
+
+    /// Refuses to form a new cluster on a host that already enforces policy: the new cluster has no endpoints, so it
+    /// would open the host.
+    pub async fn check_not_enforcing(settings: EnforcerSettings<'_>) -> Result<(), EnforcerError> {
+        if !settings.enforce {
+            return Ok(());
+        }
+        let table = Options::new("").table;
+        let filtered =
+            filtered_endpoints::in_kernel(settings.nft, &table).await.map_err(EnforcerError::ReadKernel)?;
+        if filtered.is_empty() {
+            return Ok(());
+        }
+        let mut endpoints: Vec<String> = filtered.into_iter().collect();
+        if let Some(more) = endpoints.len().checked_sub(LISTED_ENDPOINTS_MAX).filter(|more| *more > 0) {
+            endpoints.truncate(LISTED_ENDPOINTS_MAX);
+            endpoints.push(format!("{more} more"));
+        }
+        let saved = settings.data_dir.join(layout::DATAPLANE);
+        Err(EnforcerError::AlreadyEnforcing { table, endpoints: endpoints.join(", "), saved })
+    }
+
+    /// Keeps the last ruleset in force and undoes changes by others, until the returned value is released or dropped.
+    /// Used while the node waits for other members or opens its store.
+    pub fn keep_last_ruleset(settings: EnforcerSettings<'_>, data_dir: &DataDir) -> LastRulesetGuard {
+        let options = Options {
+            nft: settings.nft.to_owned(),
+            state_dir: Some(data_dir.join(layout::DATAPLANE)),
+            ..Options::new("")
+        };
+        LastRulesetGuard(settings.enforce.then(|| tokio::spawn(reconciler::keep_last_ruleset(options))))
+    }
+
+    /// Starts the tasks. Nothing new reaches the kernel before the whole store is read.
+    pub fn start(context: &EnforcerContext<'_>, registry: &Registry) -> Enforcer {
+        let (report_sender, report) = watch::channel(NodeReportStatus::default());
+        let (refusals_sender, refusals) = watch::channel(Refusals::new());
+        let tasks = if context.settings.enforce {
+            start_tasks(context, registry, report_sender, refusals_sender)
+        } else {
+            report_sender.send_replace(switched_off());
+            Tasks::Off
+        };
+        let (trial_sender, trial) = watch::channel(None);
+        let (counted_sender, counted) = watch::channel(report.borrow().clone());
+        // It ends with the reports.
+        tokio::spawn(in_force::follow(
+            report.clone(),
+            context.always_open.clone(),
+            trial_sender,
+            counted_sender,
+        ));
+        let writer = StatusWriter {
+            registry: registry.clone(),
+            node_name: context.node_name.to_owned(),
+            report: counted,
+            refusals,
+            reports: context.reports.clone(),
+            alarms: context.alarms.clone(),
+        };
+        Enforcer { tasks, writer: tokio::spawn(writer.run()), report, trial }
+    }
+
+    /// The current status of enforcement.
+    pub fn report(&self) -> watch::Receiver<NodeReportStatus> {
+        self.report.clone()
+    }
+
+    /// Waits until a task ends by itself, which is an error.
+    pub async fn ended(&mut self) -> EnforcerError {
+        match &mut self.tasks {
+            Tasks::Off => std::future::pending().await,
+            Tasks::On { syncer, reconciler, .. } => tokio::select! {
+                result = syncer => task_error("the syncer", result),
+                result = reconciler => task_error("the reconciler", result),
+            },
+        }
+    }
+
+    /// Stops all tasks. The kernel keeps its policy.
+    pub async fn stop(self) {
+        self.writer.abort();
+        if let Tasks::On { running, syncer, reconciler } = self.tasks {
+            syncer.abort();
+            drop(running);
+            // A finished task was already polled by `ended`, and must not be polled again.
+            if !reconciler.is_finished() {
+                let _ = reconciler.await;
+            }
+        }
+    }
+}
+
+fn start_tasks(
+    context: &EnforcerContext<'_>,
+    registry: &Registry,
+    report: watch::Sender<NodeReportStatus>,
+    refusals: watch::Sender<Refusals>,
+) -> Tasks {
+    let (inputs, incoming) = mpsc::channel(INPUTS_MAX);
+    context.tracer.connect(&inputs);
+    let shutdown = CancellationToken::new();
+    let options = Options {
+        nft: context.settings.nft.to_owned(),
+        state_dir: Some(context.data_dir.join(layout::DATAPLANE)),
+        always_open: context.always_open.clone(),
+        ..Options::new(context.node_name)
+    };
+    let stop = shutdown.clone().cancelled_owned();
+    // Read it before the reconciler writes a new one.
+    let last_enforced = saved_ruleset::last_revision(&context.data_dir.join(layout::DATAPLANE));
+    let reconciler = tokio::spawn(reconciler::run(options, incoming, report, stop));
+    let (raft, reader) = (registry.raft().clone(), registry.reader().clone());
+    let syncer = Syncer::new(raft, reader, inputs, refusals, last_enforced, context.removed);
+    Tasks::On { running: shutdown.drop_guard(), syncer: tokio::spawn(syncer.run()), reconciler }
+}
+
+fn switched_off() -> NodeReportStatus {
+    NodeReportStatus {
+        state: EnforcementState::Disabled,
+        message: "started with --no-enforce: the firewall of this host is not changed".to_owned(),
+        ..NodeReportStatus::default()
+    }
+}
+
+fn task_error<E: Into<EnforcerError>>(
+    part: &'static str,
+    result: Result<Result<(), E>, JoinError>,
+) -> EnforcerError {
+    match result {
+        Ok(Err(error)) => error.into(),
+        Ok(Ok(())) => EnforcerError::Ended { part, reason: "its input was closed".to_owned() },
+        Err(panic) => EnforcerError::Ended { part, reason: panic.to_string() },
+    }
+}

@@ -1,0 +1,15 @@
+//! Enforcement of the policy on this host.
+//!
+//! [`syncer`] passes the records of the store to the dataplane, which programs nftables; [`translator`] decodes them.
+//! [`status_writer`] writes the result to this node's NodeReport. [`enforcer`] starts and stops them.
+//! [`address_reporter`] tells the other hosts the addresses of this one.
+
+pub mod address_reporter;
+pub mod enforcer;
+pub mod nat_reporter;
+pub mod status_writer;
+pub mod syncer;
+pub mod translator;
+pub mod trial_events;
+#[cfg(test)]
+mod trial_simulation;

@@ -1,0 +1,125 @@
+//! Reports the status of enforcement to the leader.
+//!
+//! At most one report per second, and only if the status has changed. In a cluster with older members, the report is written to
+//! the store, too. If a write fails, the next attempt writes the status of that time. The syncer ignores NodeReports, so a
+//! status write cannot cause another one.
+
+use std::time::Duration;
+
+use appliance_cluster::records::author;
+use appliance_cluster::records::feature_level::{self, REPLICAS};
+use appliance_cluster::status::alarms::Alarms;
+use appliance_cluster::status::node_reports::NodeReports;
+use appliance_registry::error::ApiError;
+use appliance_registry::registry::Registry;
+use appliance_resources::{NodeReport, NodeReportStatus, ObjectMeta, Status};
+use tokio::sync::watch;
+
+use crate::enforce::translator::Refusals;
+
+/// The shortest time between two reports.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Refused objects in a report. Further ones are only counted, because the size of a record is limited.
+const REFUSALS_MAX: usize = 256;
+
+/// The reason that is stored with each revision.
+const REASON: &str = "enforcement status";
+
+/// Reports the status of one node.
+pub struct StatusWriter {
+    pub registry: Registry,
+    pub node_name: String,
+    pub report: watch::Receiver<NodeReportStatus>,
+    pub refusals: watch::Receiver<Refusals>,
+    pub reports: NodeReports,
+    pub alarms: Alarms,
+}
+
+impl StatusWriter {
+    /// Runs until it is aborted.
+    pub async fn run(mut self) {
+        let (mut written, mut alarms) = (None, self.alarms.subscribe());
+        loop {
+            alarms.mark_unchanged();
+            let status = status(&self.report.borrow_and_update(), &self.refusals.borrow_and_update());
+            let status = NodeReportStatus { alarms: self.alarms.texts(), ..status };
+            if written.as_ref() != Some(&status) {
+                match self.write(&status).await {
+                    Ok(()) => written = Some(status),
+                    Err(error) => tracing::debug!("cannot report the status, will try again: {error}"),
+                }
+            }
+            tokio::time::sleep(INTERVAL).await;
+            if written.is_some() {
+                tokio::select! {
+                    Ok(()) = self.report.changed() => {}
+                    Ok(()) = self.refusals.changed() => {}
+                    _ = alarms.changed() => {}
+                }
+            }
+        }
+    }
+
+    async fn write(&self, status: &NodeReportStatus) -> Result<(), ApiError> {
+        self.reports.set_own(status).map_err(Status::internal)?;
+        if feature_level::of_cluster(self.registry.reader()).map_err(Status::internal)? >= REPLICAS {
+            return Ok(());
+        }
+        // If the stored report is the same, for example after a restart, the registry writes nothing.
+        let report = NodeReport {
+            metadata: ObjectMeta::named(&self.node_name),
+            status: NodeReportStatus { alarms: Vec::new(), ..status.clone() },
+        };
+        self.registry.put(author::node(&self.node_name, REASON), report.into()).await.map(drop)
+    }
+}
+
+/// Adds the objects that could not be decoded to the dataplane's report.
+fn status(report: &NodeReportStatus, refusals: &Refusals) -> NodeReportStatus {
+    let mut status = report.clone();
+    status.refusals.extend(refusals.values().cloned());
+    let beyond = status.refusals.len().saturating_sub(REFUSALS_MAX);
+    if beyond > 0 {
+        status.refusals.truncate(REFUSALS_MAX);
+        let note = format!("{beyond} more refused objects are not listed");
+        status.message = if status.message.is_empty() { note } else { format!("{}; {note}", status.message) };
+    }
+    status
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_resources::Kind;
+    use appliance_resources::{Refusal, ResourceKey};
+
+    use super::*;
+
+    fn refused(count: usize) -> Refusals {
+        let refusal = |n: usize| {
+            let name = format!("{n:04}");
+            let refusal = Refusal { kind: "Tier".to_owned(), name: name.clone(), reason: "odd".to_owned() };
+            (ResourceKey::global(Kind::Tier, name), refusal)
+        };
+        (0..count).map(refusal).collect()
+    }
+
+    #[test]
+    fn objects_that_cannot_be_decoded_are_reported_too() {
+        let own = Refusal { kind: "Profile".to_owned(), name: "p".to_owned(), reason: "own".to_owned() };
+        let report = NodeReportStatus { revision: 7, refusals: vec![own], ..NodeReportStatus::default() };
+
+        let status = status(&report, &refused(1));
+
+        let names: Vec<&str> = status.refusals.iter().map(|refusal| refusal.name.as_str()).collect();
+        assert_eq!((status.revision, names), (7, vec!["p", "0000"]));
+        assert!(status.message.is_empty());
+    }
+
+    #[test]
+    fn refusals_above_the_limit_are_counted() {
+        let status = status(&NodeReportStatus::default(), &refused(REFUSALS_MAX + 3));
+        assert_eq!(status.refusals.len(), REFUSALS_MAX);
+        assert_eq!(status.message, "3 more refused objects are not listed");
+    }
+}

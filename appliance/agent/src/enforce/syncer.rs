@@ -1,0 +1,266 @@
+//! Passes the policy from the store to the dataplane.
+//!
+//! The syncer lists all resources, reports that the dataplane is in sync, and then watches for changes. A watch that
+//! was closed continues where it ended. If that history is compacted, the syncer lists again, and reports as deleted
+//! what no longer exists.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use appliance_cluster::records::{ADDRESSES, feature_level};
+use appliance_consensus::{Raft, ReadError};
+use appliance_dataplane::Input;
+use appliance_registry::stored::POLICY_PREFIX;
+use appliance_resources::{Kind, Refusal, ResourceKey};
+use appliance_storage::{Fatal, Key, Reader, Revision, WatchClosed, Watcher};
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use crate::enforce::translator::{self, Refusals, Translator};
+use crate::enforce::trial_events::TrialEvents;
+
+/// Pause between two requests for the leader's commit index.
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
+
+/// How long to wait for a leader before the local state is used. Several elections fit into this time.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Interval of the error log while this node cannot use newer policy.
+const LOG_INTERVAL: Duration = Duration::from_secs(10 * 60);
+
+/// The state of the syncer.
+enum State {
+    /// The next step lists all resources.
+    Empty,
+    /// The dataplane has everything up to `revision`. The next step opens the watch after it.
+    Listed { revision: Revision },
+    /// Receives changes.
+    Watching { watcher: Watcher },
+}
+
+/// Why the syncer ended. The kernel keeps its policy.
+#[derive(Debug, thiserror::Error)]
+pub enum SyncError {
+    #[error("the store failed: {0}")]
+    Store(#[from] Fatal),
+}
+
+/// Passes the policy from the store to the dataplane.
+pub struct Syncer {
+    raft: Raft,
+    reader: Reader,
+    inputs: mpsc::Sender<Input>,
+    refusals: watch::Sender<Refusals>,
+    translator: Translator,
+    trials: TrialEvents,
+    last_enforced: Option<u64>,
+    removed: bool,
+}
+
+impl Syncer {
+    /// Creates a syncer. [`Syncer::run`] starts it. `last_enforced` is the last enforced revision, if it is known, and
+    /// `removed` whether this member was removed from its cluster.
+    pub fn new(
+        raft: Raft,
+        reader: Reader,
+        inputs: mpsc::Sender<Input>,
+        refusals: watch::Sender<Refusals>,
+        last_enforced: Option<u64>,
+        removed: bool,
+    ) -> Syncer {
+        let trials = TrialEvents::new((raft.clone(), reader.clone()));
+        let translator = Translator::default();
+        Syncer { raft, reader, inputs, refusals, translator, trials, last_enforced, removed }
+    }
+
+    /// Runs until the store or the dataplane stops.
+    pub async fn run(mut self) -> Result<(), SyncError> {
+        if self.wait_until_current().await.is_err() {
+            return Ok(());
+        }
+        let mut state = State::Empty;
+        loop {
+            let next = match state {
+                State::Empty => self.list().await?,
+                State::Listed { revision } => Some(match self.reader.watch(&Key::all(), revision) {
+                    Ok(watcher) => State::Watching { watcher },
+                    Err(_compacted) => State::Empty,
+                }),
+                State::Watching { watcher } => self.watch(watcher).await?,
+            };
+            match next {
+                Some(next) => state = next,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// Waits until the local store is as new as the leader's commit index. After a crash it can be older than the
+    /// ruleset in the kernel, until the log is replayed. Without a leader, and for a removed member, which has none,
+    /// the store must be as new as the last enforced revision.
+    async fn wait_until_current(&mut self) -> Result<(), appliance_storage::Stopped> {
+        if self.removed {
+            self.reader.wait_applied(self.raft.status().commit).await?;
+            while !allows_enforcement(self.reader.revision(), self.last_enforced) {
+                self.log_incomplete_copy();
+                tokio::time::sleep(LOG_INTERVAL).await;
+            }
+            return Ok(());
+        }
+        let deadline = Instant::now() + LEADER_TIMEOUT;
+        loop {
+            let revision = self.reader.revision();
+            if Instant::now() >= deadline && allows_enforcement(revision, self.last_enforced) {
+                tracing::warn!(
+                    "the cluster has no leader; this host enforces its own copy of the policy, at revision {revision}, which \
+                     is not older than the last enforced one"
+                );
+                self.trials.on_start_without_leader();
+                return Ok(());
+            }
+            match self.raft.read_index().await {
+                Ok(index) => return self.reader.wait_applied(index).await,
+                Err(ReadError::Stopped) => return Err(appliance_storage::Stopped),
+                Err(ReadError::NoLeader | ReadError::Busy | ReadError::Removed) => {
+                    tokio::time::sleep(CATCH_UP_PAUSE).await
+                }
+            }
+        }
+    }
+
+    fn log_incomplete_copy(&self) {
+        let last_enforced = self
+            .last_enforced
+            .map_or_else(|| "unknown".to_owned(), |last_enforced| last_enforced.to_string());
+        tracing::error!(
+            "this member was removed, and its copy of the policy (revision {}) is older than the last enforced one (revision \
+             {last_enforced}) or incomplete; using it could open the host, so the last ruleset stays in force; join a cluster \
+             again to change it",
+            self.reader.revision()
+        );
+    }
+
+    /// Sends the list as one message, so that the dataplane never sees a part of it.
+    async fn list(&mut self) -> Result<Option<State>, SyncError> {
+        let (revision, mut records) = self.reader.list(&Key::from(POLICY_PREFIX))?;
+        // These can be newer than `revision`. Then the watch repeats their last changes.
+        records.extend(self.reader.list(&Key::from(ADDRESSES))?.1);
+        let updates = self.translator.on_list(&records);
+        drop(records);
+        let list = Input::Updates { revision: revision.0, updates, trials: self.trials.on_list() };
+        let listed =
+            self.pass_on(list).await? && self.pass_on(Input::InSync { revision: revision.0 }).await?;
+        Ok(listed.then_some(State::Listed { revision }))
+    }
+
+    async fn watch(&mut self, mut watcher: Watcher) -> Result<Option<State>, SyncError> {
+        let events = tokio::select! {
+            events = watcher.next() => events,
+            trial = self.trials.next_start() => {
+                let revision = watcher.progress().0;
+                let start = Input::Updates { revision, updates: Vec::new(), trials: vec![trial] };
+                return Ok(self.pass_on(start).await?.then_some(State::Watching { watcher }));
+            }
+        };
+        match events {
+            Ok(events) if !events.iter().any(|event| is_needed(&event.key)) => {
+                Ok(Some(State::Watching { watcher }))
+            }
+            Ok(events) => {
+                let updates = events.iter().filter_map(|event| self.translator.on_event(event)).collect();
+                // The objects of a confirmed trial have the same revision as its end.
+                let trials = self.trials.on_events(&events);
+                let revision = watcher.progress().0;
+                let listening = self.pass_on(Input::Updates { revision, updates, trials }).await?;
+                Ok(listening.then_some(State::Watching { watcher }))
+            }
+            Err(closed) => state_after(closed),
+        }
+    }
+
+    /// Sends a message, and waits while the queue is full. Returns false if the dataplane has stopped.
+    async fn pass_on(&mut self, input: Input) -> Result<bool, SyncError> {
+        // The level is raised before the first object that needs it is written, so it is known here.
+        let level = feature_level::of_cluster(&self.reader)?;
+        if level > feature_level::supported() {
+            self.keep_last_ruleset(level).await;
+        }
+        let refusals = &self.translator.refusals;
+        self.refusals.send_if_modified(|sent| {
+            let changed = sent != refusals;
+            if changed {
+                sent.clone_from(refusals);
+            }
+            changed
+        });
+        Ok(self.inputs.send(input).await.is_ok())
+    }
+
+    /// This version cannot enforce what the cluster may contain. The host keeps its last ruleset until it is
+    /// upgraded and restarted.
+    async fn keep_last_ruleset(&mut self, level: u32) -> Infallible {
+        let reason = format!(
+            "this host needs an upgrade: the cluster has feature level {level}, this version supports {}; the policy that was \
+             enforced last stays in force and changes no more",
+            feature_level::supported()
+        );
+        let (kind, name) = (Kind::ClusterInformation, "default");
+        let refusal = Refusal { kind: kind.name().to_owned(), name: name.to_owned(), reason: reason.clone() };
+        self.refusals.send_replace([(ResourceKey::global(kind, name), refusal)].into());
+        loop {
+            tracing::error!("{reason}");
+            tokio::time::sleep(LOG_INTERVAL).await;
+        }
+    }
+}
+
+/// Whether the dataplane gets the revision that changes this key. `ctl --wait` needs the revision of each object that a client writes.
+pub fn is_needed(key: &Key) -> bool {
+    let kind = || key.as_str().and_then(ResourceKey::parse).map(|key| key.kind);
+    translator::is_policy(key) || kind().is_some_and(Kind::is_stored)
+}
+
+/// Whether policy at `revision` may be enforced without a leader. If it is older than the last enforced policy, it
+/// could open the host. An empty store may have lost its data.
+fn allows_enforcement(revision: Revision, last_enforced: Option<u64>) -> bool {
+    revision > Revision::FIRST && last_enforced.is_some_and(|last_enforced| revision.0 >= last_enforced)
+}
+
+/// The state after a watch was closed. `None` if the store has stopped.
+fn state_after(closed: WatchClosed) -> Result<Option<State>, SyncError> {
+    match closed {
+        WatchClosed::TooSlow { delivered } => Ok(Some(State::Listed { revision: delivered })),
+        WatchClosed::Compacted { .. } => Ok(Some(State::Empty)),
+        WatchClosed::Shutdown { .. } => Ok(None),
+        WatchClosed::Fatal(fatal) => Err(fatal.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_a_leader_the_store_must_not_be_older_than_the_last_enforced_revision() {
+        for (revision, last_enforced, expected) in [
+            (7, Some(7), true),
+            (8, Some(7), true),
+            (6, Some(7), false),
+            (9, None, false),
+            (0, Some(0), false),
+            (0, Some(7), false),
+        ] {
+            let allowed = allows_enforcement(Revision(revision), last_enforced);
+            assert_eq!(allowed, expected, "{revision} after {last_enforced:?}");
+        }
+    }
+
+    #[test]
+    fn slow_watch_resumes_and_compacted_watch_lists_again() {
+        let resumed = state_after(WatchClosed::TooSlow { delivered: Revision(9) }).expect("continues");
+        assert!(matches!(resumed, Some(State::Listed { revision: Revision(9) })));
+        let compacted = WatchClosed::Compacted { delivered: Revision(9), compacted: Revision(20) };
+        assert!(matches!(state_after(compacted).expect("continues"), Some(State::Empty)));
+        assert!(state_after(WatchClosed::Shutdown { delivered: Revision(9) }).expect("ends").is_none());
+    }
+}

@@ -1,0 +1,249 @@
+//! Converts the records of the store to updates for the dataplane.
+//!
+//! An object with a value that this version cannot read closes the endpoints that depend on it. A record that is no object at all is
+//! passed on as deleted, and the NodeReport lists it. NodeReports have another key prefix,
+//! so the status never influences policy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use appliance_cluster::records::reported_addresses;
+use appliance_dataplane::Update;
+use appliance_registry::stored::{POLICY_PREFIX, Unreadable, decode};
+use appliance_resources::{InterfaceAddresses, Refusal, ResourceKey};
+use appliance_storage::{Event, Key, Record};
+
+/// Whether the dataplane needs the record with this key: an object, or the addresses that a host reports.
+pub fn is_policy(key: &Key) -> bool {
+    key.starts_with(&Key::from(POLICY_PREFIX)) || reported_addresses::node_of(key).is_some()
+}
+
+/// Objects that the dataplane did not receive, because they could not be decoded.
+pub type Refusals = BTreeMap<ResourceKey, Refusal>;
+
+/// Converts records to updates. Remembers the keys of the objects that the dataplane has, and the refused objects.
+#[derive(Default)]
+pub struct Translator {
+    passed_on: BTreeSet<ResourceKey>,
+    /// The nodes whose addresses the dataplane has.
+    reporting: BTreeSet<String>,
+    pub refusals: Refusals,
+}
+
+impl Translator {
+    /// Returns an update for each record, and a deletion for each earlier object that no longer exists.
+    pub fn on_list(&mut self, records: &[Record]) -> Vec<Update> {
+        let mut missing = std::mem::take(&mut self.passed_on);
+        let mut silent = std::mem::take(&mut self.reporting);
+        self.refusals.clear();
+        let mut updates: Vec<Update> = Vec::with_capacity(records.len());
+        for record in records {
+            if let Some(node) = reported_addresses::node_of(&record.key) {
+                silent.remove(node);
+                updates.push(self.set_addresses(node, record));
+                continue;
+            }
+            let Some(key) = resource_key(&record.key) else { continue };
+            missing.remove(&key);
+            updates.push(self.set(key, &record.value));
+        }
+        updates.extend(missing.into_iter().map(Update::Deleted));
+        updates.extend(silent.into_iter().map(no_addresses));
+        updates
+    }
+
+    pub fn on_event(&mut self, event: &Arc<Event>) -> Option<Update> {
+        if let Some(node) = reported_addresses::node_of(&event.key) {
+            return Some(match &event.after {
+                Some(record) => self.set_addresses(node, record),
+                None => {
+                    self.reporting.remove(node);
+                    no_addresses(node.to_owned())
+                }
+            });
+        }
+        let key = resource_key(&event.key)?;
+        Some(match &event.after {
+            Some(record) => self.set(key, &record.value),
+            None => {
+                self.refusals.remove(&key);
+                self.passed_on.remove(&key);
+                Update::Deleted(key)
+            }
+        })
+    }
+
+    fn set_addresses(&mut self, node: &str, record: &Record) -> Update {
+        self.reporting.insert(node.to_owned());
+        let interfaces = reported_addresses::decode(&record.key, &record.value);
+        Update::Addresses { node: node.to_owned(), interfaces }
+    }
+
+    fn set(&mut self, key: ResourceKey, value: &[u8]) -> Update {
+        match decode(&key, value) {
+            Ok(resource) => {
+                self.refusals.remove(&key);
+                self.passed_on.insert(key);
+                Update::Set(Box::new(resource))
+            }
+            Err(unreadable) => {
+                match &unreadable {
+                    Unreadable::Json(reason) => {
+                        tracing::warn!("{key} cannot be read from the store, treating as missing: {reason}");
+                    }
+                    // The same text as in Felix, for operators who search their logs for it.
+                    Unreadable::Resource(reason) => {
+                        tracing::warn!("Validation failed for {key}, treating as missing: {reason}");
+                    }
+                }
+                let reason = unreadable.to_string();
+                self.passed_on.remove(&key);
+                let refusal = Refusal { kind: key.kind.name().to_owned(), name: key.name.clone(), reason };
+                self.refusals.insert(key.clone(), refusal);
+                Update::Deleted(key)
+            }
+        }
+    }
+}
+
+fn no_addresses(node: String) -> Update {
+    Update::Addresses { node, interfaces: InterfaceAddresses::default() }
+}
+
+/// Returns `None` for other records, and for kinds that this version does not serve.
+fn resource_key(key: &Key) -> Option<ResourceKey> {
+    key.as_str().filter(|key| key.starts_with(POLICY_PREFIX)).and_then(ResourceKey::parse)
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_resources::Kind;
+    use appliance_storage::Revision;
+    use serde_json::json;
+
+    use super::*;
+
+    fn record(name: &str, spec: serde_json::Value) -> Record {
+        let value = json!({
+            "apiVersion": "projectcalico.org/v3", "kind": "HostEndpoint", "metadata": {"name": name}, "spec": spec,
+        });
+        Record {
+            key: Key::from(format!("{POLICY_PREFIX}hostendpoints/{name}")),
+            value: value.to_string().into_bytes().into(),
+            create_revision: Revision(2),
+            mod_revision: Revision(2),
+            version: 1,
+        }
+    }
+
+    fn good(name: &str) -> Record {
+        record(name, json!({"node": "n1", "interfaceName": "eth0"}))
+    }
+
+    fn deleted(record: &Record) -> Arc<Event> {
+        Arc::new(Event {
+            revision: Revision(3),
+            key: record.key.clone(),
+            before: Some(record.clone()),
+            after: None,
+        })
+    }
+
+    fn set(record: Record) -> Arc<Event> {
+        Arc::new(Event { revision: Revision(3), key: record.key.clone(), before: None, after: Some(record) })
+    }
+
+    /// `+name` for an object that was set, `-name` for one that was deleted.
+    fn text(updates: &[Update]) -> Vec<String> {
+        let line = |update: &Update| match update {
+            Update::Set(resource) => format!("+{}", resource.meta().name),
+            Update::Deleted(key) => format!("-{}", key.name),
+            Update::Addresses { node, interfaces } if interfaces.is_empty() => format!("{node} is silent"),
+            Update::Addresses { node, .. } => format!("{node} reports"),
+        };
+        updates.iter().map(line).collect()
+    }
+
+    fn event(translator: &mut Translator, event: Arc<Event>) -> Vec<String> {
+        text(translator.on_event(&event).as_slice())
+    }
+
+    #[test]
+    fn second_list_reports_missing_objects_as_deleted() {
+        let mut translator = Translator::default();
+        assert_eq!(text(&translator.on_list(&[good("a"), good("b")])), ["+a", "+b"]);
+        assert_eq!(text(&translator.on_list(&[good("b"), good("c")])), ["+b", "+c", "-a"]);
+        assert_eq!(text(&translator.on_list(&[good("b"), good("c")])), ["+b", "+c"], "only once");
+    }
+
+    #[test]
+    fn addresses_of_hosts_are_passed_on_until_their_record_is_deleted() {
+        let mut translator = Translator::default();
+        let report = |node: &str, interfaces: &str| Record {
+            key: reported_addresses::key(node),
+            value: format!(r#"{{"interfaces": {interfaces}}}"#).into_bytes().into(),
+            ..good("a")
+        };
+        let addresses = r#"{"eth0": ["10.0.0.1"]}"#;
+        let listed = [good("a"), report("n1", addresses), report("n2", addresses)];
+        assert_eq!(text(&translator.on_list(&listed)), ["+a", "n1 reports", "n2 reports"]);
+        assert_eq!(text(&translator.on_list(&listed[..2])), ["+a", "n1 reports", "n2 is silent"]);
+        assert_eq!(event(&mut translator, set(report("n2", addresses))), ["n2 reports"]);
+        assert_eq!(event(&mut translator, set(report("n2", "7"))), ["n2 is silent"], "not readable");
+        assert_eq!(event(&mut translator, deleted(&report("n1", addresses))), ["n1 is silent"]);
+        assert_eq!(text(&translator.on_list(&listed[..1])), ["+a", "n2 is silent"]);
+    }
+
+    #[test]
+    fn records_that_are_no_policy_are_ignored() {
+        let mut translator = Translator::default();
+        let report = Key::from(ResourceKey::global(Kind::NodeReport, "n1").path());
+        for key in [report, Key::from("/appliance/v1/members/0000000000000001"), Key::from("/other")] {
+            assert!(!is_policy(&key), "{key}");
+            assert!(event(&mut translator, set(Record { key, ..good("a") })).is_empty());
+        }
+        assert!(is_policy(&good("a").key) && is_policy(&reported_addresses::key("n1")));
+    }
+
+    #[test]
+    fn invalid_record_is_deleted_and_refused_until_it_is_fixed() {
+        let mut translator = Translator::default();
+        let mut garbage = good("a");
+        garbage.value = b"{".as_slice().into();
+        for bad in [garbage, record("a", json!("no spec"))] {
+            assert_eq!(event(&mut translator, set(good("a"))), ["+a"]);
+            assert!(translator.refusals.is_empty());
+            assert_eq!(event(&mut translator, set(bad)), ["-a"]);
+            let refusal = translator.refusals.values().next().expect("refused");
+            assert_eq!((refusal.kind.as_str(), refusal.name.as_str()), ("HostEndpoint", "a"));
+            assert!(!refusal.reason.is_empty());
+        }
+        assert_eq!(event(&mut translator, deleted(&good("a"))), ["-a"]);
+        assert!(translator.refusals.is_empty(), "a deleted object is not refused");
+    }
+
+    #[test]
+    fn record_under_the_wrong_key_is_refused() {
+        let mut translator = Translator::default();
+        let mut moved = good("a");
+        moved.key = Key::from(format!("{POLICY_PREFIX}hostendpoints/b"));
+        assert_eq!(event(&mut translator, set(moved)), ["-b"]);
+        let refusal = translator.refusals.values().next().expect("refused");
+        assert_eq!(refusal.reason, "Validation failed: the record describes HostEndpoint(a)");
+    }
+
+    #[test]
+    fn decoded_objects_are_passed_on_without_validation() {
+        let mut translator = Translator::default();
+        assert_eq!(event(&mut translator, set(record("a", json!({})))), ["+a"]);
+        assert!(translator.refusals.is_empty(), "the dataplane validates it");
+    }
+
+    #[test]
+    fn unknown_kinds_are_ignored() {
+        let mut translator = Translator::default();
+        let mut foreign = good("a");
+        foreign.key = Key::from(format!("{POLICY_PREFIX}unknowns/a"));
+        assert!(event(&mut translator, set(foreign)).is_empty());
+    }
+}

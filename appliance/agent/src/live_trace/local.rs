@@ -1,0 +1,56 @@
+//! Passes the commands for a live trace to the dataplane of this host.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+
+use appliance_dataplane::Input;
+use appliance_resources::live_trace::{Command, Reply};
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+
+/// A command for some hosts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TraceRequest {
+    /// The same for all commands of a trace.
+    pub id: u64,
+    pub nodes: BTreeSet<String>,
+    pub command: Command,
+}
+
+/// The way to the dataplane, which starts later than the member. Clones share it.
+#[derive(Clone)]
+pub struct LocalTracer {
+    node_name: String,
+    dataplane: Arc<OnceLock<mpsc::WeakSender<Input>>>,
+}
+
+impl LocalTracer {
+    pub fn new(node_name: &str) -> LocalTracer {
+        LocalTracer { node_name: node_name.to_owned(), dataplane: Arc::default() }
+    }
+
+    pub fn connect(&self, dataplane: &mpsc::Sender<Input>) {
+        self.dataplane.get_or_init(|| dataplane.downgrade());
+    }
+
+    /// Answers in the background, if the request names this host. The queue of the dataplane limits the number of tasks.
+    pub fn answer(&self, request: TraceRequest, answer: impl FnOnce(Vec<u8>) + Send + 'static) {
+        let TraceRequest { id, nodes, command } = request;
+        if !nodes.contains(&self.node_name) {
+            return;
+        }
+        let answer = |reply: Reply| answer(serde_json::to_vec(&reply).unwrap_or_default());
+        let Some(dataplane) = self.dataplane.get().and_then(mpsc::WeakSender::upgrade) else {
+            return answer(Err("the node does not enforce policy".to_owned()));
+        };
+        let (reply, mut replied) = mpsc::channel(1);
+        if dataplane.try_send(Input::LiveTrace { id, command, reply }).is_err() {
+            return answer(Err("the node is busy with changes of policy".to_owned()));
+        }
+        tokio::spawn(async move {
+            if let Some(reply) = replied.recv().await {
+                answer(reply);
+            }
+        });
+    }
+}

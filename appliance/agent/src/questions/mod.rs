@@ -1,0 +1,55 @@
+//! Questions that a member asks every node, and their answers.
+
+pub mod ask_nodes;
+
+use appliance_consensus::transport::NodeQuestion;
+use appliance_resources::NodeReportStatus;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, watch};
+
+use crate::connections::local::LocalConnections;
+use crate::connections::messages::Search;
+use crate::live_trace::local::{LocalTracer, TraceRequest};
+use crate::trials::in_force;
+
+/// A question to every node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Question {
+    /// Does the node answer? The answer is empty.
+    Ping,
+    /// Which open connections does the policy deny?
+    Connections(Search),
+    /// A command for a live trace. Only the nodes that it names answer.
+    LiveTrace(TraceRequest),
+    /// Does the node enforce the trial that this revision created? If not, the answer is the reason.
+    Trial(u64),
+}
+
+impl Question {
+    pub fn encode(&self) -> Vec<u8> {
+        // Only a map with other keys than strings could fail.
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+}
+
+/// Answers questions until the node stops. A question of a newer version gets no answer.
+pub async fn run(
+    mut questions: mpsc::Receiver<NodeQuestion>,
+    connections: LocalConnections,
+    tracer: LocalTracer,
+    report: watch::Receiver<NodeReportStatus>,
+) {
+    while let Some(NodeQuestion { content, answer }) = questions.recv().await {
+        match serde_json::from_slice(&content) {
+            Ok(Question::Ping) => answer(Vec::new()),
+            Ok(Question::Connections(search)) => connections.answer(search, answer),
+            Ok(Question::LiveTrace(request)) => tracer.answer(request, answer),
+            Ok(Question::Trial(created)) => {
+                let why = in_force::why_not_tried(&report.borrow(), created);
+                answer(serde_json::to_vec(&why).unwrap_or_default());
+            }
+            Err(error) => tracing::debug!("this version does not know a question: {error}"),
+        }
+    }
+}

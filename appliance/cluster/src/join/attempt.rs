@@ -1,0 +1,278 @@
+//! Decides whether a node may join, and builds the transaction that makes it a member.
+//!
+//! The transaction is conditional: tokens, ids and names must not have changed since they were checked. So two
+//! concurrent joins cannot use the same token, id or name.
+
+use appliance_consensus::transport::member_uri;
+use appliance_storage::{Compare, Op};
+use time::OffsetDateTime;
+
+use crate::access::caller::{Caller, Identity};
+use crate::access::role::Role;
+use crate::access::token::{JoinToken, TokenRefusal};
+use crate::clock;
+use crate::data_dir::node_identity;
+use crate::join::protocol::JoinRequest;
+use crate::join::refusal::JoinRefusal;
+use crate::peers::own_addresses::only_loopback;
+use crate::records::record_store::{self, RecordStore, Versioned};
+use crate::records::{self, MemberId, MemberRecord, RemovedRecord, TokenRecord};
+
+/// Names of nodes in the record of a token. Each join writes the record again.
+const TOKEN_USERS_MAX: usize = 16;
+
+/// A request to join, and what it is checked against.
+#[derive(Clone, Copy)]
+pub struct JoinAttempt<'a> {
+    pub records: &'a RecordStore,
+    pub caller: &'a Caller,
+    /// This cluster, and the one that it was recovered from.
+    pub clusters: [Option<&'a String>; 2],
+    pub request: &'a JoinRequest,
+    pub now: OffsetDateTime,
+    /// Whether the node is known to answer at its addresses.
+    pub is_reachable: bool,
+}
+
+/// The conditions and writes of the transaction that makes a node a member.
+pub struct AddMember {
+    pub compare: Vec<Compare>,
+    pub then: Vec<Op>,
+}
+
+/// The proof that a node may join.
+enum Permission {
+    Token(Box<Versioned<TokenRecord>>),
+    /// The certificate of this member, which the new member replaces.
+    Replaces(MemberId),
+}
+
+impl JoinAttempt<'_> {
+    /// Refuses a node without a valid token or certificate, before it causes more work. An expired token is accepted
+    /// here, because the node may be a member already. [`JoinAttempt::add_member`] checks that.
+    pub async fn check_permission(&self) -> Result<(), JoinRefusal> {
+        if self.permission(true).is_ok() {
+            return Ok(());
+        }
+        // This member may not have received the record of a new token yet.
+        self.records.catch_up().await?;
+        self.permission(true).map(drop)
+    }
+
+    /// The transaction that adds `candidate`; `None` if the node is a member already.
+    pub fn add_member(&self, candidate: &MemberRecord) -> Result<Option<AddMember>, JoinRefusal> {
+        let JoinRequest { member: id, name, .. } = self.request;
+        let is_member = self.is_member(candidate)?;
+        let permission = self.permission(is_member)?;
+        if is_member {
+            return Ok(None);
+        }
+        let name_key = records::name_key(name);
+        let name_owner = self.records.get_local::<MemberId>(&name_key)?;
+        let name_unchanged = match &name_owner {
+            Some(owner) => owner.unchanged(),
+            None => Compare::Absent { key: name_key.clone() },
+        };
+        let mut add = AddMember {
+            compare: vec![
+                Compare::Absent { key: records::member_key(*id) },
+                Compare::Absent { key: records::removed_key(*id) },
+                name_unchanged,
+            ],
+            then: vec![record_store::put(name_key, id)?],
+        };
+        let name_owner = name_owner.map(|owner| owner.value);
+        match permission {
+            Permission::Token(token) => self.use_token(*token, name_owner, candidate, &mut add)?,
+            Permission::Replaces(old) => self.replace(old, name_owner, candidate, &mut add)?,
+        }
+        Ok(Some(add))
+    }
+
+    /// Whether an earlier request has added this node.
+    fn is_member(&self, candidate: &MemberRecord) -> Result<bool, JoinRefusal> {
+        let id = self.request.member;
+        if self.records.get_local::<RemovedRecord>(&records::removed_key(id))?.is_some() {
+            return Err(JoinRefusal::IdRemoved(id));
+        }
+        match self.records.get_local::<MemberRecord>(&records::member_key(id))?.map(|member| member.value) {
+            None => Ok(false),
+            Some(member) if member.key != candidate.key || member.name != candidate.name => {
+                Err(JoinRefusal::IdTaken(id))
+            }
+            Some(member) if member.leaving => Err(JoinRefusal::IdRemoved(id)),
+            Some(_) => Ok(true),
+        }
+    }
+
+    /// Adds a new host, and counts the use of its token.
+    fn use_token(
+        &self,
+        token: Versioned<TokenRecord>,
+        name_owner: Option<MemberId>,
+        candidate: &MemberRecord,
+        add: &mut AddMember,
+    ) -> Result<(), JoinRefusal> {
+        let name = &self.request.name;
+        if let Some(member) = name_owner {
+            return Err(JoinRefusal::NameTaken { name: name.clone(), member });
+        }
+        check_addresses(self.request, self.is_reachable, &self.records.members_local()?)?;
+        add.compare.push(token.unchanged());
+        add.then.push(record_store::put(token.key.clone(), &count_use(token.value, name))?);
+        add.then.push(record_store::put(records::member_key(candidate.id), candidate)?);
+        Ok(())
+    }
+
+    /// Replaces the member `old`, unless it was removed: its certificate is valid for longer than it may be used.
+    fn replace(
+        &self,
+        old: MemberId,
+        name_owner: Option<MemberId>,
+        candidate: &MemberRecord,
+        add: &mut AddMember,
+    ) -> Result<(), JoinRefusal> {
+        if name_owner.is_some_and(|owner| owner != old) {
+            return Err(JoinRefusal::NoProof { old });
+        }
+        let (member_key, removed_key) = (records::member_key(old), records::removed_key(old));
+        let member = self.records.get_local::<MemberRecord>(&member_key)?;
+        if member.as_ref().is_some_and(|member| member.value.leaving)
+            || self.records.get_local::<RemovedRecord>(&removed_key)?.is_some()
+        {
+            return Err(JoinRefusal::Removed { old });
+        }
+        add.compare.push(match &member {
+            Some(member) => member.unchanged(),
+            None => Compare::Absent { key: member_key.clone() },
+        });
+        add.compare.push(Compare::Absent { key: removed_key.clone() });
+        // If an operator has demoted the old member, the new one stays a learner, too.
+        let demoted = member.is_some_and(|member| member.value.demoted);
+        let record = MemberRecord { demoted, ..candidate.clone() };
+        add.then.push(record_store::put(records::member_key(candidate.id), &record)?);
+        let by = format!("member {}, which replaces it", candidate.id);
+        let removed = RemovedRecord::new(&self.request.name, by, self.now);
+        let removed = RemovedRecord { successor: Some(candidate.id), ..removed };
+        add.then.push(Op::Delete { key: member_key });
+        add.then.push(record_store::put(removed_key, &removed)?);
+        Ok(())
+    }
+
+    /// If an earlier request has added the node (`is_member`), its token may have expired or be used up since.
+    fn permission(&self, is_member: bool) -> Result<Permission, JoinRefusal> {
+        if let Some(old) = self.request.replaces {
+            // A node has either a certificate or a token.
+            let has_token = self.request.token.as_ref().is_some_and(|token| !token.is_empty());
+            return match !has_token && self.has_certificate_of(old, is_member) {
+                true => Ok(Permission::Replaces(old)),
+                false => Err(JoinRefusal::NoProof { old }),
+            };
+        }
+        let text = self.request.token.as_deref().unwrap_or_default();
+        let token: JoinToken = text.parse().map_err(|_| TokenRefusal::Wrong)?;
+        let record = self.records.get_local::<TokenRecord>(&records::token_key(&token.id))?;
+        let record = record.ok_or(TokenRefusal::Wrong)?;
+        match record.value.check(clock::for_expiry(self.records.reader(), self.now), &token.secret) {
+            Err(TokenRefusal::Expired { .. } | TokenRefusal::UsedUp { .. }) if is_member => {}
+            checked => checked?,
+        }
+        Ok(Permission::Token(Box::new(record)))
+    }
+
+    /// Whether the client has the certificate of the replaced member, or, if it repeats its request, the certificate
+    /// from the first response.
+    ///
+    /// After the first request, the old certificate may not identify the node any more: the removed record of an older
+    /// version does not name the successor.
+    fn has_certificate_of(&self, old: MemberId, is_member: bool) -> bool {
+        let Caller { identity, member, .. } = self.caller;
+        let has_name = is_member
+            || matches!(identity, Identity::User { role: Role::Node(name), .. } if *name == self.request.name);
+        let clusters = self.clusters.iter().flatten().filter_map(|id| node_identity::cluster_number(id));
+        let mut uris =
+            clusters.flat_map(|cluster| [old, self.request.member].map(|id| member_uri(cluster, id.0)));
+        has_name && member.as_ref().is_some_and(|member| uris.any(|uri| uri == *member))
+    }
+}
+
+/// Refuses a node that advertises only loopback addresses, or that answers at the address of another member. If all members use
+/// loopback addresses, they run on one host, for a test. Hosts behind different NAT routers often have the same address.
+fn check_addresses(
+    request: &JoinRequest,
+    is_reachable: bool,
+    members: &[MemberRecord],
+) -> Result<(), JoinRefusal> {
+    if only_loopback(&request.peer) && !members.iter().all(|member| only_loopback(&member.peer)) {
+        return Err(JoinRefusal::Loopback { address: request.peer.join(", ") });
+    }
+    let taken = members.iter().filter(|_| is_reachable).find_map(|member| {
+        let address = request.peer.iter().find(|address| member.peer.contains(address))?;
+        Some((address.clone(), member.name.clone(), member.id))
+    });
+    taken.map_or(Ok(()), |(address, name, member)| Err(JoinRefusal::AddressTaken { address, name, member }))
+}
+
+/// Counts a use, and adds the node to the latest users of the token.
+fn count_use(mut token: TokenRecord, node_name: &str) -> TokenRecord {
+    token.uses_left = token.uses_left.map(|left| left.saturating_sub(1));
+    token.used_by.push(node_name.to_owned());
+    let surplus = token.used_by.len().saturating_sub(TOKEN_USERS_MAX);
+    token.used_by.drain(..surplus);
+    token
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::join::protocol::tests::{NOW, request};
+
+    #[test]
+    fn address_of_another_member_is_refused() {
+        let at = |peer: &str| MemberRecord {
+            peer: vec!["n5.lab:2380".to_owned(), peer.to_owned()],
+            ..MemberRecord::new(MemberId(5), "n5", NOW)
+        };
+        check_addresses(&request(), true, &[at("10.0.0.3:2380"), at("10.0.0.2:3380")])
+            .expect("another host, another port");
+        let refusal = check_addresses(&request(), true, &[at("10.0.0.2:2380")]).expect_err("refused");
+        let text = refusal.to_string();
+        assert!(text.contains("10.0.0.2:2380 belongs to member 0000000000000005 (n5)"), "{text}");
+        assert_eq!(refusal.code().0, 409);
+    }
+
+    #[test]
+    fn loopback_address_is_refused_unless_all_members_have_one() {
+        let member = |peer: &str| MemberRecord {
+            peer: vec![peer.to_owned()],
+            ..MemberRecord::new(MemberId(5), "n5", NOW)
+        };
+        let joining = JoinRequest { peer: vec!["127.0.0.1:3380".to_owned()], ..request() };
+        check_addresses(&joining, true, &[member("127.0.0.1:2380")]).expect("all on one host");
+        let refusal = check_addresses(&joining, true, &[member("127.0.0.1:2380"), member("10.0.0.3:2380")]);
+        let text = refusal.expect_err("refused").to_string();
+        assert!(text.contains("127.0.0.1:3380") && text.contains("--advertise-address"), "{text}");
+    }
+
+    #[test]
+    fn use_of_a_token_is_counted_with_the_node_name() {
+        let token = TokenRecord {
+            id: "t".to_owned(),
+            hash: String::new(),
+            role: "node".to_owned(),
+            created: NOW,
+            expires: NOW,
+            uses_left: Some(1),
+            used_by: Vec::new(),
+            created_by: "admin".to_owned(),
+            description: String::new(),
+            other: records::Other::new(),
+        };
+        let token = count_use(token, "n2");
+        assert_eq!((token.uses_left, &token.used_by), (Some(0), &vec!["n2".to_owned()]));
+
+        let token = (0..100).fold(token, |token, number| count_use(token, &format!("host{number}")));
+        assert_eq!(token.used_by.len(), TOKEN_USERS_MAX, "the record stays small");
+        assert_eq!(token.used_by.last().map(String::as_str), Some("host99"));
+    }
+}

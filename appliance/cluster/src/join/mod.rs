@@ -1,0 +1,14 @@
+//! How a node becomes a member of a cluster.
+//!
+//! The new node sends a request ([`client`], [`protocol`]) to a member, which adds it ([`service`]) if it may join ([`attempt`]).
+//! It enters the Raft group only if the member can connect to it ([`reachability`]). On a member, `--join` finds the cluster again
+//! ([`search`]).
+
+pub mod attempt;
+pub mod client;
+pub mod pinned_ca;
+pub mod protocol;
+pub mod reachability;
+pub mod refusal;
+pub mod search;
+pub mod service;

@@ -1,0 +1,134 @@
+//! Why a member does not add a node.
+//!
+//! The member logs the text, and the new node shows it to its operator. So every text says what to do.
+
+use appliance_consensus::ChangeError;
+use appliance_resources::Reason;
+use time::OffsetDateTime;
+
+use crate::access::token::TokenRefusal;
+use crate::clock;
+use crate::pki::authority::IssueError;
+use crate::pki::issuer::IssuerError;
+use crate::records::record_store::RecordStoreError;
+use crate::records::{JOIN_PROTOCOL, MemberId};
+
+/// Why a node was not added.
+#[derive(Debug, thiserror::Error)]
+pub enum JoinRefusal {
+    #[error("the request to join is invalid: {0}")]
+    Malformed(String),
+    #[error(
+        "version {version} of the new node has protocol {theirs}, but the members use protocol {JOIN_PROTOCOL}; install \
+         the version of the members"
+    )]
+    Protocol { theirs: u32, version: String },
+    #[error(
+        "version {version} of the new node supports feature level {theirs}, but the cluster has level {level}; \
+         install the version of the members"
+    )]
+    Outdated { version: String, theirs: u32, level: u32 },
+    #[error(
+        "the clock of {node} shows {}, and the clock of this member {}; set {}, and try again",
+        clock::show(*theirs),
+        clock::show(*ours),
+        wrong.as_ref().map_or_else(|| "the wrong one".to_owned(), |host| format!("the clock of {host}, which is wrong"))
+    )]
+    Clock { node: String, theirs: OffsetDateTime, ours: OffsetDateTime, wrong: Option<String> },
+    #[error(
+        "the data of the node was first used on other hardware, and member {old} may still run there. If the data is a copy, move \
+         everything except dataplane/ out of the data directory, and join under another name. Otherwise the node joins within ten minutes"
+    )]
+    Copy { old: MemberId },
+    #[error(
+        "the data directory of the new node belongs to a member of cluster {cluster}; start the node without \
+         --join to continue as that member, or with another --data-dir to join this cluster"
+    )]
+    OtherCluster { cluster: String },
+    #[error(transparent)]
+    Token(#[from] TokenRefusal),
+    #[error(
+        "the node has no certificate of member {old}, so it cannot replace that member; empty the data directory of \
+         the node except for dataplane/, and join with a new token"
+    )]
+    NoProof { old: MemberId },
+    #[error(
+        "the cluster has removed member {old}; to use this host again, empty its data directory except for \
+         dataplane/, and join with a new token"
+    )]
+    Removed { old: MemberId },
+    #[error(
+        "the node name {name} belongs to member {member}; choose another name with --node-name. If that member \
+         does not exist any more, remove it first: appliance ctl member remove {member}"
+    )]
+    NameTaken { name: String, member: MemberId },
+    #[error(
+        "address {address} belongs to member {member} ({name}); set an address of the new host with \
+         --advertise-address. If that member does not exist any more, remove it first: appliance ctl member remove \
+         {member}"
+    )]
+    AddressTaken { address: String, name: String, member: MemberId },
+    #[error(
+        "the new node advertises only {address}, to which other hosts cannot connect; set --advertise-address to an \
+         address that the members can reach"
+    )]
+    Loopback { address: String },
+    #[error(
+        "the cluster has removed member {0}; to join as another member, delete join.json in the data directory of \
+         the new node"
+    )]
+    IdRemoved(MemberId),
+    #[error(
+        "member {0} has another key or name; to join as another member, delete join.json in the data directory of \
+         the new node"
+    )]
+    IdTaken(MemberId),
+    #[error("too many nodes are joining now")]
+    TooManyJoins,
+    #[error("other changes interrupted this join several times")]
+    Conflict,
+    #[error(transparent)]
+    Records(#[from] RecordStoreError),
+    #[error("{0}")]
+    Change(#[from] ChangeError),
+    #[error("cannot issue a certificate for the new node: {0}")]
+    Issue(#[from] IssuerError),
+}
+
+impl JoinRefusal {
+    /// The status code of the response, and its reason. The new node retries after 503.
+    pub fn code(&self) -> (u16, Reason) {
+        match self {
+            JoinRefusal::Malformed(_)
+            | JoinRefusal::Loopback { .. }
+            | JoinRefusal::Issue(IssuerError::Issue(IssueError::Request(_))) => (400, Reason::BadRequest),
+            JoinRefusal::Protocol { .. } | JoinRefusal::Outdated { .. } => (426, Reason::BadRequest),
+            JoinRefusal::Clock { .. } => (412, Reason::BadRequest),
+            JoinRefusal::Token(TokenRefusal::UsedUp { .. })
+            | JoinRefusal::NoProof { .. }
+            | JoinRefusal::Removed { .. } => (403, Reason::Forbidden),
+            JoinRefusal::Token(_) => (401, Reason::Unauthorized),
+            JoinRefusal::OtherCluster { .. }
+            | JoinRefusal::NameTaken { .. }
+            | JoinRefusal::AddressTaken { .. }
+            | JoinRefusal::IdRemoved(_)
+            | JoinRefusal::IdTaken(_)
+            | JoinRefusal::Change(ChangeError::Refused { .. }) => (409, Reason::Conflict),
+            // The new node repeats its request, to this or another member. This completes the join, even if the first
+            // request was committed.
+            JoinRefusal::TooManyJoins
+            | JoinRefusal::Copy { .. }
+            | JoinRefusal::Conflict
+            | JoinRefusal::Change(_)
+            | JoinRefusal::Issue(IssuerError::NoAuthority | IssuerError::Issue(IssueError::NoKey)) => {
+                (503, Reason::ServiceUnavailable)
+            }
+            JoinRefusal::Records(error) | JoinRefusal::Issue(IssuerError::Records(error))
+                if error.is_temporary() =>
+            {
+                (503, Reason::ServiceUnavailable)
+            }
+            JoinRefusal::Records(_) | JoinRefusal::Issue(_) => (500, Reason::InternalError),
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! What `--join` does on a host that is a member already: it finds the cluster again after the known members have moved.
+//!
+//! While the node has no leader, it connects to that address. If a member of its cluster answers, the transport tries the same host.
+//! The flag may stay in a configuration file for years, so another cluster at the address is an alarm and not an error.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::ClientConfig;
+
+use crate::address::{JoinTarget, parse_member_address};
+use crate::data_dir::node_identity::NodeIdentity;
+use crate::members::cluster_handle::ClusterHandle;
+use crate::peers::member_client::{self, Identity, RequestError, Server};
+use crate::records::{self, MemberId, MemberRecord};
+
+const INTERVAL: Duration = Duration::from_secs(3);
+
+/// The name of the alarm.
+const ALARM: &str = "join";
+
+/// Who answers at the address.
+pub enum Answer {
+    Member(MemberId),
+    OtherCluster,
+    None(RequestError),
+}
+
+/// Runs until it is aborted. `peer_port` is the port of this node, and the best guess for a member without a record.
+pub async fn run(cluster: ClusterHandle, identity: NodeIdentity, target: JoinTarget, peer_port: u16) {
+    let name = &identity.node_name;
+    let unused = |why: &str| {
+        format!(
+            "--join {target} has no effect on {name}, which belongs to cluster {}: {why}. Remove the setting; or, to join, stop the \
+             node and move everything except dataplane/ out of its data directory",
+            identity.cluster_id
+        )
+    };
+    let mut is_first = true;
+    loop {
+        let is_alone =
+            identity.joined.is_none() && cluster.records.members_local().is_ok_and(|all| all.len() == 1);
+        if std::mem::take(&mut is_first) || is_alone || !cluster.records.raft().status().has_quorum() {
+            match ask(&target, &identity, cluster.client_tls()).await {
+                Answer::Member(id) => {
+                    cluster.alarms.clear(ALARM);
+                    add_address(&cluster, id, &target, peer_port);
+                }
+                Answer::OtherCluster => cluster.alarms.raise(ALARM, unused("another cluster answers there")),
+                Answer::None(_) if is_alone => {
+                    cluster.alarms.raise(ALARM, unused("it has formed this cluster itself"))
+                }
+                Answer::None(error) => tracing::debug!("--join: {error}"),
+            }
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+pub async fn ask(target: &JoinTarget, identity: &NodeIdentity, tls: Arc<ClientConfig>) -> Answer {
+    let server =
+        Server { address: target.to_string(), identity: Identity::MemberOf(identity.cluster_number()) };
+    match member_client::connect(&server, tls).await {
+        Ok(stream) => records::member_of_uri(&member_client::uri_of(&stream))
+            .map_or(Answer::OtherCluster, Answer::Member),
+        Err(RequestError::OtherAuthority { .. }) => Answer::OtherCluster,
+        // Also a cluster that was recovered from this one, which the node joins by itself.
+        Err(error) => Answer::None(error),
+    }
+}
+
+fn add_address(cluster: &ClusterHandle, id: MemberId, target: &JoinTarget, peer_port: u16) {
+    let record = cluster.records.get_local::<MemberRecord>(&records::member_key(id)).ok().flatten();
+    let recorded = record.and_then(|record| parse_member_address(record.value.peer.first()?).ok());
+    let port = recorded.map_or(peer_port, |recorded| recorded.port);
+    if id != cluster.member {
+        cluster.transport.add_address(id.0, format!("{}:{port}", target.host.in_url()));
+    }
+}

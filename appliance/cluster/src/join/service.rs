@@ -1,0 +1,287 @@
+//! A member's part of a join: it adds the new node to the cluster.
+//!
+//! 1. Parse the request, and check the token or the certificate of the node.
+//! 2. Issue the new certificate. This comes before step 3, because an invalid certificate request must not use up a token.
+//! 3. Write the record of the new member, and count the use of the token, in one transaction.
+//! 4. Add the member to Raft as a learner, unless the Raft group is large enough or cannot connect to it. Then the node is a replica.
+//!
+//! After a crash at any step, the node sends the same request again to any member, and the join continues.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use appliance_consensus::{GROUP_SIZE, MemberChange, PeerStatus, Status};
+use appliance_storage::Author;
+use time::OffsetDateTime;
+use tokio::sync::{Mutex, Semaphore};
+
+use crate::access::caller::Caller;
+use crate::data_dir::node_identity;
+use crate::join::attempt::JoinAttempt;
+use crate::join::protocol::{JoinRequest, JoinResponse};
+use crate::join::reachability;
+use crate::join::refusal::JoinRefusal;
+use crate::log_limit::LogLimit;
+use crate::members::cluster_handle::ClusterHandle;
+use crate::peers::peers_file::MemberAddresses;
+use crate::pki::certificate::Certificate;
+use crate::pki::issuer::{IssuedNode, Issuer, NodeRequests};
+use crate::pki::keyring::Keyring;
+use crate::pki::node_keys::NodeSubject;
+use crate::pki::renewal::{NODE_LIFETIME, REPLICA_LIFETIME};
+use crate::records::record_store::{RecordStore, RecordStoreError, TxnResult};
+use crate::records::{self, MemberId, MemberRecord, RemovedRecord, feature_level, proposal};
+
+/// Upper limit for concurrent joins. Each may wait for a quorum, and most clients are not authenticated.
+const JOINS_MAX: usize = 256;
+
+/// How often the transaction is repeated when another write changed one of its conditions.
+const ATTEMPTS: usize = 10;
+
+/// Data from other hardware or another address replaces a member only after this time without contact. The real host may be restarting.
+const COPY_WAIT: Duration = Duration::from_secs(600);
+
+/// The same at the member's own address, where the real host cannot be as well.
+const COPY_WAIT_AT_ADDRESS: Duration = Duration::from_secs(5);
+
+/// Adds nodes to the cluster.
+pub struct JoinService {
+    cluster_id: String,
+    /// The cluster from whose data a recovery has made this one. Its nodes may join with their certificates.
+    recovered_from: Option<String>,
+    keyring: Arc<Keyring>,
+    /// The length of one tick of Raft.
+    tick: Duration,
+    running: Semaphore,
+    /// Taken while a node is added. Concurrent joins would change the same token, and could make the Raft group too large.
+    writing: Mutex<()>,
+    refusal_log: LogLimit,
+}
+
+impl JoinService {
+    pub fn new(cluster: &ClusterHandle) -> JoinService {
+        let ClusterHandle { cluster_id, recovered_from, keyring, tick, .. } = cluster.clone();
+        let running = Semaphore::new(JOINS_MAX);
+        let (writing, refusal_log) = (Mutex::default(), LogLimit::default());
+        JoinService { cluster_id, recovered_from, keyring, tick, running, writing, refusal_log }
+    }
+
+    /// Adds the node that sent the request. A refusal is logged and returned.
+    pub async fn join(
+        &self,
+        records: &RecordStore,
+        caller: &Caller,
+        body: &[u8],
+        now: OffsetDateTime,
+    ) -> Result<JoinResponse, JoinRefusal> {
+        let Ok(_permit) = self.running.try_acquire() else { return Err(JoinRefusal::TooManyJoins) };
+        let (name, result) = match JoinRequest::parse(body, now) {
+            Ok(request) => {
+                let clusters = [Some(&self.cluster_id), self.recovered_from.as_ref()];
+                let attempt =
+                    JoinAttempt { records, caller, clusters, request: &request, now, is_reachable: false };
+                (request.name.clone(), self.add(attempt).await)
+            }
+            Err(refusal) => ("unknown".to_owned(), Err(refusal)),
+        };
+        if let Err(refusal) = &result {
+            if self.refusal_log.allows() {
+                tracing::warn!("node {name} at {} may not join: {refusal}", caller.address);
+            } else {
+                tracing::debug!("node {name} at {} may not join: {refusal}", caller.address);
+            }
+        }
+        result
+    }
+
+    async fn add(&self, attempt: JoinAttempt<'_>) -> Result<JoinResponse, JoinRefusal> {
+        let JoinAttempt { records, caller, request, .. } = attempt;
+        attempt.check_permission().await?;
+        if let Some(cluster) = request.belongs_to.clone() {
+            return Err(JoinRefusal::OtherCluster { cluster });
+        }
+        let level = feature_level::of_cluster(records.reader()).map_err(RecordStoreError::from)?;
+        if request.feature_level < level {
+            let (theirs, version) = (request.feature_level, request.version.clone());
+            return Err(JoinRefusal::Outdated { version, theirs, level });
+        }
+        self.check_not_a_copy(records, request)?;
+        let may_enter = !request.replica_only && records.raft().status().group().count() < GROUP_SIZE;
+        // Hosts behind NAT may have the same address, but not a host that answers there.
+        let has_address = |member: &MemberRecord| {
+            member.id != request.member && member.peer.iter().any(|address| request.peer.contains(address))
+        };
+        // A cluster with older members has no replicas.
+        let is_reachable = level < feature_level::REPLICAS
+            || (request.replaces.is_none()
+                && (may_enter || records.members_local()?.iter().any(has_address))
+                && reachability::check(&request.peer, request.member).await);
+        let attempt = JoinAttempt { is_reachable, ..attempt };
+        let writing = self.writing.lock().await;
+        let enters_raft = enters_raft(&records.raft().status(), attempt, level);
+        let issued = self.write_record(attempt, enters_raft).await?;
+        if enters_raft {
+            add_to_raft(records, request).await?;
+        }
+        drop(writing);
+        let mut members = records.group_local()?;
+        if !members.iter().any(|member| member.id == request.member) {
+            let own = records.get_local::<MemberRecord>(&records::member_key(request.member))?;
+            members.extend(own.map(|member| member.value));
+        }
+        if request.is_renewal() {
+            tracing::info!("renewed the certificates of node {}", request.name);
+        } else {
+            let role = if enters_raft { "learner" } else { "replica" };
+            let (name, address) = (&request.name, &caller.address);
+            tracing::info!("node {name} at {address} has joined as {role} {}", request.member);
+        }
+        Ok(JoinResponse {
+            cluster: self.cluster_id.clone(),
+            recovered_from: self.recovered_from.clone(),
+            ca_bundle: issued.bundle,
+            certificate: issued.certificate,
+            api_certificate: issued.api,
+            admin_certificate: issued.admin,
+            seal_key: self.keyring.seal().filter(|_| enters_raft).map(|seal| seal.to_base64()),
+            members: members.iter().map(MemberAddresses::from).collect(),
+        })
+    }
+
+    /// The older log of a copied disk looks like lost data. If the copy replaced the member, the real host would be cut off.
+    fn check_not_a_copy(&self, records: &RecordStore, request: &JoinRequest) -> Result<(), JoinRefusal> {
+        let Some(old) = request.replaces else { return Ok(()) };
+        let Some(record) = records.get_local::<MemberRecord>(&records::member_key(old))? else {
+            return Ok(());
+        };
+        let wait = copy_wait(&record.value.peer, &request.peer, request.has_moved);
+        // After a power failure, the copy may start before the real host was ever heard.
+        let silent = |peer: &PeerStatus| peer.last_contact_ticks.min(peer.silent_ticks);
+        match records.raft().status().peers.get(&old.0) {
+            Some(peer) if self.tick.saturating_mul(silent(peer)) < wait => Err(JoinRefusal::Copy { old }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Issues the certificates, and writes the member's record unless the node is a member already.
+    async fn write_record(
+        &self,
+        attempt: JoinAttempt<'_>,
+        enters_raft: bool,
+    ) -> Result<IssuedNode, JoinRefusal> {
+        let JoinAttempt { records, caller, request, now, .. } = attempt;
+        let cluster = node_identity::cluster_number(&self.cluster_id).unwrap_or_default();
+        let subject = NodeSubject::new(cluster, request.member.0, &request.name, &request.hosts()?);
+        let issuer = Issuer::new(records.clone(), self.keyring.clone());
+        let requests = NodeRequests { node: &request.csr, admin: request.admin_csr.as_deref() };
+        let lifetime = if enters_raft { NODE_LIFETIME } else { REPLICA_LIFETIME };
+        for _ in 0..ATTEMPTS {
+            records.catch_up().await?;
+            let issued = issuer.issue_node(requests, &subject, lifetime, now).await?;
+            let candidate = candidate(request, &issued.read, now);
+            let Some(mut add_member) = attempt.add_member(&candidate)? else { return Ok(issued) };
+            add_member.compare.push(issued.compare.clone());
+            let name = format!("system:node:{}", request.name);
+            let author = Author { name, ..caller.author("joins the cluster", now) };
+            if let TxnResult::Committed(_) = records.txn(author, add_member.compare, add_member.then).await? {
+                return Ok(issued);
+            }
+        }
+        Err(JoinRefusal::Conflict)
+    }
+}
+
+/// How long a member must be silent before its data may replace it. An image from an older version does not know its hardware, so
+/// another address counts too.
+fn copy_wait(recorded: &[String], requested: &[String], has_moved: bool) -> Duration {
+    match (requested.iter().any(|address| recorded.contains(address)), has_moved) {
+        (true, false) => Duration::ZERO,
+        (true, true) if recorded == requested => COPY_WAIT_AT_ADDRESS,
+        _ => COPY_WAIT,
+    }
+}
+
+/// The record of the new member. `trusts` stays empty until the member reports which certificate authorities it
+/// trusts. A rotation waits for that.
+fn candidate(request: &JoinRequest, certificate: &Certificate, now: OffsetDateTime) -> MemberRecord {
+    MemberRecord {
+        peer: request.peer.clone(),
+        api: request.api.clone(),
+        key: certificate.key_hash.clone(),
+        version: request.version.clone(),
+        protocol: if request.feature_level > 0 { records::PROTOCOL_WITH_LEVELS } else { request.protocol },
+        feature_level: request.feature_level,
+        certificate_expires: Some(records::whole_seconds(certificate.not_after)),
+        replica_only: request.replica_only,
+        ..MemberRecord::new(request.member, request.name.as_str(), now)
+    }
+}
+
+/// Whether the node belongs to the Raft group after this request. A large cluster has enough members in it, so all further
+/// nodes are replicas. If joins at several members add too many, the leader removes them from the group again.
+fn enters_raft(status: &Status, attempt: JoinAttempt<'_>, level: u32) -> bool {
+    let JoinAttempt { request, is_reachable, .. } = attempt;
+    let is_replaced = |old: MemberId| status.is_in_group(old.0);
+    if status.is_in_group(request.member.0) || request.is_renewal() {
+        return status.is_in_group(request.member.0);
+    }
+    level < feature_level::REPLICAS
+        || !request.replica_only
+            && ((is_reachable && status.group().count() < GROUP_SIZE)
+                || request.replaces.is_some_and(is_replaced))
+}
+
+/// Adds the member to Raft, unless it was removed after its record was written. If it is removed between the check
+/// and the change, the leader removes it from Raft again.
+async fn add_to_raft(records: &RecordStore, request: &JoinRequest) -> Result<(), JoinRefusal> {
+    check_not_removed(records, request.member).await?;
+    let status = records.raft().status();
+    if !status.is_in_group(request.member.0) {
+        let change = match request.replaces.filter(|old| status.is_in_group(old.0)) {
+            Some(old) => MemberChange::Reseed { old: old.0, new: request.member.0 },
+            None => MemberChange::AddLearner(request.member.0),
+        };
+        proposal::change_members(records.raft(), change).await?;
+        check_not_removed(records, request.member).await?;
+    }
+    Ok(())
+}
+
+/// A removed member must not receive the keys in the answer.
+async fn check_not_removed(records: &RecordStore, id: MemberId) -> Result<(), JoinRefusal> {
+    match records.get::<RemovedRecord>(&records::removed_key(id)).await {
+        Ok(Some(_)) => Err(JoinRefusal::IdRemoved(id)),
+        // Without a quorum Raft refuses the change anyway.
+        Ok(None) | Err(RecordStoreError::NoQuorum | RecordStoreError::Busy) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::join::protocol::tests::{NOW, request};
+    use crate::records::{author, record_store};
+    use crate::testing::TestMember;
+
+    #[tokio::test]
+    async fn member_that_was_removed_during_its_join_is_not_added_to_raft() {
+        let node = TestMember::start().await;
+        let request = request();
+        let tombstone = RemovedRecord::new(request.name.clone(), "root", NOW);
+        let put = record_store::put(records::removed_key(request.member), &tombstone).expect("encodes");
+        let author = author::node("n1", "test");
+        node.cluster.records.txn(author, Vec::new(), vec![put]).await.expect("written");
+        let refusal = add_to_raft(&node.cluster.records, &request).await.expect_err("refused");
+        assert!(matches!(refusal, JoinRefusal::IdRemoved(id) if id == request.member), "{refusal}");
+        assert_eq!(node.raft.status().learners, Vec::<u64>::new());
+    }
+
+    #[test]
+    fn data_at_another_address_or_on_other_hardware_may_be_a_copy() {
+        let (own, other) = (["10.0.0.1:2380".to_owned()], ["10.0.0.2:2380".to_owned()]);
+        assert_eq!(copy_wait(&own, &own, false), Duration::ZERO);
+        assert_eq!(copy_wait(&own, &own, true), COPY_WAIT_AT_ADDRESS);
+        assert_eq!([copy_wait(&own, &other, false), copy_wait(&own, &other, true)], [COPY_WAIT; 2]);
+    }
+}

@@ -1,0 +1,110 @@
+//! What the API handlers and background tasks of this node need of its cluster.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use appliance_consensus::transport::TransportStatus;
+use rustls::ClientConfig;
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+
+use crate::data_dir::node_identity::cluster_number;
+use crate::peers::member_client::{self, Identity, RequestError, Server};
+use crate::pki::issuer::Issuer;
+use crate::pki::keyring::Keyring;
+use crate::records::record_store::{RecordStore, RecordStoreError};
+use crate::records::{self, MemberId, MemberRecord};
+use crate::restart::Restart;
+use crate::status::alarms::Alarms;
+use crate::status::node_reports::NodeReports;
+
+/// The running member and its settings.
+#[derive(Clone)]
+pub struct ClusterHandle {
+    pub records: RecordStore,
+    pub keyring: Arc<Keyring>,
+    pub alarms: Alarms,
+    /// What the nodes report to this node while it leads.
+    pub reports: NodeReports,
+    /// The connections to the other members.
+    pub transport: TransportStatus,
+    pub cluster_id: String,
+    /// The cluster from whose data a recovery has made this one.
+    pub recovered_from: Option<String>,
+    /// The id of this member.
+    pub member: MemberId,
+    pub node_name: String,
+    pub restart: Restart,
+    /// The length of one tick of Raft.
+    pub tick: Duration,
+    /// How long a voter may be unreachable before a learner replaces it.
+    pub replace_after: Option<Duration>,
+    /// Whether this node never enters the Raft group.
+    pub replica_only: bool,
+    /// The site of this host, or empty.
+    pub site: String,
+    /// A hardware address of this host, or empty.
+    pub hardware: String,
+    /// Whether the cluster has removed this member.
+    pub removed: bool,
+    pub data_dir: PathBuf,
+}
+
+impl ClusterHandle {
+    pub fn issuer(&self) -> Issuer {
+        Issuer::new(self.records.clone(), self.keyring.clone())
+    }
+
+    /// The TLS settings for requests to the API of other members.
+    pub fn client_tls(&self) -> Arc<ClientConfig> {
+        self.keyring.peer_tls().borrow().client.clone()
+    }
+
+    /// Each address of a member's API.
+    pub fn servers(&self, member: MemberRecord) -> Vec<Server> {
+        let cluster = cluster_number(&self.cluster_id).unwrap_or_default();
+        let identity = Identity::Member(cluster, member.id);
+        member.api.into_iter().map(|address| Server { address, identity }).collect()
+    }
+
+    /// Each address of the APIs of the other members of the Raft group. The leader is the first, because it is known to run.
+    fn group_servers(&self) -> Result<Vec<Server>, RecordStoreError> {
+        let (mut members, leader) = (self.records.group_local()?, self.records.raft().status().leader);
+        members.sort_by_key(|member| Some(member.id.0) != leader);
+        Ok(members
+            .into_iter()
+            .filter(|member| member.id != self.member)
+            .flat_map(|member| self.servers(member))
+            .collect())
+    }
+
+    /// Sends a request to the other members of the Raft group in turn, until one of them accepts or refuses it. They do not forward
+    /// it again.
+    pub async fn ask_group<T: DeserializeOwned>(
+        &self,
+        tls: &Arc<ClientConfig>,
+        path: &str,
+        body: &[u8],
+        time_limit: Duration,
+    ) -> Result<T, RequestError> {
+        let mut last = RequestError::NoAddress;
+        for server in self.group_servers()? {
+            let response = member_client::forward(&server, tls.clone(), path, body.to_vec());
+            match timeout(time_limit, response).await {
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(error @ RequestError::Refused { .. })) => return Err(error),
+                Ok(Err(error)) => last = error,
+                Err(_) => last = RequestError::no_answer(&server.address),
+            }
+        }
+        Err(last)
+    }
+
+    /// `host:port` of the API of this member, and then of every voter and learner.
+    pub fn api_addresses(&self) -> Result<Vec<String>, RecordStoreError> {
+        let own = self.records.get_local::<MemberRecord>(&records::member_key(self.member))?;
+        let own = own.map(|record| record.value.api).unwrap_or_default();
+        Ok(own.into_iter().chain(self.group_servers()?.into_iter().map(|server| server.address)).collect())
+    }
+}

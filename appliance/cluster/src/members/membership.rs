@@ -1,0 +1,227 @@
+//! Promotes, demotes and removes members.
+//!
+//! Each operation changes the member's record and the configuration of Raft, in an order that is safe after a crash. A
+//! removal is first announced in the record, so that [`crate::members::leader_cleanup`] can finish it. Then a tombstone
+//! replaces the record, because a member id is never used twice. The host's Node and its endpoints are policy and stay.
+
+use std::time::Duration;
+
+use appliance_consensus::{ChangeError, GROUP_SIZE, MemberChange};
+use appliance_resources::{Kind, ResourceKey};
+use appliance_storage::{Author, Key, Op};
+use time::OffsetDateTime;
+
+use crate::members::cluster_handle::ClusterHandle;
+use crate::records::feature_level::{self, REPLICAS};
+use crate::records::record_store::{self, RecordStoreError, TxnResult, Versioned};
+use crate::records::{self, MemberId, MemberRecord, RemovedRecord, proposal, reported_addresses};
+use crate::retry::Retry;
+
+/// How often a change of a record is repeated when another write was faster.
+const ATTEMPTS: usize = 10;
+
+/// For the promotion of a replica, which first becomes a learner.
+const NEW_LEARNER: Retry = Retry { timeout: Duration::from_secs(10), pause: Duration::from_millis(200) };
+
+/// Why an operation on a member failed.
+#[derive(Debug, thiserror::Error)]
+pub enum MembershipError {
+    #[error("no member has the id or node name {0:?}; \"appliance ctl member list\" shows them all")]
+    Unknown(String),
+    #[error(
+        "other requests change the record of this member at the same time; nothing was changed, try again"
+    )]
+    Conflict,
+    #[error(transparent)]
+    Change(#[from] ChangeError),
+    #[error(transparent)]
+    Records(#[from] RecordStoreError),
+}
+
+/// A member, found by its id or node name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberRef {
+    pub id: MemberId,
+    /// Empty for a member without a record.
+    pub name: String,
+}
+
+/// Finds a member by id or node name. Without a quorum, this member's own copy of the records decides.
+pub async fn find(cluster: &ClusterHandle, text: &str) -> Result<MemberRef, MembershipError> {
+    match cluster.records.catch_up().await {
+        Ok(()) | Err(RecordStoreError::NoQuorum | RecordStoreError::Busy) => find_local(cluster, text),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Finds a member by id or node name in this member's own copy of the records.
+pub fn find_local(cluster: &ClusterHandle, text: &str) -> Result<MemberRef, MembershipError> {
+    let members = cluster.records.members_local()?;
+    let find = |matches: &dyn Fn(&MemberRecord) -> bool| {
+        let member = members.iter().find(|member| matches(member));
+        member.map(|member| MemberRef { id: member.id, name: member.name.clone() })
+    };
+    // The id first: a node name may look like an id.
+    let by_id = text.parse::<MemberId>().ok().and_then(|id| {
+        let in_raft = || cluster.records.raft().status().is_in_group(id.0);
+        find(&|member| member.id == id).or_else(|| in_raft().then(|| MemberRef { id, name: String::new() }))
+    });
+    let found = by_id.or_else(|| find(&|member| member.name == text));
+    found.ok_or_else(|| MembershipError::Unknown(text.to_owned()))
+}
+
+/// Makes a replica or a learner a voter.
+pub async fn promote(cluster: &ClusterHandle, author: &Author, id: MemberId) -> Result<(), MembershipError> {
+    let record = cluster.records.get::<MemberRecord>(&records::member_key(id)).await?;
+    if record.as_ref().is_some_and(|record| record.value.replica_only) {
+        let reason =
+            "this host was started with --replica-only: restart it without this flag first".to_owned();
+        return Err(ChangeError::Refused { reason }.into());
+    }
+    let was_demoted = record.is_some_and(|record| record.value.demoted);
+    edit(cluster, author, id, |record| record.demoted = false).await?;
+    let promoted = promote_in_raft(cluster, id).await;
+    if matches!(promoted, Err(ChangeError::Refused { .. })) {
+        edit(cluster, author, id, |record| record.demoted = was_demoted).await?;
+    }
+    Ok(promoted?)
+}
+
+async fn promote_in_raft(cluster: &ClusterHandle, id: MemberId) -> Result<(), ChangeError> {
+    let raft = cluster.records.raft();
+    let status = raft.status();
+    let was_replica = !status.is_in_group(id.0);
+    if was_replica {
+        // The leader removes surplus learners, so this one takes the place of another.
+        if let Some(other) = status.learners.last().filter(|_| status.group().count() >= GROUP_SIZE) {
+            proposal::change_members(raft, MemberChange::Remove(*other)).await?;
+        }
+        proposal::change_members(raft, MemberChange::AddLearner(id.0)).await?;
+    }
+    // The leader refuses a new learner until it has connected and caught up.
+    let is_temporary = |error: &ChangeError| was_replica && matches!(error, ChangeError::Refused { .. });
+    let promote = || proposal::change_members(raft, MemberChange::Promote(id.0));
+    let promoted = NEW_LEARNER.run(is_temporary, promote).await;
+    if was_replica && matches!(promoted, Err(ChangeError::Refused { .. })) {
+        proposal::change_members(raft, MemberChange::Remove(id.0)).await?;
+    }
+    promoted
+}
+
+/// Makes a voter a learner, which stays one until an operator promotes it.
+pub async fn demote(cluster: &ClusterHandle, author: &Author, id: MemberId) -> Result<(), MembershipError> {
+    let record = cluster.records.get::<MemberRecord>(&records::member_key(id)).await?;
+    let was_demoted = record.is_some_and(|record| record.value.demoted);
+    edit(cluster, author, id, |record| record.demoted = true).await?;
+    let demoted = proposal::change_members(cluster.records.raft(), MemberChange::Demote(id.0)).await;
+    if matches!(demoted, Err(ChangeError::Refused { .. })) {
+        edit(cluster, author, id, |record| record.demoted = was_demoted).await?;
+    }
+    Ok(demoted?)
+}
+
+/// Makes a voter or learner a replica, which stays one until an operator promotes it.
+pub async fn demote_to_replica(
+    cluster: &ClusterHandle,
+    author: &Author,
+    id: MemberId,
+) -> Result<(), MembershipError> {
+    if feature_level::of_cluster(cluster.records.reader()).map_err(RecordStoreError::from)? < REPLICAS {
+        let reason = "some members have an older version, which does not support replicas".to_owned();
+        return Err(ChangeError::Refused { reason }.into());
+    }
+    if cluster.records.raft().status().is_in_group(id.0) {
+        demote(cluster, author, id).await?;
+    } else {
+        edit(cluster, author, id, |record| record.demoted = true).await?;
+    }
+    Ok(proposal::change_members(cluster.records.raft(), MemberChange::Remove(id.0)).await?)
+}
+
+/// Removes a member from the cluster.
+pub async fn remove(
+    cluster: &ClusterHandle,
+    author: &Author,
+    text: &str,
+) -> Result<MemberRef, MembershipError> {
+    let member = announce_removal(cluster, author, text).await?;
+    let removed = proposal::change_members(cluster.records.raft(), MemberChange::Remove(member.id.0)).await;
+    if matches!(removed, Err(ChangeError::Refused { .. })) {
+        edit(cluster, author, member.id, |record| record.leaving = false).await?;
+    }
+    removed?;
+    // A member that removed itself cannot write any more. The leader deletes its records.
+    if member.id != cluster.member {
+        delete_records(cluster, author, &member).await?;
+    }
+    Ok(member)
+}
+
+/// Marks the member's record. If a reseed has given the host another member id meanwhile, the host is looked up again.
+async fn announce_removal(
+    cluster: &ClusterHandle,
+    author: &Author,
+    text: &str,
+) -> Result<MemberRef, MembershipError> {
+    for _ in 0..ATTEMPTS {
+        let member = find(cluster, text).await?;
+        if edit(cluster, author, member.id, |record| record.leaving = true).await? || member.name.is_empty() {
+            return Ok(member);
+        }
+    }
+    Err(MembershipError::Conflict)
+}
+
+/// Changes a member's record. Returns whether there is one.
+pub async fn edit(
+    cluster: &ClusterHandle,
+    author: &Author,
+    id: MemberId,
+    change: impl Fn(&mut MemberRecord),
+) -> Result<bool, MembershipError> {
+    let key = records::member_key(id);
+    for _ in 0..ATTEMPTS {
+        let Some(old) = cluster.records.get::<MemberRecord>(&key).await? else {
+            return Ok(false);
+        };
+        let mut record = old.value.clone();
+        change(&mut record);
+        if record == old.value {
+            return Ok(true);
+        }
+        let put = record_store::put(key.clone(), &record)?;
+        let author = Author { request: None, ..author.clone() };
+        if let TxnResult::Committed(_) = cluster.records.txn(author, vec![old.unchanged()], vec![put]).await?
+        {
+            return Ok(true);
+        }
+    }
+    Err(MembershipError::Conflict)
+}
+
+/// Replaces the records of a member that is not in Raft any more by a tombstone.
+pub async fn delete_records(
+    cluster: &ClusterHandle,
+    author: &Author,
+    member: &MemberRef,
+) -> Result<(), RecordStoreError> {
+    let tombstone = RemovedRecord::new(member.name.clone(), author.name.clone(), OffsetDateTime::now_utc());
+    let mut compare = Vec::new();
+    let mut then = vec![
+        Op::Delete { key: records::member_key(member.id) },
+        record_store::put(records::removed_key(member.id), &tombstone)?,
+    ];
+    let name_key = records::name_key(&member.name);
+    let owner: Option<Versioned<MemberId>> = cluster.records.get(&name_key).await?;
+    if let Some(owner) = owner.filter(|owner| owner.value == member.id) {
+        let report = ResourceKey::global(Kind::NodeReport, member.name.clone());
+        compare.push(owner.unchanged());
+        then.push(Op::Delete { key: name_key });
+        then.push(Op::Delete { key: Key::from(report.path()) });
+        then.push(Op::Delete { key: reported_addresses::key(&member.name) });
+        then.push(Op::Delete { key: records::nat_key(&member.name) });
+    }
+    let author = Author { request: None, ..author.clone() };
+    // After a conflict another member has the name now. The cleanup of the leader tries again.
+    cluster.records.txn(author, compare, then).await.map(drop)
+}

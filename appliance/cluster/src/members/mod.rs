@@ -1,0 +1,11 @@
+//! Changes of the membership, and the tasks of the leader.
+//!
+//! [`membership`] promotes, demotes and removes members; `join` adds them. [`raft_group`] decides which members vote. All of them
+//! work through the [`cluster_handle`].
+
+pub mod cluster_handle;
+pub mod leader_cleanup;
+pub mod lost_nodes;
+pub mod membership;
+pub mod raft_group;
+pub mod raise_feature_level;

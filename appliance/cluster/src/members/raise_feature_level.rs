@@ -1,0 +1,117 @@
+//! Raises the feature level of the cluster: by the leader when all members support it, or by an operator.
+
+use appliance_storage::{Author, Compare, Key, Revision};
+
+use crate::members::cluster_handle::ClusterHandle;
+use crate::records::feature_level::{LARGE_VALUES, LevelRecord, level_of, supported};
+use crate::records::record_store::{self, RecordStoreError, TxnResult};
+use crate::records::{FEATURE_LEVEL, HISTORY_LIMITED, MEMBERS, MemberId, Other, author};
+
+/// Raises the level to what all members support. The leader calls this every few seconds.
+pub async fn follow_members(cluster: &ClusterHandle) -> Result<(), RecordStoreError> {
+    let members = Members::read(cluster)?;
+    let level = members.common_level(|_| true);
+    if level > members.level {
+        let author = author::node(&cluster.node_name, "all members support this feature level");
+        if members.raise(cluster, author, level).await? {
+            tracing::info!("the feature level of the cluster is {level} now: all members support it");
+        }
+    }
+    Ok(())
+}
+
+/// The result of an operator's request to raise the level.
+#[derive(Debug, PartialEq)]
+pub enum Raised {
+    /// The new level, and the members that do not support it.
+    To { level: u32, without: Vec<String> },
+    /// The unchanged level, and the reachable members that support no higher one.
+    HeldBack { level: u32, by: Vec<String> },
+}
+
+/// Raises the level to what all reachable members support.
+pub async fn raise_without_unreachable(
+    cluster: &ClusterHandle,
+    author: &Author,
+    is_reachable: impl Fn(MemberId) -> bool,
+) -> Result<Raised, RecordStoreError> {
+    loop {
+        cluster.records.catch_up().await?;
+        let members = Members::read(cluster)?;
+        let level = members.common_level(&is_reachable);
+        if level <= members.level {
+            let highest = members.members.iter().map(|(.., level)| *level).max().unwrap_or(0);
+            let by = members.below(highest, &is_reachable);
+            return Ok(Raised::HeldBack { level: members.level, by });
+        }
+        let without = members.below(level, |_| true);
+        let author = Author { request: None, ..author.clone() };
+        if members.raise(cluster, author, level).await? {
+            return Ok(Raised::To { level, without });
+        }
+    }
+}
+
+/// The level of the cluster and the levels that the members support, at one revision.
+struct Members {
+    level: u32,
+    /// Id, name and supported level. A member without a record has its id as its name.
+    members: Vec<(MemberId, String, u32)>,
+    /// The conditions that these records have not changed.
+    unchanged: [Compare; 2],
+}
+
+impl Members {
+    fn read(cluster: &ClusterHandle) -> Result<Members, RecordStoreError> {
+        let (reader, prefix) = (cluster.records.reader(), Key::from(MEMBERS));
+        let (revision, _) = reader.list(&prefix)?;
+        let records = cluster.records.members_local()?.into_iter();
+        let mut members: Vec<_> =
+            records.map(|record| (record.id, record.name.clone(), record.supported_level())).collect();
+        for id in cluster.records.raft().status().group().map(MemberId) {
+            if members.iter().all(|(other, ..)| *other != id) {
+                // A member that has just formed its cluster has no record yet.
+                let level = if id == cluster.member { supported() } else { 0 };
+                members.push((id, id.to_string(), level));
+            }
+        }
+        let record = reader.get(&Key::from(FEATURE_LEVEL))?;
+        let equals = record.as_ref().map_or(Revision::ZERO, |record| record.mod_revision);
+        Ok(Members {
+            level: record.map_or(0, |record| level_of(&record.value)),
+            members,
+            unchanged: [
+                Compare::ModRevision { key: Key::from(FEATURE_LEVEL), equals },
+                Compare::NoneNewer { prefix, than: revision },
+            ],
+        })
+    }
+
+    /// The highest level that all these members support.
+    fn common_level(&self, counts: impl Fn(MemberId) -> bool) -> u32 {
+        let counted = self.members.iter().filter(|(id, ..)| counts(*id));
+        counted.map(|(.., level)| *level).min().unwrap_or(0)
+    }
+
+    /// The members that do not support a level, by name.
+    fn below(&self, level: u32, counts: impl Fn(MemberId) -> bool) -> Vec<String> {
+        let below = self.members.iter().filter(|(id, _, supported)| *supported < level && counts(*id));
+        below.map(|(_, name, _)| name.clone()).collect()
+    }
+
+    /// Returns whether the level was raised. If a record has changed meanwhile, it was not.
+    async fn raise(
+        self,
+        cluster: &ClusterHandle,
+        author: Author,
+        level: u32,
+    ) -> Result<bool, RecordStoreError> {
+        let put = record_store::put(Key::from(FEATURE_LEVEL), &LevelRecord { level, other: Other::new() })?;
+        let mut puts = vec![put];
+        if self.level < LARGE_VALUES && level >= LARGE_VALUES {
+            puts.push(record_store::put(Key::from(HISTORY_LIMITED), &true)?);
+        }
+        let result = cluster.records.txn(author, self.unchanged.into(), puts).await?;
+        Ok(result != TxnResult::Conflict)
+    }
+}

@@ -1,0 +1,276 @@
+//! Sends one HTTP request to the API of another member, over TLS.
+//!
+//! The caller chooses which authorities and which members to trust, and whether to retry. A certificate is valid for longer than its
+//! node may belong to the cluster, so a trusted authority alone proves little.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use appliance_consensus::transport::{member_cluster, member_uri};
+use bytes::Bytes;
+use http::Method;
+use http::header::{CONTENT_TYPE, HOST, HeaderName};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper_util::rt::TokioIo;
+use rustls::{CertificateError, ClientConfig};
+use rustls_pki_types::{ServerName, UnixTime};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use time::OffsetDateTime;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use crate::clock;
+use crate::pki::authority::COMMON_SERVER_NAME;
+use crate::pki::certificate::Certificate;
+use crate::records::MemberId;
+use crate::records::record_store::RecordStoreError;
+
+/// Time limit for the TCP connection, and again for the TLS handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Upper limit for a response, which may contain the certificates and addresses of all members.
+const RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// Upper limit for the reason that is shown from an error response.
+const REASON_CHARS_MAX: usize = 1_000;
+
+/// A member's peer port shows the same certificate as its API port, and closes connections without a client
+/// certificate.
+const CLOSED_WITHOUT_RESPONSE: &str = "it closed the connection without a response; is this its API port (--api-listen, 6443 \
+                                       unless set), and not the one for peers?";
+
+/// Marks a request that a member has forwarded. Two nodes that each take the other one for the right one would forward it for ever.
+pub const FORWARDED: HeaderName = HeaderName::from_static("appliance-forwarded");
+
+/// A member to ask.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Server {
+    /// `host:port` of its API.
+    pub address: String,
+    pub identity: Identity,
+}
+
+/// What the certificate of a member must prove, besides its authority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Identity {
+    /// Nothing. A new host knows only the authority.
+    Any,
+    /// That it is this member of this cluster.
+    Member(u128, MemberId),
+    /// That it is a member of this cluster.
+    MemberOf(u128),
+    /// That it is a member of a cluster that was recovered from this one. The authority of a cluster issues certificates for another
+    /// one only after a recovery.
+    SuccessorOf(u128),
+}
+
+impl Identity {
+    /// Whether a certificate with this URI is a proof.
+    fn accepts(&self, uri: &str) -> bool {
+        let is_member_of = |cluster| member_cluster(uri) == Some(cluster);
+        match *self {
+            Identity::Any => true,
+            Identity::Member(cluster, id) => uri == member_uri(cluster, id.0),
+            Identity::MemberOf(cluster) => is_member_of(cluster),
+            Identity::SuccessorOf(cluster) => member_cluster(uri).is_some() && !is_member_of(cluster),
+        }
+    }
+}
+
+/// Why a member did not answer a request with success.
+#[derive(Debug, thiserror::Error)]
+pub enum RequestError {
+    #[error("this node knows no address of a member of the Raft group")]
+    NoAddress,
+    #[error(transparent)]
+    Records(#[from] RecordStoreError),
+    #[error("{target} refuses this node: {reason}")]
+    Refused { target: String, reason: String },
+    #[error("{target} cannot serve this node now: {reason}")]
+    Unavailable { target: String, reason: String },
+    #[error("no connection to {target}: {source}")]
+    Connect { target: String, source: io::Error },
+    #[error("another host than expected answers at {target}")]
+    OtherMember { target: String },
+    #[error(
+        "the certificate of {target} is not accepted: its certificate authority is not the one that the token pins; check the \
+         address, or create a token on that cluster"
+    )]
+    OtherAuthority { target: String },
+    #[error("the certificate of {target} is not accepted: {reason}")]
+    Untrusted { target: String, reason: String },
+    #[error("the response of {target} is not that of a member: {reason}")]
+    InvalidResponse { target: String, reason: String },
+}
+
+impl RequestError {
+    /// Whether the request may succeed later, or at another member.
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            RequestError::NoAddress
+            | RequestError::Unavailable { .. }
+            | RequestError::Connect { .. }
+            | RequestError::OtherMember { .. } => true,
+            RequestError::Records(error) => error.is_temporary(),
+            _ => false,
+        }
+    }
+
+    /// The member did not answer within the time limit.
+    pub fn no_answer(target: &str) -> RequestError {
+        RequestError::Unavailable { target: target.to_owned(), reason: "it does not answer".to_owned() }
+    }
+}
+
+/// Sends a request and decodes the JSON of a successful response.
+pub async fn request<T: DeserializeOwned>(
+    server: &Server,
+    tls: Arc<ClientConfig>,
+    method: Method,
+    path: &str,
+    body: Vec<u8>,
+) -> Result<T, RequestError> {
+    send(server, tls, http::Request::builder().method(method).uri(path), body).await
+}
+
+/// Forwards the request of another node in the same way.
+pub async fn forward<T: DeserializeOwned>(
+    server: &Server,
+    tls: Arc<ClientConfig>,
+    path: &str,
+    body: Vec<u8>,
+) -> Result<T, RequestError> {
+    let request = http::Request::builder().method(Method::POST).uri(path).header(FORWARDED, "true");
+    send(server, tls, request, body).await
+}
+
+async fn send<T: DeserializeOwned>(
+    server: &Server,
+    tls: Arc<ClientConfig>,
+    request: http::request::Builder,
+    body: Vec<u8>,
+) -> Result<T, RequestError> {
+    let target = server.address.as_str();
+    let invalid = |reason: String| RequestError::InvalidResponse { target: target.to_owned(), reason };
+    let unavailable = |reason: String| RequestError::Unavailable { target: target.to_owned(), reason };
+    let stream = TokioIo::new(connect(server, tls).await?);
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream)
+        .await
+        .map_err(|error| unavailable(error.to_string()))?;
+    let connection = tokio::spawn(connection);
+    let request = request
+        .header(HOST, COMMON_SERVER_NAME)
+        .header(CONTENT_TYPE, "application/json")
+        .body(Full::new(Bytes::from(body)))
+        .map_err(|error| invalid(error.to_string()))?;
+    let response = sender.send_request(request).await.map_err(|error| {
+        let closed = error.is_canceled() || error.is_closed() || error.is_incomplete_message();
+        unavailable(if closed { CLOSED_WITHOUT_RESPONSE.to_owned() } else { error.to_string() })
+    })?;
+    let status = response.status();
+    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
+    connection.abort();
+    let body = body.map_err(|error| invalid(error.to_string()))?.to_bytes();
+    if status.is_success() {
+        return serde_json::from_slice(&body).map_err(|error| invalid(error.to_string()));
+    }
+    let reason = failure_reason(&body, status);
+    match status.as_u16() {
+        408 | 429 | 500..=599 => Err(unavailable(reason)),
+        _ => Err(RequestError::Refused { target: target.to_owned(), reason }),
+    }
+}
+
+/// Connects to the API of a member.
+pub async fn connect(server: &Server, tls: Arc<ClientConfig>) -> Result<TlsStream<TcpStream>, RequestError> {
+    let target = server.address.as_str();
+    let failed = |source: io::Error| RequestError::Connect { target: target.to_owned(), source };
+    let timed_out = |_| failed(io::ErrorKind::TimedOut.into());
+    let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await.map_err(timed_out)?;
+    // The certificate of every member has this name, whatever its address.
+    let name = ServerName::try_from(COMMON_SERVER_NAME).map_err(|error| failed(io::Error::other(error)))?;
+    let handshake = TlsConnector::from(tls).connect(name, stream.map_err(failed)?);
+    let handshake = timeout(CONNECT_TIMEOUT, handshake).await.map_err(timed_out)?;
+    let stream = handshake.map_err(|error| match certificate_problem(&error) {
+        Some(CertificateError::UnknownIssuer) => RequestError::OtherAuthority { target: target.to_owned() },
+        Some(problem) => RequestError::Untrusted { target: target.to_owned(), reason: describe(&problem) },
+        None => failed(error),
+    })?;
+    match server.identity.accepts(&uri_of(&stream)) {
+        true => Ok(stream),
+        false => Err(RequestError::OtherMember { target: target.to_owned() }),
+    }
+}
+
+/// The URI in the certificate of the member; empty if it has none.
+pub fn uri_of(stream: &TlsStream<TcpStream>) -> String {
+    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+    let certificate = certificate.and_then(|der| Certificate::from_der(der).ok());
+    certificate.and_then(|certificate| certificate.uris.into_iter().next()).unwrap_or_default()
+}
+
+/// Why the member's certificate was rejected; `None` if the handshake failed for another reason.
+fn certificate_problem(error: &io::Error) -> Option<CertificateError> {
+    match error.get_ref()?.downcast_ref()? {
+        rustls::Error::InvalidCertificate(problem) => Some(problem.clone()),
+        _ => None,
+    }
+}
+
+fn describe(problem: &CertificateError) -> String {
+    let by_clock = |what: &str, time: &UnixTime| {
+        format!(
+            "it {what} {}, but the clock of this host shows {}; set the clock of this host, or if this time is right, the clock of \
+             that member",
+            clock::show(clock::from_ms(time.as_secs().saturating_mul(1_000))),
+            clock::show(OffsetDateTime::now_utc())
+        )
+    };
+    match problem {
+        CertificateError::NotValidYetContext { not_before, .. } => by_clock("is valid from", not_before),
+        CertificateError::ExpiredContext { not_after, .. } => by_clock("has expired at", not_after),
+        other => format!("it is not valid: {other:?}"),
+    }
+}
+
+/// The message of a Kubernetes `Status`, or the HTTP status.
+fn failure_reason(body: &[u8], status: http::StatusCode) -> String {
+    #[derive(Deserialize)]
+    struct StatusMessage {
+        message: String,
+    }
+    let message = serde_json::from_slice::<StatusMessage>(body).map(|status| status.message);
+    let message: String =
+        message.unwrap_or_default().chars().filter(|c| !c.is_control()).take(REASON_CHARS_MAX).collect();
+    if message.is_empty() { format!("HTTP status {status}") } else { message }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certificate_of_another_member_is_no_proof() {
+        let uri = |cluster, id| member_uri(cluster, id);
+        let member = Identity::Member(1, MemberId(7));
+        assert!(member.accepts(&uri(1, 7)));
+        assert!(!member.accepts(&uri(1, 8)) && !member.accepts(&uri(2, 7)) && !member.accepts(""));
+        assert!(Identity::MemberOf(1).accepts(&uri(1, 8)) && !Identity::MemberOf(1).accepts(&uri(2, 8)));
+        let successor = Identity::SuccessorOf(1);
+        assert!(successor.accepts(&uri(2, 8)));
+        assert!(
+            !successor.accepts(&uri(1, 8)) && !successor.accepts("") && !successor.accepts("appliance://")
+        );
+    }
+
+    #[test]
+    fn failure_reason_is_the_message_of_the_status() {
+        let status = br#"{"kind":"Status","message":"the token\n is used up"}"#;
+        assert_eq!(failure_reason(status, http::StatusCode::FORBIDDEN), "the token is used up");
+        assert_eq!(failure_reason(b"<html>", http::StatusCode::BAD_GATEWAY), "HTTP status 502 Bad Gateway");
+    }
+}

@@ -1,0 +1,10 @@
+//! The addresses of the members, and requests to them.
+//!
+//! [`own_addresses`] are those of this node. [`peer_directory`] follows those of the others in the store, and keeps them in the
+//! [`peers_file`] for a start without data. [`member_client`] calls the API of another member.
+
+pub mod member_client;
+pub mod name_lookup;
+pub mod own_addresses;
+pub mod peer_directory;
+pub mod peers_file;

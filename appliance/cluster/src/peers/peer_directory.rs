@@ -1,0 +1,418 @@
+//! The addresses of the members, for the peer transport and for the firewall.
+//!
+//! They come from the members' records in the store or, while the store is empty, from `peers.json`. Raft decides who is
+//! a member, so an outdated address here does no harm.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use appliance_resources::evaluator::AlwaysOpen;
+use appliance_storage::{Event, Fatal, Key, Reader, Record, Revision, Watcher};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use crate::peers::name_lookup::{self, NameLookup, Resolver};
+use crate::peers::own_addresses::OwnAddresses;
+use crate::peers::peers_file::{self, MemberAddresses};
+use crate::records::{self, MemberId, MemberRecord, feature_level};
+
+/// How often host names are looked up again.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(60);
+
+/// After the store could not be read.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// How long changes are collected before the records are read again. Hundreds of hosts can join within a minute.
+const COALESCE: Duration = Duration::from_millis(200);
+
+/// The same on a replica, which does not send to other hosts.
+const REPLICA_COALESCE: Duration = Duration::from_secs(2);
+
+/// `host:port` of every other member, by Raft id.
+pub type PeerAddresses = BTreeMap<u64, Vec<String>>;
+
+/// Raft ids of removed members.
+pub type RemovedMembers = BTreeSet<u64>;
+
+/// What the records say about the members, including this one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Peers {
+    pub members: Vec<MemberAddresses>,
+    pub removed: BTreeSet<MemberId>,
+    /// Members that an operator demoted. They stay learners.
+    pub demoted: BTreeSet<MemberId>,
+    /// The feature level of the cluster.
+    pub feature_level: u32,
+}
+
+/// This member.
+#[derive(Clone, Debug)]
+pub struct LocalMember {
+    pub id: MemberId,
+    /// The cluster id.
+    pub cluster: String,
+    pub addresses: OwnAddresses,
+    /// The site of this host, or empty.
+    pub site: String,
+    /// The address in `--join`, where the node looks for its cluster.
+    pub join: Option<String>,
+    pub data_dir: PathBuf,
+}
+
+/// The voters and learners, as Raft knows them. Empty until Raft has started.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RaftGroup {
+    pub members: BTreeSet<u64>,
+    /// Whether this node is a replica and follows one of them. Then it connects to no other host.
+    pub follows_member: bool,
+    pub has_leader: bool,
+}
+
+/// Values calculated from the records, for other parts of the node. Clones share them.
+#[derive(Clone, Default)]
+pub struct PublishedPeers {
+    /// Set by the member when it changes.
+    pub group: watch::Sender<RaftGroup>,
+    pub peers: watch::Sender<Peers>,
+    /// Where the transport connects to.
+    pub addresses: watch::Sender<PeerAddresses>,
+    /// Set by the transport: addresses that are not in the records yet.
+    pub learned: watch::Sender<PeerAddresses>,
+    /// The other members in the site of this host.
+    pub same_site: watch::Sender<BTreeSet<u64>>,
+    /// Members whose connections the transport refuses.
+    pub removed: watch::Sender<RemovedMembers>,
+    /// The connections between members, which no policy may block.
+    pub always_open: watch::Sender<AlwaysOpen>,
+    /// The oldest protocol that the transport accepts.
+    pub oldest_protocol: watch::Sender<u32>,
+}
+
+/// Follows the records until it is dropped.
+pub struct PeerDirectory {
+    pub published: PublishedPeers,
+    task: JoinHandle<()>,
+}
+
+impl PeerDirectory {
+    /// Starts with the records in the store, or with `peers.json` if there are none. Does not wait for a name server.
+    pub fn start(local: LocalMember, reader: Reader) -> PeerDirectory {
+        PeerDirectory::with_resolver(local, reader, name_lookup::system_resolver())
+    }
+
+    fn with_resolver(local: LocalMember, reader: Reader, resolver: Resolver) -> PeerDirectory {
+        let mut publisher = Publisher::new(local, resolver);
+        let (revision, peers) = match read(&reader) {
+            Ok((revision, peers)) if !peers.members.is_empty() => (revision, peers),
+            _ => {
+                let members = peers_file::load(&publisher.local.data_dir, &publisher.local.cluster);
+                (Revision::ZERO, Peers { members, ..Peers::default() })
+            }
+        };
+        publisher.publish(peers);
+        let published = publisher.published.clone();
+        PeerDirectory { published, task: tokio::spawn(follow(publisher, reader, revision)) }
+    }
+}
+
+impl Drop for PeerDirectory {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+struct Publisher {
+    local: LocalMember,
+    names: NameLookup,
+    published: PublishedPeers,
+    /// The content of `peers.json`.
+    saved: Vec<MemberAddresses>,
+}
+
+impl Publisher {
+    fn new(local: LocalMember, resolver: Resolver) -> Publisher {
+        Publisher {
+            local,
+            names: NameLookup::new(resolver),
+            published: PublishedPeers::default(),
+            saved: Vec::new(),
+        }
+    }
+
+    /// Publishes what changed, and writes `peers.json`.
+    fn publish(&mut self, peers: Peers) {
+        let (local, published) = (&self.local, &self.published);
+        let others = peers.members.iter().filter(|peer| peer.id != local.id);
+        send_if_changed(&published.addresses, others.map(|peer| (peer.id.0, peer.peer.clone())).collect());
+        let is_near = |peer: &&MemberAddresses| {
+            !local.site.is_empty() && peer.site == local.site && peer.id != local.id
+        };
+        let same_site = peers.members.iter().filter(is_near).map(|peer| peer.id.0).collect();
+        send_if_changed(&published.same_site, same_site);
+        send_if_changed(&published.oldest_protocol, feature_level::oldest_protocol(peers.feature_level));
+        send_if_changed(&published.removed, peers.removed.iter().map(|id| id.0).collect());
+        send_if_changed(&published.peers, peers);
+        self.use_group();
+    }
+
+    /// Updates what depends on the Raft group.
+    fn use_group(&mut self) {
+        let addresses = self.all_addresses();
+        self.names.set_names(addresses.filter(|address| address.parse::<SocketAddr>().is_err()).collect());
+        self.save();
+        self.publish_always_open();
+    }
+
+    /// Writes the addresses of the Raft group to `peers.json`, if they have changed.
+    fn save(&mut self) {
+        let (peers, group) = (self.published.peers.borrow(), self.published.group.borrow());
+        let is_saved = |peer: &&MemberAddresses| {
+            group.members.is_empty() || group.members.contains(&peer.id.0) || peer.id == self.local.id
+        };
+        let members: Vec<MemberAddresses> = peers.members.iter().filter(is_saved).cloned().collect();
+        drop((peers, group));
+        if members == self.saved || members.is_empty() {
+            return;
+        }
+        match peers_file::save(&self.local.data_dir, &self.local.cluster, &members) {
+            Ok(()) => self.saved = members,
+            Err(error) => tracing::warn!("{error}"),
+        }
+    }
+
+    /// How long changes are collected.
+    fn coalesce(&self) -> Duration {
+        if self.published.group.borrow().follows_member { REPLICA_COALESCE } else { COALESCE }
+    }
+
+    fn publish_always_open(&self) {
+        let addresses = self.all_addresses().filter_map(|address| address.parse().ok());
+        let OwnAddresses { api_port, peer_port, .. } = self.local.addresses;
+        let addresses = addresses.chain(self.names.addresses()).collect();
+        let always_open = AlwaysOpen::for_node([api_port, peer_port].into(), addresses);
+        send_if_changed(&self.published.always_open, always_open);
+    }
+
+    /// The addresses to which this node may have to connect: those in the records, and those of this member, which may have no
+    /// record yet. A replica that follows a member needs only the Raft group.
+    fn all_addresses(&self) -> impl Iterator<Item = String> + use<> {
+        let (peers, group) = (self.published.peers.borrow(), self.published.group.borrow());
+        let is_used = |peer: &&MemberAddresses| !group.follows_member || group.members.contains(&peer.id.0);
+        let members = peers.members.iter().filter(is_used);
+        let mut members: Vec<String> =
+            members.flat_map(|peer| peer.peer.iter().chain(&peer.api)).cloned().collect();
+        let learned = self.published.learned.borrow();
+        let is_member = |(id, _): &(&u64, &Vec<String>)| !peers.removed.contains(&MemberId(**id));
+        members.extend(learned.iter().filter(is_member).flat_map(|(_, addresses)| addresses).cloned());
+        // A stale setting must not open the way to a host that is no member any more.
+        members.extend(self.local.join.clone().filter(|_| !group.has_leader));
+        let own = &self.local.addresses;
+        members.into_iter().chain(own.peer().borrow().clone()).chain(own.api())
+    }
+}
+
+/// Waits for more changes after the first ones, so that many of them cause only one update.
+///
+/// A new feature level and the removal of a member end the wait: from then on, the transport must refuse older members, and the
+/// removed one.
+async fn collect_changes(watcher: &mut Watcher, first: &[Arc<Event>], time_limit: Duration) {
+    let is_urgent = |event: &Arc<Event>| {
+        event.key == Key::from(records::FEATURE_LEVEL) || event.key.starts_with(&Key::from(records::REMOVED))
+    };
+    let urgent_change = async {
+        let mut found = first.iter().any(is_urgent);
+        while !found {
+            // The caller handles the end of the watch.
+            found = watcher.next().await.map_or(true, |events| events.iter().any(is_urgent));
+        }
+    };
+    // The time limit is the normal end.
+    let _ = tokio::time::timeout(time_limit, urgent_change).await;
+}
+
+/// Runs until it is aborted.
+async fn follow(mut publisher: Publisher, reader: Reader, mut revision: Revision) {
+    let mut refresh = tokio::time::interval(LOOKUP_INTERVAL);
+    refresh.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    refresh.reset();
+    let mut group = publisher.published.group.subscribe();
+    // Raft may have set it before this task began.
+    group.mark_changed();
+    let mut learned = publisher.published.learned.subscribe();
+    loop {
+        if let Ok(mut watcher) = reader.watch(&Key::from(records::PREFIX), revision) {
+            loop {
+                tokio::select! {
+                    events = watcher.next() => {
+                        match events {
+                            Ok(events) => collect_changes(&mut watcher, &events, publisher.coalesce()).await,
+                            Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
+                        }
+                        break;
+                    }
+                    _ = refresh.tick() => publisher.names.refresh(),
+                    Ok(()) = group.changed() => publisher.use_group(),
+                    Ok(()) = learned.changed() => publisher.use_group(),
+                    changed = publisher.names.next_change() => if changed { publisher.publish_always_open() },
+                }
+            }
+        }
+        match read(&reader) {
+            Ok((at, peers)) => {
+                revision = at;
+                // An empty store has fewer members than `peers.json`.
+                if !peers.members.is_empty() {
+                    publisher.publish(peers);
+                }
+            }
+            Err(error) => {
+                tracing::debug!("cannot read the members' records: {error}");
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+}
+
+/// Returns whether the value was new.
+pub fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T) -> bool {
+    sender.send_if_modified(|current| {
+        let changed = *current != value;
+        if changed {
+            *current = value;
+        }
+        changed
+    })
+}
+
+fn read(reader: &Reader) -> Result<(Revision, Peers), Fatal> {
+    let (revision, found) =
+        reader.list_several(&[records::MEMBERS, records::REMOVED, records::FEATURE_LEVEL].map(Key::from))?;
+    Ok((revision, decode(&found)))
+}
+
+/// Skips records that this version cannot read.
+fn decode(found: &[Record]) -> Peers {
+    let (members, removed) = (Key::from(records::MEMBERS), Key::from(records::REMOVED));
+    let mut peers = Peers::default();
+    for record in found {
+        if record.key.starts_with(&members) {
+            match records::decode::<MemberRecord>(&record.value) {
+                Ok(member) => {
+                    peers.members.push(MemberAddresses::from(&member));
+                    peers.demoted.extend(member.demoted.then_some(member.id));
+                }
+                Err(error) => tracing::warn!("the record {} {error}", record.key),
+            }
+        } else if record.key.starts_with(&removed) {
+            peers.removed.extend(records::id_of(&record.key).and_then(|id| id.parse::<MemberId>().ok()));
+        } else if record.key.as_str() == Some(records::FEATURE_LEVEL) {
+            peers.feature_level = feature_level::level_of(&record.value);
+        }
+    }
+    peers
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use appliance_storage::{Author, Command, Op, Store, StoreOptions};
+    use time::OffsetDateTime;
+
+    use super::name_lookup::tests::{Zone, resolver};
+    use super::*;
+    use crate::peers::peers_file::tests::peers;
+
+    fn local(data_dir: &Path) -> LocalMember {
+        LocalMember {
+            id: MemberId(1),
+            cluster: "c0ffee".to_owned(),
+            addresses: OwnAddresses::new(vec!["10.0.0.1".parse().expect("host")], 6443, 2380),
+            site: String::new(),
+            join: None,
+            data_dir: data_dir.to_owned(),
+        }
+    }
+
+    #[tokio::test]
+    async fn connections_between_members_are_protected() {
+        let directory = tempfile::tempdir().expect("tempdir");
+        let mut publisher = Publisher::new(local(directory.path()), name_lookup::system_resolver());
+        publisher.publish(Peers { members: peers().to_vec(), ..Peers::default() });
+        while !publisher.names.next_change().await {}
+        publisher.publish_always_open();
+        let always_open = publisher.published.always_open.borrow().clone();
+        assert_eq!(always_open.inbound, BTreeSet::from([2380, 6443]));
+        let has = |address: &str| always_open.outbound.contains(&address.parse().expect("address"));
+        assert!(has("10.0.0.1:2380") && has("10.0.0.1:6443") && has("[fd00::2]:2380"), "{always_open:?}");
+        let port = |port| has(&format!("127.0.0.1:{port}")) || has(&format!("[::1]:{port}"));
+        assert!(port(2380) || port(6443), "names are looked up: {always_open:?}");
+    }
+
+    #[tokio::test]
+    async fn replica_looks_up_the_names_of_new_members_of_the_raft_group() {
+        let directory = tempfile::tempdir().expect("tempdir");
+        let address = "10.0.0.4:2380".parse().expect("address");
+        let zone = Zone::default();
+        zone.lock().expect("zone").insert("n4.example:2380".to_owned(), Ok(vec![address]));
+        let mut publisher = Publisher::new(local(directory.path()), resolver(&zone));
+        let group = |members| RaftGroup { members, follows_member: true, has_leader: true };
+        publisher.published.group.send_replace(group([2].into()));
+        let (peer, api) = (vec!["n4.example:2380".to_owned()], Vec::new());
+        let new = MemberAddresses { id: MemberId(4), name: "n4".to_owned(), peer, api, site: String::new() };
+        publisher.publish(Peers { members: vec![new], ..Peers::default() });
+        publisher.published.group.send_replace(group([2, 4].into()));
+        publisher.use_group();
+        assert!(publisher.names.next_change().await);
+        publisher.publish_always_open();
+        assert!(publisher.published.always_open.borrow().outbound.contains(&address));
+    }
+
+    #[tokio::test]
+    async fn name_server_that_does_not_answer_delays_neither_the_start_nor_new_members() {
+        let folder = tempfile::tempdir().expect("tempdir");
+        peers_file::save(folder.path(), "c0ffee", &peers()).expect("saved");
+        let options = StoreOptions { ballast_bytes: 0, ..StoreOptions::default() };
+        let mut store = Store::open(&folder.path().join("store"), options).expect("opened");
+
+        let directory =
+            PeerDirectory::with_resolver(local(folder.path()), store.reader(), resolver(&Zone::default()));
+        let addresses = directory.published.addresses.borrow().clone();
+        assert_eq!(addresses.keys().copied().collect::<Vec<_>>(), [2, 3], "all other members");
+        assert_eq!(addresses[&2], ["[fd00::2]:2380"]);
+        let outbound = directory.published.always_open.borrow().outbound.clone();
+        assert!(outbound.contains(&"[fd00::2]:2380".parse().expect("address")), "{outbound:?}");
+
+        let mut record = MemberRecord::new(MemberId(4), "n4", OffsetDateTime::UNIX_EPOCH);
+        record.peer = vec!["n4.example:2380".to_owned()];
+        let value = records::encode(&record).expect("encoded");
+        put(&mut store, records::member_key(MemberId(4)), value);
+        put(&mut store, records::removed_key(MemberId(2)), b"{}".to_vec());
+        directory
+            .published
+            .addresses
+            .subscribe()
+            .wait_for(|addresses| addresses.contains_key(&4))
+            .await
+            .expect("new member");
+        directory
+            .published
+            .removed
+            .subscribe()
+            .wait_for(|removed| removed.contains(&2))
+            .await
+            .expect("removed member");
+    }
+
+    fn put(store: &mut Store, key: Key, value: Vec<u8>) {
+        let index = store.applied_index() + 1;
+        let author =
+            Author { name: "a".into(), source: String::new(), reason: String::new(), time: 0, request: None };
+        let then = vec![Op::Put { key, value }];
+        let command = Command::Txn { author, compare: vec![], then, otherwise: vec![] };
+        store.apply(&[(index, Some(command))]).expect("applied");
+    }
+}

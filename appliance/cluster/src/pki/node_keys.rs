@@ -1,0 +1,141 @@
+//! The certificates and private keys of this node, and the certificate authorities (CAs) that it trusts.
+
+use appliance_consensus::transport::member_uri;
+use time::OffsetDateTime;
+
+use crate::address::Host;
+use crate::pki::authority::{COMMON_SERVER_NAME, Pem, Profile};
+use crate::pki::ca_record::bundle_hash;
+use crate::pki::certificate::Certificate;
+
+/// The names in the certificates of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeSubject {
+    /// The node name.
+    pub name: String,
+    /// The host names and addresses that clients and peers connect to.
+    pub hosts: Vec<Host>,
+    /// `appliance://<cluster>/<member>`
+    pub uri: String,
+}
+
+impl NodeSubject {
+    /// `addresses` are the advertised addresses. Names that every node has are added.
+    pub fn new(cluster: u128, member: u64, name: &str, addresses: &[Host]) -> NodeSubject {
+        NodeSubject { name: name.to_owned(), hosts: hosts(name, addresses), uri: member_uri(cluster, member) }
+    }
+
+    /// Replaces the advertised addresses.
+    pub fn set_hosts(&mut self, addresses: &[Host]) {
+        self.hosts = hosts(&self.name, addresses);
+    }
+
+    pub fn profile(&self) -> Profile<'_> {
+        Profile::Node { name: &self.name, hosts: &self.hosts, uri: &self.uri }
+    }
+
+    /// `appliance://<cluster>/admin-of/<member>`, for the certificate in `admin.kubeconfig`.
+    ///
+    /// It revokes the certificate when the member is removed. It differs from the URI of the member, so that peers do
+    /// not accept the certificate: the kubeconfig is copied to other hosts.
+    pub fn admin_uri(&self) -> String {
+        let (cluster, member) = self.uri.rsplit_once('/').unwrap_or_default();
+        format!("{cluster}/admin-of/{member}")
+    }
+}
+
+fn hosts(node_name: &str, addresses: &[Host]) -> Vec<Host> {
+    let names = [node_name, COMMON_SERVER_NAME, "localhost", "127.0.0.1", "::1"];
+    // Clients cannot connect to a node name that is not a DNS name.
+    let names = names.into_iter().filter_map(|name| name.parse().ok());
+    let mut hosts: Vec<Host> = Vec::new();
+    for host in names.chain(addresses.iter().cloned()) {
+        if !hosts.contains(&host) {
+            hosts.push(host);
+        }
+    }
+    hosts
+}
+
+/// The keys of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeKeys {
+    /// The certificates of all trusted CAs, PEM.
+    pub bundle: Vec<String>,
+    /// For peers, and for clients unless `api` is set.
+    pub node: Pem,
+    /// During a rotation, the certificate for clients: from the previous CA, for the same private key.
+    pub api: Option<String>,
+    /// For `admin.kubeconfig`. A node that has just joined has none until it has received the cluster's records.
+    pub admin: Option<Pem>,
+}
+
+/// What the member's record contains about its keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeySummary {
+    /// SHA-256 of the public key.
+    pub key_hash: String,
+    /// The [`bundle_hash`] of the trusted CAs.
+    pub bundle_hash: String,
+    /// SHA-256 of the certificate of the issuing CA; empty if that CA is not trusted.
+    pub issuer: String,
+    pub expires: OffsetDateTime,
+}
+
+impl NodeKeys {
+    /// The certificate for clients.
+    pub fn api_certificate(&self) -> &str {
+        self.api.as_deref().unwrap_or(&self.node.certificate)
+    }
+
+    /// The trusted CA that issued `certificate`. TLS sends it with the certificate, because a node that joins knows
+    /// only the hash of its key.
+    pub fn issuer_of(&self, certificate: &str) -> Option<&str> {
+        let issued = Certificate::from_pem(certificate).ok()?;
+        let issuer = self.bundle.iter().find(|authority| {
+            Certificate::from_pem(authority).is_ok_and(|authority| issued.is_issued_by(&authority))
+        });
+        issuer.map(String::as_str)
+    }
+
+    /// `None` if the certificate cannot be read.
+    pub fn summary(&self) -> Option<KeySummary> {
+        let certificate = Certificate::from_pem(&self.node.certificate).ok()?;
+        let issuer = self.issuer_of(&self.node.certificate).and_then(|pem| Certificate::from_pem(pem).ok());
+        Some(KeySummary {
+            key_hash: certificate.key_hash,
+            bundle_hash: bundle_hash(&self.bundle),
+            issuer: issuer.map(|issuer| issuer.fingerprint).unwrap_or_default(),
+            expires: certificate.not_after,
+        })
+    }
+
+    /// The key hash in join tokens: the hash of the CA that issued the certificate for clients.
+    pub fn pin(&self) -> Option<String> {
+        let issuer = self.issuer_of(self.api_certificate())?;
+        Certificate::from_pem(issuer).ok().map(|issuer| issuer.key_hash)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::records::{MemberId, member_of_uri};
+
+    #[test]
+    fn hosts_are_listed_once() {
+        let found = hosts("localhost", &["10.0.0.1".parse().expect("host")]);
+        let found: Vec<String> = found.iter().map(Host::to_string).collect();
+        assert_eq!(found, ["localhost", "appliance", "127.0.0.1", "::1", "10.0.0.1"]);
+        assert_eq!(hosts("-odd_", &[]).len(), 4, "an invalid DNS name is left out");
+    }
+
+    #[test]
+    fn admin_uri_contains_the_member_id() {
+        let subject = NodeSubject::new(0xc0ffee, 7, "n1", &[]);
+        assert_eq!(subject.uri, "appliance://00000000000000000000000000c0ffee/0000000000000007");
+        let admin = subject.admin_uri();
+        assert_eq!(admin, "appliance://00000000000000000000000000c0ffee/admin-of/0000000000000007");
+        assert_eq!(member_of_uri(&admin), Some(MemberId(7)));
+    }
+}

@@ -1,0 +1,137 @@
+//! The feature level: which objects all members of the cluster can enforce.
+//!
+//! Each version supports a level, and each member reports it in its record. The level of the cluster is in the store;
+//! it rises when all members support it ([`crate::members::raise_feature_level`]). The API refuses objects that need a higher
+//! level.
+//!
+//! An operator can raise the level without members that are switched off. When such a member returns, it keeps its last
+//! ruleset until it is upgraded. Its syncer does that. Versions that cannot, or that do not understand the messages of this
+//! level, are refused by the transport ([`oldest_protocol`]), and receive no new policy.
+
+use appliance_consensus::transport;
+use appliance_resources::{AnyResource, Kind};
+use appliance_storage::{Fatal, Key, Reader};
+use serde::{Deserialize, Serialize};
+
+use crate::faults;
+use crate::records::{self, MEMBERS, MemberRecord, Other};
+
+/// The level that this version supports. Increase it, and add an entry to [`FEATURES`], when older versions must not
+/// ignore something new, such as a field below `spec`.
+const SUPPORTED: u32 = 7;
+
+/// From this level on, many objects can be written in one revision.
+pub const BULK_WRITES: u32 = 3;
+
+/// From this level on, nodes report the settings that are no defaults.
+pub const SETTINGS: u32 = 4;
+
+/// From this level on, nodes outside of the Raft group can be replicas.
+pub const REPLICAS: u32 = 2;
+
+/// From this level on, each object can have the full size, changes of large objects are deltas, and the history has a limit in
+/// bytes.
+pub const LARGE_VALUES: u32 = 7;
+
+/// What members below a level cannot enforce completely. The last entry is for tests.
+const FEATURES: &[Feature] = &[
+    Feature { level: 3, name: "a NetworkSet", used_by: |object| object.kind() == Kind::NetworkSet },
+    // Older versions evaluate it after all others.
+    Feature {
+        level: 4,
+        name: "a Tier without spec.order",
+        used_by: |object| matches!(object, AnyResource::Tier(tier) if tier.spec.order.is_none()),
+    },
+    Feature {
+        level: 4,
+        name: "policy for workloads, before connection tracking or before NAT",
+        used_by: |object| match object {
+            AnyResource::NetworkPolicy(_) => true,
+            AnyResource::GlobalNetworkPolicy(policy) => policy.spec.do_not_track || policy.spec.pre_dnat,
+            _ => false,
+        },
+    },
+    // Older versions would write the objects of a trial while it is open.
+    Feature { level: 5, name: "a Trial", used_by: |object| object.kind() == Kind::Trial },
+    // Older versions would accept changes of policy that break a test.
+    Feature { level: 6, name: "a PolicyTest", used_by: |object| object.kind() == Kind::PolicyTest },
+    // Older versions would accept changes without a trial.
+    Feature { level: 6, name: "SafetySettings", used_by: |object| object.kind() == Kind::SafetySettings },
+    Feature { level: 6, name: "a Disarm", used_by: |object| object.kind() == Kind::Disarm },
+    Feature {
+        level: LARGE_VALUES,
+        name: "spec.historyLimitMiB",
+        used_by: |object| matches!(object, AnyResource::SafetySettings(settings) if settings.spec.history_limit_mib.is_some()),
+    },
+    Feature { level: SUPPORTED + 1, name: "an annotation for tests", used_by: faults::uses_newer_feature },
+];
+
+struct Feature {
+    level: u32,
+    name: &'static str,
+    used_by: fn(&AnyResource) -> bool,
+}
+
+/// The level of the cluster, in the store. Without a record it is 0.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct LevelRecord {
+    pub level: u32,
+    #[serde(flatten)]
+    pub other: Other,
+}
+
+/// The level that this member supports.
+pub fn supported() -> u32 {
+    SUPPORTED + u32::from(faults::newer_version())
+}
+
+/// The level of the cluster, in the state of this member.
+pub fn of_cluster(reader: &Reader) -> Result<u32, Fatal> {
+    let record = reader.get(&Key::from(records::FEATURE_LEVEL))?;
+    Ok(record.map_or(0, |record| level_of(&record.value)))
+}
+
+/// A record that cannot be read was written by a version that this one cannot follow.
+pub fn level_of(record: &[u8]) -> u32 {
+    records::decode::<LevelRecord>(record).map_or(u32::MAX, |record| record.level)
+}
+
+/// The oldest protocol that members may speak at a level: older versions would ignore the level.
+pub fn oldest_protocol(level: u32) -> u32 {
+    match level {
+        0 => transport::PROTOCOL_OLDEST,
+        1 => records::PROTOCOL_WITH_LEVELS,
+        2..LARGE_VALUES => records::PROTOCOL_WITH_REPLICAS,
+        _ => records::PROTOCOL_WITH_LARGE_VALUES,
+    }
+}
+
+/// Why an object needs a higher level than the cluster has, and what to do about it.
+pub fn missing_level(reader: &Reader, resource: &AnyResource) -> Result<Option<String>, Fatal> {
+    let used = FEATURES.iter().filter(|feature| (feature.used_by)(resource));
+    let Some(feature) = used.max_by_key(|feature| feature.level) else { return Ok(None) };
+    why_below(reader, feature.level, feature.name)
+}
+
+/// Why something cannot be used if the cluster has a lower level than `needed`, and what to do about it.
+pub fn why_below(reader: &Reader, needed: u32, name: &str) -> Result<Option<String>, Fatal> {
+    let level = of_cluster(reader)?;
+    if needed <= level {
+        return Ok(None);
+    }
+    let (_, members) = reader.list(&Key::from(MEMBERS))?;
+    let members = members.iter().filter_map(|member| records::decode::<MemberRecord>(&member.value).ok());
+    let older: Vec<String> = members
+        .filter(|member| member.supported_level() < needed)
+        .map(|member| format!("{} (version {})", member.name, member.version))
+        .collect();
+    let action = match older.as_slice() {
+        [] => "all members support it, so the level rises in a moment: try again".to_owned(),
+        older => format!(
+            "these members cannot enforce it: {}. Upgrade them; if they are switched off, \"appliance ctl cluster \
+             raise-feature-level\" goes on without them",
+            older.join(", ")
+        ),
+    };
+    Ok(Some(format!("{name} needs feature level {needed}, the cluster has {level}; {action}")))
+}

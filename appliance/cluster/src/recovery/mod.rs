@@ -1,0 +1,27 @@
+//! Snapshots, and what an operator can do after data or the quorum is lost.
+//!
+//! | file | used by |
+//! |---|---|
+//! | [`periodic_snapshots`] | every node, to write snapshot files |
+//! | [`restore`] | `ctl snapshot restore`: makes a new cluster from a snapshot file |
+//! | [`recover`] | `ctl recover` and `--force-new-cluster`: make a new cluster from the data of a remaining member |
+//! | [`successor`] | the other hosts, to follow a recovered cluster |
+//! | [`reseed`] | `ctl node reseed`: replaces the data of one member by a copy from the other members |
+//!
+//! [`new_cluster`] builds the data directory of a new cluster, and [`staging`] puts it in place.
+
+use std::error::Error;
+
+pub mod new_cluster;
+pub mod periodic_snapshots;
+pub mod quorum_probe;
+pub mod recover;
+pub mod reseed;
+pub mod restore;
+pub mod revision_floor;
+pub mod snapshot_ca;
+pub mod staging;
+pub mod successor;
+
+/// An error that is only shown to the operator. No caller distinguishes the reasons.
+pub type OperatorError = Box<dyn Error + Send + Sync>;

@@ -1,0 +1,210 @@
+//! Replaces the data of a node by a new cluster with one member, from a snapshot.
+//!
+//! The new cluster has its own id, so members of the old one cannot connect to it. Its revisions start far above
+//! those of the old one, so clients cannot mistake one revision for the other.
+
+use std::path::Path;
+
+use appliance_consensus::{Config as RaftConfig, offline};
+use appliance_resources::{Kind, ResourceKey};
+use appliance_storage::{
+    Command, Key, NewCluster, Op, SnapshotInfo, Store, StoreOptions, inspect, write_new_cluster,
+};
+use serde_json::{Value, json};
+use time::OffsetDateTime;
+
+use crate::data_dir::layout;
+use crate::data_dir::node_identity::{self, NodeIdentity};
+use crate::records::{self, CaRecord, author};
+use crate::recovery::snapshot_ca::SnapshotCa;
+use crate::recovery::staging::Staging;
+use crate::recovery::{OperatorError, revision_floor};
+
+/// The first snapshot of the new cluster, from which the store is built.
+const FIRST_SNAPSHOT: &str = "beginning.snapshot";
+
+/// What to build.
+pub struct Plan<'a> {
+    pub data_dir: &'a Path,
+    /// The only member.
+    pub identity: &'a NodeIdentity,
+    /// The number of revisions to skip.
+    pub revision_jump: u64,
+    /// Whether the snapshot is a backup, and not the current data of this node. Tokens and certificates may have been
+    /// revoked after a backup, so tokens are deleted, and the CA is checked.
+    pub is_backup: bool,
+    /// Whether the node has only the name of its host. Endpoints belong to a node by name, so a wrong name would open
+    /// the host.
+    pub is_default_name: bool,
+}
+
+impl Plan<'_> {
+    /// Builds the new data in `staging`, and puts it in place. Returns the result as `appliance ctl` prints it.
+    pub fn run(&self, snapshot: &Path, staging: Staging) -> Result<Value, OperatorError> {
+        let now = OffsetDateTime::now_utc();
+        let (info, ca) = self.build(snapshot, staging.path(), now)?;
+        let quarantine = staging.commit(ca != SnapshotCa::Kept, now)?;
+        let tokens = match self.is_backup {
+            false => "kept",
+            true => {
+                "deleted, because they may have been revoked after the backup: create kubeconfigs with tokens again"
+            }
+        };
+        Ok(json!({
+            "cluster": self.identity.cluster_id,
+            "member": self.identity.member_id,
+            "node": self.identity.node_name,
+            "revision": info.revision.0,
+            "records": info.records,
+            "authority": ca.describe(),
+            "tokens": tokens,
+            "dataDir": self.data_dir.display().to_string(),
+            "quarantine": quarantine.map(|path| path.display().to_string()),
+        }))
+    }
+
+    /// Builds store, log and identity in an empty directory.
+    fn build(
+        &self,
+        snapshot: &Path,
+        directory: &Path,
+        now: OffsetDateTime,
+    ) -> Result<(SnapshotInfo, SnapshotCa), OperatorError> {
+        let first_snapshot = directory.join(FIRST_SNAPSHOT);
+        let cluster = self.identity.store_cluster();
+        let parameters = NewCluster {
+            cluster,
+            applied: inspect(snapshot)?.applied.max(1),
+            above: revision_floor::find(self.data_dir, now),
+            revision_jump: self.revision_jump,
+            without: left_out(self.is_backup),
+        };
+        let info = write_new_cluster(snapshot, &first_snapshot, &parameters)?;
+        let options = StoreOptions { cluster: Some(cluster), ballast_bytes: 0, ..StoreOptions::default() };
+        let mut store = Store::open(&directory.join(layout::STORE), options)?;
+        store.restore_from(&first_snapshot)?;
+        if self.is_default_name {
+            check_node_exists(&store, &self.identity.node_name)?;
+        }
+        let ca = self.delete_unusable_ca(&mut store)?;
+        store.checkpoint()?;
+        let applied = store.applied_index();
+        drop(store);
+        let raft = RaftConfig::new(self.identity.member_id.0, directory);
+        offline::create_log(&RaftConfig { cluster: self.identity.log_cluster(), ..raft }, applied)?;
+        let identity = self.identity.clone();
+        let identity = match ca {
+            SnapshotCa::Kept => identity.with_log(),
+            // A founder creates a new CA at its first start.
+            SnapshotCa::KeyMissing | SnapshotCa::RotatedOut => identity.into_founder(),
+        };
+        node_identity::save(directory, &identity)?;
+        Ok((info, ca))
+    }
+
+    fn delete_unusable_ca(&self, store: &mut Store) -> Result<SnapshotCa, OperatorError> {
+        let key = records::ca_key();
+        let stored = store.reader().get(&key)?;
+        let ca = match stored.as_ref().map(|record| records::decode::<CaRecord>(&record.value)) {
+            Some(Err(_)) => SnapshotCa::KeyMissing,
+            record => {
+                SnapshotCa::examine(self.data_dir, record.and_then(Result::ok).as_ref(), self.is_backup)
+            }
+        };
+        if stored.is_some() && ca != SnapshotCa::Kept {
+            let author = author::node(&self.identity.node_name, "the CA of the snapshot cannot be used");
+            let then = vec![Op::Delete { key }];
+            let command = Command::Txn { author, compare: Vec::new(), then, otherwise: Vec::new() };
+            store.apply(&[(store.applied_index() + 1, Some(command))])?;
+            // If the store is damaged later, it is repaired from its newest snapshot and the log. The log begins after
+            // this entry, so the snapshot must contain it.
+            store.export()?;
+        }
+        Ok(ca)
+    }
+}
+
+/// Refuses a node that the snapshot does not contain, unless it contains no nodes.
+fn check_node_exists(store: &Store, name: &str) -> Result<(), OperatorError> {
+    let (_, nodes) = store.reader().list(&Key::from(ResourceKey::prefix(Kind::Node, None)))?;
+    let keys = nodes.iter().filter_map(|node| node.key.as_str().and_then(ResourceKey::parse));
+    let names: Vec<String> = keys.map(|key| key.name).collect();
+    if names.is_empty() || names.iter().any(|known| known == name) {
+        return Ok(());
+    }
+    Err(format!(
+        "the snapshot has no node {name:?}, which is the name of this host, so no policy would apply to this host. \
+         Name its node with --node-name; the snapshot has {}",
+        names.join(", ")
+    )
+    .into())
+}
+
+/// Records about the old members, trials, and records that every node writes again after its start.
+///
+/// The records of removed members stay: with the old CA, the certificates of removed hosts are still valid.
+fn left_out(is_backup: bool) -> Vec<Key> {
+    let tokens = [records::TOKENS, records::CREDENTIALS].into_iter().filter(|_| is_backup);
+    let members = [records::MEMBERS, records::NAMES].into_iter().chain(tokens).map(Key::from);
+    // No host enforces the open trial of the old cluster, and the history begins again.
+    let old = [Kind::NodeReport, Kind::ClusterInformation, Kind::Trial];
+    let old = old.map(|kind| Key::from(ResourceKey::prefix(kind, None)));
+    members.chain([records::OPEN_TRIAL, records::ARCHIVE].map(Key::from)).chain(old).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::records::MemberId;
+
+    #[test]
+    fn removed_members_stay_removed_in_a_new_cluster() {
+        let directory = tempfile::tempdir().expect("tempdir");
+        let options = StoreOptions { ballast_bytes: 0, ..StoreOptions::default() };
+        let mut store = Store::open(&directory.path().join("old"), options).expect("opens");
+        let put = |key: Key| Op::Put { key, value: b"{}".to_vec() };
+        let keys = [
+            records::removed_key(MemberId(7)),
+            records::member_key(MemberId(8)),
+            records::name_key("n2"),
+            records::credential_key("c"),
+            Key::from(records::OPEN_TRIAL),
+            Key::from(ResourceKey::global(Kind::Trial, "t").path()),
+        ];
+        let command = Command::Txn {
+            author: author::node("n1", "test"),
+            compare: Vec::new(),
+            then: keys.map(put).to_vec(),
+            otherwise: Vec::new(),
+        };
+        store.apply(&[(1, Some(command))]).expect("applied");
+        let file = directory.path().join("old.snapshot");
+        store.snapshot().expect("taken").save(&file).expect("saved");
+
+        let new = directory.path().join("new");
+        fs::create_dir(&new).expect("made");
+        let identity =
+            NodeIdentity::founder("c0ffee".repeat(6)[..32].to_owned(), MemberId(9), "n1".to_owned());
+        let plan = Plan {
+            data_dir: &new,
+            identity: &identity,
+            revision_jump: 1_000,
+            is_backup: true,
+            is_default_name: false,
+        };
+        plan.build(&file, &new, OffsetDateTime::now_utc()).expect("built");
+        let options = StoreOptions {
+            cluster: Some(identity.store_cluster()),
+            ballast_bytes: 0,
+            ..StoreOptions::default()
+        };
+        let store = Store::open(&new.join(layout::STORE), options).expect("opens");
+        let count = |prefix: &str| store.reader().list(&Key::from(prefix)).expect("read").1.len();
+        let counts = [records::REMOVED, records::MEMBERS, records::NAMES, records::CREDENTIALS].map(count);
+        assert_eq!(counts, [1, 0, 0, 0]);
+        let trials = [records::OPEN_TRIAL, &ResourceKey::prefix(Kind::Trial, None)].map(count);
+        assert_eq!(trials, [0, 0], "no trial is open in a new cluster");
+    }
+}

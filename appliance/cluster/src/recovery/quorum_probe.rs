@@ -1,0 +1,71 @@
+//! Checks, before a recovery makes a new cluster, whether the other members still have a quorum.
+//!
+//! If they have one, there would be two clusters that filter the same hosts with different policies.
+
+use std::future::ready;
+use std::path::Path;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use http::Method;
+
+use crate::data_dir::node_identity::{NodeIdentity, cluster_number};
+use crate::peers::member_client::{self, Identity, Server};
+use crate::peers::peers_file;
+use crate::pki::key_files::KeyFiles;
+use crate::pki::tls;
+use crate::status::cluster_status::QuorumStatus;
+
+/// Time limit for all status requests together.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Upper limit for the addresses that are asked.
+const ADDRESSES_MAX: usize = 256;
+
+/// The path of the request. A node receives only the [`QuorumStatus`].
+const PATH: &str = "/cluster/status";
+
+/// Returns the name and address of a member that reports a quorum of this node's cluster, or `None` if no member does
+/// so in time.
+///
+/// Members that do not answer, or that belong to another cluster, do not count.
+pub async fn find_quorum(data_dir: &Path, identity: &NodeIdentity) -> Option<String> {
+    let is_wanted = |status: &QuorumStatus| status.quorum && status.cluster == identity.cluster_id;
+    find(data_dir, identity, Identity::MemberOf, is_wanted).await
+}
+
+/// The same for a member of a cluster that was recovered from this node's cluster.
+pub async fn find_successor(data_dir: &Path, identity: &NodeIdentity) -> Option<String> {
+    let is_wanted =
+        |status: &QuorumStatus| status.quorum && status.recovered_from.as_ref() == Some(&identity.cluster_id);
+    find(data_dir, identity, Identity::SuccessorOf, is_wanted).await
+}
+
+async fn find(
+    data_dir: &Path,
+    identity: &NodeIdentity,
+    server_identity: fn(u128) -> Identity,
+    is_wanted: impl Fn(&QuorumStatus) -> bool,
+) -> Option<String> {
+    let keys = KeyFiles::open(data_dir).ok()?.load().ok()??;
+    let tls = tls::peer_tls(&keys).ok()?.client;
+    let others = peers_file::load_others(data_dir, identity);
+    let addresses = others.iter().flat_map(|peer| peer.api.iter().map(|address| (&peer.name, address)));
+    let is_wanted = &is_wanted;
+    let server_identity = server_identity(cluster_number(&identity.cluster_id)?);
+    let probes = addresses.take(ADDRESSES_MAX).map(|(name, address)| {
+        let server = Server { address: address.clone(), identity: server_identity };
+        let tls = tls.clone();
+        async move {
+            let status = member_client::request::<QuorumStatus>(&server, tls, Method::GET, PATH, Vec::new());
+            let status = status.await.inspect_err(|error| {
+                tracing::info!("cannot read the cluster status of {name}: {error}");
+            });
+            status.ok().filter(is_wanted).map(|_| format!("{name} at {address}"))
+        }
+    });
+    let mut found = pin!(probes.collect::<FuturesUnordered<_>>().filter_map(ready));
+    tokio::time::timeout(PROBE_TIMEOUT, found.next()).await.ok().flatten()
+}

@@ -1,0 +1,120 @@
+//! `appliance ctl snapshot restore`: makes the data directory of a new one-node cluster from a snapshot file.
+//!
+//! No node may run in the directory. The data of an earlier node is moved aside, never deleted. A directory with
+//! other files is refused.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use appliance_storage::inspect as inspect_snapshot;
+use serde_json::{Value, json};
+
+use crate::address::parse_node_name;
+use crate::data_dir::files::{self, FileError, cannot};
+use crate::data_dir::node_identity::{self, NodeIdentity};
+use crate::data_dir::{DataDir, layout};
+use crate::host;
+use crate::records::MemberId;
+use crate::recovery::OperatorError;
+use crate::recovery::new_cluster::Plan;
+use crate::recovery::snapshot_ca::SEAL_KEY;
+use crate::recovery::staging::{self, Staging};
+
+/// What a data directory may contain before its first node.
+const EXPECTED: [&str; 5] = [layout::LOCK, "lost+found", layout::PKI, layout::SNAPSHOTS, layout::DATAPLANE];
+
+/// With a shorter jump, revisions that were written after the snapshot could be used again.
+const REVISION_JUMP_MIN: u64 = 1_000_000;
+
+/// What to restore, and where.
+pub struct Options {
+    pub file: PathBuf,
+    pub data_dir: PathBuf,
+    /// By default the name in the data directory, or the host name.
+    pub node_name: Option<String>,
+    /// How many revisions are skipped after the highest known one.
+    pub revision_jump: u64,
+}
+
+/// Verifies a snapshot file and describes it.
+pub fn inspect(file: &Path) -> Result<Value, OperatorError> {
+    let info = inspect_snapshot(file).map_err(|error| format!("{}: {error}", file.display()))?;
+    Ok(json!({
+        "cluster": info.cluster.map(|cluster| cluster.to_string()),
+        "revision": info.revision.0,
+        "compacted": info.compacted.0,
+        "applied": info.applied,
+        "records": info.records,
+        "bytes": info.bytes,
+        "chain": info.history_hash.to_string(),
+    }))
+}
+
+/// Makes the data directory of a new one-node cluster. After an error the directory is unchanged.
+pub fn restore(options: &Options) -> Result<Value, OperatorError> {
+    if options.revision_jump < REVISION_JUMP_MIN {
+        return Err(format!(
+            "--revision-jump {} is too little: clients could see a revision again with other data; use at least \
+             {REVISION_JUMP_MIN}, or omit the flag",
+            options.revision_jump
+        )
+        .into());
+    }
+    inspect(&options.file)?;
+    accept_seal_key(&options.data_dir)?;
+    let data_dir = DataDir::open(&options.data_dir)?;
+    let data_dir = data_dir.path();
+    staging::finish(data_dir)?;
+    let stored = node_identity::load(data_dir)?;
+    if stored.is_none()
+        && let Some(example) = unexpected_file(data_dir)?
+    {
+        return Err(format!(
+            "data directory {} contains {example} but no identity.json, so it does not belong to a stopped node; \
+             name an empty directory",
+            data_dir.display()
+        )
+        .into());
+    }
+    let is_default_name = options.node_name.is_none() && stored.is_none();
+    let node_name = node_name(options, stored.as_ref())?;
+    let identity = match stored {
+        Some(stored) => stored.into_new_cluster(node_name),
+        None => NodeIdentity::founder(node_identity::new_cluster_id(), MemberId::random(), node_name),
+    };
+    let plan = Plan {
+        data_dir,
+        identity: &identity,
+        revision_jump: options.revision_jump,
+        is_backup: true,
+        is_default_name,
+    };
+    plan.run(&options.file, Staging::begin(data_dir)?)
+}
+
+/// The name in the arguments, or that of the earlier node in the directory, or else the host name.
+fn node_name(options: &Options, stored: Option<&NodeIdentity>) -> Result<String, OperatorError> {
+    let name = options.node_name.clone().or_else(|| stored.map(|stored| stored.node_name.clone()));
+    let name = name.unwrap_or_else(|| host::name().to_lowercase());
+    let invalid = |reason: String| {
+        format!("\"{name}\" is not a valid node name: it {reason}; name the node with --node-name")
+    };
+    Ok(parse_node_name(&name).map_err(invalid)?)
+}
+
+/// Accepts a directory into which an operator has copied the seal key, to keep the CA. [`DataDir::open`] accepts
+/// directories that are empty or have a lock file, so this creates one.
+fn accept_seal_key(data_dir: &Path) -> Result<(), FileError> {
+    let lock = data_dir.join(layout::LOCK);
+    if !data_dir.join(SEAL_KEY).is_file() || lock.exists() || unexpected_file(data_dir)?.is_some() {
+        return Ok(());
+    }
+    File::create_new(&lock).map(drop).map_err(cannot("create", &lock))
+}
+
+/// A file that only the directory of an earlier node, or of another program, contains.
+fn unexpected_file(data_dir: &Path) -> Result<Option<String>, FileError> {
+    files::find_name(data_dir, |name| {
+        !EXPECTED.contains(&name) && !name.starts_with(layout::QUARANTINE_PREFIX)
+    })
+}

@@ -1,0 +1,99 @@
+//! Raises alarms about copied disks and wrong clocks, with the name of the host and the remedy.
+
+use std::time::Duration;
+
+use appliance_consensus::transport::Incident;
+use time::OffsetDateTime;
+
+use crate::address::parse_member_address;
+use crate::clock;
+use crate::members::cluster_handle::ClusterHandle;
+use crate::records::{self, MemberId, MemberRecord};
+
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// The name of the alarms.
+const ALARM: &str = "incidents";
+
+const COPY_REMEDY: &str = "stop its node, move everything except dataplane/ out of its data directory, and join it under its own name";
+
+/// Runs until it is aborted.
+pub async fn run(cluster: ClusterHandle) {
+    loop {
+        let (now, incidents) = (OffsetDateTime::now_utc(), cluster.transport.incidents());
+        let mut texts = Vec::new();
+        if now < clock::EARLIEST {
+            texts.push(format!(
+                "the clock of {} is wrong: it shows {}; set it",
+                cluster.node_name,
+                now.date()
+            ));
+        }
+        let status = cluster.records.raft().status();
+        if status.has_quorum() && is_ahead(&cluster, &status.voters, now) {
+            texts.push(format!(
+                "the clock of {} is wrong: it shows {}, when the certificates of the other voters have expired; set it",
+                cluster.node_name,
+                now.date()
+            ));
+        }
+        if !incidents.is_empty() {
+            let members = cluster.records.members_local().unwrap_or_default();
+            let has_quorum = status.has_quorum();
+            let observer = Observer { name: &cluster.node_name, members: &members, has_quorum, now };
+            texts.extend(incidents.iter().filter_map(|incident| observer.describe(incident)));
+        }
+        cluster.alarms.set(ALARM, texts);
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Whether the certificates of all other voters seem to have expired. Connections from before a jump of the clock go on working.
+fn is_ahead(cluster: &ClusterHandle, voters: &[u64], now: OffsetDateTime) -> bool {
+    let others = voters.iter().map(|id| MemberId(*id)).filter(|id| *id != cluster.member);
+    let end = |id| {
+        cluster.records.get_local::<MemberRecord>(&records::member_key(id)).ok()??.value.certificate_expires
+    };
+    // An end before the earliest possible time shows that the other clock is wrong.
+    others.filter_map(end).max().is_some_and(|last| (clock::EARLIEST..now).contains(&last))
+}
+
+/// This node.
+struct Observer<'a> {
+    name: &'a str,
+    members: &'a [MemberRecord],
+    /// With a quorum, the other members accept the clock and the certificate of this node.
+    has_quorum: bool,
+    now: OffsetDateTime,
+}
+
+impl Observer<'_> {
+    fn describe(&self, incident: &Incident) -> Option<String> {
+        let (own, today) = (self.name, self.now.date());
+        match incident {
+            Incident::Copy { member, address } => {
+                let name = &self.members.iter().find(|record| record.id.0 == *member)?.name;
+                Some(format!(
+                    "the host at {address} runs with a copy of the data directory of {name}: {COPY_REMEDY}"
+                ))
+            }
+            Incident::Superseded => Some(format!(
+                "this host runs with a copy of the data directory of {own}, and receives no policy: {COPY_REMEDY}"
+            )),
+            Incident::ExpiredThere(address) if self.has_quorum => {
+                let is_there = |peer: &String| {
+                    parse_member_address(peer).is_ok_and(|peer| peer.host.to_string() == *address)
+                };
+                let name = &self.members.iter().find(|record| record.peer.iter().any(is_there))?.name;
+                Some(format!(
+                    "the clock of {name} is wrong, so it rejects the certificates of the members and receives no policy; set it to {today}"
+                ))
+            }
+            Incident::ExpiredHere if !self.has_quorum => Some(format!(
+                "the clock of {own} shows {today}, when the certificates of other members have expired; if that date is wrong, set the \
+                 clock of {own}, and otherwise theirs"
+            )),
+            Incident::ExpiredThere(_) | Incident::ExpiredHere => None,
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Problems that an operator should look at now. They are in the log, in the node's report, and so in `/cluster/status` on every node.
+
+use std::collections::BTreeMap;
+
+use tokio::sync::watch;
+
+/// The texts of the alarms, by name.
+type Texts = BTreeMap<&'static str, Vec<String>>;
+
+/// The alarms of this node. Clones share the same alarms.
+#[derive(Clone, Debug, Default)]
+pub struct Alarms(watch::Sender<Texts>);
+
+impl Alarms {
+    pub fn raise(&self, name: &'static str, text: String) {
+        self.set(name, vec![text]);
+    }
+
+    pub fn clear(&self, name: &'static str) {
+        self.set(name, Vec::new());
+    }
+
+    /// Replaces the alarms with this name, and logs the difference.
+    pub fn set(&self, name: &'static str, texts: Vec<String>) {
+        self.0.send_if_modified(|alarms| {
+            let old = alarms.entry(name).or_default();
+            texts.iter().filter(|text| !old.contains(text)).for_each(|text| tracing::warn!("alarm: {text}"));
+            old.iter().filter(|_| texts.is_empty()).for_each(|text| tracing::info!("alarm is over: {text}"));
+            std::mem::replace(old, texts) != *old
+        });
+    }
+
+    /// The texts of all alarms, in the order of their names.
+    pub fn texts(&self) -> Vec<String> {
+        self.0.borrow().values().flatten().cloned().collect()
+    }
+
+    /// Notifies of each change.
+    pub fn subscribe(&self) -> watch::Receiver<Texts> {
+        self.0.subscribe()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn alarm_lasts_until_it_is_cleared() {
+        let alarms = Alarms::default();
+        let clone = alarms.clone();
+        alarms.raise("b", "second".to_owned());
+        alarms.raise("a", "first".to_owned());
+        alarms.raise("a", "first, again".to_owned());
+        assert_eq!(clone.texts(), ["first, again", "second"]);
+        alarms.clear("a");
+        alarms.clear("a");
+        assert_eq!(clone.texts(), ["second"]);
+    }
+}

@@ -1,0 +1,532 @@
+//! The answer of `/cluster/status`: the cluster as this member sees it.
+//!
+//! It needs no quorum. During a network partition the members of each side give different answers, so the answer
+//! names the member that gave it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use appliance_consensus::transport::{OutboundState, PeerConnections};
+use appliance_consensus::{Status, StatusReport};
+use appliance_resources::EnforcementState;
+use serde::{Deserialize, Serialize};
+use time::OffsetDateTime;
+
+use crate::peers::own_addresses::only_loopback;
+use crate::records::{MemberId, MemberRecord};
+use crate::status::node_reports::HostStatus;
+
+/// A member that has not reported for longer is not reachable. Members report every second, or with each tick if ticks are longer.
+pub fn reachable_within(tick: Duration) -> Duration {
+    tick.max(Duration::from_secs(1)).saturating_mul(3)
+}
+
+/// Alarms of other nodes that are listed.
+const ALARMS_MAX: usize = 20;
+
+/// The response for users.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClusterStatus {
+    cluster: String,
+    /// Whether writes are possible now, as far as this member knows.
+    quorum: bool,
+    leader: Option<MemberId>,
+    term: u64,
+    revision: u64,
+    /// What all members can enforce.
+    feature_level: u32,
+    /// The member that answers.
+    node: MemberId,
+    members: Vec<MemberStatus>,
+    autopilot: Autopilot,
+    /// Problems that no other field shows.
+    alarms: Vec<String>,
+    /// What an operator should know, and may have intended.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notes: Vec<String>,
+}
+
+/// The response for nodes.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct QuorumStatus {
+    pub cluster: String,
+    pub quorum: bool,
+    /// The cluster from whose data a recovery has made this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovered_from: Option<String>,
+}
+
+impl ClusterStatus {
+    /// The members that are reachable from this one, with this one.
+    pub fn reachable(&self) -> BTreeSet<MemberId> {
+        self.members.iter().filter(|member| member.reachable).map(|member| member.id).collect()
+    }
+
+    pub fn quorum_status(&self, recovered_from: Option<String>) -> QuorumStatus {
+        QuorumStatus { cluster: self.cluster.clone(), quorum: self.quorum, recovered_from }
+    }
+}
+
+/// What the cluster does by itself.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Autopilot {
+    replace_after_seconds: Option<u64>,
+}
+
+/// The role of a member in Raft.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum MemberRole {
+    Voter,
+    Learner,
+    /// It is not in the Raft group, and follows a member of it.
+    Replica,
+    /// The cluster has removed it. Only the member itself reports this.
+    Removed,
+}
+
+/// One member.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MemberStatus {
+    pub id: MemberId,
+    pub name: String,
+    pub role: MemberRole,
+    leader: bool,
+    peer: Vec<String>,
+    api: Vec<String>,
+    version: String,
+    /// The site of its host, or empty.
+    site: String,
+    /// What it can enforce.
+    feature_level: u32,
+    reachable: bool,
+    /// Why the last connection to it failed.
+    failure: Option<String>,
+    last_contact_ms: Option<u64>,
+    applied: Option<u64>,
+    last: Option<u64>,
+    last_term: Option<u64>,
+    term: Option<u64>,
+    lag: Option<u64>,
+    revision: Option<u64>,
+    enforced_revision: Option<u64>,
+    enforcement: Option<EnforcementState>,
+    /// The time since its last report about the enforcement. A node reports changes only.
+    reported_ms: Option<u64>,
+    diverged: bool,
+    #[serde(with = "time::serde::rfc3339::option")]
+    certificate_expires: Option<OffsetDateTime>,
+}
+
+/// The data that the status is calculated from.
+pub struct StatusInputs<'a> {
+    /// The cluster id.
+    pub cluster: &'a str,
+    /// This member.
+    pub own: MemberId,
+    pub raft: &'a Status,
+    /// The length of one tick of Raft.
+    pub tick: Duration,
+    /// The revision of this member's store.
+    pub revision: u64,
+    /// The last change of policy that each member has had time to enforce.
+    pub policy_revision: u64,
+    /// The feature level of the cluster.
+    pub feature_level: u32,
+    /// The members' records.
+    pub records: &'a [MemberRecord],
+    /// What each node has reported last.
+    pub hosts: &'a BTreeMap<MemberId, HostStatus>,
+    /// How long a voter may be unreachable before a learner replaces it.
+    pub replace_after: Option<Duration>,
+    /// Whether the cluster has removed this member.
+    pub removed: bool,
+    pub alarms: Vec<String>,
+    /// The connections to the other members.
+    pub connections: &'a BTreeMap<u64, PeerConnections>,
+}
+
+impl StatusInputs<'_> {
+    pub fn status(self) -> ClusterStatus {
+        let recorded = self.records.iter().map(|record| record.id);
+        let ids: BTreeSet<MemberId> =
+            recorded.chain(self.raft.group().map(MemberId)).chain([self.own]).collect();
+        let quorum = self.raft.has_quorum() && !self.removed;
+        let mut alarms = self.alarms.clone();
+        let records: BTreeMap<MemberId, &MemberRecord> =
+            self.records.iter().map(|record| (record.id, record)).collect();
+        let mut members: Vec<MemberStatus> =
+            ids.into_iter().map(|id| self.member(id, records.get(&id).copied())).collect();
+        alarms.extend(self.alarms_of_others());
+        alarms.extend(members.iter().filter(|member| member.diverged).map(|member| {
+            format!("the data of member {} ({}) differs from that of the others", member.id, member.name)
+        }));
+        alarms.extend(members.iter().filter_map(|member| self.connection_problem(member)));
+        alarms.extend(self.behind(&members).filter(|_| quorum));
+        alarms.extend(self.outdated_members());
+        alarms.extend(self.records.iter().filter(|record| record.disk_low).map(|record| {
+            format!(
+                "the disk of {} is nearly full, and a full disk stops its node: free some space, or lower historyLimitMiB in the \
+                 SafetySettings",
+                record.name
+            )
+        }));
+        members.sort_by(|a, b| a.name.cmp(&b.name).then(a.id.cmp(&b.id)));
+        ClusterStatus {
+            cluster: self.cluster.to_owned(),
+            quorum,
+            leader: self.raft.leader.filter(|_| !self.removed).map(MemberId),
+            term: self.raft.term,
+            revision: self.revision,
+            feature_level: self.feature_level,
+            node: self.own,
+            members,
+            autopilot: Autopilot { replace_after_seconds: self.replace_after.map(|after| after.as_secs()) },
+            alarms,
+            notes: Vec::from_iter(self.missing_voters()),
+        }
+    }
+
+    /// The alarms in the reports of other nodes, each with the first node that has it.
+    fn alarms_of_others(&self) -> Vec<String> {
+        let mut nodes: BTreeMap<&String, &str> = BTreeMap::new();
+        for record in self.records.iter().filter(|record| record.id != self.own) {
+            let host = self.hosts.get(&record.id).filter(|host| host.connected);
+            for alarm in
+                host.iter().flat_map(|host| &host.alarms).filter(|alarm| !self.alarms.contains(alarm))
+            {
+                nodes.entry(alarm).or_insert(&record.name);
+            }
+        }
+        let more = nodes.len().saturating_sub(ALARMS_MAX);
+        let listed =
+            nodes.into_iter().take(ALARMS_MAX).map(|(alarm, node)| format!("{node} reports: {alarm}"));
+        let more =
+            (more > 0).then(|| format!("{more} more; to see them all: appliance ctl get nodereport -o yaml"));
+        listed.chain(more).collect()
+    }
+
+    /// Why a cluster with enough hosts has too few voters to survive the loss of one.
+    fn missing_voters(&self) -> Option<String> {
+        let is_outside = |record: &&MemberRecord| record.may_vote() && !self.raft.is_in_group(record.id.0);
+        let MemberRecord { name, peer, .. } = self.records.iter().find(is_outside)?;
+        (self.raft.group().count() < 3 && !self.removed).then(|| {
+            format!(
+                "{name} stays a replica until the leader can connect to {}. Behind NAT that is normal. Otherwise open this port, or \
+                 correct the address with --advertise-address",
+                peer.join(", ")
+            )
+        })
+    }
+
+    /// A problem with a member's connections that needs an operator. An unreachable member may come back by itself.
+    fn connection_problem(&self, member: &MemberStatus) -> Option<String> {
+        if self.removed {
+            return None;
+        }
+        let MemberStatus { id, name, peer, reachable, .. } = member;
+        if only_loopback(peer) && !self.records.iter().all(|record| only_loopback(&record.peer)) {
+            let peer = peer.join(", ");
+            return Some(format!(
+                "member {id} ({name}) has only the address {peer}, to which no other host can connect: restart it with \
+                 --advertise-address"
+            ));
+        }
+        if self.raft.is_replica {
+            // No member connects to a replica.
+            return None;
+        }
+        let connection = self.connections.get(&id.0)?;
+        match (&connection.outbound, connection.inbound) {
+            // The member runs, because it has a connection to this one. So its address is probably wrong.
+            (
+                OutboundState::Connecting { failure: Some(reason) } | OutboundState::Rejected { reason },
+                true,
+            ) => Some(format!(
+                "no connection to member {id} ({name}) {reason}; if that is not its address, restart it with \
+                     --advertise-address"
+            )),
+            (OutboundState::Rejected { reason }, false) => {
+                Some(format!("no connection to member {id} ({name}) {reason}"))
+            }
+            (OutboundState::Connected { .. }, false) if !reachable => Some(format!(
+                "member {id} ({name}) does not connect to this one: if it cannot reach this host's address, restart this node \
+                 with --advertise-address"
+            )),
+            _ => None,
+        }
+    }
+
+    /// An alarm about the members that answer, but do not report the current policy. Other states have their own advice.
+    fn behind(&self, members: &[MemberStatus]) -> Option<String> {
+        let behind = members.iter().filter(|member| {
+            let enforces = member.enforcement.is_none_or(|state| state == EnforcementState::Enforcing);
+            member.reachable && enforces && member.enforced_revision.unwrap_or(0) < self.policy_revision
+        });
+        let names: Vec<&str> = behind.map(|member| member.name.as_str()).take(ALARMS_MAX).collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "the policy of revision {} is not reported by {}: if this stays, see the log there",
+                self.policy_revision,
+                names.join(", ")
+            )
+        })
+    }
+
+    /// Alarms about members that are too old for the feature level of the cluster.
+    fn outdated_members(&self) -> impl Iterator<Item = String> {
+        let outdated = self.records.iter().filter(|record| record.supported_level() < self.feature_level);
+        outdated.map(|record| {
+            format!(
+                "{} needs an upgrade: its version {} supports feature level {}, the cluster has {}; it keeps its last ruleset",
+                record.name,
+                record.version,
+                record.supported_level(),
+                self.feature_level
+            )
+        })
+    }
+
+    fn member(&self, id: MemberId, record: Option<&MemberRecord>) -> MemberStatus {
+        let host = self.hosts.get(&id);
+        let (since_contact, report) = self.last_report(id);
+        // Only the leader, or a member of the Raft group, knows whether another node is connected.
+        let is_connected = host.is_some_and(|host| host.connected);
+        let since_contact = match host {
+            Some(host) if since_contact.is_none() && !host.connected => {
+                Some(Duration::from_millis(host.age_ms))
+            }
+            _ => since_contact,
+        };
+        let newest = self.raft.commit.max(self.raft.applied);
+        let addresses = |of: fn(&MemberRecord) -> Vec<String>| record.map(of).unwrap_or_default();
+        MemberStatus {
+            id,
+            name: record.map(|record| record.name.clone()).unwrap_or_default(),
+            role: self.role(id),
+            leader: self.raft.leader == Some(id.0) && !self.removed,
+            peer: addresses(|record| record.peer.clone()),
+            api: addresses(|record| record.api.clone()),
+            version: record.map(|record| record.version.clone()).unwrap_or_default(),
+            site: record.map(|record| record.site.clone()).unwrap_or_default(),
+            feature_level: record.map_or(0, MemberRecord::supported_level),
+            reachable: is_connected || since_contact.is_some_and(|time| time <= reachable_within(self.tick)),
+            failure: self
+                .connections
+                .get(&id.0)
+                .and_then(|connection| connection.outbound.problem())
+                .map(str::to_owned),
+            last_contact_ms: since_contact.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+            applied: report.map(|report| report.applied),
+            last: report.map(|report| report.last),
+            last_term: report.map(|report| report.last_term),
+            term: report.map(|report| report.term),
+            lag: report.map(|report| newest.saturating_sub(report.applied)),
+            revision: report.map(|report| report.revision),
+            enforced_revision: host.map(|host| host.revision),
+            enforcement: host.map(|host| host.state),
+            reported_ms: host.map(|host| host.age_ms),
+            diverged: report.is_some_and(|report| report.diverged),
+            certificate_expires: record.and_then(|record| record.certificate_expires),
+        }
+    }
+
+    fn role(&self, id: MemberId) -> MemberRole {
+        if id == self.own && self.removed {
+            MemberRole::Removed
+        } else if self.raft.voters.contains(&id.0) {
+            MemberRole::Voter
+        } else if self.raft.learners.contains(&id.0) || self.raft.outgoing_voters.contains(&id.0) {
+            MemberRole::Learner
+        } else {
+            MemberRole::Replica
+        }
+    }
+
+    /// The time since the last contact, and what the member reported then.
+    fn last_report(&self, id: MemberId) -> (Option<Duration>, Option<StatusReport>) {
+        if id == self.own {
+            let report = StatusReport {
+                applied: self.raft.applied,
+                last: self.raft.last,
+                last_term: self.raft.last_term,
+                term: self.raft.term,
+                revision: self.revision,
+                diverged: self.raft.diverged,
+                ..StatusReport::default()
+            };
+            return (Some(Duration::ZERO), Some(report));
+        }
+        let Some(peer) = self.raft.peers.get(&id.0) else { return (None, None) };
+        let had_contact = peer.last_contact_ticks != u32::MAX;
+        (had_contact.then(|| self.tick.saturating_mul(peer.last_contact_ticks)), peer.reported)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_consensus::PeerStatus;
+    use time::macros::datetime;
+
+    use super::*;
+
+    fn record(id: u64, name: &str) -> MemberRecord {
+        MemberRecord {
+            peer: vec![format!("10.0.0.{id}:2380")],
+            api: vec![format!("10.0.0.{id}:6443")],
+            version: "0.1.0".to_owned(),
+            certificate_expires: Some(datetime!(2027-02-18 12:00 UTC)),
+            ..MemberRecord::new(MemberId(id), name, datetime!(2026-11-20 12:00 UTC))
+        }
+    }
+
+    fn raft() -> Status {
+        let reported =
+            StatusReport { applied: 90, last: 100, last_term: 2, revision: 40, ..StatusReport::default() };
+        let connected =
+            PeerStatus { reported: Some(reported), last_contact_ticks: 4, ..PeerStatus::default() };
+        let unreachable = PeerStatus { last_contact_ticks: 100, ..connected };
+        let never_connected = PeerStatus { last_contact_ticks: u32::MAX, ..PeerStatus::default() };
+        Status {
+            node_id: 1,
+            leader: Some(1),
+            term: 3,
+            commit: 100,
+            applied: 100,
+            last: 101,
+            last_term: 3,
+            voters: vec![1, 2, 3],
+            learners: vec![4],
+            peers: [(2, connected), (3, unreachable), (4, never_connected)].into(),
+            ..Status::default()
+        }
+    }
+
+    fn status(raft: &Status, removed: bool) -> ClusterStatus {
+        let records = [record(1, "a"), record(2, "b"), record(3, "c"), record(5, "e")];
+        status_with(raft, removed, &records, &connections())
+    }
+
+    fn status_with(
+        raft: &Status,
+        removed: bool,
+        records: &[MemberRecord],
+        connections: &BTreeMap<u64, PeerConnections>,
+    ) -> ClusterStatus {
+        let host = HostStatus {
+            revision: 39,
+            state: EnforcementState::Enforcing,
+            connected: true,
+            age_ms: 0,
+            alarms: Vec::new(),
+        };
+        let inputs = StatusInputs {
+            policy_revision: 0,
+            cluster: "c0ffee",
+            own: MemberId(1),
+            raft,
+            tick: Duration::from_millis(100),
+            revision: 42,
+            feature_level: 0,
+            records,
+            hosts: &[(MemberId(2), host)].into(),
+            replace_after: Some(Duration::from_secs(600)),
+            removed,
+            alarms: vec!["the disk is slow".to_owned()],
+            connections,
+        };
+        inputs.status()
+    }
+
+    /// One connected member, one that does not answer, and one that refuses the connection.
+    fn connections() -> BTreeMap<u64, PeerConnections> {
+        let unreachable =
+            OutboundState::Connecting { failure: Some("at 10.0.0.3:2380: timed out".to_owned()) };
+        let rejected = OutboundState::Rejected { reason: "at 10.0.0.5:2380: another cluster".to_owned() };
+        let connected = OutboundState::Connected { address: "10.0.0.2:2380".to_owned() };
+        let connection = |outbound| PeerConnections { outbound, ..PeerConnections::default() };
+        [(2, connected), (3, unreachable), (5, rejected)]
+            .map(|(id, outbound)| (id, connection(outbound)))
+            .into()
+    }
+
+    #[test]
+    fn status_lists_every_member() {
+        let status = status(&raft(), false);
+        assert!(status.quorum && status.leader == Some(MemberId(1)));
+        let lines: Vec<_> = status
+            .members
+            .iter()
+            .map(|member| (member.id.0, member.role, member.reachable, member.last_contact_ms, member.lag))
+            .collect();
+        assert_eq!(
+            lines,
+            [
+                (4, MemberRole::Learner, false, None, None),
+                (1, MemberRole::Voter, true, Some(0), Some(0)),
+                (2, MemberRole::Voter, true, Some(400), Some(10)),
+                (3, MemberRole::Voter, false, Some(10_000), Some(10)),
+                (5, MemberRole::Replica, false, None, None),
+            ]
+        );
+        let b = &status.members[2];
+        assert_eq!((b.enforced_revision, b.revision), (Some(39), Some(40)));
+        let failures: Vec<_> = status.members.iter().map(|member| member.failure.as_deref()).collect();
+        let unreachable = "at 10.0.0.3:2380: timed out";
+        let rejected = "at 10.0.0.5:2380: another cluster";
+        assert_eq!(failures, [None, None, None, Some(unreachable), Some(rejected)]);
+        let alarm = format!("no connection to member 0000000000000005 (e) {rejected}");
+        assert_eq!(status.alarms, ["the disk is slow", &alarm], "an unreachable member is not an alarm");
+    }
+
+    #[test]
+    fn wrong_address_is_an_alarm_that_names_the_setting() {
+        let alarms = |own: &str, connections: &BTreeMap<u64, PeerConnections>| {
+            let peer = vec![own.to_owned()];
+            let records = [MemberRecord { peer, ..record(1, "a") }, record(2, "b"), record(3, "c")];
+            status_with(&raft(), false, &records, connections).alarms[1..].join("; ")
+        };
+        let mut connections = connections();
+        connections.remove(&5);
+        assert_eq!(alarms("10.0.0.1:2380", &connections), "");
+        let loopback = alarms("127.0.0.1:2380", &connections);
+        assert!(loopback.contains("(a) has only the address 127.0.0.1:2380"), "{loopback}");
+        // Member 3 runs, but this member cannot connect to it.
+        connections.get_mut(&3).expect("a connection").inbound = true;
+        let unreachable = alarms("10.0.0.1:2380", &connections);
+        assert!(unreachable.contains("(c) at 10.0.0.3:2380: timed out; if that"), "{unreachable}");
+        for alarm in [loopback, unreachable] {
+            assert!(alarm.ends_with("with --advertise-address"), "{alarm}");
+        }
+    }
+
+    #[test]
+    fn status_has_the_documented_form() {
+        let text = serde_json::to_value(status(&raft(), false)).expect("JSON");
+        assert_eq!(text["members"][2]["certificateExpires"], "2027-02-18T12:00:00Z");
+        assert_eq!(text["members"][2]["role"], "voter");
+        assert_eq!(text["members"][2]["enforcement"], "Enforcing");
+        assert_eq!(text["autopilot"]["replaceAfterSeconds"], 600);
+        assert_eq!(text["node"], "0000000000000001");
+    }
+
+    #[test]
+    fn status_reports_a_lost_quorum_and_a_removed_member() {
+        let lost = status(&Status { leader: None, quorum_contact: 500, ..raft() }, false);
+        assert!(!lost.quorum);
+        let removed = status(&raft(), true);
+        assert!(!removed.quorum && removed.leader.is_none());
+        assert_eq!(
+            (lost.alarms, removed.alarms.len()),
+            (status(&raft(), false).alarms, 1),
+            "a removed member reports no connections"
+        );
+        assert_eq!(
+            removed.members.iter().find(|member| member.id.0 == 1).expect("own").role,
+            MemberRole::Removed
+        );
+    }
+}

@@ -1,0 +1,473 @@
+//! What the nodes report about their enforcement of policy.
+//!
+//! Each node sends its report to the leader when it changes, and to every new leader (`consensus::transport`). The leader keeps
+//! the reports in a store of its own, which is neither replicated nor durable: a report costs no Raft write, and takes no
+//! history from the policy. The API serves them as `NodeReport` objects. Other nodes forward these requests to the leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use appliance_consensus::{NodeReport as ReceivedReport, Roles};
+use appliance_dataplane::policy::with_default_settings;
+use appliance_resources::{
+    AnyResource, EnforcementState, Kind, NodeReport, NodeReportStatus, ObjectMeta, ResourceKey,
+};
+use appliance_storage::{
+    ClusterId, Command, HistoryBounds, Key, NewCluster, Op, Outcome, Reader, Revision, Store, StoreOptions,
+    write_new_cluster,
+};
+use serde::{Deserialize, Serialize};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+use tokio::sync::{mpsc, watch};
+
+use crate::data_dir::files;
+use crate::peers::peer_directory::{Peers, send_if_changed};
+use crate::records::feature_level::{REPLICAS, SETTINGS};
+use crate::records::{self, MemberId, MemberRecord, author, record_store};
+
+/// A failure of the store of the reports. No caller distinguishes the reasons.
+type ReportsError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Reports that may wait for the store.
+pub const WAITING_MAX: usize = 16 * 1024;
+
+/// Reports in one transaction.
+const BATCH_MAX: usize = 256;
+
+/// The size of the reports in one transaction, well below the limit of the store.
+const BATCH_BYTES_MAX: usize = 1024 * 1024;
+
+/// How often the reports of removed nodes are deleted.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How much history the store keeps, for clients that resume a watch.
+const HISTORY: HistoryBounds =
+    HistoryBounds { age: Duration::from_secs(300), revisions: 1_000, revisions_max: 10_000 };
+
+/// The first revision is the time in milliseconds, multiplied by this. So the revisions of two leaders differ, and a client that
+/// continues a watch on another leader must list again.
+const REVISIONS_PER_MILLISECOND: u64 = 1_000;
+
+/// What a node reported last, for the cluster status.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct HostStatus {
+    pub state: EnforcementState,
+    /// The enforced revision.
+    pub revision: u64,
+    /// Whether the node is connected to the cluster.
+    pub connected: bool,
+    /// The time since the last report or since the end of the connection.
+    pub age_ms: u64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub alarms: Vec<String>,
+}
+
+/// The last report of a node.
+struct LatestReport {
+    state: EnforcementState,
+    revision: u64,
+    alarms: Vec<String>,
+    /// A [`NodeReportStatus`].
+    status: Vec<u8>,
+    received: Instant,
+    /// When its connection ended.
+    disconnected: Option<Instant>,
+    /// When the leader lost contact with it, or with the members that it follows.
+    lost: Option<Instant>,
+}
+
+impl LatestReport {
+    fn disconnected_since(&self) -> Option<Instant> {
+        self.disconnected.or(self.lost)
+    }
+}
+
+#[derive(Default)]
+struct ReceivedReports {
+    latest: BTreeMap<MemberId, LatestReport>,
+    /// The same as objects. The store is opened when a client reads them for the first time. Until then a report costs almost
+    /// nothing.
+    objects: Option<Store>,
+    /// Nodes that have a report but no object, because this member has not applied their record yet.
+    without_record: BTreeSet<MemberId>,
+}
+
+impl ReceivedReports {
+    /// Writes the latest reports of some nodes as objects, if their store is open.
+    fn write_objects(&mut self, nodes: BTreeSet<MemberId>, records: &Reader) -> Result<(), ReportsError> {
+        let Some(store) = &mut self.objects else { return Ok(()) };
+        let mut puts = Vec::new();
+        for id in nodes {
+            let Some(report) = self.latest.get(&id) else { continue };
+            match put(id, report, records)? {
+                Some(put) => puts.push(put),
+                None => drop(self.without_record.insert(id)),
+            }
+        }
+        let size = |op: &Op| if let Op::Put { value, .. } = op { value.len() } else { 0 };
+        let largest = puts.iter().map(size).fold(1, usize::max);
+        puts.chunks((BATCH_BYTES_MAX / largest).clamp(1, BATCH_MAX))
+            .try_for_each(|batch| write(store, batch.to_vec()))
+    }
+}
+
+/// The reports that this node has received as the leader. Clones share them.
+#[derive(Clone)]
+pub struct NodeReports {
+    directory: PathBuf,
+    own_id: MemberId,
+    /// The report of this node.
+    own: watch::Sender<Vec<u8>>,
+    /// The same for the transport, which sends it to the leader. Empty while older members would not understand it.
+    sent: watch::Sender<Vec<u8>>,
+    received: Arc<Mutex<ReceivedReports>>,
+}
+
+impl NodeReports {
+    /// `run_dir` is usually in memory. Earlier reports in it are deleted.
+    pub fn new(run_dir: &Path, own_id: MemberId) -> NodeReports {
+        NodeReports {
+            directory: run_dir.join("reports"),
+            own_id,
+            own: watch::Sender::default(),
+            sent: watch::Sender::default(),
+            received: Arc::default(),
+        }
+    }
+
+    /// Sets the report of this node.
+    pub fn set_own(&self, status: &NodeReportStatus) -> Result<(), serde_json::Error> {
+        self.own.send_replace(serde_json::to_vec(status)?);
+        Ok(())
+    }
+
+    /// What the transport sends to the leader.
+    pub fn sent(&self) -> watch::Receiver<Vec<u8>> {
+        self.sent.subscribe()
+    }
+
+    /// Reads the reports as `NodeReport` objects. `records` has the members' names.
+    pub fn reader(&self, records: &Reader) -> Result<Reader, ReportsError> {
+        // The report of this node may not have arrived yet.
+        let own = self.own.borrow().clone();
+        if !own.is_empty() {
+            self.receive(vec![ReceivedReport { node: self.own_id.0, report: Some(own) }], records)?;
+        }
+        let mut received = lock(&self.received);
+        if let Some(store) = &received.objects {
+            return Ok(store.reader());
+        }
+        let store = open(&self.directory)?;
+        let objects = store.reader();
+        received.objects = Some(store);
+        let nodes = received.latest.keys().copied().collect();
+        if let Err(error) = received.write_objects(nodes, records) {
+            received.objects = None;
+            return Err(error);
+        }
+        Ok(objects)
+    }
+
+    /// What each node reported last.
+    pub fn hosts(&self) -> BTreeMap<MemberId, HostStatus> {
+        let host = |report: &LatestReport| HostStatus {
+            state: report.state,
+            revision: report.revision,
+            alarms: report.alarms.clone(),
+            connected: report.disconnected_since().is_none(),
+            age_ms: milliseconds(report.disconnected_since().unwrap_or(report.received).elapsed()),
+        };
+        lock(&self.received).latest.iter().map(|(id, report)| (*id, host(report))).collect()
+    }
+
+    /// Sets the nodes with which the leader has no contact now, and the time since the last contact.
+    pub fn set_lost(
+        &self,
+        lost: &BTreeMap<MemberId, Duration>,
+        records: &Reader,
+    ) -> Result<(), ReportsError> {
+        let mut received = lock(&self.received);
+        let (now, mut changed) = (Instant::now(), BTreeSet::new());
+        for (id, report) in &mut received.latest {
+            if lost.contains_key(id) != report.lost.is_some() {
+                report.lost = lost.get(id).map(|silence| now.checked_sub(*silence).unwrap_or(now));
+                changed.insert(*id);
+            }
+        }
+        received.write_objects(changed, records)
+    }
+
+    /// Stores the received reports until the node stops. `records` has the members' names, `peers` the feature level, and `roles` the
+    /// leader.
+    pub async fn run(
+        self,
+        mut received: mpsc::Receiver<ReceivedReport>,
+        records: Reader,
+        mut peers: watch::Receiver<Peers>,
+        mut roles: watch::Receiver<Roles>,
+    ) {
+        let mut led_term = None;
+        let mut cleanup = tokio::time::interval(CLEANUP_INTERVAL);
+        let mut own = self.own.subscribe();
+        let mut batch = Vec::new();
+        loop {
+            if peers.borrow_and_update().feature_level >= REPLICAS {
+                send_if_changed(&self.sent, own.borrow_and_update().clone());
+            }
+            let stored = tokio::select! {
+                // The reports for a new term arrive after its beginning.
+                biased;
+                Ok(()) = roles.changed() => {
+                    let Roles { leader, term, .. } = *roles.borrow_and_update();
+                    if leader == Some(self.own_id.0) && led_term.replace(term) != Some(term) {
+                        // Some of these nodes may have lost their connection while another member was the leader.
+                        *lock(&self.received) = ReceivedReports::default();
+                    }
+                    if leader.is_some_and(|leader| leader != self.own_id.0) {
+                        // This ends the watches of clients, which then continue on the new leader.
+                        lock(&self.received).objects = None;
+                    }
+                    Ok(())
+                }
+                Ok(()) = own.changed() => Ok(()),
+                Ok(()) = peers.changed() => self.write_missing(&records),
+                count = received.recv_many(&mut batch, BATCH_MAX) => match count {
+                    0 => return,
+                    _ => self.receive(std::mem::take(&mut batch), &records),
+                },
+                _ = cleanup.tick() => self.write_missing(&records).and_then(|()| self.delete_removed(&records)),
+            };
+            if let Err(error) = stored {
+                tracing::warn!("cannot store the reports of the nodes: {error}");
+            }
+        }
+    }
+
+    fn receive(&self, batch: Vec<ReceivedReport>, records: &Reader) -> Result<(), ReportsError> {
+        let mut received = lock(&self.received);
+        let latest = &mut received.latest;
+        // The store refuses a transaction that writes a key twice.
+        let mut changed = BTreeSet::new();
+        for ReceivedReport { node, report } in batch {
+            let id = MemberId(node);
+            match report.as_deref().map(serde_json::from_slice::<NodeReportStatus>) {
+                Some(Ok(NodeReportStatus { state, revision, alarms, .. })) => {
+                    let status = report.unwrap_or_default();
+                    let is_known = |old: &LatestReport| old.disconnected.is_none() && old.status == status;
+                    if latest.get(&id).is_some_and(is_known) {
+                        continue;
+                    }
+                    let received = Instant::now();
+                    latest.insert(
+                        id,
+                        LatestReport {
+                            state,
+                            revision,
+                            alarms,
+                            status,
+                            received,
+                            disconnected: None,
+                            lost: None,
+                        },
+                    );
+                }
+                Some(Err(error)) => {
+                    tracing::warn!("the report of member {id} is not readable: {error}");
+                    continue;
+                }
+                None => match latest.get_mut(&id) {
+                    Some(report) => report.disconnected = Some(Instant::now()),
+                    None => continue,
+                },
+            }
+            changed.insert(id);
+        }
+        received.write_objects(changed, records)
+    }
+
+    /// Writes the objects that waited for the records of their nodes.
+    fn write_missing(&self, records: &Reader) -> Result<(), ReportsError> {
+        let mut received = lock(&self.received);
+        let nodes = std::mem::take(&mut received.without_record);
+        received.write_objects(nodes, records)
+    }
+
+    fn delete_removed(&self, records: &Reader) -> Result<(), ReportsError> {
+        let ReceivedReports { latest, objects, .. } = &mut *lock(&self.received);
+        for id in latest.keys().copied().collect::<Vec<MemberId>>() {
+            if records.get(&records::member_key(id))?.is_none() {
+                latest.remove(&id);
+            }
+        }
+        let Some(store) = objects else { return Ok(()) };
+        let (_, reports) =
+            store.reader().list(&Key::from(ResourceKey::global(Kind::NodeReport, "").path()))?;
+        let mut deletions = Vec::new();
+        for report in reports {
+            let name = records::id_of(&report.key).unwrap_or_default();
+            if records.get(&records::name_key(name))?.is_none() {
+                deletions.push(Op::Delete { key: report.key });
+            }
+        }
+        if deletions.is_empty() { Ok(()) } else { write(store, deletions) }
+    }
+}
+
+/// Writes a report as an object. It needs the record of the node, which this member may not have applied yet, and which a removed
+/// node does not have.
+fn put(id: MemberId, report: &LatestReport, records: &Reader) -> Result<Option<Op>, ReportsError> {
+    let member = record_store::get_local::<MemberRecord>(records, &records::member_key(id))?;
+    let Some(member) = member.map(|member| member.value) else { return Ok(None) };
+    let time = |at: Instant| (OffsetDateTime::now_utc() - at.elapsed()).format(&Rfc3339).ok();
+    let mut status = NodeReportStatus {
+        reported: time(report.received),
+        disconnected: report.disconnected_since().and_then(time),
+        ..serde_json::from_slice(&report.status)?
+    };
+    if member.supported_level() >= SETTINGS {
+        status.settings = with_default_settings(status.settings);
+    }
+    let report: AnyResource = NodeReport { metadata: metadata(&member), status }.into();
+    Ok(Some(Op::Put { key: Key::from(report.key().path()), value: serde_json::to_vec(&report)? }))
+}
+
+/// Writes to the store of the reports, and removes its old history.
+fn write(store: &mut Store, then: Vec<Op>) -> Result<(), ReportsError> {
+    let author = author::node("", "reports of nodes");
+    let mut commands = vec![Command::Txn { author, compare: Vec::new(), then, otherwise: Vec::new() }];
+    if let Some(before) = store.reader().compaction_due(author::now_ms())? {
+        commands.push(Command::Compact { before });
+    }
+    let first = store.applied_index() + 1;
+    let batch: Vec<_> = (first..).zip(commands.into_iter().map(Some)).collect();
+    if let Some(Outcome::Refused { reason }) = store.apply(&batch)?.first() {
+        tracing::warn!("cannot store some reports of the nodes: {reason}");
+    }
+    Ok(())
+}
+
+/// Creates an empty store whose first revision is the current time.
+fn open(directory: &Path) -> Result<Store, ReportsError> {
+    if directory.exists() {
+        files::remove_directory(directory)?;
+    }
+    files::create_directory(directory)?;
+    let options = StoreOptions { ballast_bytes: 0, history: HISTORY, ..StoreOptions::default() };
+    let mut store = Store::open(&directory.join("store"), options)?;
+    let (empty, first) = (directory.join("empty"), directory.join("first"));
+    store.snapshot()?.save(&empty)?;
+    let first_revision = NewCluster {
+        cluster: ClusterId([0; 16]),
+        applied: 1,
+        above: Revision::ZERO,
+        revision_jump: author::now_ms().saturating_mul(REVISIONS_PER_MILLISECOND),
+        without: Vec::new(),
+    };
+    write_new_cluster(&empty, &first, &first_revision)?;
+    store.restore_from(&first)?;
+    Ok(store)
+}
+
+/// The same for all reports of a member.
+fn metadata(member: &MemberRecord) -> ObjectMeta {
+    ObjectMeta {
+        uid: Some(uuid::Uuid::from_u64_pair(member.id.0, 0).to_string()),
+        creation_timestamp: member.joined.format(&Rfc3339).ok(),
+        ..ObjectMeta::named(&member.name)
+    }
+}
+
+fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::TestMember;
+
+    #[tokio::test]
+    async fn new_term_begins_without_the_reports_of_an_earlier_one() {
+        let (local, directory) = (TestMember::start().await, tempfile::tempdir().expect("a directory"));
+        let member = MemberRecord::new(MemberId(7), "n7", OffsetDateTime::UNIX_EPOCH);
+        let put = record_store::put(records::member_key(member.id), &member).expect("encodes");
+        local.cluster.records.txn(author::node("n1", "test"), Vec::new(), vec![put]).await.expect("written");
+        let reports = NodeReports::new(directory.path(), MemberId(1));
+        let (received, receiver) = mpsc::channel(1);
+        let roles = watch::Sender::new(Roles::default());
+        let peers = watch::Sender::new(Peers::default());
+        let records = local.cluster.records.reader().clone();
+        tokio::spawn(reports.clone().run(receiver, records, peers.subscribe(), roles.subscribe()));
+        let lead = |term| roles.send_replace(Roles { leader: Some(1), term, ..Roles::default() });
+        let wait_for = async |nodes: &[u64]| {
+            for _ in 0..1_000 {
+                if reports.hosts().keys().map(|id| id.0).eq(nodes.iter().copied()) {
+                    return;
+                }
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            panic!("the reports are from {:?}", reports.hosts());
+        };
+        lead(2);
+        let status = serde_json::to_vec(&NodeReportStatus::default()).expect("encodes");
+        received.send(ReceivedReport { node: 7, report: Some(status) }).await.expect("received");
+        wait_for(&[7]).await;
+        lead(3);
+        wait_for(&[]).await;
+    }
+
+    #[tokio::test]
+    async fn batch_can_have_large_reports_and_several_of_one_node() {
+        let (local, directory) = (TestMember::start().await, tempfile::tempdir().expect("a directory"));
+        let (store, nodes) = (&local.cluster.records, 2..6);
+        let members = nodes
+            .clone()
+            .map(|id| MemberRecord::new(MemberId(id), format!("n{id}"), OffsetDateTime::UNIX_EPOCH));
+        let puts = members
+            .map(|member| record_store::put(records::member_key(member.id), &member).expect("encodes"));
+        store.txn(author::node("n1", "test"), Vec::new(), puts.collect()).await.expect("written");
+        let reports = NodeReports::new(directory.path(), MemberId(1));
+        let objects = reports.reader(store.reader()).expect("a store");
+        let report = |node, revision| {
+            let status =
+                NodeReportStatus { revision, message: "x".repeat(450_000), ..NodeReportStatus::default() };
+            ReceivedReport { node, report: Some(serde_json::to_vec(&status).expect("encodes")) }
+        };
+        let batch = nodes.flat_map(|node| [report(node, 1), report(node, 2)]).collect();
+        reports.receive(batch, store.reader()).expect("received");
+        assert_eq!(objects.records(), 4);
+    }
+
+    #[tokio::test]
+    async fn report_gets_its_object_when_the_record_of_its_node_arrives() {
+        let (local, directory) = (TestMember::start().await, tempfile::tempdir().expect("a directory"));
+        let records = local.cluster.records.reader().clone();
+        let reports = NodeReports::new(directory.path(), MemberId(1));
+        let status = serde_json::to_vec(&NodeReportStatus::default()).expect("encodes");
+        let report = ReceivedReport { node: 7, report: Some(status) };
+        let names = || -> Vec<String> {
+            let objects = reports.reader(&records).expect("a store");
+            let (_, found) = objects
+                .list(&Key::from(ResourceKey::global(Kind::NodeReport, "").path()))
+                .expect("the objects");
+            found.iter().map(|report| records::id_of(&report.key).unwrap_or_default().to_owned()).collect()
+        };
+        reports.receive(vec![report], &records).expect("received");
+        assert!(names().is_empty());
+
+        let member = MemberRecord::new(MemberId(7), "n7", OffsetDateTime::UNIX_EPOCH);
+        let put = record_store::put(records::member_key(member.id), &member).expect("encodes");
+        local.cluster.records.txn(author::node("n1", "test"), Vec::new(), vec![put]).await.expect("written");
+        reports.write_missing(&records).expect("written");
+
+        assert_eq!(names(), ["n7"]);
+    }
+}

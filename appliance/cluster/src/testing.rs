@@ -1,0 +1,97 @@
+//! For tests: the only member of a cluster, with a real store and a real log in a temporary directory.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use appliance_consensus::Raft;
+use appliance_storage::{Store, StoreOptions};
+use tempfile::TempDir;
+use time::OffsetDateTime;
+
+use crate::members::cluster_handle::ClusterHandle;
+use crate::members::raise_feature_level::raise_without_unreachable;
+use crate::pki::keyring::{Keyring, KeyringOptions};
+use crate::pki::node_keys::NodeSubject;
+use crate::records::record_store::RecordStore;
+use crate::records::{MemberId, author};
+use crate::restart::Restart;
+use crate::status::alarms::Alarms;
+use crate::status::node_reports::NodeReports;
+
+const CLUSTER: &str = "00000000000000000000000000000001";
+
+pub struct TestMember {
+    pub raft: Raft,
+    pub cluster: ClusterHandle,
+    /// The data lives as long as this.
+    pub dir: Arc<TempDir>,
+}
+
+impl TestMember {
+    /// A new cluster with its certificate authority.
+    pub async fn start() -> TestMember {
+        let member = TestMember::new(false);
+        let ClusterHandle { keyring, records, .. } = &member.cluster;
+        let author = || author::node("n1", "default objects");
+        keyring.store_new_authority(records, author).await.expect("the authority is stored");
+        member
+    }
+
+    /// A node that was removed from its cluster, with an empty store.
+    pub async fn removed() -> TestMember {
+        let member = TestMember::new(true);
+        member.raft.wait_status(|status| status.removed).await.expect("raft runs");
+        member
+    }
+
+    fn new(removed: bool) -> TestMember {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let options = StoreOptions { ballast_bytes: 0, ..StoreOptions::default() };
+        let store = Store::open(&dir.path().join("store"), options).expect("the store opens");
+        let reader = store.reader();
+        let options = KeyringOptions {
+            data_dir: dir.path(),
+            cluster_id: CLUSTER,
+            subject: NodeSubject::new(1, 1, "n1", &[]),
+            formed: false,
+            joined: false,
+            server: "https://127.0.0.1:6443".to_owned(),
+        };
+        let keyring = Keyring::open(options, None, OffsetDateTime::now_utc()).expect("keys");
+        let config =
+            appliance_consensus::Config { removed, ..appliance_consensus::Config::new(1, dir.path()) };
+        let raft = appliance_consensus::start(
+            config,
+            store,
+            appliance_consensus::Origin::NewCluster,
+            Box::new(drop),
+        )
+        .expect("raft starts");
+        let keyring = Arc::new(keyring);
+        let cluster = ClusterHandle {
+            records: RecordStore::new(raft.clone(), reader.clone()),
+            keyring,
+            alarms: Alarms::default(),
+            transport: appliance_consensus::transport::TransportStatus::default(),
+            cluster_id: CLUSTER.to_owned(),
+            member: MemberId(1),
+            node_name: "n1".to_owned(),
+            restart: Restart::default(),
+            tick: Duration::from_millis(100),
+            replace_after: None,
+            replica_only: false,
+            site: String::new(),
+            hardware: String::new(),
+            recovered_from: None,
+            reports: NodeReports::new(dir.path(), MemberId(1)),
+            removed,
+            data_dir: dir.path().to_owned(),
+        };
+        TestMember { raft, cluster, dir: Arc::new(dir) }
+    }
+}
+
+/// Gives the cluster the highest feature level.
+pub async fn upgrade(cluster: &ClusterHandle) {
+    raise_without_unreachable(cluster, &author::node("n1", "upgrade"), |_| true).await.expect("raised");
+}

@@ -1,0 +1,135 @@
+//! Compacts the history of the store: once a minute by its length, and within seconds if it exceeds its limit in bytes.
+//!
+//! The leader proposes the revision, so that all members compact to the same one. Before that, it copies the changes that must stay
+//! to the archive.
+//!
+//! Once a minute, voters and learners update the index of the history. A replica waits for a request that needs the index:
+//! most replicas never get one, and have little memory.
+
+use std::time::Duration;
+
+use appliance_cluster::records::feature_level::{self, LARGE_VALUES};
+use appliance_cluster::records::record_store::{RecordStore, RecordStoreError};
+use appliance_cluster::records::{ARCHIVE, author};
+use appliance_storage::{Command, Fatal, Key, Revision};
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::archive::{self, Part};
+use super::limit::Limit;
+use super::past::History;
+use super::retention::{Class, Retained};
+
+/// The history can exceed its limit in bytes by the writes of one interval.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// The length of the history is checked in one of this many intervals.
+const INTERVALS_FOR_LENGTH: usize = 12;
+
+/// Changes of policy that are kept, and as many rewrites of large objects.
+const POLICY_CHANGES: usize = 10_000;
+
+/// Runs until it is aborted.
+pub async fn run(store: RecordStore, history: History, node_name: String) {
+    // Only a leader compacts, so the first round waits for the election.
+    let _ = store.raft().wait_status(|status| status.leader.is_some()).await;
+    let mut ticks = interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let compactor = Compactor { store, history, node_name, kept: POLICY_CHANGES };
+    for round in (0..INTERVALS_FOR_LENGTH).cycle() {
+        ticks.tick().await;
+        match compactor.compact_if_due(round == 0).await {
+            Ok(()) => {}
+            Err(error) if error.is_temporary() => tracing::debug!("cannot compact the history now: {error}"),
+            Err(error) => tracing::warn!("cannot compact the history, will try again: {error}"),
+        }
+    }
+}
+
+pub struct Compactor {
+    pub store: RecordStore,
+    pub history: History,
+    pub node_name: String,
+    /// How many changes of each class are kept.
+    pub kept: usize,
+}
+
+impl Compactor {
+    pub async fn compact_if_due(&self, checks_length: bool) -> Result<(), RecordStoreError> {
+        if checks_length && !self.store.raft().status().is_replica {
+            self.history.prepare().await?;
+        }
+        if !self.store.raft().status().is_leader() || !checks_length && self.due_by_size()?.is_none() {
+            return Ok(());
+        }
+        self.store.catch_up().await?;
+        match self.store.reader().compaction_due(author::now_ms())?.max(self.due_by_size()?) {
+            Some(before) => self.compact(before).await,
+            None => Ok(()),
+        }
+    }
+
+    /// `None` while some members cannot read a history from which large changes are missing.
+    fn limit(&self) -> Result<Option<Limit>, Fatal> {
+        let reader = self.store.reader();
+        (feature_level::of_cluster(reader)? >= LARGE_VALUES).then(|| Limit::read(reader)).transpose()
+    }
+
+    /// The revision to compact to, if the store or the archive exceeds its half of the limit.
+    fn due_by_size(&self) -> Result<Option<Revision>, Fatal> {
+        let (reader, Some(Limit { bytes, since })) = (self.store.reader(), self.limit()?) else {
+            return Ok(None);
+        };
+        if reader.history_bytes(since) > bytes / 2 {
+            return Ok(Some(reader.first_revision_within(bytes / 4)));
+        }
+        // Only a lower limit makes the archive too large. The first sum is quick, and nearly always decides.
+        let counted = || archive::parts(reader).into_iter().filter(|part| part.revision >= since);
+        let is_full = reader.bytes(&Key::from(ARCHIVE)) > bytes / 2
+            && counted().map(|part| part.bytes as u64).sum::<u64>() > bytes / 2;
+        Ok(is_full.then(|| reader.compacted().next().min(reader.revision())))
+    }
+
+    /// Removes the revisions before this one from the history of the store.
+    pub async fn compact(&self, before: Revision) -> Result<(), RecordStoreError> {
+        let (store, reader, limit) = (&self.store, self.store.reader(), self.limit()?);
+        let mut writer =
+            archive::Writer::new(store, author::node(&self.node_name, "compaction"), limit.is_some())?;
+        let archived = archive::range(reader)?;
+        let mut classes = self.history.classes().await?;
+        if limit.is_none() {
+            classes
+                .values_mut()
+                .filter(|class| **class == Class::LargePolicy)
+                .for_each(|class| *class = Class::Policy);
+        }
+        let mut retained = Retained::newest(&classes, self.kept);
+        retained.policy = retained.policy.max(archived.start);
+        retained.large = retained.large.max(archive::large_start(reader)?);
+        for (revision, class) in classes.range(archived.end..before.max(archived.end)) {
+            if retained.keeps(*revision, *class) {
+                writer.add(*revision).await?;
+            }
+        }
+        writer.flush().await?;
+        if reader.compacted() != archived.end {
+            // Another leader has compacted meanwhile, so some changes may not have been copied.
+            return Ok(());
+        }
+        let class_of = |part: &Part| match part.is_value {
+            true => Class::LargePolicy,
+            false => classes.get(&part.revision).copied().unwrap_or(Class::Policy),
+        };
+        let mut parts = archive::parts(reader);
+        if let Some(Limit { bytes, since }) = limit {
+            let counted = parts.iter().filter(|part| part.revision >= since);
+            let sizes: Vec<_> =
+                counted.map(|part| (part.revision, class_of(part), part.bytes as u64)).collect();
+            retained = retained.within(&sizes, bytes / 2);
+        }
+        parts.retain(|part| !retained.keeps(part.revision, class_of(part)));
+        writer.finish(retained, before, parts).await?;
+        store.raft().propose(Command::Compact { before }.encode()).await?;
+        tracing::debug!("compacted the history before revision {before}");
+        Ok(())
+    }
+}

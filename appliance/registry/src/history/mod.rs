@@ -1,0 +1,23 @@
+//! The past of the data: the last 10,000 changes of policy, however many other changes there are, within a limit in bytes.
+//!
+//! ```text
+//!   oldest            compacted               current revision
+//!     ├── archive ────────┼── history of the store ──┤
+//!        mostly policy           all changes
+//! ```
+//!
+//! Members, addresses and workloads cause more revisions with each node. So [`compaction`] copies changes of policy to the
+//! [`archive`] before it removes them, and [`retention`] decides which stay. [`History`] reads both parts, and finds the changes
+//! of a key in the [`index`]. [`limit`] has the setting and the current size.
+
+pub mod archive;
+pub mod compaction;
+pub mod index;
+pub mod limit;
+pub mod past;
+pub mod retention;
+#[cfg(test)]
+mod tests;
+
+pub use self::limit::Usage;
+pub use self::past::{History, ListError};

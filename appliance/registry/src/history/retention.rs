@@ -1,0 +1,135 @@
+//! Decides which changes the archive keeps.
+//!
+//! Rewrites of large objects are counted by themselves, and are the first to go when the archive is full. So a block list that
+//! changes every minute does not push other changes out.
+
+use std::collections::BTreeMap;
+
+use appliance_cluster::records::ARCHIVE;
+use appliance_resources::{Kind, ResourceKey};
+use appliance_storage::{Key, KeyChange, LARGE_VALUE_BYTES, Revision};
+
+/// What a revision has changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Class {
+    /// Policy that is small, new or deleted.
+    Policy,
+    /// Only existing large objects of policy. Without such a change, a reader still sees that a version is missing.
+    LargePolicy,
+    /// Other objects.
+    Object,
+    /// Only the cluster's own records.
+    Internal,
+}
+
+/// The first revision of each class that stays.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Retained {
+    pub policy: Revision,
+    /// Also for the large values of other changes.
+    pub large: Revision,
+    pub objects: Revision,
+}
+
+impl Class {
+    /// `None` for the writes of the archive itself.
+    pub fn of(changes: &[KeyChange]) -> Option<Class> {
+        let is_large_rewrite =
+            |change: &KeyChange| change.existed && change.value_bytes >= Some(LARGE_VALUE_BYTES);
+        let mut policy = changes.iter().filter(|change| is_policy(&change.key)).peekable();
+        if policy.peek().is_some() {
+            Some(if policy.all(is_large_rewrite) { Class::LargePolicy } else { Class::Policy })
+        } else if changes.iter().any(|change| object_key(&change.key).is_some()) {
+            Some(Class::Object)
+        } else {
+            changes.iter().any(|change| !is_archive(&change.key)).then_some(Class::Internal)
+        }
+    }
+}
+
+impl Retained {
+    /// The newest changes of each class. Other objects stay as long as the store would keep them without large rewrites.
+    pub fn newest(classes: &BTreeMap<Revision, Class>, count: usize) -> Retained {
+        let first = |counts: fn(Class) -> bool| {
+            let mut counted = classes.iter().rev().filter(|(_, class)| counts(**class));
+            counted.nth(count - 1).map_or(Revision::ZERO, |(revision, _)| *revision)
+        };
+        Retained {
+            policy: first(|class| class == Class::Policy),
+            large: first(|class| class == Class::LargePolicy),
+            objects: first(|class| class != Class::LargePolicy),
+        }
+    }
+
+    pub fn keeps(self, revision: Revision, class: Class) -> bool {
+        revision >= self.policy
+            && match class {
+                Class::Policy => true,
+                Class::LargePolicy => revision >= self.large,
+                Class::Object => revision >= self.objects,
+                Class::Internal => false,
+            }
+    }
+
+    /// Retains less if the records, each with its revision and its size, exceed the limit. Small changes of policy go last.
+    pub fn within(self, records: &[(Revision, Class, u64)], bytes_max: u64) -> Retained {
+        let mut kept: Vec<_> =
+            records.iter().filter(|(revision, class, _)| self.keeps(*revision, *class)).collect();
+        kept.sort_by_key(|(revision, class, _)| {
+            (*class == Class::Policy, *class == Class::Object, *revision)
+        });
+        let (mut retained, mut bytes) = (self, kept.iter().map(|(.., bytes)| bytes).sum::<u64>());
+        for (revision, class, size) in kept {
+            if bytes <= bytes_max {
+                break;
+            }
+            let first = match class {
+                Class::LargePolicy => &mut retained.large,
+                Class::Object | Class::Internal => &mut retained.objects,
+                Class::Policy => &mut retained.policy,
+            };
+            (*first, bytes) = (revision.next(), bytes - size);
+        }
+        retained
+    }
+}
+
+pub fn is_policy(key: &Key) -> bool {
+    object_key(key).is_some_and(|key| Kind::POLICY.contains(&key.kind))
+}
+
+pub fn is_archive(key: &Key) -> bool {
+    key.as_bytes().starts_with(ARCHIVE.as_bytes())
+}
+
+fn object_key(key: &Key) -> Option<ResourceKey> {
+    key.as_str().and_then(ResourceKey::parse)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Class::{Internal, LargePolicy, Object, Policy};
+    use super::*;
+
+    fn retained(policy: u64, large: u64, objects: u64) -> Retained {
+        Retained { policy: Revision(policy), large: Revision(large), objects: Revision(objects) }
+    }
+
+    #[test]
+    fn large_rewrites_do_not_count_against_other_changes() {
+        let classes =
+            [Policy, Policy, Object, Policy, Internal, LargePolicy, LargePolicy, LargePolicy, LargePolicy];
+        assert_eq!(Retained::newest(&(1..).map(Revision).zip(classes).collect(), 3), retained(1, 7, 3));
+    }
+
+    #[test]
+    fn large_records_are_removed_first_and_policy_last() {
+        let records = [(1, Policy, 10), (2, LargePolicy, 100), (3, Object, 10), (4, LargePolicy, 100)];
+        let records = records.map(|(revision, class, bytes)| (Revision(revision), class, bytes));
+        let within = |bytes| Retained::default().within(&records, bytes);
+        assert_eq!(
+            [220, 219, 20, 19, 9].map(within),
+            [retained(0, 0, 0), retained(0, 3, 0), retained(0, 5, 0), retained(0, 5, 4), retained(2, 5, 4)]
+        );
+    }
+}

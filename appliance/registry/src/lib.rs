@@ -1,0 +1,31 @@
+//! The objects in the replicated store, without HTTP. All other code reads and writes them through the [`registry::Registry`].
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`write`](mod@write) | the pipeline of every write: plan, admit, guard, commit |
+//! | [`history`] | past revisions, compaction and the archive |
+//! | [`policy_cache`] | the stored policy, prepared for the evaluator |
+//! | [`warnings`] | what a write probably does not mean |
+//! | [`error`] | why a request failed |
+
+// The crate is a part of one program. Names and types explain many of its items.
+#![allow(missing_docs)]
+
+pub mod error;
+pub mod history;
+pub mod open_trial;
+pub mod options;
+pub mod parallel;
+pub mod policy_cache;
+pub mod published_ports;
+pub mod registry;
+#[cfg(test)]
+#[path = "../../../tests/src/rng.rs"]
+#[allow(dead_code, unreachable_pub, reason = "the file belongs to the library of the end-to-end tests")]
+mod rng;
+pub mod selection;
+pub mod stored;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+pub mod warnings;
+pub mod write;

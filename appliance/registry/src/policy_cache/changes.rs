@@ -1,0 +1,42 @@
+//! Reads a change that is not stored: from the objects in a request, or from the operations of a write.
+
+use appliance_resources::evaluator::Changes;
+use appliance_resources::{AnyResource, ResourceKey, Status, TrialDeletion, Unknown};
+use appliance_storage::Op;
+use serde_json::Value;
+
+use super::prepared::{kinds, object_key};
+use crate::error::ApiError;
+use crate::stored;
+
+/// Reads the objects of a request, with the checks of a write that need no other object.
+pub fn of_request(objects: &[Value], deletions: &[TrialDeletion]) -> Result<Changes, ApiError> {
+    let mut changes = Changes::new();
+    for object in objects {
+        let mut object = AnyResource::from_value(object.clone(), Unknown::Refuse)
+            .map_err(|error| Status::bad_request(format!("spec.objects: {error}")))?;
+        object.set_defaults();
+        let key = object.key();
+        object.validate().map_err(|errors| Status::invalid(key.kind, &key.name, &errors))?;
+        changes.insert(key, Some(object));
+    }
+    for deletion in deletions {
+        let unknown = || Status::bad_request(format!("spec.delete: there is no kind {:?}", deletion.kind));
+        changes.insert(ResourceKey::of_deletion(deletion).ok_or_else(unknown)?, None);
+    }
+    changes.retain(|key, _| kinds().any(|kind| kind == key.kind));
+    Ok(changes)
+}
+
+/// The objects that a write changes.
+pub fn of_write(ops: &[Op]) -> Changes {
+    let change = |op: &Op| {
+        let key = object_key(op.key())?;
+        match op {
+            Op::Put { value, .. } => Some((key.clone(), stored::decode(&key, value).ok())),
+            Op::Delete { .. } => Some((key, None)),
+            Op::Get { .. } => None,
+        }
+    };
+    ops.iter().filter_map(change).collect()
+}

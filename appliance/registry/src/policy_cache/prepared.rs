@@ -1,0 +1,216 @@
+//! The policy of this member at one revision, and what else decides about packets: addresses and members.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use appliance_cluster::records::{
+    self, ADDRESSES, MEMBERS, MemberRecord, NAT, NatRecord, reported_addresses,
+};
+use appliance_resources::evaluator::{AlwaysOpen, Changes};
+use appliance_resources::tracer::{KINDS, Member, Tracer};
+use appliance_resources::{Kind, ReportedAddresses, ResourceKey};
+use appliance_storage::{Fatal, Key, Reader, Record, Revision};
+
+use crate::parallel::in_parts;
+use crate::stored;
+
+/// The records about the hosts.
+const HOST_PREFIXES: [&str; 3] = [MEMBERS, ADDRESSES, NAT];
+
+/// The policy and its tests, prepared for many questions. The default is an empty store.
+#[derive(Default)]
+pub struct Prepared {
+    pub revision: Revision,
+    /// Revisions with the same policy share it.
+    pub tracer: Arc<Tracer>,
+    /// The stored objects.
+    pub records: Records,
+    /// The records of the members, of their addresses and of their DNAT rules.
+    hosts: Vec<Record>,
+    /// The last change that was tried, and its result. It often becomes the next revision.
+    last_change: Mutex<Option<(Changes, Arc<Tracer>)>>,
+}
+
+/// The records of the objects, by key.
+pub type Records = BTreeMap<ResourceKey, Record>;
+
+impl Prepared {
+    /// Reads the current state. Objects that are the same as in an `earlier` state are not prepared again.
+    pub fn read(reader: &Reader, earlier: &Prepared) -> Result<Prepared, Fatal> {
+        let (revision, records) =
+            reader.list_again(&prefixes(), |key| earlier.records.get(&object_key(key)?))?;
+        Ok(Prepared::new(revision, records, earlier))
+    }
+
+    /// Prepares the records of a revision. It ignores those that have no effect on packets.
+    pub fn new(revision: Revision, all: Vec<Record>, earlier: &Prepared) -> Prepared {
+        let (mut hosts, mut records) = (Vec::new(), Records::new());
+        for record in all {
+            if let Some(key) = object_key(&record.key) {
+                records.insert(key, record);
+            } else if HOST_PREFIXES.iter().any(|prefix| record.key.as_bytes().starts_with(prefix.as_bytes()))
+            {
+                hosts.push(record);
+            }
+        }
+        hosts.sort_by(|one, other| one.key.cmp(&other.key));
+        let tracer = if earlier.hosts != hosts {
+            let (reported, members) = decode_hosts(&hosts);
+            let changes = changes(&earlier.records, &records, Some(Kind::HostEndpoint));
+            Arc::new(earlier.tracer.with_hosts(&reported, members, changes))
+        } else if earlier.records != records {
+            let changes = changes(&earlier.records, &records, None);
+            earlier.tried(&changes).unwrap_or_else(|| Arc::new(earlier.tracer.with_changes(changes)))
+        } else {
+            earlier.tracer.clone()
+        };
+        Prepared { revision, tracer, records, hosts, last_change: Mutex::default() }
+    }
+
+    /// All records of this state.
+    pub fn list(&self) -> Vec<Record> {
+        self.records.values().chain(&self.hosts).cloned().collect()
+    }
+
+    /// The same state with changes that are not stored.
+    pub fn with_changes(&self, changes: Changes) -> Prepared {
+        let mut records = self.records.clone();
+        records.retain(|key, _| !changes.contains_key(key));
+        let (tracer, hosts) = (Arc::new(self.tracer.with_changes(changes)), self.hosts.clone());
+        Prepared { revision: self.revision, tracer, records, hosts, last_change: Mutex::default() }
+    }
+
+    /// The policy after a write. It is kept for the revision of this write.
+    pub fn tracer_after(&self, changes: Changes) -> Arc<Tracer> {
+        let tracer = Arc::new(self.tracer.with_changes(changes.clone()));
+        *self.last_change.lock().unwrap_or_else(PoisonError::into_inner) = Some((changes, tracer.clone()));
+        tracer
+    }
+
+    /// The policy after these changes, if they were the last that were tried.
+    fn tried(&self, changes: &Changes) -> Option<Arc<Tracer>> {
+        let last = self.last_change.lock().unwrap_or_else(PoisonError::into_inner);
+        last.as_ref().filter(|(tried, _)| tried == changes).map(|(_, tracer)| tracer.clone())
+    }
+}
+
+/// The kinds that decide about packets, and the tests.
+pub fn kinds() -> impl Iterator<Item = Kind> {
+    KINDS.into_iter().chain([Kind::PolicyTest])
+}
+
+/// The prefixes of all records that [`Prepared`] needs.
+pub fn prefixes() -> Vec<Key> {
+    let objects = kinds().map(|kind| Key::from(ResourceKey::prefix(kind, None)));
+    objects.chain(HOST_PREFIXES.map(Key::from)).collect()
+}
+
+/// The object with this key, if it has one of the [`kinds`].
+pub fn object_key(key: &Key) -> Option<ResourceKey> {
+    ResourceKey::parse(key.as_str()?).filter(|key| kinds().any(|kind| kind == key.kind))
+}
+
+/// Decodes the objects that differ, and all objects of the kind `also`.
+fn changes(before: &Records, after: &Records, also: Option<Kind>) -> Changes {
+    let deleted = before.keys().filter(|key| !after.contains_key(key)).map(|key| (key.clone(), None));
+    let written: Vec<_> = after
+        .iter()
+        .filter(|(key, record)| Some(key.kind) == also || before.get(key) != Some(record))
+        .collect();
+    // An object that cannot be read has no effect on the hosts either.
+    let decode =
+        |&(key, record): &(&ResourceKey, &Record)| (key.clone(), stored::decode(key, &record.value).ok());
+    let decoded = in_parts(written.len(), |part| written[part].iter().map(decode).collect::<Vec<_>>());
+    decoded.into_iter().flatten().chain(deleted).collect()
+}
+
+fn decode_hosts(host_records: &[Record]) -> (ReportedAddresses, Vec<Member>) {
+    let (mut members, mut reported, mut nat) = (Vec::new(), ReportedAddresses::default(), BTreeMap::new());
+    for Record { key, value, .. } in host_records {
+        if let Some(node) = reported_addresses::node_of(key) {
+            reported.set(node, reported_addresses::decode(key, value));
+        } else if let Some(node) = key.as_str().and_then(|key| key.strip_prefix(NAT)) {
+            nat.insert(node, records::decode::<NatRecord>(value).unwrap_or_default());
+        } else {
+            members.extend(records::decode::<MemberRecord>(value));
+        }
+    }
+    let with_nat = |member: Member| {
+        let NatRecord { rules, interfaces } = nat.remove(&*member.name).unwrap_or_default();
+        Member { nat: rules, real_interfaces: interfaces, ..member }
+    };
+    (reported, hosts(&members).into_iter().map(with_nat).collect())
+}
+
+/// The members, with the connections that their policy cannot close.
+fn hosts(members: &[MemberRecord]) -> Vec<Member> {
+    let common = AlwaysOpen::for_node(BTreeSet::new(), members.iter().flat_map(socket_addresses).collect());
+    let host = |member: &MemberRecord| Member {
+        name: member.name.clone(),
+        addresses: socket_addresses(member)
+            .map(|address| address.ip())
+            .filter(|address| !address.is_loopback())
+            .collect(),
+        always_open: AlwaysOpen {
+            inbound: member.peer.iter().chain(&member.api).filter_map(|own| port(own)).collect(),
+            ..common.clone()
+        },
+        ..Member::default()
+    };
+    members.iter().map(host).collect()
+}
+
+/// Where others connect to a member, also by a name.
+fn socket_addresses(member: &MemberRecord) -> impl Iterator<Item = SocketAddr> {
+    member.peer.iter().chain(&member.api).flat_map(|text| match text.parse() {
+        Ok(address) => vec![address],
+        Err(_) => member
+            .resolved
+            .iter()
+            .filter_map(|address| Some(SocketAddr::new(*address, port(text)?)))
+            .collect(),
+    })
+}
+
+fn port(address: &str) -> Option<u16> {
+    address.rsplit_once(':')?.1.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_resources::evaluator::Verdict;
+    use appliance_resources::tracer::Question;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn record(key: Key, value: &Value) -> Record {
+        let value = value.to_string().into_bytes().into();
+        Record { key, value, create_revision: Revision::FIRST, mod_revision: Revision::FIRST, version: 1 }
+    }
+
+    fn object(kind: Kind, spec: &Value) -> Record {
+        let object = json!({"apiVersion": kind.api_version(), "kind": kind.name(), "metadata": {"name": "a"}, "spec": spec});
+        record(Key::from(ResourceKey::global(kind, "a").path()), &object)
+    }
+
+    #[test]
+    fn unchanged_policy_follows_the_reported_addresses() {
+        let to_endpoints = json!({"ingress": [{"action": "Allow", "destination": {"selector": "all()"}}]});
+        let mut prepared = Prepared::default();
+        for address in ["10.0.0.1", "10.0.0.2"] {
+            let records = vec![
+                object(Kind::HostEndpoint, &json!({"node": "n1", "interfaceName": "eth0"})),
+                object(Kind::GlobalNetworkPolicy, &to_endpoints),
+                record(reported_addresses::key("n1"), &json!({"interfaces": {"eth0": [address]}})),
+            ];
+            prepared = Prepared::new(Revision::FIRST, records, &prepared);
+            let answer = prepared
+                .tracer
+                .answer(&Question::new("192.0.2.1", &format!("{address}:80")).unwrap())
+                .unwrap();
+            assert_eq!((answer.verdict, answer.halves.len()), (Some(Verdict::Allow), 1), "{address}");
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Refuses a change after which the network sets and their selectors would need too much memory on a node.
+//!
+//! A cluster that is beyond a limit already can make every change that does not raise the cost.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use appliance_dataplane::policy::LOOKUP_COST;
+use appliance_dataplane::policy::set_cost::{self, SetUse};
+use appliance_resources::evaluator::Changes;
+use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
+use appliance_storage::{Fatal, Key, Op, Reader, Record};
+
+use crate::error::ApiError;
+use crate::parallel::{self, MayContinue};
+use crate::stored;
+
+/// Upper limit for the networks in all GlobalNetworkSets and NetworkSets together.
+const NETWORKS_MAX: usize = 1_000_000;
+
+/// Upper limit for what selectors cost in addition to one copy of each network set, counted in networks.
+const SELECTOR_COST_MAX: usize = 2_000_000;
+
+const SETS: [Kind; 2] = [Kind::GlobalNetworkSet, Kind::NetworkSet];
+
+const WITH_RULES: [Kind; 5] = [
+    Kind::GlobalNetworkPolicy,
+    Kind::NetworkPolicy,
+    Kind::StagedGlobalNetworkPolicy,
+    Kind::StagedNetworkPolicy,
+    Kind::Profile,
+];
+
+/// What each stored object costs, so that a check decodes only those that have changed. Clones share it.
+#[derive(Clone, Default)]
+pub struct SetBudget(Arc<Mutex<Known>>);
+
+/// The records have no values.
+type Known = BTreeMap<Key, (Record, Arc<SetUse>)>;
+
+/// An object after a change.
+enum Changed {
+    Encoded(Vec<u8>),
+    Decoded(SetUse),
+    Deleted,
+}
+
+impl SetBudget {
+    /// Checks the operations of a write.
+    pub async fn check_write(&self, reader: &Reader, ops: &[Op]) -> Result<(), ApiError> {
+        let changed = |op: &Op| {
+            let key = object_key(op.key())?;
+            match op {
+                Op::Put { value, .. } => Some((key, Changed::Encoded(value.clone()))),
+                Op::Delete { .. } => Some((key, Changed::Deleted)),
+                Op::Get { .. } => None,
+            }
+        };
+        self.check(reader, ops.iter().filter_map(changed).collect()).await
+    }
+
+    /// Checks a change that a client asks about.
+    pub async fn check_preview(&self, reader: &Reader, changes: &Changes) -> Result<(), ApiError> {
+        let changed = |(key, object): (&ResourceKey, &Option<AnyResource>)| {
+            (key.clone(), object.as_ref().map(SetUse::of).map_or(Changed::Deleted, Changed::Decoded))
+        };
+        self.check(reader, changes.iter().filter(|(key, _)| has_cost(key)).map(changed).collect()).await
+    }
+
+    async fn check(&self, reader: &Reader, changes: BTreeMap<ResourceKey, Changed>) -> Result<(), ApiError> {
+        let has_sets = SETS.iter().any(|kind| reader.has_any(&prefix(kind)))
+            || changes.keys().any(|key| SETS.contains(&key.kind));
+        if !has_sets || changes.values().all(|changed| matches!(changed, Changed::Deleted)) {
+            return Ok(());
+        }
+        let (budget, reader) = (self.clone(), reader.clone());
+        parallel::calculate(move |may_continue| {
+            let mut objects = budget.stored(&reader)?;
+            let before: Vec<_> = objects.values().cloned().collect();
+            for (key, changed) in changes {
+                let cost = match changed {
+                    Changed::Encoded(value) => decode(&key, &value),
+                    Changed::Decoded(cost) => cost,
+                    Changed::Deleted => SetUse::default(),
+                };
+                objects.insert(Key::from(key.path()), Arc::new(cost));
+            }
+            let after: Vec<_> = objects.into_values().collect();
+            refusal(&before, &after, may_continue)
+                .map_or(Ok(()), |message| Err(Status::bad_request(message).into()))
+        })
+        .await?
+    }
+
+    fn stored(&self, reader: &Reader) -> Result<BTreeMap<Key, Arc<SetUse>>, Fatal> {
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let prefixes: Vec<Key> = SETS.iter().chain(&WITH_RULES).map(prefix).collect();
+        let (_, records) = reader.list_again(&prefixes, |key| known.get(key).map(|(record, _)| record))?;
+        let entry = |record: Record| {
+            let cost = match known.get(&record.key) {
+                Some((earlier, cost)) if earlier.mod_revision == record.mod_revision => Arc::clone(cost),
+                _ => Arc::new(decode(&object_key(&record.key)?, &record.value)),
+            };
+            Some((record.key.clone(), (Record { value: Arc::default(), ..record }, cost)))
+        };
+        *known = records.into_iter().filter_map(entry).collect();
+        Ok(known.iter().map(|(key, (_, cost))| (key.clone(), Arc::clone(cost))).collect())
+    }
+}
+
+fn refusal(before: &[Arc<SetUse>], after: &[Arc<SetUse>], may_continue: MayContinue<'_>) -> Option<String> {
+    let networks = set_cost::networks(after);
+    if networks > NETWORKS_MAX && networks > set_cost::networks(before) {
+        return Some(format!(
+            "the network sets would have {networks} networks together, and the limit is {NETWORKS_MAX}; join neighbouring \
+             networks, or delete a set"
+        ));
+    }
+    if set_cost::overhead_at_most(after) <= SELECTOR_COST_MAX {
+        return None;
+    }
+    let cost = set_cost::overhead(after, may_continue);
+    (cost > SELECTOR_COST_MAX && cost > set_cost::overhead(before, may_continue)).then(|| {
+        format!(
+            "the selectors that match network sets would cost a node as much as {cost} networks, and the limit is \
+             {SELECTOR_COST_MAX}; each rule costs up to {LOOKUP_COST} for each set that it matches, so use fewer rules or \
+             narrower selectors, or join sets"
+        )
+    })
+}
+
+/// An object that cannot be read has no effect on the hosts either.
+fn decode(key: &ResourceKey, value: &[u8]) -> SetUse {
+    stored::decode(key, value).map(|object| SetUse::of(&object)).unwrap_or_default()
+}
+
+fn object_key(key: &Key) -> Option<ResourceKey> {
+    ResourceKey::parse(key.as_str()?).filter(has_cost)
+}
+
+fn has_cost(key: &ResourceKey) -> bool {
+    SETS.contains(&key.kind) || WITH_RULES.contains(&key.kind)
+}
+
+fn prefix(kind: &Kind) -> Key {
+    Key::from(ResourceKey::prefix(*kind, None))
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_resources::{GlobalNetworkSet, Unknown};
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn object(kind: &str, name: &str, spec: &Value) -> Value {
+        let metadata = json!({"name": name, "labels": {"role": name}});
+        json!({"apiVersion": "projectcalico.org/v3", "kind": kind, "metadata": metadata, "spec": spec})
+    }
+
+    /// The selector of each rule matches all sets but one.
+    fn policy(kind: &str, rules: usize) -> Value {
+        let rule = |number| json!({"action": "Deny", "source": {"selector": format!("role != 's{number}'")}});
+        object(kind, "p", &json!({"ingress": Vec::from_iter((0..rules).map(rule))}))
+    }
+
+    fn set(name: usize, networks: usize) -> Arc<SetUse> {
+        let mut set = GlobalNetworkSet::default();
+        set.metadata.labels.insert("role".to_owned(), format!("s{name}"));
+        set.spec.nets = vec![String::new(); networks];
+        Arc::new(SetUse::of(&set.into()))
+    }
+
+    #[test]
+    fn networks_beyond_the_limit_are_refused_unless_they_get_fewer() {
+        let check = |before, added| {
+            let [before, after] = [before, added].map(|last| [set(0, NETWORKS_MAX - 1), set(1, last)]);
+            refusal(&before, &after, &|| true)
+        };
+        assert_eq!([check(0, 1), check(3, 2), check(2, 2)], [None, None, None]);
+        let refused = check(1, 2).unwrap();
+        assert!(refused.contains("have 1000001 networks together, and the limit is 1000000"), "{refused}");
+    }
+
+    #[test]
+    fn selectors_beyond_the_limit_are_refused_unless_they_get_cheaper() {
+        let state = |rules| {
+            let policy =
+                AnyResource::from_value(policy("GlobalNetworkPolicy", rules), Unknown::Refuse).unwrap();
+            Vec::from_iter((0..200).map(|name| set(name, 100)).chain([Arc::new(SetUse::of(&policy))]))
+        };
+        // Each of the 200 sets costs one lookup and one match for all rules but one.
+        let most = SELECTOR_COST_MAX / (200 * (LOOKUP_COST + 1)) + 1;
+        let check = |before, after| refusal(&state(before), &state(after), &|| true);
+        assert_eq!([check(0, most), check(most + 2, most + 1)], [None, None]);
+        let refused = check(most, most + 1).unwrap();
+        assert!(refused.contains("as much as 2006400 networks, and the limit is 2000000"), "{refused}");
+    }
+}

@@ -1,0 +1,90 @@
+//! Decodes stored objects for enforcement and for the evaluator, also those that another version wrote.
+
+use appliance_resources::{AnyResource, DecodeError, FieldErrors, ResourceKey, Unknown};
+use serde_json::Value;
+
+/// The prefix of all Calico resources. Our own kinds have another prefix.
+pub const POLICY_PREFIX: &str = "/calico/resources/v3/projectcalico.org/";
+
+/// Why a record could not be decoded.
+#[derive(Debug, thiserror::Error)]
+pub enum Unreadable {
+    #[error("cannot be read from the store: {0}")]
+    Json(serde_json::Error),
+    #[error("Validation failed: {0}")]
+    Resource(String),
+}
+
+/// Decodes a record, and sets defaults that older versions did not know.
+pub fn decode(key: &ResourceKey, value: &[u8]) -> Result<AnyResource, Unreadable> {
+    let mut resource = match AnyResource::from_stored_policy(key.kind, value) {
+        Some(policy) => policy,
+        None => decode_any(value)?,
+    };
+    if resource.key() != *key {
+        return Err(Unreadable::Resource(format!("the record describes {}", resource.key())));
+    }
+    resource.set_defaults();
+    Ok(resource)
+}
+
+fn decode_any(value: &[u8]) -> Result<AnyResource, Unreadable> {
+    let object = serde_json::from_slice(value).map_err(Unreadable::Json)?;
+    let decoded = AnyResource::from_value(object, Unknown::Keep).or_else(|error| match &error {
+        DecodeError::Invalid { errors, .. } => readable_part(value, errors).ok_or(error),
+        _ => Err(error),
+    });
+    decoded.map_err(|error| Unreadable::Resource(error.to_string()))
+}
+
+/// Decodes an object that is not in the store, and sets the same defaults.
+pub fn decode_unstored(object: Value) -> Result<AnyResource, String> {
+    let mut resource = AnyResource::from_value(object, Unknown::Keep).map_err(|error| error.to_string())?;
+    resource.set_defaults();
+    Ok(resource)
+}
+
+/// Returns an object without the fields of its spec that have a value which this version cannot read. The first such value becomes an
+/// unknown field, so that the endpoints that depend on the object are denied. Without it they could be more open than intended. A policy
+/// without its selector applies to all endpoints.
+fn readable_part(value: &[u8], errors: &FieldErrors) -> Option<AnyResource> {
+    let mut object: Value = serde_json::from_slice(value).ok()?;
+    let spec = object.get_mut("spec")?.as_object_mut()?;
+    let paths: Vec<&str> =
+        errors.0.iter().map(|error| error.path.strip_prefix("spec.")).collect::<Option<_>>()?;
+    spec.retain(|name, _| !paths.iter().any(|path| path.split(['.', '[']).next() == Some(name)));
+    let first = paths.first()?;
+    let unknown =
+        if first.contains(['.', '[']) { (*first).to_owned() } else { format!("{first} with this value") };
+    spec.insert(unknown, Value::Null);
+    AnyResource::from_value(object, Unknown::Keep).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_resources::Kind;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn policy_with_a_value_of_a_newer_version_selects_its_endpoints() {
+        let global = ResourceKey::global(Kind::GlobalNetworkPolicy, "p");
+        let namespaced = ResourceKey::namespaced(Kind::NetworkPolicy, "prod", "p");
+        for (key, on_forward) in [(global, json!(true)), (namespaced, Value::Null)] {
+            let metadata = json!({"name": key.name, "namespace": key.namespace});
+            let policy = |spec| json!({"apiVersion": "projectcalico.org/v3", "kind": key.kind.name(), "metadata": metadata, "spec": spec});
+            let decode = |value: Value| decode(&key, value.to_string().as_bytes());
+            let rules = json!([{"action": "Reject"}]);
+            let newer = json!({"selector": "a == 'b'", "applyOnForward": on_forward, "ingress": rules});
+            let resource = decode(policy(newer)).expect("a policy");
+            assert!(resource.meta().unknown_fields.in_spec().join(" ").ends_with("spec.ingress[0].action"));
+            let spec = resource.policy().expect("a policy");
+            assert_eq!(spec.selector, "a == 'b'");
+            assert_eq!(spec.apply_on_forward, on_forward == true);
+            let everywhere = decode(policy(json!({"selector": 7, "ingress": rules}))).expect("a policy");
+            assert!(!everywhere.meta().unknown_fields.in_spec().is_empty(), "it cannot be enforced");
+            assert_eq!(everywhere.policy().expect("a policy").selector, "");
+        }
+    }
+}

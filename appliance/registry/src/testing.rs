@@ -1,0 +1,54 @@
+//! For tests: the registry of a cluster with one member and the default objects.
+
+use std::sync::Arc;
+
+use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::records::author;
+use appliance_cluster::testing::{TestMember, upgrade};
+use appliance_consensus::Raft;
+use appliance_resources::{AnyResource, Unknown};
+use appliance_storage::Author;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::registry::Registry;
+
+pub struct TestRegistry {
+    pub registry: Registry,
+    pub raft: Raft,
+    pub cluster: ClusterHandle,
+    /// The data lives as long as this.
+    pub dir: Arc<TempDir>,
+}
+
+impl TestRegistry {
+    pub async fn start() -> TestRegistry {
+        let node = TestRegistry::of(TestMember::start().await);
+        node.put("Tier", "default", json!({"order": 1_000_000, "defaultAction": "Deny"})).await;
+        node.put("Profile", "projectcalico-default-allow", json!({})).await;
+        node.put("ClusterInformation", "default", json!({})).await;
+        node
+    }
+
+    /// With the highest feature level.
+    pub async fn start_upgraded() -> TestRegistry {
+        let node = TestRegistry::start().await;
+        upgrade(&node.cluster).await;
+        node
+    }
+
+    /// Without objects.
+    pub fn of(TestMember { raft, cluster, dir }: TestMember) -> TestRegistry {
+        let registry = Registry::new(raft.clone(), cluster.records.reader().clone());
+        TestRegistry { registry, raft, cluster, dir }
+    }
+
+    /// Creates or replaces an object of Calico, as root.
+    pub async fn put(&self, kind: &str, name: &str, spec: Value) {
+        let object = json!({"apiVersion": "projectcalico.org/v3", "kind": kind, "metadata": {"name": name}, "spec": spec});
+        let resource = AnyResource::from_value(object, Unknown::Refuse).expect("decodes");
+        let (name, source) = ("root".to_owned(), "unix:0".to_owned());
+        let author = Author { name, source, ..author::node("n1", "default objects") };
+        self.registry.put(author, resource).await.expect("is written");
+    }
+}

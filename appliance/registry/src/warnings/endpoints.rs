@@ -1,0 +1,157 @@
+//! HostEndpoints that have no effect, or that use a profile that does not exist.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_dataplane::policy::{NodeSettings, effective_settings};
+use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
+use appliance_resources::{FelixConfiguration, Kind, Labels, ResourceKey};
+
+use super::objects::{Labelled, Objects};
+use super::{Written, subject};
+
+/// The first workload endpoint of the cluster closes the interfaces of all workloads without one.
+pub fn first_workload(objects: &Objects<'_>, written: &Written<'_>) -> Option<String> {
+    let endpoints = written.of_kind(Kind::WorkloadEndpoint);
+    let exists = |key: &&ResourceKey| objects.get::<Labelled>(key).is_some();
+    let new = endpoints.filter(exists).count();
+    let all = (new > 0).then(|| objects.all::<Labelled>(Kind::WorkloadEndpoint))??;
+    (all.len() == new).then(|| {
+        "from now on, all hosts close the interfaces that the setting interfacePrefix marks as those of workloads (cali…), except \
+         those with a WorkloadEndpoint"
+            .to_owned()
+    })
+}
+
+pub fn check(objects: &Objects<'_>, written: &Written<'_>) -> Vec<String> {
+    let sets_interfaces = |key: &ResourceKey| {
+        let configuration: Option<FelixConfiguration> = objects.get(key);
+        configuration.is_some_and(|configuration| {
+            configuration.spec.interface_exclude.is_some() || configuration.spec.interface_prefix.is_some()
+        })
+    };
+    let all_can_change = written.of_kind(Kind::FelixConfiguration).any(sets_interfaces);
+    if !all_can_change && written.of_kind(Kind::HostEndpoint).next().is_none() {
+        return Vec::new();
+    }
+    let Some(all) = objects.all::<Labelled>(Kind::HostEndpoint) else { return Vec::new() };
+    let all: Vec<(ResourceKey, Labelled)> = all
+        .into_iter()
+        .map(|endpoint| (ResourceKey::global(Kind::HostEndpoint, &endpoint.metadata.name), endpoint))
+        .collect();
+    let (new, old): (Vec<_>, Vec<_>) = all.iter().partition(|(key, _)| written.contains(key));
+    let mut warnings = ignored(objects, new.iter().chain(old.iter().filter(|_| all_can_change)).copied());
+    warnings.extend(duplicates(&all, written));
+    warnings.extend(missing_profiles(objects, &new));
+    warnings
+}
+
+/// Endpoints for an interface to which no endpoint applies, by a setting.
+fn ignored<'a>(
+    objects: &Objects<'_>,
+    endpoints: impl Iterator<Item = &'a (ResourceKey, Labelled)>,
+) -> Vec<String> {
+    let mut hosts = HostSettings::new(objects);
+    let mut found: BTreeMap<(&str, &str), Vec<&ResourceKey>> = BTreeMap::new();
+    for (key, endpoint) in endpoints {
+        let (node, interface) = (endpoint.spec.node.as_str(), endpoint.spec.interface_name.as_str());
+        if matches!(interface, "" | ANY_INTERFACE) {
+            continue;
+        }
+        let Some(node) = hosts.of(node) else { continue };
+        let is_workload = node.settings.workload_prefixes.iter().any(|prefix| interface.starts_with(prefix));
+        if node.exclude.contains(interface) {
+            found.entry((interface, "interfaceExclude contains it")).or_default().push(key);
+        } else if is_workload {
+            found
+                .entry((interface, "interfacePrefix marks it as a workload interface"))
+                .or_default()
+                .push(key);
+        }
+    }
+    let warning = |((interface, why), keys): (_, Vec<&ResourceKey>)| {
+        let subject = subject(&keys, "has", "have");
+        format!("{subject} no effect, and {interface} is open: the FelixConfiguration setting {why}")
+    };
+    found.into_iter().map(warning).collect()
+}
+
+/// The settings in force on each host. They are read at their first use.
+pub struct HostSettings<'a> {
+    objects: &'a Objects<'a>,
+    configurations: OnceCell<Option<Vec<FelixConfiguration>>>,
+    hosts: BTreeMap<String, NodeSettings>,
+}
+
+impl<'a> HostSettings<'a> {
+    pub fn new(objects: &'a Objects<'a>) -> HostSettings<'a> {
+        HostSettings { objects, configurations: OnceCell::new(), hosts: BTreeMap::new() }
+    }
+
+    /// `None` if the configurations cannot be read.
+    pub fn of(&mut self, node: &str) -> Option<&NodeSettings> {
+        let all = self.configurations.get_or_init(|| self.objects.all(Kind::FelixConfiguration)).as_ref()?;
+        Some(self.hosts.entry(node.to_owned()).or_insert_with(|| {
+            let object: Option<Labelled> = self.objects.get(&ResourceKey::global(Kind::Node, node));
+            let labels: Labels = object.map(|node| node.metadata.labels).unwrap_or_default();
+            let by_name =
+                all.iter().map(|configuration| (configuration.metadata.name.clone(), configuration));
+            effective_settings(&by_name.collect(), node, &labels)
+        }))
+    }
+}
+
+/// Several endpoints for one interface. The one with the smallest name applies.
+fn duplicates(all: &[(ResourceKey, Labelled)], written: &Written<'_>) -> Vec<String> {
+    let mut by_interface: BTreeMap<(&str, &str), Vec<&(ResourceKey, Labelled)>> = BTreeMap::new();
+    for entry in all {
+        let spec = &entry.1.spec;
+        let is_any = spec.interface_name == ANY_INTERFACE;
+        let addresses = spec.expected_ips.iter().filter(|_| !is_any).map(String::as_str);
+        let name = Some(spec.interface_name.as_str()).filter(|name| !name.is_empty());
+        for place in name.into_iter().chain(addresses) {
+            by_interface.entry((&spec.node, place)).or_default().push(entry);
+        }
+    }
+    let mut pairs = BTreeSet::new();
+    for ((node, place), endpoints) in by_interface {
+        // Two interfaces can have the same address. An endpoint without an interface name applies to both.
+        let same = |a: &Labelled, b: &Labelled| {
+            let (a, b) = (&a.spec.interface_name, &b.spec.interface_name);
+            a == b || a.is_empty() || b.is_empty()
+        };
+        let [(first, winner), others @ ..] = endpoints.as_slice() else { continue };
+        for (key, other) in others {
+            if same(winner, other) && (written.contains(first) || written.contains(key)) {
+                pairs.insert((key, first, node, place));
+            }
+        }
+    }
+    let warning = |(key, first, node, place)| {
+        let place = if place == ANY_INTERFACE { "all interfaces" } else { place };
+        format!(
+            "{key} has no effect on {place} of {node}: {first} applies there, because its name is smaller"
+        )
+    };
+    pairs.into_iter().map(warning).collect()
+}
+
+fn missing_profiles(objects: &Objects<'_>, endpoints: &[&(ResourceKey, Labelled)]) -> Vec<String> {
+    let mut users: BTreeMap<&str, Vec<&ResourceKey>> = BTreeMap::new();
+    for (key, endpoint) in endpoints {
+        for profile in &endpoint.spec.profiles {
+            users.entry(profile).or_default().push(key);
+        }
+    }
+    let is_missing = |name: &str| {
+        let profile: Option<Labelled> = objects.get(&ResourceKey::global(Kind::Profile, name));
+        name != DEFAULT_ALLOW_PROFILE && profile.is_none()
+    };
+    users.retain(|profile, _| is_missing(profile));
+    let warning = |(profile, keys): (&str, Vec<&ResourceKey>)| {
+        let subject = subject(&keys, "uses", "use");
+        format!("{subject} the profile {profile}, which does not exist: what no policy decides is denied")
+    };
+    users.into_iter().map(warning).collect()
+}

@@ -1,0 +1,58 @@
+//! Settings that lock the administrator out or open hosts, and objects that apply to no host.
+
+use appliance_resources::kinds::felix_configuration::{DEFAULT_NAME, NODE_PREFIX};
+use appliance_resources::{FelixConfiguration, FelixConfigurationSpec, Kind, ProtocolName, parse_net};
+
+use super::Written;
+use super::objects::Objects;
+
+/// The port of SSH if the real ones are not known.
+const SSH: u16 = 22;
+
+/// The ports of the SSH server on this host.
+pub struct SshPorts<'a> {
+    pub node: &'a str,
+    /// Empty if they are not known.
+    pub ports: Vec<u16>,
+}
+
+pub fn check(objects: &Objects<'_>, written: &Written<'_>, own: &SshPorts<'_>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for key in written.of_kind(Kind::FelixConfiguration) {
+        let Some(FelixConfiguration { spec, .. }) = objects.get(key) else { continue };
+        let has_selector = spec.node_selector.as_deref().is_some_and(|selector| !selector.trim().is_empty());
+        if key.name != DEFAULT_NAME && !key.name.starts_with(NODE_PREFIX) && !has_selector {
+            warnings.push(format!(
+                "{key} applies to no host: call it {DEFAULT_NAME} or {NODE_PREFIX}NAME, or set spec.nodeSelector"
+            ));
+            continue;
+        }
+        let host = key.name.strip_prefix(NODE_PREFIX).filter(|name| !objects.has_host(name));
+        warnings.extend(host.map(|name| format!("{key} applies to no host: there is no host {name}")));
+        let is_other_host = key.name.strip_prefix(NODE_PREFIX).is_some_and(|name| name != own.node);
+        let ssh_ports = if is_other_host || own.ports.is_empty() { &[SSH] } else { own.ports.as_slice() };
+        // One open port is enough for a login.
+        let problems: Option<Vec<String>> = ssh_ports.iter().map(|port| ssh(&spec, *port)).collect();
+        warnings.extend(problems.into_iter().flatten().map(|problem| {
+            format!("{key}: {problem}, so a policy can close SSH and lock you out of your hosts")
+        }));
+        if spec.ipv6_support == Some(false) {
+            warnings.push(format!("{key}: ipv6Support is false, so hosts accept all IPv6 packets"));
+        }
+    }
+    warnings
+}
+
+/// How the failsafe ports restrict SSH.
+fn ssh(spec: &FelixConfigurationSpec, number: u16) -> Option<String> {
+    let ports = spec.failsafe_inbound_host_ports.as_ref()?;
+    let ssh = ports.iter().filter(|port| port.protocol == ProtocolName::Tcp && port.port == number);
+    let nets: Vec<&str> = ssh.map(|port| port.net.as_deref().unwrap_or_default()).collect();
+    let is_everywhere =
+        |net: &&str| net.is_empty() || parse_net(net).is_some_and(|net| net.prefix_len() == 0);
+    match nets.as_slice() {
+        [] => Some(format!("failsafeInboundHostPorts lacks TCP port {number}")),
+        nets if nets.iter().any(is_everywhere) => None,
+        nets => Some(format!("failsafeInboundHostPorts has TCP port {number} only for {}", nets.join(", "))),
+    }
+}

@@ -1,0 +1,76 @@
+//! Warnings about writes that are accepted, but will surprise the operator: a host stays open, its administrator loses
+//! access, or a rule has no effect.
+//!
+//! [`after_write`] is called once for each write, also for a dry run. It judges the state after the whole write, so the order of
+//! the objects in a transaction does not matter. Its files check one subject each; they only read.
+
+pub mod endpoints;
+pub mod felix_configuration;
+pub mod objects;
+pub mod policy_order;
+pub mod rules;
+pub mod selectors;
+pub mod unprotected;
+
+use std::collections::BTreeSet;
+
+use appliance_resources::rule::overlap::Comparer;
+use appliance_resources::{Kind, ResourceKey};
+use appliance_storage::{Op, Reader};
+
+pub use self::felix_configuration::SshPorts;
+use self::objects::Objects;
+use self::selectors::Matcher;
+
+/// More warnings hide the important ones.
+pub const WARNINGS_MAX: usize = 32;
+
+/// The warnings about the `written` objects, the most important ones first. `unstored` has the changes of a dry run, which are
+/// not in the store.
+pub fn after_write(
+    reader: &Reader,
+    unstored: &[Op],
+    written: &[ResourceKey],
+    ssh_ports: &SshPorts<'_>,
+) -> Vec<String> {
+    let objects = Objects::new(reader, unstored);
+    let written = Written(written.iter().collect());
+    let mut warnings = felix_configuration::check(&objects, &written, ssh_ports);
+    warnings.extend(endpoints::first_workload(&objects, &written));
+    warnings.extend(endpoints::check(&objects, &written));
+    let (matcher, comparer) = (Matcher::new(&objects), Comparer::default());
+    warnings.extend(selectors::check(&objects, &written, &matcher));
+    warnings.extend(policy_order::check(&objects, &written, &matcher, &comparer));
+    warnings.extend(rules::check(&objects, &written, &matcher, &comparer));
+    warnings
+}
+
+/// The notes about kinds without an effect on packets.
+pub fn notes<'a>(written: impl Iterator<Item = &'a ResourceKey>) -> Vec<String> {
+    let kinds: BTreeSet<Kind> = written.map(|key| key.kind).collect();
+    kinds.into_iter().filter_map(Kind::note).collect()
+}
+
+/// The objects of a write.
+struct Written<'a>(BTreeSet<&'a ResourceKey>);
+
+impl Written<'_> {
+    fn of_kind(&self, kind: Kind) -> impl Iterator<Item = &ResourceKey> {
+        self.0.iter().copied().filter(move |key| key.kind == kind)
+    }
+
+    fn contains(&self, key: &ResourceKey) -> bool {
+        self.0.contains(key)
+    }
+}
+
+/// `HostEndpoint(a) has` or `HostEndpoint(a) and 2 others have`.
+fn subject(keys: &[&ResourceKey], one: &str, many: &str) -> String {
+    match keys {
+        [] => String::new(),
+        [only] => format!("{only} {one}"),
+        [first, others @ ..] => {
+            format!("{first} and {} other{} {many}", others.len(), if others.len() == 1 { "" } else { "s" })
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! The objects as they are after a write: those of the store, and the changes of a dry run.
+
+use std::collections::BTreeMap;
+
+use appliance_cluster::records::{self, MEMBERS, MemberRecord, reported_addresses};
+use appliance_resources::{
+    AnyResource, EndpointPort, Kind, Labels, ReportedAddresses, ResourceKey, Unknown, labels,
+};
+use appliance_storage::{Key, Op, Reader};
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+
+/// A write does not wait until more objects of a kind are read. Then nothing is said about them.
+const OBJECTS_MAX: usize = 50_000;
+
+pub struct Objects<'a> {
+    reader: &'a Reader,
+    /// The new values of a dry run; `None` for deleted objects.
+    unstored: BTreeMap<&'a Key, Option<&'a [u8]>>,
+}
+
+impl<'a> Objects<'a> {
+    pub fn new(reader: &'a Reader, unstored: &'a [Op]) -> Objects<'a> {
+        let change = |op: &'a Op| match op {
+            Op::Put { key, value } => Some((key, Some(value.as_slice()))),
+            Op::Delete { key } => Some((key, None)),
+            Op::Get { .. } => None,
+        };
+        Objects { reader, unstored: unstored.iter().filter_map(change).collect() }
+    }
+
+    /// One object. `None` if it does not exist or cannot be read.
+    pub fn get<T: DeserializeOwned>(&self, key: &ResourceKey) -> Option<T> {
+        let key = Key::from(key.path());
+        match self.unstored.get(&key) {
+            Some(value) => serde_json::from_slice((*value)?).ok(),
+            None => serde_json::from_slice(&self.reader.get(&key).ok()??.value).ok(),
+        }
+    }
+
+    /// The same with the type of its kind.
+    pub fn resource(&self, key: &ResourceKey) -> Option<AnyResource> {
+        AnyResource::from_value(self.get(key)?, Unknown::Keep).ok()
+    }
+
+    /// The number of stored objects of a kind, plus the number of those in a dry run. It reads no object.
+    pub fn count(&self, kind: Kind) -> usize {
+        let prefix = Key::from(ResourceKey::prefix(kind, None));
+        self.reader.keys(&prefix).len() + self.unstored.keys().filter(|key| key.starts_with(&prefix)).count()
+    }
+
+    /// All objects of a kind, in the order of their names. `None` if there are too many, or if they cannot be read.
+    pub fn all<T: DeserializeOwned>(&self, kind: Kind) -> Option<Vec<T>> {
+        self.all_within(kind, usize::MAX)
+    }
+
+    /// The same, but also `None` if the objects have more than `bytes_max` together.
+    pub fn all_within<T: DeserializeOwned>(&self, kind: Kind, bytes_max: usize) -> Option<Vec<T>> {
+        let prefix = Key::from(ResourceKey::prefix(kind, None));
+        let (_, stored) = self.reader.list(&prefix).ok()?;
+        let mut values: BTreeMap<&Key, &[u8]> =
+            stored.iter().map(|record| (&record.key, &*record.value)).collect();
+        for (key, value) in self.unstored.iter().filter(|(key, _)| key.starts_with(&prefix)) {
+            match value {
+                Some(value) => values.insert(key, value),
+                None => values.remove(key),
+            };
+        }
+        if values.len() > OBJECTS_MAX || values.values().map(|value| value.len()).sum::<usize>() > bytes_max {
+            return None;
+        }
+        Some(values.into_values().filter_map(|value| serde_json::from_slice(value).ok()).collect())
+    }
+
+    /// The addresses that hosts report for their endpoints. `None` if they cannot be read.
+    pub fn reported_addresses(&self) -> Option<ReportedAddresses> {
+        reported_addresses::all(self.reader).ok()
+    }
+}
+
+impl Objects<'_> {
+    /// Whether the cluster has a member with this name, or an endpoint of a host with this name.
+    pub fn has_host(&self, name: &str) -> bool {
+        let members = self.reader.list(&Key::from(MEMBERS)).map(|(_, members)| members).unwrap_or_default();
+        let mut members =
+            members.iter().filter_map(|member| records::decode::<MemberRecord>(&member.value).ok());
+        members.any(|member| member.name == name)
+            || self
+                .all::<Labelled>(Kind::HostEndpoint)
+                .is_none_or(|endpoints| endpoints.iter().any(|endpoint| endpoint.spec.node == name))
+    }
+}
+
+/// An endpoint, a network set or a profile, with the fields that the checks need. Reading all fields takes much longer.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Labelled {
+    pub metadata: Metadata,
+    pub spec: Spec,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Metadata {
+    pub name: String,
+    pub namespace: Option<String>,
+    pub labels: Labels,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Spec {
+    pub node: String,
+    pub interface_name: String,
+    #[serde(rename = "expectedIPs")]
+    pub expected_ips: Vec<String>,
+    pub profiles: Vec<String>,
+    pub ports: Vec<EndpointPort>,
+    labels_to_apply: Labels,
+    service_account_name: String,
+    /// Only their number matters.
+    ip_networks: Vec<IgnoredAny>,
+    nets: Vec<IgnoredAny>,
+}
+
+impl Labelled {
+    /// Whether this endpoint is a HostEndpoint. A WorkloadEndpoint has a namespace.
+    pub fn is_host(&self) -> bool {
+        self.metadata.namespace.is_none()
+    }
+
+    /// Whether rules with a selector for this object match any address.
+    pub fn has_addresses(&self, reported: &ReportedAddresses) -> bool {
+        let Spec { node, interface_name, expected_ips, ip_networks, nets, .. } = &self.spec;
+        !expected_ips.is_empty()
+            || !ip_networks.is_empty()
+            || !nets.is_empty()
+            || !reported.of_interface(node, interface_name).is_empty()
+    }
+
+    /// Adds the labels that selectors see: those of the profiles, the namespace and the service account. Its own labels have
+    /// precedence, then those of the first profile.
+    pub fn with_inherited_labels(mut self, profiles: &BTreeMap<String, Labelled>) -> Labelled {
+        let Labelled { metadata, spec } = &mut self;
+        let used = spec.profiles.iter().filter_map(|name| profiles.get(name));
+        let inherited = used.flat_map(|profile| &profile.spec.labels_to_apply);
+        let implied = [
+            (labels::NAMESPACE, metadata.namespace.as_deref().unwrap_or_default()),
+            (labels::NAMESPACE_NAME, metadata.namespace.as_deref().unwrap_or_default()),
+            (labels::SERVICE_ACCOUNT, &spec.service_account_name),
+        ];
+        let implied = implied.into_iter().filter(|(_, value)| !value.is_empty());
+        let inherited = inherited.map(|(label, value)| (label.as_str(), value.as_str()));
+        for (label, value) in inherited.chain(implied) {
+            metadata.labels.entry(label.to_owned()).or_insert_with(|| value.to_owned());
+        }
+        self
+    }
+}

@@ -1,0 +1,160 @@
+//! Rules that a rule of an earlier policy in the same tier hides.
+//!
+//! Policies with the same order are sorted by name, so `allow-web` comes before `deny-attackers`. An Allow that is only an exception
+//! from a wider Deny gets no warning, because that order is the only one with a meaning.
+
+use std::cmp::Ordering;
+
+use appliance_dataplane::policy::endpoint_selector;
+use appliance_resources::rule::overlap::{Comparer, Conditions};
+use appliance_resources::{Action, Kind, PolicySpec, PolicyType, ResourceKey, Selector};
+use serde::Deserialize;
+
+use super::objects::{Metadata, Objects};
+use super::selectors::Matcher;
+use super::{WARNINGS_MAX, Written};
+
+/// With more policies, reading all of them would make each write slow. Then they are not compared.
+const POLICIES_MAX: usize = 500;
+/// The same limit for the size of all policies of a kind.
+const POLICY_BYTES_MAX: usize = 1024 * 1024;
+
+const KINDS: [Kind; 2] = [Kind::GlobalNetworkPolicy, Kind::NetworkPolicy];
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Stored {
+    metadata: Metadata,
+    spec: PolicySpec,
+}
+
+struct Policy<'a> {
+    key: ResourceKey,
+    spec: &'a PolicySpec,
+    selector: Selector,
+    /// The rules of each direction in `types`.
+    rules: Vec<(PolicyType, Vec<Conditions<'a>>)>,
+}
+
+pub fn check(
+    objects: &Objects<'_>,
+    written: &Written<'_>,
+    matcher: &Matcher<'_>,
+    comparer: &Comparer,
+) -> Vec<String> {
+    let is_written = KINDS.iter().any(|kind| written.of_kind(*kind).next().is_some());
+    if !is_written || KINDS.iter().map(|kind| objects.count(*kind)).sum::<usize>() > POLICIES_MAX {
+        return Vec::new();
+    }
+    let stored =
+        KINDS.map(|kind| (kind, objects.all_within::<Stored>(kind, POLICY_BYTES_MAX).unwrap_or_default()));
+    let policies =
+        stored.iter().flat_map(|(kind, all)| all.iter().filter_map(|stored| Policy::new(*kind, stored)));
+    let mut policies: Vec<Policy<'_>> = policies.collect();
+    // The order of evaluation, as in `policy_sorter` of the dataplane.
+    policies.sort_by_cached_key(|Policy { key, .. }| {
+        format!("{}/{}/{}", key.name, key.namespace.as_deref().unwrap_or_default(), key.kind)
+    });
+    policies.sort_by(|a, b| a.order().partial_cmp(&b.order()).unwrap_or(Ordering::Equal));
+    let first_warning = |(index, later): (usize, &Policy<'_>)| {
+        let is_new = |earlier: &&Policy<'_>| written.contains(&later.key) || written.contains(&earlier.key);
+        let mut earlier =
+            policies[..index].iter().filter(is_new).filter(|earlier| earlier.has_same_stage(later));
+        earlier.find_map(|earlier| {
+            earlier.hides_by_name(later, matcher, comparer).or_else(|| earlier.hides(later, comparer))
+        })
+    };
+    policies.iter().enumerate().filter_map(first_warning).take(WARNINGS_MAX).collect()
+}
+
+impl<'a> Policy<'a> {
+    fn new(kind: Kind, Stored { metadata, spec }: &'a Stored) -> Option<Policy<'a>> {
+        let key = ResourceKey { kind, namespace: metadata.namespace.clone(), name: metadata.name.clone() };
+        let selector = endpoint_selector(spec, key.namespace.as_deref())?;
+        let rules = |direction: &PolicyType| {
+            (*direction, spec.rules(*direction).iter().map(Conditions::new).collect())
+        };
+        Some(Policy { key, spec, selector, rules: spec.types.iter().map(rules).collect() })
+    }
+
+    fn order(&self) -> f64 {
+        self.spec.order.unwrap_or(f64::INFINITY)
+    }
+
+    fn has_same_stage(&self, other: &Policy<'_>) -> bool {
+        let (a, b) = (self.spec, other.spec);
+        (&a.tier, a.do_not_track, a.pre_dnat) == (&b.tier, b.do_not_track, b.pre_dnat)
+    }
+
+    /// A Deny of `later` whose packets this policy allows, although only the names decide which policy is the first.
+    fn hides_by_name(
+        &self,
+        later: &Policy<'_>,
+        matcher: &Matcher<'_>,
+        comparer: &Comparer,
+    ) -> Option<String> {
+        if self.order() != later.order() {
+            return None;
+        }
+        let (path, hidden, hiding) = self.find_rules(later, comparer, |deny, own| {
+            if deny.rule.action != Action::Deny {
+                return None;
+            }
+            let first = own.iter().position(|rule| rule.decides() && comparer.covers(rule, deny));
+            let is_exception =
+                |allow: &Conditions<'_>| comparer.covers(deny, allow) && !comparer.covers(allow, deny);
+            let hides = |rule: &Conditions<'_>| comparer.overlap(rule, deny) && !is_exception(rule);
+            let reached = &own[..first.map_or(own.len(), |first| first + 1)];
+            reached.iter().position(|rule| rule.rule.action == Action::Allow && hides(rule))
+        })?;
+        let is_shared = self.selects_all_of(later)
+            || later.selects_all_of(self)
+            || matcher.endpoints().any(|endpoint| {
+                [self, later].iter().all(|policy| policy.selector.matches(&endpoint.metadata.labels))
+            });
+        is_shared.then(|| {
+            format!(
+                "{}: {path}[{hidden}] does not deny what {} {path}[{hiding}] allows, only because that name is sorted first; set \
+                 spec.order",
+                later.key, self.key
+            )
+        })
+    }
+
+    /// A rule of `later` that no packet reaches.
+    fn hides(&self, later: &Policy<'_>, comparer: &Comparer) -> Option<String> {
+        if !self.selects_all_of(later) || (later.spec.apply_on_forward && !self.spec.apply_on_forward) {
+            return None;
+        }
+        // Two policies often repeat a rule on purpose, so only another action gets a warning.
+        let (path, hidden, hiding) = self.find_rules(later, comparer, |rule, own| {
+            let first = own.iter().position(|own| own.decides() && comparer.covers(own, rule))?;
+            (own[first].rule.action != rule.rule.action).then_some(first)
+        })?;
+        Some(format!(
+            "{}: {path}[{hidden}] has no effect, because {} {path}[{hiding}] decides all of its packets first",
+            later.key, self.key
+        ))
+    }
+
+    /// The path and the index of the first rule of `later` for which `find` returns the index of a rule of this policy.
+    fn find_rules(
+        &self,
+        later: &Policy<'_>,
+        comparer: &Comparer,
+        find: impl Fn(&Conditions<'_>, &[Conditions<'_>]) -> Option<usize>,
+    ) -> Option<(&'static str, usize, usize)> {
+        later.rules.iter().find_map(|(direction, rules)| {
+            let (_, own) = self.rules.iter().find(|(own, _)| own == direction)?;
+            let mut rules = rules.iter().enumerate().take_while(|_| !comparer.is_exhausted());
+            rules.find_map(|(index, rule)| Some((direction.rules_path(), index, find(rule, own)?)))
+        })
+    }
+
+    /// Whether this policy applies to each endpoint of the other one, also to future ones. Selectors in rules have the same
+    /// meaning only in the same namespace.
+    fn selects_all_of(&self, other: &Policy<'_>) -> bool {
+        self.key.namespace == other.key.namespace
+            && (self.selector == other.selector || self.selector == Selector::all())
+    }
+}

@@ -1,0 +1,176 @@
+//! Rules that cannot do what they say: a port name that no endpoint has, or a failsafe port, which is open before any rule.
+
+use std::collections::BTreeSet;
+
+use appliance_dataplane::policy::desired::Failsafe;
+use appliance_dataplane::policy::{Settings, endpoint_selector};
+use appliance_resources::rule::overlap::{Comparer, Conditions};
+use appliance_resources::validate::no_effect;
+use appliance_resources::{
+    Action, AnyResource, EntityRule, Kind, PolicyType, Port, Protocol, ResourceKey, Rule,
+};
+
+use super::endpoints::HostSettings;
+use super::objects::{Labelled, Objects};
+use super::selectors::Matcher;
+use super::{WARNINGS_MAX, Written};
+
+/// The failsafe ports are those of at most this many hosts of a policy. Hosts rarely have different ones.
+const HOSTS_MAX: usize = 20;
+
+/// The kinds with rules that hosts enforce or count.
+const KINDS: [Kind; 5] = [
+    Kind::GlobalNetworkPolicy,
+    Kind::NetworkPolicy,
+    Kind::Profile,
+    Kind::StagedGlobalNetworkPolicy,
+    Kind::StagedNetworkPolicy,
+];
+
+pub fn check(
+    objects: &Objects<'_>,
+    written: &Written<'_>,
+    matcher: &Matcher<'_>,
+    comparer: &Comparer,
+) -> Vec<String> {
+    let mut hosts = HostSettings::new(objects);
+    let mut warnings = Vec::new();
+    for key in KINDS.into_iter().flat_map(|kind| written.of_kind(kind)) {
+        let Some(resource) = objects.resource(key) else { continue };
+        let mut found = Vec::new();
+        for (direction, rules) in rules_of(&resource) {
+            let has_ports = rules.iter().any(|rule| !rule.destination.ports.is_empty());
+            let failsafes = if has_ports {
+                failsafes(&resource, direction, matcher, &mut hosts)
+            } else {
+                BTreeSet::new()
+            };
+            for (index, rule) in rules.iter().enumerate() {
+                let path = || format!("{}[{index}]", direction.rules_path());
+                found.extend(unknown_port(rule, matcher).map(|text| format!("{}.{text}", path())));
+                found.extend(
+                    overriding_port(rule, direction, &failsafes, comparer)
+                        .map(|text| format!("{} {text}", path())),
+                );
+            }
+        }
+        found.extend(no_effect::rules(&resource, comparer).iter().map(ToString::to_string));
+        warnings.extend(found.iter().map(|text| format!("{key}: {text}")));
+        if warnings.len() >= WARNINGS_MAX {
+            break;
+        }
+    }
+    warnings
+}
+
+/// The rules in the directions to which the object applies.
+fn rules_of(resource: &AnyResource) -> Vec<(PolicyType, &[Rule])> {
+    match (resource, resource.policy()) {
+        (AnyResource::Profile(profile), _) => {
+            vec![(PolicyType::Ingress, &profile.spec.ingress), (PolicyType::Egress, &profile.spec.egress)]
+        }
+        (_, Some(policy)) => {
+            policy.types.iter().map(|direction| (*direction, policy.rules(*direction))).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// The first port name that no endpoint has for the protocol of the rule.
+fn unknown_port(rule: &Rule, matcher: &Matcher<'_>) -> Option<String> {
+    let lists = [
+        ("source.ports", &rule.source.ports),
+        ("source.notPorts", &rule.source.not_ports),
+        ("destination.ports", &rule.destination.ports),
+        ("destination.notPorts", &rule.destination.not_ports),
+    ];
+    lists.into_iter().find_map(|(field, ports)| {
+        let is_unknown = |port: &Port| matches!(port, Port::Named(name) if !matcher.has_port(name, rule.protocol));
+        let (index, name) = ports.iter().enumerate().find(|(_, port)| is_unknown(port))?;
+        let protocol = rule.protocol.map(|protocol| format!("{protocol} ")).unwrap_or_default();
+        Some(format!(
+            "{field}[{index}] stands for no port at present, because no endpoint has a {protocol}port named {name}; write the number"
+        ))
+    })
+}
+
+/// The failsafe ports of the hosts to which the object applies. Before the first endpoint exists, these are the ports for all hosts.
+fn failsafes(
+    resource: &AnyResource,
+    direction: PolicyType,
+    matcher: &Matcher<'_>,
+    hosts: &mut HostSettings<'_>,
+) -> BTreeSet<Failsafe> {
+    let ResourceKey { namespace, name, .. } = resource.key();
+    let selector = resource.policy().and_then(|policy| endpoint_selector(policy, None));
+    let applies = |endpoint: &Labelled| match &selector {
+        Some(selector) => selector.matches(&endpoint.metadata.labels),
+        None => endpoint.spec.profiles.contains(&name),
+    };
+    let nodes: Vec<&str> = match (namespace, matcher.is_empty()) {
+        (Some(_), _) => Vec::new(),
+        (None, true) => vec![""],
+        (None, false) => {
+            let endpoints = matcher.endpoints().filter(|endpoint| endpoint.is_host() && applies(endpoint));
+            endpoints.map(|endpoint| endpoint.spec.node.as_str()).take(HOSTS_MAX).collect()
+        }
+    };
+    let ports = |settings: &Settings| match direction {
+        PolicyType::Ingress => settings.failsafe_inbound.clone(),
+        PolicyType::Egress => settings.failsafe_outbound.clone(),
+    };
+    nodes.into_iter().filter_map(|node| Some(ports(&hosts.of(node)?.settings))).flatten().collect()
+}
+
+/// Describes the first failsafe port that the rule names, but cannot close or restrict. A rule for all ports gets no warning:
+/// keeping their ports open against such rules is what failsafes are for.
+fn overriding_port(
+    rule: &Rule,
+    direction: PolicyType,
+    failsafes: &BTreeSet<Failsafe>,
+    comparer: &Comparer,
+) -> Option<String> {
+    let protocol = rule.protocol?;
+    let (setting, peer) = match direction {
+        PolicyType::Ingress => ("failsafeInboundHostPorts", &rule.source),
+        PolicyType::Egress => ("failsafeOutboundHostPorts", &rule.destination),
+    };
+    let is_named = |failsafe: &&Failsafe| {
+        failsafe.protocol == protocol.number()
+            && rule.destination.ports.iter().any(|port| port.contains(&Port::single(failsafe.port)))
+    };
+    let overrides = |failsafe: &&Failsafe| {
+        let accepting = accepting_rule(failsafe, direction);
+        let (accepted, matched) = (Conditions::new(&accepting), Conditions::new(rule));
+        match rule.action {
+            // The operator expects that other peers cannot use the port.
+            Action::Allow => {
+                failsafe.net.is_none_or(|net| net.prefix_len() == 0)
+                    && rule.destination.ports.contains(&Port::single(failsafe.port))
+                    && restricts_addresses(peer)
+            }
+            _ => comparer.overlap(&accepted, &matched),
+        }
+    };
+    let port = failsafes.iter().filter(is_named).find(overrides)?.port;
+    let effect = if rule.action == Action::Allow { "does not restrict" } else { "has no effect on" };
+    Some(format!(
+        "{effect} {protocol} port {port} of hosts: this failsafe port is open before any policy ({setting})"
+    ))
+}
+
+fn restricts_addresses(peer: &EntityRule) -> bool {
+    peer.nets.iter().any(|net| !net.ends_with("/0"))
+        || !peer.not_nets.is_empty()
+        || !peer.selector.is_empty()
+        || !peer.not_selector.is_empty()
+}
+
+/// A rule that matches the same packets as a failsafe port.
+fn accepting_rule(failsafe: &Failsafe, direction: PolicyType) -> Rule {
+    let mut rule = Rule { protocol: Some(Protocol::Number(failsafe.protocol)), ..Rule::new(Action::Allow) };
+    rule.destination.ports = vec![Port::single(failsafe.port)];
+    let peer = if direction == PolicyType::Ingress { &mut rule.source } else { &mut rule.destination };
+    peer.nets.extend(failsafe.net.map(|net| net.to_string()));
+    rule
+}

@@ -1,0 +1,176 @@
+//! Policies that select no endpoint, and rules that match no address.
+//!
+//! An operator usually writes the policy before the first endpoint, so nothing is said as long as there is no endpoint.
+
+use std::cell::{Cell, OnceCell};
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_dataplane::policy::{address_selector, endpoint_selector};
+use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::{Kind, PolicySpec, Profile, Protocol, ResourceKey, Rule};
+use serde::Deserialize;
+
+use super::objects::{Labelled, Objects};
+use super::{WARNINGS_MAX, Written};
+
+/// Maximum number of comparisons of a selector with an object. They take about 0.1 seconds.
+const COMPARISONS_MAX: usize = 1_000_000;
+
+pub fn check(objects: &Objects<'_>, written: &Written<'_>, matcher: &Matcher<'_>) -> Vec<String> {
+    let of_kinds = |kinds: &'static [Kind]| kinds.iter().flat_map(|kind| written.of_kind(*kind));
+    let policies = || of_kinds(&[Kind::GlobalNetworkPolicy, Kind::NetworkPolicy]);
+    if policies().chain(written.of_kind(Kind::Profile)).next().is_none() || matcher.is_empty() {
+        return Vec::new();
+    }
+    let mut warnings = Vec::new();
+    for key in policies() {
+        let Some(Policy { spec }) = objects.get(key) else { continue };
+        warnings.extend(matcher.unused_policy(key, &spec));
+        warnings.extend(matcher.unused_rules(key, &spec.ingress, &spec.egress));
+        if warnings.len() >= WARNINGS_MAX {
+            return warnings;
+        }
+    }
+    for key in written.of_kind(Kind::Profile) {
+        let Some(Profile { spec, .. }) = objects.get(key) else { continue };
+        warnings.extend(matcher.unused_rules(key, &spec.ingress, &spec.egress));
+    }
+    warnings
+}
+
+/// The part of a policy that the checks need.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Policy {
+    spec: PolicySpec,
+}
+
+/// Compares selectors and port names with all endpoints and network sets. They are read at their first use. If they cannot be
+/// read, and after too many comparisons, everything matches.
+pub struct Matcher<'a> {
+    objects: &'a Objects<'a>,
+    endpoints: OnceCell<Option<Vec<Labelled>>>,
+    /// The endpoints and network sets that have an address.
+    with_addresses: OnceCell<Option<Vec<Labelled>>>,
+    /// The numbers of the protocols of each port name.
+    ports: OnceCell<BTreeMap<String, BTreeSet<u8>>>,
+    comparisons_left: Cell<usize>,
+}
+
+impl<'a> Matcher<'a> {
+    pub fn new(objects: &'a Objects<'a>) -> Matcher<'a> {
+        Matcher {
+            objects,
+            endpoints: OnceCell::new(),
+            with_addresses: OnceCell::new(),
+            ports: OnceCell::new(),
+            comparisons_left: Cell::new(COMPARISONS_MAX),
+        }
+    }
+
+    /// Whether the cluster has no endpoint.
+    pub fn is_empty(&self) -> bool {
+        self.all_endpoints().is_some_and(<[Labelled]>::is_empty)
+    }
+
+    /// The endpoints with the labels that selectors see. Each counts as a comparison, so the list can end early.
+    pub fn endpoints(&self) -> impl Iterator<Item = &Labelled> {
+        self.all_endpoints().unwrap_or_default().iter().take_while(|_| self.may_compare())
+    }
+
+    /// Whether an endpoint has a port with this name, for this protocol if there is one.
+    pub fn has_port(&self, name: &str, protocol: Option<Protocol>) -> bool {
+        let Some(endpoints) = self.all_endpoints() else { return true };
+        let ports = self.ports.get_or_init(|| {
+            let mut ports: BTreeMap<String, BTreeSet<u8>> = BTreeMap::new();
+            for port in endpoints.iter().flat_map(|endpoint| &endpoint.spec.ports) {
+                ports.entry(port.name.clone()).or_default().insert(port.protocol.number());
+            }
+            ports
+        });
+        ports
+            .get(name)
+            .is_some_and(|known| protocol.is_none_or(|protocol| known.contains(&protocol.number())))
+    }
+
+    /// A warning about a policy that applies to no endpoint.
+    fn unused_policy(&self, key: &ResourceKey, spec: &PolicySpec) -> Option<String> {
+        let selector = endpoint_selector(spec, key.namespace.as_deref())?;
+        let selects = |is_suitable: fn(&Labelled) -> bool| {
+            self.any(self.all_endpoints(), |endpoint| {
+                is_suitable(endpoint) && selector.matches(&endpoint.metadata.labels)
+            })
+        };
+        let problem = if !selects(|_| true) {
+            "the selector matches no endpoint at present"
+        } else if spec.do_not_track
+            && !selects(|endpoint| endpoint.is_host() && endpoint.spec.interface_name != ANY_INTERFACE)
+        {
+            "spec.doNotTrack has no effect at present: it needs a HostEndpoint for one interface, and the selector matches none"
+        } else if spec.pre_dnat && !selects(Labelled::is_host) {
+            "spec.preDNAT has no effect at present: it needs a HostEndpoint, and the selector matches none"
+        } else {
+            return None;
+        };
+        Some(format!("{key}: {problem}"))
+    }
+
+    /// Warnings about the rules with a selector for no address.
+    fn unused_rules(&self, key: &ResourceKey, ingress: &[Rule], egress: &[Rule]) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (direction, rules) in [("ingress", ingress), ("egress", egress)] {
+            for (index, rule) in rules.iter().enumerate() {
+                for (side, entity) in [("source", &rule.source), ("destination", &rule.destination)] {
+                    let Some(selector) = address_selector(entity, key.namespace.as_deref()) else { continue };
+                    if !self.any(self.with_addresses(), |object| selector.matches(&object.metadata.labels)) {
+                        warnings.push(format!(
+                            "{key}: spec.{direction}[{index}] matches no packet at present, because its {side} selects no \
+                             network set and no endpoint whose addresses are known (expectedIPs, or reported by its host)"
+                        ));
+                    }
+                }
+            }
+        }
+        warnings
+    }
+
+    fn any(&self, objects: Option<&[Labelled]>, matches: impl Fn(&Labelled) -> bool) -> bool {
+        objects.is_none_or(|objects| objects.iter().any(|object| !self.may_compare() || matches(object)))
+    }
+
+    fn may_compare(&self) -> bool {
+        self.comparisons_left.replace(self.comparisons_left.get().saturating_sub(1)) > 0
+    }
+
+    fn all_endpoints(&self) -> Option<&[Labelled]> {
+        let read = || {
+            let profiles: Vec<Labelled> = self.objects.all(Kind::Profile)?;
+            let profiles =
+                profiles.into_iter().map(|profile| (profile.metadata.name.clone(), profile)).collect();
+            self.read([Kind::HostEndpoint, Kind::WorkloadEndpoint], &profiles)
+        };
+        self.endpoints.get_or_init(read).as_deref()
+    }
+
+    fn with_addresses(&self) -> Option<&[Labelled]> {
+        let read = || {
+            let mut all = self.read([Kind::GlobalNetworkSet, Kind::NetworkSet], &BTreeMap::new())?;
+            all.extend_from_slice(self.all_endpoints()?);
+            let reported = self.objects.reported_addresses()?;
+            all.retain(|object| object.has_addresses(&reported));
+            Some(all)
+        };
+        self.with_addresses.get_or_init(read).as_deref()
+    }
+
+    fn read(&self, kinds: [Kind; 2], profiles: &BTreeMap<String, Labelled>) -> Option<Vec<Labelled>> {
+        let found = kinds.into_iter().map(|kind| self.objects.all(kind)).collect::<Option<Vec<_>>>()?;
+        Some(
+            found
+                .into_iter()
+                .flatten()
+                .map(|object: Labelled| object.with_inherited_labels(profiles))
+                .collect(),
+        )
+    }
+}

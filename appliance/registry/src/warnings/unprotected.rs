@@ -1,0 +1,79 @@
+//! Writes that open an interface of a member as a side effect: an endpoint moves, or is deleted with other objects.
+
+use appliance_cluster::records;
+use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::{Kind, ResourceKey};
+use appliance_storage::{Key, Op, Reader, Record, Revision};
+
+use super::objects::{Labelled, Objects};
+
+/// The warnings about a write, which has this revision or is a dry run with the changes in `unstored`.
+pub fn after_write(reader: &Reader, revision: Revision, unstored: &[Op]) -> Vec<String> {
+    let prefix = Key::from(ResourceKey::prefix(Kind::HostEndpoint, None));
+    let stored = |op: &Op| match op {
+        Op::Put { key, .. } | Op::Delete { key } if key.starts_with(&prefix) => reader.get(key).ok()?,
+        _ => None,
+    };
+    let mut before: Vec<Record> = unstored.iter().filter_map(stored).collect();
+    // The whole change is read only if needed, because it can have large objects.
+    let outline = reader.outline(revision).ok().flatten().filter(|_| unstored.is_empty());
+    if outline.is_some_and(|outline| {
+        outline.changes.iter().any(|change| change.existed && change.key.starts_with(&prefix))
+    }) {
+        let events =
+            reader.past_change(revision).ok().flatten().map(|change| change.events).unwrap_or_default();
+        before.extend(events.iter().filter_map(|event| event.before.clone()));
+    }
+    without(reader, unstored, &before)
+}
+
+/// The warnings about those of the earlier objects whose place has no endpoint any more.
+pub fn without(reader: &Reader, unstored: &[Op], before: &[Record]) -> Vec<String> {
+    let prefix = Key::from(ResourceKey::prefix(Kind::HostEndpoint, None));
+    let before = before.iter().filter(|record| record.key.starts_with(&prefix));
+    let mut before: Vec<Labelled> =
+        before.filter_map(|record| serde_json::from_slice(&record.value).ok()).collect();
+    let objects = Objects::new(reader, unstored);
+    before.retain(|old| {
+        let is_member = reader.get(&records::name_key(&old.spec.node)).is_ok_and(|member| member.is_some());
+        let new = objects.get::<Labelled>(&ResourceKey::global(Kind::HostEndpoint, &old.metadata.name));
+        is_member && !new.is_some_and(|new| covers(&new, old))
+    });
+    let Some(all) = before.first().and_then(|_| objects.all::<Labelled>(Kind::HostEndpoint)) else {
+        return Vec::new();
+    };
+    let warning = |old: &Labelled| {
+        let place = match old.spec.interface_name.as_str() {
+            ANY_INTERFACE => "the interfaces without an endpoint of their own".to_owned(),
+            "" => format!("the interface with {}", old.spec.expected_ips.join(" or ")),
+            name => name.to_owned(),
+        };
+        let (node, name) = (&old.spec.node, &old.metadata.name);
+        // Only the host knows which interface has an address.
+        let new = all.iter().find(|new| new.metadata.name == *name && new.spec.node == *node);
+        let exception =
+            match new.map(|new| (&new.spec.interface_name[..], &old.spec.interface_name[..], &new.spec)) {
+                Some(("", old, new)) if old != ANY_INTERFACE => {
+                    format!(", unless it has {}", new.expected_ips.join(" or "))
+                }
+                Some((new, "", _)) => format!(", unless it is {new}"),
+                _ => String::new(),
+            };
+        format!(
+            "host {node} accepts all traffic on {place} now{exception}: HostEndpoint({name}) does not protect it any more"
+        )
+    };
+    before.iter().filter(|old| !all.iter().any(|other| covers(other, old))).map(warning).collect()
+}
+
+/// Whether an endpoint applies where another one did.
+fn covers(Labelled { spec: new, .. }: &Labelled, Labelled { spec: old, .. }: &Labelled) -> bool {
+    let is_same = match (new.interface_name.as_str(), old.interface_name.as_str()) {
+        (ANY_INTERFACE, _) => true,
+        (_, ANY_INTERFACE) => false,
+        ("", "") => old.expected_ips.iter().all(|address| new.expected_ips.contains(address)),
+        ("", _) | (_, "") => new.expected_ips.iter().any(|address| old.expected_ips.contains(address)),
+        (new, old) => new == old,
+    };
+    new.node == old.node && is_same
+}

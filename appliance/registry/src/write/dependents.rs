@@ -1,0 +1,139 @@
+//! The dependents of an object: a Node is deleted with its endpoints and settings, and a tier only if it has no policies. An open
+//! trial ends when it is deleted.
+//!
+//! The transaction fails if an endpoint or policy was written since the check, so an endpoint that moves to another node in
+//! between is kept.
+
+use std::collections::BTreeMap;
+
+use appliance_resources::{Kind, ResourceKey, Status};
+use appliance_storage::{Compare, Key, Reader, Record, Revision};
+use serde::Deserialize;
+
+use super::deletion::Cascade;
+use crate::error::ApiError;
+use crate::open_trial;
+use crate::selection::Selection;
+use crate::write::admission;
+
+/// The state of an object after a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum After {
+    Written,
+    Deleted,
+    /// It has finalizers, so it is still there, and enforced.
+    Deleting,
+}
+
+/// The dependents of an object, or the reason why it cannot be deleted.
+pub fn dependents(reader: &Reader, key: &ResourceKey) -> Result<Cascade, ApiError> {
+    dependents_except(reader, key, &BTreeMap::new())
+}
+
+/// What else a transaction must delete with an object, or the reason why it cannot be deleted. The transaction must delete the
+/// endpoints of a Node itself: deleting an endpoint opens an interface, so a person should have read its name. `changed` has
+/// the objects of the transaction.
+pub fn remaining_dependents(
+    reader: &Reader,
+    key: &ResourceKey,
+    changed: &BTreeMap<Key, After>,
+) -> Result<Cascade, ApiError> {
+    let cascade = dependents_except(reader, key, changed)?;
+    match cascade.dependents.iter().find(|dependent| !changed.contains_key(&dependent.key)) {
+        None => Ok(cascade),
+        Some(dependent) => {
+            let name = dependent.key.as_str().and_then(ResourceKey::parse).map(|key| key.to_string());
+            let why = format!("delete {} in the same transaction", name.unwrap_or_default());
+            Err(Status::conflict_because(key.kind, &key.name, &why).into())
+        }
+    }
+}
+
+/// Ignores the policies of a tier that the transaction deletes or writes. Writing a policy into a deleted tier is refused elsewhere.
+fn dependents_except(
+    reader: &Reader,
+    key: &ResourceKey,
+    changed: &BTreeMap<Key, After>,
+) -> Result<Cascade, ApiError> {
+    match key.kind {
+        Kind::Tier => {
+            Ok(Cascade { guard: check_tier_is_empty(reader, &key.name, changed)?, ..Cascade::default() })
+        }
+        Kind::Node => dependents_of_node(reader, &key.name),
+        Kind::Trial => record_of_trial(reader, &key.name),
+        _ => Ok(Cascade::default()),
+    }
+}
+
+/// Refuses a tier that has policies of any kind. The returned compares fail if a policy was written since.
+fn check_tier_is_empty(
+    reader: &Reader,
+    tier: &str,
+    changed: &BTreeMap<Key, After>,
+) -> Result<Vec<Compare>, ApiError> {
+    let policies = Kind::ALL.iter().copied().filter(|kind| kind.has_field("spec.tier"));
+    policies
+        .map(|kind| {
+            let in_tier =
+                Selection::parse(kind, "", &format!("spec.tier={tier}")).map_err(Status::internal)?;
+            let prefix = Key::from(ResourceKey::prefix(kind, None));
+            let (revision, policies) = reader.list(&prefix)?;
+            let stays = |policy: &Record| matches!(changed.get(&policy.key), None | Some(After::Deleting));
+            match policies.iter().any(|policy| stays(policy) && in_tier.selects(policy)) {
+                true => Err(admission::tier_in_use(tier)),
+                false => Ok(Compare::NoneNewer { prefix, than: revision }),
+            }
+        })
+        .collect()
+}
+
+/// The endpoints, settings and report of a node. The compares fail if an endpoint was written since, because it may
+/// have moved to this node or away from it.
+fn dependents_of_node(reader: &Reader, node: &str) -> Result<Cascade, ApiError> {
+    let mut cascade = Cascade::default();
+    for kind in [Kind::HostEndpoint, Kind::WorkloadEndpoint] {
+        let prefix = Key::from(ResourceKey::prefix(kind, None));
+        let (revision, endpoints) = reader.list(&prefix)?;
+        let of_node =
+            endpoints.into_iter().filter(|endpoint| node_of(&endpoint.value).as_deref() == Some(node));
+        cascade.dependents.extend(of_node);
+        cascade.guard.push(Compare::NoneNewer { prefix, than: revision });
+    }
+    let settings = Key::from(ResourceKey::global(Kind::FelixConfiguration, format!("node.{node}")).path());
+    let stored = reader.get(&settings)?;
+    let equals = stored.as_ref().map_or(Revision::ZERO, |stored| stored.mod_revision);
+    cascade.dependents.extend(stored);
+    cascade.guard.push(Compare::ModRevision { key: settings, equals });
+    cascade.keys.push(Key::from(ResourceKey::global(Kind::NodeReport, node).path()));
+    Ok(cascade)
+}
+
+/// The record of the open trial. Without it, the trial has ended.
+fn record_of_trial(reader: &Reader, trial: &str) -> Result<Cascade, ApiError> {
+    let open = open_trial::read(reader)?.filter(|open| open.value.name == trial);
+    let Some(open) = open else { return Ok(Cascade::default()) };
+    Ok(Cascade { guard: vec![open.unchanged()], keys: vec![open.key], ..Cascade::default() })
+}
+
+fn node_of(endpoint: &[u8]) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Endpoint {
+        spec: Spec,
+    }
+    #[derive(Deserialize)]
+    struct Spec {
+        node: String,
+    }
+    serde_json::from_slice::<Endpoint>(endpoint).ok().map(|endpoint| endpoint.spec.node)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn node_is_read_from_the_stored_endpoint() {
+        assert_eq!(node_of(br#"{"metadata":{},"spec":{"node":"n1","x":1}}"#).as_deref(), Some("n1"));
+        assert_eq!(node_of(b"{}"), None);
+    }
+}

@@ -1,0 +1,93 @@
+//! A write before it becomes a command of the Raft log, and the limits for its size.
+
+use appliance_cluster::records::feature_level::{self, LARGE_VALUES};
+use appliance_resources::{AnyResource, Kind, OBJECT_BYTES_MAX, Status};
+use appliance_storage::{
+    Author, BULK_BYTES_MAX, COMMAND_BYTES_MAX, Command, Compare, Delta, Edit, Fatal, LARGE_VALUE_BYTES, Op,
+    Reader, VALUE_BYTES_MAX,
+};
+
+use crate::error::ApiError;
+
+/// A trial contains objects. The rest of the store's limit is for the status at its end.
+const TRIAL_BYTES_MAX: usize = VALUE_BYTES_MAX - 64 * 1024;
+
+/// What the mark of a deletion adds to an object.
+const DELETION_BYTES: usize = 256;
+
+/// Does `then` if every compare holds.
+#[derive(Clone)]
+pub struct Proposal {
+    pub compare: Vec<Compare>,
+    pub then: Vec<Op>,
+    /// Done if a compare fails. `None` for a write of many objects.
+    pub otherwise: Option<Vec<Op>>,
+}
+
+/// Refuses an object whose stored form is too large. One that is being deleted has grown by the mark, and must still be able to
+/// lose its finalizers.
+pub fn check_object_size(object: &AnyResource, bytes: usize) -> Result<(), ApiError> {
+    let limit = if object.kind() == Kind::Trial { TRIAL_BYTES_MAX } else { OBJECT_BYTES_MAX };
+    if bytes <= limit + object.meta().deletion_timestamp.as_ref().map_or(0, |_| DELETION_BYTES) {
+        return Ok(());
+    }
+    let advice = match object.kind() {
+        Kind::GlobalNetworkSet | Kind::NetworkSet => {
+            "divide its networks among several sets with the same labels"
+        }
+        _ => "divide it into several objects",
+    };
+    Err(Status::too_large(format!(
+        "limit is {limit} bytes for an object, {} has {bytes}; {advice}",
+        object.key()
+    ))
+    .into())
+}
+
+impl Proposal {
+    /// The command, in a form that all members can apply.
+    pub fn into_command(self, author: Author, reader: &Reader) -> Result<Command, ApiError> {
+        let bytes: usize = self.then.iter().map(written_bytes).sum();
+        if bytes > BULK_BYTES_MAX {
+            let why = format!(
+                "limit is {BULK_BYTES_MAX} bytes for all objects, they have {bytes}; write fewer at once"
+            );
+            return Err(Status::too_large(why).into());
+        }
+        let Proposal { compare, then, otherwise } = self;
+        Ok(if feature_level::of_cluster(reader)? >= LARGE_VALUES {
+            let then = then.into_iter().map(|op| edit(op, &compare, reader)).collect::<Result<_, _>>()?;
+            Command::Write { author, compare, then, otherwise: otherwise.unwrap_or_default() }
+        } else {
+            let command = match otherwise {
+                Some(otherwise) => Command::Txn { author, compare, then, otherwise },
+                None => Command::Bulk { author, compare, ops: then },
+            };
+            if bytes > COMMAND_BYTES_MAX
+                && Command::check_new(&command.encode()).is_err()
+                && let Some(why) =
+                    feature_level::why_below(reader, LARGE_VALUES, &format!("a write of {bytes} bytes"))?
+            {
+                return Err(Status::too_large(why).into());
+            }
+            command
+        })
+    }
+}
+
+fn written_bytes(op: &Op) -> usize {
+    op.key().as_bytes().len() + if let Op::Put { value, .. } = op { value.len() } else { 0 }
+}
+
+/// Makes a put of a large value a delta, if a compare ensures that the base is still current when the command is applied.
+fn edit(op: Op, compare: &[Compare], reader: &Reader) -> Result<Edit, Fatal> {
+    if let Op::Put { key, value } = &op
+        && value.len() >= LARGE_VALUE_BYTES
+        && let Some(base) = reader.get(key)?
+        && compare.contains(&Compare::ModRevision { key: key.clone(), equals: base.mod_revision })
+        && let Some(delta) = Delta::between(&base.value, value)
+    {
+        return Ok(Edit::Patch { key: base.key, base: base.mod_revision, delta });
+    }
+    Ok(Edit::Op(op))
+}

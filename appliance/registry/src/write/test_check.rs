@@ -1,0 +1,74 @@
+//! What broken PolicyTests mean for a request: a refusal, or warnings.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use appliance_resources::policy_tests::CaseReport;
+use appliance_resources::{OnFailure, Reason, ResourceKey, Status, StatusCause, StatusDetails};
+
+use crate::error::ApiError;
+
+/// Maximum number of cases in an answer. The others are counted.
+const LISTED_MAX: usize = 20;
+
+/// The check of the writes of one request.
+#[derive(Clone, Debug)]
+pub struct TestCheck {
+    /// The client has asked to write without the tests.
+    pub is_skipped: bool,
+    warnings: Warnings,
+}
+
+impl TestCheck {
+    pub fn new(is_skipped: bool, warnings: Warnings) -> TestCheck {
+        TestCheck { is_skipped, warnings }
+    }
+
+    /// Adds a warning for each case.
+    pub fn warn(&self, broken: &[CaseReport]) {
+        let listed = broken.iter().take(LISTED_MAX);
+        self.warnings.add(listed.map(|case| format!("PolicyTest {} fails: {}", case.name(), case.message)));
+        if broken.len() > LISTED_MAX {
+            self.warnings.add([format!("PolicyTest cases that fail, too: {}", broken.len() - LISTED_MAX)]);
+        }
+    }
+}
+
+/// The error for a write of `object`, if one of the cases refuses it. `kubectl` prints only the causes, and `ctl` the message.
+pub fn refusal(object: &ResourceKey, broken: &[CaseReport]) -> Option<ApiError> {
+    let refusing: Vec<&CaseReport> =
+        broken.iter().filter(|case| case.on_failure == OnFailure::Refuse).collect();
+    let count = match refusing.len() {
+        0 => return None,
+        1 => "1 test case".to_owned(),
+        count => format!("{count} test cases"),
+    };
+    let cause = |case: &CaseReport| StatusCause {
+        reason: StatusCause::TEST_FAILED.to_owned(),
+        field: format!("PolicyTest {}", case.name()),
+        message: case.explanation(),
+    };
+    let causes: Vec<StatusCause> = refusing.into_iter().take(LISTED_MAX).map(cause).collect();
+    let lines: Vec<String> =
+        causes.iter().map(|cause| format!("  {}: {}\n", cause.field, cause.message)).collect();
+    let message = format!(
+        "the change breaks {count}:\n{}Correct the change or the test, or add --skip-tests REASON to the command of \"appliance ctl\"",
+        lines.concat()
+    );
+    let (kind, name) = (object.kind.name().to_owned(), object.name.clone());
+    let details = Some(StatusDetails { kind, name, causes, ..StatusDetails::default() });
+    Some(Status { details, ..ApiError::new(422, Some(Reason::Invalid), message).status().clone() }.into())
+}
+
+/// The warnings for the response to one request. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct Warnings(Arc<Mutex<Vec<String>>>);
+
+impl Warnings {
+    pub fn add(&self, warnings: impl IntoIterator<Item = String>) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(warnings);
+    }
+
+    pub fn take(&self) -> Vec<String> {
+        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}

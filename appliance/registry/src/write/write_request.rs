@@ -1,0 +1,200 @@
+//! Makes writes idempotent: a client can repeat a request, at the same member or another, and it has one effect.
+//!
+//! The client sends a request id in the header `Appliance-Request`. Each transaction of the request has an id that is
+//! derived from the request id, the key and the number of the transaction. If the store knows an id, it returns the
+//! first result and does not repeat the transaction.
+//!
+//! A repeated request can fail because of its own first effect: the object that it creates exists already. So before an
+//! error is returned, the store is asked for the earlier result. This also cancels an earlier request in progress.
+
+use appliance_cluster::records::proposal::{self, WhenBusy};
+use appliance_cluster::records::record_store::new_request_id;
+use appliance_consensus::Raft;
+use appliance_resources::Status;
+use appliance_storage::{Author, Command, Key, Op, Outcome, Reader, Record, Reply, RequestId, Revision};
+use sha2::{Digest, Sha256};
+
+use super::change_cause;
+use super::proposal::Proposal;
+use crate::error::ApiError;
+
+/// Upper limit for the transactions of one write.
+const TRANSACTIONS_MAX: u32 = 32;
+
+/// The result of a transaction. Only the first reply is certain to exist, and to have its value.
+pub enum Txn {
+    /// All compares held; the replies to `then`.
+    Done(Vec<Reply>),
+    /// A compare failed; the replies to `otherwise`.
+    Failed(Vec<Reply>),
+}
+
+/// The revision with the replies to `then`, or the replies to `otherwise` if a compare has failed.
+pub type Proposed = Result<(Revision, Vec<Reply>), Vec<Reply>>;
+
+/// The transactions of a client's request that write one key.
+pub struct WriteRequest<'a> {
+    raft: &'a Raft,
+    reader: &'a Reader,
+    author: Author,
+    /// A hash of the request id and the key, if the client sent a request id.
+    id_hash: Option<[u8; 32]>,
+    /// The number of transactions so far.
+    transactions: u32,
+}
+
+impl<'a> WriteRequest<'a> {
+    /// A write to `key`. `author.request` is the request id.
+    pub fn new(raft: &'a Raft, reader: &'a Reader, author: Author, key: &Key) -> WriteRequest<'a> {
+        let id_hash = author.request.map(|id| digest(&[&id.0, key.as_bytes()]));
+        WriteRequest { raft, reader, author, id_hash, transactions: 0 }
+    }
+
+    pub fn author(&self) -> &Author {
+        &self.author
+    }
+
+    /// Takes the reason from the written object, if the request has none.
+    pub fn use_change_cause(&mut self, ops: &[Op]) {
+        if self.author.reason.is_empty() {
+            self.author.reason = change_cause::of_write(self.reader, ops).unwrap_or_default();
+        }
+    }
+
+    /// Proposes a command, unless an earlier request with the same id has a result.
+    pub async fn send(&mut self, proposal: Proposal) -> Result<Proposed, ApiError> {
+        loop {
+            let id = self.next_id();
+            let command = proposal.clone().into_command(self.author_with(id), self.reader)?;
+            let outcome = match self.propose(command).await? {
+                // The store knows this id with other operations: an earlier request was first.
+                Outcome::Refused { .. } if self.id_hash.is_some() => self.earlier_outcome(id).await?,
+                outcome => outcome,
+            };
+            match outcome {
+                // Only the empty transaction of `earlier_outcome` has no replies. So nothing was done under this id.
+                Outcome::Succeeded { replies, .. } if replies.is_empty() => {}
+                Outcome::Succeeded { revision, replies } => return Ok(Ok((revision, replies))),
+                Outcome::Failed { replies, .. } => return Ok(Err(replies)),
+                Outcome::Refused { reason } => return Err(Status::bad_request(reason).into()),
+                Outcome::AlreadyAnswered => return Err(result_expired()),
+            }
+            if self.transactions >= TRANSACTIONS_MAX {
+                return Err(Status::internal("the request id was used too often; use a new one").into());
+            }
+        }
+    }
+
+    /// The replies to an earlier request with the same id. If there are none, that request can no longer take effect.
+    pub async fn earlier(&mut self) -> Result<Option<Vec<Reply>>, ApiError> {
+        Ok(self.earlier_result().await?.map(|(_, replies)| replies))
+    }
+
+    /// The revision of an earlier request with the same id, and the replies.
+    pub async fn earlier_result(&mut self) -> Result<Option<(Revision, Vec<Reply>)>, ApiError> {
+        while self.id_hash.is_some() && self.transactions < TRANSACTIONS_MAX {
+            let id = self.next_id();
+            match self.earlier_outcome(id).await? {
+                Outcome::Succeeded { replies, .. } if replies.is_empty() => return Ok(None),
+                Outcome::Succeeded { revision, replies } => return Ok(Some((revision, replies))),
+                // The earlier request may have made another attempt.
+                Outcome::Failed { .. } => {}
+                Outcome::Refused { .. } => return Ok(None),
+                Outcome::AlreadyAnswered => return Err(result_expired()),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Proposes an empty transaction, for which the store returns the result of an earlier one with this id.
+    async fn earlier_outcome(&self, id: RequestId) -> Result<Outcome, ApiError> {
+        let author = self.author_with(id);
+        self.propose(Command::Txn { author, compare: Vec::new(), then: Vec::new(), otherwise: Vec::new() })
+            .await
+    }
+
+    fn author_with(&self, id: RequestId) -> Author {
+        Author { request: Some(id), ..self.author.clone() }
+    }
+
+    async fn propose(&self, command: Command) -> Result<Outcome, ApiError> {
+        let outcome = proposal::propose(self.raft, command.encode(), WhenBusy::Refuse).await?;
+        let mut outcome = Outcome::decode(&outcome).map_err(Status::internal)?;
+        if let Outcome::Succeeded { replies, .. } | Outcome::Failed { replies, .. } = &mut outcome
+            && let Some(record) = replies.first_mut().and_then(Reply::record_mut)
+            && record.value.is_empty()
+        {
+            // The store omits large values, and those of puts in the reply to a retry.
+            *record = read_version(self.reader, &record.key, record.mod_revision)?;
+        }
+        Ok(outcome)
+    }
+
+    fn next_id(&mut self) -> RequestId {
+        let number = self.transactions;
+        self.transactions += 1;
+        match &self.id_hash {
+            Some(id_hash) => truncated(&digest(&[id_hash, &number.to_be_bytes()])),
+            None => new_request_id(),
+        }
+    }
+}
+
+/// The record that a request has written.
+pub fn read_version(reader: &Reader, key: &Key, revision: Revision) -> Result<Record, ApiError> {
+    reader.version(key, revision)?.ok_or_else(|| {
+        let message = format!(
+            "the change was made, but its revision {revision} is no longer stored: read the object again"
+        );
+        Status::expired(message).into()
+    })
+}
+
+/// The store keeps ids longer than results. Only the id is left, so the result is unknown.
+fn result_expired() -> ApiError {
+    Status::timeout(
+        "a request with this id was processed before, and its result is no longer stored; nothing was changed \
+         now, so read the object to see its state",
+    )
+    .into()
+}
+
+/// The request id that a client sent, made unique to this caller.
+pub fn request_id(caller: &str, header: &str) -> RequestId {
+    truncated(&digest(&[caller.as_bytes(), header.as_bytes()]))
+}
+
+/// Bytes derived from the request id, so that a repeated request generates the same object name.
+pub fn derived_bytes(id: RequestId, number: usize) -> [u8; 32] {
+    digest(&[b"name", &id.0, &(number as u64).to_be_bytes()])
+}
+
+/// SHA-256 over the parts and their lengths.
+fn digest(parts: &[&[u8]]) -> [u8; 32] {
+    let mut hasher = Sha256::new();
+    for part in parts {
+        hasher.update((part.len() as u64).to_be_bytes());
+        hasher.update(part);
+    }
+    hasher.finalize().into()
+}
+
+fn truncated(digest: &[u8; 32]) -> RequestId {
+    let mut id = [0; 16];
+    id.copy_from_slice(&digest[..16]);
+    RequestId(id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ID: &str = "00112233445566778899aabbccddeeff";
+
+    #[test]
+    fn request_ids_depend_on_the_caller() {
+        assert_eq!(request_id("root", ID), request_id("root", ID));
+        assert_ne!(request_id("root", ID), request_id("eve", ID));
+        assert_ne!(request_id("ab", "c"), request_id("a", "bc"));
+    }
+}

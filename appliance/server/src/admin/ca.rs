@@ -1,0 +1,119 @@
+//! `/cluster/ca`: the state of the certificate authority (CA), and its rotation.
+//!
+//! An administrator starts and finishes a rotation, and can force a step although some members are not ready. The
+//! leader takes the other steps when all members are ready.
+
+use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::pki::authority::IssueError;
+use appliance_cluster::pki::ca_rotation;
+use appliance_cluster::pki::certificate::Certificate;
+use appliance_cluster::pki::issuer::IssuerError;
+use appliance_cluster::records::record_store::{self, TxnResult, Versioned};
+use appliance_cluster::records::{self, CaPhase, CaRecord, MemberRecord};
+use appliance_registry::error::{ApiError, unavailable};
+use bytes::Bytes;
+use http::StatusCode;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use time::format_description::well_known::Rfc3339;
+
+use crate::admin::decode;
+use crate::api::{Answer, Api};
+use crate::call::Call;
+use crate::response;
+
+/// The leader may change the record at the same time.
+const ATTEMPTS: usize = 5;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+struct Request {
+    finish: bool,
+    force: bool,
+}
+
+pub async fn get(api: &Api) -> Answer {
+    let cluster = api.cluster();
+    let record = record(cluster).await?;
+    Ok(response::json(StatusCode::OK, &to_json(&record.value, &cluster.records.members_local()?)))
+}
+
+pub async fn rotate(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+    let request: Request = decode(body)?;
+    let cluster = api.cluster();
+    for _ in 0..ATTEMPTS {
+        let current = record(cluster).await?;
+        let members = cluster.records.members_local()?;
+        let next = step(cluster, call, &request, &current.value, &members)?;
+        if next == current.value {
+            return Ok(response::json(StatusCode::OK, &to_json(&next, &members)));
+        }
+        let put = record_store::put(current.key.clone(), &next)?;
+        let committed = cluster.records.txn(call.author()?, vec![current.unchanged()], vec![put]).await?;
+        if let TxnResult::Committed(_) = committed {
+            tracing::info!("rotation of the CA: now {:?}, requested by {}", next.phase, call.caller.name());
+            return Ok(response::json(StatusCode::OK, &to_json(&next, &members)));
+        }
+    }
+    Err(unavailable("the leader continues the rotation at the same time; try again").into())
+}
+
+/// The record after the requested step.
+fn step(
+    cluster: &ClusterHandle,
+    call: &Call<'_>,
+    request: &Request,
+    record: &CaRecord,
+    members: &[MemberRecord],
+) -> Result<CaRecord, ApiError> {
+    if request.finish {
+        return Ok(ca_rotation::finish(record, members, request.force)?);
+    }
+    if request.force && record.phase != CaPhase::Stable {
+        return Ok(ca_rotation::advance(record, members, true).unwrap_or_else(|| record.clone()));
+    }
+    let seal = cluster.keyring.seal().ok_or(IssuerError::Issue(IssueError::NoKey))?;
+    Ok(ca_rotation::begin(record, &cluster.cluster_id, &seal, call.now)?)
+}
+
+async fn record(cluster: &ClusterHandle) -> Result<Versioned<CaRecord>, ApiError> {
+    let record = cluster.records.get::<CaRecord>(&records::ca_key()).await?;
+    record.ok_or_else(|| IssuerError::NoAuthority.into())
+}
+
+/// Contains the certificates, which are public, but not the keys.
+fn to_json(record: &CaRecord, members: &[MemberRecord]) -> Value {
+    let certificate = |certificate: &str, state: &str| {
+        let read = Certificate::from_pem(certificate).ok();
+        json!({
+            "sha256": read.as_ref().map(|read| read.fingerprint.clone()),
+            "notAfter": read.map(|read| read.not_after.format(&Rfc3339).unwrap_or_default()),
+            "state": state,
+        })
+    };
+    let certificates: Vec<Value> = std::iter::once(certificate(&record.current.certificate, "current"))
+        .chain(record.next.iter().map(|key| certificate(&key.certificate, "next")))
+        .chain(record.previous.iter().map(|key| certificate(&key.certificate, "previous")))
+        .collect();
+    json!({
+        "generation": record.generation,
+        "phase": record.phase,
+        "certificates": certificates,
+        "waitingFor": ca_rotation::waiting_for(record, members),
+        "message": message(record),
+    })
+}
+
+/// The state of the rotation, and what the administrator must do next.
+fn message(record: &CaRecord) -> &'static str {
+    match (record.phase, record.previous.is_empty()) {
+        (CaPhase::Stable, true) => "no rotation is in progress",
+        (CaPhase::Stable, false) => {
+            "all members use the new CA, and still accept certificates of the old CA. Create new kubeconfigs and \
+             certificates for all clients. Then run \"appliance ctl ca rotate --finish\", which makes the old ones \
+             and unused join tokens invalid. Bearer tokens stay valid, but need a new kubeconfig"
+        }
+        (CaPhase::Distributing, _) => "the members receive the new CA; clients need no change yet",
+        (CaPhase::Issuing, _) => "the members receive certificates of the new CA; clients need no change yet",
+    }
+}

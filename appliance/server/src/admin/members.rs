@@ -1,0 +1,81 @@
+//! `/cluster/members/…` and `/cluster/leader`: promotes, demotes and removes members, and transfers the leadership.
+
+use appliance_cluster::members::membership::{self, MemberRef};
+use appliance_cluster::records::MemberId;
+use bytes::Bytes;
+use http::StatusCode;
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::admin::decode;
+use crate::api::{Answer, Api};
+use crate::call::Call;
+use crate::response;
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Transfer {
+    /// The id or name of the new leader; `None` if any voter can become the leader.
+    #[serde(default)]
+    to: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Demotion {
+    /// Remove the member from the Raft group, so that it is a replica.
+    #[serde(default)]
+    replica: bool,
+}
+
+pub async fn promote(api: &Api, call: &Call<'_>, member: &str) -> Answer {
+    let member = membership::find(api.cluster(), member).await?;
+    membership::promote(api.cluster(), &call.author()?, member.id).await?;
+    success(call, &member, "is a voter")
+}
+
+pub async fn demote(api: &Api, call: &Call<'_>, member: &str, body: &Bytes) -> Answer {
+    let Demotion { replica } = decode(body)?;
+    let (cluster, author) = (api.cluster(), call.author()?);
+    let member = membership::find(cluster, member).await?;
+    if replica {
+        membership::demote_to_replica(cluster, &author, member.id).await?;
+        return success(call, &member, "is a replica until it is promoted");
+    }
+    membership::demote(cluster, &author, member.id).await?;
+    success(call, &member, "is a learner until it is promoted")
+}
+
+pub async fn remove(api: &Api, call: &Call<'_>, member: &str) -> Answer {
+    let member = membership::remove(api.cluster(), &call.author()?, member).await?;
+    success(
+        call,
+        &member,
+        "is removed. Its node keeps enforcing the last policy, and its certificates are not valid any more. If the \
+         host was stolen, replace the CA, too: see \"A stolen host\" in docs/security.md",
+    )
+}
+
+fn success(call: &Call<'_>, member: &MemberRef, change: &str) -> Answer {
+    let name = if member.name.is_empty() { "without a name" } else { &member.name };
+    let message = format!("member {} ({name}) {change}", member.id);
+    tracing::info!("requested by {}: {message}", call.caller.name());
+    let member = json!({"id": member.id, "name": member.name});
+    Ok(response::json(StatusCode::OK, &json!({"message": message, "member": member})))
+}
+
+pub async fn transfer(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+    let request: Transfer = decode(body)?;
+    let to = match request.to {
+        Some(text) => Some(membership::find(api.cluster(), &text).await?.id.0),
+        None => None,
+    };
+    let raft = api.cluster().records.raft();
+    let leader = raft.transfer_leadership(to).await?;
+    let id = MemberId(leader).to_string();
+    // A missing record is not an error, because the leadership has been transferred.
+    let name =
+        membership::find_local(api.cluster(), &id).map_or_else(|_| String::new(), |member| member.name);
+    tracing::info!("{} transferred the leadership to member {id} ({name})", call.caller.name());
+    Ok(response::json(StatusCode::OK, &json!({"leader": {"id": id, "name": name}})))
+}

@@ -1,0 +1,131 @@
+//! The administration API below `/cluster/`: members, tokens, certificates, snapshots and recovery.
+//!
+//! [`route`] parses the path and checks the role of the client. This file calls the handler.
+
+pub mod ca;
+pub mod credentials;
+pub mod feature_level;
+pub mod join;
+pub mod join_forward;
+#[cfg(test)]
+mod join_tests;
+pub mod lifetime;
+pub mod members;
+pub mod ping;
+pub mod questions;
+pub mod recovery;
+pub mod snapshot_download;
+pub mod status;
+#[cfg(test)]
+mod tests;
+pub mod tokens;
+
+use appliance_cluster::records::record_store::{self, TxnResult};
+use appliance_cluster::records::{self, reported_addresses};
+use appliance_registry::error::{ApiError, unavailable};
+use appliance_resources::{Reason, Status};
+use appliance_storage::{Compare, Key, Op};
+use bytes::Bytes;
+use http::StatusCode;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use self::lifetime::lifetime;
+use crate::api::{Answer, Api};
+use crate::call::Call;
+use crate::request::cluster_route::{self, ClusterTarget};
+use crate::response;
+use crate::response::body::{self, RequestBody};
+
+/// Enough for a certificate request. Unauthenticated clients can send requests to join.
+const REQUEST_BYTES_MAX: usize = 64 * 1024;
+
+/// Answers a request below `/cluster/`.
+pub async fn respond<B: RequestBody>(api: &Api, call: &Call<'_>, target: &ClusterTarget, body: B) -> Answer {
+    if !cluster_route::allows(&call.caller.identity, target) {
+        let message =
+            format!("User {:?} cannot {} path {:?}", call.caller.name(), target.verb(), call.path());
+        return Err(Status::forbidden_path(message).into());
+    }
+    let limit =
+        if *target == ClusterTarget::Questions { questions::REQUEST_BYTES_MAX } else { REQUEST_BYTES_MAX };
+    let body = body::read_up_to(body, limit).await?;
+    match target {
+        ClusterTarget::ListTokens => list_records(api, records::TOKENS, tokens::to_json).await,
+        ClusterTarget::CreateToken => tokens::create(api, call, &body).await,
+        ClusterTarget::RevokeToken(id) => {
+            revoke(api, call, records::token_key(id), &format!("token {id}")).await
+        }
+        ClusterTarget::Authority => ca::get(api).await,
+        ClusterTarget::RotateAuthority => ca::rotate(api, call, &body).await,
+        ClusterTarget::ListCredentials => list_records(api, records::CREDENTIALS, credentials::to_json).await,
+        ClusterTarget::CreateCredential => credentials::create(api, call, &body).await,
+        ClusterTarget::RevokeCredential(id) => {
+            revoke(api, call, records::credential_key(id), &format!("credential {id}")).await
+        }
+        ClusterTarget::Status => status::get(api, call).await,
+        ClusterTarget::Hosts => Ok(response::json(StatusCode::OK, &status::received_hosts(api.cluster()))),
+        ClusterTarget::Addresses => {
+            let reported = reported_addresses::all(api.cluster().records.reader())?;
+            Ok(response::json(StatusCode::OK, &reported))
+        }
+        ClusterTarget::Join => join::post(api, call, &body).await,
+        ClusterTarget::Promote(member) => members::promote(api, call, member).await,
+        ClusterTarget::Demote(member) => members::demote(api, call, member, &body).await,
+        ClusterTarget::Remove(member) => members::remove(api, call, member).await,
+        ClusterTarget::TransferLeadership => members::transfer(api, call, &body).await,
+        ClusterTarget::RaiseFeatureLevel => feature_level::raise(api, call, &body).await,
+        ClusterTarget::Ping => ping::ping(api, call, &body).await,
+        ClusterTarget::Questions => questions::pass_on(api, &body).await,
+        ClusterTarget::Recover => recovery::recover(api, call, &body).await,
+        ClusterTarget::Reseed => recovery::reseed(api, call),
+        ClusterTarget::Snapshot => snapshot_download::get(api, call).await,
+    }
+}
+
+/// Lists all records below `prefix`.
+async fn list_records<T: DeserializeOwned>(api: &Api, prefix: &str, to_json: fn(&T) -> Value) -> Answer {
+    let records = api.cluster().records.list::<T>(prefix).await?;
+    let items: Vec<Value> = records.iter().map(|record| to_json(&record.value)).collect();
+    Ok(response::json(StatusCode::OK, &json!({ "items": items })))
+}
+
+/// Creates a record whose key contains a random id. `then` are other writes of the same transaction.
+async fn create_record<T: Serialize>(
+    api: &Api,
+    call: &Call<'_>,
+    key: Key,
+    record: &T,
+    mut then: Vec<Op>,
+) -> Result<(), ApiError> {
+    then.push(record_store::put(key.clone(), record)?);
+    match api.cluster().records.txn(call.author()?, vec![Compare::Absent { key }], then).await? {
+        TxnResult::Committed(_) => Ok(()),
+        TxnResult::Conflict => Err(unavailable("the random id exists already; try again").into()),
+    }
+}
+
+/// Deletes the record of a token or credential. `name` is for the response.
+async fn revoke(api: &Api, call: &Call<'_>, key: Key, name: &str) -> Answer {
+    let then = vec![Op::Delete { key: key.clone() }];
+    match api.cluster().records.txn(call.author()?, vec![Compare::Exists { key }], then).await? {
+        TxnResult::Committed(_) => {
+            let message = format!("{name} is revoked");
+            let status = Status { status: "Success".to_owned(), code: 200, message, ..Status::default() };
+            Ok(response::json(StatusCode::OK, &status))
+        }
+        TxnResult::Conflict => Err(ApiError::new(404, Some(Reason::NotFound), format!("there is no {name}"))),
+    }
+}
+
+/// Decodes a request. An empty body means the defaults.
+fn decode<T: DeserializeOwned>(body: &Bytes) -> Result<T, ApiError> {
+    let text: &[u8] = if body.is_empty() { b"{}" } else { body };
+    // serde would accept an array with the fields in their order.
+    if !text.trim_ascii_start().starts_with(b"{") {
+        return Err(Status::bad_request("invalid request: the body is not a JSON object").into());
+    }
+    serde_json::from_slice(text)
+        .map_err(|error| Status::bad_request(format!("invalid request: {error}")).into())
+}

@@ -1,0 +1,120 @@
+//! `/cluster/tokens`: join tokens.
+//!
+//! Only the response to the request that creates a token contains the token. The store has its hash.
+
+use appliance_cluster::access::token::JoinToken;
+use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::peers::own_addresses::reachable_host;
+use appliance_cluster::records::{self, Other, TokenRecord, whole_seconds};
+use appliance_registry::error::ApiError;
+use appliance_resources::{Reason, Status};
+use bytes::Bytes;
+use http::StatusCode;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use time::Duration;
+use time::format_description::well_known::Rfc3339;
+
+use crate::admin::{create_record, decode, lifetime};
+use crate::api::{Answer, Api};
+use crate::call::Call;
+use crate::response::{self, warn};
+
+const TTL_DEFAULT: Duration = Duration::HOUR;
+
+const TTL_MAX: Duration = Duration::days(30);
+
+/// Upper limit for join tokens.
+const TOKENS_MAX: usize = 1_000;
+
+const DESCRIPTION_BYTES_MAX: usize = 256;
+
+/// The only role that a token can have.
+const ROLE: &str = "node";
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+struct Request {
+    ttl_seconds: Option<u64>,
+    uses: Option<u32>,
+    role: Option<String>,
+    description: String,
+}
+
+/// A token without its hash.
+pub fn to_json(token: &TokenRecord) -> Value {
+    json!({
+        "id": token.id,
+        "role": token.role,
+        "created": token.created.format(&Rfc3339).unwrap_or_default(),
+        "expires": token.expires.format(&Rfc3339).unwrap_or_default(),
+        "usesLeft": token.uses_left,
+        "usedBy": token.used_by,
+        "createdBy": token.created_by,
+        "description": token.description,
+    })
+}
+
+pub async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+    let request: Request = decode(body)?;
+    let lifetime = lifetime(request.ttl_seconds, TTL_DEFAULT, TTL_MAX)?;
+    check(&request)?;
+    let cluster = api.cluster();
+    let existing = cluster.records.list::<TokenRecord>(records::TOKENS).await?;
+    if existing.len() >= TOKENS_MAX {
+        let message =
+            format!("there are {TOKENS_MAX} tokens already; revoke some with \"appliance ctl token revoke\"");
+        return Err(ApiError::new(409, Some(Reason::Conflict), message));
+    }
+    // Everything that can fail comes before the write, because only this response contains the token.
+    let address = join_address(cluster)?;
+    let pin = cluster.keyring.keys().borrow().pin();
+    let pin = pin.ok_or_else(|| Status::internal("the CA that issued this node's certificate is unknown"))?;
+    let token = JoinToken::generate(pin).map_err(Status::internal)?;
+    let created = whole_seconds(call.now);
+    let record = TokenRecord {
+        id: token.id.clone(),
+        hash: token.secret.hash(),
+        role: ROLE.to_owned(),
+        created,
+        expires: created + lifetime,
+        uses_left: request.uses,
+        used_by: Vec::new(),
+        created_by: call.caller.name().to_owned(),
+        description: request.description,
+        other: Other::new(),
+    };
+    create_record(api, call, records::token_key(&token.id), &record, Vec::new()).await?;
+    let mut response = to_json(&record);
+    response["token"] = token.to_string().into();
+    response["join"] = format!("appliance run --join {address} --token {token}").into();
+    let warning = reachable_host(&address).is_none().then(|| {
+        format!(
+            "other hosts cannot connect to {address}, the only known address of this cluster: restart this node with \
+             --advertise-address, then create a new token"
+        )
+    });
+    Ok(warn(response::json(StatusCode::CREATED, &response), warning.as_slice()))
+}
+
+fn check(request: &Request) -> Result<(), ApiError> {
+    let invalid = |message: String| Err(Status::bad_request(message).into());
+    match request {
+        Request { role: Some(role), .. } if role != ROLE => {
+            invalid(format!("role: {role:?} is not supported; use {ROLE:?}"))
+        }
+        Request { uses: Some(0), .. } => invalid("uses: must be at least 1, or null for no limit".to_owned()),
+        Request { description, .. } if description.len() > DESCRIPTION_BYTES_MAX => {
+            invalid(format!("description: is longer than {DESCRIPTION_BYTES_MAX} bytes"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The address for the join command. Loopback addresses are the last choice, because other hosts cannot connect to
+/// them.
+fn join_address(cluster: &ClusterHandle) -> Result<String, ApiError> {
+    let addresses = cluster.api_addresses()?;
+    let found = addresses.iter().find(|address| reachable_host(address).is_some()).or(addresses.first());
+    Ok(found.cloned().unwrap_or_else(|| "HOST:6443".to_owned()))
+}

@@ -1,0 +1,112 @@
+//! The state that all handlers of a node share.
+
+use std::sync::Arc;
+
+use appliance_agent::trials::in_force::TrialInForce;
+use appliance_cluster::join::service::JoinService;
+use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::members::lost_nodes;
+use appliance_cluster::records::feature_level;
+use appliance_registry::error::ApiError;
+use appliance_registry::registry::{Registry, Written};
+use appliance_registry::warnings;
+use appliance_resources::{Kind, NodeReportStatus, ResourceKey, Status};
+use appliance_storage::Op;
+use http::StatusCode;
+use tokio_util::sync::CancellationToken;
+
+use crate::call::Call;
+use crate::load::Load;
+use crate::metrics::Metrics;
+use crate::response;
+use crate::response::body::ApiBody;
+use crate::response::representation::{Renderer, Stored};
+
+/// The result of a handler.
+pub type Answer = Result<http::Response<ApiBody>, ApiError>;
+
+/// What the API needs from its node.
+pub struct ApiOptions {
+    /// Sent with every response: one address may lead to several nodes.
+    pub node_name: String,
+    /// The commit that the binary was built from.
+    pub commit: &'static str,
+    /// For the requests below `/cluster/`.
+    pub cluster: ClusterHandle,
+    pub metrics: Arc<Metrics>,
+    pub load: Arc<Load>,
+    /// The trial that this host enforces.
+    pub trial: tokio::sync::watch::Receiver<Option<Arc<TrialInForce>>>,
+    /// What this host enforces.
+    pub report: tokio::sync::watch::Receiver<NodeReportStatus>,
+    /// Ends the watches.
+    pub shutdown: CancellationToken,
+}
+
+/// The API of one node. Its method `respond` is in [`router`].
+pub struct Api {
+    pub registry: Registry,
+    pub options: ApiOptions,
+    pub join_service: JoinService,
+}
+
+impl Api {
+    pub fn new(registry: Registry, options: ApiOptions) -> Arc<Api> {
+        Arc::new(Api { registry, join_service: JoinService::new(&options.cluster), options })
+    }
+
+    /// Where objects of this kind are read.
+    pub(crate) fn registry_of(&self, kind: Kind) -> Result<Registry, ApiError> {
+        if kind != Kind::NodeReport || !self.has_live_reports()? {
+            return Ok(self.registry.clone());
+        }
+        lost_nodes::mark(self.cluster());
+        let reports = &self.cluster().reports;
+        // Without a leader, this node shows its own report and those that it has received as an earlier leader.
+        let objects = reports.reader(self.registry.reader()).map_err(Status::internal)?;
+        Ok(self.registry.of_reports(objects))
+    }
+
+    /// The response to a write: the new state of the object, and warnings. The caller creates `renderer` before the write, because
+    /// a client that gets an error assumes that nothing was written.
+    ///
+    /// Only a new object gets the note that its kind has no effect on packets: Calico's programs change some of these objects all
+    /// the time, and log each warning.
+    pub(crate) fn write_response(
+        &self,
+        call: &Call<'_>,
+        renderer: &Renderer,
+        code: StatusCode,
+        written: Written,
+        mut warnings: Vec<String>,
+    ) -> Answer {
+        let Written { key, value, revision, dry_run } = written;
+        let unreadable = || Status::internal(format!("{key} is not the key of an object"));
+        let object = key.as_str().and_then(ResourceKey::parse).ok_or_else(unreadable)?;
+        let body = renderer.object(Stored { kind: object.kind, value: &value, revision })?;
+        let unstored: Vec<Op> = dry_run.then(|| Op::Put { key, value: value.to_vec() }).into_iter().collect();
+        let written = [object];
+        let reader = self.registry.reader();
+        warnings.extend(warnings::unprotected::after_write(reader, revision, &unstored));
+        warnings.extend(warnings::after_write(reader, &unstored, &written, &self.ssh_ports(call)));
+        if code == StatusCode::CREATED {
+            warnings.extend(warnings::notes(written.iter()));
+        }
+        Ok(response::warn(response::answer(code, renderer.representation.format, body), &warnings))
+    }
+
+    pub(crate) fn ssh_ports(&self, call: &Call<'_>) -> warnings::SshPorts<'_> {
+        warnings::SshPorts { node: &self.options.node_name, ports: call.ssh_ports() }
+    }
+
+    /// Whether the nodes send their reports to the leader. Older versions write them to the store.
+    pub(crate) fn has_live_reports(&self) -> Result<bool, ApiError> {
+        let level = feature_level::of_cluster(self.registry.reader()).map_err(Status::internal)?;
+        Ok(level >= feature_level::REPLICAS)
+    }
+
+    /// This node's part of the cluster.
+    pub fn cluster(&self) -> &ClusterHandle {
+        &self.options.cluster
+    }
+}

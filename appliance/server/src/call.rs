@@ -1,0 +1,206 @@
+//! A request without its body: caller, headers, query and time.
+//!
+//! The clock is read once per request, so that the creation time of an object, the time of its revision and the ages in
+//! a table agree.
+
+use appliance_cluster::access::caller::{Caller, Identity};
+use appliance_cluster::peers::member_client::FORWARDED;
+use appliance_registry::error::ApiError;
+use appliance_registry::options::WriteOptions;
+use appliance_registry::write::incoming::Decoded;
+use appliance_registry::write::test_check::{TestCheck, Warnings};
+use appliance_registry::write::write_request;
+use appliance_resources::Status;
+use appliance_storage::{AUTHOR_FIELD_BYTES_MAX, Author};
+use bytes::Bytes;
+use http::Uri;
+use http::header::{ACCEPT, CONTENT_TYPE, HeaderName, USER_AGENT};
+use http::request::Parts;
+use time::OffsetDateTime;
+
+use crate::auth::permissions;
+use crate::request::options::{apply_options, write_options};
+use crate::request::{Scope, Verb, decode};
+use crate::response::accept;
+use crate::response::body::DrainLimit;
+use crate::response::representation::Renderer;
+
+/// The reason for a write. It is stored with the revision.
+const REASON_HEADER: HeaderName = HeaderName::from_static("appliance-reason");
+
+/// The reason for a write without the PolicyTests. It is stored with the revision.
+const SKIP_TESTS_HEADER: HeaderName = HeaderName::from_static("appliance-skip-tests");
+
+/// The request id of a write. Requests with the same id have one effect.
+const REQUEST_HEADER: HeaderName = HeaderName::from_static("appliance-request");
+
+/// The value of `SSH_CONNECTION` in the shell of the operator.
+const SESSION_HEADER: HeaderName = HeaderName::from_static("appliance-session");
+
+/// The ports of the SSH server on this host, with commas between them. The node may not look into other processes, but `ctl` may.
+const SSH_PORTS_HEADER: HeaderName = HeaderName::from_static("appliance-ssh-ports");
+const SSH_PORTS_MAX: usize = 8;
+
+/// Length of a request id, in hexadecimal digits.
+const REQUEST_ID_DIGITS: usize = 32;
+
+/// The prefix of all headers that request impersonation.
+const IMPERSONATE: &str = "impersonate-";
+
+pub struct Call<'a> {
+    pub caller: &'a Caller,
+    pub query: &'a str,
+    pub now: OffsetDateTime,
+    pub tests: TestCheck,
+    pub warnings: Warnings,
+    head: &'a Parts,
+}
+
+impl<'a> Call<'a> {
+    pub fn new(caller: &'a Caller, head: &'a Parts) -> Call<'a> {
+        let warnings = Warnings::default();
+        let tests = TestCheck::new(head.headers.contains_key(SKIP_TESTS_HEADER), warnings.clone());
+        Call {
+            caller,
+            query: head.uri.query().unwrap_or(""),
+            now: OffsetDateTime::now_utc(),
+            tests,
+            warnings,
+            head,
+        }
+    }
+
+    pub fn header(&self, name: &HeaderName) -> Option<&'a str> {
+        self.head.headers.get(name).and_then(|value| std::str::from_utf8(value.as_bytes()).ok())
+    }
+
+    /// The ports of this host's SSH server. Empty if they are not known.
+    pub fn ssh_ports(&self) -> Vec<u16> {
+        let ports = self.header(&SSH_PORTS_HEADER).unwrap_or_default().split(',');
+        ports.filter_map(|port| port.parse().ok()).take(SSH_PORTS_MAX).collect()
+    }
+
+    /// The SSH session in which `ctl` runs.
+    pub fn session(&self) -> Option<&'a str> {
+        self.header(&SESSION_HEADER)
+    }
+
+    /// Whether another node has forwarded the request. It must not be forwarded again.
+    pub fn is_forwarded(&self) -> bool {
+        self.header(&FORWARDED).is_some()
+    }
+
+    /// How much of an unwanted request body is read.
+    pub fn drain_limit(&self) -> DrainLimit {
+        match self.caller.identity {
+            Identity::Anonymous => DrainLimit::UNAUTHENTICATED,
+            Identity::User { .. } => DrainLimit::AUTHENTICATED,
+        }
+    }
+
+    pub fn uri(&self) -> &'a Uri {
+        &self.head.uri
+    }
+
+    pub fn path(&self) -> &'a str {
+        self.head.uri.path()
+    }
+
+    pub fn accept(&self) -> Option<&'a str> {
+        self.header(&ACCEPT)
+    }
+
+    pub fn content_type(&self) -> Option<&'a str> {
+        self.header(&CONTENT_TYPE)
+    }
+
+    /// The renderer for the response. Fails if the client accepts no supported media type.
+    pub fn renderer(&self) -> Result<Renderer, ApiError> {
+        let representation = accept::representation(self.accept(), self.query)?;
+        Ok(Renderer { representation, now: self.now })
+    }
+
+    /// Impersonation is not supported. Without the refusal, the request would get the permissions of the caller.
+    pub fn refuse_impersonation(&self) -> Result<(), ApiError> {
+        if self.head.headers.keys().any(|name| name.as_str().starts_with(IMPERSONATE)) {
+            let message = format!("User {:?} cannot impersonate: not supported here", self.caller.name());
+            return Err(Status::forbidden_path(message).into());
+        }
+        Ok(())
+    }
+
+    pub fn authorise(&self, verb: Verb, scope: &Scope) -> Result<(), ApiError> {
+        match self.caller.role() {
+            Some(role) if permissions::allows(role, verb, scope) => Ok(()),
+            _ => {
+                let why = permissions::denial(self.caller, verb, scope);
+                let name = scope.name.as_deref().unwrap_or("");
+                Err(Status::forbidden(scope.kind, name, &why).into())
+            }
+        }
+    }
+
+    /// The author of a write.
+    pub fn author(&self) -> Result<Author, ApiError> {
+        let reason = match self.head.headers.get(&REASON_HEADER) {
+            None => "",
+            Some(value) if value.len() > AUTHOR_FIELD_BYTES_MAX => {
+                let message = format!(
+                    "the reason has {} bytes, the limit is {AUTHOR_FIELD_BYTES_MAX}; shorten it",
+                    value.len()
+                );
+                return Err(Status::bad_request(message).into());
+            }
+            Some(value) => std::str::from_utf8(value.as_bytes())
+                .map_err(|_| Status::bad_request("Appliance-Reason is not UTF-8"))?,
+        };
+        if !self.tests.is_skipped {
+            return Ok(self.caller.author(reason, self.now));
+        }
+        let why = self.header(&SKIP_TESTS_HEADER).unwrap_or_default();
+        let both = format!("{reason}{}tests skipped: {why}", if reason.is_empty() { "" } else { "; " });
+        if why.is_empty() || both.len() > AUTHOR_FIELD_BYTES_MAX {
+            let message = format!(
+                "Appliance-Skip-Tests needs a reason; all reasons may have {AUTHOR_FIELD_BYTES_MAX} bytes"
+            );
+            return Err(Status::bad_request(message).into());
+        }
+        Ok(self.caller.author(&both, self.now))
+    }
+
+    /// The author of a write to a resource, with the request id.
+    pub fn author_with_request_id(&self) -> Result<Author, ApiError> {
+        let Some(id) = self.head.headers.get(&REQUEST_HEADER) else { return self.author() };
+        let id = std::str::from_utf8(id.as_bytes()).unwrap_or_default();
+        if id.len() != REQUEST_ID_DIGITS || !id.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+            let message = format!("Appliance-Request is not {REQUEST_ID_DIGITS} hexadecimal digits");
+            return Err(Status::bad_request(message).into());
+        }
+        let id = write_request::request_id(self.caller.name(), &id.to_ascii_lowercase());
+        Ok(Author { request: Some(id), ..self.author()? })
+    }
+
+    /// The options of a create, replace or patch, by their name in Kubernetes.
+    pub fn write_options(&self, options: &'static str) -> Result<WriteOptions, ApiError> {
+        let mut read = write_options(options, self.query)?;
+        if read.manager.is_empty() {
+            // As in Kubernetes: the name of the program without its version.
+            let program = self.header(&USER_AGENT).unwrap_or_default().split('/').next();
+            program.unwrap_or_default().clone_into(&mut read.manager);
+        }
+        Ok(read)
+    }
+
+    /// The options of a server-side apply.
+    pub fn apply_options(&self) -> Result<WriteOptions, ApiError> {
+        Ok(apply_options(self.query)?)
+    }
+
+    /// Decodes the body. An empty one is `None`.
+    pub fn decode(&self, body: &Bytes) -> Result<Option<Decoded>, ApiError> {
+        if body.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(decode::body(self.content_type(), body)?))
+    }
+}

@@ -1,0 +1,91 @@
+//! Forwards a read of `NodeReport` objects to the leader, which alone has the reports of all nodes.
+//!
+//! The client was authorised here. The leader sees the certificate of this node.
+
+use std::error::Error as _;
+use std::io;
+use std::sync::Arc;
+
+use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::peers::member_client::{self, FORWARDED, RequestError, Server};
+use appliance_cluster::pki::authority::COMMON_SERVER_NAME;
+use appliance_cluster::records::record_store::RecordStoreError;
+use appliance_cluster::records::{self, MemberId, MemberRecord};
+use appliance_registry::error::unavailable;
+use futures_util::StreamExt as _;
+use http::header::{ACCEPT, CONTENT_TYPE, HOST, HeaderValue};
+use http_body_util::{BodyDataStream, Empty};
+use hyper_util::rt::TokioIo;
+use rustls::AlertDescription;
+
+use crate::api::{Answer, Api};
+use crate::call::Call;
+use crate::response::body::ApiBody;
+
+/// Sends the request to the leader, and returns its response.
+pub async fn forward(api: &Api, call: &Call<'_>) -> Answer {
+    let mut failure = "the leader has the reports of the nodes, and there is no leader now".to_owned();
+    if call.is_forwarded() {
+        return Err(unavailable(failure).into());
+    }
+    for server in leader_servers(api.cluster())? {
+        match send(&server, api.cluster().client_tls(), call).await {
+            Ok(response) => return Ok(pass_on(response)),
+            Err(error) => failure = error.to_string(),
+        }
+    }
+    Err(unavailable(failure).into())
+}
+
+/// The response of the leader as a response of this node.
+fn pass_on(response: http::Response<hyper::body::Incoming>) -> http::Response<ApiBody> {
+    let (head, body) = response.into_parts();
+    // A broken connection ends the response early, as if this node had stopped.
+    let chunks = BodyDataStream::new(body).filter_map(|chunk| std::future::ready(chunk.ok()));
+    let mut answer = http::Response::new(ApiBody::Stream(Box::pin(chunks)));
+    *answer.status_mut() = head.status;
+    if let Some(content_type) = head.headers.get(CONTENT_TYPE) {
+        answer.headers_mut().insert(CONTENT_TYPE, content_type.clone());
+    }
+    answer
+}
+
+/// Each address of the leader's API; none if there is no leader.
+pub fn leader_servers(cluster: &ClusterHandle) -> Result<Vec<Server>, RecordStoreError> {
+    let Some(leader) = cluster.records.raft().status().leader else { return Ok(Vec::new()) };
+    let record = cluster.records.get_local::<MemberRecord>(&records::member_key(MemberId(leader)))?;
+    Ok(record.map(|record| cluster.servers(record.value)).unwrap_or_default())
+}
+
+async fn send(
+    leader: &Server,
+    tls: Arc<rustls::ClientConfig>,
+    call: &Call<'_>,
+) -> Result<http::Response<hyper::body::Incoming>, RequestError> {
+    let stream = TokioIo::new(member_client::connect(leader, tls).await?);
+    let unavailable = |reason: String| RequestError::Unavailable { target: leader.address.clone(), reason };
+    let handshake = hyper::client::conn::http1::handshake(stream).await;
+    let (mut sender, connection) = handshake.map_err(|error| unavailable(error.to_string()))?;
+    // It ends when the response was read or dropped.
+    tokio::spawn(connection);
+    let mut request = http::Request::new(Empty::<bytes::Bytes>::new());
+    *request.uri_mut() = call.uri().clone();
+    request.headers_mut().insert(HOST, HeaderValue::from_static(COMMON_SERVER_NAME));
+    request.headers_mut().insert(FORWARDED, HeaderValue::from_static("true"));
+    if let Some(accept) = call.accept().and_then(|accept| HeaderValue::from_str(accept).ok()) {
+        request.headers_mut().insert(ACCEPT, accept);
+    }
+    let response = sender.send_request(request).await;
+    response.map_err(|error| unavailable(reason(&error)))
+}
+
+/// With TLS 1.3, a client learns only with the response that its certificate was rejected.
+fn reason(error: &hyper::Error) -> String {
+    let io = error.source().and_then(|source| source.downcast_ref::<io::Error>());
+    match io.and_then(|io| io.get_ref()?.downcast_ref()) {
+        Some(rustls::Error::AlertReceived(AlertDescription::CertificateExpired)) => {
+            "by its clock, the certificate of this node has expired; check the clock of that host".to_owned()
+        }
+        _ => error.to_string(),
+    }
+}

@@ -1,0 +1,37 @@
+//! The HTTP API of a node: Kubernetes' protocol for resources, and the administration of the cluster.
+//!
+//! ```text
+//!   listen ─► router ─► auth ─► verbs       objects, one file for each verb
+//!               │               queries     traces, impacts and test runs
+//!            request            kubernetes  discovery, OpenAPI, reviews, nodes and namespaces
+//!            response           admin       /cluster/*
+//! ```
+//!
+//! * Reads return the latest state that any client has seen, or with `resourceVersion=0` the state of this node, which
+//!   needs no quorum.
+//! * A handler only decodes a write. The registry checks and commits it.
+//! * Without authentication a client gets the probes and can ask to join. Every other path is answered with 401,
+//!   whether it exists or not.
+
+// The crate is a part of one program. Names and types explain many of its items.
+#![allow(missing_docs)]
+
+pub mod admin;
+pub mod api;
+pub mod auth;
+pub mod call;
+#[cfg(any(test, feature = "testing"))]
+pub mod harness;
+pub mod health;
+pub mod kubernetes;
+pub mod leader_proxy;
+pub mod listen;
+pub mod load;
+pub mod metrics;
+pub mod queries;
+pub mod request;
+pub mod response;
+pub mod router;
+#[cfg(test)]
+mod tests;
+pub mod verbs;

@@ -1,0 +1,155 @@
+//! Serves HTTP on one connection.
+//!
+//! Every wait and every buffer has a limit, so that a client that sends nothing, or never reads, uses few resources.
+
+use std::convert::Infallible;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+
+use appliance_cluster::access::caller::Caller;
+use appliance_registry::error::unavailable;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use hyper::server::conn::{http1, http2};
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::limits::{Activity, RequestInProgress};
+use crate::api::Api;
+use crate::metrics::OpenConnection;
+use crate::response::body::ApiBody;
+use crate::response::error_response;
+
+#[cfg(test)]
+#[path = "connection_tests.rs"]
+mod tests;
+
+/// Time limit between two requests. Clients that poll every minute keep their connection.
+const HTTP1_IDLE_MAX: Duration = Duration::from_secs(75);
+
+/// Buffer for a request or response in HTTP/1.1. Every request head fits into it.
+const HTTP1_BUFFER_BYTES: usize = 64 * 1024;
+
+/// Streams of one HTTP/2 connection: enough for several watches of every kind.
+const HTTP2_STREAMS_MAX: u32 = 128;
+
+/// Bytes that a client may send on one stream before the API has read them.
+const HTTP2_STREAM_WINDOW: u32 = 256 * 1024;
+
+/// The same for a whole connection.
+const HTTP2_CONNECTION_WINDOW: u32 = 1024 * 1024;
+
+/// Bytes waiting to be sent on one stream before its writer waits.
+const HTTP2_SEND_BYTES: usize = 64 * 1024;
+
+/// Interval of HTTP/2 pings, and how long a client may take to answer one.
+const HTTP2_PING: Duration = Duration::from_secs(30);
+
+/// After shutdown, requests in progress may take this long. Watches end at once.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The HTTP version of a connection. It is chosen by ALPN, never by waiting for the first bytes of the client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    Http1,
+    Http2,
+}
+
+/// Answers the requests of a connection.
+#[derive(Clone)]
+pub enum Responder {
+    Api(Arc<Api>),
+    /// Every request gets 503 with the current reason.
+    Unavailable(watch::Receiver<String>),
+}
+
+impl Responder {
+    /// Counts a connection in the metrics until the result is dropped.
+    pub fn count_connection(&self, listener: &'static str) -> Option<OpenConnection> {
+        match self {
+            Responder::Api(api) => Some(api.options.metrics.connection(listener)),
+            Responder::Unavailable(_) => None,
+        }
+    }
+
+    async fn respond(
+        &self,
+        caller: Caller,
+        request: Request<Incoming>,
+        in_progress: &RequestInProgress,
+    ) -> Response<ApiBody> {
+        match self {
+            Responder::Api(api) => api.respond(caller, request, || in_progress.authenticated()).await,
+            Responder::Unavailable(reason) => error_response(&unavailable(&*reason.borrow()).into()),
+        }
+    }
+}
+
+/// Serves requests until the client disconnects, violates the protocol, or the node stops.
+pub async fn serve<S>(
+    stream: S,
+    protocol: Protocol,
+    caller: Caller,
+    responder: Responder,
+    activity: Activity,
+    shutdown: CancellationToken,
+) where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let address = caller.address.clone();
+    let service = service_fn(move |request| {
+        let (responder, caller, in_progress) = (responder.clone(), caller.clone(), activity.begin_request());
+        async move { Ok::<_, Infallible>(responder.respond(caller, request, &in_progress).await) }
+    });
+    let stream = TokioIo::new(stream);
+    let ended = match protocol {
+        Protocol::Http1 => {
+            let mut http = http1::Builder::new();
+            http.timer(TokioTimer::new())
+                .header_read_timeout(HTTP1_IDLE_MAX)
+                .max_buf_size(HTTP1_BUFFER_BYTES);
+            run(http.serve_connection(stream, service), |http| http.graceful_shutdown(), shutdown).await
+        }
+        Protocol::Http2 => {
+            let mut http = http2::Builder::new(TokioExecutor::new());
+            http.timer(TokioTimer::new())
+                .max_concurrent_streams(HTTP2_STREAMS_MAX)
+                .initial_stream_window_size(HTTP2_STREAM_WINDOW)
+                .initial_connection_window_size(HTTP2_CONNECTION_WINDOW)
+                .max_send_buf_size(HTTP2_SEND_BYTES)
+                .keep_alive_interval(HTTP2_PING)
+                .keep_alive_timeout(HTTP2_PING);
+            run(http.serve_connection(stream, service), |http| http.graceful_shutdown(), shutdown).await
+        }
+    };
+    if let Err(error) = ended {
+        tracing::debug!("connection from {address} ended: {error}");
+    }
+}
+
+/// Runs a connection to its end. After shutdown, requests in progress are answered and new ones are not accepted.
+async fn run<C: Future<Output = hyper::Result<()>>>(
+    connection: C,
+    graceful_shutdown: impl FnOnce(Pin<&mut C>),
+    shutdown: CancellationToken,
+) -> hyper::Result<()> {
+    let mut connection = pin!(connection);
+    tokio::select! {
+        ended = connection.as_mut() => return ended,
+        () = shutdown.cancelled() => graceful_shutdown(connection.as_mut()),
+    }
+    connection.await
+}
+
+/// Waits for the connections of a listener that has stopped, then closes them.
+pub async fn drain(mut connections: JoinSet<()>) {
+    let all_ended = async { while connections.join_next().await.is_some() {} };
+    if tokio::time::timeout(DRAIN_TIMEOUT, all_ended).await.is_err() {
+        connections.shutdown().await;
+    }
+}

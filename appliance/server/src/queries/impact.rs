@@ -1,0 +1,178 @@
+//! `POST /apis/appliance/v1/impacts`: what a change would do. `POST /apis/appliance/v1/severs`: ends denied connections.
+//!
+//! An impact has three sources, because none is complete alone: the rules, the open connections of all nodes, and the tests.
+
+use std::collections::BTreeSet;
+
+use appliance_agent::connections::login::LoginHost;
+use appliance_agent::connections::messages::{Found, Operator, Purpose, Reply, Search};
+use appliance_agent::questions::Question;
+use appliance_agent::questions::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
+use appliance_agent::trials::tcp_connections::TcpConnection;
+use appliance_cluster::host;
+use appliance_cluster::records::feature_level::{self, REPLICAS};
+use appliance_registry::error::ApiError;
+use appliance_registry::options::Freshness;
+use appliance_registry::policy_cache::changes;
+use appliance_resources::evaluator::Changes;
+use appliance_resources::impact::RuleImpact;
+use appliance_resources::policy_tests::Check;
+use appliance_resources::{Kind, Status, TrialDeletion};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::api::{Answer, Api};
+use crate::call::Call;
+use crate::queries;
+use crate::request::{Scope, Verb};
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct ImpactSpec {
+    /// Objects that are created, or that replace the stored ones.
+    objects: Vec<Value>,
+    delete: Vec<TrialDeletion>,
+    /// Only asks whether the change closes SSH. No other node is asked.
+    #[serde(rename = "sshOnly")]
+    ssh_only: bool,
+}
+
+/// The denied connections of all nodes.
+#[derive(Default, Serialize)]
+struct ClusterConnections {
+    /// The number of nodes with a complete answer.
+    answered: usize,
+    /// The nodes with denied connections, first those with a session of the caller.
+    nodes: Vec<NodeConnections>,
+    /// The nodes without a complete answer.
+    unknown: Vec<UnknownNode>,
+}
+
+#[derive(Serialize)]
+struct NodeConnections {
+    node: String,
+    #[serde(flatten)]
+    found: Found,
+}
+
+#[derive(Serialize)]
+struct UnknownNode {
+    node: String,
+    reason: String,
+}
+
+/// Only a caller who may change policy sees the addresses of connections, and can end them.
+fn may_change_policy(call: &Call<'_>) -> bool {
+    call.authorise(Verb::Update, &Scope { kind: Kind::GlobalNetworkPolicy, namespace: None, name: None })
+        .is_ok()
+}
+
+pub fn authorise_sever(call: &Call<'_>) -> Result<(), ApiError> {
+    if may_change_policy(call) {
+        return Ok(());
+    }
+    let message =
+        format!("User {:?} cannot end connections: this needs the role operator", call.caller.name());
+    Err(Status::forbidden_path(message).into())
+}
+
+pub async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+    let ImpactSpec { objects, delete, ssh_only } = queries::read_spec(call, "Impact", body)?;
+    let changes = changes::of_request(&objects, &delete)?;
+    if ssh_only {
+        return closed_logins(api, call, changes).await;
+    }
+    api.registry.wait_until_fresh(Freshness::Latest).await?;
+    api.registry.check_preview(&changes).await?;
+    let stored = api.registry.policy().await?;
+    if let Some((key, _)) =
+        changes.iter().find(|(key, object)| object.is_none() && !stored.records.contains_key(key))
+    {
+        return Err(Status::not_found(key.kind, &key.name).into());
+    }
+    let revision = stored.revision.0;
+    let calculation = queries::calculate(move |may_continue| {
+        let (before, after) = (&stored.tracer, &stored.tracer.with_changes(changes));
+        let tests = Check::new(before, after, may_continue);
+        tests.map(|tests| (RuleImpact::new(before, after, may_continue), tests.broken(may_continue)))
+    });
+    let calculation =
+        async { Ok(calculation.await?.map_err(|error| Status::bad_request(error.to_string()))?) };
+    let connections = ask_nodes(api, call, revision, Purpose::Preview { objects, delete });
+    let ((rules, tests), mut connections) = tokio::try_join!(calculation, connections)?;
+    if !may_change_policy(call) {
+        connections.nodes.iter_mut().for_each(|node| node.found.examples.clear());
+    }
+    let status = json!({"revision": revision, "rules": rules, "connections": connections, "tests": tests});
+    queries::created("Impact", &json!({}), &status)
+}
+
+async fn closed_logins(api: &Api, call: &Call<'_>, changes: Changes) -> Answer {
+    api.registry.check_preview(&changes).await?;
+    let stored = api.registry.policy().await?;
+    let host = LoginHost {
+        name: api.cluster().node_name.clone(),
+        interfaces: host::interfaces().unwrap_or_default(),
+        report: api.options.report.borrow().clone(),
+    };
+    let (session, ports) = (call.session().and_then(|session| session.parse().ok()), call.ssh_ports());
+    let closed = queries::calculate(move |_| host.closed(&stored.tracer, changes, session, &ports));
+    queries::created("Impact", &json!({}), &json!({"closedLogins": closed.await?}))
+}
+
+pub async fn sever(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+    let spec: queries::EmptySpec = queries::read_spec(call, "Sever", body)?;
+    let purpose = match call.write_options("CreateOptions")?.dry_run {
+        true => Purpose::Preview { objects: Vec::new(), delete: Vec::new() },
+        false => Purpose::Sever,
+    };
+    api.registry.wait_until_fresh(Freshness::Latest).await?;
+    let revision = api.registry.reader().revision().0;
+    let connections = ask_nodes(api, call, revision, purpose).await?;
+    queries::created("Sever", &spec, &json!({"revision": revision, "connections": connections}))
+}
+
+async fn ask_nodes(
+    api: &Api,
+    call: &Call<'_>,
+    revision: u64,
+    purpose: Purpose,
+) -> Result<ClusterConnections, ApiError> {
+    let (cluster, time_limit) = (api.cluster(), purpose.time_limit());
+    let nodes: BTreeSet<String> =
+        cluster.records.members_local()?.into_iter().map(|member| member.name).collect();
+    let question = Question::Connections(Search { revision, purpose, operator: operator(call) });
+    let answers = if feature_level::of_cluster(api.registry.reader())? < REPLICAS {
+        Err("was not asked, because some members have an old version".to_owned())
+    } else if question.encode().len() > QUESTION_BYTES_MAX {
+        Err(format!("was not asked, because the change has more than {QUESTION_BYTES_MAX} bytes"))
+    } else {
+        Ok(AskNodes { question, nodes: nodes.clone(), time_limit }.send::<Reply>(cluster).await?)
+    };
+    let reply = |node: &String| -> Reply {
+        let answer = answers.as_ref()?.get(node).cloned();
+        answer.unwrap_or_else(|| Err(format!("did not answer within {}s", time_limit.as_secs())))
+    };
+    let mut all = ClusterConnections::default();
+    for node in nodes {
+        let mut found =
+            reply(&node).unwrap_or_else(|reason| Found { problem: Some(reason), ..Found::default() });
+        match found.problem.take() {
+            Some(reason) => all.unknown.push(UnknownNode { node: node.clone(), reason }),
+            None => all.answered += 1,
+        }
+        all.nodes.extend((!found.examples.is_empty()).then_some(NodeConnections { node, found }));
+    }
+    all.nodes.sort_by_key(|node| !node.found.examples.iter().any(|example| example.yours));
+    Ok(all)
+}
+
+fn operator(call: &Call<'_>) -> Operator {
+    let session = call.session().and_then(|session| session.parse::<TcpConnection>().ok());
+    Operator {
+        name: call.caller.name().to_owned(),
+        session: session.map(|session| (session.remote, session.local)),
+        address: call.caller.address.parse().ok().filter(|_| !call.caller.is_local),
+    }
+}

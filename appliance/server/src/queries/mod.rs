@@ -1,0 +1,84 @@
+//! What the kinds have in common that can only be created: `Trace`, `TestRun`, `Impact` and `Sever`.
+//!
+//! Nothing is stored. The answer is the same object with a `status`, as for a SelfSubjectAccessReview.
+
+pub mod impact;
+pub mod test_run;
+pub mod trace;
+
+use std::time::Duration;
+
+use appliance_registry::error::{ApiError, unavailable};
+use appliance_registry::parallel::{self, MayContinue};
+use appliance_resources::Status;
+use appliance_resources::tracer::KINDS;
+use bytes::Bytes;
+use http::StatusCode;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::api::Answer;
+use crate::call::Call;
+use crate::request::{Scope, Verb};
+use crate::response;
+
+const API_VERSION: &str = "appliance/v1";
+
+/// Upper limit for concurrent calculations. Each uses a thread, and memory for all policies.
+static CALCULATIONS: Semaphore = Semaphore::const_new(2);
+
+/// Upper limit for requests that wait for one of these threads.
+static WAITING: Semaphore = Semaphore::const_new(32);
+
+/// How long a request waits for one of these threads.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The `spec` of a kind without fields.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct EmptySpec {}
+
+/// The answers show policy, so the caller must be allowed to read all of it.
+pub fn authorise(call: &Call<'_>) -> Result<(), ApiError> {
+    let scope = |kind| Scope { kind, namespace: None, name: None };
+    KINDS.into_iter().try_for_each(|kind| call.authorise(Verb::List, &scope(kind)))
+}
+
+pub fn read_spec<Spec: DeserializeOwned>(
+    call: &Call<'_>,
+    kind: &str,
+    body: &Bytes,
+) -> Result<Spec, ApiError> {
+    let body = call.decode(body)?.ok_or_else(|| Status::bad_request("the body of the request is empty"))?;
+    if let Some(duplicate) = body.duplicates.first() {
+        return Err(Status::bad_request(format!("strict decoding error: {duplicate}")).into());
+    }
+    let has = |field: &str, expected: &str| body.value[field].as_str().is_none_or(|found| found == expected);
+    if !has("kind", kind) || !has("apiVersion", API_VERSION) {
+        return Err(
+            Status::bad_request(format!("the kind must be {kind}, and the version {API_VERSION}")).into()
+        );
+    }
+    let spec = serde_json::from_value(body.value.get("spec").cloned().unwrap_or_else(|| json!({})));
+    Ok(spec.map_err(|error| Status::bad_request(format!("spec: {error}")))?)
+}
+
+/// Runs a calculation with [`parallel::calculate`] as soon as a thread is free.
+pub async fn calculate<T: Send + 'static>(
+    work: impl FnOnce(MayContinue<'_>) -> T + Send + 'static,
+) -> Result<T, ApiError> {
+    let busy = || unavailable("too many calculations at this node");
+    let _waiting = WAITING.try_acquire().map_err(|_| busy())?;
+    let permit = timeout(WAIT_MAX, CALCULATIONS.acquire()).await.map_err(|_| busy())?;
+    // The thread has the permit, because it needs a moment to notice that the client is gone.
+    Ok(parallel::calculate(move |may_continue| (work(may_continue), permit).0).await?)
+}
+
+pub fn created(kind: &str, spec: &impl Serialize, status: &impl Serialize) -> Answer {
+    let object = json!({"kind": kind, "apiVersion": API_VERSION, "metadata": {"creationTimestamp": null},
+        "spec": spec, "status": status});
+    Ok(response::json(StatusCode::CREATED, &object))
+}

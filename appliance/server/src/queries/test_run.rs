@@ -1,0 +1,26 @@
+//! `POST /apis/appliance/v1/testruns`: runs all cases of the stored PolicyTests.
+
+use appliance_registry::options::Freshness;
+use appliance_resources::{Status, policy_tests};
+use bytes::Bytes;
+use serde_json::json;
+
+use super::EmptySpec;
+use crate::api::{Answer, Api};
+use crate::call::Call;
+use crate::{queries, response};
+
+pub async fn run(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+    let spec: EmptySpec = queries::read_spec(call, "TestRun", body)?;
+    api.registry.wait_until_fresh(Freshness::Latest).await?;
+    let stored = api.registry.policy().await?;
+    let (revision, warnings) = (stored.revision.0, Vec::from_iter(stored.tracer.nat_warnings()));
+    let run = queries::calculate(move |may_continue| {
+        let size = policy_tests::check_size(&stored.tracer, may_continue);
+        size.map(|()| policy_tests::run(&stored.tracer, may_continue).unwrap_or_default())
+    });
+    let cases = run.await?.map_err(|error| Status::bad_request(error.to_string()))?;
+    let status =
+        json!({"revision": revision, "passed": cases.iter().all(|case| case.passed), "cases": cases});
+    Ok(response::warn(queries::created("TestRun", &spec, &status)?, &warnings))
+}

@@ -1,0 +1,108 @@
+//! A Trace with `live: true`: the hosts trace real packets, and this member adds the author of each rule.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use appliance_agent::live_trace::session::{self, Host};
+use appliance_cluster::access::role::Role;
+use appliance_cluster::records::feature_level::{self, REPLICAS};
+use appliance_registry::error::ApiError;
+use appliance_registry::parallel;
+use appliance_registry::policy_cache::prepared::Prepared;
+use appliance_resources::live_trace::{DURATION_MAX, FLOWS_MAX, Flow, Step};
+use appliance_resources::tracer::{Origin, Places, Question};
+use appliance_resources::{Reason, Status, parse_duration};
+use serde_json::{Value, json};
+
+use super::authors::Authors;
+use super::{Spec, prepare};
+use crate::api::Api;
+use crate::call::Call;
+
+/// The timed sets of the kernel are filled for whole seconds.
+const DURATION_MIN: Duration = Duration::from_secs(1);
+
+/// The fields of the spec that apply to real packets.
+const FIELDS: [&str; 6] = ["from", "to", "via", "dnat", "live", "for"];
+
+/// Runs the trace, and returns its status.
+pub async fn trace(api: &Api, call: &Call<'_>, spec: &Spec, question: &Question) -> Result<Value, ApiError> {
+    let user = call.caller.name();
+    if call.caller.role() != Some(&Role::Admin) {
+        let message = format!("User {user:?} cannot trace real packets: this needs the role admin");
+        return Err(Status::forbidden_path(message).into());
+    }
+    let duration = check(spec).map_err(Status::bad_request)?;
+    let places = policy(api, None).await?.tracer.places(question);
+    let Places { nodes, pairs } = places.map_err(|error| Status::bad_request(format!("spec.{error}")))?;
+    if pairs.len() > FLOWS_MAX {
+        let message = format!(
+            "spec.to: the ends have {} pairs of addresses, the limit is {FLOWS_MAX}; write addresses",
+            pairs.len()
+        );
+        return Err(Status::bad_request(message).into());
+    }
+    if feature_level::of_cluster(api.registry.reader())? < REPLICAS {
+        let reason = "some members have a version without live traces; upgrade them first";
+        return Err(ApiError::new(409, Some(Reason::Conflict), reason.to_owned()));
+    }
+    let (protocol, icmp_type) = (question.message.protocol, question.message.icmp.map(|icmp| icmp.r#type));
+    let flows = pairs
+        .into_iter()
+        .map(|(source, destination)| Flow { source, destination, protocol, icmp_type })
+        .collect();
+    tracing::info!("{user:?} traces the packets from {:?} to {:?} on {nodes:?}", spec.from, spec.to);
+    let mut hosts = session::run(api.cluster(), nodes, flows, duration).await;
+    add_changes(api, &mut hosts).await?;
+    Ok(match session::verdict(&hosts) {
+        Some(verdict) => json!({"verdict": verdict, "hosts": hosts}),
+        None => json!({"hosts": hosts}),
+    })
+}
+
+/// Checks the fields, and returns the duration.
+fn check(spec: &Spec) -> Result<Option<Duration>, String> {
+    if !spec.live {
+        return Err("spec.for: only a live trace has a duration".to_owned());
+    }
+    let given = json!(spec);
+    let mut fields = given.as_object().into_iter().flatten();
+    if let Some((field, _)) =
+        fields.find(|(field, value)| !FIELDS.contains(&field.as_str()) && **value != false)
+    {
+        return Err(format!("spec.{field}: not possible in a live trace"));
+    }
+    let Some(text) = &spec.duration else { return Ok(None) };
+    let duration = parse_duration(text).filter(|duration| (DURATION_MIN..=DURATION_MAX).contains(duration));
+    duration.map(Some).ok_or_else(|| "spec.for: write a duration from 1s to 10m".to_owned())
+}
+
+async fn policy(api: &Api, revision: Option<u64>) -> Result<Arc<Prepared>, ApiError> {
+    prepare(api, &Spec { revision, ..Spec::default() }).await
+}
+
+/// Adds the last change to each rule that matched. The number of a rule belongs to the revision that its host enforced.
+async fn add_changes(api: &Api, hosts: &mut [Host]) -> Result<(), ApiError> {
+    let mut by_revision: BTreeMap<u64, Vec<(Origin, &mut Step)>> = BTreeMap::new();
+    for packet in hosts.iter_mut().flat_map(|host| &mut host.recording.packets) {
+        for step in &mut packet.steps {
+            if let Some(origin) = step.origin() {
+                by_revision.entry(packet.revision).or_default().push((origin, step));
+            }
+        }
+    }
+    for (revision, rules) in by_revision {
+        // The packets are worth an answer even if this member does not have the revision.
+        let Ok(prepared) = policy(api, Some(revision)).await else { continue };
+        let (origins, steps): (Vec<Origin>, Vec<&mut Step>) = rules.into_iter().unzip();
+        let history = api.registry.history().clone();
+        let found = parallel::calculate(move |may_continue| {
+            let mut authors = Authors::new(&history, &prepared.records, may_continue);
+            origins.iter().map(|origin| authors.of(origin)).collect::<Result<Vec<_>, _>>()
+        });
+        let found = found.await??;
+        steps.into_iter().zip(found).for_each(|(step, change)| step.change = change);
+    }
+    Ok(())
+}

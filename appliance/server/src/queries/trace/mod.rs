@@ -1,0 +1,263 @@
+//! `POST /apis/appliance/v1/traces`: whether a client can connect to a server, and which rule decides.
+//!
+//! ```json
+//! {"kind": "Trace", "apiVersion": "appliance/v1", "spec": {"from": "10.0.0.5", "to": "host1:443/tcp"}}
+//! ```
+//!
+//! [`state`] finds the policy that the question is about, `appliance_resources::tracer` answers, and [`authors`] finds the author
+//! of each rule. With [`live`], the hosts trace real packets instead.
+
+pub mod authors;
+pub mod live;
+pub mod state;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use appliance_registry::error::ApiError;
+use appliance_registry::history::History;
+use appliance_registry::options::Freshness;
+use appliance_registry::parallel::MayContinue;
+use appliance_registry::policy_cache;
+use appliance_registry::policy_cache::prepared::Prepared;
+use appliance_resources::Status;
+use appliance_resources::tracer::{Answer as TraceAnswer, Question, QuestionError};
+use appliance_storage::Revision;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::time::timeout;
+
+use self::authors::Authors;
+use crate::api::{Answer, Api};
+use crate::call::Call;
+use crate::queries;
+
+const KIND: &str = "Trace";
+
+/// How long a trace waits for the leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The question, as clients write it.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Spec {
+    from: String,
+    to: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    interface: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    out_interface: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    via: Option<String>,
+    /// The new destination, if a host translates it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    dnat: Option<SocketAddr>,
+    /// Trace real packets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    live: bool,
+    /// For how long. Without it, the first packet ends the trace.
+    #[serde(default, rename = "for", skip_serializing_if = "Option::is_none")]
+    duration: Option<String>,
+    /// The state at this revision.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    revision: Option<u64>,
+    /// The state at this time.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "time::serde::rfc3339::option")]
+    time: Option<time::OffsetDateTime>,
+    /// Objects that replace the stored ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    objects: Vec<Value>,
+    /// The state with the open trial.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    trial: bool,
+}
+
+#[derive(Serialize)]
+struct TraceStatus {
+    revision: u64,
+    #[serde(flatten)]
+    answer: TraceAnswer,
+}
+
+pub async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+    let spec: Spec = queries::read_spec(call, KIND, body)?;
+    let question = question(&spec).map_err(|error| Status::bad_request(format!("spec.{error}")))?;
+    if spec.live || spec.duration.is_some() {
+        return queries::created(KIND, &spec, &live::trace(api, call, &spec, &question).await?);
+    }
+    let is_current = spec.revision.is_none() && spec.time.is_none();
+    let may_be_old = is_current && !catch_up(api).await;
+    let prepared = prepare(api, &spec).await?;
+    let history = api.registry.history().clone();
+    let mut status = queries::calculate(move |may_continue| {
+        let status = answer(&history, &prepared, &question, may_continue);
+        policy_cache::cache::release(prepared);
+        status
+    })
+    .await??;
+    if may_be_old {
+        status
+            .answer
+            .notes
+            .push(format!("{} cannot reach a leader, so its policy may be old", api.options.node_name));
+    }
+    if let Some(trial) = api.registry.open_trial_name()?.filter(|_| is_current) {
+        status.answer.notes.push(match spec.trial {
+            true => format!("this includes the changes of trial {trial}"),
+            false => {
+                format!("this is the stored policy, but the hosts enforce trial {trial}; ask with --trial")
+            }
+        });
+    }
+    if !is_current
+        && let Some(trial) = state::trial_at(api.registry.history(), Revision(status.revision)).await
+    {
+        status
+            .answer
+            .notes
+            .push(format!("trial {trial} was open at this revision; its changes are not included"));
+    }
+    queries::created(KIND, &Spec { objects: Vec::new(), ..spec }, &status)
+}
+
+/// Waits for the newest revision. Returns false without a leader: operators need a trace especially when the network fails.
+async fn catch_up(api: &Api) -> bool {
+    matches!(timeout(LEADER_TIMEOUT, api.registry.wait_until_fresh(Freshness::Latest)).await, Ok(Ok(())))
+}
+
+fn question(spec: &Spec) -> Result<Question, QuestionError> {
+    let (interface, out_interface) = (spec.interface.clone(), spec.out_interface.clone());
+    let question = Question::new(&spec.from, &spec.to)?;
+    Ok(Question { interface, out_interface, via: spec.via.clone(), translated_to: spec.dnat, ..question })
+}
+
+/// The policy for an answer.
+async fn prepare(api: &Api, spec: &Spec) -> Result<Arc<Prepared>, ApiError> {
+    let registry = &api.registry;
+    let mut changes = if spec.trial { state::trial_changes(registry)? } else { Default::default() };
+    changes.extend(policy_cache::changes::of_request(&spec.objects, &[])?);
+    let stored = match state::revision(registry.history(), spec.revision, spec.time)? {
+        None => registry.policy().await?,
+        Some(revision) => Arc::new(state::at(registry, revision).await?),
+    };
+    if changes.is_empty() {
+        return Ok(stored);
+    }
+    registry.check_preview(&changes).await?;
+    queries::calculate(move |_| Arc::new(stored.with_changes(changes))).await
+}
+
+fn answer(
+    history: &History,
+    prepared: &Prepared,
+    question: &Question,
+    may_continue: MayContinue<'_>,
+) -> Result<TraceStatus, ApiError> {
+    let answer = prepared.tracer.answer(question);
+    let mut answer = answer.map_err(|error| Status::bad_request(format!("spec.{error}")))?;
+    Authors::new(history, &prepared.records, may_continue).add_to(&mut answer)?;
+    if history.is_compacted(prepared.revision) {
+        answer.notes.push(
+            "only the policy of this revision is kept; nodes, addresses and workloads are newer".to_owned(),
+        );
+    }
+    Ok(TraceStatus { revision: prepared.revision.0, answer })
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_cluster::access::role::Role;
+    use serde_json::{Value, json};
+
+    use crate::harness::{Harness, endpoint, policy};
+
+    const PATH: &str = "/apis/appliance/v1/traces";
+
+    async fn ask(api: &Harness, spec: Value) -> Value {
+        let reply =
+            api.post(PATH, json!({"kind": "Trace", "apiVersion": "appliance/v1", "spec": spec})).await;
+        assert_eq!(reply.code, 201, "{}", reply.summary());
+        reply.value()["status"].clone()
+    }
+
+    #[tokio::test]
+    async fn answer_follows_each_write() {
+        let api = Harness::start().await;
+        let question = json!({"from": "192.0.2.1", "to": "10.0.0.1:443/tcp"});
+        assert_eq!(ask(&api, question.clone()).await["verdict"], "Allow");
+        let mut closed = endpoint("a");
+        closed["apiVersion"] = "projectcalico.org/v3".into();
+        closed["kind"] = "HostEndpoint".into();
+        closed["spec"]["expectedIPs"] = json!(["10.0.0.1"]);
+        let before = api.registry.reader().revision().0;
+        let with_object = json!({"from": "192.0.2.1", "to": "10.0.0.1:443/tcp", "objects": [closed]});
+        assert_eq!(ask(&api, with_object).await["verdict"], "Deny");
+        assert_eq!(ask(&api, question.clone()).await["verdict"], "Allow", "nothing was stored");
+
+        assert_eq!(api.post("hostendpoints", closed).await.code, 201);
+        let status = ask(&api, question.clone()).await;
+        assert_eq!(
+            (&status["verdict"], &status["halves"][0]["endpoint"]["name"]),
+            (&json!("Deny"), &json!("a"))
+        );
+        assert_eq!(ask(&api, question.clone()).await, status, "the kept policy gives the same answer");
+        let mut past = question;
+        past["revision"] = before.into();
+        assert_eq!(ask(&api, past).await["verdict"], "Allow");
+    }
+
+    #[tokio::test]
+    async fn later_editor_is_not_the_author_of_an_old_rule() {
+        let api = Harness::start().await;
+        api.post("hostendpoints", endpoint("a")).await;
+        api.merge("hostendpoints/a", json!({"spec": {"expectedIPs": ["10.0.0.1"]}})).await;
+        api.post("globalnetworkpolicies", policy("p", "default")).await;
+        let author = async || {
+            let status = ask(&api, json!({"from": "192.0.2.1", "to": "10.0.0.1:443"})).await;
+            status["halves"][0]["steps"].as_array().unwrap().last().unwrap()["author"].clone()
+        };
+        let bob = api.as_role("bob", Role::Operator);
+        for (orders, expected) in [(0..3, "root"), (3..101, "")] {
+            for order in orders {
+                bob.merge("globalnetworkpolicies/p", json!({"spec": {"order": order}})).await;
+            }
+            assert_eq!(author().await, expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn wrong_questions_name_the_field() {
+        let api = Harness::start().await;
+        for (spec, expected) in [
+            (json!({"from": "192.0.2.1", "to": "nowhere:443"}), "spec.to: there is no host"),
+            (json!({"from": "192.0.2.1", "to": "10.0.0.1"}), "spec.to: it has no protocol"),
+            (json!({"from": "fe80::9%eth0", "to": "10.0.0.1:443"}), "has a zone; write only the address"),
+            (json!({"from": "a", "to": "b:443", "revision": 9999}), "there is no revision 9999; the newest"),
+            (json!({"from": "192.0.2.1"}), "spec: missing field `to`"),
+            (json!({"from": "192.0.2.1", "to": "10.0.0.1:443", "form": 1}), "spec: unknown field `form`"),
+            (
+                json!({"from": "192.0.2.1", "to": "10.0.0.1:443", "objects": [{}]}),
+                "spec.objects: kind is missing",
+            ),
+            (
+                json!({"from": "a", "to": "10.0.0.1:443", "revision": 1, "time": "2026-01-01T00:00:00Z"}),
+                "not both",
+            ),
+        ] {
+            let refused = api.post(PATH, json!({"spec": spec})).await.summary();
+            assert!(refused.starts_with("400 ") && refused.contains(expected), "{refused}");
+        }
+        let wrong_kind = api.post(PATH, json!({"kind": "Tier", "spec": {}})).await.summary();
+        assert!(wrong_kind.contains("must be Trace"), "{wrong_kind}");
+    }
+
+    #[tokio::test]
+    async fn caller_must_be_allowed_to_read_policy() {
+        let api = Harness::start().await;
+        let question = json!({"spec": {"from": "192.0.2.1", "to": "10.0.0.1:443"}});
+        assert_eq!(api.as_role("vera", Role::Viewer).post(PATH, question.clone()).await.code, 201);
+        assert_eq!(api.as_role("n2", Role::Node("n2".into())).post(PATH, question).await.code, 403);
+    }
+}

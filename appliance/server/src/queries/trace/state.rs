@@ -1,0 +1,69 @@
+//! The policy that a trace asks about: that of an earlier revision, or with the open trial.
+
+use appliance_cluster::records::{self, OPEN_TRIAL};
+use appliance_registry::error::ApiError;
+use appliance_registry::history::{History, ListError};
+use appliance_registry::open_trial::OpenTrial;
+use appliance_registry::options::Freshness;
+use appliance_registry::policy_cache::changes;
+use appliance_registry::policy_cache::prepared::{Prepared, prefixes};
+use appliance_registry::registry::Registry;
+use appliance_resources::evaluator::Changes;
+use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
+use appliance_storage::Revision;
+use time::OffsetDateTime;
+
+use crate::queries;
+use crate::verbs::revisions::revision_at;
+
+/// The revision that a client asks for. `None` stands for the current one.
+pub fn revision(
+    history: &History,
+    revision: Option<u64>,
+    time: Option<OffsetDateTime>,
+) -> Result<Option<Revision>, ApiError> {
+    match (revision, time) {
+        (None, None) => Ok(None),
+        (Some(revision), None) => Ok(Some(Revision(revision))),
+        (None, Some(time)) => Ok(Some(revision_at(history, time)?)),
+        (Some(_), Some(_)) => Err(Status::bad_request("spec: set revision or time, not both").into()),
+    }
+}
+
+/// The policy of an earlier revision. Most of its objects are those of the current one, and are prepared already.
+pub async fn at(registry: &Registry, revision: Revision) -> Result<Prepared, ApiError> {
+    if registry.is_future(revision.0) {
+        registry.wait_until_fresh(Freshness::Latest).await?;
+    }
+    let current = registry.policy().await?;
+    if revision > current.revision {
+        let message = format!("there is no revision {revision}; the newest one is {}", current.revision);
+        return Err(Status::bad_request(message).into());
+    }
+    let records =
+        registry.history().rewind(current.list(), prefixes(), |_| true, revision).await.map_err(|error| {
+            match error {
+                ListError::TooOld { .. } | ListError::Removed { .. } => Status::expired(error.to_string()),
+                ListError::Fatal(error) => Status::internal(error),
+            }
+        })?;
+    queries::calculate(move |_| Prepared::new(revision, records, &current)).await
+}
+
+/// The name of the trial that was open at an earlier revision. The archive does not know it.
+pub async fn trial_at(history: &History, revision: Revision) -> Option<String> {
+    if history.is_compacted(revision) {
+        return None;
+    }
+    let found = history.list_at(OPEN_TRIAL.into(), |_| true, revision).await.ok()?;
+    records::decode::<OpenTrial>(&found.first()?.value).ok().map(|trial| trial.name)
+}
+
+/// What the open trial changes.
+pub fn trial_changes(registry: &Registry) -> Result<Changes, ApiError> {
+    let none = || Status::bad_request("spec.trial: no trial is open");
+    let key = ResourceKey::global(Kind::Trial, registry.open_trial_name()?.ok_or_else(none)?);
+    let AnyResource::Trial(trial) = registry.current(&key)?.resource else { return Err(none().into()) };
+    let objects: Vec<_> = trial.spec.put.into_iter().map(Into::into).collect();
+    changes::of_request(&objects, &trial.spec.delete)
+}

@@ -1,0 +1,206 @@
+//! The paths below `/cluster/`, and the role that each needs.
+
+use appliance_cluster::access::caller::Identity;
+use appliance_cluster::access::role::Role;
+use http::Method;
+
+use crate::request::path::{RouteError, segment};
+
+pub const ROOT: &str = "/cluster/";
+
+/// A request below `/cluster/`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ClusterTarget {
+    Status,
+    /// What each node has reported last, for other nodes.
+    Hosts,
+    /// The addresses that hosts report for their interfaces.
+    Addresses,
+    /// Add a new node, or a node that has lost its data.
+    Join,
+    ListTokens,
+    CreateToken,
+    /// The id of the token.
+    RevokeToken(String),
+    /// The id or name of the member.
+    Promote(String),
+    /// The id or name of the member.
+    Demote(String),
+    /// The id or name of the member.
+    Remove(String),
+    TransferLeadership,
+    /// Raise the level without waiting for members that are switched off.
+    RaiseFeatureLevel,
+    /// Ask every node to answer.
+    Ping,
+    /// Pass a question of a replica to the nodes.
+    Questions,
+    Snapshot,
+    Authority,
+    RotateAuthority,
+    ListCredentials,
+    CreateCredential,
+    /// The id of the credential.
+    RevokeCredential(String),
+    /// Make a new cluster of this member.
+    Recover,
+    /// Replace the data of this member by a copy from the other members.
+    Reseed,
+}
+
+/// The role that a request needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// No role, because the request contains a token.
+    Anyone,
+    /// Any role.
+    Reader,
+    /// Another node, which has checked the role of its own client. Each node has the credentials of an administrator, too.
+    Node,
+    Admin,
+}
+
+impl ClusterTarget {
+    pub fn access(&self) -> Access {
+        match self {
+            ClusterTarget::Join => Access::Anyone,
+            ClusterTarget::Status | ClusterTarget::Hosts | ClusterTarget::Addresses | ClusterTarget::Ping => {
+                Access::Reader
+            }
+            ClusterTarget::Questions => Access::Node,
+            _ => Access::Admin,
+        }
+    }
+
+    /// The verb in errors and metrics.
+    pub fn verb(&self) -> &'static str {
+        match self {
+            ClusterTarget::Status
+            | ClusterTarget::Hosts
+            | ClusterTarget::Addresses
+            | ClusterTarget::ListTokens
+            | ClusterTarget::Snapshot
+            | ClusterTarget::Authority
+            | ClusterTarget::ListCredentials => "get",
+            ClusterTarget::RevokeToken(_) | ClusterTarget::Remove(_) | ClusterTarget::RevokeCredential(_) => {
+                "delete"
+            }
+            _ => "create",
+        }
+    }
+}
+
+/// Whether a client may send a request.
+pub fn allows(identity: &Identity, target: &ClusterTarget) -> bool {
+    let role = match identity {
+        Identity::Anonymous => None,
+        Identity::User { role, .. } => Some(role),
+    };
+    matches!(
+        (target.access(), role),
+        (Access::Anyone, _)
+            | (Access::Reader, Some(_))
+            | (Access::Node, Some(Role::Node(_)))
+            | (Access::Admin, Some(Role::Admin))
+    )
+}
+
+/// Parses a method and the path after [`ROOT`].
+pub fn parse(method: &Method, rest: &str) -> Result<ClusterTarget, RouteError> {
+    use ClusterTarget::*;
+    let segments: Vec<&str> = rest.split('/').collect();
+    let method = method.as_str();
+    let only = |allowed: &str, target: ClusterTarget| match method == allowed {
+        true => Ok(target),
+        false => Err(RouteError::MethodNotAllowed),
+    };
+    let list_or_create = |list, create| match method {
+        "GET" => Ok(list),
+        "POST" => Ok(create),
+        _ => Err(RouteError::MethodNotAllowed),
+    };
+    match segments[..] {
+        ["status"] => only("GET", Status),
+        ["hosts"] => only("GET", Hosts),
+        ["addresses"] => only("GET", Addresses),
+        ["join"] => only("POST", Join),
+        ["tokens"] => list_or_create(ListTokens, CreateToken),
+        ["tokens", id] => only("DELETE", RevokeToken(segment(id)?)),
+        ["members", member] => only("DELETE", Remove(segment(member)?)),
+        ["members", member, "promote"] => only("POST", Promote(segment(member)?)),
+        ["members", member, "demote"] => only("POST", Demote(segment(member)?)),
+        ["leader"] => only("POST", TransferLeadership),
+        ["feature-level"] => only("POST", RaiseFeatureLevel),
+        ["ping"] => only("POST", Ping),
+        ["questions"] => only("POST", Questions),
+        ["snapshot"] => only("GET", Snapshot),
+        ["ca"] => only("GET", Authority),
+        ["ca", "rotate"] => only("POST", RotateAuthority),
+        ["credentials"] => list_or_create(ListCredentials, CreateCredential),
+        ["credentials", id] => only("DELETE", RevokeCredential(segment(id)?)),
+        ["recover"] => only("POST", Recover),
+        ["reseed"] => only("POST", Reseed),
+        _ => Err(RouteError::NotFound),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(method: &str, rest: &str) -> Result<ClusterTarget, RouteError> {
+        parse(&Method::from_bytes(method.as_bytes()).expect("method"), rest)
+    }
+
+    fn user(role: Role) -> Identity {
+        Identity::User { name: "u".to_owned(), role }
+    }
+
+    #[test]
+    fn each_path_accepts_only_its_method() {
+        for (method, rest, expected) in [
+            ("GET", "status", ClusterTarget::Status),
+            ("GET", "addresses", ClusterTarget::Addresses),
+            ("POST", "join", ClusterTarget::Join),
+            ("GET", "tokens", ClusterTarget::ListTokens),
+            ("POST", "tokens", ClusterTarget::CreateToken),
+            ("DELETE", "tokens/a", ClusterTarget::RevokeToken("a".to_owned())),
+            ("POST", "members/n%2D1/promote", ClusterTarget::Promote("n-1".to_owned())),
+            ("POST", "members/n/demote", ClusterTarget::Demote("n".to_owned())),
+            ("DELETE", "members/n", ClusterTarget::Remove("n".to_owned())),
+            ("POST", "leader", ClusterTarget::TransferLeadership),
+            ("POST", "feature-level", ClusterTarget::RaiseFeatureLevel),
+            ("POST", "ping", ClusterTarget::Ping),
+            ("GET", "snapshot", ClusterTarget::Snapshot),
+            ("GET", "ca", ClusterTarget::Authority),
+            ("POST", "ca/rotate", ClusterTarget::RotateAuthority),
+            ("GET", "credentials", ClusterTarget::ListCredentials),
+            ("POST", "credentials", ClusterTarget::CreateCredential),
+            ("DELETE", "credentials/a", ClusterTarget::RevokeCredential("a".to_owned())),
+            ("POST", "recover", ClusterTarget::Recover),
+            ("POST", "reseed", ClusterTarget::Reseed),
+        ] {
+            assert_eq!(check(method, rest), Ok(expected), "{method} {rest}");
+            assert_eq!(check("PATCH", rest), Err(RouteError::MethodNotAllowed), "{rest}");
+        }
+        for rest in ["", "ca/", "ca/key", "tokens/", "tokens/a/b", "members", "tokens/a%2Fb"] {
+            assert_eq!(check("DELETE", rest), Err(RouteError::NotFound), "{rest}");
+        }
+    }
+
+    #[test]
+    fn only_administrators_change_the_cluster() {
+        let node = user(Role::Node("n".to_owned()));
+        for target in [ClusterTarget::Authority, ClusterTarget::ListTokens, ClusterTarget::Snapshot] {
+            assert!(allows(&user(Role::Admin), &target));
+            for identity in [user(Role::Operator), user(Role::Viewer), node.clone(), Identity::Anonymous] {
+                assert!(!allows(&identity, &target), "{identity:?} {target:?}");
+            }
+        }
+        for reader in [user(Role::Viewer), node.clone()] {
+            assert!(allows(&reader, &ClusterTarget::Status));
+        }
+        assert!(!allows(&Identity::Anonymous, &ClusterTarget::Status));
+        assert!(allows(&Identity::Anonymous, &ClusterTarget::Join) && allows(&node, &ClusterTarget::Join));
+    }
+}

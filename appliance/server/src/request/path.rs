@@ -1,0 +1,34 @@
+//! Decodes path segments.
+
+use appliance_registry::error::ApiError;
+use appliance_resources::Status;
+use percent_encoding::percent_decode_str;
+
+/// Why no handler fits a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RouteError {
+    NotFound,
+    /// The path exists, but not with this method.
+    MethodNotAllowed,
+}
+
+/// The longest name of an object or a namespace.
+const SEGMENT_BYTES_MAX: usize = 253;
+
+/// Decodes a path segment. A name with a slash could reach the keys of another kind.
+pub fn segment(raw: &str) -> Result<String, RouteError> {
+    let decoded = percent_decode_str(raw).decode_utf8().map_err(|_| RouteError::NotFound)?;
+    if decoded.is_empty() || decoded.len() > SEGMENT_BYTES_MAX || decoded.contains('/') {
+        return Err(RouteError::NotFound);
+    }
+    Ok(decoded.into_owned())
+}
+
+impl From<RouteError> for ApiError {
+    fn from(error: RouteError) -> ApiError {
+        match error {
+            RouteError::NotFound => Status::no_such_path().into(),
+            RouteError::MethodNotAllowed => Status::method_not_allowed().into(),
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Builds HTTP responses: documents, errors and warnings.
+
+pub mod accept;
+pub mod body;
+pub mod columns;
+pub mod compression;
+pub mod representation;
+
+use appliance_registry::error::ApiError;
+use appliance_registry::warnings::WARNINGS_MAX;
+use appliance_resources::Status;
+use bytes::Bytes;
+use http::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER, WARNING};
+use http::{Response, StatusCode};
+
+use self::accept::Format;
+use self::body::ApiBody;
+
+pub fn answer(code: StatusCode, format: Format, body: Vec<u8>) -> Response<ApiBody> {
+    typed(code, format.content_type(), body)
+}
+
+pub fn typed(code: StatusCode, content_type: &'static str, body: Vec<u8>) -> Response<ApiBody> {
+    let mut response = Response::new(ApiBody::Whole(Bytes::from(body)));
+    *response.status_mut() = code;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+}
+
+pub fn json(code: StatusCode, value: &impl serde::Serialize) -> Response<ApiBody> {
+    match serde_json::to_vec(value) {
+        Ok(body) => answer(code, Format::Json, body),
+        Err(error) => error_response(&Status::internal(error).into()),
+    }
+}
+
+pub fn error_response(error: &ApiError) -> Response<ApiBody> {
+    let status = error.status();
+    let code = StatusCode::from_u16(status.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    // A status has only strings and numbers, which JSON can always represent.
+    let body = serde_json::to_vec(status).unwrap_or_default();
+    let mut response = answer(code, Format::Json, body);
+    // kubectl reads the header only, not the field in the details.
+    if let Some(seconds) = status.details.as_ref().and_then(|details| details.retry_after_seconds) {
+        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(seconds));
+    }
+    response
+}
+
+/// Many clients accept only short headers.
+const WARNING_CHARS_MAX: usize = 256;
+
+/// Adds warnings to a successful response.
+pub fn warn(mut response: Response<ApiBody>, warnings: &[String]) -> Response<ApiBody> {
+    for warning in warnings.iter().take(WARNINGS_MAX) {
+        let text: String = warning.chars().filter(|c| !c.is_control()).take(WARNING_CHARS_MAX).collect();
+        let quoted = text.replace('\\', "\\\\").replace('"', "\\\"");
+        if let Ok(value) = HeaderValue::from_bytes(format!("299 - \"{quoted}\"").as_bytes()) {
+            response.headers_mut().append(WARNING, value);
+        }
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_consensus::{ProposeError, ReadError};
+    use appliance_registry::error::too_new;
+
+    use super::*;
+
+    #[test]
+    fn only_errors_without_effect_may_be_retried() {
+        for (error, code, retry) in [
+            (ProposeError::NoLeader, 503, true),
+            (ProposeError::Busy, 503, true),
+            (ProposeError::Removed, 503, true),
+            (ProposeError::Stopped, 503, true),
+            (ProposeError::Uncertain, 504, false),
+            (ProposeError::TooLarge { size: 2, limit: 1 }, 413, false),
+        ] {
+            let response = error_response(&error.clone().into());
+            assert_eq!(response.status().as_u16(), code, "{error}");
+            assert_eq!(response.headers().contains_key(RETRY_AFTER), retry, "{error}");
+        }
+    }
+
+    #[test]
+    fn read_without_quorum_names_the_local_read() {
+        let response = error_response(&ReadError::NoLeader.into());
+        assert_eq!((response.status().as_u16(), response.headers().contains_key(RETRY_AFTER)), (503, true));
+        let message = ApiError::from(ReadError::NoLeader).to_string();
+        assert!(message.contains("get --stale") && message.contains("resourceVersion=0"), "{message}");
+    }
+
+    #[test]
+    fn future_revision_is_a_timeout() {
+        let error = ApiError::from(too_new(9, 5));
+        assert_eq!(error.status().message, "Timeout: Too large resource version: 9, current: 5");
+        assert_eq!(error_response(&error).headers()[RETRY_AFTER], "1");
+        assert_eq!(error_response(&error).status(), StatusCode::GATEWAY_TIMEOUT);
+    }
+
+    #[test]
+    fn warnings_are_quoted_strings() {
+        let response = answer(StatusCode::OK, Format::Json, Vec::new());
+        let response = warn(response, &[r#"unknown field "spec.\x""#.to_owned(), "two\nlines".to_owned()]);
+        let warnings: Vec<_> = response.headers().get_all(WARNING).iter().collect();
+        assert_eq!(warnings, [r#"299 - "unknown field \"spec.\\x\"""#, r#"299 - "twolines""#]);
+    }
+}

@@ -1,0 +1,195 @@
+//! Sends each request to its handler, after authentication and authorisation.
+
+use std::pin::pin;
+use std::time::Instant;
+
+use appliance_cluster::VERSION;
+use appliance_cluster::access::caller::{Caller, Identity};
+use appliance_registry::error::ApiError;
+use appliance_registry::write::admission;
+use appliance_resources::{Kind, Status};
+use bytes::Bytes;
+use http::header::{HeaderName, HeaderValue};
+use time::OffsetDateTime;
+
+use crate::api::{Answer, Api};
+use crate::auth::authenticate;
+use crate::call::Call;
+use crate::kubernetes::{core_v1, discovery, openapi, reviews};
+use crate::queries::{self, impact, test_run, trace};
+use crate::request::cluster_route::ClusterTarget;
+use crate::request::path::RouteError;
+use crate::request::{self, Scope, Target, Verb};
+use crate::response::body::{self, ApiBody, RequestBody};
+use crate::response::{compression, error_response, warn};
+use crate::verbs::{
+    create, delete, delete_collection, get, list, patch, replace, revisions, transaction, watch,
+};
+use crate::{admin, health, leader_proxy};
+
+/// The node that answered.
+const NODE_HEADER: HeaderName = HeaderName::from_static("appliance-node");
+
+/// Its version.
+const VERSION_HEADER: HeaderName = HeaderName::from_static("appliance-version");
+
+impl Api {
+    /// Answers one request. Calls `authenticated` as soon as the client has proved who it is.
+    pub async fn respond<B: RequestBody>(
+        &self,
+        caller: Caller,
+        request: http::Request<B>,
+        authenticated: impl FnOnce(),
+    ) -> http::Response<ApiBody> {
+        let started = Instant::now();
+        let _in_progress = self.options.load.request();
+        let (head, body) = request.into_parts();
+        let reader = self.registry.reader();
+        let caller = authenticate::authenticate(reader, caller, &head.headers, OffsetDateTime::now_utc());
+        let is_anonymous = caller.identity == Identity::Anonymous;
+        if !is_anonymous {
+            authenticated();
+        }
+        let call = Call::new(&caller, &head);
+        let target = request::parse(&head.method, head.uri.path(), call.query);
+        let mut body = pin!(body);
+        let mut response = match self.route(&call, target.as_ref(), body.as_mut()).await {
+            Ok(response) => compression::compress(&head.headers, warn(response, &call.warnings.take())).await,
+            Err(error) => {
+                body::discard(body, call.drain_limit()).await;
+                error_response(&error)
+            }
+        };
+        if !is_anonymous && let Ok(name) = HeaderValue::try_from(&self.options.node_name) {
+            response.headers_mut().insert(NODE_HEADER, name);
+            response.headers_mut().insert(VERSION_HEADER, HeaderValue::from_static(VERSION));
+        }
+        let (verb, resource) = labels(target.as_ref());
+        self.options.metrics.request(verb, resource, response.status().as_u16(), started.elapsed());
+        response
+    }
+
+    /// Checks the caller first: an unauthenticated client must not learn which paths exist.
+    ///
+    /// Large handlers are boxed. Otherwise the future of each request has the size of the largest one, and hyper copies it.
+    async fn route<B: RequestBody>(
+        &self,
+        call: &Call<'_>,
+        target: Result<&Target, &RouteError>,
+        body: B,
+    ) -> Answer {
+        // Probes need no authentication.
+        if let Ok(Target::Probe(probe)) = target {
+            return health::probe(self, *probe, call).await;
+        }
+        // A node that joins has no identity yet. Its request contains a token.
+        if call.caller.identity == Identity::Anonymous && target != Ok(&Target::Cluster(ClusterTarget::Join))
+        {
+            return Err(Status::unauthorized().into());
+        }
+        call.refuse_impersonation()?;
+        match target.map_err(|error| ApiError::from(*error))? {
+            Target::Probe(probe) => health::probe(self, *probe, call).await,
+            Target::Metrics => health::metrics(self),
+            Target::Version => discovery::version(self.options.commit),
+            Target::CoreVersions => discovery::core_versions(call),
+            Target::CoreResources => discovery::core_resources(),
+            Target::Core(target) => Box::pin(core_v1::respond(self, call, target)).await,
+            Target::Groups => discovery::groups(call),
+            Target::Group(group) => discovery::group(group),
+            Target::GroupVersion(group) => discovery::resources(group),
+            Target::OpenApiV2 => openapi::v2(call),
+            Target::OpenApiV3 => openapi::v3_index(),
+            Target::OpenApiV3Group(group) => openapi::v3(call, group),
+            Target::Review(review) => reviews::review(call, *review, &body::read(body).await?),
+            Target::Transaction => {
+                transaction::authorise(call)?;
+                let body = body::read_up_to(body, transaction::BODY_BYTES_MAX).await?;
+                Box::pin(transaction::transact(self, call, &body)).await
+            }
+            Target::Trace => {
+                queries::authorise(call)?;
+                Box::pin(trace::trace(self, call, &body::read(body).await?)).await
+            }
+            Target::TestRun => {
+                queries::authorise(call)?;
+                test_run::run(self, call, &body::read(body).await?).await
+            }
+            Target::Impact => {
+                queries::authorise(call)?;
+                Box::pin(impact::impact(self, call, &body::read(body).await?)).await
+            }
+            Target::Sever => {
+                impact::authorise_sever(call)?;
+                Box::pin(impact::sever(self, call, &body::read(body).await?)).await
+            }
+            Target::Cluster(target) => Box::pin(admin::respond(self, call, target, body)).await,
+            Target::Resource(verb, scope) => {
+                call.authorise(*verb, scope)?;
+                self.resource(call, *verb, scope, body).await
+            }
+            Target::ObjectStatus(verb, scope) => {
+                call.authorise(*verb, scope)?;
+                match verb {
+                    Verb::Patch => {
+                        Box::pin(patch::patch_status(self, call, scope, &body::read(body).await?)).await
+                    }
+                    Verb::Update => {
+                        let body = body::read(body).await?;
+                        Box::pin(replace::replace(self, call, scope, &body, admission::update_status)).await
+                    }
+                    _ => get::get(self, call, scope).await,
+                }
+            }
+        }
+    }
+
+    async fn resource<B: RequestBody>(&self, call: &Call<'_>, verb: Verb, scope: &Scope, body: B) -> Answer {
+        if scope.kind == Kind::NodeReport && self.has_live_reports()? {
+            if !verb.reads() {
+                return Err(admission::node_reports_are_read_only(scope.name.as_deref()));
+            }
+            let status = self.registry.raft().status();
+            if !status.is_leader() && status.leader.is_some() {
+                return Box::pin(leader_proxy::forward(self, call)).await;
+            }
+        }
+        if scope.kind == Kind::Revision {
+            return revisions::respond(self, call, verb, scope).await;
+        }
+        let body = if verb.reads() { Bytes::new() } else { body::read(body).await? };
+        match verb {
+            Verb::Get => get::get(self, call, scope).await,
+            Verb::List => list::list(self, call, scope).await,
+            Verb::Watch => watch::watch(self, call, scope).await,
+            Verb::Create => Box::pin(create::create(self, call, scope, &body)).await,
+            Verb::Update => Box::pin(replace::replace(self, call, scope, &body, admission::update)).await,
+            Verb::Patch => Box::pin(patch::patch(self, call, scope, &body)).await,
+            Verb::Delete => Box::pin(delete::delete(self, call, scope, &body)).await,
+            Verb::DeleteCollection => {
+                Box::pin(delete_collection::delete_collection(self, call, scope, &body)).await
+            }
+        }
+    }
+}
+
+/// The verb and resource of a request in the metrics.
+fn labels(target: Result<&Target, &RouteError>) -> (&'static str, &'static str) {
+    match target {
+        Ok(Target::Resource(verb, scope) | Target::ObjectStatus(verb, scope)) => {
+            (verb.name(), scope.kind.plural())
+        }
+        Ok(Target::Probe(_)) => ("get", "health"),
+        Ok(Target::Metrics) => ("get", "metrics"),
+        Ok(Target::Review(_)) => ("create", "reviews"),
+        Ok(Target::Transaction) => ("create", "transactions"),
+        Ok(Target::Trace) => ("create", "traces"),
+        Ok(Target::TestRun) => ("create", "testruns"),
+        Ok(Target::Impact) => ("create", "impacts"),
+        Ok(Target::Sever) => ("create", "severs"),
+        Ok(Target::Core(target)) => (target.action.verb(), target.kind.plural()),
+        Ok(Target::Cluster(target)) => (target.verb(), "cluster"),
+        Ok(_) => ("get", "discovery"),
+        Err(_) => ("unknown", ""),
+    }
+}

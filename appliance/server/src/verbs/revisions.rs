@@ -1,0 +1,275 @@
+//! `Revision` objects: the changes of the past with their authors, made from the history of the store.
+//!
+//! A list has the newest revision first. It contains only the changes of objects, not those of the cluster's own records. The
+//! field selector `spec.changes` finds those of one kind or one object, and the parameter `until` omits those after a time.
+
+use appliance_registry::error::ApiError;
+use appliance_registry::history::History;
+use appliance_registry::registry::{Registry, creation_time};
+use appliance_resources::{
+    ChangeOperation, Kind, ObjectChange, ObjectMeta, Reason, ResourceKey, Revision as Object, RevisionSpec,
+    Status,
+};
+use appliance_storage::{Author, Event, Key, KeyChange, Record, Revision};
+use http::StatusCode;
+use time::OffsetDateTime;
+use tokio::task::coop::consume_budget;
+
+use crate::api::{Answer, Api};
+use crate::call::Call;
+use crate::request::continue_token::ContinueToken;
+use crate::request::options::{ListOptions, get_options, list_options};
+use crate::request::{Scope, Verb};
+use crate::response;
+use crate::response::representation::{ListMetadata, Stored};
+
+pub async fn respond(api: &Api, call: &Call<'_>, verb: Verb, scope: &Scope) -> Answer {
+    match verb {
+        Verb::Get => get(api, call, scope).await,
+        Verb::List => list(api, call, scope).await,
+        _ => Err(read_only()),
+    }
+}
+
+/// The error for a write or a watch.
+pub fn read_only() -> ApiError {
+    let message = "revisions can only be read and listed: the nodes make them from the history of the data";
+    ApiError::new(405, Some(Reason::MethodNotAllowed), message)
+}
+
+/// The last revision until a time, in whole seconds as the history shows them.
+pub fn revision_at(history: &History, time: OffsetDateTime) -> Result<Revision, ApiError> {
+    if let Some(revision) = history.last_until(u64::try_from(time.unix_timestamp()).unwrap_or(0))? {
+        return Ok(revision);
+    }
+    let oldest = history.oldest()?.max(Revision::FIRST.next());
+    let began = history.author(oldest)?.map(|author| format!(" of {}", creation_time(author.time)));
+    let message =
+        format!("the history begins after this time, at revision {oldest}{}", began.unwrap_or_default());
+    Err(Status::expired(message).into())
+}
+
+async fn get(api: &Api, call: &Call<'_>, scope: &Scope) -> Answer {
+    let freshness = get_options(call.query)?;
+    let renderer = call.renderer()?;
+    api.registry.wait_until_fresh(freshness).await?;
+    let key = scope.key();
+    let change = match key.name.parse() {
+        Ok(revision) => api.registry.history().change(Revision(revision))?,
+        Err(_) => None,
+    };
+    let Some(change) = change else { return Err(not_found(&api.registry, &key)?.into()) };
+    let changes = change.events.iter().filter_map(|event| whole_change(event)).collect();
+    let record = record(change.revision, &change.author, changes)?;
+    let body = renderer.object(Stored::of(Kind::Revision, &record))?;
+    Ok(response::answer(StatusCode::OK, renderer.representation.format, body))
+}
+
+fn not_found(registry: &Registry, key: &ResourceKey) -> Result<Status, ApiError> {
+    let reader = registry.reader();
+    let mut status = Status::not_found(key.kind, &key.name);
+    let oldest = registry.history().oldest()?.max(Revision::FIRST.next());
+    status.message.push_str(&format!(": the history has the revisions {oldest} to {}", reader.revision()));
+    if oldest < reader.compacted() {
+        status.message.push_str(&format!(", but before {} only the changes of policy", reader.compacted()));
+    }
+    Ok(status)
+}
+
+async fn list(api: &Api, call: &Call<'_>, scope: &Scope) -> Answer {
+    let options = list_options(scope.kind, call.query)?;
+    let renderer = call.renderer()?;
+    api.registry.wait_until_fresh(options.freshness).await?;
+    let (metadata, records) = page(&api.registry, &options).await?;
+    let body = renderer.list(scope.kind, &metadata, &records)?;
+    Ok(response::answer(StatusCode::OK, renderer.representation.format, body))
+}
+
+async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadata, Vec<Record>), ApiError> {
+    let history = registry.history();
+    let newest = match (&options.next, options.until) {
+        (Some(token), _) => Revision(token.revision),
+        (None, Some(time)) => revision_at(history, time)?,
+        (None, None) => registry.reader().revision(),
+    };
+    let before =
+        options.next.as_ref().and_then(|token| token.after.parse().ok()).map_or(newest.next(), Revision);
+    let limit = options.limit.unwrap_or(usize::MAX);
+    let mut records: Vec<Record> = Vec::new();
+    let mut next = None;
+    let revisions = match options.selection.changed().cloned() {
+        Some(objects) => {
+            history.revisions_of(vec![objects.prefix()], move |key| objects.contain(key)).await?
+        }
+        None => history.revisions()?,
+    };
+    for revision in revisions.into_iter().rev().filter(|revision| *revision < before) {
+        let Some(outline) = history.outline(revision)? else { continue };
+        let changes: Vec<ObjectChange> = outline.changes.iter().filter_map(named_change).collect();
+        let record = (!changes.is_empty()).then(|| record(revision, &outline.author, changes)).transpose()?;
+        if let Some(record) = record.filter(|record| options.selection.selects(record)) {
+            if records.len() == limit {
+                let after = revision.next().to_string();
+                next = Some(ContinueToken { revision: newest.0, after, version: Default::default() });
+                break;
+            }
+            records.push(record);
+        }
+        consume_budget().await;
+    }
+    let next = next.map(|next| next.to_string());
+    Ok((ListMetadata { revision: newest, next, remaining: None }, records))
+}
+
+/// The object for a revision, as a record of the store.
+fn record(revision: Revision, author: &Author, changes: Vec<ObjectChange>) -> Result<Record, ApiError> {
+    let time = creation_time(author.time);
+    let object = Object {
+        metadata: ObjectMeta {
+            name: revision.to_string(),
+            creation_timestamp: Some(time.clone()),
+            ..ObjectMeta::default()
+        },
+        spec: RevisionSpec {
+            time,
+            author: author.name.clone(),
+            source: author.source.clone(),
+            reason: author.reason.clone(),
+            changes,
+        },
+    };
+    let key = ResourceKey::global(Kind::Revision, &object.metadata.name);
+    Ok(Record {
+        key: Key::from(key.path()),
+        value: serde_json::to_vec(&object).map_err(Status::internal)?.into(),
+        create_revision: revision,
+        mod_revision: revision,
+        version: 1,
+    })
+}
+
+/// A change without its objects. `None` for the cluster's own records.
+fn named_change(change: &KeyChange) -> Option<ObjectChange> {
+    let ResourceKey { kind, namespace, name } = ResourceKey::parse(change.key.as_str()?)?;
+    let operation = match (change.existed, change.value_bytes) {
+        (false, _) => ChangeOperation::Created,
+        (true, Some(_)) => ChangeOperation::Updated,
+        (true, None) => ChangeOperation::Deleted,
+    };
+    Some(ObjectChange { operation, kind: kind.name().to_owned(), namespace, name, before: None, after: None })
+}
+
+/// A change with the objects that the history still has.
+fn whole_change(event: &Event) -> Option<ObjectChange> {
+    let object = |record: &Option<Record>| serde_json::from_slice(&record.as_ref()?.value).ok();
+    Some(ObjectChange {
+        before: object(&event.before),
+        after: object(&event.after),
+        ..named_change(&event.into())?
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use crate::harness::{Harness, endpoint, policy};
+
+    const PATH: &str = "/apis/appliance/v1/revisions";
+
+    fn names(list: &Value) -> Vec<&str> {
+        let items = list["items"].as_array().expect("items").iter();
+        items.map(|item| item["metadata"]["name"].as_str().expect("a name")).collect()
+    }
+
+    #[tokio::test]
+    async fn revisions_have_the_changed_objects_and_their_author() {
+        let api = Harness::start().await;
+        let created = api.post("hostendpoints", endpoint("a")).await.version();
+        let deleted = api.delete("hostendpoints/a", Value::Null).await;
+        assert_eq!(deleted.code, 200);
+        let revision = api.get(&format!("{PATH}/{created}")).await.value();
+        let change = &revision["spec"]["changes"][0];
+        assert_eq!((&change["operation"], &change["name"]), (&json!("Created"), &json!("a")));
+        assert_eq!(change["after"]["spec"]["interfaceName"], endpoint("a")["spec"]["interfaceName"]);
+        assert!(change.get("before").is_none() && revision["spec"]["author"] != "", "{revision}");
+
+        let list = api.get(PATH).await.value();
+        let newest = &list["items"][0]["spec"]["changes"][0];
+        assert_eq!(newest["operation"], "Deleted");
+        assert!(newest.get("before").is_none(), "lists have no objects");
+        assert_eq!(names(&list)[1], created);
+    }
+
+    #[tokio::test]
+    async fn pages_show_each_revision_once_also_after_new_ones() {
+        let api = Harness::start().await;
+        for name in ["a", "b", "c", "d", "e"] {
+            api.post("globalnetworkpolicies", policy(name, "default")).await;
+        }
+        let whole = api.get(PATH).await.value();
+        let (mut found, mut next): (Vec<String>, String) = (Vec::new(), String::new());
+        loop {
+            let page = api.get(&format!("{PATH}?limit=2&continue={next}")).await.value();
+            found.extend(names(&page).into_iter().map(str::to_owned));
+            api.post("hostendpoints", endpoint(&format!("new-{}", found.len()))).await;
+            match page["metadata"]["continue"].as_str() {
+                Some(token) => next = token.to_owned(),
+                None => break,
+            }
+        }
+        assert_eq!(found, names(&whole));
+        assert!(found.len() >= 5, "{found:?}");
+    }
+
+    #[tokio::test]
+    async fn field_selector_finds_the_changes_of_a_kind_or_an_object() {
+        let api = Harness::start_upgraded().await;
+        let created = api.post("hostendpoints", endpoint("a")).await.version();
+        let other = api.post("hostendpoints", endpoint("ab")).await.version();
+        let in_shop =
+            api.post("namespaces/shop/networkpolicies", json!({"metadata": {"name": "a"}})).await.version();
+        let changed =
+            api.merge("hostendpoints/a", json!({"spec": {"interfaceName": "eth1"}})).await.version();
+        for (selector, expected) in [
+            ("HostEndpoint/a", vec![&changed, &created]),
+            ("HostEndpoint", vec![&changed, &other, &created]),
+            ("NetworkPolicy/shop/a", vec![&in_shop]),
+            ("NetworkPolicy/default/a", vec![]),
+        ] {
+            let list = api.get(&format!("{PATH}?fieldSelector=spec.changes={selector}")).await.value();
+            assert_eq!(names(&list), expected, "{selector}");
+        }
+        for wrong in
+            ["=hep/a", "=NetworkPolicy/a", "=Tier/a/b", "=Tier/", "!=Tier", "=Tier,spec.changes=Node"]
+        {
+            let refused = api.get(&format!("{PATH}?fieldSelector=spec.changes{wrong}")).await.summary();
+            assert!(refused.starts_with("400 ") && refused.contains("spec.changes"), "{wrong}: {refused}");
+        }
+    }
+
+    #[tokio::test]
+    async fn until_must_be_a_time() {
+        let api = Harness::start().await;
+        let created = api.post("hostendpoints", endpoint("a")).await.version();
+        let list = api.get(&format!("{PATH}?until=2999-01-01T00:00:00Z")).await.value();
+        assert_eq!(names(&list)[0], created);
+        let refused = api.get(&format!("{PATH}?until=yesterday")).await.summary();
+        assert!(
+            refused.starts_with("422 ") && refused.contains("until") && refused.contains("must be a time"),
+            "{refused}"
+        );
+    }
+
+    #[tokio::test]
+    async fn revisions_are_read_only_and_missing_ones_name_the_history() {
+        let api = Harness::start().await;
+        api.post("hostendpoints", endpoint("a")).await;
+        let missing = api.get(&format!("{PATH}/999")).await;
+        assert_eq!(missing.code, 404);
+        assert!(missing.value()["message"].as_str().expect("text").contains("the history has the revisions"));
+        assert_eq!(api.get(&format!("{PATH}/word")).await.code, 404);
+        assert_eq!(api.delete(&format!("{PATH}/2"), Value::Null).await.code, 405);
+        assert_eq!(api.get(&format!("{PATH}?watch=true")).await.code, 405);
+    }
+}
