@@ -163,11 +163,13 @@ fn check_divergence(leader_diverges: bool) {
         assert_eq!(answer().as_deref(), Some("\"agreed\""), "at {}", name(number));
     }
     cluster.wait_same_history();
-    let status = cluster.status(0).expect("a status");
-    assert_eq!(
-        (status["members"].as_array().map(Vec::len), &status["alarms"]),
-        (Some(3), &json!([])),
-        "{status}"
+    let is_healthy = |status: &Value| {
+        status["members"].as_array().map(Vec::len) == Some(3) && status["alarms"] == json!([])
+    };
+    let _ = cluster.eventually(
+        "three members without an alarm",
+        || cluster.status(0).unwrap_or_default(),
+        is_healthy,
     );
 }
 

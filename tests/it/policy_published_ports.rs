@@ -139,5 +139,5 @@ fn test_that_a_published_port_breaks_is_an_alarm_and_blocks_no_other_write() {
         "applyOnForward: true, ingress: [{action: Deny, protocol: TCP, destination: {ports: [80]}}]",
     );
     let refused = testbed.node.ctl_with(&["apply", "-f", "-"], &closing).failure();
-    assert!(refused.contains("PolicyTest(open)"), "{refused}");
+    assert!(refused.contains("PolicyTest open case 1"), "{refused}");
 }

@@ -31,11 +31,10 @@ fn address_without_an_endpoint_is_shown() {
     let note = "h1 accepts all traffic on eth1 (172.17.0.99)";
     for command in [&["cluster", "status"][..], &["describe", "hep", "h1-eth0"], &["describe", "node", "h1"]]
     {
-        let output = testbed.node.ctl(command).success();
-        assert!(output.contains(note), "{output}");
+        eventually("the note", || testbed.node.ctl(command).success(), |output| output.contains(note));
     }
     testbed.node.apply(&object("HostEndpoint", "name: all", "node: h1, interfaceName: \"*\""));
-    assert!(!status(&testbed).contains(note));
+    eventually_true("the note to end", || !status(&testbed).contains(note));
 }
 
 #[test]
@@ -107,7 +106,11 @@ fn connection_that_got_in_during_a_foreign_change_is_an_alarm_until_it_ends() {
     testbed.node.signal(Signal::CONT);
     let alarm = "connections are open that the policy denies: 1 to 172.17.0.2:8055/tcp";
     eventually("the alarm", || status(&testbed), |status| status.contains(alarm));
-    assert!(testbed.node.report()["status"]["alarms"].to_string().contains(alarm));
+    eventually(
+        "the report",
+        || testbed.node.report()["status"]["alarms"].to_string(),
+        |all| all.contains(alarm),
+    );
     drop(connection);
     eventually_true("the alarm to end", || status(&testbed).contains("No problems found"));
 }

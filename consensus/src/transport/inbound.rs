@@ -67,8 +67,9 @@ pub(crate) async fn serve(shared: &Shared, inbound: InboundConnection) {
     let rejection = tokio::select! {
         () = receiving => None,
         Ok(_) = removed.wait_for(|removed| removed.contains(&peer.member)) => Some(Rejection::Removed),
-        Ok(_) = roles.wait_for(|roles| check_role(roles, peer.member, purpose).is_err()) => {
-            check_role(&shared.raft.roles.borrow(), peer.member, purpose).err()
+        // The result holds the lock. Taking it again would block for ever if the Raft thread waits for it.
+        Ok(roles) = roles.wait_for(|roles| check_role(roles, peer.member, purpose).is_err()) => {
+            check_role(&roles, peer.member, purpose).err()
         }
         _ = replaced => None,
         () = peer.replaced(incarnation) => None,

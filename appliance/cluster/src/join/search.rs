@@ -1,20 +1,26 @@
 //! What `--join` does on a host that is a member already: it finds the cluster again after the known members have moved.
 //!
-//! While the node has no leader, it connects to that address. If a member of its cluster answers, the transport tries the same host.
+//! While the node has no leader, it connects to that address. If a member of its cluster answers, the transport tries the same host, and its leader.
 //! The flag may stay in a configuration file for years, so another cluster at the address is an alarm and not an error.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::Method;
 use rustls::ClientConfig;
+use tokio::time::timeout;
 
 use crate::address::{JoinTarget, parse_member_address};
 use crate::data_dir::node_identity::NodeIdentity;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::peers::member_client::{self, Identity, RequestError, Server};
 use crate::records::{self, MemberId, MemberRecord};
+use crate::status::cluster_status::QuorumStatus;
 
 const INTERVAL: Duration = Duration::from_secs(3);
+
+/// Longer than a member waits for its leader before it responds.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The name of the alarm.
 const ALARM: &str = "join";
@@ -45,6 +51,7 @@ pub async fn run(cluster: ClusterHandle, identity: NodeIdentity, target: JoinTar
                 Answer::Member(id) => {
                     cluster.alarms.clear(ALARM);
                     add_address(&cluster, id, &target, peer_port);
+                    add_leader(&cluster, &identity, &target).await;
                 }
                 Answer::OtherCluster => cluster.alarms.raise(ALARM, unused("another cluster answers there")),
                 Answer::None(_) if is_alone => {
@@ -75,5 +82,18 @@ fn add_address(cluster: &ClusterHandle, id: MemberId, target: &JoinTarget, peer_
     let port = recorded.map_or(peer_port, |recorded| recorded.port);
     if id != cluster.member {
         cluster.transport.add_address(id.0, format!("{}:{port}", target.host.in_url()));
+    }
+}
+
+/// Asks the member at the address where its leader is, which may have moved as well.
+async fn add_leader(cluster: &ClusterHandle, identity: &NodeIdentity, target: &JoinTarget) {
+    let server =
+        Server { address: target.to_string(), identity: Identity::MemberOf(identity.cluster_number()) };
+    let status =
+        member_client::request(&server, cluster.client_tls(), Method::GET, "/cluster/status", Vec::new());
+    if let Ok(Ok(QuorumStatus { leader: Some((id, addresses)), .. })) = timeout(STATUS_TIMEOUT, status).await
+        && let Some(address) = addresses.into_iter().next().filter(|_| id != cluster.member)
+    {
+        cluster.transport.add_address(id.0, address);
     }
 }

@@ -55,6 +55,9 @@ pub struct QuorumStatus {
     /// The cluster from whose data a recovery has made this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovered_from: Option<String>,
+    /// The id of the leader and its peer addresses, for a member that knows only the old ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader: Option<(MemberId, Vec<String>)>,
 }
 
 impl ClusterStatus {
@@ -64,7 +67,9 @@ impl ClusterStatus {
     }
 
     pub fn quorum_status(&self, recovered_from: Option<String>) -> QuorumStatus {
-        QuorumStatus { cluster: self.cluster.clone(), quorum: self.quorum, recovered_from }
+        let leader =
+            self.members.iter().find(|member| member.leader).map(|leader| (leader.id, leader.peer.clone()));
+        QuorumStatus { cluster: self.cluster.clone(), quorum: self.quorum, recovered_from, leader }
     }
 }
 
