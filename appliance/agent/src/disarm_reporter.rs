@@ -9,6 +9,7 @@ use appliance_cluster::data_dir::files;
 use appliance_cluster::records::author;
 use appliance_registry::error::ApiError;
 use appliance_registry::registry::Registry;
+use appliance_registry::write::Write;
 use appliance_resources::{
     AnyResource, Disarm, DisarmSpec, EnforcementState, Kind, NodeReportStatus, ObjectMeta, ResourceKey,
     Status,
@@ -72,7 +73,7 @@ impl DisarmReporter {
                 reason => format!("{login} ran appliance {command}: {reason}"),
             };
             let disarm = Disarm { metadata: ObjectMeta::named(&self.node_name), spec };
-            self.registry.put(author::node(&self.node_name, &reason), disarm.into()).await?;
+            Write::by_node(&self.registry, author::node(&self.node_name, &reason)).put(disarm.into()).await?;
         }
         Ok(())
     }

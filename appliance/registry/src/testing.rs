@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::registry::Registry;
+use crate::write::Write;
 
 pub struct TestRegistry {
     pub registry: Registry,
@@ -49,6 +50,6 @@ impl TestRegistry {
         let resource = AnyResource::from_value(object, Unknown::Refuse).expect("decodes");
         let (name, source) = ("root".to_owned(), "unix:0".to_owned());
         let author = Author { name, source, ..author::node("n1", "default objects") };
-        self.registry.put(author, resource).await.expect("is written");
+        Write::by_node(&self.registry, author).put(resource).await.expect("is written");
     }
 }

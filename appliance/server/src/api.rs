@@ -8,10 +8,11 @@ use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::members::lost_nodes;
 use appliance_cluster::records::feature_level;
 use appliance_registry::error::ApiError;
-use appliance_registry::registry::{Registry, Written};
+use appliance_registry::registry::Registry;
 use appliance_registry::warnings;
+use appliance_registry::write::{Write, Written};
 use appliance_resources::{Kind, NodeReportStatus, ResourceKey, Status};
-use appliance_storage::Op;
+use appliance_storage::{Author, Op};
 use http::StatusCode;
 use tokio_util::sync::CancellationToken;
 
@@ -53,6 +54,11 @@ pub struct Api {
 impl Api {
     pub fn new(registry: Registry, options: ApiOptions) -> Arc<Api> {
         Arc::new(Api { registry, join_service: JoinService::new(&options.cluster), options })
+    }
+
+    /// A write of the client of a request.
+    pub(crate) fn write<'a>(&'a self, call: &'a Call<'_>, author: Author) -> Write<'a> {
+        Write::by_client(&self.registry, author, &call.tests)
     }
 
     /// Where objects of this kind are read.

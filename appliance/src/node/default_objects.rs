@@ -11,7 +11,7 @@ use appliance_cluster::retry::Retry;
 use appliance_registry::error::ApiError;
 use appliance_registry::options::WriteOptions;
 use appliance_registry::registry::{Current, Registry};
-use appliance_registry::write::admission;
+use appliance_registry::write::{Write, admission};
 use appliance_resources::{
     Action, AnyResource, ClusterInformation, ClusterInformationSpec, FelixConfiguration, Kind, Node,
     NodeAddress, NodeSpec, ObjectMeta, Profile, ProfileSpec, Reason, ResourceKey, Rule, Tier, TierAction,
@@ -107,7 +107,7 @@ async fn correct_cluster_information(registry: &Registry, node_name: &str) -> Re
         admission::update(resource, &current.resource)
     };
     let options = WriteOptions { manager: "appliance".to_owned(), ..WriteOptions::default() };
-    match registry.update(author::node(node_name, REASON), &key, &options, plan).await {
+    match Write::by_node(registry, author::node(node_name, REASON)).update(&key, &options, plan).await {
         // A client has deleted it since.
         Err(error) if error.is_not_found() => Ok(()),
         written => written.map(drop),
@@ -122,7 +122,7 @@ async fn create_missing(
     if registry.find(&object.key()).await?.is_some() {
         return Ok(false);
     }
-    match registry.create(author::node(node_name, REASON), object.clone(), false).await {
+    match Write::by_node(registry, author::node(node_name, REASON)).create(object.clone(), false).await {
         Ok(_) => Ok(true),
         // Another member has created it in the meantime.
         Err(error) if error.is_already_exists() => Ok(false),

@@ -12,6 +12,7 @@ use appliance_cluster::status::alarms::Alarms;
 use appliance_cluster::status::node_reports::NodeReports;
 use appliance_registry::error::ApiError;
 use appliance_registry::registry::Registry;
+use appliance_registry::write::Write;
 use appliance_resources::{NodeReport, NodeReportStatus, ObjectMeta, Status};
 use tokio::sync::watch;
 
@@ -71,7 +72,10 @@ impl StatusWriter {
             metadata: ObjectMeta::named(&self.node_name),
             status: NodeReportStatus { alarms: Vec::new(), ..status.clone() },
         };
-        self.registry.put(author::node(&self.node_name, REASON), report.into()).await.map(drop)
+        Write::by_node(&self.registry, author::node(&self.node_name, REASON))
+            .put(report.into())
+            .await
+            .map(drop)
     }
 }
 
@@ -90,8 +94,7 @@ fn status(report: &NodeReportStatus, refusals: &Refusals) -> NodeReportStatus {
 
 #[cfg(test)]
 mod tests {
-    use appliance_resources::Kind;
-    use appliance_resources::{Refusal, ResourceKey};
+    use appliance_resources::{Kind, Refusal, ResourceKey};
 
     use super::*;
 

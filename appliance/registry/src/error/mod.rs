@@ -39,6 +39,11 @@ impl ApiError {
         [429, 503].contains(&self.0.code)
     }
 
+    /// Whether the node cannot serve the request now, whatever the objects are.
+    pub(crate) fn is_unavailable(&self) -> bool {
+        self.0.code == 503
+    }
+
     pub fn is_already_exists(&self) -> bool {
         self.0.reason == Some(Reason::AlreadyExists)
     }

@@ -9,6 +9,8 @@ use appliance_resources::{
     AnyResource, Cause, FieldError, FieldErrors, Kind, OwnerReference, ResourceKey, Status, Unknown,
 };
 use serde_json::Value;
+use time::OffsetDateTime;
+use time::macros::format_description;
 
 use crate::error::ApiError;
 use crate::selection::is_label_key;
@@ -246,6 +248,21 @@ pub fn keep_unknown_fields(resource: &mut AnyResource, stored: &AnyResource) -> 
     Err(Status::invalid(resource.kind(), &resource.meta().name, &errors).into())
 }
 
+/// The metadata of a new object, created at `millis`.
+pub(crate) fn new_metadata(millis: u64) -> NewMetadata {
+    NewMetadata { uid: uuid::Uuid::new_v4().to_string(), time: creation_time(millis) }
+}
+
+/// The time of a write as Kubernetes writes it, in whole seconds.
+pub fn creation_time(millis: u64) -> String {
+    const SECONDS: &[time::format_description::FormatItem<'_>] =
+        format_description!("[year]-[month]-[day]T[hour]:[minute]:[second]Z");
+    let seconds = i64::try_from(millis / 1_000).unwrap_or(0);
+    let time = OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(OffsetDateTime::UNIX_EPOCH);
+    // Formatting cannot fail: every date has these parts.
+    time.format(SECONDS).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -345,5 +362,12 @@ mod tests {
             refused.status().message,
             "GlobalNetworkPolicy.projectcalico.org \"p\" is invalid: spec.tier: Invalid value: \"ops\": resource does not exist: Tier(ops)"
         );
+    }
+
+    #[test]
+    fn creation_time_is_in_whole_seconds() {
+        let new_metadata = new_metadata(1_767_225_600_999);
+        assert_eq!(metadata.time, "2026-01-01T00:00:00Z");
+        assert_eq!(metadata.uid.len(), 36);
     }
 }

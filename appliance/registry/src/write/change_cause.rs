@@ -1,17 +1,23 @@
 //! The reason for a write in the annotation `kubernetes.io/change-cause`, because `kubectl` cannot send a header.
 
+use std::collections::BTreeSet;
+
 use appliance_cluster::records::author;
 use appliance_storage::{Op, Reader};
 use serde_json::Value;
 
 const ANNOTATION: &str = "kubernetes.io/change-cause";
 
-/// The cause that a write of one object sets. A cause that the stored object has already belongs to an earlier write.
-pub fn of_write(reader: &Reader, ops: &[Op]) -> Option<String> {
-    let [Op::Put { key, value }] = ops else { return None };
-    let cause = annotation(value)?;
-    let stored = reader.get(key).ok()?.and_then(|record| annotation(&record.value));
-    (stored.as_ref() != Some(&cause)).then(|| author::shortened(&cause))
+/// The causes that a write sets, each once. A cause that the stored object has already belongs to an earlier write.
+pub fn of_write(reader: &Reader, ops: &[Op]) -> String {
+    let cause = |op: &Op| {
+        let Op::Put { key, value } = op else { return None };
+        let cause = annotation(value)?;
+        let stored = reader.get(key).ok()?.and_then(|record| annotation(&record.value));
+        (stored.as_ref() != Some(&cause)).then_some(cause)
+    };
+    let causes: BTreeSet<String> = ops.iter().filter_map(cause).collect();
+    author::shortened(&Vec::from_iter(causes).join("; "))
 }
 
 fn annotation(object: &[u8]) -> Option<String> {

@@ -10,11 +10,21 @@ use appliance_resources::{Kind, ResourceKey, Status};
 use appliance_storage::{Compare, Key, Reader, Record, Revision};
 use serde::Deserialize;
 
-use super::deletion::Cascade;
 use crate::error::ApiError;
 use crate::open_trial;
 use crate::selection::Selection;
 use crate::write::admission;
+
+/// What is deleted together with an object.
+#[derive(Clone, Debug, Default)]
+pub struct Cascade {
+    /// Deleted in the transaction of the object if they fit into it, otherwise in transactions before it.
+    pub dependents: Vec<Record>,
+    /// Always deleted in the transaction of the object.
+    pub keys: Vec<Key>,
+    /// Compares that fail if a dependent was written after the dependents were listed. Every transaction contains them.
+    pub guard: Vec<Compare>,
+}
 
 /// The state of an object after a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

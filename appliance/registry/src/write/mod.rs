@@ -1,17 +1,183 @@
-//! Writes.
+//! The pipeline of every write: create, update, delete, transaction and trial.
+//!
+//! ```text
+//!   verb ─► plan ─────► admit ────────► guard ──────────► commit
+//!           reads the   defaults,       required trial,   a dry run ends before it;
+//!           state       validation,     open trial,       otherwise one command
+//!                       feature level   PolicyTests       with the request id
+//! ```
+//!
+//! A verb only makes a [`Plan`], with the help of [`admission`]. [`Write::run`] does the rest, so no verb can omit a guard.
+//!
+//! The first plan uses the state of this node, which may be old. The command compares what the plan has read, so an old state
+//! only causes another attempt. A refusal, or the result that nothing changes, counts only if the state was up to date.
 
 pub mod admission;
 pub mod change_cause;
+pub mod commit;
 pub mod deletion;
 pub mod dependents;
 pub mod finalizers;
+pub mod guard;
 pub mod incoming;
+pub mod object;
+pub mod plan;
 pub mod proposal;
-pub mod required_trial;
 pub mod test_check;
-pub mod tested_write;
 pub mod transaction;
 pub mod trial;
 pub mod trial_expiry;
-pub mod update;
 pub mod write_request;
+
+use std::sync::Arc;
+
+use appliance_resources::{Reason, ResourceKey, Status};
+use appliance_storage::{Author, Key, Op, Record, Reply, Revision};
+
+use self::commit::Commit;
+use self::guard::Guard;
+use self::plan::{Plan, Refused};
+use self::test_check::TestCheck;
+use crate::error::ApiError;
+use crate::options::Freshness;
+use crate::registry::Registry;
+
+/// Attempts while other clients change the same objects.
+const CONFLICTS_MAX: usize = 5;
+
+/// One write, before its verb is chosen.
+pub struct Write<'a> {
+    registry: &'a Registry,
+    author: Author,
+    /// `None` for the node itself, whose writes need neither the tests nor a trial.
+    client: Option<&'a TestCheck>,
+}
+
+/// The result of a write.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Written {
+    pub key: Key,
+    /// The stored object, or with a dry run the object that would be stored.
+    pub value: Arc<[u8]>,
+    /// Its revision. Zero if a dry run would have created it.
+    pub revision: Revision,
+    pub dry_run: bool,
+}
+
+impl Written {
+    /// The result of a transaction. A repeated update finds a deletion if the first one has removed the last finalizer.
+    fn of(replies: Vec<Reply>) -> Result<Written, ApiError> {
+        let record = replies.into_iter().next().and_then(|mut reply| reply.record_mut().cloned());
+        let unexpected = || Status::internal("the store returned an unexpected reply to a write");
+        Ok(Written::stored(record.ok_or_else(unexpected)?))
+    }
+
+    fn stored(record: Record) -> Written {
+        let Record { key, value, mod_revision: revision, .. } = record;
+        Written { key, value, revision, dry_run: false }
+    }
+}
+
+/// What the pipeline has done. `T` is what the verb needs for its result.
+enum Outcome<T> {
+    /// A dry run, or there was nothing to change. `revision` is the one that the plan has read.
+    Unstored { planned: T, ops: Vec<Op>, revision: Revision },
+    /// Without `planned`, an earlier request with the same id has made the change.
+    Committed { planned: Option<T>, replies: Vec<Reply>, revision: Revision },
+}
+
+impl<'a> Write<'a> {
+    pub fn by_client(registry: &'a Registry, author: Author, tests: &'a TestCheck) -> Write<'a> {
+        Write { registry, author, client: Some(tests) }
+    }
+
+    pub fn by_node(registry: &'a Registry, author: Author) -> Write<'a> {
+        Write { registry, author, client: None }
+    }
+
+    /// Plans, guards and commits, until the change is made or refused. `object` is `None` for a transaction.
+    async fn run<T>(
+        &self,
+        object: Option<&ResourceKey>,
+        dry_run: bool,
+        plan: impl FnMut() -> Result<(Plan, T), Refused>,
+    ) -> Result<Outcome<T>, Refused> {
+        let key = object.map_or_else(|| Key::from("transaction"), |object| Key::from(object.path()));
+        let mut commit = Commit::new(self.registry, self.author.clone(), key);
+        let refused = match self.attempts(&mut commit, dry_run, plan).await {
+            Ok(Some(outcome)) => return Ok(outcome),
+            Ok(None) => return Err(commit.partly_done(conflict(object)).into()),
+            Err(refused) => refused,
+        };
+        match refused {
+            Refused::Whole(error) if !commit.may_be_repeated(&error) => Err(commit.partly_done(error).into()),
+            _ if dry_run => Err(refused),
+            // A repeated request can be refused because of its own first effect.
+            _ => match commit.earlier_result().await? {
+                Some((revision, replies)) => Ok(Outcome::Committed { planned: None, replies, revision }),
+                None => Err(refused),
+            },
+        }
+    }
+
+    /// Returns `None` if each attempt has met the change of another client.
+    async fn attempts<T>(
+        &self,
+        commit: &mut Commit<'_>,
+        dry_run: bool,
+        mut plan: impl FnMut() -> Result<(Plan, T), Refused>,
+    ) -> Result<Option<Outcome<T>>, Refused> {
+        let reader = self.registry.reader();
+        let mut guard = Guard::new(self.registry, &self.author, self.client, dry_run);
+        let (mut is_fresh, mut conflicts) = (dry_run, 0);
+        if is_fresh {
+            self.registry.wait_until_fresh(Freshness::Latest).await?;
+        }
+        while conflicts < CONFLICTS_MAX {
+            let revision = reader.revision();
+            guard.begin()?;
+            let mut checked = plan();
+            if let Ok((plan, _)) = &mut checked {
+                if guard.wait_for_turn(plan).await? && reader.revision() != revision {
+                    continue;
+                }
+                if let Err(error) = guard.check(plan).await {
+                    checked = Err(error.into());
+                }
+            }
+            let without_write = match checked {
+                Ok((plan, planned)) if !dry_run && !plan.ops.is_empty() => {
+                    if let Some((revision, replies)) = commit.send(plan).await? {
+                        guard.warn();
+                        return Ok(Some(Outcome::Committed { planned: Some(planned), replies, revision }));
+                    }
+                    conflicts += usize::from(!guard.was_overtaken()?);
+                    self.registry.wait_until_fresh(Freshness::Latest).await?;
+                    is_fresh = true;
+                    continue;
+                }
+                Ok((plan, planned)) => Ok(Outcome::Unstored { planned, ops: plan.into_ops(), revision }),
+                Err(Refused::Whole(error)) if error.is_unavailable() => return Err(error.into()),
+                Err(refused) => Err(refused),
+            };
+            if !std::mem::replace(&mut is_fresh, true) {
+                self.registry.wait_until_fresh(Freshness::Latest).await?;
+                if reader.revision() != revision {
+                    continue;
+                }
+            } else if without_write.is_err() && guard.was_overtaken()? {
+                continue;
+            }
+            return without_write.inspect(|_| guard.warn()).map(Some);
+        }
+        Ok(None)
+    }
+}
+
+fn conflict(object: Option<&ResourceKey>) -> ApiError {
+    let message = "other clients change the same objects; nothing was written, so try again";
+    object.map_or_else(
+        || ApiError::new(409, Some(Reason::Conflict), message),
+        |object| Status::conflict(object.kind, &object.name).into(),
+    )
+}

@@ -20,8 +20,8 @@ const DELETION_BYTES: usize = 256;
 pub struct Proposal {
     pub compare: Vec<Compare>,
     pub then: Vec<Op>,
-    /// Done if a compare fails. `None` for a write of many objects.
-    pub otherwise: Option<Vec<Op>>,
+    /// Whether it may have many objects. Members below the feature level for large values have another command for that.
+    pub is_bulk: bool,
 }
 
 /// Refuses an object whose stored form is too large. One that is being deleted has grown by the mark, and must still be able to
@@ -54,14 +54,14 @@ impl Proposal {
             );
             return Err(Status::too_large(why).into());
         }
-        let Proposal { compare, then, otherwise } = self;
+        let Proposal { compare, then, is_bulk } = self;
         Ok(if feature_level::of_cluster(reader)? >= LARGE_VALUES {
             let then = then.into_iter().map(|op| edit(op, &compare, reader)).collect::<Result<_, _>>()?;
-            Command::Write { author, compare, then, otherwise: otherwise.unwrap_or_default() }
+            Command::Write { author, compare, then, otherwise: Vec::new() }
         } else {
-            let command = match otherwise {
-                Some(otherwise) => Command::Txn { author, compare, then, otherwise },
-                None => Command::Bulk { author, compare, ops: then },
+            let command = match is_bulk {
+                false => Command::Txn { author, compare, then, otherwise: Vec::new() },
+                true => Command::Bulk { author, compare, ops: then },
             };
             if bytes > COMMAND_BYTES_MAX
                 && Command::check_new(&command.encode()).is_err()

@@ -4,20 +4,20 @@
 //! changed in the meantime. Conditions between objects hold for the state after the transaction: it may create a tier together
 //! with its policies, and delete them together.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use appliance_cluster::records::feature_level::{self, BULK_WRITES};
 use appliance_resources::server_side_apply::{self, Writer};
-use appliance_resources::{AnyResource, Reason, ResourceKey, Status};
-use appliance_storage::{Author, Compare, Key, Op, Record, Revision};
+use appliance_resources::{AnyResource, ResourceKey, Status};
+use appliance_storage::{Key, Op, Reader, Record, Revision};
 
+use super::admission::{self, Operation, creation_time, keep_unknown_fields, new_metadata};
 use super::dependents::{After, remaining_dependents};
 use super::finalizers::{DeletionStep, deletion_step};
+use super::incoming::Incoming;
+use super::plan::{Plan, Purpose, Refused, already_exists, unchanged};
+use super::{Outcome, Write, deletion};
 use crate::error::ApiError;
-use crate::options::{DeleteOptions, Freshness, WriteOptions};
-use crate::registry::{ATTEMPTS, Current, Registry, creation_time, encode_within_limit, new_metadata};
-use crate::write::admission::{self, keep_unknown_fields};
-use crate::write::incoming::Incoming;
+use crate::options::{DeleteOptions, WriteOptions};
+use crate::registry::Current;
 
 /// The change of one object.
 pub struct Change {
@@ -65,101 +65,55 @@ pub struct Committed {
     pub unstored: Vec<Op>,
 }
 
-/// Why a transaction was refused.
-pub enum Refused {
-    /// The changes with these positions are invalid.
-    Changes(Vec<(usize, ApiError)>),
-    /// The transaction as a whole failed.
-    Whole(ApiError),
-}
-
-impl From<ApiError> for Refused {
-    fn from(error: ApiError) -> Refused {
-        Refused::Whole(error)
-    }
-}
-
-/// The commands for a transaction.
-#[derive(Default)]
-pub struct Plan {
-    pub compare: Vec<Compare>,
-    pub ops: Vec<Op>,
-    pub effects: Vec<Effect>,
-}
-
-impl Registry {
+impl Write<'_> {
     /// Makes all changes in one revision. Each object may occur once.
-    pub async fn transact(
+    pub async fn transact(&self, changes: &[Change], options: &WriteOptions) -> Result<Committed, Refused> {
+        if let Some(why) = feature_level::why_below(self.registry.reader(), BULK_WRITES, "a transaction")? {
+            return Err(Status::forbidden_path(why).into());
+        }
+        Ok(match self.run(None, options.dry_run, || self.plan_changes(changes, options)).await? {
+            Outcome::Unstored { planned, ops, revision } => {
+                Committed { revision, effects: planned, unstored: ops }
+            }
+            Outcome::Committed { planned: Some(effects), revision, .. } => {
+                Committed { revision, effects, unstored: Vec::new() }
+            }
+            Outcome::Committed { planned: None, revision, .. } => repeated(revision, changes),
+        })
+    }
+
+    /// The plan for many changes, and the effect of each.
+    pub(super) fn plan_changes(
         &self,
-        author: Author,
         changes: &[Change],
         options: &WriteOptions,
-    ) -> Result<Committed, Refused> {
-        if let Some(why) =
-            feature_level::why_below(&self.reader, BULK_WRITES, "a transaction").map_err(ApiError::from)?
-        {
-            return Err(Refused::Whole(Status::forbidden_path(why).into()));
-        }
-        let mut write = self.write_request(author.clone(), &Key::from("transaction"));
-        for state in ATTEMPTS {
-            let state = if options.dry_run { Freshness::Latest } else { state };
-            self.wait_until_fresh(state).await?;
-            let revision = self.reader.revision();
-            let plan = self.plan(changes, &author, &options.manager).and_then(|plan| {
-                if !options.dry_run {
-                    self.check_required_trial_of_ops(&author, &plan.ops)?;
-                }
-                Ok(plan)
-            });
-            let Plan { compare, ops, effects } = match plan {
-                Ok(plan) => plan,
-                Err(_) if state == Freshness::Any => continue,
-                Err(refused) if options.dry_run => return Err(refused),
-                // A repeated request can be refused because of its own first effect.
-                Err(refused) => {
-                    let earlier = write.earlier_result().await?;
-                    return earlier.map(|(revision, _)| repeated(revision, changes)).ok_or(refused);
-                }
-            };
-            if options.dry_run || (ops.is_empty() && state != Freshness::Any) {
-                self.test_unstored(&ops).await?;
-                return Ok(Committed { revision, effects, unstored: ops });
-            }
-            if ops.is_empty() {
-                continue;
-            }
-            self.check_open_trial(&author, &ops).await?;
-            if let Some(revision) = self.bulk(&mut write, compare, ops).await? {
-                return Ok(Committed { revision, effects, unstored: Vec::new() });
-            }
-        }
-        let message = "other clients change the same objects; nothing was written, so try again";
-        Err(Refused::Whole(ApiError::new(409, Some(Reason::Conflict), message)))
-    }
-
-    /// Calculates the changes from the state of this node.
-    pub fn plan(&self, changes: &[Change], author: &Author, manager: &str) -> Result<Plan, Refused> {
-        let mut planner = Planner { registry: self, author, manager, changed: BTreeMap::new() };
+    ) -> Result<(Plan, Vec<Effect>), Refused> {
+        let reader = self.registry.reader();
+        let plan = Plan::new(Purpose::Transaction);
+        let mut planner = Planner { reader, time: self.author.time, manager: &options.manager, plan };
         for change in changes {
             let key = Key::from(change.key.path());
             let after = match &change.action {
                 Action::Write { .. } => After::Written,
-                Action::Delete(_) => match self.reader.get(&key).map_err(ApiError::from)? {
-                    Some(object) if !planner.is_deleted(&object) => After::Deleting,
-                    _ => After::Deleted,
+                Action::Delete(_) => match reader.get(&key)?.map(|object| planner.deletion_step(&object)) {
+                    Some(DeletionStep::Mark(_) | DeletionStep::Wait) => After::Deleting,
+                    Some(DeletionStep::Delete) | None => After::Deleted,
                 },
             };
-            planner.changed.insert(key, after);
+            planner.plan.changed.insert(key, after);
         }
-        let (mut plan, mut errors) = (Plan::default(), Vec::new());
-        let mut required = BTreeSet::new();
-        for (index, change) in changes.iter().enumerate() {
-            if let Err(error) = planner.add(change, &mut plan, &mut required) {
-                errors.push((index, error));
+        let (mut effects, mut errors) = (Vec::new(), Vec::new());
+        for (index, Change { key, action }) in changes.iter().enumerate() {
+            let effect = match action {
+                Action::Write { object, mode } => planner.write(key, object, *mode),
+                Action::Delete(options) => planner.delete(key, options),
+            };
+            match effect {
+                Ok(effect) => effects.push(effect),
+                Err(error) => errors.push((index, error)),
             }
         }
-        plan.compare.extend(required.into_iter().map(|key| Compare::Exists { key }));
-        if errors.is_empty() { Ok(plan) } else { Err(Refused::Changes(errors)) }
+        if errors.is_empty() { Ok((planner.plan, effects)) } else { Err(Refused::Changes(errors)) }
     }
 }
 
@@ -172,114 +126,59 @@ fn repeated(revision: Revision, changes: &[Change]) -> Committed {
     Committed { revision, effects: changes.iter().map(effect).collect(), unstored: Vec::new() }
 }
 
-impl Plan {
-    /// Adds a condition. Of two conditions for the same prefix, the stricter one stays.
-    fn add_guard(&mut self, guard: Compare) {
-        if let Compare::NoneNewer { prefix, than } = &guard {
-            for known in &mut self.compare {
-                if let Compare::NoneNewer { prefix: other, than: known } = known
-                    && other == prefix
-                {
-                    *known = (*known).min(*than);
-                    return;
-                }
-            }
-        }
-        self.compare.push(guard);
-    }
-}
-
 struct Planner<'a> {
-    registry: &'a Registry,
-    author: &'a Author,
+    reader: &'a Reader,
+    /// That of the author.
+    time: u64,
     manager: &'a str,
-    /// The objects of the transaction, and their state after it.
-    changed: BTreeMap<Key, After>,
+    plan: Plan,
 }
 
 impl Planner<'_> {
-    /// Whether the deletion of an object removes it at once.
-    fn is_deleted(&self, object: &Record) -> bool {
-        matches!(deletion_step(object, &creation_time(self.author.time)), DeletionStep::Delete)
+    fn deletion_step(&self, object: &Record) -> DeletionStep {
+        deletion_step(object, &creation_time(self.time))
     }
 
-    /// Adds one change. `required` gets the unchanged objects that must exist.
-    fn add(&self, change: &Change, plan: &mut Plan, required: &mut BTreeSet<Key>) -> Result<(), ApiError> {
-        let key = Key::from(change.key.path());
-        match &change.action {
-            Action::Write { object, mode } => {
-                let (op, effect) = self.write(change, object, *mode, plan, required)?;
-                plan.ops.extend(op);
-                plan.effects.push(effect);
+    fn delete(&mut self, key: &ResourceKey, options: &DeleteOptions) -> Result<Effect, ApiError> {
+        let object = deletion::find(self.reader, key, options)?;
+        let left = remaining_dependents(self.reader, key, &self.plan.changed)?;
+        self.plan.compare.push(unchanged(&object));
+        left.guard.into_iter().for_each(|condition| self.plan.add_condition(condition));
+        match self.deletion_step(&object) {
+            DeletionStep::Delete => {
+                self.plan.ops.extend(left.keys.into_iter().chain([object.key]).map(|key| Op::Delete { key }));
+                return Ok(Effect::Deleted);
             }
-            Action::Delete(options) => {
-                let object = self.registry.find_for_deletion(&change.key, options)?;
-                let left = remaining_dependents(&self.registry.reader, &change.key, &self.changed)?;
-                plan.compare.push(Compare::ModRevision { key: key.clone(), equals: object.mod_revision });
-                left.guard.into_iter().for_each(|guard| plan.add_guard(guard));
-                let (op, effect) = match deletion_step(&object, &creation_time(self.author.time)) {
-                    DeletionStep::Delete => (Some(Op::Delete { key }), Effect::Deleted),
-                    DeletionStep::Mark(value) => (Some(Op::Put { key, value }), Effect::Deleting),
-                    DeletionStep::Wait => (None, Effect::Deleting),
-                };
-                if effect == Effect::Deleted {
-                    plan.ops.extend(left.keys.into_iter().map(|key| Op::Delete { key }));
-                }
-                plan.ops.extend(op);
-                plan.effects.push(effect);
-            }
+            DeletionStep::Mark(value) => self.plan.ops.push(Op::Put { key: object.key, value }),
+            DeletionStep::Wait => {}
         }
-        Ok(())
+        Ok(Effect::Deleting)
     }
 
-    fn write(
-        &self,
-        change: &Change,
-        object: &Incoming,
-        mode: Mode,
-        plan: &mut Plan,
-        required: &mut BTreeSet<Key>,
-    ) -> Result<(Option<Op>, Effect), ApiError> {
-        let (kind, name) = (change.key.kind, &change.key.name);
-        let key = Key::from(change.key.path());
-        let stored = self.registry.reader.get(&key)?;
-        let equals = stored.as_ref().map_or(Revision::ZERO, |record| record.mod_revision);
-        plan.compare.push(Compare::ModRevision { key: key.clone(), equals });
-        let (next, effect) = match stored {
-            Some(_) if mode == Mode::Create => return Err(Status::already_exists(kind, name).into()),
-            None if mode == Mode::Replace => return Err(Status::not_found(kind, name).into()),
+    fn write(&mut self, key: &ResourceKey, object: &Incoming, mode: Mode) -> Result<Effect, ApiError> {
+        let record = match self.reader.get(&Key::from(key.path()))? {
+            Some(record) if mode == Mode::Create => {
+                return Err(already_exists(key.kind, &key.name, &record).into());
+            }
+            Some(record) => record,
+            None if mode == Mode::Replace => return Err(Status::not_found(key.kind, &key.name).into()),
             None => {
                 let (mut resource, _) = object.clone().accept(None)?;
                 if mode == Mode::Apply {
                     resource.meta_mut().resource_version = None;
                 }
-                (admission::create(resource, &new_metadata(self.author.time))?, Effect::Created)
-            }
-            Some(record) => {
-                let current = Current::of(kind, record)?;
-                let next = self.next(object, &current)?;
-                let effect = if next == current.resource { Effect::Unchanged } else { Effect::Configured };
-                (next, effect)
+                let next = admission::create(resource, &new_metadata(self.time))?;
+                return self.plan.put(self.reader, &next, None).map(|_| Effect::Created);
             }
         };
-        for needed in admission::required_objects(&next) {
-            let path = Key::from(needed.path());
-            let exists = match self.changed.get(&path) {
-                Some(after) => *after != After::Deleted,
-                None => self.registry.reader.get(&path)?.is_some(),
-            };
-            if !exists {
-                return Err(admission::missing_object(&next, &needed));
-            }
-            if !self.changed.contains_key(&path) {
-                required.insert(path);
-            }
+        admission::protect(key.kind, &key.name, Operation::Update)?;
+        let current = Current::of(key.kind, record)?;
+        let next = self.next(object, &current)?;
+        if next == current.resource {
+            // The transaction must not delete its tier.
+            return self.plan.keep(self.reader, &next, Some(&current.record)).map(|()| Effect::Unchanged);
         }
-        self.registry.check_requirements(&next, &[])?;
-        if effect == Effect::Unchanged {
-            return Ok((None, effect));
-        }
-        Ok((Some(Op::Put { key, value: encode_within_limit(&next)? }), effect))
+        self.plan.put(self.reader, &next, Some(&current.record)).map(|_| Effect::Configured)
     }
 
     /// The next state of an existing object. A `resourceVersion` in the request is a precondition. Finalizers and owners stay,
@@ -302,7 +201,7 @@ impl Planner<'_> {
         let resource = admission::keep_omitted_status(resource, &current.resource)?;
         let mut next = admission::update(resource, &current.resource)?;
         if !current.resource.meta().managed_fields.is_empty() {
-            let time = creation_time(self.author.time);
+            let time = creation_time(self.time);
             let writer = Writer { manager: self.manager, time: &time };
             next.meta_mut().managed_fields = server_side_apply::update(&current.resource, &next, writer);
         }

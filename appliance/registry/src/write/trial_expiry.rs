@@ -3,9 +3,16 @@
 use std::time::Duration;
 
 use appliance_cluster::records::author;
+use appliance_cluster::records::record_store::Versioned;
+use appliance_resources::{AnyResource, Kind, ResourceKey, Trial, TrialPhase};
+use appliance_storage::{Author, Op};
 
-use crate::open_trial;
-use crate::registry::Registry;
+use super::admission::creation_time;
+use super::commit::Commit;
+use super::plan::{Plan, Purpose, encode};
+use crate::error::ApiError;
+use crate::open_trial::{self, OpenTrial};
+use crate::registry::{Current, Registry};
 
 /// Between two looks at the open trial. The age of a trial is measured from the first one.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -25,9 +32,49 @@ pub async fn run(registry: Registry, node_name: String) {
             continue;
         }
         let author = author::node(&node_name, "no decision about a trial");
-        match registry.expire_trial(&author, &trial).await {
+        match expire(&registry, &author, &trial).await {
             Ok(()) => tracing::info!("trial {} has ended without a decision", trial.value.name),
             Err(error) => tracing::debug!("cannot end trial {}, will try again: {error}", trial.value.name),
         }
     }
+}
+
+/// Marks a trial as expired. If another client has ended it meanwhile, nothing changes. It changes no policy, and needs no guard.
+pub async fn expire(
+    registry: &Registry,
+    author: &Author,
+    open: &Versioned<OpenTrial>,
+) -> Result<(), ApiError> {
+    let mut plan = Plan::new(Purpose::EndTrial);
+    match registry.current(&ResourceKey::global(Kind::Trial, &open.value.name)) {
+        Ok(Current { resource: AnyResource::Trial(mut trial), record }) => {
+            trial.status.phase = Some(TrialPhase::Expired);
+            trial.status.reason = "there was no decision in time".to_owned();
+            plan = ending(
+                open,
+                Versioned { value: trial, key: record.key, revision: record.mod_revision },
+                author.time,
+            )?;
+        }
+        // Without its object, the trial cannot be shown. It must still not block other clients.
+        _ => (plan.compare, plan.ops) = (vec![open.unchanged()], vec![Op::Delete { key: open.key.clone() }]),
+    }
+    let author = Author { request: None, ..author.clone() };
+    Commit::new(registry, author, open.key.clone()).send(plan).await.map(drop)
+}
+
+/// The plan that writes the last state of a trial, and deletes the record that names it.
+pub(super) fn ending(
+    open: &Versioned<OpenTrial>,
+    mut trial: Versioned<Trial>,
+    time: u64,
+) -> Result<Plan, ApiError> {
+    let mut plan = Plan::new(Purpose::EndTrial);
+    plan.compare = vec![open.unchanged(), trial.unchanged()];
+    trial.value.status.ended_at = creation_time(time);
+    plan.ops = vec![
+        Op::Put { key: trial.key, value: encode(&trial.value.into())? },
+        Op::Delete { key: open.key.clone() },
+    ];
+    Ok(plan)
 }

@@ -11,26 +11,14 @@ use appliance_cluster::records::proposal::{self, WhenBusy};
 use appliance_cluster::records::record_store::new_request_id;
 use appliance_consensus::Raft;
 use appliance_resources::Status;
-use appliance_storage::{Author, Command, Key, Op, Outcome, Reader, Record, Reply, RequestId, Revision};
+use appliance_storage::{Author, Command, Key, Outcome, Reader, Record, Reply, RequestId, Revision};
 use sha2::{Digest, Sha256};
 
-use super::change_cause;
 use super::proposal::Proposal;
 use crate::error::ApiError;
 
 /// Upper limit for the transactions of one write.
 const TRANSACTIONS_MAX: u32 = 32;
-
-/// The result of a transaction. Only the first reply is certain to exist, and to have its value.
-pub enum Txn {
-    /// All compares held; the replies to `then`.
-    Done(Vec<Reply>),
-    /// A compare failed; the replies to `otherwise`.
-    Failed(Vec<Reply>),
-}
-
-/// The revision with the replies to `then`, or the replies to `otherwise` if a compare has failed.
-pub type Proposed = Result<(Revision, Vec<Reply>), Vec<Reply>>;
 
 /// The transactions of a client's request that write one key.
 pub struct WriteRequest<'a> {
@@ -50,19 +38,13 @@ impl<'a> WriteRequest<'a> {
         WriteRequest { raft, reader, author, id_hash, transactions: 0 }
     }
 
-    pub fn author(&self) -> &Author {
-        &self.author
+    pub fn set_reason(&mut self, reason: String) {
+        self.author.reason = reason;
     }
 
-    /// Takes the reason from the written object, if the request has none.
-    pub fn use_change_cause(&mut self, ops: &[Op]) {
-        if self.author.reason.is_empty() {
-            self.author.reason = change_cause::of_write(self.reader, ops).unwrap_or_default();
-        }
-    }
-
-    /// Proposes a command, unless an earlier request with the same id has a result.
-    pub async fn send(&mut self, proposal: Proposal) -> Result<Proposed, ApiError> {
+    /// Proposes a command, unless an earlier request with the same id has a result. Returns `None` if a condition has failed.
+    /// Only the first reply is certain to exist, and to have its value.
+    pub async fn send(&mut self, proposal: Proposal) -> Result<Option<(Revision, Vec<Reply>)>, ApiError> {
         loop {
             let id = self.next_id();
             let command = proposal.clone().into_command(self.author_with(id), self.reader)?;
@@ -74,8 +56,8 @@ impl<'a> WriteRequest<'a> {
             match outcome {
                 // Only the empty transaction of `earlier_outcome` has no replies. So nothing was done under this id.
                 Outcome::Succeeded { replies, .. } if replies.is_empty() => {}
-                Outcome::Succeeded { revision, replies } => return Ok(Ok((revision, replies))),
-                Outcome::Failed { replies, .. } => return Ok(Err(replies)),
+                Outcome::Succeeded { revision, replies } => return Ok(Some((revision, replies))),
+                Outcome::Failed { .. } => return Ok(None),
                 Outcome::Refused { reason } => return Err(Status::bad_request(reason).into()),
                 Outcome::AlreadyAnswered => return Err(result_expired()),
             }
@@ -83,11 +65,6 @@ impl<'a> WriteRequest<'a> {
                 return Err(Status::internal("the request id was used too often; use a new one").into());
             }
         }
-    }
-
-    /// The replies to an earlier request with the same id. If there are none, that request can no longer take effect.
-    pub async fn earlier(&mut self) -> Result<Option<Vec<Reply>>, ApiError> {
-        Ok(self.earlier_result().await?.map(|(_, replies)| replies))
     }
 
     /// The revision of an earlier request with the same id, and the replies.
@@ -120,7 +97,7 @@ impl<'a> WriteRequest<'a> {
     async fn propose(&self, command: Command) -> Result<Outcome, ApiError> {
         let outcome = proposal::propose(self.raft, command.encode(), WhenBusy::Refuse).await?;
         let mut outcome = Outcome::decode(&outcome).map_err(Status::internal)?;
-        if let Outcome::Succeeded { replies, .. } | Outcome::Failed { replies, .. } = &mut outcome
+        if let Outcome::Succeeded { replies, .. } = &mut outcome
             && let Some(record) = replies.first_mut().and_then(Reply::record_mut)
             && record.value.is_empty()
         {

@@ -1,6 +1,7 @@
 //! Tests of the registry through HTTP, for behaviour that all verbs share.
 
 mod finalizers;
+mod guards;
 mod required_trial;
 mod retries;
 mod set_budget;

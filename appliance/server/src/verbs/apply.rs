@@ -4,8 +4,8 @@
 
 use appliance_registry::error::ApiError;
 use appliance_registry::options::WriteOptions;
-use appliance_registry::registry::{Current, creation_time};
-use appliance_registry::write::admission::{self, Operation};
+use appliance_registry::registry::Current;
+use appliance_registry::write::admission::{self, creation_time};
 use appliance_registry::write::incoming::{self, Expected};
 use appliance_resources::server_side_apply::{self, Applied, Writer};
 use appliance_resources::{AnyResource, Status, Unknown};
@@ -24,7 +24,6 @@ pub async fn apply(api: &Api, call: &Call<'_>, scope: &Scope, body: &Bytes) -> A
     let options = call.apply_options()?;
     let renderer = call.renderer()?;
     let key = scope.key();
-    admission::protect(scope.kind, &key.name, Operation::Update)?;
     let author = call.author_with_request_id()?;
     let time = creation_time(author.time);
     let writer = Writer { manager: &options.manager, time: &time };

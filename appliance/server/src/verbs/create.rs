@@ -2,9 +2,8 @@
 
 use appliance_registry::error::ApiError;
 use appliance_registry::options::WriteOptions;
-use appliance_registry::registry::Written;
 use appliance_registry::write::incoming::{self, Expected};
-use appliance_registry::write::write_request;
+use appliance_registry::write::{Written, write_request};
 use appliance_resources::{AnyResource, Status};
 use appliance_storage::Author;
 use bytes::Bytes;

@@ -3,7 +3,6 @@
 use appliance_registry::error::ApiError;
 use appliance_registry::options::DeleteOptions;
 use appliance_registry::warnings::unprotected;
-use appliance_registry::write::admission::{self, Operation};
 use appliance_registry::write::deletion::{Deleted, uid_of};
 use appliance_registry::write::dependents::dependents;
 use appliance_registry::write::finalizers;
@@ -54,19 +53,14 @@ fn waits(key: &ResourceKey, record: &Record) -> String {
     format!("{key} is not deleted yet, and stays in force until its finalizers are removed: {finalizers}")
 }
 
-/// Deletes one object after all checks. Also used for each object of a delete collection.
+/// Deletes one object. Also used for each object of a delete collection.
 pub async fn remove(
     api: &Api,
     call: &Call<'_>,
     key: &ResourceKey,
     options: &DeleteOptions,
 ) -> Result<Deleted, ApiError> {
-    admission::protect(key.kind, &key.name, Operation::Delete)?;
-    let (registry, author) = (api.registry.for_client(&call.tests), call.author_with_request_id()?);
-    if !options.dry_run {
-        registry.check_required_trial_of_deletion(&author, key)?;
-    }
-    registry.delete(author, key, options, |reader| dependents(reader, key)).await
+    api.write(call, call.author_with_request_id()?).delete(key, options).await
 }
 
 #[cfg(test)]
@@ -74,6 +68,7 @@ mod tests {
     use std::sync::atomic::AtomicUsize;
     use std::sync::atomic::Ordering::Relaxed;
 
+    use appliance_registry::write::Write;
     use appliance_resources::Kind;
     use appliance_storage::{Key, Op, Reader};
     use serde_json::json;
@@ -152,7 +147,9 @@ mod tests {
             cascade
         };
         let author = appliance_cluster::records::author::node("n1", "test");
-        let deleted = api.registry.delete(author, &key, &DeleteOptions::default(), concurrent).await;
+        let deleted = Write::by_node(&api.registry, author)
+            .delete_with(&key, &DeleteOptions::default(), concurrent)
+            .await;
         assert!(
             deleted.is_err() && calls.load(Relaxed) == 2,
             "the second attempt finds the change: {deleted:?}"
@@ -231,7 +228,9 @@ mod tests {
             cascade
         };
         let author = appliance_cluster::records::author::node("n1", "test");
-        let deleted = api.registry.delete(author, &key, &DeleteOptions::default(), concurrent).await;
+        let deleted = Write::by_node(&api.registry, author)
+            .delete_with(&key, &DeleteOptions::default(), concurrent)
+            .await;
         assert!(
             deleted.is_ok() && calls.load(Relaxed) == 2,
             "the second attempt finds the change: {deleted:?}"

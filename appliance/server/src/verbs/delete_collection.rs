@@ -2,7 +2,8 @@
 //! ends the request.
 
 use appliance_registry::options::DeleteOptions;
-use appliance_registry::write::deletion::{Deleted, after_deleting};
+use appliance_registry::write::commit::after_deleting;
+use appliance_registry::write::deletion::Deleted;
 use appliance_resources::ResourceKey;
 use appliance_storage::Record;
 use bytes::Bytes;

@@ -3,7 +3,8 @@
 use appliance_cluster::records::record_store::Versioned;
 use appliance_registry::error::ApiError;
 use appliance_registry::options::{Freshness, WriteOptions};
-use appliance_registry::registry::{Current, Written};
+use appliance_registry::registry::Current;
+use appliance_registry::write::Written;
 use appliance_resources::{AnyResource, Kind, ResourceKey};
 use appliance_storage::Author;
 
@@ -23,10 +24,10 @@ impl Api {
             // Trials are rare, and must not make the future of each write larger.
             return Box::pin(self.start_trial(call, author, trial, options)).await;
         }
-        self.registry.for_client(&call.tests).create(author, resource, options.dry_run).await
+        self.write(call, author).create(resource, options.dry_run).await
     }
 
-    /// Changes an object. `plan` is that of [`appliance_registry::registry::Registry::update`]. The first decision about a trial ends it.
+    /// Changes an object. `plan` is that of [`appliance_registry::write::Write::update`]. The first decision about a trial ends it.
     pub async fn update(
         &self,
         call: &Call<'_>,
@@ -46,6 +47,6 @@ impl Api {
                 return Box::pin(self.decide_trial(call, author, next, decision, options)).await;
             }
         }
-        self.registry.for_client(&call.tests).update(author, key, options, plan).await
+        self.write(call, author).update(key, options, plan).await
     }
 }

@@ -6,7 +6,7 @@
 
 use appliance_registry::error::ApiError;
 use appliance_registry::registry::Current;
-use appliance_registry::write::admission::{self, Operation};
+use appliance_registry::write::admission;
 use appliance_registry::write::incoming::{self, Decoded, Expected};
 use appliance_resources::patch::{self, PatchError};
 use appliance_resources::{Cause, FieldError, FieldErrors, ResourceKey, Status};
@@ -56,7 +56,6 @@ async fn change(
     let options = call.write_options("PatchOptions")?;
     let renderer = call.renderer()?;
     let key = scope.key();
-    admission::protect(scope.kind, &key.name, Operation::Update)?;
     let mut warnings = Vec::new();
     let plan = |current: &Current| {
         let body = Decoded { value: patched(&patch, &key, current)?, duplicates: duplicates.clone() };

@@ -3,7 +3,7 @@
 
 use appliance_registry::error::ApiError;
 use appliance_registry::registry::Current;
-use appliance_registry::write::admission::{self, Operation, keep_unknown_fields};
+use appliance_registry::write::admission::{self, keep_unknown_fields};
 use appliance_registry::write::incoming::{self, Expected};
 use appliance_resources::{AnyResource, Cause, FieldError, FieldErrors, Status};
 use bytes::Bytes;
@@ -27,7 +27,6 @@ pub async fn replace(
         Expected { kind: scope.kind, namespace: scope.namespace.as_deref(), name: Some(&key.name) };
     let body = call.decode(body)?.ok_or_else(|| Status::bad_request("the body of the request is empty"))?;
     let incoming = incoming::read(expected, body, options.field_validation)?;
-    admission::protect(scope.kind, &key.name, Operation::Update)?;
     let mut warnings = Vec::new();
     let plan = |current: &Current| {
         admission::check_uid(&incoming.resource, &current.resource)?;
@@ -62,6 +61,7 @@ fn check_version(resource: &AnyResource, current: &Current) -> Result<(), ApiErr
 #[cfg(test)]
 mod tests {
     use appliance_cluster::records::author;
+    use appliance_registry::write::admission::Operation;
     use appliance_storage::{Key, Op};
     use serde_json::{Value, json};
 

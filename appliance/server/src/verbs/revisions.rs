@@ -5,7 +5,8 @@
 
 use appliance_registry::error::ApiError;
 use appliance_registry::history::History;
-use appliance_registry::registry::{Registry, creation_time};
+use appliance_registry::registry::Registry;
+use appliance_registry::write::admission::creation_time;
 use appliance_resources::{
     ChangeOperation, Kind, ObjectChange, ObjectMeta, Reason, ResourceKey, Revision as Object, RevisionSpec,
     Status,

@@ -16,9 +16,10 @@ use std::collections::BTreeSet;
 use appliance_registry::error::ApiError;
 use appliance_registry::options::{DeleteOptions, FieldValidation, WriteOptions};
 use appliance_registry::warnings;
-use appliance_registry::write::admission::{self, Operation};
+use appliance_registry::write::admission;
 use appliance_registry::write::incoming::{self, Decoded, Expected};
-use appliance_registry::write::transaction::{Action, Change, Committed, Effect, Mode, Refused};
+use appliance_registry::write::plan::Refused;
+use appliance_registry::write::transaction::{Action, Change, Committed, Effect, Mode};
 use appliance_resources::{Kind, ResourceKey, Status, StatusCause, StatusDetails};
 use appliance_storage::BULK_OPS_MAX;
 use bytes::Bytes;
@@ -62,8 +63,7 @@ pub async fn transact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         return Err(Status::bad_request(format!("strict decoding error: {duplicate}")).into());
     }
     let changes = changes(call, &options, operations(body.value)?, &place)?;
-    let registry = api.registry.for_client(&call.tests);
-    let committed = registry.transact(call.author_with_request_id()?, &changes, &options).await;
+    let committed = api.write(call, call.author_with_request_id()?).transact(&changes, &options).await;
     match committed {
         Ok(Committed { revision, effects, unstored }) => {
             let written = changes.iter().filter(|change| matches!(change.action, Action::Write { .. }));
@@ -194,11 +194,11 @@ fn change(call: &Call<'_>, options: &WriteOptions, operation: Value) -> Result<C
     if kind == Kind::Revision {
         return Err(revisions::read_only());
     }
-    let (verb, admitted, mode) = match operation.get("operation").and_then(Value::as_str) {
-        Some("create") => (Verb::Create, None, Some(Mode::Create)),
-        Some("replace") => (Verb::Update, Some(Operation::Update), Some(Mode::Replace)),
-        Some("apply") => (Verb::Update, Some(Operation::Update), Some(Mode::Apply)),
-        Some("delete") => (Verb::Delete, Some(Operation::Delete), None),
+    let (verb, mode) = match operation.get("operation").and_then(Value::as_str) {
+        Some("create") => (Verb::Create, Some(Mode::Create)),
+        Some("replace") => (Verb::Update, Some(Mode::Replace)),
+        Some("apply") => (Verb::Update, Some(Mode::Apply)),
+        Some("delete") => (Verb::Delete, None),
         _ => return Err(Status::bad_request("operation must be create, replace, apply or delete").into()),
     };
     call.authorise(verb, &scope)?;
@@ -223,9 +223,6 @@ fn change(call: &Call<'_>, options: &WriteOptions, operation: Value) -> Result<C
             (object.resource.key(), Action::Write { object: Box::new(object), mode })
         }
     };
-    if let Some(admitted) = admitted {
-        admission::protect(kind, &key.name, admitted)?;
-    }
     Ok(Change { key, action })
 }
 

@@ -15,8 +15,9 @@ use appliance_cluster::records::record_store::Versioned;
 use appliance_registry::error::ApiError;
 use appliance_registry::open_trial;
 use appliance_registry::options::{FieldValidation, WriteOptions};
-use appliance_registry::registry::Written;
-use appliance_registry::write::transaction::{Change, Refused};
+use appliance_registry::write::Written;
+use appliance_registry::write::plan::Refused;
+use appliance_registry::write::transaction::Change;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status, Trial, TrialDecision, TrialSpec};
 use appliance_storage::{Author, Revision};
 use serde_json::json;
@@ -51,12 +52,7 @@ impl Api {
         let (name, put) = (trial.metadata.name.clone(), trial.spec.put.len());
         let changes = changes(call, options, &trial.spec)?;
         let absent = if options.dry_run { BTreeSet::new() } else { hosts::absent(self.cluster()).await? };
-        match self
-            .registry
-            .for_client(&call.tests)
-            .start_trial(author, trial, &changes, &absent, options)
-            .await
-        {
+        match self.write(call, author).start_trial(trial, &changes, &absent, options).await {
             Ok(written) => {
                 if !written.dry_run {
                     self.wait_in_force(&name, written.revision).await;
@@ -108,7 +104,7 @@ impl Api {
         let open = open_trial::read(self.registry.reader())?.filter(|open| open.value.name == *name);
         let open = open.ok_or_else(|| self.registry.already_ended(name))?;
         if decision == TrialDecision::Abort {
-            let written = self.registry.decide_trial(author, next, &[], options).await?;
+            let written = self.write(call, author).decide_trial(next, &[], options).await?;
             if let Ok(hosts) = Hosts::ask(self.cluster(), &open).await {
                 call.warnings
                     .add(hosts.warning("may enforce the change until the time of the trial is over"));
@@ -117,7 +113,7 @@ impl Api {
         }
         next.value.status.reason = conditions::check(self, call, &next.value, &open).await?;
         let changes = changes(call, options, &next.value.spec)?;
-        self.registry.for_client(&call.tests).decide_trial(author, next, &changes, options).await
+        self.write(call, author).decide_trial(next, &changes, options).await
     }
 }
 

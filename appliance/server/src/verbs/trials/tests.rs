@@ -207,7 +207,10 @@ async fn confirm_and_expiry_at_once() {
             201
         );
         let open = open_trial::read(api.registry.reader()).expect("read").expect("open");
-        let expire = async || api.registry.expire_trial(&author::node("n1", "test"), &open).await;
+        let expire = async || {
+            appliance_registry::write::trial_expiry::expire(&api.registry, &author::node("n1", "test"), &open)
+                .await
+        };
         if !confirm_first {
             expire().await.expect("ended");
         }

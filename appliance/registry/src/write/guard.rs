@@ -1,0 +1,226 @@
+//! The guards of a write: a required trial, the open trial, the limits for network sets, and the PolicyTests.
+//!
+//! Two writes can pass the tests alone, and break one together. So while tests exist, each write of policy changes the record
+//! [`TEST_GUARD`], on the condition that the record is unchanged since the plan began. The second write fails this condition,
+//! and is tested again. A write without tests has the condition too, because this member may not know the first test yet.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use appliance_cluster::records::TEST_GUARD;
+use appliance_resources::kinds::safety_settings::SAFETY_SETTINGS;
+use appliance_resources::policy_tests::CaseReport;
+use appliance_resources::{AnyResource, Kind, ResourceKey, Status, StatusCause};
+use appliance_storage::{Author, Compare, Key, Op, Revision};
+use tokio::sync::MutexGuard;
+use tokio::time::timeout;
+
+use super::plan::{Plan, Purpose};
+use super::test_check::{TestCheck, refusal};
+use super::trial_expiry;
+use crate::error::{ApiError, unavailable};
+use crate::open_trial::{self, OpenTrial};
+use crate::policy_cache::changes;
+use crate::policy_cache::prepared::object_key;
+use crate::registry::Registry;
+
+/// How often a write is tested again because clients of other members have written policy.
+const OVERTAKEN_MAX: usize = 10;
+
+/// How long a write waits for the tested writes of other clients of this member.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Upper limit for the pause that a client of a blocked write is asked for. `kubectl` repeats a request ten times.
+const RETRY_SECONDS_MAX: u64 = 10;
+
+/// The guards of one request, over all of its attempts.
+pub(super) struct Guard<'a> {
+    registry: &'a Registry,
+    author: &'a Author,
+    client: Option<&'a TestCheck>,
+    dry_run: bool,
+    /// The revision of [`TEST_GUARD`] before the plan.
+    before: Revision,
+    /// Whether the last plan depends on that record.
+    is_tested: bool,
+    overtaken: usize,
+    turn: Option<MutexGuard<'a, ()>>,
+    /// The cases that the last plan breaks without a refusal.
+    broken: Arc<[CaseReport]>,
+}
+
+impl<'a> Guard<'a> {
+    pub(super) fn new(
+        registry: &'a Registry,
+        author: &'a Author,
+        client: Option<&'a TestCheck>,
+        dry_run: bool,
+    ) -> Guard<'a> {
+        let (before, broken) = (Revision::ZERO, Arc::default());
+        Guard {
+            registry,
+            author,
+            client,
+            dry_run,
+            before,
+            is_tested: false,
+            overtaken: 0,
+            turn: None,
+            broken,
+        }
+    }
+
+    /// Comes before each plan. If the plan or the tests read a newer policy, the condition of the write fails.
+    pub(super) fn begin(&mut self) -> Result<(), ApiError> {
+        (self.before, self.is_tested, self.broken) = (self.revision()?, false, Arc::default());
+        Ok(())
+    }
+
+    /// Of two tested writes at once only one could succeed, so they take turns. Returns whether this one got its turn just now.
+    pub(super) async fn wait_for_turn(&mut self, plan: &Plan) -> Result<bool, ApiError> {
+        let is_tested = self.client.is_some() && first_object(plan.all_ops()).is_some();
+        if self.dry_run || self.turn.is_some() || !is_tested || !self.has_tests(plan.all_ops()) {
+            return Ok(false);
+        }
+        self.turn =
+            Some(timeout(QUEUE_TIMEOUT, self.registry.tested_writes.lock()).await.map_err(|_| busy())?);
+        Ok(true)
+    }
+
+    /// Runs all guards, and adds the condition under which their result holds.
+    pub(super) async fn check(&mut self, plan: &mut Plan) -> Result<(), ApiError> {
+        // A dry run prepares a trial, or shows a difference while one is open.
+        if !self.dry_run {
+            self.check_required_trial(plan)?;
+            self.check_open_trial(plan).await?;
+        }
+        let Some(client) = self.client else { return Ok(()) };
+        let ops: Cow<'_, [Op]> = match &plan.purpose {
+            Purpose::StartTrial(tried) => tried.into(),
+            _ if plan.steps.is_empty() => (&plan.ops).into(),
+            _ => plan.all_ops().cloned().collect(),
+        };
+        self.registry.set_budget.check_write(self.registry.reader(), &ops).await?;
+        let Some(object) = first_object(ops.iter()) else { return Ok(()) };
+        self.is_tested = true;
+        let has_tests = self.has_tests(ops.iter());
+        if has_tests && !client.is_skipped {
+            self.broken = self.broken_cases(&ops).await?;
+            refusal(&object, &self.broken).map_or(Ok(()), Err)?;
+        }
+        if !self.dry_run && !matches!(plan.purpose, Purpose::StartTrial(_)) {
+            self.add_condition(plan, has_tests);
+        }
+        Ok(())
+    }
+
+    /// Whether another write of policy came after the last plan. Fails if that has happened too often.
+    pub(super) fn was_overtaken(&mut self) -> Result<bool, ApiError> {
+        let was_overtaken = self.is_tested && self.revision()? != self.before;
+        self.overtaken += usize::from(was_overtaken);
+        if self.overtaken == OVERTAKEN_MAX { Err(busy()) } else { Ok(was_overtaken) }
+    }
+
+    /// Tells the client which tests its write breaks.
+    pub(super) fn warn(&self) {
+        if let Some(client) = self.client {
+            client.warn(&self.broken);
+        }
+    }
+
+    /// Refuses a direct change of policy if the `SafetySettings` require a trial. Staged policies have no effect on packets.
+    fn check_required_trial(&self, plan: &Plan) -> Result<(), ApiError> {
+        if self.client.is_none() || !matches!(plan.purpose, Purpose::Object | Purpose::Transaction) {
+            return Ok(());
+        }
+        let mut objects = plan.all_ops().filter_map(|op| ResourceKey::parse(op.key().as_str()?));
+        let needs_trial =
+            |key: &ResourceKey| Kind::POLICY.contains(&key.kind) && key.kind.enforced_kind().is_none();
+        let Some(changed) = objects.find(needs_trial) else { return Ok(()) };
+        let settings =
+            match self.registry.current(&ResourceKey::global(Kind::SafetySettings, SAFETY_SETTINGS)) {
+                Err(error) if error.is_not_found() => return Ok(()),
+                current => current?.resource,
+            };
+        let AnyResource::SafetySettings(settings) = settings else { return Ok(()) };
+        if !settings.spec.require_trial || settings.spec.exempt_users.contains(&self.author.name) {
+            return Ok(());
+        }
+        let why = "the SafetySettings require a trial for changes of policy: add --confirm 60s to \"appliance ctl\" \
+                   apply, patch, edit, label or delete, use rollback without --now, or create a Trial";
+        Err(Status::forbidden(changed.kind, &changed.name, why).into())
+    }
+
+    /// Refuses to write the objects of the open trial. If its time is over, the trial is ended, so that it blocks nothing.
+    async fn check_open_trial(&self, plan: &Plan) -> Result<(), ApiError> {
+        let Some(trial) = open_trial::read(self.registry.reader())? else { return Ok(()) };
+        let object = plan.all_ops().map(Op::key).find(|key| trial.value.changes(key));
+        let is_in_the_way = match plan.purpose {
+            Purpose::StartTrial(_) => true,
+            Purpose::EndTrial => false,
+            Purpose::Object | Purpose::Transaction => object.is_some(),
+        };
+        if !is_in_the_way {
+            return Ok(());
+        }
+        let left = self.registry.trial_clock().time_left(&trial);
+        if left.is_zero() {
+            // This is rare, and must not make the future of each write larger.
+            return Box::pin(trial_expiry::expire(self.registry, self.author, &trial)).await;
+        }
+        let Some(object) = object.and_then(|key| ResourceKey::parse(key.as_str()?)) else { return Ok(()) };
+        let (OpenTrial { name, started_by, .. }, left) = (&trial.value, left.as_secs() + 1);
+        let why = format!(
+            "it is part of trial {name} of {started_by}, which ends within {left} s; to write it at once, abort the trial"
+        );
+        let seconds = u32::try_from(left.min(RETRY_SECONDS_MAX)).unwrap_or(1);
+        Err(Status::too_many_requests(object.kind, &object.name, &why, seconds).into())
+    }
+
+    async fn broken_cases(&self, ops: &[Op]) -> Result<Arc<[CaseReport]>, ApiError> {
+        let policy = self.registry.policy().await?;
+        self.registry.test_runs.broken(&policy, changes::of_write(ops)).await.ok_or_else(|| {
+            let why = "the PolicyTests for this change still run; nothing was written, so repeat the request, or skip the tests in an emergency";
+            unavailable(why).with_cause(StatusCause::TESTS_RUNNING)
+        })?
+    }
+
+    /// Whether there is a test before or after a write.
+    fn has_tests<'o>(&self, mut ops: impl Iterator<Item = &'o Op>) -> bool {
+        let tests = Key::from(ResourceKey::prefix(Kind::PolicyTest, None));
+        self.registry.reader().has_any(&tests) || ops.any(|op| op.key().starts_with(&tests))
+    }
+
+    /// Only the first command of a write has the condition, so that the tests cannot stop it halfway.
+    fn add_condition(&self, plan: &mut Plan, has_tests: bool) {
+        let key = Key::from(TEST_GUARD);
+        let first = plan.steps.first_mut().map_or(&mut plan.compare, |step| &mut step.compare);
+        first.push(Compare::ModRevision { key: key.clone(), equals: self.before });
+        let commands = [&mut plan.ops].into_iter().chain(plan.steps.iter_mut().map(|step| &mut step.ops));
+        for (number, ops) in commands.enumerate().filter(|_| has_tests) {
+            // The store ignores a put of the same value, so each command has another one.
+            ops.push(Op::Put { key: key.clone(), value: format!("{}.{number}", self.before).into_bytes() });
+        }
+    }
+
+    fn revision(&self) -> Result<Revision, ApiError> {
+        Ok(self
+            .registry
+            .reader()
+            .get(&Key::from(TEST_GUARD))?
+            .map_or(Revision::ZERO, |record| record.mod_revision))
+    }
+}
+
+/// The first object of a write on which tests can depend.
+fn first_object<'o>(mut ops: impl Iterator<Item = &'o Op>) -> Option<ResourceKey> {
+    ops.find_map(|op| object_key(op.key()))
+}
+
+fn busy() -> ApiError {
+    unavailable(
+        "other clients change the policy, and each change is tested; nothing was written, so try again",
+    )
+    .into()
+}

@@ -1,0 +1,166 @@
+//! What a write changes, and what must still hold when the change is applied.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_cluster::records::feature_level;
+use appliance_resources::{AnyResource, Kind, Status};
+use appliance_storage::{Compare, Key, Op, Reader, Record, Revision};
+
+use super::dependents::After;
+use super::proposal::check_object_size;
+use super::{admission, finalizers};
+use crate::error::ApiError;
+
+/// The commands of a write.
+#[derive(Default)]
+pub(super) struct Plan {
+    /// The conditions of the last command.
+    pub(super) compare: Vec<Compare>,
+    /// The operations of the last command. The reply to the first one is the result.
+    pub(super) ops: Vec<Op>,
+    /// Commands before it, for a deletion that does not fit into one.
+    pub(super) steps: Vec<Step>,
+    pub(super) purpose: Purpose,
+    /// The objects of a transaction, and their state after it.
+    pub(super) changed: BTreeMap<Key, After>,
+    /// The objects that [`Plan::put`] has required.
+    required: BTreeSet<Key>,
+}
+
+/// A command that changes dependents of a deleted object.
+pub(super) struct Step {
+    pub(super) compare: Vec<Compare>,
+    pub(super) ops: Vec<Op>,
+}
+
+/// The kind of a write, as far as guards and commands differ.
+#[derive(Default)]
+pub(super) enum Purpose {
+    /// One object, with its dependents.
+    #[default]
+    Object,
+    Transaction,
+    /// Begins a trial of these operations.
+    StartTrial(Vec<Op>),
+    EndTrial,
+}
+
+/// Why a write was refused.
+#[derive(Debug)]
+pub enum Refused {
+    /// The changes with these positions are invalid.
+    Changes(Vec<(usize, ApiError)>),
+    /// The write as a whole failed.
+    Whole(ApiError),
+}
+
+impl<E: Into<ApiError>> From<E> for Refused {
+    fn from(error: E) -> Refused {
+        Refused::Whole(error.into())
+    }
+}
+
+impl Refused {
+    /// The error, for a write of one object.
+    pub(super) fn into_first(self) -> ApiError {
+        match self {
+            Refused::Whole(error) => error,
+            Refused::Changes(errors) => errors
+                .into_iter()
+                .next()
+                .map_or_else(|| Status::internal("no reason").into(), |(_, error)| error),
+        }
+    }
+}
+
+impl Plan {
+    pub(super) fn new(purpose: Purpose) -> Plan {
+        Plan { purpose, ..Plan::default() }
+    }
+
+    /// Writes an object that has passed [`admission`] in place of `stored`. Returns its stored form.
+    pub(super) fn put(
+        &mut self,
+        reader: &Reader,
+        next: &AnyResource,
+        stored: Option<&Record>,
+    ) -> Result<Vec<u8>, ApiError> {
+        self.keep(reader, next, stored)?;
+        let value = encode(next)?;
+        check_object_size(next, value.len())?;
+        self.ops.push(Op::Put { key: Key::from(next.key().path()), value: value.clone() });
+        Ok(value)
+    }
+
+    /// Requires that all members can enforce an object, that the objects which it needs exist, and that `stored` is still current.
+    pub(super) fn keep(
+        &mut self,
+        reader: &Reader,
+        next: &AnyResource,
+        stored: Option<&Record>,
+    ) -> Result<(), ApiError> {
+        if let Some(why) = feature_level::missing_level(reader, next)? {
+            return Err(Status::forbidden(next.kind(), &next.meta().name, &why).into());
+        }
+        for needed in admission::required_objects(next) {
+            let key = Key::from(needed.path());
+            let after = self.changed.get(&key);
+            let exists = match after {
+                Some(after) => *after != After::Deleted,
+                None => self.required.contains(&key) || reader.get(&key)?.is_some(),
+            };
+            if !exists {
+                return Err(admission::missing_object(next, &needed));
+            }
+            if after.is_none() && self.required.insert(key.clone()) {
+                self.compare.push(Compare::Exists { key });
+            }
+        }
+        let equals = stored.map_or(Revision::ZERO, |record| record.mod_revision);
+        self.compare.push(Compare::ModRevision { key: Key::from(next.key().path()), equals });
+        Ok(())
+    }
+
+    /// Adds a condition. Of two conditions for the same prefix, the stricter one stays.
+    pub(super) fn add_condition(&mut self, condition: Compare) {
+        if let Compare::NoneNewer { prefix, than } = &condition {
+            for known in &mut self.compare {
+                if let Compare::NoneNewer { prefix: other, than: known } = known
+                    && other == prefix
+                {
+                    *known = (*known).min(*than);
+                    return;
+                }
+            }
+        }
+        self.compare.push(condition);
+    }
+
+    /// All operations, in the order of their commands.
+    pub(super) fn all_ops(&self) -> impl Iterator<Item = &Op> {
+        self.steps.iter().flat_map(|step| &step.ops).chain(&self.ops)
+    }
+
+    pub(super) fn into_ops(self) -> Vec<Op> {
+        self.steps.into_iter().flat_map(|step| step.ops).chain(self.ops).collect()
+    }
+}
+
+/// A condition that fails if the object has changed since it was read.
+pub(super) fn unchanged(record: &Record) -> Compare {
+    Compare::ModRevision { key: record.key.clone(), equals: record.mod_revision }
+}
+
+/// The error for a name that another object has. Its deletion may have begun.
+pub(super) fn already_exists(kind: Kind, name: &str, record: &Record) -> Status {
+    let mut status = Status::already_exists(kind, name);
+    if finalizers::is_being_deleted(record) {
+        status.message.insert_str(0, "object is being deleted: ");
+    }
+    status
+}
+
+/// The stored form: JSON without `resourceVersion`.
+pub(super) fn encode(resource: &AnyResource) -> Result<Vec<u8>, ApiError> {
+    serde_json::to_vec(resource).map_err(|error| Status::internal(error).into())
+}
