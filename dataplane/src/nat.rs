@@ -2,7 +2,7 @@
 
 use std::io;
 
-use appliance_resources::tracer::{NatCondition, NatRule};
+use appliance_resources::nat::{NatCondition, NatRule};
 
 use crate::connections::routes::Routes;
 use crate::nft::netlink::Netlink;

@@ -14,9 +14,7 @@
 //! * [`AnyResource::set_defaults`] sets omitted fields, and [`AnyResource::validate`] reports each wrong value as a
 //!   [`FieldError`].
 //! * [`ReportedAddresses`] adds the addresses that hosts report to their HostEndpoints.
-//! * [`evaluator`] calculates what the policy of a host does with a packet.
-//! * [`tracer`] finds out whether a client can connect to a server, and which rule decides.
-//! * [`policy_tests`] runs the cases of PolicyTests, and [`impact`] lists the verdicts that a change of policy changes.
+//! * [`packet`], [`stage`] and [`always_open`] are the terms that the dataplane shares with the crate `appliance-analysis`.
 //! * [`Status`] is the answer of the API to a refused request, with the texts of Kubernetes.
 //!
 //! A resource keeps ranges and selectors as the operator wrote them. Code that needs their meaning parses them again, with
@@ -29,21 +27,22 @@
 //! To add a field, change the type in `kinds`, and add cases to `testdata/validate`. Do not add a default for existing
 //! objects: every `kubectl apply` would then show a change.
 
+pub mod always_open;
 mod as_number;
 pub mod decode;
 mod duration;
-pub mod evaluator;
 pub mod field_error;
-pub mod impact;
 pub mod kinds;
 pub mod live_trace;
 pub mod manifest;
 pub mod meta;
+pub mod nat;
 pub mod node_configuration;
 mod number;
 mod openapi;
+pub mod origin;
+pub mod packet;
 pub mod patch;
-pub mod policy_tests;
 mod reported_addresses;
 pub mod rule;
 mod schema;
@@ -51,7 +50,6 @@ pub mod selector;
 pub mod server_side_apply;
 pub mod stage;
 pub mod text;
-pub mod tracer;
 pub mod validate;
 pub mod yaml;
 

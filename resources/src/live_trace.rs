@@ -1,15 +1,15 @@
 //! A trace of real packets: what a host is asked, and what it has recorded.
 
-use std::{net::SocketAddr, time::Duration};
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    Action, Kind, ResourceKey,
-    evaluator::{IcmpMessage, Verdict},
-    stage::Stage,
-    tracer::{Change, Message, Origin},
-};
+use crate::origin::{Change, Origin};
+use crate::packet::{IcmpMessage, Message};
+use crate::rule::verdict::Verdict;
+use crate::stage::Stage;
+use crate::{Action, Kind, ResourceKey};
 
 /// The longest trace.
 pub const DURATION_MAX: Duration = Duration::from_secs(10 * 60);
@@ -103,7 +103,7 @@ pub struct Packet {
     pub steps: Vec<Step>,
 }
 
-/// A policy, a check, or a verdict of another table. Fields of [`crate::tracer::Step`] have the same meaning here.
+/// A policy, a check, or a verdict of another table. The fields of a step in a calculated trace have the same meaning here.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Step {

@@ -59,7 +59,7 @@ pub fn for_node<'a>(
 }
 
 /// Whether an object applies to a node, but not to all nodes.
-pub(crate) fn is_specific(configuration: &FelixConfiguration, node: &str, labels: &Labels) -> bool {
+pub fn is_specific(configuration: &FelixConfiguration, node: &str, labels: &Labels) -> bool {
     matches!(reach(configuration, node, labels), Some(Reach::OneNode | Reach::SelectedNodes))
 }
 

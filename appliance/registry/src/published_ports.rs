@@ -3,10 +3,10 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use appliance_analysis::policy_tests::Check;
+use appliance_analysis::tracer::Tracer;
 use appliance_cluster::records::NAT;
 use appliance_cluster::status::alarms::Alarms;
-use appliance_resources::policy_tests::Check;
-use appliance_resources::tracer::Tracer;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::Key;
 

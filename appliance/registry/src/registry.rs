@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use appliance_analysis::evaluator::Changes;
 use appliance_cluster::faults;
 use appliance_consensus::Raft;
-use appliance_resources::evaluator::Changes;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status, Unknown};
 use appliance_storage::{Key, Reader, Record, Revision};
 

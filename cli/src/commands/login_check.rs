@@ -1,6 +1,6 @@
 //! Warns before a write that closes SSH. A warning in the response to the write could come too late.
 
-use appliance_resources::tracer::KINDS;
+use appliance_analysis::tracer::KINDS;
 use serde_json::{Value, json};
 
 use crate::client::Client;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use appliance_analysis::policy_tests::{self, CaseReport};
+use appliance_analysis::tracer::Tracer;
 use appliance_resources::ReportedAddresses;
-use appliance_resources::policy_tests::{self, CaseReport};
-use appliance_resources::tracer::Tracer;
 use serde::Deserialize;
 use serde_json::json;
 

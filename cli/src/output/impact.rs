@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use appliance_analysis::impact::{RuleImpact, Traffic, VerdictChange};
+use appliance_analysis::policy_tests::CaseReport;
 use appliance_resources::PolicyType;
-use appliance_resources::evaluator::Verdict;
-use appliance_resources::impact::{RuleImpact, Traffic, VerdictChange};
-use appliance_resources::policy_tests::CaseReport;
+use appliance_resources::rule::verdict::Verdict;
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -1,6 +1,6 @@
 //! The results of `test`, as text and in the XML format of JUnit.
 
-use appliance_resources::policy_tests::CaseReport;
+use appliance_analysis::policy_tests::CaseReport;
 
 use super::printable;
 

@@ -2,8 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use appliance_resources::evaluator::IcmpMessage;
-use appliance_resources::tracer::Message;
+use appliance_resources::packet::{IcmpMessage, Message};
 use rustix::net::AddressFamily;
 
 pub(super) const TCP: u8 = 6;

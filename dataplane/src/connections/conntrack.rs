@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
-use appliance_resources::evaluator::IcmpMessage;
+use appliance_resources::packet::IcmpMessage;
 use rustix::net::netlink::NETFILTER;
 
 use super::connection::{Connection, Entry, encode};

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use appliance_resources::evaluator::{Packet, Path};
+use appliance_resources::packet::{Packet, Path};
 
 pub use self::connection::Connection;
 use self::conntrack::Conntrack;

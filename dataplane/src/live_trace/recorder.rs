@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use appliance_resources::evaluator::Verdict;
 use appliance_resources::live_trace::{Flow, Packet, Recording};
+use appliance_resources::rule::verdict::Verdict;
 use tokio::time::Instant;
 
 use crate::live_trace::rules::{ARRIVED, DELIVERED, ESTABLISHED, LOOPBACK, PREFIX, SENT, START};

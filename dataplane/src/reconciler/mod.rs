@@ -24,7 +24,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use appliance_resources::evaluator::AlwaysOpen;
+use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::live_trace::{Command, Reply};
 use tokio::sync::{mpsc, watch};
 use tracing::info;

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use appliance_resources::PolicyType;
-use appliance_resources::evaluator::{DHCP, Dhcp, NEIGHBOUR_DISCOVERY};
+use appliance_resources::always_open::{DHCP, Dhcp, NEIGHBOUR_DISCOVERY};
 use appliance_resources::stage::{Failsafes, Stage, StageInfo};
 
 use crate::nft::{Chain, Element, Elements, Expr, Family, Op, PortRange, Rule, Set, SetKind, Side};

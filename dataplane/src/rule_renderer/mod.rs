@@ -36,7 +36,7 @@ pub(crate) mod trial_rules;
 
 use std::collections::BTreeSet;
 
-use appliance_resources::evaluator::AlwaysOpen;
+use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::stage::OnDeny;
 
 use crate::nft::{Chain, Expr, Ruleset, Set};

@@ -19,7 +19,7 @@ mod listing;
 mod netns;
 mod packets;
 mod reconciler;
-#[path = "../../../resources/examples/verdicts/recorded.rs"]
+#[path = "../../../resources/analysis/examples/verdicts/recorded.rs"]
 mod recorded;
 #[path = "../../../tests/src/rng.rs"]
 #[expect(unreachable_pub, clippy::disallowed_methods, reason = "another crate has this file")]

@@ -17,7 +17,7 @@ pub mod cidr;
 pub mod overlap;
 pub mod port;
 pub mod protocol;
-pub(crate) mod verdict;
+pub mod verdict;
 
 /// What a rule does with a matching packet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

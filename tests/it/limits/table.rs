@@ -110,9 +110,9 @@ const CALCULATIONS: &[Limit] = &[
         .past(|count| policy_test(vec![case(1); count])),
     limit("ports, and networks, in a case", "resources/src/kinds/policy_test.rs ITEMS_MAX", Count, "move the others to a second case")
         .past(|count| policy_test(vec![case(count)])),
-    limit("connections in a case", "resources/src/policy_tests/case.rs CASE_CONNECTIONS_MAX", Count, "choose fewer clients or servers"),
-    limit("connections in all PolicyTests", "resources/src/policy_tests/mod.rs CONNECTIONS_MAX", Count, "choose fewer clients, servers or ports, or run large tests with `appliance ctl test -f`"),
-    limit("connections of PolicyTests that one change concerns", "resources/src/policy_tests/mod.rs COMPARED_MAX", Count, "the same, or `--skip-tests`"),
+    limit("connections in a case", "resources/analysis/src/policy_tests/case.rs CASE_CONNECTIONS_MAX", Count, "choose fewer clients or servers"),
+    limit("connections in all PolicyTests", "resources/analysis/src/policy_tests/mod.rs CONNECTIONS_MAX", Count, "choose fewer clients, servers or ports, or run large tests with `appliance ctl test -f`"),
+    limit("connections of PolicyTests that one change concerns", "resources/analysis/src/policy_tests/mod.rs COMPARED_MAX", Count, "the same, or `--skip-tests`"),
     limit("time for the tests of a write, an impact or a trace", "appliance/registry/src/parallel.rs CALCULATION_TIME_MAX", Seconds, "make the change or the PolicyTests smaller"),
     limit("size of a change whose impact on open connections is shown", "appliance/agent/src/questions/ask_nodes.rs QUESTION_BYTES_MAX", Bytes, "the impact names the hosts that were not asked"),
     limit("open connections that a host checks for an impact", "dataplane/src/connections/mod.rs CONNECTIONS_MAX", Count, "the impact says that it is incomplete"),

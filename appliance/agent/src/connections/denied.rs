@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 
+use appliance_analysis::evaluator::{Evaluator, Host};
+use appliance_analysis::tracer::Tracer;
 use appliance_dataplane::connections::{CONNECTIONS_MAX, Connection, Connections};
 use appliance_dataplane::interfaces::Monitor;
 use appliance_registry::parallel::MayContinue;
-use appliance_resources::evaluator::{Evaluator, Host, Verdict};
-use appliance_resources::tracer::Tracer;
+use appliance_resources::rule::verdict::Verdict;
 
 use super::messages::{Example, Found, Purpose, Search};
 use crate::trials::tcp_connections;

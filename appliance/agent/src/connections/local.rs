@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use appliance_analysis::evaluator::{Changes, Host};
 use appliance_registry::options::Freshness;
 use appliance_registry::parallel;
 use appliance_registry::policy_cache::changes;
 use appliance_registry::policy_cache::prepared::{Prepared, object_key};
 use appliance_registry::registry::Registry;
-use appliance_resources::evaluator::{AlwaysOpen, Changes, Host};
+use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::{EnforcementState, Kind, NodeReportStatus, ResourceKey, TrialState};
 use appliance_storage::{Key, Revision};
 use tokio::sync::{Mutex, Semaphore, watch};

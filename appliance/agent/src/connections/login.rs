@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use appliance_analysis::evaluator::Changes;
+use appliance_analysis::tracer::{Peer, Question, Tracer};
 use appliance_dataplane::interfaces::Interfaces;
-use appliance_resources::evaluator::{Changes, Packet, Path, Verdict};
-use appliance_resources::tracer::{Message, Peer, Question, Tracer};
+use appliance_resources::packet::{Message, Packet, Path};
+use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{NodeReportStatus, is_visible_to_others};
 use serde::Serialize;
 

@@ -19,7 +19,7 @@ use appliance_dataplane::{
     Options, ProbeError, StartError, filtered_endpoints, kernel_features, probe, reconciler,
 };
 use appliance_registry::registry::Registry;
-use appliance_resources::evaluator::AlwaysOpen;
+use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::{EnforcementState, NodeReportStatus};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinHandle};

@@ -11,7 +11,7 @@ use appliance_cluster::records::{self, NatRecord, author};
 use appliance_dataplane::nat::NatReader;
 use appliance_registry::stored;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
-use appliance_resources::tracer::NatRule;
+use appliance_resources::nat::NatRule;
 use appliance_resources::{
     AnyResource, EndpointReport, EnforcementState, Kind, NodeReportStatus, ResourceKey,
 };

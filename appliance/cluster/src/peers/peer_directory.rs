@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_resources::evaluator::AlwaysOpen;
+use appliance_resources::always_open::AlwaysOpen;
 use appliance_storage::{Event, Fatal, Key, Reader, Record, Revision, Watcher};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use appliance_consensus::transport::Incident;
-use appliance_resources::evaluator::AlwaysOpen;
+use appliance_resources::always_open::AlwaysOpen;
 use appliance_storage::{Compare, Key, Op};
 use time::OffsetDateTime;
 use tokio::sync::watch;

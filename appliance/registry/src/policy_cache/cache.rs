@@ -3,8 +3,9 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use appliance_analysis::policy_tests;
 use appliance_consensus::Raft;
-use appliance_resources::{Kind, ResourceKey, Status, policy_tests};
+use appliance_resources::{Kind, ResourceKey, Status};
 use appliance_storage::{Key, Reader};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;

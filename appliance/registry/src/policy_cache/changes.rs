@@ -1,6 +1,6 @@
 //! Reads a change that is not stored: from the objects in a request, or from the operations of a write.
 
-use appliance_resources::evaluator::Changes;
+use appliance_analysis::evaluator::Changes;
 use appliance_resources::{AnyResource, ResourceKey, Status, TrialDeletion, Unknown};
 use appliance_storage::Op;
 use serde_json::Value;

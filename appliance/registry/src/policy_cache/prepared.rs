@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use appliance_analysis::evaluator::Changes;
+use appliance_analysis::tracer::{KINDS, Member, Tracer};
 use appliance_cluster::records::{
     self, ADDRESSES, MEMBERS, MemberRecord, NAT, NatRecord, reported_addresses,
 };
-use appliance_resources::evaluator::{AlwaysOpen, Changes};
-use appliance_resources::tracer::{KINDS, Member, Tracer};
+use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::{Kind, ReportedAddresses, ResourceKey};
 use appliance_storage::{Fatal, Key, Reader, Record, Revision};
 
@@ -179,8 +180,8 @@ fn port(address: &str) -> Option<u16> {
 
 #[cfg(test)]
 mod tests {
-    use appliance_resources::evaluator::Verdict;
-    use appliance_resources::tracer::Question;
+    use appliance_analysis::tracer::Question;
+    use appliance_resources::rule::verdict::Verdict;
     use serde_json::{Value, json};
 
     use super::*;

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use appliance_analysis::evaluator::Changes;
 use appliance_dataplane::policy::LOOKUP_COST;
 use appliance_dataplane::policy::set_cost::{self, SetUse};
-use appliance_resources::evaluator::Changes;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
 use appliance_storage::{Fatal, Key, Op, Reader, Record};
 

@@ -6,10 +6,10 @@
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use appliance_analysis::evaluator::Changes;
+use appliance_analysis::policy_tests::{self, CaseReport, Check};
+use appliance_analysis::tracer::Tracer;
 use appliance_resources::Status;
-use appliance_resources::evaluator::Changes;
-use appliance_resources::policy_tests::{self, CaseReport, Check};
-use appliance_resources::tracer::Tracer;
 use sha2::{Digest, Sha256};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{sleep, timeout};

@@ -366,7 +366,7 @@ mod tests {
 
     #[test]
     fn creation_time_is_in_whole_seconds() {
-        let new_metadata = new_metadata(1_767_225_600_999);
+        let metadata = super::new_metadata(1_767_225_600_999);
         assert_eq!(metadata.time, "2026-01-01T00:00:00Z");
         assert_eq!(metadata.uid.len(), 36);
     }

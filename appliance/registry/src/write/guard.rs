@@ -8,9 +8,9 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use appliance_analysis::policy_tests::CaseReport;
 use appliance_cluster::records::TEST_GUARD;
 use appliance_resources::kinds::safety_settings::SAFETY_SETTINGS;
-use appliance_resources::policy_tests::CaseReport;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status, StatusCause};
 use appliance_storage::{Author, Compare, Key, Op, Revision};
 use tokio::sync::MutexGuard;

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use appliance_resources::policy_tests::CaseReport;
+use appliance_analysis::policy_tests::CaseReport;
 use appliance_resources::{OnFailure, Reason, ResourceKey, Status, StatusCause, StatusDetails};
 
 use crate::error::ApiError;

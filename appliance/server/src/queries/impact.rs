@@ -9,14 +9,14 @@ use appliance_agent::connections::messages::{Found, Operator, Purpose, Reply, Se
 use appliance_agent::questions::Question;
 use appliance_agent::questions::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
 use appliance_agent::trials::tcp_connections::TcpConnection;
+use appliance_analysis::evaluator::Changes;
+use appliance_analysis::impact::RuleImpact;
+use appliance_analysis::policy_tests::Check;
 use appliance_cluster::host;
 use appliance_cluster::records::feature_level::{self, REPLICAS};
 use appliance_registry::error::ApiError;
 use appliance_registry::options::Freshness;
 use appliance_registry::policy_cache::changes;
-use appliance_resources::evaluator::Changes;
-use appliance_resources::impact::RuleImpact;
-use appliance_resources::policy_tests::Check;
 use appliance_resources::{Kind, Status, TrialDeletion};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -8,10 +8,10 @@ pub mod trace;
 
 use std::time::Duration;
 
+use appliance_analysis::tracer::KINDS;
 use appliance_registry::error::{ApiError, unavailable};
 use appliance_registry::parallel::{self, MayContinue};
 use appliance_resources::Status;
-use appliance_resources::tracer::KINDS;
 use bytes::Bytes;
 use http::StatusCode;
 use serde::de::DeserializeOwned;

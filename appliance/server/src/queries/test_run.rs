@@ -1,7 +1,8 @@
 //! `POST /apis/appliance/v1/testruns`: runs all cases of the stored PolicyTests.
 
+use appliance_analysis::policy_tests;
 use appliance_registry::options::Freshness;
-use appliance_resources::{Status, policy_tests};
+use appliance_resources::Status;
 use bytes::Bytes;
 use serde_json::json;
 

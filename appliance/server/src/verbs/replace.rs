@@ -61,7 +61,6 @@ fn check_version(resource: &AnyResource, current: &Current) -> Result<(), ApiErr
 #[cfg(test)]
 mod tests {
     use appliance_cluster::records::author;
-    use appliance_registry::write::admission::Operation;
     use appliance_storage::{Key, Op};
     use serde_json::{Value, json};
 

@@ -7,18 +7,20 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use appliance_analysis::evaluator::{self, Evaluator};
 use appliance_dataplane::nft::Expr;
-use appliance_resources::evaluator::{self, AlwaysOpen, Evaluator, Packet, Path};
+use appliance_resources::always_open::AlwaysOpen;
+use appliance_resources::packet::{Packet, Path};
 use appliance_resources::stage::InterfaceSide;
 use serde_json::{Value, json};
 
 use super::enforce::{ruleset, verdicts};
 use super::host::{TestHost, Verdict};
-use super::random_packets::route;
+use super::random_packets::{self, route};
 use super::recorded_verdicts::outcome;
 use super::reduction::reduce;
 use super::traces::{Traces, reported};
-use super::{large_sets, random_packets, random_policy};
+use super::{large_sets, random_policy};
 use crate::netns::inside;
 use crate::recorded::{self, Scenario};
 use crate::rng::{Rng, seed};
@@ -203,7 +205,7 @@ pub(super) fn read(case: &Value) -> Option<Scenario> {
 
 fn expected(evaluator: &Evaluator, packet: &Packet) -> Verdict {
     let connection = evaluator.evaluate_connection(packet);
-    let is_allowed = |verdict| verdict == evaluator::Verdict::Allow;
+    let is_allowed = |verdict| verdict == appliance_resources::rule::verdict::Verdict::Allow;
     if !is_allowed(connection.request.verdict) {
         return Verdict::Dropped;
     }

@@ -1,12 +1,12 @@
 //! Enforces the policy of a scenario as a node does: resources, calculation, rules, kernel.
 
+use appliance_analysis::evaluator::Host;
 use appliance_dataplane::Update;
 use appliance_dataplane::interfaces::{Interface, Interfaces};
 use appliance_dataplane::nft::Ruleset;
 use appliance_dataplane::policy::{Calculator, Desired};
 use appliance_dataplane::rule_renderer::{RenderOptions, render};
 use appliance_resources::AnyResource;
-use appliance_resources::evaluator::Host;
 
 use super::host::{TestHost, Verdict};
 use crate::recorded::Scenario;

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use appliance_resources::evaluator::{IcmpMessage, Packet};
+use appliance_resources::packet::{IcmpMessage, Packet};
 
 pub(crate) const ICMP: u8 = 1;
 pub(crate) const TCP: u8 = 6;

@@ -1,10 +1,12 @@
 //! Compares live traces with the evaluator for random policy: the same verdict, and the same matching rules in each stage.
 
+use appliance_analysis::evaluator::{Evaluation, Evaluator};
 use appliance_dataplane::live_trace::{Enforced, Recorder, add_rules};
 use appliance_dataplane::nft::Expr;
 use appliance_resources::Action;
-use appliance_resources::evaluator::{Evaluation, Evaluator, Packet, Verdict};
 use appliance_resources::live_trace::{self, Flow, Object};
+use appliance_resources::packet::Packet;
+use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::stage::Stage;
 
 use super::comparison::{random_case, read};

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
-use appliance_resources::evaluator::{Evaluator, Reason};
+use appliance_analysis::evaluator::{Evaluator, Reason};
 use appliance_resources::stage::Stage;
 use flate2::read::GzDecoder;
 

@@ -1,13 +1,14 @@
-//! Asks `appliance_resources::tracer` about the packets of the comparison, as an operator would: with addresses, not with a path.
+//! Asks `appliance_analysis::tracer` about the packets of the comparison, as an operator would: with addresses, not with a path.
 //!
 //! The random endpoints name addresses that other hosts have. The tracer cannot know that, so such packets are left out.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use appliance_resources::evaluator::{Packet, Path, Verdict};
+use appliance_analysis::tracer::{Member, Peer, Question, Tracer};
+use appliance_resources::packet::{Message, Packet, Path};
+use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::stage::InterfaceSide;
-use appliance_resources::tracer::{Member, Message, Peer, Question, Tracer};
 use appliance_resources::{AnyResource, InterfaceAddresses, ReportedAddresses};
 
 use super::random_packets::route;
@@ -63,7 +64,7 @@ impl Traces<'_> {
         };
         // An interface without any endpoint and address is an error.
         let answer = self.tracer.answer(&question).ok().filter(|_| is_usual)?;
-        let own = |half: &&appliance_resources::tracer::Half| half.node == self.scenario.host.name;
+        let own = |half: &&appliance_analysis::tracer::Half| half.node == self.scenario.host.name;
         answer.verdict?;
         Some(answer.halves.iter().filter(own).all(|half| half.verdict == Verdict::Allow))
     }

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use appliance_analysis::tracer::Answer;
 use appliance_registry::history::History;
 use appliance_registry::parallel::MayContinue;
 use appliance_registry::policy_cache::prepared::Records;
 use appliance_resources::PolicyType;
-use appliance_resources::tracer::{Answer, Change, Origin};
+use appliance_resources::origin::{Change, Origin};
 use appliance_storage::{Fatal, Record, Revision};
 use serde_json::Value;
 use time::OffsetDateTime;

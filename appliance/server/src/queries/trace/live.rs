@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_agent::live_trace::session::{self, Host};
+use appliance_analysis::tracer::{Places, Question};
 use appliance_cluster::access::role::Role;
 use appliance_cluster::records::feature_level::{self, REPLICAS};
 use appliance_registry::error::ApiError;
 use appliance_registry::parallel;
 use appliance_registry::policy_cache::prepared::Prepared;
 use appliance_resources::live_trace::{DURATION_MAX, FLOWS_MAX, Flow, Step};
-use appliance_resources::tracer::{Origin, Places, Question};
+use appliance_resources::origin::Origin;
 use appliance_resources::{Reason, Status, parse_duration};
 use serde_json::{Value, json};
 

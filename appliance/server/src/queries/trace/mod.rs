@@ -4,7 +4,7 @@
 //! {"kind": "Trace", "apiVersion": "appliance/v1", "spec": {"from": "10.0.0.5", "to": "host1:443/tcp"}}
 //! ```
 //!
-//! [`state`] finds the policy that the question is about, `appliance_resources::tracer` answers, and [`authors`] finds the author
+//! [`state`] finds the policy that the question is about, `appliance_analysis::tracer` answers, and [`authors`] finds the author
 //! of each rule. With [`live`], the hosts trace real packets instead.
 
 pub mod authors;
@@ -15,6 +15,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use appliance_analysis::tracer::{Answer as TraceAnswer, Question, QuestionError};
 use appliance_registry::error::ApiError;
 use appliance_registry::history::History;
 use appliance_registry::options::Freshness;
@@ -22,7 +23,6 @@ use appliance_registry::parallel::MayContinue;
 use appliance_registry::policy_cache;
 use appliance_registry::policy_cache::prepared::Prepared;
 use appliance_resources::Status;
-use appliance_resources::tracer::{Answer as TraceAnswer, Question, QuestionError};
 use appliance_storage::Revision;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,6 @@
 //! The policy that a trace asks about: that of an earlier revision, or with the open trial.
 
+use appliance_analysis::evaluator::Changes;
 use appliance_cluster::records::{self, OPEN_TRIAL};
 use appliance_registry::error::ApiError;
 use appliance_registry::history::{History, ListError};
@@ -8,7 +9,6 @@ use appliance_registry::options::Freshness;
 use appliance_registry::policy_cache::changes;
 use appliance_registry::policy_cache::prepared::{Prepared, prefixes};
 use appliance_registry::registry::Registry;
-use appliance_resources::evaluator::Changes;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
 use appliance_storage::Revision;
 use time::OffsetDateTime;

@@ -1,0 +1,106 @@
+//! Divides the addresses of one IP version into classes: two addresses are in one class if each of some sets has both or none.
+//!
+//! A search then has one value for each class, however many networks the sets have.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::sync::Arc;
+
+use super::address_set::AddressSet;
+
+/// The classes for some sets. They are numbered in the order of their first addresses.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct AddressClasses {
+    /// The addresses at which the class changes, in their order. The first one is 0.
+    starts: Vec<u128>,
+    /// The class that begins at each of `starts`.
+    classes: Vec<usize>,
+    /// The first address of each class.
+    first: Vec<u128>,
+    /// The classes in each set.
+    of_set: Vec<Vec<usize>>,
+    highest: u128,
+}
+
+impl AddressClasses {
+    pub(crate) fn new(sets: &[Arc<AddressSet>], is_ipv4: bool) -> AddressClasses {
+        let highest = if is_ipv4 { u32::MAX.into() } else { u128::MAX };
+        let of_set = vec![Vec::new(); sets.len()];
+        let mut all =
+            AddressClasses { starts: Vec::new(), classes: Vec::new(), first: Vec::new(), of_set, highest };
+        // Even edges of a set begin a range, and odd ones follow its end.
+        let edge = |set: usize, number: usize| {
+            let (first, last) = sets[set].range(is_ipv4, number / 2)?;
+            let address =
+                if number.is_multiple_of(2) { first } else { (last < highest).then(|| last + 1)? };
+            Some(Reverse((address, set, number)))
+        };
+        let mut edges: BinaryHeap<_> = (0..sets.len()).filter_map(|set| edge(set, 0)).collect();
+        let (mut open, mut known, mut start) = (BTreeSet::new(), BTreeMap::new(), 0);
+        while let Some(Reverse((address, set, number))) = edges.pop() {
+            if address != start {
+                all.add(start, &open, &mut known);
+                start = address;
+            }
+            if !open.remove(&set) {
+                open.insert(set);
+            }
+            edges.extend(edge(set, number + 1));
+        }
+        all.add(start, &open, &mut known);
+        all
+    }
+
+    /// Adds the addresses from `start` on, which are in the sets `open`.
+    fn add(&mut self, start: u128, open: &BTreeSet<usize>, known: &mut BTreeMap<BTreeSet<usize>, usize>) {
+        let class = known.get(open).copied().unwrap_or_else(|| {
+            let class = self.first.len();
+            known.insert(open.clone(), class);
+            self.first.push(start);
+            open.iter().for_each(|set| self.of_set[*set].push(class));
+            class
+        });
+        if self.classes.last() != Some(&class) {
+            self.starts.push(start);
+            self.classes.push(class);
+        }
+    }
+
+    /// The number of classes; at least one.
+    pub(super) fn count(&self) -> usize {
+        self.first.len()
+    }
+
+    /// The number of ranges in all classes.
+    pub(super) fn range_count(&self) -> usize {
+        self.starts.len()
+    }
+
+    pub(super) fn first_address(&self, class: usize) -> u128 {
+        self.first[class]
+    }
+
+    /// The classes of the addresses in the set at this position.
+    pub(super) fn of_set(&self, position: usize) -> &[usize] {
+        &self.of_set[position]
+    }
+
+    /// The ranges of the addresses in the wanted classes.
+    pub(super) fn ranges(&self, is_wanted: impl Fn(usize) -> bool) -> impl Iterator<Item = (u128, u128)> {
+        let wanted: Vec<bool> = (0..self.count()).map(is_wanted).collect();
+        let ends = self.starts.iter().skip(1).map(|next| next - 1).chain([self.highest]);
+        let ranges = self.starts.iter().copied().zip(ends).zip(&self.classes);
+        ranges.filter(move |(_, class)| wanted[**class]).map(|(range, _)| range)
+    }
+
+    /// One address of each class in a range.
+    pub(crate) fn one_of_each(&self, first: u128, last: u128) -> impl Iterator<Item = u128> {
+        let from = self.starts.partition_point(|start| *start <= first) - 1;
+        let inside = self.starts[from..]
+            .iter()
+            .zip(&self.classes[from..])
+            .take_while(move |(start, _)| **start <= last);
+        let mut seen = BTreeSet::new();
+        inside.filter_map(move |(start, class)| seen.insert(class).then_some(first.max(*start)))
+    }
+}

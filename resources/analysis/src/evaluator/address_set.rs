@@ -1,0 +1,145 @@
+//! Sets of addresses and of named ports, with fast lookups.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use appliance_resources::parse_net;
+use ipnet::IpNet;
+
+/// A set of addresses of both families.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct AddressSet {
+    ipv4: Ranges<u32>,
+    ipv6: Ranges<u128>,
+}
+
+/// The addresses that are in at least one of some sets. Selectors share the sets, so a large one exists only once.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Addresses(pub(super) Arc<[Arc<AddressSet>]>);
+
+/// The first and the last number of each range. The ranges are sorted and do not overlap.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Ranges<N>(Vec<(N, N)>);
+
+impl FromIterator<IpNet> for AddressSet {
+    fn from_iter<I: IntoIterator<Item = IpNet>>(nets: I) -> AddressSet {
+        let (mut ipv4, mut ipv6) = (Vec::new(), Vec::new());
+        for net in nets {
+            match net {
+                IpNet::V4(net) => ipv4.push((net.network().to_bits(), net.broadcast().to_bits())),
+                IpNet::V6(net) => ipv6.push((net.network().to_bits(), net.broadcast().to_bits())),
+            }
+        }
+        AddressSet { ipv4: Ranges::new(ipv4), ipv6: Ranges::new(ipv6) }
+    }
+}
+
+impl AddressSet {
+    /// Invalid networks are skipped.
+    pub(crate) fn parse(nets: &[String]) -> AddressSet {
+        nets.iter().filter_map(|net| parse_net(net)).collect()
+    }
+
+    pub(super) fn union<'a>(sets: impl Iterator<Item = &'a AddressSet> + Clone) -> AddressSet {
+        AddressSet {
+            ipv4: Ranges::new(sets.clone().flat_map(|set| &set.ipv4.0).copied().collect()),
+            ipv6: Ranges::new(sets.flat_map(|set| &set.ipv6.0).copied().collect()),
+        }
+    }
+
+    /// The number of ranges.
+    pub(super) fn len(&self) -> usize {
+        self.ipv4.0.len() + self.ipv6.0.len()
+    }
+
+    /// The first and the last address of a range of one IP version, as numbers. The ranges are sorted.
+    pub(super) fn range(&self, is_ipv4: bool, position: usize) -> Option<(u128, u128)> {
+        match is_ipv4 {
+            true => self.ipv4.0.get(position).map(|(first, last)| ((*first).into(), (*last).into())),
+            false => self.ipv6.0.get(position).copied(),
+        }
+    }
+
+    pub(super) fn contains(&self, address: IpAddr) -> bool {
+        match address {
+            IpAddr::V4(address) => self.ipv4.contain(address.to_bits()),
+            IpAddr::V6(address) => self.ipv6.contain(address.to_bits()),
+        }
+    }
+}
+
+impl From<AddressSet> for Addresses {
+    fn from(set: AddressSet) -> Addresses {
+        Addresses(Arc::new([Arc::new(set)]))
+    }
+}
+
+impl Addresses {
+    pub(super) fn contains(&self, address: IpAddr) -> bool {
+        self.0.iter().any(|set| set.contains(address))
+    }
+}
+
+impl<N: Copy + Ord> Ranges<N> {
+    fn new(mut all: Vec<(N, N)>) -> Ranges<N> {
+        all.sort_unstable();
+        let mut ranges: Vec<(N, N)> = Vec::with_capacity(all.len());
+        for (first, last) in all {
+            match ranges.last_mut() {
+                Some(previous) if first <= previous.1 => previous.1 = previous.1.max(last),
+                _ => ranges.push((first, last)),
+            }
+        }
+        Ranges(ranges)
+    }
+
+    fn contain(&self, number: N) -> bool {
+        let after = self.0.partition_point(|(first, _)| *first <= number);
+        after > 0 && number <= self.0[after - 1].1
+    }
+}
+
+/// The ports with a certain name: protocol, port, and the address of the endpoint.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct PortSet {
+    pub(super) members: Vec<(u8, u16, IpAddr)>,
+}
+
+impl FromIterator<(u8, u16, IpAddr)> for PortSet {
+    fn from_iter<I: IntoIterator<Item = (u8, u16, IpAddr)>>(members: I) -> PortSet {
+        let mut members: Vec<_> = members.into_iter().collect();
+        members.sort_unstable();
+        PortSet { members }
+    }
+}
+
+impl PortSet {
+    pub(super) fn contains(&self, protocol: u8, port: u16, address: IpAddr) -> bool {
+        self.members.binary_search(&(protocol, port, address)).is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overlapping_ranges_of_both_families_are_found() {
+        let nets = ["10.0.0.0/8", "10.1.0.0/16", "192.0.2.1/32", "::/0"];
+        let set: AddressSet = nets.iter().map(|net| net.parse::<IpNet>().unwrap()).collect();
+        for (address, is_member) in [
+            ("10.0.0.0", true),
+            ("10.255.255.255", true),
+            ("11.0.0.0", false),
+            ("9.255.255.255", false),
+            ("192.0.2.1", true),
+            ("192.0.2.2", false),
+            ("255.255.255.255", false),
+            ("::", true),
+            ("ffff::", true),
+        ] {
+            assert_eq!(set.contains(address.parse().unwrap()), is_member, "{address}");
+        }
+        assert!(!AddressSet::default().contains("10.0.0.1".parse().unwrap()));
+    }
+}

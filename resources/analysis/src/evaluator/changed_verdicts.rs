@@ -1,0 +1,344 @@
+//! Finds all connections that get another verdict at a host after a change of policy.
+//!
+//! Each condition of a rule is true in a [`Region`]. Packets that are in the same regions have the same verdict, so one of them is
+//! enough. The search divides the packets into such cells, one field after the other, and omits those outside of the rules
+//! that differ. Its areas have the numbers of [`AddressClasses`] instead of addresses, so large sets cost no more than small ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use appliance_resources::packet::{ICMP, ICMP_V6, IP_IN_IP, Path, TCP, UDP, UNPOLICED, WITH_PORTS};
+use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::{Kind, PolicyType, ResourceKey, parse_net};
+
+use super::Evaluator;
+use super::address_classes::AddressClasses;
+use super::address_set::AddressSet;
+use super::area::{Area, Dimension};
+use super::difference::{self, Difference};
+use super::policies::Profile;
+use super::region::{Region, SetsInUse};
+
+/// The ICMP types that connection tracking or neighbour discovery treats in a special way.
+const SPECIAL_TYPES: [(u8, &[u8]); 2] =
+    [(ICMP, &[8, 13, 15, 17]), (ICMP_V6, &[128, 130, 131, 132, 133, 134, 135, 136, 139, 143])];
+
+/// The source addresses that each workload may use.
+const UNASSIGNED: [&str; 3] = ["0.0.0.0/32", "::/128", "fe80::/10"];
+
+/// Upper limit for the work on one change, in comparisons of a packet with an area. It is reached after some seconds.
+const COMPARISONS_MAX: usize = 200_000_000;
+
+/// Upper limit for the cells of one direction of an endpoint.
+const CELLS_MAX: usize = 10_000;
+
+/// The work for a range or a cell in addition to its comparisons.
+const OVERHEAD: usize = 20;
+
+/// Connections that an endpoint treats differently after a change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ChangedVerdict {
+    /// The endpoint.
+    pub(crate) endpoint: ResourceKey,
+    /// Its interface, if the change moves the endpoint from one to another.
+    pub(crate) interface: Option<String>,
+    /// The direction, seen from the endpoint.
+    pub(crate) direction: PolicyType,
+    /// Whether the host forwards the packets. Otherwise a process of the host is one end.
+    pub(crate) is_forwarded: bool,
+    /// The verdict after the change.
+    pub(crate) verdict: Verdict,
+    /// The first packets of the connections, with the numbers of `classes`.
+    cell: Area,
+    classes: Arc<AddressClasses>,
+}
+
+impl ChangedVerdict {
+    /// The first packets of the connections. They can have as many ranges as the network sets.
+    pub(crate) fn packets(&self) -> Area {
+        let restricted = Dimension::ADDRESSES.into_iter().filter(|end| self.cell.ranges(*end).is_some());
+        restricted.fold(self.cell.clone(), |area, end| {
+            area.with(end, self.classes.ranges(|class| self.cell.contains(end, class as u128)))
+        })
+    }
+}
+
+/// The work that the searches for one change have done.
+pub(crate) struct Budget<'a> {
+    comparisons: usize,
+    pub(crate) may_continue: &'a dyn Fn() -> bool,
+    /// The last classes of each IP version, with their sets. Most endpoints have the same.
+    classes: BTreeMap<bool, (Vec<Arc<AddressSet>>, Arc<AddressClasses>)>,
+    /// The endpoints whose search has reached a limit.
+    pub(crate) incomplete: BTreeSet<ResourceKey>,
+}
+
+impl<'a> Budget<'a> {
+    /// The budget is used up as soon as `may_continue` returns false.
+    pub(crate) fn new(may_continue: &'a dyn Fn() -> bool) -> Budget<'a> {
+        Budget { comparisons: 0, may_continue, classes: BTreeMap::new(), incomplete: BTreeSet::new() }
+    }
+
+    fn is_used_up(&self) -> bool {
+        self.comparisons > COMPARISONS_MAX || !(self.may_continue)()
+    }
+
+    fn classes(&mut self, sets: &[Arc<AddressSet>], is_ipv4: bool) -> Arc<AddressClasses> {
+        if let Some((_, classes)) = self.classes.get(&is_ipv4).filter(|(known, _)| known == sets) {
+            return Arc::clone(classes);
+        }
+        let classes = Arc::new(AddressClasses::new(sets, is_ipv4));
+        self.comparisons += classes.range_count() * OVERHEAD;
+        self.classes.insert(is_ipv4, (sets.to_vec(), Arc::clone(&classes)));
+        classes
+    }
+}
+
+/// Packets with their verdict after the change.
+type Found = Vec<(Verdict, Area)>;
+
+/// The search for one path through the host.
+struct Search<'a, 'b> {
+    before: &'a Evaluator,
+    after: &'a Evaluator,
+    path: Path,
+    /// The work for the evaluation of a cell.
+    cell_cost: usize,
+    cells: usize,
+    classes: &'a AddressClasses,
+    budget: &'a mut Budget<'b>,
+}
+
+/// An area, and whether verdicts can change in it.
+type Condition = (Area, bool);
+
+/// Compares two states of the policy of one host.
+pub(crate) fn changed_verdicts(
+    before: &Evaluator,
+    after: &Evaluator,
+    budget: &mut Budget<'_>,
+) -> Vec<ChangedVerdict> {
+    let mut changed = Vec::new();
+    for interface in difference::interfaces(before, after) {
+        let ([own, any], [earlier_own, earlier_any]) =
+            (after.endpoints_at(interface), before.endpoints_at(interface));
+        let Some(endpoint) = own.or(earlier_own).or(any).or(earlier_any).map(|found| &found.key) else {
+            continue;
+        };
+        let mut named = before.interfaces.own.iter().chain(&after.interfaces.own);
+        let has_moved = named.any(|(name, key)| key == endpoint && name != interface);
+        let difference = Difference::at(before, after, [interface]);
+        for is_ipv4 in [true, false].into_iter().filter(|_| !difference.is_empty()) {
+            if budget.is_used_up() {
+                budget.incomplete.insert(endpoint.clone());
+                break;
+            }
+            let (conditions, classes) = conditions([before, after], interface, &difference, is_ipv4, budget);
+            let conditions: Vec<&Condition> = conditions.iter().collect();
+            for (path, direction) in paths(interface, endpoint.kind) {
+                let is_forwarded = matches!(path, Path::Through { .. });
+                let cell_cost = conditions.len() + OVERHEAD;
+                let mut search =
+                    Search { before, after, path, cell_cost, cells: 0, classes: &classes, budget };
+                for (verdict, cell) in search.divide(&Area::all(is_ipv4), &Dimension::ALL, &conditions) {
+                    // This is the work of `ChangedVerdict::packets`.
+                    search.budget.comparisons += classes.range_count();
+                    if search.budget.comparisons > 2 * COMPARISONS_MAX {
+                        break;
+                    }
+                    changed.push(ChangedVerdict {
+                        endpoint: endpoint.clone(),
+                        interface: has_moved.then(|| interface.to_owned()),
+                        direction,
+                        is_forwarded,
+                        verdict,
+                        cell,
+                        classes: Arc::clone(&classes),
+                    });
+                }
+                if search.is_at_limit() {
+                    budget.incomplete.insert(endpoint.clone());
+                }
+            }
+        }
+    }
+    changed
+}
+
+/// The paths that use an interface. What arrives at the host from a workload is the egress of the workload.
+pub(super) fn paths(interface: &str, endpoint: Kind) -> [(Path, PolicyType); 4] {
+    let (arriving, leaving) = match endpoint {
+        Kind::WorkloadEndpoint => (PolicyType::Egress, PolicyType::Ingress),
+        _ => (PolicyType::Ingress, PolicyType::Egress),
+    };
+    [
+        (Path::In { from: interface.into() }, arriving),
+        (Path::Out { to: interface.into() }, leaving),
+        (Path::Through { from: interface.into(), to: UNPOLICED.into() }, arriving),
+        (Path::Through { from: UNPOLICED.into(), to: interface.into() }, leaving),
+    ]
+}
+
+impl Search<'_, '_> {
+    /// Finds the changes in a cell, which all `conditions` overlap. The result has values only for the remaining `dimensions`.
+    fn divide(&mut self, cell: &Area, dimensions: &[Dimension], conditions: &[&Condition]) -> Found {
+        let Some((&dimension, rest)) = dimensions.split_first() else { return self.evaluate(cell) };
+        let limits = match Dimension::ADDRESSES.contains(&dimension) {
+            true => (0, self.classes.count() as u128 - 1),
+            false => cell.limits(dimension),
+        };
+        let mut values: BTreeMap<(Verdict, Area), Vec<(u128, u128)>> = BTreeMap::new();
+        for (overlapping, ranges) in self.parts(dimension, limits, conditions) {
+            let conditions: Vec<&Condition> =
+                overlapping.into_iter().map(|index| conditions[index]).collect();
+            for found in
+                self.divide(&cell.clone().with(dimension, ranges.first().copied()), rest, &conditions)
+            {
+                values.entry(found).or_default().extend(&ranges);
+            }
+        }
+        let restrict = |((verdict, area), ranges): ((Verdict, Area), Vec<(u128, u128)>)| {
+            let restricted = area.clone().with(dimension, ranges);
+            (verdict, if restricted.ranges(dimension) == Some(&[limits]) { area } else { restricted })
+        };
+        values.into_iter().map(restrict).collect()
+    }
+
+    /// The values of a field where verdicts can change, by the positions of the conditions that contain them.
+    fn parts(
+        &mut self,
+        dimension: Dimension,
+        (lowest, highest): (u128, u128),
+        conditions: &[&Condition],
+    ) -> BTreeMap<Vec<usize>, Vec<(u128, u128)>> {
+        let mut parts: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        if self.is_at_limit() {
+            return parts;
+        }
+        let ranges = conditions.iter().filter_map(|(area, _)| area.ranges(dimension)).flatten();
+        let edges = ranges.flat_map(|(first, last)| [*first, last.saturating_add(1)]).chain([lowest]);
+        let starts: BTreeSet<u128> = edges.filter(|edge| (lowest..=highest).contains(edge)).collect();
+        let ends = starts.iter().skip(1).map(|next| next - 1).chain([highest]);
+        let changed: Vec<&Area> =
+            conditions.iter().filter_map(|(area, is_changed)| is_changed.then_some(area)).collect();
+        for (first, last) in starts.iter().copied().zip(ends) {
+            self.budget.comparisons += changed.len() + OVERHEAD;
+            if !self.is_at_limit() && changed.iter().any(|area| area.contains(dimension, first)) {
+                self.budget.comparisons += conditions.len();
+                let overlapping =
+                    (0..conditions.len()).filter(|index| conditions[*index].0.contains(dimension, first));
+                parts.entry(overlapping.collect()).or_default().push((first, last));
+            }
+        }
+        parts
+    }
+
+    fn evaluate(&mut self, cell: &Area) -> Found {
+        self.cells += 1;
+        self.budget.comparisons += self.cell_cost;
+        if self.is_at_limit() {
+            return Found::new();
+        }
+        let with_address =
+            |area: Area, end| area.with_value(end, Some(self.classes.first_address(cell.first(end))));
+        let packet =
+            Dimension::ADDRESSES.into_iter().fold(cell.clone(), with_address).first_packet(&self.path);
+        let [before, after] = [self.before, self.after].map(|host| host.verdict(&packet));
+        (before != after).then(|| (after, Area::all(cell.is_ipv4))).into_iter().collect()
+    }
+
+    fn is_at_limit(&self) -> bool {
+        self.cells > CELLS_MAX || self.budget.is_used_up()
+    }
+}
+
+/// Everything that decides about packets at an interface, before or after the change.
+fn conditions(
+    states: [&Evaluator; 2],
+    interface: &str,
+    difference: &Difference<'_>,
+    is_ipv4: bool,
+    budget: &mut Budget<'_>,
+) -> (Vec<Condition>, Arc<AddressClasses>) {
+    let changed: Vec<Region> = match &difference.rules {
+        Some(rules) => {
+            rules.iter().flatten().flatten().filter_map(|rule| rule.outer_region(is_ipv4)).collect()
+        }
+        None => vec![Area::all(is_ipv4).into()],
+    };
+    let all = states
+        .into_iter()
+        .flat_map(|host| [built_in_regions(host, is_ipv4), rule_regions(host, interface, is_ipv4)]);
+    let all: Vec<Region> = all.flatten().collect();
+    let used = SetsInUse::of(all.iter().chain(&changed));
+    let classes = budget.classes(&used.sets, is_ipv4);
+    let mut conditions: BTreeSet<Condition> =
+        all.iter().map(|region| (used.area(region, &classes), false)).collect();
+    conditions.extend(changed.iter().map(|region| (used.area(region, &classes), true)));
+    if difference.concerns_replies {
+        for (area, is_changed) in conditions.clone() {
+            conditions.extend(area.requests().map(|area| (area, is_changed)));
+        }
+    }
+    (conditions.into_iter().collect(), classes)
+}
+
+fn rule_regions(host: &Evaluator, interface: &str, is_ipv4: bool) -> Vec<Region> {
+    let (all, mut regions) = (Region::from(Area::all(is_ipv4)), Vec::new());
+    for endpoint in host.endpoints_at(interface).into_iter().flatten() {
+        let policies =
+            endpoint.tiers.values().flatten().flat_map(|tier| &tier.policies).map(|policy| &**policy);
+        let profiles = endpoint.profiles.iter().filter_map(|profile| match profile {
+            Profile::Found(rules) => Some(rules),
+            Profile::Missing(_) => None,
+        });
+        let distinct: BTreeMap<_, _> = policies.chain(profiles).map(|rules| (&rules.key, rules)).collect();
+        let rules = distinct.into_values().flat_map(|rules| rules.ingress.iter().chain(&rules.egress));
+        regions.extend(rules.flat_map(|rule| rule.regions(is_ipv4)));
+        if endpoint.key.kind == Kind::WorkloadEndpoint {
+            // The source of a workload is checked in its answers, too.
+            for end in Dimension::ADDRESSES {
+                regions.push(all.clone().with_addresses(end, Some(&endpoint.sources)));
+                regions.extend(UNASSIGNED.map(|net| all.clone().with_net(end, parse_net(net))));
+            }
+        }
+    }
+    regions
+}
+
+/// The conditions that `visit` checks before the rules.
+fn built_in_regions(host: &Evaluator, is_ipv4: bool) -> Vec<Region> {
+    let protocol =
+        |number: u8| Region::from(Area::all(is_ipv4).with_value(Dimension::Protocol, Some(number)));
+    let port =
+        |number: u8, port: u16| protocol(number).map(|area| area.with_value(Dimension::Port, Some(port)));
+    let (settings, open) = (&host.settings, &host.host.always_open);
+    let mut regions: Vec<Region> =
+        WITH_PORTS.into_iter().chain([ICMP, ICMP_V6, IP_IN_IP]).map(protocol).collect();
+    for (number, types) in SPECIAL_TYPES {
+        regions.extend(types.iter().map(|message| port(number, (*message).into())));
+    }
+    for (failsafes, remote) in [
+        (&settings.failsafe_inbound, Dimension::Source),
+        (&settings.failsafe_outbound, Dimension::Destination),
+    ] {
+        regions
+            .extend(failsafes.iter().map(|open| port(open.protocol, open.port).with_net(remote, open.net)));
+    }
+    for dhcp in appliance_resources::always_open::DHCP
+        .iter()
+        .filter(|dhcp| open.neighbour_discovery && dhcp.is_ipv4 == is_ipv4)
+    {
+        regions.push(
+            port(UDP, dhcp.destination).map(|area| area.with_value(Dimension::SourcePort, dhcp.source)),
+        );
+    }
+    regions.extend(settings.blocked_vxlan_port.map(|number| port(UDP, number)));
+    regions.extend(open.inbound.iter().map(|number| port(TCP, *number)));
+    regions.extend(
+        open.outbound.iter().map(|member| {
+            port(TCP, member.port()).with_net(Dimension::Destination, Some(member.ip().into()))
+        }),
+    );
+    regions
+}

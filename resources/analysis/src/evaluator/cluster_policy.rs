@@ -1,0 +1,207 @@
+//! The part of the preparation that all hosts share: the order of the policies, their selectors and their rules.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+
+use appliance_resources::labels::NAMESPACE;
+use appliance_resources::stage::Stage;
+use appliance_resources::{AnyResource, Kind, ResourceKey, Selector, TierAction, node_configuration};
+
+use super::address_set::Addresses;
+use super::host::Settings;
+use super::members::Members;
+use super::objects::{AllLabels, Changes, Objects};
+use super::policies::Rules;
+use super::selectors::policy_selector;
+
+/// The policies that are enforced.
+const POLICY_KINDS: [Kind; 2] = [Kind::GlobalNetworkPolicy, Kind::NetworkPolicy];
+
+/// The objects of a cluster at one revision.
+#[derive(Default)]
+pub(crate) struct ClusterPolicy {
+    pub(crate) objects: Objects,
+    pub(super) members: Arc<Members>,
+    /// All policies in the order of their evaluation.
+    policies: Vec<Arc<TieredPolicy>>,
+    /// For each policy, the position of the first one with the same selector. So each selector is evaluated only once.
+    same_selector: Vec<usize>,
+    /// The settings of the hosts that have no FelixConfiguration of their own.
+    common_settings: OnceLock<Arc<Settings>>,
+}
+
+/// A policy with its tier.
+pub(super) struct TieredPolicy {
+    /// The stages where it applies.
+    pub(super) stages: Vec<Stage>,
+    pub(super) apply_on_forward: bool,
+    pub(super) tier: Arc<str>,
+    pub(super) default_action: TierAction,
+    key: ResourceKey,
+    /// `None` if the tier does not exist.
+    tier_order: Option<f64>,
+    order: Option<f64>,
+    /// Name, namespace and kind decide between equal orders, as in Calico.
+    id: String,
+    /// `None` if the selector has an error.
+    selector: Option<Selector>,
+    selector_text: Option<String>,
+    /// Prepared for the first endpoint that needs them.
+    rules: OnceLock<Result<Arc<Rules>, ResourceKey>>,
+}
+
+/// Which of the unchanged policies stay prepared after a change.
+enum Reusable {
+    All,
+    /// The policies that use only these sets.
+    WithSets(BTreeSet<*const Addresses>),
+    None,
+}
+
+impl Reusable {
+    fn contains(&self, policy: &TieredPolicy) -> bool {
+        match self {
+            Reusable::All => true,
+            Reusable::WithSets(sets) => policy.uses_only(sets),
+            Reusable::None => false,
+        }
+    }
+}
+
+impl ClusterPolicy {
+    /// The state after a change. The policies that do not depend on the changed objects stay prepared.
+    pub(crate) fn with_changes(&self, changes: Changes) -> ClusterPolicy {
+        let changed: Vec<ResourceKey> = changes.keys().cloned().collect();
+        let mut objects = self.objects.clone();
+        objects.change(changes);
+        let (members, reusable) = self.members_after(&changed, &objects);
+        let unchanged = self.policies.iter().filter(|policy| changed.binary_search(&policy.key).is_err());
+        let (kept, outdated): (Vec<_>, Vec<_>) = unchanged.partition(|policy| reusable.contains(policy));
+        let new = outdated.into_iter().map(|policy| &policy.key).chain(&changed);
+        let new = new.filter_map(|key| TieredPolicy::new(key, &objects).map(Arc::new));
+        let mut policies: Vec<_> = kept.into_iter().cloned().chain(new).collect();
+        policies.sort_by(|left, right| left.compare(right));
+        let same_selector = first_with_same_selector(&policies);
+        ClusterPolicy { objects, members, policies, same_selector, common_settings: OnceLock::new() }
+    }
+
+    /// The members of sets after a change, and the unchanged policies that stay prepared with them.
+    fn members_after(&self, changed: &[ResourceKey], objects: &Objects) -> (Arc<Members>, Reusable) {
+        if !changed.iter().any(affects_other_policies) {
+            self.members.remove_unused();
+            return (Arc::clone(&self.members), Reusable::All);
+        }
+        let members = Members::new(objects);
+        let sets = members.reuse_unchanged(&self.members);
+        let has_changed_tiers = changed.iter().any(|key| key.kind == Kind::Tier);
+        let reusable = if has_changed_tiers {
+            Reusable::None
+        } else {
+            Reusable::WithSets(sets.iter().map(Arc::as_ptr).collect())
+        };
+        (Arc::new(members), reusable)
+    }
+
+    /// The policies that apply to an endpoint, in their order.
+    pub(super) fn selecting(&self, labels: &AllLabels<'_>) -> impl Iterator<Item = &TieredPolicy> {
+        let mut selects: Vec<bool> = Vec::with_capacity(self.policies.len());
+        for (policy, first) in self.policies.iter().zip(&self.same_selector) {
+            selects.push(selects.get(*first).copied().unwrap_or_else(|| policy.selects(labels)));
+        }
+        self.policies.iter().zip(selects).filter(|(_, selects)| *selects).map(|(policy, _)| &**policy)
+    }
+
+    /// The settings of a host.
+    pub(super) fn settings(&self, node: &str) -> Arc<Settings> {
+        let (labels, all) = (self.objects.node_labels(node), || self.objects.configurations());
+        let merge = || Arc::new(Settings::new(&node_configuration::for_node(node, &labels, all()).spec));
+        match all().any(|configuration| node_configuration::is_specific(configuration, node, &labels)) {
+            true => merge(),
+            false => Arc::clone(self.common_settings.get_or_init(merge)),
+        }
+    }
+
+    /// Prepares the rules of all policies now, and not for the first endpoint that needs them.
+    pub(crate) fn prepare_rules(&self) {
+        for policy in &self.policies {
+            self.rules(policy);
+        }
+    }
+
+    /// The rules of a policy. The error is the key of an object that cannot be used.
+    pub(super) fn rules<'p>(&self, policy: &'p TieredPolicy) -> &'p Result<Arc<Rules>, ResourceKey> {
+        policy.rules.get_or_init(|| {
+            let key = &policy.key;
+            self.objects.check([key.clone(), ResourceKey::global(Kind::Tier, &*policy.tier)])?;
+            let spec = self.objects.get(key).and_then(AnyResource::policy).ok_or_else(|| key.clone())?;
+            let rules = Rules::new(key, &spec.ingress, &spec.egress, &self.members)?;
+            Ok(Arc::new(Rules { order: spec.order, ..rules }))
+        })
+    }
+}
+
+fn first_with_same_selector(policies: &[Arc<TieredPolicy>]) -> Vec<usize> {
+    let mut first = BTreeMap::new();
+    let positions = policies.iter().enumerate();
+    positions.map(|(position, policy)| *first.entry(&policy.selector_text).or_insert(position)).collect()
+}
+
+/// Whether the prepared form of a policy can depend on this object.
+fn affects_other_policies(key: &ResourceKey) -> bool {
+    let is_unrelated = matches!(key.kind, Kind::FelixConfiguration | Kind::Node | Kind::PolicyTest);
+    !is_unrelated && !POLICY_KINDS.contains(&key.kind)
+}
+
+impl TieredPolicy {
+    /// `None` if the object does not exist, or is no policy.
+    fn new(key: &ResourceKey, objects: &Objects) -> Option<TieredPolicy> {
+        let spec = objects.get(key).filter(|_| POLICY_KINDS.contains(&key.kind))?.policy()?;
+        let (tier_order, default_action) = objects.tier(&spec.tier).unzip();
+        let applies = |stage: &Stage| {
+            let info = stage.info();
+            (spec.types.is_empty() || spec.types.contains(&info.direction())) && info.policies.contains(spec)
+        };
+        let selector = policy_selector(spec, key.namespace.as_deref()).ok();
+        Some(TieredPolicy {
+            stages: Stage::ALL.into_iter().filter(applies).collect(),
+            apply_on_forward: spec.apply_on_forward,
+            tier: spec.tier.as_str().into(),
+            default_action: default_action.unwrap_or(TierAction::Deny),
+            key: key.clone(),
+            tier_order,
+            order: spec.order,
+            id: format!("{}/{}/{}", key.name, key.namespace.as_deref().unwrap_or_default(), key.kind),
+            selector_text: selector.as_ref().map(Selector::canonical),
+            selector,
+            rules: OnceLock::new(),
+        })
+    }
+
+    /// Whether the policy applies to an endpoint. A selector with an error could stand for every endpoint of its namespace.
+    fn selects(&self, labels: &AllLabels<'_>) -> bool {
+        match &self.selector {
+            Some(selector) => selector.matches_with(&|label| labels.get(label).copied()),
+            None => {
+                self.key.namespace.as_deref().is_none_or(|own| labels.get(NAMESPACE).copied() == Some(own))
+            }
+        }
+    }
+
+    /// Whether the rules are prepared, and need no other members than those of these sets.
+    fn uses_only(&self, sets: &BTreeSet<*const Addresses>) -> bool {
+        let Some(Ok(rules)) = self.rules.get() else { return false };
+        let mut rules = rules.ingress.iter().chain(&rules.egress);
+        rules.all(|rule| rule.uses_only(|set| sets.contains(&Arc::as_ptr(set))))
+    }
+
+    /// Policies whose tier does not exist are the last.
+    fn compare(&self, other: &TieredPolicy) -> Ordering {
+        // The sum makes 0 of -0, which is a different number for `total_cmp`.
+        let number = |order: Option<f64>| order.unwrap_or(f64::INFINITY) + 0.0;
+        (number(self.tier_order).total_cmp(&number(other.tier_order)))
+            .then_with(|| self.tier.cmp(&other.tier))
+            .then_with(|| number(self.order).total_cmp(&number(other.order)))
+            .then_with(|| self.id.cmp(&other.id))
+    }
+}

@@ -1,0 +1,161 @@
+//! Which rules of a host differ between two states of the policy.
+//!
+//! Most changes concern few rules. A packet that these rules treat alike keeps its verdict, so it needs no evaluation. The rules
+//! are compared with the members of their selectors, so the change of a label or a network set is a change of rules, too.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use appliance_resources::PolicyType;
+use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::packet::{ConnectionState, Packet};
+
+use super::Evaluator;
+use super::endpoint::Endpoint;
+use super::policies::{Profile, Rules, Tier};
+use super::rule::{Rule, Seen};
+
+/// What differs at a host, or at one of its interfaces.
+pub(crate) struct Difference<'a> {
+    /// The rules before and after the change, at each position where they differ. `None` if more than rules differs, for
+    /// example a tier or a setting: then each packet can have another verdict.
+    pub(super) rules: Option<Vec<RulePair<'a>>>,
+    /// With untracked policy, rules also decide about the answer of the server.
+    pub(super) concerns_replies: bool,
+}
+
+type RulePair<'a> = [Option<&'a Rule>; 2];
+
+impl<'a> Difference<'a> {
+    pub(crate) fn of_host(before: &'a Evaluator, after: &'a Evaluator) -> Difference<'a> {
+        Difference::at(before, after, interfaces(before, after))
+    }
+
+    pub(super) fn at<'n>(
+        before: &'a Evaluator,
+        after: &'a Evaluator,
+        interfaces: impl IntoIterator<Item = &'n str>,
+    ) -> Difference<'a> {
+        let same_host = before.host.always_open == after.host.always_open
+            && before.settings == after.settings
+            && before.interfaces.closes_unknown_workloads == after.interfaces.closes_unknown_workloads;
+        let mut rules = Vec::new();
+        let mut pairs = interfaces
+            .into_iter()
+            .flat_map(|name| before.endpoints_at(name).into_iter().zip(after.endpoints_at(name)));
+        let only_rules = same_host
+            && pairs.all(|pair| match pair {
+                (Some(before), Some(after)) => compare_endpoints(before, after, &mut rules),
+                (before, after) => before.is_none() && after.is_none(),
+            });
+        // A policy applies in several stages.
+        let identity = |pair: &RulePair<'a>| pair.map(|rule| rule.map(std::ptr::from_ref));
+        let mut seen = BTreeSet::new();
+        rules.retain(|pair| seen.insert(identity(pair)));
+        let concerns_replies = before.has_untracked_policy || after.has_untracked_policy;
+        Difference { rules: only_rules.then_some(rules), concerns_replies }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rules.as_ref().is_some_and(Vec::is_empty)
+    }
+
+    /// Whether a connection to one of these ports can have another verdict.
+    pub(crate) fn concerns_ports(&self, mut ports: impl Iterator<Item = u16>) -> bool {
+        let Some(rules) = self.rules.as_ref().filter(|_| !self.concerns_replies) else {
+            return !self.is_empty();
+        };
+        ports.any(|port| rules.iter().flatten().flatten().any(|rule| !rule.excludes_port(port)))
+    }
+
+    /// Whether the connection that begins with this packet can have another verdict. Its destination must not be translated.
+    pub(crate) fn concerns(&self, first: &Packet) -> bool {
+        let Some(rules) = &self.rules else { return true };
+        let differs = |packet: &Packet| {
+            let Packet { protocol, icmp, source, destination, .. } = *packet;
+            let seen = Seen { protocol, icmp, source, destination };
+            let action = |rule: Option<&Rule>| {
+                rule.filter(|rule| !rule.excludes_port(destination.port()) && rule.mismatch(&seen).is_none())
+                    .map(|rule| rule.action)
+            };
+            rules.iter().any(|[before, after]| action(*before) != action(*after))
+        };
+        differs(first)
+            || (self.concerns_replies && first.reply(ConnectionState::New).as_ref().is_some_and(differs))
+    }
+}
+
+impl Evaluator {
+    /// The endpoints whose policy can apply at an interface: its own, and the one for all interfaces.
+    pub(super) fn endpoints_at(&self, interface: &str) -> [Option<&Endpoint>; 2] {
+        [self.interfaces.own.get(interface), self.interfaces.any.as_ref()].map(|key| self.endpoints.get(key?))
+    }
+}
+
+/// The interfaces that have an endpoint in one of the states, and `*` for all others.
+pub(super) fn interfaces<'a>(before: &'a Evaluator, after: &'a Evaluator) -> BTreeSet<&'a str> {
+    let named = before.interfaces.own.keys().chain(after.interfaces.own.keys());
+    named.map(String::as_str).chain([ANY_INTERFACE]).collect()
+}
+
+/// Collects the rules that differ. Returns false if something else differs.
+fn compare_endpoints<'a>(before: &'a Endpoint, after: &'a Endpoint, rules: &mut Vec<RulePair<'a>>) -> bool {
+    let tiers = |endpoint: &'a Endpoint| {
+        endpoint.tiers.iter().flat_map(|(stage, tiers)| tiers.iter().map(move |tier| (*stage, tier)))
+    };
+    let outline = |endpoint| tiers(endpoint).map(|(stage, tier)| (stage, &tier.name, tier.default_action));
+    let is_alike = before.sources == after.sources
+        && before.closed.keys().eq(after.closed.keys())
+        && before.profiles.len() == after.profiles.len()
+        && outline(before).eq(outline(after));
+    if !is_alike {
+        return false;
+    }
+    for ((stage, before), (_, after)) in tiers(before).zip(tiers(after)) {
+        compare_tiers(before, after, stage.info().direction(), rules);
+    }
+    before.profiles.iter().zip(&after.profiles).all(|pair| match pair {
+        (Profile::Found(before), Profile::Found(after)) => {
+            rules.extend(compare_rules(&before.ingress, &after.ingress));
+            rules.extend(compare_rules(&before.egress, &after.egress));
+            true
+        }
+        pair => matches!(pair, (Profile::Missing(_), Profile::Missing(_))),
+    })
+}
+
+/// A policy with another order counts as deleted and created. So all other policies have the same sequence in both tiers.
+fn compare_tiers<'a>(
+    before: &'a Tier,
+    after: &'a Tier,
+    direction: PolicyType,
+    rules: &mut Vec<RulePair<'a>>,
+) {
+    let same = |one: &Arc<Rules>, other: &Arc<Rules>| {
+        Arc::ptr_eq(one, other) || one.of(direction) == other.of(direction)
+    };
+    let mut policies: BTreeMap<_, [&[Rule]; 2]> = BTreeMap::new();
+    for (state, differing) in
+        without_same_ends(&before.policies, &after.policies, same).into_iter().enumerate()
+    {
+        for policy in differing {
+            policies.entry((&policy.key, policy.order.map(f64::to_bits))).or_default()[state] =
+                policy.of(direction);
+        }
+    }
+    rules.extend(policies.into_values().flat_map(|[before, after]| compare_rules(before, after)));
+}
+
+fn compare_rules<'a>(before: &'a [Rule], after: &'a [Rule]) -> impl Iterator<Item = RulePair<'a>> {
+    let [before, after] = without_same_ends(before, after, Rule::eq);
+    let pairs = (0..before.len().max(after.len())).map(|index| [before.get(index), after.get(index)]);
+    pairs.filter(|[before, after]| before != after)
+}
+
+/// Two lists without the items with which both begin, and with which both end.
+fn without_same_ends<'a, T>(one: &'a [T], other: &'a [T], same: impl Fn(&T, &T) -> bool) -> [&'a [T]; 2] {
+    let start = one.iter().zip(other).take_while(|(one, other)| same(one, other)).count();
+    let (one, other) = (&one[start..], &other[start..]);
+    let end = one.iter().rev().zip(other.iter().rev()).take_while(|(one, other)| same(one, other)).count();
+    [one, other].map(|list| &list[..list.len() - end])
+}

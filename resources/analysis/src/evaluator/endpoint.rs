@@ -1,0 +1,99 @@
+//! An endpoint of the host, with everything that decides about its packets.
+
+use std::collections::BTreeMap;
+use std::iter;
+use std::sync::Arc;
+
+use appliance_resources::stage::{EndpointKind, PolicyClass, Stage, StageInfo};
+use appliance_resources::{AnyResource, Kind, ResourceKey};
+
+use super::address_set::{AddressSet, Addresses};
+use super::cluster_policy::{ClusterPolicy, TieredPolicy};
+use super::policies::{Profile, Rules, Tier};
+
+/// An endpoint of the host.
+pub(super) struct Endpoint {
+    pub(super) key: ResourceKey,
+    /// The source addresses of the workload.
+    pub(super) sources: Addresses,
+    /// The policies by stage. Stages without policies are missing.
+    pub(super) tiers: BTreeMap<Stage, Vec<Tier>>,
+    pub(super) profiles: Vec<Profile>,
+    /// The stages that are closed, and the object that cannot be used.
+    pub(super) closed: BTreeMap<Stage, ResourceKey>,
+    kind: EndpointKind,
+}
+
+impl Endpoint {
+    /// `None` if the object is no endpoint.
+    pub(super) fn new(key: ResourceKey, cluster: &ClusterPolicy) -> Option<Endpoint> {
+        let (objects, members) = (&cluster.objects, &cluster.members);
+        let (kind, labels, names, nets) = match objects.get(&key)? {
+            AnyResource::HostEndpoint(found) => {
+                (EndpointKind::Host, objects.host_endpoint_labels(found), &found.spec.profiles, Vec::new())
+            }
+            AnyResource::WorkloadEndpoint(found) => {
+                let (spec, labels) = (&found.spec, objects.workload_endpoint_labels(found));
+                let nets = [&spec.ip_networks[..], &spec.allow_spoofed_source_prefixes].concat();
+                (EndpointKind::Workload, labels, &spec.profiles, nets)
+            }
+            _ => return None,
+        };
+        let needed = names.iter().map(|name| ResourceKey::global(Kind::Profile, name));
+        let profiles = objects
+            .check(iter::once(key.clone()).chain(needed))
+            .and_then(|()| names.iter().map(|name| Profile::new(name, objects, members)).collect());
+        let mut endpoint = Endpoint {
+            kind,
+            sources: AddressSet::parse(&nets).into(),
+            tiers: BTreeMap::new(),
+            profiles: Vec::new(),
+            closed: BTreeMap::new(),
+            key,
+        };
+        match profiles {
+            Ok(profiles) => endpoint.profiles = profiles,
+            Err(unusable) => endpoint.close(&unusable, false),
+        }
+        for policy in cluster.selecting(&labels) {
+            match cluster.rules(policy) {
+                Ok(rules) => endpoint.add(policy, rules),
+                Err(unusable) => endpoint.close(unusable, policy.apply_on_forward),
+            }
+        }
+        Some(endpoint)
+    }
+
+    /// Whether a policy applies in this stage, or would apply if it could be used.
+    pub(super) fn has_policy(&self, stage: Stage) -> bool {
+        self.tiers.contains_key(&stage) || self.closed.contains_key(&stage)
+    }
+
+    /// Adds a policy to the stages where it applies.
+    fn add(&mut self, tiered: &TieredPolicy, rules: &Arc<Rules>) {
+        for stage in tiered.stages.iter().copied().filter(|stage| stage.info().endpoint == self.kind) {
+            let tiers = self.tiers.entry(stage).or_default();
+            if tiers.last().is_none_or(|last| last.name != tiered.tier) {
+                let (name, default_action) = (Arc::clone(&tiered.tier), tiered.default_action);
+                tiers.push(Tier { name, default_action, policies: Vec::new() });
+            }
+            tiers.last_mut().expect("a tier was added").policies.push(Arc::clone(rules));
+        }
+    }
+
+    /// Closes the endpoint for packets to and from the host, and for forwarded packets if the policy applies to them.
+    fn close(&mut self, unusable: &ResourceKey, apply_on_forward: bool) {
+        // Untracked policy could deny established connections. Later stages are closed, also for packets that an untracked or
+        // pre-DNAT policy accepts.
+        let applies = |info: &StageInfo| match info.policies {
+            PolicyClass::Normal => true,
+            PolicyClass::Forward => apply_on_forward,
+            PolicyClass::Untracked | PolicyClass::PreDnat => false,
+        };
+        for stage in Stage::ALL {
+            if stage.info().endpoint == self.kind && applies(&stage.info()) {
+                self.closed.entry(stage).or_insert_with(|| unusable.clone());
+            }
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The host whose policy is evaluated: its interfaces, the connections that it always accepts, and its settings.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use appliance_resources::always_open::AlwaysOpen;
+use appliance_resources::kinds::felix_configuration::{FelixConfigurationSpec, ProtoPort};
+use appliance_resources::parse_net;
+use ipnet::IpNet;
+use regex_lite::Regex;
+
+/// A host, as far as policy depends on it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Host {
+    /// The name of the node. Endpoints have it in `spec.node`.
+    pub name: String,
+    /// The interfaces with their addresses.
+    pub interfaces: BTreeMap<String, Vec<IpAddr>>,
+    /// The names of the HostEndpoints that keep an interface although it has another name or address now, by interface.
+    pub protected: BTreeMap<String, String>,
+    /// What policy cannot close.
+    pub always_open: AlwaysOpen,
+}
+
+/// The settings of the FelixConfigurations for the host.
+#[derive(PartialEq)]
+pub(super) struct Settings {
+    pub(super) failsafe_inbound: Vec<Failsafe>,
+    pub(super) failsafe_outbound: Vec<Failsafe>,
+    /// What happens to packets from a workload to the host that its policy allows.
+    pub(super) drops_workload_to_host: bool,
+    pub(super) accepts_invalid: bool,
+    pub(super) applies_to_ipv6: bool,
+    /// The UDP port of VXLAN, if workloads may not use it.
+    pub(super) blocked_vxlan_port: Option<u16>,
+    pub(super) blocks_ip_in_ip: bool,
+    pub(super) allows_spoofing: bool,
+    workload_prefixes: Vec<String>,
+    excluded: Vec<Exclusion>,
+}
+
+/// A failsafe port, for one remote range or for all.
+#[derive(PartialEq)]
+pub(super) struct Failsafe {
+    pub(super) protocol: u8,
+    pub(super) port: u16,
+    pub(super) net: Option<IpNet>,
+}
+
+/// An interface that never gets an endpoint of its own.
+enum Exclusion {
+    Name(String),
+    Pattern(Regex),
+}
+
+impl Settings {
+    /// From the merged configuration of the host, which has a value for each setting.
+    pub(super) fn new(spec: &FelixConfigurationSpec) -> Settings {
+        let is = |setting: &Option<String>, value: &str| {
+            setting.as_ref().is_some_and(|setting| setting.eq_ignore_ascii_case(value))
+        };
+        let action = &spec.default_endpoint_to_host_action;
+        Settings {
+            failsafe_inbound: failsafes(&spec.failsafe_inbound_host_ports),
+            failsafe_outbound: failsafes(&spec.failsafe_outbound_host_ports),
+            drops_workload_to_host: !is(action, "Accept") && !is(action, "Return"),
+            accepts_invalid: spec.disable_conntrack_invalid_check == Some(true),
+            applies_to_ipv6: spec.ipv6_support != Some(false),
+            blocked_vxlan_port: spec
+                .vxlan_port
+                .filter(|_| spec.allow_vxlan_packets_from_workloads != Some(true)),
+            blocks_ip_in_ip: spec.allow_ipip_packets_from_workloads != Some(true),
+            allows_spoofing: is(&spec.workload_source_spoofing, "Any"),
+            workload_prefixes: list(&spec.interface_prefix).map(str::to_owned).collect(),
+            excluded: list(&spec.interface_exclude).filter_map(Exclusion::new).collect(),
+        }
+    }
+
+    /// Whether the interface leads to a workload.
+    pub(super) fn is_workload(&self, interface: &str) -> bool {
+        self.workload_prefixes.iter().any(|prefix| interface.starts_with(prefix.as_str()))
+    }
+
+    /// Whether the interface can have a HostEndpoint of its own.
+    pub(super) fn can_have_endpoint(&self, interface: &str) -> bool {
+        let is_excluded = |exclusion: &Exclusion| match exclusion {
+            Exclusion::Name(name) => name == interface,
+            Exclusion::Pattern(pattern) => pattern.is_match(interface),
+        };
+        !self.is_workload(interface) && !self.excluded.iter().any(is_excluded)
+    }
+}
+
+impl Failsafe {
+    pub(super) fn matches(&self, protocol: u8, port: u16, remote: IpAddr) -> bool {
+        self.protocol == protocol && self.port == port && self.net.is_none_or(|net| net.contains(&remote))
+    }
+}
+
+impl Exclusion {
+    fn new(word: &str) -> Option<Exclusion> {
+        match word.strip_prefix('/').and_then(|rest| rest.strip_suffix('/')) {
+            Some(pattern) => Regex::new(pattern).ok().map(Exclusion::Pattern),
+            None => Some(Exclusion::Name(word.to_owned())),
+        }
+    }
+}
+
+impl PartialEq for Exclusion {
+    fn eq(&self, other: &Exclusion) -> bool {
+        match (self, other) {
+            (Exclusion::Name(one), Exclusion::Name(other)) => one == other,
+            (Exclusion::Pattern(one), Exclusion::Pattern(other)) => one.as_str() == other.as_str(),
+            _ => false,
+        }
+    }
+}
+
+/// The items of a setting that are separated by commas.
+fn list(setting: &Option<String>) -> impl Iterator<Item = &str> {
+    setting.as_deref().unwrap_or_default().split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+fn failsafes(setting: &Option<Vec<ProtoPort>>) -> Vec<Failsafe> {
+    let ports = setting.iter().flatten();
+    let parse = |port: &ProtoPort| {
+        let net = match port.net.as_deref() {
+            None | Some("") => None,
+            // A range that cannot be parsed opens nothing.
+            Some(net) => Some(parse_net(net)?),
+        };
+        Some(Failsafe { protocol: port.protocol.number(), port: port.port, net })
+    };
+    ports.filter_map(parse).collect()
+}

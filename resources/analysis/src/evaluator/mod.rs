@@ -1,0 +1,132 @@
+//! Calculates what policy does with a packet, without a network and without a kernel.
+//!
+//! ```text
+//!   objects ─► ClusterPolicy ─► Interfaces ─► Endpoint: tiers and profiles by stage ─┐
+//!   host    ─► Settings                                                              ├─► stages ─► Evaluation
+//!   packet  ─────────────────────────────────────────────────────────────────────────┘
+//! ```
+//!
+//! [`Evaluator::new`] prepares the objects once: it parses selectors, sorts tiers and policies, and finds the members of
+//! selectors. [`Evaluator::evaluate`] then leads a packet through the stages of [`appliance_resources::stage`].
+//!
+//! Two evaluators of a host can be compared: `difference` finds the rules that differ, and `changed_verdicts` all packets that get
+//! another verdict.
+//!
+//! The rules in the kernel are calculated by other code from the same table of stages. Tests compare both with each other,
+//! so the evaluator must not use that code.
+
+mod address_classes;
+mod address_set;
+mod area;
+mod changed_verdicts;
+mod cluster_policy;
+mod difference;
+mod endpoint;
+mod host;
+mod interfaces;
+mod members;
+mod objects;
+mod policies;
+mod region;
+mod rule;
+mod selectors;
+mod stages;
+mod trace;
+mod visit;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use appliance_resources::packet::{ConnectionState, ICMP, ICMP_V6, Packet, SCTP, TCP};
+use appliance_resources::rule::verdict::Verdict;
+
+use self::endpoint::Endpoint;
+use self::host::Settings;
+use self::interfaces::Interfaces;
+pub(crate) use self::{
+    address_classes::AddressClasses,
+    address_set::AddressSet,
+    area::{Area, Dimension, address, number},
+    changed_verdicts::{Budget, ChangedVerdict, changed_verdicts},
+    cluster_policy::ClusterPolicy,
+    difference::Difference,
+    objects::{AllLabels, Objects},
+    trace::Steps,
+};
+pub use self::{
+    host::Host,
+    objects::Changes,
+    trace::{
+        Condition, ConnectionEvaluation, EntityCondition, Evaluation, Reason, RuleResult, StageTrace, Step,
+    },
+};
+use appliance_resources::stage::Stage;
+use appliance_resources::{AnyResource, ResourceKey};
+
+/// The policy of one host, prepared for many packets.
+pub struct Evaluator {
+    host: Host,
+    settings: Arc<Settings>,
+    interfaces: Interfaces,
+    endpoints: BTreeMap<ResourceKey, Endpoint>,
+    has_untracked_policy: bool,
+}
+
+impl Evaluator {
+    /// Prepares the objects of the whole cluster for one host.
+    ///
+    /// The objects are as they are stored, with their defaults. A HostEndpoint without `expectedIPs` adds no addresses to
+    /// selectors, as in Calico. To add those that its host reports, call [`appliance_resources::ReportedAddresses::complete`] first.
+    pub fn new<'a>(host: Host, objects: impl IntoIterator<Item = &'a AnyResource>) -> Evaluator {
+        let objects = objects.into_iter().map(|object| (object.key(), Some(object.clone())));
+        Evaluator::in_cluster(host, &ClusterPolicy::default().with_changes(objects.collect()))
+    }
+
+    /// The same for one of many hosts, which share most of the preparation.
+    pub(crate) fn in_cluster(host: Host, cluster: &ClusterPolicy) -> Evaluator {
+        let settings = cluster.settings(&host.name);
+        let interfaces = Interfaces::new(&host, &settings, &cluster.objects);
+        let prepare = |key: ResourceKey| Some((key.clone(), Endpoint::new(key, cluster)?));
+        let endpoints: BTreeMap<_, _> = interfaces.endpoints().into_iter().filter_map(prepare).collect();
+        let has_untracked_policy = endpoints.values().any(|endpoint| {
+            endpoint.has_policy(Stage::UntrackedIngress) || endpoint.has_policy(Stage::UntrackedEgress)
+        });
+        Evaluator { host, settings, interfaces, endpoints, has_untracked_policy }
+    }
+
+    /// Leads a connection through the host: its first packet, and the answer to it.
+    ///
+    /// The answer to a tracked packet belongs to an established connection. If an untracked policy accepted the packet,
+    /// connection tracking does not know the connection, and the answer needs rules of its own.
+    pub fn evaluate_connection(&self, first: &Packet) -> ConnectionEvaluation<'_> {
+        self.connection(first, Steps::Recorded)
+    }
+
+    /// Only the verdict of [`Evaluator::evaluate_connection`].
+    pub fn verdict(&self, first: &Packet) -> Verdict {
+        self.connection(first, Steps::Omitted).verdict()
+    }
+
+    pub(crate) fn connection(&self, first: &Packet, steps: Steps) -> ConnectionEvaluation<'_> {
+        let request = self.packet(first.clone(), steps);
+        let is_tracked = !request.skips_tracking && first.connection != ConnectionState::Untracked;
+        let state = match is_tracked {
+            true => ConnectionState::Established,
+            // Only UDP and protocols that the kernel does not know can begin a connection with an answer.
+            false if matches!(first.protocol, TCP | SCTP | ICMP | ICMP_V6) => ConnectionState::Invalid,
+            false => ConnectionState::New,
+        };
+        // Only untracked policy and the checks of workloads can deny a packet of an established connection.
+        let needs_reply =
+            !is_tracked || self.has_untracked_policy || self.interfaces.closes_unknown_workloads;
+        let reply = match request.verdict {
+            Verdict::Allow if steps == Steps::Omitted && !needs_reply => None,
+            Verdict::Allow => request.packet.reply(state).map(|reply| self.packet(reply, steps)),
+            Verdict::Deny => None,
+        };
+        ConnectionEvaluation { request, reply }
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,158 @@
+//! The objects at one revision, and the labels that selectors see.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use appliance_resources::kinds::tier::{DEFAULT_TIER_ORDER, built_in_values};
+use appliance_resources::{
+    AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Profile, ResourceKey, TierAction,
+    WorkloadEndpoint, labels,
+};
+
+use super::address_set::AddressSet;
+
+/// The objects by key.
+#[derive(Clone, Default)]
+pub(crate) struct Objects(BTreeMap<ResourceKey, Arc<Object>>);
+
+/// Revisions with the same object share it, the result of its validation, and its parsed networks.
+struct Object {
+    resource: AnyResource,
+    is_usable: OnceLock<bool>,
+    addresses: OnceLock<Arc<AddressSet>>,
+}
+
+/// The new state of some objects. `None` stands for a deletion.
+pub type Changes = BTreeMap<ResourceKey, Option<AnyResource>>;
+
+/// The labels of an object, with those that it inherits.
+pub(crate) type AllLabels<'a> = BTreeMap<&'a str, &'a str>;
+
+impl Objects {
+    pub(super) fn change(&mut self, changes: Changes) {
+        for (key, object) in changes {
+            match object {
+                Some(resource) => self.0.insert(
+                    key,
+                    Arc::new(Object { resource, is_usable: OnceLock::new(), addresses: OnceLock::new() }),
+                ),
+                None => self.0.remove(&key),
+            };
+        }
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&ResourceKey, &AnyResource)> + Clone {
+        self.0.iter().map(|(key, object)| (key, &object.resource))
+    }
+
+    pub(crate) fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&ResourceKey, &AnyResource)> {
+        let rest = self.0.range(ResourceKey::global(kind, "")..);
+        rest.take_while(move |(key, _)| key.kind == kind).map(|(key, object)| (key, &object.resource))
+    }
+
+    pub(crate) fn get(&self, key: &ResourceKey) -> Option<&AnyResource> {
+        self.0.get(key).map(|object| &object.resource)
+    }
+
+    /// The addresses of an endpoint, or the networks of a network set.
+    pub(crate) fn addresses(&self, key: &ResourceKey) -> Option<&Arc<AddressSet>> {
+        let object = self.0.get(key)?;
+        let nets = match &object.resource {
+            AnyResource::HostEndpoint(endpoint) => &endpoint.spec.expected_ips,
+            AnyResource::WorkloadEndpoint(endpoint) => &endpoint.spec.ip_networks,
+            AnyResource::GlobalNetworkSet(set) => &set.spec.nets,
+            AnyResource::NetworkSet(set) => &set.spec.nets,
+            _ => return None,
+        };
+        Some(object.addresses.get_or_init(|| Arc::new(AddressSet::parse(nets))))
+    }
+
+    pub(super) fn configurations(&self) -> impl Iterator<Item = &FelixConfiguration> {
+        self.of_kind(Kind::FelixConfiguration).filter_map(|(_, object)| match object {
+            AnyResource::FelixConfiguration(configuration) => Some(configuration),
+            _ => None,
+        })
+    }
+
+    /// The labels of the Node with this name.
+    pub(super) fn node_labels(&self, name: &str) -> Labels {
+        let node = self.get(&ResourceKey::global(Kind::Node, name));
+        node.map(|node| node.meta().labels.clone()).unwrap_or_default()
+    }
+
+    pub(super) fn profile(&self, name: &str) -> Option<&Profile> {
+        match self.get(&ResourceKey::global(Kind::Profile, name)) {
+            Some(AnyResource::Profile(profile)) => Some(profile),
+            _ => None,
+        }
+    }
+
+    /// The order and the default action of a tier. `None` if it does not exist.
+    pub(super) fn tier(&self, name: &str) -> Option<(f64, TierAction)> {
+        let Some(AnyResource::Tier(tier)) = self.get(&ResourceKey::global(Kind::Tier, name)) else {
+            return built_in_values(name);
+        };
+        let order = tier.spec.order.unwrap_or(DEFAULT_TIER_ORDER);
+        Some((order, tier.spec.default_action.unwrap_or(TierAction::Deny)))
+    }
+
+    /// Checks these objects, if they exist. The error is the key of the first one that cannot be used.
+    pub(super) fn check(&self, keys: impl IntoIterator<Item = ResourceKey>) -> Result<(), ResourceKey> {
+        let mut keys = keys.into_iter();
+        let unusable = keys.find(|key| self.0.get(key).is_some_and(|object| !is_usable(object)));
+        unusable.map_or(Ok(()), Err)
+    }
+
+    /// Whether the object is valid, and has only fields that this version knows.
+    pub(super) fn is_usable(&self, key: &ResourceKey) -> bool {
+        self.0.get(key).is_some_and(|object| is_usable(object))
+    }
+
+    pub(crate) fn host_endpoint_labels<'a>(&'a self, endpoint: &'a HostEndpoint) -> AllLabels<'a> {
+        self.inherited(borrowed(&endpoint.metadata.labels), &endpoint.spec.profiles)
+    }
+
+    /// Only policy gives labels to namespaces and service accounts, so the endpoint cannot have such labels itself.
+    pub(crate) fn workload_endpoint_labels<'a>(&'a self, endpoint: &'a WorkloadEndpoint) -> AllLabels<'a> {
+        let mut own = borrowed(&endpoint.metadata.labels);
+        own.retain(|label, _| {
+            !label.starts_with(labels::NAMESPACE_PREFIX) && !label.starts_with(labels::SERVICE_ACCOUNT_PREFIX)
+        });
+        if let Some(namespace) = endpoint.metadata.namespace.as_deref() {
+            own.extend([(labels::NAMESPACE, namespace), (labels::NAMESPACE_NAME, namespace)]);
+        }
+        let account = endpoint.spec.service_account_name.as_str();
+        own.extend((!account.is_empty()).then_some((labels::SERVICE_ACCOUNT, account)));
+        self.inherited(own, &endpoint.spec.profiles)
+    }
+
+    /// The labels of a NetworkSet: its own, its namespace, and the labels of the namespace.
+    pub(super) fn network_set_labels<'a>(
+        &'a self,
+        own: &'a Labels,
+        namespace: Option<&'a str>,
+    ) -> AllLabels<'a> {
+        let mut own = borrowed(own);
+        let Some(namespace) = namespace else { return own };
+        own.extend([(labels::NAMESPACE, namespace), (labels::NAMESPACE_NAME, namespace)]);
+        self.inherited(own, &[format!("kns.{namespace}")])
+    }
+
+    /// Adds the labels of the profiles. An earlier profile has priority.
+    fn inherited<'a>(&'a self, mut own: AllLabels<'a>, profiles: &[String]) -> AllLabels<'a> {
+        for profile in profiles.iter().filter_map(|name| self.profile(name)) {
+            for (label, value) in &profile.spec.labels_to_apply {
+                own.entry(label).or_insert(value);
+            }
+        }
+        own
+    }
+}
+
+fn borrowed(labels: &Labels) -> AllLabels<'_> {
+    labels.iter().map(|(label, value)| (label.as_str(), value.as_str())).collect()
+}
+
+fn is_usable(Object { resource, is_usable, .. }: &Object) -> bool {
+    *is_usable.get_or_init(|| resource.validate().is_ok() && resource.meta().unknown_fields.is_empty())
+}

@@ -1,0 +1,67 @@
+//! The policies and profiles of an endpoint, with prepared rules.
+
+use std::sync::Arc;
+
+use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
+use appliance_resources::{Kind, PolicyType, ResourceKey, TierAction};
+
+use super::members::Members;
+use super::objects::Objects;
+use super::rule::Rule;
+
+/// The policies of a tier that apply to an endpoint in one stage.
+pub(super) struct Tier {
+    pub(super) name: Arc<str>,
+    pub(super) default_action: TierAction,
+    pub(super) policies: Vec<Arc<Rules>>,
+}
+
+/// The rules of a policy or a profile.
+pub(super) struct Rules {
+    pub(super) key: ResourceKey,
+    pub(super) order: Option<f64>,
+    pub(super) ingress: Vec<Rule>,
+    pub(super) egress: Vec<Rule>,
+}
+
+/// A profile that an endpoint names.
+pub(super) enum Profile {
+    Found(Rules),
+    Missing(String),
+}
+
+impl Rules {
+    /// Prepares the rules of a policy or profile. The error is the key of an object that cannot be used.
+    pub(super) fn new(
+        key: &ResourceKey,
+        ingress: &[appliance_resources::Rule],
+        egress: &[appliance_resources::Rule],
+        members: &Members,
+    ) -> Result<Rules, ResourceKey> {
+        let prepare = |rules: &[appliance_resources::Rule]| -> Result<Vec<Rule>, ResourceKey> {
+            rules.iter().map(|rule| Rule::new(rule, key, members)).collect()
+        };
+        Ok(Rules { key: key.clone(), order: None, ingress: prepare(ingress)?, egress: prepare(egress)? })
+    }
+
+    pub(super) fn of(&self, direction: PolicyType) -> &[Rule] {
+        match direction {
+            PolicyType::Ingress => &self.ingress,
+            PolicyType::Egress => &self.egress,
+        }
+    }
+}
+
+impl Profile {
+    /// Finds a profile. The one that allows everything always exists.
+    pub(super) fn new(name: &str, objects: &Objects, members: &Members) -> Result<Profile, ResourceKey> {
+        let key = ResourceKey::global(Kind::Profile, name);
+        let allow = [appliance_resources::Rule::new(appliance_resources::Action::Allow)];
+        match objects.profile(name) {
+            _ if name == DEFAULT_ALLOW_PROFILE => Rules::new(&key, &allow, &allow, members),
+            Some(profile) => Rules::new(&key, &profile.spec.ingress, &profile.spec.egress, members),
+            None => return Ok(Profile::Missing(name.to_owned())),
+        }
+        .map(Profile::Found)
+    }
+}

@@ -1,0 +1,76 @@
+//! The packets for which a condition is true, without a copy of the addresses that it names.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ipnet::IpNet;
+
+use super::address_classes::AddressClasses;
+use super::address_set::{AddressSet, Addresses};
+use super::area::{Area, Dimension};
+
+/// The packets of an area that have certain addresses.
+#[derive(Clone)]
+pub(super) struct Region {
+    /// It has all addresses.
+    area: Area,
+    /// The addresses for each of [`Dimension::ADDRESSES`]. `None` stands for all.
+    ends: [Option<Addresses>; 2],
+}
+
+impl From<Area> for Region {
+    fn from(area: Area) -> Region {
+        Region { area, ends: Default::default() }
+    }
+}
+
+impl Region {
+    /// Changes the fields that are no addresses.
+    pub(super) fn map(self, change: impl FnOnce(Area) -> Area) -> Region {
+        Region { area: change(self.area), ..self }
+    }
+
+    /// Replaces the addresses of one end, if there are some.
+    pub(super) fn with_addresses(mut self, end: Dimension, addresses: Option<&Addresses>) -> Region {
+        if let Some(addresses) = addresses {
+            self.ends[usize::from(end == Dimension::Destination)] = Some(addresses.clone());
+        }
+        self
+    }
+
+    /// Replaces the addresses of one end by a network, if there is one.
+    pub(super) fn with_net(self, end: Dimension, net: Option<IpNet>) -> Region {
+        self.with_addresses(end, net.map(|net| AddressSet::from_iter([net]).into()).as_ref())
+    }
+}
+
+/// The different address sets of some regions.
+#[derive(Default)]
+pub(super) struct SetsInUse {
+    pub(super) sets: Vec<Arc<AddressSet>>,
+    positions: BTreeMap<*const AddressSet, usize>,
+}
+
+impl SetsInUse {
+    pub(super) fn of<'a>(regions: impl Iterator<Item = &'a Region>) -> SetsInUse {
+        let mut used = SetsInUse::default();
+        for set in regions.flat_map(|region| region.ends.iter().flatten()).flat_map(|end| end.0.iter()) {
+            used.positions.entry(Arc::as_ptr(set)).or_insert_with(|| {
+                used.sets.push(Arc::clone(set));
+                used.sets.len() - 1
+            });
+        }
+        used
+    }
+
+    /// One of the regions as an area that has the numbers of classes instead of addresses. `classes` are those of the sets.
+    pub(super) fn area(&self, region: &Region, classes: &AddressClasses) -> Area {
+        let mut area = region.area.clone();
+        for (dimension, addresses) in Dimension::ADDRESSES.into_iter().zip(&region.ends) {
+            let Some(addresses) = addresses else { continue };
+            let inside = addresses.0.iter().flat_map(|set| classes.of_set(self.positions[&Arc::as_ptr(set)]));
+            area = area.with(dimension, inside.map(|class| (*class as u128, *class as u128)));
+        }
+        area
+    }
+}

@@ -1,0 +1,275 @@
+//! The rules of policies and profiles, prepared for fast comparison with packets.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use appliance_resources::packet::{ICMP, ICMP_V6, IcmpMessage, Packet, Path};
+use appliance_resources::stage::{InterfaceSide, StageInfo};
+use appliance_resources::{
+    Action, EntityRule, Icmp, Port, Protocol, ProtocolName, ResourceKey, Selector, parse_net,
+};
+use ipnet::IpNet;
+
+use super::address_set::{AddressSet, Addresses, PortSet};
+use super::area::{Area, Dimension};
+use super::members::Members;
+use super::region::Region;
+use super::selectors::{Peers, peers};
+use super::trace::{Condition, EntityCondition};
+
+/// A packet as the rules of one stage see it.
+pub(super) struct Seen {
+    pub(super) protocol: u8,
+    pub(super) icmp: Option<IcmpMessage>,
+    pub(super) source: SocketAddr,
+    pub(super) destination: SocketAddr,
+}
+
+impl Seen {
+    pub(super) fn new(packet: &Packet, info: &StageInfo) -> Seen {
+        // A packet that arrives at `lo` was translated when it left.
+        let has_left = packet.path == Path::Loopback && info.interface == InterfaceSide::Arriving;
+        let destination = match info.is_before_translation() && !has_left {
+            true => packet.destination,
+            false => packet.final_destination(),
+        };
+        Seen { protocol: packet.protocol, icmp: packet.icmp, source: packet.source, destination }
+    }
+}
+
+/// A prepared rule.
+#[derive(PartialEq)]
+pub(super) struct Rule {
+    pub(super) action: Action,
+    /// Whether the rule is for IPv4 or for IPv6 only.
+    is_ipv4: Option<bool>,
+    protocol: Option<u8>,
+    not_protocol: Option<u8>,
+    icmp: Option<Icmp>,
+    not_icmp: Option<Icmp>,
+    /// The lowest and the highest destination port that can match.
+    port_span: (u16, u16),
+    source: Entity,
+    destination: Entity,
+}
+
+/// The prepared conditions for the source or the destination.
+#[derive(PartialEq)]
+struct Entity {
+    nets: Option<Addresses>,
+    not_nets: Option<Addresses>,
+    selected: Option<Arc<Addresses>>,
+    not_selected: Option<Arc<Addresses>>,
+    ports: Option<Ports>,
+    not_ports: Option<Ports>,
+}
+
+#[derive(PartialEq)]
+struct Ports {
+    ranges: Vec<(u16, u16)>,
+    named: Vec<Arc<PortSet>>,
+}
+
+impl Rule {
+    /// Prepares a rule of a policy or profile. The error is the key of an object that cannot be used.
+    pub(super) fn new(
+        rule: &appliance_resources::Rule,
+        policy: &ResourceKey,
+        members: &Members,
+    ) -> Result<Rule, ResourceKey> {
+        Ok(Rule {
+            action: rule.action,
+            is_ipv4: only_family(rule),
+            protocol: rule.protocol.map(|protocol| protocol.number()),
+            not_protocol: rule.not_protocol.map(|protocol| protocol.number()),
+            icmp: rule.icmp,
+            not_icmp: rule.not_icmp,
+            port_span: span(&rule.destination.ports),
+            source: Entity::new(&rule.source, policy, members)?,
+            destination: Entity::new(&rule.destination, policy, members)?,
+        })
+    }
+
+    /// Whether the rule depends on other objects only through address sets that pass this test.
+    pub(super) fn uses_only(&self, is_unchanged: impl Fn(&Arc<Addresses>) -> bool) -> bool {
+        [&self.source, &self.destination].into_iter().all(|entity| {
+            entity.selected.iter().chain(&entity.not_selected).all(&is_unchanged)
+                && entity.ports.iter().chain(&entity.not_ports).all(|ports| ports.named.is_empty())
+        })
+    }
+
+    /// Whether the destination port alone excludes a match. This is much faster than [`Rule::mismatch`], and true for most rules.
+    pub(super) fn excludes_port(&self, port: u16) -> bool {
+        port < self.port_span.0 || self.port_span.1 < port
+    }
+
+    /// The first condition that is not true for the packet. `None` if the rule matches.
+    pub(super) fn mismatch(&self, packet: &Seen) -> Option<Condition> {
+        if self.is_ipv4.is_some_and(|is_ipv4| is_ipv4 != packet.source.is_ipv4()) {
+            return Some(Condition::IpVersion);
+        }
+        if self.protocol.is_some_and(|protocol| protocol != packet.protocol) {
+            return Some(Condition::Protocol);
+        }
+        if self.not_protocol == Some(packet.protocol) {
+            return Some(Condition::NotProtocol);
+        }
+        if self.icmp.is_some_and(|icmp| !is_message(icmp, packet)) {
+            return Some(Condition::Icmp);
+        }
+        if self.not_icmp.is_some_and(|icmp| packet.icmp.is_none() || is_message(icmp, packet)) {
+            return Some(Condition::NotIcmp);
+        }
+        let source = self.source.mismatch(packet.protocol, packet.source).map(Condition::Source);
+        source.or_else(|| {
+            self.destination.mismatch(packet.protocol, packet.destination).map(Condition::Destination)
+        })
+    }
+
+    /// A region with all packets of one IP version that the rule matches. It can have others, too.
+    pub(super) fn outer_region(&self, is_ipv4: bool) -> Option<Region> {
+        if self.is_ipv4 == Some(!is_ipv4) {
+            return None;
+        }
+        let area = with_message(Area::all(is_ipv4).with_value(Dimension::Protocol, self.protocol), self.icmp);
+        let mut region = Region::from(area);
+        for (entity, address, port) in self.ends() {
+            region = region.with_addresses(address, entity.nets.as_ref().or(entity.selected.as_deref()));
+            if let Some(ports) = entity.ports.as_ref().filter(|ports| ports.named.is_empty()) {
+                region = region.map(|area| area.with(port, ports.ranges.iter().copied()));
+            }
+        }
+        Some(region)
+    }
+
+    /// The outer region, and one for each condition. The rule treats two packets alike if they are in the same regions.
+    pub(super) fn regions(&self, is_ipv4: bool) -> Vec<Region> {
+        let Some(outer) = self.outer_region(is_ipv4) else { return Vec::new() };
+        let mut regions = vec![
+            outer.clone().map(|area| area.with_value(Dimension::Protocol, self.not_protocol)),
+            outer.clone().map(|area| with_message(area, self.not_icmp)),
+        ];
+        for (entity, address, port) in self.ends() {
+            let sets = [entity.not_nets.as_ref(), entity.selected.as_deref(), entity.not_selected.as_deref()];
+            regions.extend(
+                sets.into_iter().flatten().map(|set| outer.clone().with_addresses(address, Some(set))),
+            );
+            for ports in entity.ports.iter().chain(&entity.not_ports) {
+                regions.push(outer.clone().map(|area| area.with(port, ports.ranges.iter().copied())));
+                for (protocol, number, owner) in ports.named.iter().flat_map(|named| &named.members) {
+                    let with_port = |area: Area| {
+                        area.with_value(Dimension::Protocol, Some(*protocol)).with_value(port, Some(*number))
+                    };
+                    regions.push(outer.clone().map(with_port).with_net(address, Some((*owner).into())));
+                }
+            }
+        }
+        regions.push(outer);
+        regions
+    }
+
+    /// The conditions for each end, with the dimensions of its address and its port.
+    fn ends(&self) -> [(&Entity, Dimension, Dimension); 2] {
+        [
+            (&self.source, Dimension::Source, Dimension::SourcePort),
+            (&self.destination, Dimension::Destination, Dimension::Port),
+        ]
+    }
+}
+
+impl Entity {
+    fn new(entity: &EntityRule, policy: &ResourceKey, members: &Members) -> Result<Entity, ResourceKey> {
+        let peers = peers(entity, policy.namespace.as_deref()).map_err(|_| policy.clone())?;
+        let Peers { selector, not_selector } = peers;
+        let owners = selector.clone().unwrap_or_else(Selector::all);
+        Ok(Entity {
+            nets: ranges(&entity.nets),
+            not_nets: ranges(&entity.not_nets),
+            selected: selector.map(|selector| members.addresses(&selector)).transpose()?,
+            not_selected: not_selector.map(|selector| members.addresses(&selector)).transpose()?,
+            ports: Ports::new(&entity.ports, &owners, members)?,
+            not_ports: Ports::new(&entity.not_ports, &owners, members)?,
+        })
+    }
+
+    fn mismatch(&self, protocol: u8, peer: SocketAddr) -> Option<EntityCondition> {
+        let address = peer.ip();
+        let within = |set: &Addresses| set.contains(address);
+        let has_port = |ports: &Ports| ports.contain(protocol, peer);
+        if self.nets.as_ref().is_some_and(|nets| !within(nets)) {
+            Some(EntityCondition::Nets)
+        } else if self.not_nets.as_ref().is_some_and(within) {
+            Some(EntityCondition::NotNets)
+        } else if self.ports.as_ref().is_some_and(|ports| !has_port(ports)) {
+            Some(EntityCondition::Ports)
+        } else if self.not_ports.as_ref().is_some_and(has_port) {
+            Some(EntityCondition::NotPorts)
+        } else if self.selected.as_ref().is_some_and(|members| !within(members)) {
+            Some(EntityCondition::Selector)
+        } else if self.not_selected.as_ref().is_some_and(|members| within(members)) {
+            Some(EntityCondition::NotSelector)
+        } else {
+            None
+        }
+    }
+}
+
+impl Ports {
+    /// `None` for an empty list, which is no condition.
+    fn new(ports: &[Port], owners: &Selector, members: &Members) -> Result<Option<Ports>, ResourceKey> {
+        let (mut ranges, mut named) = (Vec::new(), Vec::new());
+        for port in ports {
+            match port {
+                Port::Range { min, max } => ranges.push((*min, *max)),
+                Port::Named(name) => named.push(members.ports(owners, name)?),
+            }
+        }
+        Ok((!ports.is_empty()).then_some(Ports { ranges, named }))
+    }
+
+    fn contain(&self, protocol: u8, peer: SocketAddr) -> bool {
+        let port = peer.port();
+        self.ranges.iter().any(|(min, max)| (*min..=*max).contains(&port))
+            || self.named.iter().any(|members| members.contains(protocol, port, peer.ip()))
+    }
+}
+
+/// The IP version for which the rule is made: the given one, or that of its protocol or its ranges. All ranges of a valid
+/// rule have the same version.
+fn only_family(rule: &appliance_resources::Rule) -> Option<bool> {
+    if let Some(version) = rule.ip_version {
+        return Some(version == 4);
+    }
+    match rule.protocol {
+        Some(Protocol::Name(ProtocolName::Icmp)) => return Some(true),
+        Some(Protocol::Name(ProtocolName::IcmpV6)) => return Some(false),
+        _ => {}
+    }
+    let sides = [&rule.source, &rule.destination];
+    let mut nets = sides.into_iter().flat_map(|side| side.nets.iter().chain(&side.not_nets));
+    nets.find_map(|net| parse_net(net)).map(|net| matches!(net, IpNet::V4(_)))
+}
+
+/// Whether the packet is this ICMP message. A missing code stands for all codes.
+fn is_message(wanted: Icmp, packet: &Seen) -> bool {
+    let same = |message: IcmpMessage| {
+        wanted.r#type.is_none_or(|wanted| wanted == message.r#type)
+            && wanted.code.is_none_or(|wanted| wanted == message.code)
+    };
+    matches!(packet.protocol, ICMP | ICMP_V6) && packet.icmp.is_some_and(same)
+}
+
+fn span(ports: &[Port]) -> (u16, u16) {
+    let all = (0, u16::MAX);
+    let spans = ports.iter().map(|port| if let Port::Range { min, max } = port { (*min, *max) } else { all });
+    spans.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1))).unwrap_or(all)
+}
+
+fn with_message(area: Area, icmp: Option<Icmp>) -> Area {
+    let Some(icmp) = icmp else { return area };
+    area.with_value(Dimension::Port, icmp.r#type).with_value(Dimension::SourcePort, icmp.code)
+}
+
+fn ranges(nets: &[String]) -> Option<Addresses> {
+    (!nets.is_empty()).then(|| AddressSet::parse(nets).into())
+}

@@ -1,0 +1,174 @@
+//! Leads a packet through the stages on its path.
+
+use appliance_resources::packet::{ConnectionState, Packet, Path, TCP, UNPOLICED};
+use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::stage::{
+    AnyInterface, EndpointKind, InterfaceSide, OnAllow, PacketClass, Stage, StageInfo,
+};
+
+use super::Evaluator;
+use super::endpoint::Endpoint;
+use super::trace::{Evaluation, Reason, StageTrace, Steps};
+use super::visit::Visit;
+
+/// The endpoint whose policy applies in a stage.
+enum At<'a> {
+    /// The stage does not exist for this interface.
+    Nothing,
+    NoEndpoint,
+    UnknownWorkload,
+    Endpoint(&'a Endpoint),
+}
+
+impl Evaluator {
+    /// Leads a packet through the host.
+    pub fn evaluate(&self, packet: &Packet) -> Evaluation<'_> {
+        self.packet(packet.clone(), Steps::Recorded)
+    }
+
+    pub(super) fn packet(&self, packet: Packet, steps: Steps) -> Evaluation<'_> {
+        let verdict = Verdict::Allow;
+        let mut evaluation = Evaluation { packet, verdict, skips_tracking: false, stages: Vec::new() };
+        if evaluation.packet.source.is_ipv6() && !self.settings.applies_to_ipv6 {
+            return evaluation;
+        }
+        let mut accepted = None;
+        // The path can change between two hooks, if a packet is not translated.
+        let mut step = 0;
+        while let Some(hook) = evaluation.packet.path.hooks().get(step) {
+            step += 1;
+            for stage in Stage::ALL {
+                let info = stage.info();
+                if info.hook != *hook || !meets(&evaluation.packet, info.packets) {
+                    continue;
+                }
+                let is_accepted = info.endpoint == EndpointKind::Host && accepted == Some(info.interface);
+                if is_accepted && !self.is_closed(stage, &info, &evaluation.packet) {
+                    continue;
+                }
+                let Some(trace) = self.stage(stage, &info, &evaluation.packet, steps) else { continue };
+                let is_allowed = (trace.verdict, trace.reason) == (Verdict::Allow, Reason::Rule);
+                evaluation.verdict = trace.verdict;
+                if steps == Steps::Recorded {
+                    evaluation.stages.push(trace);
+                }
+                if evaluation.verdict == Verdict::Deny {
+                    return evaluation;
+                }
+                if is_allowed && info.allow.skips_host_endpoint() {
+                    accepted = Some(info.interface);
+                    self.skip_tracking(&mut evaluation, &info);
+                }
+            }
+        }
+        evaluation
+    }
+
+    /// Whether a policy of the endpoint cannot be used. It could have denied a packet that another one accepted.
+    fn is_closed(&self, stage: Stage, info: &StageInfo, packet: &Packet) -> bool {
+        let interface = packet.path.interface(info.interface);
+        match interface.map(|interface| self.endpoint_at(interface, stage, info)) {
+            Some(At::Endpoint(endpoint)) => endpoint.closed.contains_key(&stage),
+            _ => false,
+        }
+    }
+
+    /// An untracked packet keeps its destination. If that is the host itself, the packet goes there.
+    ///
+    /// A packet that arrives at `lo` has left there before. The kernel has tracked it then, and continues to do so.
+    fn skip_tracking(&self, evaluation: &mut Evaluation<'_>, info: &StageInfo) {
+        let packet = &mut evaluation.packet;
+        let is_tracked = packet.path == Path::Loopback && info.interface == InterfaceSide::Arriving;
+        if is_tracked || info.allow != OnAllow::SkipHostEndpointUntracked {
+            return;
+        }
+        evaluation.skips_tracking = true;
+        packet.connection = ConnectionState::Untracked;
+        let is_translated = packet.translated_to.take().is_some();
+        if let Some(to) = packet.leaves_untranslated.take() {
+            packet.path = Path::Out { to };
+        }
+        let own = self.host.interfaces.values().flatten().any(|address| *address == packet.destination.ip());
+        if let (true, true, Path::Through { from, .. }) = (is_translated, own, &packet.path) {
+            packet.path = Path::In { from: from.clone() };
+        }
+    }
+
+    /// Evaluates one stage. `None` if the stage does not exist for this packet.
+    fn stage(
+        &self,
+        stage: Stage,
+        info: &StageInfo,
+        packet: &Packet,
+        wanted: Steps,
+    ) -> Option<StageTrace<'_>> {
+        let interface = match &packet.leaves_untranslated {
+            Some(interface) if stage == Stage::UntrackedEgress => interface,
+            _ => packet.path.interface(info.interface).filter(|name| *name != UNPOLICED)?,
+        };
+        let mut steps = Vec::new();
+        let (endpoint, (verdict, reason)) = match self.endpoint_at(interface, stage, info) {
+            At::Nothing => return None,
+            _ if packet.is_icmp_v6(info.icmp_v6) => (None, (Verdict::Allow, Reason::NeighbourDiscovery)),
+            At::NoEndpoint => (None, (Verdict::Allow, Reason::NoEndpoint)),
+            At::UnknownWorkload if self.is_cluster_connection(stage, packet) => {
+                (None, (Verdict::Allow, Reason::ClusterConnection))
+            }
+            At::UnknownWorkload => (None, (Verdict::Deny, Reason::UnknownWorkload)),
+            At::Endpoint(endpoint) => {
+                let mut visit = Visit::new(self, endpoint, stage, info, packet, wanted);
+                let decision = visit.decide();
+                steps = visit.steps.unwrap_or_default();
+                (Some(&endpoint.key), decision)
+            }
+        };
+        Some(StageTrace { stage, endpoint, steps, verdict, reason })
+    }
+
+    /// Whether the packet belongs to a connection that must stay open even if the interface between the hosts counts as one of
+    /// a workload, because `interfacePrefix` is wrong.
+    fn is_cluster_connection(&self, stage: Stage, packet: &Packet) -> bool {
+        let ports = &self.host.always_open.inbound;
+        let is_known = packet.connection == ConnectionState::Established && !ports.is_empty();
+        let is_to_port = packet.protocol == TCP && ports.contains(&packet.destination.port());
+        stage == Stage::WorkloadToHost && (is_known || is_to_port)
+    }
+
+    fn endpoint_at(&self, interface: &str, stage: Stage, info: &StageInfo) -> At<'_> {
+        let is_workload = self.settings.is_workload(interface);
+        let own = self.interfaces.own.get(interface).and_then(|key| self.endpoints.get(key));
+        if info.endpoint == EndpointKind::Workload {
+            return match own {
+                _ if !is_workload => At::Nothing,
+                Some(endpoint) => At::Endpoint(endpoint),
+                None if self.interfaces.closes_unknown_workloads => At::UnknownWorkload,
+                None => At::NoEndpoint,
+            };
+        }
+        let own = own.filter(|_| !is_workload);
+        let any = match info.any_interface {
+            AnyInterface::Nowhere => None,
+            AnyInterface::HostInterfaces if is_workload => None,
+            _ => self.interfaces.any.as_ref().and_then(|key| self.endpoints.get(key)),
+        };
+        let has_policy = |endpoint: &&Endpoint| endpoint.has_policy(stage);
+        let found = match info.any_interface {
+            AnyInterface::WithoutPolicy => own.filter(has_policy).or(any.filter(has_policy)).or(own),
+            _ => own.or(any),
+        };
+        match found {
+            Some(endpoint) => At::Endpoint(endpoint),
+            None if is_workload => At::Nothing,
+            None => At::NoEndpoint,
+        }
+    }
+}
+
+/// Whether the packet meets stages for this class.
+fn meets(packet: &Packet, class: PacketClass) -> bool {
+    match class {
+        PacketClass::All => true,
+        PacketClass::NotTranslated => packet.translated_to.is_none(),
+        PacketClass::TranslatedFromHost => packet.translated_to.is_some() && packet.path.begins_here(),
+    }
+}

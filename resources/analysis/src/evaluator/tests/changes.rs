@@ -1,0 +1,103 @@
+//! The search for changed verdicts, compared with the evaluation of all packets.
+
+use appliance_resources::packet::Path;
+use appliance_resources::{AnyResource, Kind};
+
+use super::host;
+use super::random::RandomPolicy;
+use crate::evaluator::area::number;
+use crate::evaluator::changed_verdicts::{changed_verdicts, paths};
+use crate::evaluator::{Area, Budget, ClusterPolicy, Difference, Dimension, Evaluator};
+
+const SEEDS: u32 = 24;
+
+/// The fields of all packets that the random policy can distinguish, in the order of the dimensions.
+fn packets() -> Vec<[u128; 5]> {
+    let ports = [6, 17].into_iter().flat_map(|protocol| {
+        (80..85).flat_map(move |port| (80..85).map(move |source| [protocol, port, source]))
+    });
+    let messages = ports.chain([[1, 8, 0], [1, 8, 1], [1, 0, 1], [4, 0, 0], [47, 0, 0], [50, 0, 0]]);
+    let addresses = || (1..7).map(|last| number([10, 0, 0, last].into()));
+    let all = |[protocol, port, source]: [u128; 3]| {
+        addresses().flat_map(move |from| addresses().map(move |to| [protocol, port, source, from, to]))
+    };
+    messages.flat_map(all).collect()
+}
+
+#[test]
+fn search_finds_exactly_the_packets_with_another_verdict() {
+    let cell = |fields: [u128; 5]| {
+        let values = Dimension::ALL.into_iter().zip(fields);
+        (
+            fields,
+            values.fold(Area::all(true), |area, (dimension, value)| area.with_value(dimension, Some(value))),
+        )
+    };
+    let cells: Vec<_> = packets().into_iter().map(cell).collect();
+    let mut seeds_with_changes = 0;
+    for seed in 0..SEEDS {
+        let mut random = RandomPolicy::new(seed);
+        let objects = random.cluster();
+        let changes = random.changes(&objects);
+        let cluster = ClusterPolicy::default()
+            .with_changes(objects.into_iter().map(|object| (object.key(), Some(object))).collect());
+        let before = Evaluator::in_cluster(host(), &cluster);
+        let after = Evaluator::in_cluster(host(), &cluster.with_changes(changes));
+        let mut budget = Budget::new(&|| true);
+        let found = changed_verdicts(&before, &after, &mut budget);
+        let found: Vec<_> = found.iter().map(|change| (change, change.packets())).collect();
+        let (interface, kind) =
+            if seed % 4 == 0 { ("cali1", Kind::WorkloadEndpoint) } else { ("eth0", Kind::HostEndpoint) };
+        let endpoint = after.interfaces.own.get(interface).or(before.interfaces.own.get(interface));
+        let Some(endpoint) = endpoint.filter(|_| budget.incomplete.is_empty()) else { continue };
+        let difference = Difference::of_host(&before, &after);
+        seeds_with_changes += u32::from(found.iter().any(|(change, _)| change.endpoint == *endpoint));
+        for (path, direction) in paths(interface, kind) {
+            let place = (endpoint, direction, matches!(path, Path::Through { .. }), true);
+            let found: Vec<_> = found
+                .iter()
+                .filter(|(change, packets)| {
+                    (&change.endpoint, change.direction, change.is_forwarded, packets.is_ipv4) == place
+                })
+                .collect();
+            for (fields, cell) in &cells {
+                let packet = cell.first_packet(&path);
+                let [old, new] = [&before, &after].map(|state| state.evaluate_connection(&packet).verdict());
+                let has_packet = |area: &Area| {
+                    Dimension::ALL
+                        .into_iter()
+                        .zip(*fields)
+                        .all(|(dimension, value)| area.contains(dimension, value))
+                };
+                let listed: Vec<_> = found
+                    .iter()
+                    .filter(|(_, packets)| has_packet(packets))
+                    .map(|(change, _)| change.verdict)
+                    .collect();
+                assert_eq!(listed, Vec::from_iter((old != new).then_some(new)), "seed {seed}: {packet:?}");
+                assert!(old == new || difference.concerns(&packet), "seed {seed}: {packet:?}");
+            }
+        }
+    }
+    assert!(seeds_with_changes > SEEDS / 4, "only {seeds_with_changes} seeds change a verdict");
+}
+
+#[test]
+fn policy_after_many_changes_equals_one_that_is_prepared_at_once() {
+    let prepare = |objects: Vec<AnyResource>| {
+        ClusterPolicy::default()
+            .with_changes(objects.into_iter().map(|object| (object.key(), Some(object))).collect())
+    };
+    let objects =
+        |cluster: &ClusterPolicy| Vec::from_iter(cluster.objects.all().map(|(_, object)| object.clone()));
+    for seed in 0..SEEDS {
+        let mut random = RandomPolicy::new(seed);
+        let mut cluster = prepare(random.cluster());
+        for round in 0..40 {
+            cluster = cluster.with_changes(random.changes(&objects(&cluster)));
+            let [changed, new] =
+                [&cluster, &prepare(objects(&cluster))].map(|state| Evaluator::in_cluster(host(), state));
+            assert!(Difference::of_host(&changed, &new).is_empty(), "seed {seed}, round {round}");
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! The answer of the evaluator: what happens to a packet, and why.
+
+use std::fmt;
+
+use appliance_resources::packet::Packet;
+use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::stage::Stage;
+use appliance_resources::{Action, ResourceKey, TierAction};
+
+/// Whether an evaluation has its stages and their [`Step`]s. It is faster without them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Steps {
+    Recorded,
+    Omitted,
+}
+
+/// The verdict for a packet, and all stages that it met.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Evaluation<'a> {
+    /// The packet as the later stages saw it: without translation, if an untracked policy accepted it.
+    pub packet: Packet,
+    /// The verdict. If it is `Deny`, the last stage has denied the packet.
+    pub verdict: Verdict,
+    /// Whether an untracked policy has accepted the packet. Then connection tracking and NAT do not apply to it.
+    pub skips_tracking: bool,
+    /// The stages in their order.
+    pub stages: Vec<StageTrace<'a>>,
+}
+
+/// The verdicts for the first packet of a connection and for the answer.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ConnectionEvaluation<'a> {
+    /// The first packet.
+    pub request: Evaluation<'a>,
+    /// The answer. `None` if the first packet is denied or has no answer.
+    pub reply: Option<Evaluation<'a>>,
+}
+
+/// What happened to a packet in one stage.
+#[derive(Clone, Debug, PartialEq)]
+pub struct StageTrace<'a> {
+    /// The stage. `Stage::info` tells whether its ingress or its egress rules apply.
+    pub stage: Stage,
+    /// The endpoint whose policy applies.
+    pub endpoint: Option<&'a ResourceKey>,
+    /// The rules that were compared with the packet, in their order.
+    pub steps: Vec<Step<'a>>,
+    /// Whether the packet can continue.
+    pub verdict: Verdict,
+    /// What decided.
+    pub reason: Reason<'a>,
+}
+
+/// A rule that was compared with the packet, or a policy without rules for this direction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Step<'a> {
+    /// The tier. `None` for the rules of a profile.
+    pub tier: Option<&'a str>,
+    /// The policy or the profile.
+    pub policy: &'a ResourceKey,
+    /// The rule. `None` if the policy has no rules for this direction.
+    pub rule: Option<RuleResult>,
+}
+
+/// The result of comparing a rule with the packet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RuleResult {
+    /// The position in `spec.ingress` or `spec.egress`.
+    pub index: usize,
+    /// The action of the rule.
+    pub action: Action,
+    /// The first condition that is not true. `None` if the rule matches.
+    pub mismatch: Option<Condition>,
+}
+
+/// Why a stage let a packet continue, or denied it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason<'a> {
+    /// The interface has no endpoint, so no policy applies.
+    NoEndpoint,
+    /// The interface belongs to workloads, but no valid WorkloadEndpoint has it.
+    UnknownWorkload,
+    /// The source address does not belong to the workload.
+    WrongSource,
+    /// A workload sends tunnel packets.
+    Tunnel,
+    /// The packet belongs to an established connection.
+    Established,
+    /// Connection tracking considers the packet invalid.
+    Invalid,
+    /// The packet is a message that IPv6 needs.
+    NeighbourDiscovery,
+    /// The connection belongs to the cluster.
+    ClusterConnection,
+    /// The port is a failsafe port.
+    Failsafe,
+    /// This object has an error, or fields that only a newer version knows. So the endpoint is closed.
+    Unusable(&'a ResourceKey),
+    /// The rule in the last step decided.
+    Rule,
+    /// No rule in the tier matched, so its default action decided.
+    TierDefault {
+        /// The tier.
+        tier: &'a str,
+        /// Its default action.
+        action: TierAction,
+    },
+    /// The endpoint names a profile that does not exist.
+    MissingProfile(&'a str),
+    /// No policy and no profile allowed the packet.
+    NothingAllows,
+    /// No rule decided, so later stages do.
+    Undecided,
+    /// The policy of the workload allowed the packet, but `defaultEndpointToHostAction` closes the host to workloads.
+    EndpointToHostAction,
+}
+
+/// A condition of a rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Condition {
+    /// `ipVersion`, or the IP version of the protocol or the ranges.
+    IpVersion,
+    /// `protocol`.
+    Protocol,
+    /// `notProtocol`.
+    NotProtocol,
+    /// `icmp`.
+    Icmp,
+    /// `notICMP`.
+    NotIcmp,
+    /// A condition for the source.
+    Source(EntityCondition),
+    /// A condition for the destination.
+    Destination(EntityCondition),
+}
+
+/// A condition for the source or the destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum EntityCondition {
+    /// `nets`.
+    Nets,
+    /// `notNets`.
+    NotNets,
+    /// `selector`, `namespaceSelector` and `serviceAccounts`.
+    Selector,
+    /// `notSelector`.
+    NotSelector,
+    /// `ports`.
+    Ports,
+    /// `notPorts`.
+    NotPorts,
+}
+
+impl ConnectionEvaluation<'_> {
+    /// A connection needs both packets.
+    pub fn verdict(&self) -> Verdict {
+        self.reply.as_ref().unwrap_or(&self.request).verdict
+    }
+}
+
+impl<'a> Evaluation<'a> {
+    /// The stage that decided: the one that denied the packet, or the last one that accepted it for a reason. `None` if no
+    /// policy applies to the packet.
+    pub fn decided_by(&self) -> Option<&StageTrace<'a>> {
+        let has_decided =
+            |stage: &&StageTrace<'_>| !matches!(stage.reason, Reason::NoEndpoint | Reason::Undecided);
+        self.stages.iter().rev().find(has_decided)
+    }
+}
+
+impl<'a> StageTrace<'a> {
+    /// The rule that decided, if a rule did.
+    pub fn deciding_rule(&self) -> Option<&Step<'a>> {
+        self.steps.last().filter(|_| self.reason == Reason::Rule)
+    }
+}
+
+/// The field of the rule, for example `source.notNets`.
+impl fmt::Display for Condition {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Condition::IpVersion => formatter.write_str("ipVersion"),
+            Condition::Protocol => formatter.write_str("protocol"),
+            Condition::NotProtocol => formatter.write_str("notProtocol"),
+            Condition::Icmp => formatter.write_str("icmp"),
+            Condition::NotIcmp => formatter.write_str("notICMP"),
+            Condition::Source(condition) => write!(formatter, "source.{condition}"),
+            Condition::Destination(condition) => write!(formatter, "destination.{condition}"),
+        }
+    }
+}
+
+impl fmt::Display for EntityCondition {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            EntityCondition::Nets => "nets",
+            EntityCondition::NotNets => "notNets",
+            EntityCondition::Selector => "selector",
+            EntityCondition::NotSelector => "notSelector",
+            EntityCondition::Ports => "ports",
+            EntityCondition::NotPorts => "notPorts",
+        })
+    }
+}

@@ -1,0 +1,225 @@
+//! What one stage does with a packet at one endpoint.
+
+use std::net::IpAddr;
+
+use appliance_resources::always_open::{DHCP, NEIGHBOUR_DISCOVERY};
+use appliance_resources::packet::{ConnectionState, IP_IN_IP, Packet, TCP, UDP};
+use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::stage::{AtTheEnd, EndpointKind, Failsafes, OnAllow, PolicyClass, Stage, StageInfo};
+use appliance_resources::{Action, TierAction};
+
+use super::Evaluator;
+use super::endpoint::Endpoint;
+use super::host::Failsafe;
+use super::policies::{Profile, Rules};
+use super::rule::Seen;
+use super::trace::{Reason, RuleResult, Step, Steps};
+
+/// A packet at an endpoint.
+pub(super) struct Visit<'a, 'p> {
+    /// The rules that were compared with the packet, if they are recorded.
+    pub(super) steps: Option<Vec<Step<'a>>>,
+    evaluator: &'a Evaluator,
+    endpoint: &'a Endpoint,
+    stage: Stage,
+    info: &'p StageInfo,
+    packet: &'p Packet,
+    seen: Seen,
+}
+
+/// What the stage does with the packet, and why.
+type Decision<'a> = (Verdict, Reason<'a>);
+
+impl<'a, 'p> Visit<'a, 'p> {
+    pub(super) fn new(
+        evaluator: &'a Evaluator,
+        endpoint: &'a Endpoint,
+        stage: Stage,
+        info: &'p StageInfo,
+        packet: &'p Packet,
+        steps: Steps,
+    ) -> Visit<'a, 'p> {
+        let seen = Seen::new(packet, info);
+        Visit {
+            steps: (steps == Steps::Recorded).then(Vec::new),
+            evaluator,
+            endpoint,
+            stage,
+            info,
+            packet,
+            seen,
+        }
+    }
+
+    pub(super) fn decide(&mut self) -> Decision<'a> {
+        let undecided = (Verdict::Allow, Reason::Undecided);
+        if self.info.end == AtTheEnd::NextStage && !self.endpoint.has_policy(self.stage) {
+            return undecided;
+        }
+        let early = self.workload_checks().or_else(|| self.connection()).or_else(|| self.always_open());
+        if let Some(decision) = early {
+            return decision;
+        }
+        if let Some(unusable) = self.endpoint.closed.get(&self.stage) {
+            return (Verdict::Deny, Reason::Unusable(unusable));
+        }
+        let decision = match self.tiers() {
+            None if self.info.end == AtTheEnd::TiersAndProfiles => self.profiles(),
+            decision => decision.unwrap_or(undecided),
+        };
+        let is_closed = self.evaluator.settings.drops_workload_to_host;
+        match decision.0 {
+            Verdict::Allow if self.info.allow == OnAllow::EndpointToHostAction && is_closed => {
+                (Verdict::Deny, Reason::EndpointToHostAction)
+            }
+            _ => decision,
+        }
+    }
+
+    /// Checks that no policy can change: the source address of a workload, and tunnels.
+    fn workload_checks(&self) -> Option<Decision<'a>> {
+        if self.info.endpoint != EndpointKind::Workload || self.info.is_ingress() {
+            return None;
+        }
+        let (settings, source) = (&self.evaluator.settings, self.seen.source.ip());
+        if !is_unassigned(source) && !self.endpoint.sources.contains(source) {
+            return Some((Verdict::Deny, Reason::WrongSource));
+        }
+        let is_vxlan =
+            self.seen.protocol == UDP && settings.blocked_vxlan_port == Some(self.seen.destination.port());
+        let is_ip_in_ip = self.seen.protocol == IP_IN_IP && settings.blocks_ip_in_ip;
+        let is_new = self.packet.connection != ConnectionState::Established;
+        (is_new && (is_vxlan || is_ip_in_ip)).then_some((Verdict::Deny, Reason::Tunnel))
+    }
+
+    /// Untracked policy comes before connection tracking. All others apply only to the first packet of a connection.
+    fn connection(&self) -> Option<Decision<'a>> {
+        match self.packet.connection {
+            _ if self.info.policies == PolicyClass::Untracked => None,
+            ConnectionState::Established => Some((Verdict::Allow, Reason::Established)),
+            ConnectionState::Invalid if !self.accepts_invalid() => Some((Verdict::Deny, Reason::Invalid)),
+            ConnectionState::New | ConnectionState::Invalid | ConnectionState::Untracked => None,
+        }
+    }
+
+    fn accepts_invalid(&self) -> bool {
+        let is_unpoliced =
+            self.info.policies == PolicyClass::Forward && !self.endpoint.has_policy(self.stage);
+        self.evaluator.settings.accepts_invalid
+            || (is_unpoliced && self.evaluator.host.always_open.forwarded_without_policy)
+    }
+
+    /// Packets that no policy can deny at a HostEndpoint.
+    fn always_open(&self) -> Option<Decision<'a>> {
+        if self.info.failsafes == Failsafes::None {
+            return None;
+        }
+        let always_open = &self.evaluator.host.always_open;
+        let reason = if always_open.neighbour_discovery && self.packet.is_icmp_v6(NEIGHBOUR_DISCOVERY) {
+            Reason::NeighbourDiscovery
+        } else if self.is_cluster_connection() {
+            Reason::ClusterConnection
+        } else if self.is_failsafe() || (always_open.neighbour_discovery && self.is_dhcp()) {
+            Reason::Failsafe
+        } else {
+            return None;
+        };
+        Some((Verdict::Allow, reason))
+    }
+
+    fn is_dhcp(&self) -> bool {
+        let (source, destination) = (self.seen.source, self.seen.destination);
+        self.seen.protocol == UDP
+            && DHCP.iter().any(|dhcp| {
+                (dhcp.is_ipv4, dhcp.is_ingress, dhcp.destination)
+                    == (source.is_ipv4(), self.info.is_ingress(), destination.port())
+                    && dhcp.source.is_none_or(|port| port == source.port())
+            })
+    }
+
+    fn is_cluster_connection(&self) -> bool {
+        let open = &self.evaluator.host.always_open;
+        let (source, destination) = (self.seen.source, self.seen.destination);
+        let (local, remote) =
+            if self.info.is_ingress() { (destination, source) } else { (source, destination) };
+        let replies = self.info.failsafes == Failsafes::PortsAndReplies;
+        let inbound = open.inbound.contains(&local.port()) && (self.info.is_ingress() || replies);
+        let outbound = open.outbound.contains(&remote) && (!self.info.is_ingress() || replies);
+        self.seen.protocol == TCP && (inbound || outbound)
+    }
+
+    fn is_failsafe(&self) -> bool {
+        let (settings, seen) = (&self.evaluator.settings, &self.seen);
+        let (own, other, remote) = match self.info.is_ingress() {
+            true => (&settings.failsafe_inbound, &settings.failsafe_outbound, seen.source.ip()),
+            false => (&settings.failsafe_outbound, &settings.failsafe_inbound, seen.destination.ip()),
+        };
+        let has = |list: &[Failsafe], port| list.iter().any(|open| open.matches(seen.protocol, port, remote));
+        let replies = self.info.failsafes == Failsafes::PortsAndReplies;
+        has(own, seen.destination.port()) || (replies && has(other, seen.source.port()))
+    }
+
+    /// `None` if no tier decides.
+    fn tiers(&mut self) -> Option<Decision<'a>> {
+        for tier in self.endpoint.tiers.get(&self.stage).into_iter().flatten() {
+            let matched = tier.policies.iter().find_map(|policy| self.rules(Some(&tier.name), policy));
+            match matched {
+                Some(Action::Allow) => return Some((Verdict::Allow, Reason::Rule)),
+                Some(Action::Deny) => return Some((Verdict::Deny, Reason::Rule)),
+                Some(Action::Pass | Action::Log) => {}
+                None if self.info.end == AtTheEnd::NextStage || tier.default_action == TierAction::Pass => {}
+                None => {
+                    let reason = Reason::TierDefault { tier: &tier.name, action: tier.default_action };
+                    return Some((Verdict::Deny, reason));
+                }
+            }
+        }
+        None
+    }
+
+    fn profiles(&mut self) -> Decision<'a> {
+        for profile in &self.endpoint.profiles {
+            let rules = match profile {
+                Profile::Found(rules) => rules,
+                Profile::Missing(name) => return (Verdict::Deny, Reason::MissingProfile(name)),
+            };
+            match self.rules(None, rules) {
+                Some(Action::Allow) => return (Verdict::Allow, Reason::Rule),
+                Some(Action::Deny) => return (Verdict::Deny, Reason::Rule),
+                Some(Action::Pass | Action::Log) | None => {}
+            }
+        }
+        (Verdict::Deny, Reason::NothingAllows)
+    }
+
+    /// Compares the packet with the rules until one decides, and returns its action.
+    fn rules(&mut self, tier: Option<&'a str>, rules: &'a Rules) -> Option<Action> {
+        let (policy, list) = (&rules.key, rules.of(self.info.direction()));
+        if list.is_empty() {
+            self.record(Step { tier, policy, rule: None });
+        }
+        for (index, rule) in list.iter().enumerate() {
+            if self.steps.is_none() && rule.excludes_port(self.seen.destination.port()) {
+                continue;
+            }
+            let (action, mismatch) = (rule.action, rule.mismatch(&self.seen));
+            self.record(Step { tier, policy, rule: Some(RuleResult { index, action, mismatch }) });
+            if mismatch.is_none() && action != Action::Log {
+                return Some(action);
+            }
+        }
+        None
+    }
+
+    fn record(&mut self, step: Step<'a>) {
+        if let Some(steps) = &mut self.steps {
+            steps.push(step);
+        }
+    }
+}
+
+/// Whether any workload may send from this address. An interface needs such addresses before it has another one.
+fn is_unassigned(address: IpAddr) -> bool {
+    let is_link_local = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
+    is_link_local || address.is_unspecified()
+}

@@ -1,0 +1,13 @@
+//! What a policy means, calculated without a kernel.
+//!
+//! * [`evaluator`] calculates what the policy of a host does with a packet.
+//! * [`tracer`] finds out whether a client can connect to a server, and which rule decides.
+//! * [`policy_tests`] runs the cases of PolicyTests, and [`impact`] lists the verdicts that a change of policy changes.
+//!
+//! The dataplane must not use this crate: tests compare the two, so each finds the errors of the other. Like `appliance-resources`,
+//! it has no I/O, no clock, no threads and no random order.
+
+pub mod evaluator;
+pub mod impact;
+pub mod policy_tests;
+pub mod tracer;

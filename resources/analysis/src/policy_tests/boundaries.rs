@@ -1,0 +1,92 @@
+//! Divides the addresses into classes that policy treats alike: two addresses are in one class if each rule and each network set
+//! has both or none of them.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use appliance_resources::nat::NatRule;
+use appliance_resources::{AnyResource, Kind, Port, Rule};
+use ipnet::IpNet;
+
+use crate::evaluator::{AddressClasses, AddressSet, Objects, address, number};
+use crate::tracer::Tracer;
+
+/// Where the treatment of clients and servers can change.
+pub(super) struct Boundaries {
+    ipv4: AddressClasses,
+    ipv6: AddressClasses,
+    /// One source port of each range that rules distinguish. Empty if no rule has source ports.
+    pub(super) source_ports: BTreeSet<u16>,
+}
+
+impl Boundaries {
+    /// From the networks in rules, sets and DNAT rules, and from the addresses of endpoints, in all these states.
+    pub(super) fn new(tracers: &[&Tracer]) -> Boundaries {
+        let states: Vec<&Objects> = tracers.iter().map(|tracer| tracer.objects()).collect();
+        let translated = tracers.iter().flat_map(|tracer| tracer.nat_rules()).flat_map(NatRule::nets);
+        let translated: Vec<Vec<String>> =
+            translated.map(|nets| nets.iter().map(IpNet::to_string).collect()).collect();
+        let objects = || states.iter().flat_map(|state| state.all()).map(|(_, object)| object);
+        let lists: BTreeSet<&[String]> =
+            objects().flat_map(lists).chain(translated.iter().map(Vec::as_slice)).collect();
+        let mut sets: Vec<_> = states.iter().flat_map(|state| network_sets(state)).cloned().collect();
+        sets.sort_by_key(Arc::as_ptr);
+        sets.dedup_by_key(|set| Arc::as_ptr(set));
+        sets.extend(lists.into_iter().map(|nets| Arc::new(AddressSet::parse(nets))));
+        Boundaries {
+            ipv4: AddressClasses::new(&sets, true),
+            ipv6: AddressClasses::new(&sets, false),
+            source_ports: objects().flat_map(rules).flat_map(source_ports).collect(),
+        }
+    }
+
+    /// One address of each class in a network.
+    pub(super) fn parts(&self, net: IpNet) -> impl Iterator<Item = IpAddr> {
+        let is_ipv4 = net.addr().is_ipv4();
+        let classes = if is_ipv4 { &self.ipv4 } else { &self.ipv6 };
+        classes
+            .one_of_each(number(net.network()), number(net.broadcast()))
+            .map(move |value| address(value, is_ipv4))
+    }
+}
+
+fn network_sets(objects: &Objects) -> impl Iterator<Item = &Arc<AddressSet>> {
+    let sets = objects.of_kind(Kind::GlobalNetworkSet).chain(objects.of_kind(Kind::NetworkSet));
+    sets.filter_map(|(key, _)| objects.addresses(key))
+}
+
+/// The lists of networks in an object that is no network set. Each address of an endpoint is a list, because it can have its
+/// own interface.
+fn lists(object: &AnyResource) -> Vec<&[String]> {
+    match object {
+        AnyResource::HostEndpoint(endpoint) => endpoint.spec.expected_ips.chunks(1).collect(),
+        AnyResource::WorkloadEndpoint(endpoint) => endpoint.spec.ip_networks.chunks(1).collect(),
+        AnyResource::FelixConfiguration(configuration) => {
+            let spec = &configuration.spec;
+            let ports = spec.failsafe_inbound_host_ports.iter().chain(&spec.failsafe_outbound_host_ports);
+            ports.flatten().map(|port| port.net.as_slice()).collect()
+        }
+        _ => {
+            let ends = rules(object).flat_map(|rule| [&rule.source, &rule.destination]);
+            ends.flat_map(|end| [&end.nets[..], &end.not_nets]).filter(|nets| !nets.is_empty()).collect()
+        }
+    }
+}
+
+fn rules(object: &AnyResource) -> impl Iterator<Item = &Rule> {
+    let lists = match object {
+        AnyResource::Profile(profile) => Some([&profile.spec.ingress, &profile.spec.egress]),
+        _ => object.policy().map(|policy| [&policy.ingress, &policy.egress]),
+    };
+    lists.into_iter().flatten().flatten()
+}
+
+/// A port before each range of source ports, its first port, and the one after it.
+fn source_ports(rule: &Rule) -> impl Iterator<Item = u16> {
+    let ports = rule.source.ports.iter().chain(&rule.source.not_ports);
+    ports.flat_map(|port| match port {
+        Port::Range { min, max } => vec![1, (*min).max(1), max.saturating_add(1)],
+        Port::Named(_) => Vec::new(),
+    })
+}

@@ -1,0 +1,122 @@
+//! The addresses of the clients and servers of a case.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::str::FromStr;
+
+use appliance_resources::{AnyResource, Kind, PolicyTestEnd, ResourceKey, Selector, parse_net};
+
+use super::boundaries::Boundaries;
+use crate::evaluator::{AllLabels, Objects};
+
+/// Finds the addresses in one state of the cluster.
+pub(super) struct Ends<'a> {
+    endpoints: Vec<Endpoint<'a>>,
+    pub(super) boundaries: &'a Boundaries,
+    /// Many cases have the same ends.
+    known: RefCell<BTreeMap<Wanted<'a>, Rc<End>>>,
+}
+
+/// The one field of a [`PolicyTestEnd`] that is set.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Wanted<'a> {
+    Nets(&'a [String]),
+    Endpoint(&'a str),
+    Selector(&'a str),
+}
+
+struct Endpoint<'a> {
+    key: &'a ResourceKey,
+    labels: AllLabels<'a>,
+    nets: &'a [String],
+}
+
+/// The clients or the servers of a case.
+#[derive(Default, PartialEq)]
+pub(super) struct End {
+    /// The addresses to try.
+    pub(super) addresses: BTreeSet<IpAddr>,
+    /// A selected endpoint whose addresses are not known.
+    pub(super) unknown: Option<ResourceKey>,
+    /// For the IP versions 4 and 6: a selected endpoint without a known address of this version.
+    pub(super) without_version: BTreeMap<u8, ResourceKey>,
+}
+
+impl<'a> Ends<'a> {
+    pub(super) fn new(objects: &'a Objects, boundaries: &'a Boundaries) -> Ends<'a> {
+        let endpoint = |(key, object): (&'a ResourceKey, &'a AnyResource)| {
+            let (labels, nets) = match object {
+                AnyResource::HostEndpoint(found) => {
+                    (objects.host_endpoint_labels(found), &found.spec.expected_ips)
+                }
+                AnyResource::WorkloadEndpoint(found) => {
+                    (objects.workload_endpoint_labels(found), &found.spec.ip_networks)
+                }
+                _ => return None,
+            };
+            Some(Endpoint { key, labels, nets })
+        };
+        Ends {
+            endpoints: objects.all().filter_map(endpoint).collect(),
+            boundaries,
+            known: RefCell::default(),
+        }
+    }
+
+    pub(super) fn get(&self, end: &'a PolicyTestEnd) -> Rc<End> {
+        let wanted = match end {
+            _ if !end.nets.is_empty() => Wanted::Nets(&end.nets),
+            _ if !end.endpoint.is_empty() => Wanted::Endpoint(&end.endpoint),
+            _ => Wanted::Selector(&end.selector),
+        };
+        self.known.borrow_mut().entry(wanted).or_insert_with(|| Rc::new(self.find(wanted))).clone()
+    }
+
+    /// The addresses of all these ends.
+    pub(super) fn addresses(&self, ends: impl Iterator<Item = &'a PolicyTestEnd>) -> BTreeSet<IpAddr> {
+        let different: BTreeMap<_, _> =
+            ends.map(|end| self.get(end)).map(|end| (Rc::as_ptr(&end), end)).collect();
+        different.values().flat_map(|end| &end.addresses).copied().collect()
+    }
+
+    fn find(&self, wanted: Wanted<'_>) -> End {
+        match wanted {
+            Wanted::Nets(nets) => {
+                let nets = nets.iter().filter_map(|net| parse_net(net));
+                End { addresses: nets.flat_map(|net| self.boundaries.parts(net)).collect(), ..End::default() }
+            }
+            Wanted::Endpoint(name) => {
+                self.of_endpoints(|found| found.key.kind == Kind::HostEndpoint && found.key.name == name)
+            }
+            Wanted::Selector(text) => {
+                let Ok(selector) = Selector::from_str(text) else { return End::default() };
+                self.of_endpoints(|found| selector.matches_with(&|label| found.labels.get(label).copied()))
+            }
+        }
+    }
+
+    fn of_endpoints(&self, is_selected: impl Fn(&Endpoint<'a>) -> bool) -> End {
+        let mut end = End::default();
+        for endpoint in self.endpoints.iter().filter(|endpoint| is_selected(endpoint)) {
+            if endpoint.nets.is_empty() {
+                end.unknown = Some(endpoint.key.clone());
+            }
+            let addresses: Vec<IpAddr> =
+                endpoint.nets.iter().filter_map(|net| parse_net(net)).map(|net| net.addr()).collect();
+            for missing in
+                [4, 6].into_iter().filter(|wanted| addresses.iter().all(|found| version(found) != *wanted))
+            {
+                end.without_version.entry(missing).or_insert_with(|| endpoint.key.clone());
+            }
+            end.addresses.extend(addresses);
+        }
+        end
+    }
+}
+
+/// The IP version: 4 or 6.
+pub(super) fn version(address: &IpAddr) -> u8 {
+    if address.is_ipv4() { 4 } else { 6 }
+}

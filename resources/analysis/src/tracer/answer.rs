@@ -1,0 +1,223 @@
+//! The answer to a question, in the form that the API and the command line show.
+
+use appliance_resources::origin::{Change, Origin};
+use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::stage::Failsafes;
+use appliance_resources::{Action, PolicyType, ResourceKey};
+use serde::Serialize;
+
+use crate::evaluator::{self, Reason, RuleResult, StageTrace};
+
+/// Whether a connection is allowed, and why.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Answer {
+    /// `None` if the ways that the packet can take have different verdicts. Then `choices` lists them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<Verdict>,
+    /// The endpoints on the way of the packet, in its order. One that denies is enough to deny the connection.
+    pub halves: Vec<Half>,
+    /// What the operator should know about the answer.
+    pub notes: Vec<String>,
+    /// What the question can say more precisely, with the verdict for each choice.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub choices: Vec<Choice>,
+}
+
+/// What one endpoint does with the packet.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Half {
+    /// The host.
+    pub node: String,
+    /// The endpoint. `None` if an interface of workloads has no valid one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub endpoint: Option<Reference>,
+    /// The interface. `*` stands for one without an endpoint of its own.
+    pub interface: String,
+    /// Whether the ingress or the egress rules apply.
+    pub direction: PolicyType,
+    /// Whether this is the answer of the server. It is shown only if it is denied.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reply: bool,
+    /// What the endpoint does with the packet.
+    pub verdict: Verdict,
+    /// What was considered, in this order. The last step decided.
+    pub steps: Vec<Step>,
+}
+
+/// A policy, or something else that can decide.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Step {
+    /// The place on the path of the packet.
+    pub stage: &'static str,
+    /// The tier of the policy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tier: Option<String>,
+    /// The policy or profile.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policy: Option<Reference>,
+    /// What was considered instead of a policy, for example `failsafe`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub check: Option<&'static str>,
+    /// The rule that matched. The first one is 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rule: Option<usize>,
+    /// What happened to the packet. `None` if nothing matched.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub action: Option<Action>,
+    /// The reason if it is no matching rule.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub message: String,
+    /// The last change of the rule or the object, if the caller knows it.
+    #[serde(flatten)]
+    pub change: Option<Change>,
+    /// What has changed then.
+    #[serde(skip)]
+    pub origin: Option<Origin>,
+}
+
+/// An object by its kind and name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Reference {
+    /// The kind.
+    pub kind: &'static str,
+    /// The namespace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+    /// The name.
+    pub name: String,
+}
+
+/// A more precise question, and its verdict.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Choice {
+    /// The client, as `from` of a question.
+    pub from: String,
+    /// The server, as `to` of a question.
+    pub to: String,
+    /// Where the packet arrives.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub interface: Option<String>,
+    /// Where the packet leaves.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub out_interface: Option<String>,
+    /// The verdict for this choice.
+    pub verdict: Verdict,
+}
+
+/// The conditions that a message names. The others are omitted.
+const CONDITIONS_MAX: usize = 4;
+
+impl From<&ResourceKey> for Reference {
+    fn from(key: &ResourceKey) -> Reference {
+        Reference { kind: key.kind.name(), namespace: key.namespace.clone(), name: key.name.clone() }
+    }
+}
+
+/// What was considered in one stage, and what decided.
+pub(super) fn steps(trace: &StageTrace<'_>) -> Vec<Step> {
+    let (info, last) = (trace.stage.info(), decision(trace));
+    let passed_failsafes = !trace.steps.is_empty() || last.as_ref().is_some_and(|(is_policy, _)| *is_policy);
+    let mut steps = Vec::new();
+    if info.failsafes != Failsafes::None && passed_failsafes {
+        steps.push(Step { check: Some("failsafe"), ..Step::default() });
+    }
+    for rules in trace.steps.chunk_by(|one, next| (one.tier, one.policy) == (next.tier, next.policy)) {
+        steps.extend(policy(rules, info.direction()));
+    }
+    steps.extend(last.map(|(_, step)| step));
+    steps.iter_mut().for_each(|step| step.stage = info.name);
+    steps
+}
+
+/// One step for a policy, and one for each matching rule with the action `Log`.
+fn policy(rules: &[evaluator::Step<'_>], direction: PolicyType) -> Vec<Step> {
+    let Some(first) = rules.first() else { return Vec::new() };
+    let step = Step {
+        tier: first.tier.map(str::to_owned),
+        policy: Some(first.policy.into()),
+        origin: Some(Origin { key: first.policy.clone(), rule: None }),
+        ..Step::default()
+    };
+    let results = || rules.iter().filter_map(|step| step.rule);
+    let matched = |result: RuleResult| Step {
+        rule: Some(result.index + 1),
+        action: Some(result.action),
+        origin: Some(Origin { key: first.policy.clone(), rule: Some((direction, result.index)) }),
+        ..step.clone()
+    };
+    let mut steps: Vec<Step> = results().filter(|result| result.mismatch.is_none()).map(matched).collect();
+    if steps.iter().all(|step| step.action == Some(Action::Log)) {
+        let mut conditions: Vec<String> =
+            results().filter_map(|result| Some(result.mismatch?.to_string())).collect();
+        conditions.dedup();
+        if conditions.len() > CONDITIONS_MAX {
+            conditions.truncate(CONDITIONS_MAX);
+            conditions.push("…".to_owned());
+        }
+        let message = match conditions.is_empty() {
+            true if steps.is_empty() => format!("no {} rules", direction.as_str().to_lowercase()),
+            true => String::new(),
+            false => format!("differs in {}", conditions.join(", ")),
+        };
+        steps.push(Step { message, ..step });
+    }
+    steps
+}
+
+/// The decision of a stage if no rule made it, and whether it came after the failsafe ports.
+fn decision(trace: &StageTrace<'_>) -> Option<(bool, Step)> {
+    let step = |action, check, message: &str| Step {
+        action: Some(action),
+        check: Some(check),
+        message: message.to_owned(),
+        ..Step::default()
+    };
+    let of_object = |key: ResourceKey, message: &str| Step {
+        action: Some(Action::Deny),
+        policy: Some((&key).into()),
+        message: message.to_owned(),
+        origin: Some(Origin { key, rule: None }),
+        ..Step::default()
+    };
+    let (allow, deny) = (Action::Allow, Action::Deny);
+    Some(match trace.reason {
+        Reason::NoEndpoint | Reason::Undecided | Reason::Rule => return None,
+        Reason::Failsafe => (false, step(allow, "failsafe", "policy cannot close this port")),
+        Reason::ClusterConnection => {
+            (false, step(allow, "cluster", "policy cannot close the cluster's own ports"))
+        }
+        Reason::NeighbourDiscovery => (false, step(allow, "neighbour discovery", "IPv6 needs this message")),
+        Reason::Established => (false, step(allow, "connection tracking", "the connection is established")),
+        Reason::Invalid => {
+            (false, step(deny, "connection tracking", "the packet belongs to no known connection"))
+        }
+        Reason::UnknownWorkload => {
+            (false, step(deny, "workload", "no valid WorkloadEndpoint has this interface"))
+        }
+        Reason::WrongSource => {
+            (false, step(deny, "workload", "the workload does not have the source address"))
+        }
+        Reason::Tunnel => (false, step(deny, "workload", "workloads may not send tunnel packets")),
+        Reason::Unusable(key) => {
+            (true, of_object(key.clone(), "cannot be enforced, so the endpoint is closed"))
+        }
+        Reason::TierDefault { tier, .. } => {
+            let key = ResourceKey::global(appliance_resources::Kind::Tier, tier);
+            let step = step(deny, "end of tier", "no rule matched");
+            let origin = Some(Origin { key, rule: None });
+            (true, Step { tier: Some(tier.to_owned()), origin, ..step })
+        }
+        Reason::MissingProfile(name) => {
+            (true, of_object(ResourceKey::global(appliance_resources::Kind::Profile, name), "does not exist"))
+        }
+        Reason::NothingAllows => (true, step(deny, "end", "no policy and no profile allows the packet")),
+        Reason::EndpointToHostAction => {
+            let message = "defaultEndpointToHostAction closes the host to workloads";
+            (true, step(deny, "host", message))
+        }
+    })
+}

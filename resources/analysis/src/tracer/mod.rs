@@ -1,0 +1,395 @@
+//! Answers whether a client can connect to a server, and which rule decides.
+//!
+//! ```text
+//!   objects, addresses ─► Topology ─┐
+//!                                   ├─► routes: hosts with interfaces ─► Evaluator of each host ─► Answer
+//!   Question ───────────────────────┘
+//! ```
+//!
+//! [`Tracer::new`] prepares the objects once for many questions. [`crate::evaluator`] decides what one host does with a packet;
+//! this module finds the hosts and interfaces on the way of the packet, and puts their verdicts together.
+
+mod answer;
+mod comparison;
+mod nat;
+mod places;
+mod question;
+mod route;
+mod topology;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::OnceLock;
+
+use appliance_resources::nat::NatRule;
+
+pub(crate) use self::comparison::{AtAddress, Comparison};
+pub use self::{
+    answer::{Answer, Choice, Half, Reference, Step},
+    places::Places,
+    question::{Peer, Question, QuestionError},
+    topology::Member,
+};
+use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::packet::Path;
+use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::stage::InterfaceSide;
+use appliance_resources::{AnyResource, HostEndpoint, Kind, ReportedAddresses, ResourceKey};
+
+use self::route::{End, Hop, Route, Search, TooMany};
+use self::topology::{Site, Topology};
+use crate::evaluator::{Changes, ClusterPolicy, Evaluation, Evaluator, Host, Objects, StageTrace, Steps};
+
+const NO_COMMON_VERSION: &str =
+    "the ends have no known addresses of the same IP version; add them to expectedIPs";
+
+/// The policy of a whole cluster, prepared for many questions.
+#[derive(Default)]
+pub struct Tracer {
+    policy: ClusterPolicy,
+    topology: Topology,
+    /// The policy of each host, from the first question about it on.
+    evaluators: BTreeMap<String, OnceLock<Evaluator>>,
+}
+
+impl Tracer {
+    /// Prepares the objects of a cluster, the addresses that its hosts report, and its members. Without members, every node that
+    /// an endpoint names counts as one.
+    pub fn new(objects: Vec<AnyResource>, reported: &ReportedAddresses, members: Vec<Member>) -> Tracer {
+        let objects = objects.into_iter().map(|object| (object.key(), Some(object))).collect();
+        Tracer::default().with_hosts(reported, members, objects)
+    }
+
+    /// The same cluster after a change. This is faster than [`Tracer::new`], because the other objects stay prepared.
+    pub fn with_changes(&self, changes: Changes) -> Tracer {
+        self.changed(&self.topology, changes)
+    }
+
+    /// The same, if members or reported addresses have changed too. `changes` must have all HostEndpoints, because those of this
+    /// tracer contain the old addresses.
+    pub fn with_hosts(&self, reported: &ReportedAddresses, members: Vec<Member>, changes: Changes) -> Tracer {
+        self.changed(&Topology::new(reported, members), changes)
+    }
+
+    fn changed(&self, hosts: &Topology, mut changes: Changes) -> Tracer {
+        changes.values_mut().flatten().for_each(|object| hosts.reported.complete(object));
+        let policy = self.policy.with_changes(changes);
+        let topology = hosts.with_objects(&policy.objects);
+        let evaluators = topology.nodes().map(|node| (node.to_owned(), OnceLock::new())).collect();
+        Tracer { policy, topology, evaluators }
+    }
+
+    /// The same cluster as if no host translated destinations. `None` if none does.
+    pub fn without_nat(&self) -> Option<Tracer> {
+        self.nat_rules().next().map(|_| self.changed(&self.topology.without_nat(), Changes::new()))
+    }
+
+    /// Does work in advance that the first questions would have to do.
+    pub fn prepare_rules(&self) {
+        self.policy.prepare_rules();
+    }
+
+    /// The policy for a host whose interfaces the caller knows.
+    pub fn evaluator_for(&self, host: Host) -> Evaluator {
+        Evaluator::in_cluster(host, &self.policy)
+    }
+
+    /// The same for a member, with these interfaces instead of those that the cluster knows.
+    pub fn evaluator_with(
+        &self,
+        node: &str,
+        interfaces: BTreeMap<String, Vec<IpAddr>>,
+        protected: BTreeMap<String, String>,
+    ) -> Evaluator {
+        self.evaluator_for(Host { interfaces, protected, ..self.topology.host(node) })
+    }
+
+    /// The name of the HostEndpoint that names this interface.
+    pub fn endpoint_at(&self, node: &str, interface: &str) -> Option<String> {
+        self.objects().of_kind(Kind::HostEndpoint).find_map(|(key, object)| {
+            let AnyResource::HostEndpoint(endpoint) = object else { return None };
+            (endpoint.spec.node == node && endpoint.spec.interface_name == interface)
+                .then(|| key.name.clone())
+        })
+    }
+
+    /// A warning for each table with a DNAT rule that its host cannot read completely.
+    pub fn nat_warnings(&self) -> BTreeSet<String> {
+        let of_node = |node| {
+            self.topology.nat(node).iter().filter(|rule| !rule.is_known()).map(move |rule| {
+                let table = &rule.table;
+                format!("{node} cannot read all DNAT rules in table {table}, so a port may be open although a Deny passes")
+            })
+        };
+        self.topology.nodes().flat_map(of_node).collect()
+    }
+
+    pub(crate) fn nat_rules(&self) -> impl Iterator<Item = &NatRule> {
+        self.topology.nodes().flat_map(|node| self.topology.nat(node))
+    }
+
+    /// The policy, with the addresses that the hosts report.
+    pub(crate) fn objects(&self) -> &Objects {
+        &self.policy.objects
+    }
+
+    /// Whether two addresses belong to the same host, or are the address of one workload.
+    pub(crate) fn is_internal(&self, client: IpAddr, server: IpAddr) -> bool {
+        self.topology.with_address(client).any(|from| {
+            let to = self.topology.site(&from.node, server);
+            to.is_some_and(|to| client == server || !(from.is_workload || to.is_workload))
+        })
+    }
+
+    /// Answers a question. The error names the field that cannot be understood.
+    pub fn answer(&self, question: &Question) -> Result<Answer, QuestionError> {
+        Ok(self.combine(question, &self.routes(question, Steps::Recorded)?))
+    }
+
+    /// The verdict alone, which is faster. `None` if the ways that the packet can take have different verdicts.
+    pub fn verdict(&self, question: &Question) -> Result<Option<Verdict>, QuestionError> {
+        let routes = self.routes(question, Steps::Omitted)?;
+        let mut verdicts = routes.iter().map(Route::verdict);
+        let first = verdicts.next();
+        Ok(first.filter(|first| verdicts.all(|verdict| verdict == *first)))
+    }
+
+    /// All ways that the packet can take: at least one.
+    fn routes(&self, question: &Question, steps: Steps) -> Result<Vec<Route<'_>>, QuestionError> {
+        let clients = self.ends("from", &question.from, question)?;
+        let servers = self.ends("to", &question.to, question)?;
+        let has_same_version =
+            |(one, other): &(End<'_>, End<'_>)| one.address.is_ipv4() == other.address.is_ipv4();
+        let pairs = clients.iter().flat_map(|client| servers.iter().map(|server| (*client, *server)));
+        let mut routes = Vec::new();
+        for (client, server) in pairs.filter(has_same_version) {
+            Search::run(self, question, steps, client, server, &mut routes).map_err(|TooMany| {
+                let reason =
+                    "there are too many ways; write addresses, interface and outInterface".to_owned();
+                QuestionError { field: "to", reason }
+            })?;
+        }
+        if routes.is_empty() {
+            let reason = NO_COMMON_VERSION.to_owned();
+            return Err(QuestionError { field: "to", reason });
+        }
+        self.check_names(question, &routes)?;
+        Ok(routes)
+    }
+
+    /// Refuses misspelled names, and interfaces that the hosts on these routes do not have. A packet there would be allowed.
+    fn check_names(&self, question: &Question, routes: &[Route<'_>]) -> Result<(), QuestionError> {
+        if let (Some(via), None) = (&question.via, self.via(question)) {
+            return Err(QuestionError { field: "via", reason: unknown_host(via) });
+        }
+        for (field, name, side) in [
+            ("interface", &question.interface, InterfaceSide::Arriving),
+            ("outInterface", &question.out_interface, InterfaceSide::Leaving),
+        ] {
+            let Some(name) = name.as_deref().filter(|name| *name != ANY_INTERFACE) else { continue };
+            let lacks_it = |node: &&str| !self.topology.has_interface(node, name);
+            let hops = routes.iter().flat_map(|route| &route.hops);
+            let mut users = hops.filter(|hop| hop.path.interface(side) == Some(name)).map(|hop| hop.node);
+            let endpoints = match users.find(lacks_it) {
+                _ if self.topology.nodes().all(|node| lacks_it(&node)) => "no endpoint".to_owned(),
+                Some(node) => format!("no endpoint of {node}"),
+                None => continue,
+            };
+            let reason = format!("{endpoints} has the interface {name:?}; '*' is one without an endpoint");
+            return Err(QuestionError { field, reason });
+        }
+        Ok(())
+    }
+
+    fn evaluator(&self, node: &str) -> &Evaluator {
+        // `Topology` knows each node that a route can have.
+        let prepared = self.evaluators.get(node).expect("the node is known");
+        prepared.get_or_init(|| self.evaluator_for(self.topology.host(node)))
+    }
+
+    /// The host that forwards the packet, if it exists.
+    fn via(&self, question: &Question) -> Option<&str> {
+        let via = question.via.as_deref()?;
+        self.topology.nodes().find(|node| *node == via)
+    }
+
+    /// All addresses that one end can have.
+    fn ends(
+        &self,
+        field: &'static str,
+        peer: &Peer,
+        question: &Question,
+    ) -> Result<Vec<End<'_>>, QuestionError> {
+        let mut ends = match peer {
+            Peer::Address(address) => {
+                let sites = self.topology.with_address(*address);
+                let known: Vec<End<'_>> = sites.map(End::from).collect();
+                if known.is_empty() { vec![End { address: *address, site: None }] } else { known }
+            }
+            name => {
+                let sites = self.sites(name).map_err(|reason| QuestionError { field, reason })?;
+                sites.into_iter().map(End::from).collect()
+            }
+        };
+        ends.retain(|end| question.message.fits(end.address));
+        if ends.is_empty() {
+            let reason =
+                "no address is known for this protocol; write an address, or set expectedIPs. IPv6 needs icmpv6".to_owned();
+            return Err(QuestionError { field, reason });
+        }
+        Ok(ends)
+    }
+
+    /// The addresses behind a name.
+    fn sites(&self, peer: &Peer) -> Result<Vec<&Site>, String> {
+        let (Peer::Name(name) | Peer::Node(name) | Peer::Endpoint(name)) = peer else {
+            return Ok(Vec::new());
+        };
+        let node = self.node(name).filter(|_| !matches!(peer, Peer::Endpoint(_)));
+        let endpoint = self.endpoint(name).filter(|_| !matches!(peer, Peer::Node(_)));
+        match (node, endpoint) {
+            (Some(_), Some(_)) => {
+                Err(format!("{name:?} is a node and a HostEndpoint; write node/{name} or hep/{name}"))
+            }
+            (Some(sites), None) => Ok(sites),
+            (None, Some(endpoint)) => Ok(self.topology.of_endpoint(endpoint)),
+            (None, None) => Err(unknown_host(name)),
+        }
+    }
+
+    /// The addresses of a node. `None` if it does not exist.
+    fn node(&self, name: &str) -> Option<Vec<&Site>> {
+        self.topology.has_node(name).then(|| self.topology.of_node(name))
+    }
+
+    fn endpoint(&self, name: &str) -> Option<&HostEndpoint> {
+        match self.objects().get(&ResourceKey::global(Kind::HostEndpoint, name))? {
+            AnyResource::HostEndpoint(endpoint) => Some(endpoint),
+            _ => None,
+        }
+    }
+
+    /// One answer if all routes have the same verdict, otherwise the choices.
+    fn combine(&self, question: &Question, routes: &[Route<'_>]) -> Answer {
+        let verdicts: Vec<Verdict> = routes.iter().map(Route::verdict).collect();
+        if verdicts.iter().any(|verdict| *verdict != verdicts[0]) {
+            let choice = |(route, verdict): (&Route<'_>, &Verdict)| {
+                let (interface, out_interface) = route.interfaces(question.via.as_deref());
+                let (from, to) = (question.message.client(route.from), question.message.server(route.to));
+                Choice { from, to, interface, out_interface, verdict: *verdict }
+            };
+            let mut choices: Vec<Choice> = routes.iter().zip(&verdicts).map(choice).collect();
+            choices.sort();
+            choices.dedup();
+            return Answer { choices, ..Answer::default() };
+        }
+        // A route with policy explains more than one without.
+        let halves = routes.iter().map(halves).find(|halves| !halves.is_empty()).unwrap_or_default();
+        let hops = routes.iter().flat_map(|route| &route.hops);
+        let notes: BTreeSet<String> = hops.flat_map(|hop| nat_notes(hop, verdicts[0])).collect();
+        let mut notes = [Vec::from_iter(notes), self.notes(verdicts[0], &halves)].concat();
+        if routes.iter().all(|route| route.hops.is_empty()) {
+            notes.push(
+                "no host is known to have one of these addresses; if one has, add it to expectedIPs"
+                    .to_owned(),
+            );
+        }
+        Answer { verdict: Some(verdicts[0]), halves, notes, choices: Vec::new() }
+    }
+
+    fn notes(&self, verdict: Verdict, halves: &[Half]) -> Vec<String> {
+        let mut notes = Vec::new();
+        if halves.is_empty() {
+            notes.push("not policed: no endpoint applies to this connection".to_owned());
+        }
+        for half in halves.iter().filter(|half| !self.topology.is_member(&half.node)) {
+            notes.push(format!("{} is no member of the cluster, so it does not enforce this", half.node));
+        }
+        notes.dedup();
+        if verdict == Verdict::Allow {
+            notes.push("not evaluated: other nftables tables, and firewalls between the hosts".to_owned());
+        }
+        notes
+    }
+}
+
+/// What the DNAT rules of a host mean for the answer.
+fn nat_notes(hop: &Hop<'_>, verdict: Verdict) -> Vec<String> {
+    let (node, packet) = (hop.node, &hop.evaluation.request.packet);
+    let found = hop.nat.found.zip(packet.translated_to).map(|((table, _), to)| {
+        let forwarded = match packet.path {
+            Path::Through { .. } => {
+                "; the packet is forwarded, so only policies with applyOnForward apply on this host"
+            }
+            _ => "",
+        };
+        format!("{node} publishes this port: table {table} translates it to {to} (DNAT){forwarded}")
+    });
+    let doubt = hop.nat.doubt.filter(|_| verdict == Verdict::Deny).map(|table| {
+        format!(
+            "the port may be open nevertheless: {node} cannot tell whether a DNAT rule in table {table} forwards the packet; check \
+             with --live, or name the new destination with --dnat"
+        )
+    });
+    found.into_iter().chain(doubt).collect()
+}
+
+fn unknown_host(name: &str) -> String {
+    format!("there is no host and no HostEndpoint {name:?}; write an address")
+}
+
+/// What each endpoint on the route does with the packet, and with the answer if it is denied.
+fn halves(route: &Route<'_>) -> Vec<Half> {
+    let mut halves = Vec::new();
+    for hop in &route.hops {
+        let evaluation = &hop.evaluation;
+        halves.extend(halves_of(hop, &evaluation.request, false));
+        if let Some(reply) = evaluation.reply.as_ref().filter(|reply| reply.verdict == Verdict::Deny) {
+            halves.extend(halves_of(hop, reply, true));
+        }
+    }
+    halves
+}
+
+fn halves_of(hop: &Hop<'_>, evaluation: &Evaluation<'_>, reply: bool) -> Vec<Half> {
+    let path = &evaluation.packet.path;
+    let side = |stage: &StageTrace<'_>| stage.stage.info().interface;
+    let same = |one: &StageTrace<'_>, next: &StageTrace<'_>| {
+        one.endpoint == next.endpoint && side(one) == side(next)
+    };
+    let mut halves = Vec::new();
+    for stages in evaluation.stages.chunk_by(same) {
+        let Some(last) = stages.last() else { continue };
+        let steps: Vec<Step> = stages.iter().flat_map(answer::steps).collect();
+        if steps.is_empty() || (last.endpoint.is_none() && last.verdict == Verdict::Allow) {
+            continue;
+        }
+        halves.push(Half {
+            node: hop.node.to_owned(),
+            endpoint: last.endpoint.map(Reference::from),
+            interface: path.interface(side(last)).unwrap_or_default().to_owned(),
+            direction: last.stage.info().direction(),
+            reply,
+            verdict: last.verdict,
+            steps,
+        });
+    }
+    halves
+}
+
+/// The kinds that decide about packets. Other objects can be omitted.
+pub const KINDS: [Kind; 10] = [
+    Kind::FelixConfiguration,
+    Kind::GlobalNetworkPolicy,
+    Kind::GlobalNetworkSet,
+    Kind::HostEndpoint,
+    Kind::NetworkPolicy,
+    Kind::NetworkSet,
+    Kind::Node,
+    Kind::Profile,
+    Kind::Tier,
+    Kind::WorkloadEndpoint,
+];

@@ -1,0 +1,223 @@
+//! A question about a connection, and the notation of its two ends: `10.0.0.5`, `host1:443/tcp`, `hep/host1-eth0/icmp:8`.
+
+use std::net::{IpAddr, SocketAddr};
+use std::str::FromStr;
+
+use appliance_resources::ProtocolName;
+use appliance_resources::packet::{
+    CLIENT_PORT, ECHO_REQUEST, ECHO_REQUEST_V6, IcmpMessage, Message, WITH_PORTS,
+};
+
+/// A connection that begins at `from`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Question {
+    /// The client.
+    pub from: Peer,
+    /// The server.
+    pub to: Peer,
+    /// The protocol with its ports, or with its ICMP message.
+    pub message: Message,
+    /// Where the packet arrives at the server or at the router. Without it, the addresses decide.
+    pub interface: Option<String>,
+    /// Where the packet leaves the client or the router.
+    pub out_interface: Option<String>,
+    /// A host that forwards the packet.
+    pub via: Option<String>,
+    /// The new destination, if a host translates it (DNAT).
+    pub translated_to: Option<SocketAddr>,
+}
+
+/// One end of a connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Peer {
+    /// An address, also one that belongs to no host of the cluster.
+    Address(IpAddr),
+    /// The name of a node or of a HostEndpoint.
+    Name(String),
+    /// The name of a node.
+    Node(String),
+    /// The name of a HostEndpoint.
+    Endpoint(String),
+}
+
+/// Why a text is no question. It names the field and the fix.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{field}: {reason}")]
+pub struct QuestionError {
+    /// The field, for example `to`.
+    pub field: &'static str,
+    /// What is wrong, and what to write.
+    pub reason: String,
+}
+
+/// What `to` accepts, for error messages.
+const EXAMPLES: &str = "write for example host1:443/tcp, 10.0.0.1:53/udp, [fd00::1]:443/tcp or host1/icmp:8";
+
+/// The parts of a text such as `host1:443/tcp`.
+struct Parts<'a> {
+    peer: Peer,
+    port: Option<u16>,
+    protocol: Option<&'a str>,
+}
+
+impl Question {
+    /// A connection between two ends, on the way that their addresses decide.
+    pub fn between(from: Peer, to: Peer, message: Message) -> Question {
+        Question { from, to, message, interface: None, out_interface: None, via: None, translated_to: None }
+    }
+
+    /// Reads both ends. `from` is a peer, and `to` has a port and a protocol.
+    pub fn new(from: &str, to: &str) -> Result<Question, QuestionError> {
+        let client = parts(from).map_err(|reason| QuestionError { field: "from", reason })?;
+        if client.protocol.is_some() {
+            return Err(QuestionError {
+                field: "from",
+                reason: "write one address or name; the protocol belongs to the other end".into(),
+            });
+        }
+        let server = parts(to).map_err(|reason| QuestionError { field: "to", reason })?;
+        let message =
+            message(&server, client.port).map_err(|reason| QuestionError { field: "to", reason })?;
+        Ok(Question::between(client.peer, server.peer, message))
+    }
+}
+
+fn parts(text: &str) -> Result<Parts<'_>, String> {
+    if text.contains('%') {
+        return Err(format!(
+            "{text:?} has a zone; write only the address, and name the interface separately"
+        ));
+    }
+    let (named, rest): (fn(String) -> Peer, &str) = match text.split_once('/') {
+        Some(("node", rest)) => (Peer::Node, rest),
+        Some(("hep", rest)) => (Peer::Endpoint, rest),
+        _ => (Peer::Name, text),
+    };
+    let (place, protocol) = match rest.split_once('/') {
+        Some((place, protocol)) => (place, Some(protocol)),
+        None => (rest, None),
+    };
+    if let Ok(address) = IpAddr::from_str(place) {
+        return Ok(Parts { peer: Peer::Address(address), port: None, protocol });
+    }
+    let (name, port) = match place.rsplit_once(':') {
+        Some((name, port)) => {
+            let port = port.parse().ok().filter(|port| *port > 0);
+            (name, Some(port.ok_or_else(|| format!("{text:?} has no port from 1 to 65535; {EXAMPLES}"))?))
+        }
+        None => (place, None),
+    };
+    let in_brackets = name.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
+    let peer = match IpAddr::from_str(in_brackets.unwrap_or(name)) {
+        Ok(address) => Peer::Address(address),
+        Err(_) if name.is_empty() || name.contains(['[', ']', ':']) => {
+            return Err(format!("{text:?} has no address and no name; {EXAMPLES}"));
+        }
+        Err(_) => named(name.to_owned()),
+    };
+    Ok(Parts { peer, port, protocol })
+}
+
+fn message(server: &Parts<'_>, client_port: Option<u16>) -> Result<Message, String> {
+    let (name, icmp) = match server.protocol {
+        Some(protocol) => {
+            protocol.split_once(':').map_or((protocol, None), |(name, icmp)| (name, Some(icmp)))
+        }
+        None if server.port.is_some() => ("tcp", None),
+        None => return Err(format!("it has no protocol; {EXAMPLES}")),
+    };
+    let known = ProtocolName::ALL.iter().find(|known| known.as_str().eq_ignore_ascii_case(name));
+    let protocol =
+        known.map(|known| known.number()).or_else(|| name.parse().ok().filter(|number| *number > 0));
+    let protocol = protocol.ok_or_else(|| format!("{name:?} is no protocol; {EXAMPLES}"))?;
+    match (WITH_PORTS.contains(&protocol), server.port) {
+        (true, None) => return Err(format!("{name} needs a port; {EXAMPLES}")),
+        (false, Some(_)) => return Err(format!("{name} has no ports; {EXAMPLES}")),
+        _ => {}
+    }
+    let default = match protocol {
+        1 => Some(ECHO_REQUEST),
+        58 => Some(ECHO_REQUEST_V6),
+        _ if icmp.is_some() => return Err(format!("only icmp and icmpv6 have a type; {EXAMPLES}")),
+        _ => None,
+    };
+    let icmp = default.map(|default| icmp_message(icmp, default)).transpose()?;
+    let source_port = if server.port.is_some() { client_port.unwrap_or(CLIENT_PORT) } else { 0 };
+    Ok(Message { protocol, source_port, port: server.port.unwrap_or(0), icmp })
+}
+
+/// `TYPE` or `TYPE:CODE`.
+fn icmp_message(text: Option<&str>, default: u8) -> Result<IcmpMessage, String> {
+    let Some(text) = text else { return Ok(IcmpMessage { r#type: default, code: 0 }) };
+    let (r#type, code) = text.split_once(':').unwrap_or((text, "0"));
+    match (r#type.parse(), code.parse()) {
+        (Ok(r#type), Ok(code)) => Ok(IcmpMessage { r#type, code }),
+        _ => Err(format!("{text:?} is no ICMP type; write for example icmp:8 or icmp:3:4")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(to: &str, expected: &str) {
+        let found = match Question::new("10.0.0.5", to) {
+            Ok(Question { to, message, .. }) => {
+                let icmp = message.icmp.map(|icmp| format!(" {}/{}", icmp.r#type, icmp.code));
+                format!("{to:?} {}:{}{}", message.protocol, message.port, icmp.unwrap_or_default())
+            }
+            Err(error) => error.to_string().split(';').next().unwrap_or_default().to_owned(),
+        };
+        assert_eq!(found, expected, "{to}");
+    }
+
+    #[test]
+    fn server_has_many_forms() {
+        check("10.0.0.1:443/tcp", "Address(10.0.0.1) 6:443");
+        check("10.0.0.1:443", "Address(10.0.0.1) 6:443");
+        check("[fd00::1]:53/udp", "Address(fd00::1) 17:53");
+        check("fd00::1/icmpv6", "Address(fd00::1) 58:0 128/0");
+        check("host1:443/TCP", "Name(\"host1\") 6:443");
+        check("host1.example:443/sctp", "Name(\"host1.example\") 132:443");
+        check("node/host1:443/tcp", "Node(\"host1\") 6:443");
+        check("hep/host1-eth0:443/tcp", "Endpoint(\"host1-eth0\") 6:443");
+        check("hep/host1-eth0/icmp:8", "Endpoint(\"host1-eth0\") 1:0 8/0");
+        check("host1/icmp:3:4", "Name(\"host1\") 1:0 3/4");
+        check("host1/47", "Name(\"host1\") 47:0");
+    }
+
+    #[test]
+    fn errors_name_the_end_and_the_fix() {
+        check("host1", "to: it has no protocol");
+        check("host1/tcp", "to: tcp needs a port");
+        check("host1:443/icmp", "to: icmp has no ports");
+        check("host1:443/tcp:8", "to: only icmp and icmpv6 have a type");
+        check("host1:0/tcp", "to: \"host1:0/tcp\" has no port from 1 to 65535");
+        check("host1:https/tcp", "to: \"host1:https/tcp\" has no port from 1 to 65535");
+        check("host1:443/http", "to: \"http\" is no protocol");
+        check("host1/icmp:echo", "to: \"echo\" is no ICMP type");
+        check(":443/tcp", "to: \":443/tcp\" has no address and no name");
+        check("fd00::1:x", "to: \"fd00::1:x\" has no port from 1 to 65535");
+        let error = Question::new("host2/tcp", "host1:443").expect_err("a protocol");
+        assert_eq!(error.field, "from");
+    }
+
+    #[test]
+    fn ends_can_be_written_again() {
+        for to in
+            ["10.0.0.1:443/tcp", "[fd00::1]:53/udp", "10.0.0.1/icmp:8", "10.0.0.1/icmp:3:4", "fd00::1/47"]
+        {
+            let question = Question::new("[fd00::2]:123", to).expect("a question");
+            let Peer::Address(address) = question.to else { panic!("{to}") };
+            assert_eq!(question.message.server(address), to);
+        }
+        let question = Question::new("[fd00::2]:123", "[fd00::1]:123/udp").expect("a question");
+        assert_eq!(question.message.client("fd00::2".parse().expect("an address")), "[fd00::2]:123");
+    }
+
+    #[test]
+    fn client_can_name_its_port() {
+        let port = |from| Question::new(from, "host1:123/udp").map(|question| question.message.source_port);
+        assert_eq!((port("host2:123"), port("host2")), (Ok(123), Ok(CLIENT_PORT)));
+    }
+}

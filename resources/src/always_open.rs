@@ -1,0 +1,56 @@
+//! The connections that no policy can close. The evaluator and the rules in the kernel both follow these values.
+
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
+
+/// The ICMPv6 types of neighbour discovery, and of multicast listener discovery, without which a switch stops forwarding it.
+pub const NEIGHBOUR_DISCOVERY: &[u8] = &[130, 131, 132, 133, 134, 135, 136, 143];
+
+/// The UDP packets with which a host gets and renews its addresses.
+pub const DHCP: [Dhcp; 4] = [
+    Dhcp { is_ipv4: true, is_ingress: false, source: Some(68), destination: 67 },
+    Dhcp { is_ipv4: true, is_ingress: true, source: Some(67), destination: 68 },
+    Dhcp { is_ipv4: false, is_ingress: false, source: Some(546), destination: 547 },
+    // A server can answer from any port (RFC 8415, section 7.2).
+    Dhcp { is_ipv4: false, is_ingress: true, source: None, destination: 546 },
+];
+
+/// The packets of a DHCP client in one direction. Connection tracking does not relate an answer to its broadcast request.
+#[derive(Clone, Copy, Debug)]
+pub struct Dhcp {
+    /// DHCP, or else DHCPv6.
+    pub is_ipv4: bool,
+    /// An answer to this host, or else its request.
+    pub is_ingress: bool,
+    /// The source port, if it is fixed.
+    pub source: Option<u16>,
+    /// The destination port.
+    pub destination: u16,
+}
+
+/// What is open in addition to the failsafe ports. Calico has no such exceptions.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AlwaysOpen {
+    /// [`NEIGHBOUR_DISCOVERY`] and [`DHCP`]. Without them, the host loses its addresses and its neighbours.
+    pub neighbour_discovery: bool,
+    /// Invalid packets that are forwarded through an endpoint without policy for them. A router may see only one direction of a connection.
+    pub forwarded_without_policy: bool,
+    /// TCP ports of this host that other members of the cluster use.
+    pub inbound: BTreeSet<u16>,
+    /// TCP addresses of the other members. All hosts of a cluster can share the set.
+    pub outbound: Arc<BTreeSet<SocketAddr>>,
+    /// Workload interfaces without an endpoint, as long as the cluster has no workload endpoint at all.
+    pub workloads_without_endpoints: bool,
+}
+
+impl AlwaysOpen {
+    /// What a running node of a cluster needs.
+    pub fn for_node(inbound: BTreeSet<u16>, outbound: BTreeSet<SocketAddr>) -> AlwaysOpen {
+        AlwaysOpen {
+            neighbour_discovery: true,
+            forwarded_without_policy: true,
+            inbound,
+            outbound: Arc::new(outbound),
+            workloads_without_endpoints: true,
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The DNAT rules of other programs, as a host reports them.
+
+use std::net::{IpAddr, SocketAddr};
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+/// A rule with the conditions of all jumps that lead to it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NatRule {
+    /// The table as nft names it, for example `ip nat`.
+    pub table: String,
+    /// All of these must be true.
+    pub conditions: Vec<NatCondition>,
+    /// The conditions of each earlier rule that ends the search.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unless: Vec<Vec<NatCondition>>,
+    /// `None` if the host cannot read it.
+    pub target: Option<NatTarget>,
+}
+
+/// A condition of a rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum NatCondition {
+    /// The packet is IPv4 (true) or IPv6.
+    Ipv4(bool),
+    /// The protocol has one of these numbers.
+    Protocols(Vec<u8>),
+    /// The source is in one of these networks.
+    Source(Vec<IpNet>),
+    /// The destination is in one of these networks.
+    Destination(Vec<IpNet>),
+    /// The destination is an address of the host.
+    Local,
+    /// The destination port is in one of these ranges.
+    Ports(Vec<(u16, u16)>),
+    /// The packet arrives at this interface. A `*` at the end stands for any text.
+    Interface(String),
+    /// The opposite of a condition.
+    Not(Box<NatCondition>),
+    /// The host cannot read the condition.
+    Unknown,
+}
+
+/// The new destination.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NatTarget {
+    /// `None` for a redirection to the host itself.
+    pub address: Option<IpAddr>,
+    /// `None` if the port stays.
+    pub port: Option<u16>,
+    /// The interface that leads to the address. `None` if the host itself has it.
+    pub interface: Option<String>,
+}
+
+impl NatRule {
+    /// Whether the host has understood all of it.
+    pub fn is_known(&self) -> bool {
+        self.target.is_some() && !self.conditions.contains(&NatCondition::Unknown)
+    }
+
+    /// The lists of networks that the rule tells from other addresses.
+    pub fn nets(&self) -> impl Iterator<Item = &[IpNet]> {
+        self.conditions.iter().chain(self.unless.iter().flatten()).filter_map(NatCondition::nets)
+    }
+}
+
+impl NatCondition {
+    /// The opposite condition.
+    pub fn negated(self) -> NatCondition {
+        match self {
+            NatCondition::Not(other) => *other,
+            NatCondition::Unknown => NatCondition::Unknown,
+            other => NatCondition::Not(Box::new(other)),
+        }
+    }
+
+    fn nets(&self) -> Option<&[IpNet]> {
+        match self {
+            NatCondition::Source(nets) | NatCondition::Destination(nets) => Some(nets),
+            NatCondition::Not(other) => other.nets(),
+            _ => None,
+        }
+    }
+}
+
+impl NatTarget {
+    /// The new destination of a packet.
+    pub fn apply(&self, to: SocketAddr) -> SocketAddr {
+        SocketAddr::new(self.address.unwrap_or(to.ip()), self.port.unwrap_or(to.port()))
+    }
+}
