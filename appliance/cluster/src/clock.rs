@@ -5,7 +5,7 @@ use time::OffsetDateTime;
 use time::macros::{datetime, format_description};
 
 /// This program is newer, so a clock that shows an earlier time is wrong.
-pub const EARLIEST: OffsetDateTime = datetime!(2026-11-01 0:00 UTC);
+pub(crate) const EARLIEST: OffsetDateTime = datetime!(2026-11-01 0:00 UTC);
 
 /// Upper limit for the difference between two clocks. With a larger difference, certificates and tokens would expire
 /// at the wrong time.
@@ -20,7 +20,7 @@ pub fn from_ms(milliseconds: u64) -> OffsetDateTime {
     OffsetDateTime::UNIX_EPOCH.saturating_add(time::Duration::milliseconds(milliseconds))
 }
 
-pub fn agree(one: OffsetDateTime, other: OffsetDateTime) -> bool {
+pub(crate) fn agree(one: OffsetDateTime, other: OffsetDateTime) -> bool {
     (one - other).abs() <= TOLERANCE
 }
 
@@ -35,7 +35,7 @@ pub fn for_expiry(reader: &Reader, now: OffsetDateTime) -> OffsetDateTime {
 }
 
 /// A time for a message.
-pub fn show(time: OffsetDateTime) -> String {
+pub(crate) fn show(time: OffsetDateTime) -> String {
     time.format(format_description!("[year]-[month]-[day] [hour]:[minute] UTC")).unwrap_or_default()
 }
 

@@ -35,22 +35,22 @@ pub fn skipped_event() -> bool {
 
 /// Whether the store applies one write with another value than the other members.
 #[cfg(debug_assertions)]
-pub fn diverges() -> bool {
+pub(crate) fn diverges() -> bool {
     selected::is("diverged")
 }
 
 /// The protocol version that a joining node reports instead of its own.
-pub fn protocol(own: u32) -> u32 {
+pub(crate) fn protocol(own: u32) -> u32 {
     own + u32::from(selected::is("newer-protocol")) - u32::from(selected::is("older-protocol"))
 }
 
 /// Whether this process acts as the next version, which supports one more feature level.
-pub fn newer_version() -> bool {
+pub(crate) fn newer_version() -> bool {
     selected::is("newer-version")
 }
 
 /// Whether only the next version can enforce an object.
-pub fn uses_newer_feature(resource: &AnyResource) -> bool {
+pub(crate) fn uses_newer_feature(resource: &AnyResource) -> bool {
     newer_version() && resource.meta().annotations.contains_key("appliance/newer-feature")
 }
 

@@ -48,7 +48,7 @@ pub fn hardware_addresses() -> BTreeSet<String> {
 }
 
 /// The addresses of all interfaces; `None` if they cannot be listed now.
-pub fn addresses() -> Option<BTreeSet<IpAddr>> {
+pub(crate) fn addresses() -> Option<BTreeSet<IpAddr>> {
     Some(interfaces()?.into_values().flat_map(|interface| interface.addresses).collect())
 }
 
@@ -57,7 +57,7 @@ pub fn interfaces() -> Option<Interfaces> {
 }
 
 /// The addresses of the default route's interface, IPv4 first. Empty without a default route.
-pub fn default_route_addresses() -> Vec<IpAddr> {
+pub(crate) fn default_route_addresses() -> Vec<IpAddr> {
     REMOTE_ADDRESSES.into_iter().filter_map(source_address).filter_map(stable).collect()
 }
 

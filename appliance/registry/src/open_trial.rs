@@ -21,7 +21,7 @@ pub struct OpenTrial {
     /// The name of the `Trial` object.
     pub name: String,
     pub started_by: String,
-    pub duration_ms: u64,
+    pub(crate) duration_ms: u64,
     /// The keys of the objects that the trial changes, and their revisions when it began. 0: the object did not exist.
     pub objects: BTreeMap<String, u64>,
     /// The hosts that did not answer before the trial. Their silence does not block a confirmation.

@@ -42,7 +42,7 @@ pub async fn calculate<T: Send + 'static>(
 }
 
 /// Runs `work` on another thread, until the future is dropped.
-pub async fn while_wanted<T: Send + 'static>(
+pub(crate) async fn while_wanted<T: Send + 'static>(
     work: impl FnOnce(MayContinue<'_>) -> T + Send + 'static,
 ) -> Result<T, JoinError> {
     let waiting = Waiting(Arc::new(AtomicBool::new(true)));
@@ -60,7 +60,7 @@ impl Drop for Waiting {
 }
 
 /// Calls `work` for consecutive parts of `0..items`, and returns the results in their order.
-pub fn in_parts<T: Send>(items: usize, work: impl Fn(Range<usize>) -> T + Sync) -> Vec<T> {
+pub(crate) fn in_parts<T: Send>(items: usize, work: impl Fn(Range<usize>) -> T + Sync) -> Vec<T> {
     let parts = (items / ITEMS_PER_THREAD_MIN).clamp(1, CORES.min(THREADS_MAX));
     let run = &|part: usize| work(items * part / parts..items * (part + 1) / parts);
     thread::scope(|scope| {

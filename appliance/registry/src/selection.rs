@@ -282,7 +282,7 @@ const LABEL_PREFIX_BYTES_MAX: usize = 253;
 const LABEL_NAME_BYTES_MAX: usize = 63;
 
 /// Whether a text has the form of a label key: a name with an optional prefix.
-pub fn is_label_key(key: &str) -> bool {
+pub(crate) fn is_label_key(key: &str) -> bool {
     let name = key.rsplit_once('/').map_or(key, |(_, name)| name);
     is_label_name(name) && key.len() <= LABEL_PREFIX_BYTES_MAX + 1 + LABEL_NAME_BYTES_MAX
 }

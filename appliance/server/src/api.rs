@@ -24,7 +24,7 @@ use crate::response::body::ApiBody;
 use crate::response::representation::{Renderer, Stored};
 
 /// The result of a handler.
-pub type Answer = Result<http::Response<ApiBody>, ApiError>;
+pub(crate) type Answer = Result<http::Response<ApiBody>, ApiError>;
 
 /// What the API needs from its node.
 pub struct ApiOptions {
@@ -48,7 +48,7 @@ pub struct ApiOptions {
 pub struct Api {
     pub registry: Registry,
     pub options: ApiOptions,
-    pub join_service: JoinService,
+    pub(crate) join_service: JoinService,
 }
 
 impl Api {

@@ -48,16 +48,16 @@ const REQUEST_ID_DIGITS: usize = 32;
 const IMPERSONATE: &str = "impersonate-";
 
 pub struct Call<'a> {
-    pub caller: &'a Caller,
-    pub query: &'a str,
-    pub now: OffsetDateTime,
-    pub tests: TestCheck,
-    pub warnings: Warnings,
+    pub(crate) caller: &'a Caller,
+    pub(crate) query: &'a str,
+    pub(crate) now: OffsetDateTime,
+    pub(crate) tests: TestCheck,
+    pub(crate) warnings: Warnings,
     head: &'a Parts,
 }
 
 impl<'a> Call<'a> {
-    pub fn new(caller: &'a Caller, head: &'a Parts) -> Call<'a> {
+    pub(crate) fn new(caller: &'a Caller, head: &'a Parts) -> Call<'a> {
         let warnings = Warnings::default();
         let tests = TestCheck::new(head.headers.contains_key(SKIP_TESTS_HEADER), warnings.clone());
         Call {
@@ -70,58 +70,58 @@ impl<'a> Call<'a> {
         }
     }
 
-    pub fn header(&self, name: &HeaderName) -> Option<&'a str> {
+    pub(crate) fn header(&self, name: &HeaderName) -> Option<&'a str> {
         self.head.headers.get(name).and_then(|value| std::str::from_utf8(value.as_bytes()).ok())
     }
 
     /// The ports of this host's SSH server. Empty if they are not known.
-    pub fn ssh_ports(&self) -> Vec<u16> {
+    pub(crate) fn ssh_ports(&self) -> Vec<u16> {
         let ports = self.header(&SSH_PORTS_HEADER).unwrap_or_default().split(',');
         ports.filter_map(|port| port.parse().ok()).take(SSH_PORTS_MAX).collect()
     }
 
     /// The SSH session in which `ctl` runs.
-    pub fn session(&self) -> Option<&'a str> {
+    pub(crate) fn session(&self) -> Option<&'a str> {
         self.header(&SESSION_HEADER)
     }
 
     /// Whether another node has forwarded the request. It must not be forwarded again.
-    pub fn is_forwarded(&self) -> bool {
+    pub(crate) fn is_forwarded(&self) -> bool {
         self.header(&FORWARDED).is_some()
     }
 
     /// How much of an unwanted request body is read.
-    pub fn drain_limit(&self) -> DrainLimit {
+    pub(crate) fn drain_limit(&self) -> DrainLimit {
         match self.caller.identity {
             Identity::Anonymous => DrainLimit::UNAUTHENTICATED,
             Identity::User { .. } => DrainLimit::AUTHENTICATED,
         }
     }
 
-    pub fn uri(&self) -> &'a Uri {
+    pub(crate) fn uri(&self) -> &'a Uri {
         &self.head.uri
     }
 
-    pub fn path(&self) -> &'a str {
+    pub(crate) fn path(&self) -> &'a str {
         self.head.uri.path()
     }
 
-    pub fn accept(&self) -> Option<&'a str> {
+    pub(crate) fn accept(&self) -> Option<&'a str> {
         self.header(&ACCEPT)
     }
 
-    pub fn content_type(&self) -> Option<&'a str> {
+    pub(crate) fn content_type(&self) -> Option<&'a str> {
         self.header(&CONTENT_TYPE)
     }
 
     /// The renderer for the response. Fails if the client accepts no supported media type.
-    pub fn renderer(&self) -> Result<Renderer, ApiError> {
+    pub(crate) fn renderer(&self) -> Result<Renderer, ApiError> {
         let representation = accept::representation(self.accept(), self.query)?;
         Ok(Renderer { representation, now: self.now })
     }
 
     /// Impersonation is not supported. Without the refusal, the request would get the permissions of the caller.
-    pub fn refuse_impersonation(&self) -> Result<(), ApiError> {
+    pub(crate) fn refuse_impersonation(&self) -> Result<(), ApiError> {
         if self.head.headers.keys().any(|name| name.as_str().starts_with(IMPERSONATE)) {
             let message = format!("User {:?} cannot impersonate: not supported here", self.caller.name());
             return Err(Status::forbidden_path(message).into());
@@ -129,7 +129,7 @@ impl<'a> Call<'a> {
         Ok(())
     }
 
-    pub fn authorise(&self, verb: Verb, scope: &Scope) -> Result<(), ApiError> {
+    pub(crate) fn authorise(&self, verb: Verb, scope: &Scope) -> Result<(), ApiError> {
         match self.caller.role() {
             Some(role) if permissions::allows(role, verb, scope) => Ok(()),
             _ => {
@@ -141,7 +141,7 @@ impl<'a> Call<'a> {
     }
 
     /// The author of a write.
-    pub fn author(&self) -> Result<Author, ApiError> {
+    pub(crate) fn author(&self) -> Result<Author, ApiError> {
         let reason = match self.head.headers.get(&REASON_HEADER) {
             None => "",
             Some(value) if value.len() > AUTHOR_FIELD_BYTES_MAX => {
@@ -169,7 +169,7 @@ impl<'a> Call<'a> {
     }
 
     /// The author of a write to a resource, with the request id.
-    pub fn author_with_request_id(&self) -> Result<Author, ApiError> {
+    pub(crate) fn author_with_request_id(&self) -> Result<Author, ApiError> {
         let Some(id) = self.head.headers.get(&REQUEST_HEADER) else { return self.author() };
         let id = std::str::from_utf8(id.as_bytes()).unwrap_or_default();
         if id.len() != REQUEST_ID_DIGITS || !id.bytes().all(|digit| digit.is_ascii_hexdigit()) {
@@ -181,7 +181,7 @@ impl<'a> Call<'a> {
     }
 
     /// The options of a create, replace or patch, by their name in Kubernetes.
-    pub fn write_options(&self, options: &'static str) -> Result<WriteOptions, ApiError> {
+    pub(crate) fn write_options(&self, options: &'static str) -> Result<WriteOptions, ApiError> {
         let mut read = write_options(options, self.query)?;
         if read.manager.is_empty() {
             // As in Kubernetes: the name of the program without its version.
@@ -192,12 +192,12 @@ impl<'a> Call<'a> {
     }
 
     /// The options of a server-side apply.
-    pub fn apply_options(&self) -> Result<WriteOptions, ApiError> {
+    pub(crate) fn apply_options(&self) -> Result<WriteOptions, ApiError> {
         Ok(apply_options(self.query)?)
     }
 
     /// Decodes the body. An empty one is `None`.
-    pub fn decode(&self, body: &Bytes) -> Result<Option<Decoded>, ApiError> {
+    pub(crate) fn decode(&self, body: &Bytes) -> Result<Option<Decoded>, ApiError> {
         if body.is_empty() {
             return Ok(None);
         }

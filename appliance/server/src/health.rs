@@ -22,7 +22,7 @@ struct Check {
     holds: bool,
 }
 
-pub async fn probe(api: &Api, probe: Probe, call: &Call<'_>) -> Answer {
+pub(crate) async fn probe(api: &Api, probe: Probe, call: &Call<'_>) -> Answer {
     let mut checks = vec![
         Check { name: "ping", holds: true },
         Check { name: "raft", holds: api.registry.raft().stopped().now_or_never().is_none() },
@@ -83,7 +83,7 @@ fn report(probe: &str, checks: &[Check], verbose: bool) -> (StatusCode, String) 
 }
 
 /// The metrics of this node.
-pub fn metrics(api: &Api) -> Answer {
+pub(crate) fn metrics(api: &Api) -> Answer {
     const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     let text = api.options.metrics.encode().map_err(|error| {
         ApiError::from(appliance_resources::Status::internal(format!("cannot encode the metrics: {error}")))

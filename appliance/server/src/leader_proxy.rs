@@ -23,7 +23,7 @@ use crate::call::Call;
 use crate::response::body::ApiBody;
 
 /// Sends the request to the leader, and returns its response.
-pub async fn forward(api: &Api, call: &Call<'_>) -> Answer {
+pub(crate) async fn forward(api: &Api, call: &Call<'_>) -> Answer {
     let mut failure = "the leader has the reports of the nodes, and there is no leader now".to_owned();
     if call.is_forwarded() {
         return Err(unavailable(failure).into());
@@ -51,7 +51,7 @@ fn pass_on(response: http::Response<hyper::body::Incoming>) -> http::Response<Ap
 }
 
 /// Each address of the leader's API; none if there is no leader.
-pub fn leader_servers(cluster: &ClusterHandle) -> Result<Vec<Server>, RecordStoreError> {
+pub(crate) fn leader_servers(cluster: &ClusterHandle) -> Result<Vec<Server>, RecordStoreError> {
     let Some(leader) = cluster.records.raft().status().leader else { return Ok(Vec::new()) };
     let record = cluster.records.get_local::<MemberRecord>(&records::member_key(MemberId(leader)))?;
     Ok(record.map(|record| cluster.servers(record.value)).unwrap_or_default())

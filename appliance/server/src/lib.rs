@@ -16,22 +16,22 @@
 // The crate is a part of one program. Names and types explain many of its items.
 #![allow(missing_docs)]
 
-pub mod admin;
+pub(crate) mod admin;
 pub mod api;
-pub mod auth;
-pub mod call;
+pub(crate) mod auth;
+pub(crate) mod call;
 #[cfg(any(test, feature = "testing"))]
 pub mod harness;
-pub mod health;
-pub mod kubernetes;
-pub mod leader_proxy;
+pub(crate) mod health;
+pub(crate) mod kubernetes;
+pub(crate) mod leader_proxy;
 pub mod listen;
 pub mod load;
 pub mod metrics;
-pub mod queries;
-pub mod request;
+pub(crate) mod queries;
+pub(crate) mod request;
 pub mod response;
-pub mod router;
+pub(crate) mod router;
 #[cfg(test)]
 mod tests;
-pub mod verbs;
+pub(crate) mod verbs;

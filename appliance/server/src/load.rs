@@ -15,11 +15,11 @@ pub struct InProgress(Arc<AtomicU64>);
 
 impl Load {
     /// Requests without a response. A watch has one as soon as its first byte is sent.
-    pub fn requests(&self) -> u64 {
+    pub(crate) fn requests(&self) -> u64 {
         self.requests.load(Ordering::Relaxed)
     }
 
-    pub fn watches(&self) -> u64 {
+    pub(crate) fn watches(&self) -> u64 {
         self.watches.load(Ordering::Relaxed)
     }
 

@@ -19,7 +19,7 @@ use crate::trials::tcp_connections;
 const EXAMPLES_MAX: usize = 10;
 
 /// Finds the denied connections, and ends them if the search asks for it. `host` has no interfaces yet.
-pub fn search(
+pub(crate) fn search(
     policy: &Tracer,
     host: Host,
     search: &Search,

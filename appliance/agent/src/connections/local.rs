@@ -121,7 +121,7 @@ impl LocalConnections {
 }
 
 /// The HostEndpoint of each interface in the kernel, unless the change concerns it.
-pub fn protected_interfaces(report: &NodeReportStatus, changes: &Changes) -> BTreeMap<String, String> {
+pub(crate) fn protected_interfaces(report: &NodeReportStatus, changes: &Changes) -> BTreeMap<String, String> {
     let unchanged = report.endpoints.iter().filter(|endpoint| {
         endpoint.kind == Kind::HostEndpoint.name()
             && !changes.contains_key(&ResourceKey::global(Kind::HostEndpoint, &endpoint.name))

@@ -53,10 +53,10 @@ pub struct Found {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Example {
     /// The client, as `from` of a trace.
-    pub from: IpAddr,
+    pub(crate) from: IpAddr,
     /// The server, as `to` of a trace.
-    pub to: String,
-    pub count: usize,
+    pub(crate) to: String,
+    pub(crate) count: usize,
     /// They can be SSH sessions of the operator, so they are never ended.
     pub yours: bool,
 }
@@ -73,7 +73,7 @@ impl Purpose {
 
 impl Operator {
     /// Whether a TCP connection can be an SSH session of the operator, to any host. Without a session, its port is not known.
-    pub fn owns(&self, client: SocketAddr, server: SocketAddr) -> bool {
+    pub(crate) fn owns(&self, client: SocketAddr, server: SocketAddr) -> bool {
         let is_like_session =
             |(own, ssh): (SocketAddr, SocketAddr)| own.ip() == client.ip() && ssh.port() == server.port();
         self.session.is_some_and(is_like_session) || self.address == Some(client.ip())

@@ -7,9 +7,9 @@
 pub mod address_reporter;
 pub mod enforcer;
 pub mod nat_reporter;
-pub mod status_writer;
-pub mod syncer;
-pub mod translator;
-pub mod trial_events;
+pub(crate) mod status_writer;
+pub(crate) mod syncer;
+pub(crate) mod translator;
+pub(crate) mod trial_events;
 #[cfg(test)]
 mod trial_simulation;

@@ -28,18 +28,18 @@ const REFUSALS_MAX: usize = 256;
 const REASON: &str = "enforcement status";
 
 /// Reports the status of one node.
-pub struct StatusWriter {
-    pub registry: Registry,
-    pub node_name: String,
-    pub report: watch::Receiver<NodeReportStatus>,
-    pub refusals: watch::Receiver<Refusals>,
-    pub reports: NodeReports,
-    pub alarms: Alarms,
+pub(crate) struct StatusWriter {
+    pub(crate) registry: Registry,
+    pub(crate) node_name: String,
+    pub(crate) report: watch::Receiver<NodeReportStatus>,
+    pub(crate) refusals: watch::Receiver<Refusals>,
+    pub(crate) reports: NodeReports,
+    pub(crate) alarms: Alarms,
 }
 
 impl StatusWriter {
     /// Runs until it is aborted.
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let (mut written, mut alarms) = (None, self.alarms.subscribe());
         loop {
             alarms.mark_unchanged();

@@ -46,7 +46,7 @@ pub enum SyncError {
 }
 
 /// Passes the policy from the store to the dataplane.
-pub struct Syncer {
+pub(crate) struct Syncer {
     raft: Raft,
     reader: Reader,
     inputs: mpsc::Sender<Input>,
@@ -60,7 +60,7 @@ pub struct Syncer {
 impl Syncer {
     /// Creates a syncer. [`Syncer::run`] starts it. `last_enforced` is the last enforced revision, if it is known, and
     /// `removed` whether this member was removed from its cluster.
-    pub fn new(
+    pub(crate) fn new(
         raft: Raft,
         reader: Reader,
         inputs: mpsc::Sender<Input>,
@@ -74,7 +74,7 @@ impl Syncer {
     }
 
     /// Runs until the store or the dataplane stops.
-    pub async fn run(mut self) -> Result<(), SyncError> {
+    pub(crate) async fn run(mut self) -> Result<(), SyncError> {
         if self.wait_until_current().await.is_err() {
             return Ok(());
         }
@@ -215,7 +215,7 @@ impl Syncer {
 }
 
 /// Whether the dataplane gets the revision that changes this key. `ctl --wait` needs the revision of each object that a client writes.
-pub fn is_needed(key: &Key) -> bool {
+pub(crate) fn is_needed(key: &Key) -> bool {
     let kind = || key.as_str().and_then(ResourceKey::parse).map(|key| key.kind);
     translator::is_policy(key) || kind().is_some_and(Kind::is_stored)
 }

@@ -14,25 +14,25 @@ use appliance_resources::{InterfaceAddresses, Refusal, ResourceKey};
 use appliance_storage::{Event, Key, Record};
 
 /// Whether the dataplane needs the record with this key: an object, or the addresses that a host reports.
-pub fn is_policy(key: &Key) -> bool {
+pub(crate) fn is_policy(key: &Key) -> bool {
     key.starts_with(&Key::from(POLICY_PREFIX)) || reported_addresses::node_of(key).is_some()
 }
 
 /// Objects that the dataplane did not receive, because they could not be decoded.
-pub type Refusals = BTreeMap<ResourceKey, Refusal>;
+pub(crate) type Refusals = BTreeMap<ResourceKey, Refusal>;
 
 /// Converts records to updates. Remembers the keys of the objects that the dataplane has, and the refused objects.
 #[derive(Default)]
-pub struct Translator {
+pub(crate) struct Translator {
     passed_on: BTreeSet<ResourceKey>,
     /// The nodes whose addresses the dataplane has.
     reporting: BTreeSet<String>,
-    pub refusals: Refusals,
+    pub(crate) refusals: Refusals,
 }
 
 impl Translator {
     /// Returns an update for each record, and a deletion for each earlier object that no longer exists.
-    pub fn on_list(&mut self, records: &[Record]) -> Vec<Update> {
+    pub(crate) fn on_list(&mut self, records: &[Record]) -> Vec<Update> {
         let mut missing = std::mem::take(&mut self.passed_on);
         let mut silent = std::mem::take(&mut self.reporting);
         self.refusals.clear();
@@ -52,7 +52,7 @@ impl Translator {
         updates
     }
 
-    pub fn on_event(&mut self, event: &Arc<Event>) -> Option<Update> {
+    pub(crate) fn on_event(&mut self, event: &Arc<Event>) -> Option<Update> {
         if let Some(node) = reported_addresses::node_of(&event.key) {
             return Some(match &event.after {
                 Some(record) => self.set_addresses(node, record),

@@ -18,7 +18,7 @@ use tokio::task::{JoinHandle, JoinSet};
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 
 /// This node's copy of the store. The simulation of trials has its own.
-pub trait LocalStore: Clone + 'static {
+pub(crate) trait LocalStore: Clone + 'static {
     fn get(&self, key: &Key) -> Option<Record>;
     /// Waits until this node has applied what is committed now, and returns its revision. `None` if the node stops.
     fn wait_until_current(self) -> impl Future<Output = Option<Revision>> + Send;
@@ -37,7 +37,7 @@ impl Drop for Waiting {
     }
 }
 
-pub struct TrialEvents<S = (Raft, Reader)> {
+pub(crate) struct TrialEvents<S = (Raft, Reader)> {
     store: S,
     /// Trials up to this revision are skipped.
     skip_until: Revision,
@@ -54,7 +54,7 @@ fn is_trial(key: &Key) -> bool {
 }
 
 impl<S: LocalStore> TrialEvents<S> {
-    pub fn new(store: S) -> TrialEvents<S> {
+    pub(crate) fn new(store: S) -> TrialEvents<S> {
         TrialEvents {
             store,
             skip_until: Revision::ZERO,
@@ -65,20 +65,20 @@ impl<S: LocalStore> TrialEvents<S> {
     }
 
     /// Skips all trials until the node has caught up. After a crash, it can receive a trial again that it has enforced before.
-    pub fn on_start_without_leader(&mut self) {
+    pub(crate) fn on_start_without_leader(&mut self) {
         self.skip_until = Revision(u64::MAX);
         self.first_contact.spawn(self.store.clone().wait_until_current());
     }
 
     /// After a list, only the end of the running trial can be found.
-    pub fn on_list(&mut self) -> Vec<TrialChange> {
+    pub(crate) fn on_list(&mut self) -> Vec<TrialChange> {
         self.waiting = None;
         let Some((name, created)) = self.running.clone() else { return Vec::new() };
         self.on_phase(&name, self.stored_phase(&name, created)).into_iter().collect()
     }
 
     /// The ends of trials in these events. A trial that begins in them waits for [`TrialEvents::next_start`].
-    pub fn on_events(&mut self, events: &[Arc<Event>]) -> Vec<TrialChange> {
+    pub(crate) fn on_events(&mut self, events: &[Arc<Event>]) -> Vec<TrialChange> {
         let mut changes = Vec::new();
         for event in events.iter().filter(|event| is_trial(&event.key)) {
             let Some(ResourceKey { name, .. }) = event.key.as_str().and_then(ResourceKey::parse) else {
@@ -124,7 +124,7 @@ impl<S: LocalStore> TrialEvents<S> {
     }
 
     /// Waits until a trial can begin. Cancel safe.
-    pub async fn next_start(&mut self) -> TrialChange {
+    pub(crate) async fn next_start(&mut self) -> TrialChange {
         loop {
             let Some(waiting) = &mut self.waiting else { return std::future::pending().await };
             let caught_up = (&mut waiting.caught_up).await.unwrap_or(false);

@@ -12,9 +12,9 @@ use tokio::sync::mpsc;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TraceRequest {
     /// The same for all commands of a trace.
-    pub id: u64,
-    pub nodes: BTreeSet<String>,
-    pub command: Command,
+    pub(crate) id: u64,
+    pub(crate) nodes: BTreeSet<String>,
+    pub(crate) command: Command,
 }
 
 /// The way to the dataplane, which starts later than the member. Clones share it.

@@ -24,7 +24,7 @@ pub struct TrialInForce {
 }
 
 /// Follows the reports of the dataplane until they end. Passes them on to `counted`, with the connections that a trial has left.
-pub async fn follow(
+pub(crate) async fn follow(
     mut report: watch::Receiver<NodeReportStatus>,
     always_open: watch::Receiver<AlwaysOpen>,
     in_force: watch::Sender<Option<Arc<TrialInForce>>>,
@@ -60,7 +60,7 @@ fn enforced_trial(report: &NodeReportStatus) -> Option<&TrialReport> {
 
 /// Why a login at this host proves nothing about the trial that a revision created. `None` if the host has tried the whole
 /// change, or never enforces policy.
-pub fn why_not_tried(report: &NodeReportStatus, created: u64) -> Option<String> {
+pub(crate) fn why_not_tried(report: &NodeReportStatus, created: u64) -> Option<String> {
     match (enforced_trial(report).filter(|trial| trial.revision == Some(created)), &report.state) {
         (_, EnforcementState::Disabled) => None,
         (Some(trial), _) => (!trial.reason.is_empty()).then(|| format!("cannot enforce {}", trial.reason)),

@@ -9,8 +9,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Files and directories are private, because some contain keys.
-pub const FILE_MODE: u32 = 0o600;
-pub const DIRECTORY_MODE: u32 = 0o700;
+pub(crate) const FILE_MODE: u32 = 0o600;
+pub(crate) const DIRECTORY_MODE: u32 = 0o700;
 
 /// Upper limit for the size of a file that is read.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -48,13 +48,13 @@ pub fn read_text(path: &Path) -> Result<Option<String>, FileError> {
 }
 
 /// Returns `None` if the file does not exist.
-pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, FileError> {
+pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, FileError> {
     let value = read(path)?.map(|bytes| serde_json::from_slice(&bytes)).transpose();
     value.map_err(|error| cannot("read", path)(error.into()))
 }
 
 /// Replaces the file atomically and durably.
-pub fn write(path: &Path, content: &[u8]) -> Result<(), FileError> {
+pub(crate) fn write(path: &Path, content: &[u8]) -> Result<(), FileError> {
     let temporary = path.with_extension("new");
     // A file that a crash left may have another mode.
     remove(&temporary)?;
@@ -80,13 +80,13 @@ pub fn append_line(path: &Path, line: &str) -> Result<(), FileError> {
 }
 
 /// Replaces the file by the value as JSON.
-pub fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<(), FileError> {
+pub(crate) fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<(), FileError> {
     let text = serde_json::to_string_pretty(value).map_err(|error| cannot("write", path)(error.into()))?;
     write(path, format!("{text}\n").as_bytes())
 }
 
 /// Removes a file durably. Returns whether it existed.
-pub fn remove(path: &Path) -> Result<bool, FileError> {
+pub(crate) fn remove(path: &Path) -> Result<bool, FileError> {
     let removed = if_exists(fs::remove_file(path)).map_err(cannot("remove", path))?;
     if removed.is_some() {
         sync_parent(path)?;
@@ -94,29 +94,29 @@ pub fn remove(path: &Path) -> Result<bool, FileError> {
     Ok(removed.is_some())
 }
 
-pub fn exists(path: &Path) -> Result<bool, FileError> {
+pub(crate) fn exists(path: &Path) -> Result<bool, FileError> {
     path.try_exists().map_err(cannot("examine", path))
 }
 
 /// Creates a private directory, if it does not exist.
-pub fn create_directory(path: &Path) -> Result<(), FileError> {
+pub(crate) fn create_directory(path: &Path) -> Result<(), FileError> {
     DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path).map_err(cannot("create", path))
 }
 
 /// Removes a directory with its content, if it exists.
-pub fn remove_directory(path: &Path) -> Result<(), FileError> {
+pub(crate) fn remove_directory(path: &Path) -> Result<(), FileError> {
     if_exists(fs::remove_dir_all(path)).map(drop).map_err(cannot("remove", path))
 }
 
 /// Moves a file or directory durably.
-pub fn rename(from: &Path, to: &Path) -> Result<(), FileError> {
+pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), FileError> {
     fs::rename(from, to).map_err(cannot("move", from))?;
     sync_parent(to)?;
     sync_parent(from)
 }
 
 /// The entries of a directory whose names begin with `prefix`.
-pub fn with_prefix(directory: &Path, prefix: &str) -> Result<Vec<PathBuf>, FileError> {
+pub(crate) fn with_prefix(directory: &Path, prefix: &str) -> Result<Vec<PathBuf>, FileError> {
     let entries = fs::read_dir(directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
     let entries = entries.map_err(cannot("list", directory))?.into_iter();
     let found = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(prefix));
@@ -124,14 +124,17 @@ pub fn with_prefix(directory: &Path, prefix: &str) -> Result<Vec<PathBuf>, FileE
 }
 
 /// A name in a directory for which `wanted` returns true.
-pub fn find_name(directory: &Path, wanted: impl Fn(&str) -> bool) -> Result<Option<String>, FileError> {
+pub(crate) fn find_name(
+    directory: &Path,
+    wanted: impl Fn(&str) -> bool,
+) -> Result<Option<String>, FileError> {
     let paths = with_prefix(directory, "")?.into_iter();
     let mut names = paths.filter_map(|path| Some(path.file_name()?.to_string_lossy().into_owned()));
     Ok(names.find(|name| wanted(name)))
 }
 
 /// Writes a file or the entries of a directory to disk.
-pub fn sync(path: &Path) -> Result<(), FileError> {
+pub(crate) fn sync(path: &Path) -> Result<(), FileError> {
     File::open(path).and_then(|file| file.sync_all()).map_err(cannot("sync", path))
 }
 

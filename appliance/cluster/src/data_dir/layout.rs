@@ -7,28 +7,28 @@ use time::macros::format_description;
 use time::{OffsetDateTime, PrimitiveDateTime};
 
 /// Locked by the running node; contains its process id.
-pub const LOCK: &str = "lock";
+pub(crate) const LOCK: &str = "lock";
 
 /// The cluster and the member that the directory belongs to.
-pub const IDENTITY: &str = "identity.json";
+pub(crate) const IDENTITY: &str = "identity.json";
 
 /// The hardware on which the member ran first.
-pub const HARDWARE: &str = "hardware.json";
+pub(crate) const HARDWARE: &str = "hardware.json";
 
 /// The replicated store.
-pub const STORE: &str = "store";
+pub(crate) const STORE: &str = "store";
 
 /// Snapshots from which the store is repaired; below [`STORE`].
-pub const STORE_SNAPSHOTS: &str = "snapshots";
+pub(crate) const STORE_SNAPSHOTS: &str = "snapshots";
 
 /// The Raft log.
-pub const WAL: &str = "wal";
+pub(crate) const WAL: &str = "wal";
 
 /// Snapshots that are being received from another member.
-pub const INCOMING: &str = "incoming";
+pub(crate) const INCOMING: &str = "incoming";
 
 /// Snapshot files that the node writes periodically.
-pub const SNAPSHOTS: &str = "snapshots";
+pub(crate) const SNAPSHOTS: &str = "snapshots";
 
 /// The last enforced ruleset.
 pub const DATAPLANE: &str = "dataplane";
@@ -37,43 +37,43 @@ pub const DATAPLANE: &str = "dataplane";
 pub const DISARMS: &str = "disarms.jsonl";
 
 /// Addresses of all members.
-pub const PEERS: &str = "peers.json";
+pub(crate) const PEERS: &str = "peers.json";
 
 /// Keys and certificates.
-pub const PKI: &str = "pki";
+pub(crate) const PKI: &str = "pki";
 
 /// The administrator's kubeconfig.
-pub const ADMIN_KUBECONFIG: &str = "admin.kubeconfig";
+pub(crate) const ADMIN_KUBECONFIG: &str = "admin.kubeconfig";
 
 /// The id and key of a new member until its join is complete.
-pub const JOIN: &str = "join.json";
+pub(crate) const JOIN: &str = "join.json";
 
 /// Asks the next start to replace this member's data by a copy from the other members; contains the reason.
-pub const RESEED_REQUEST: &str = "reseed";
+pub(crate) const RESEED_REQUEST: &str = "reseed";
 
 /// Asks the next start to make a new cluster of this member alone.
-pub const RECOVER_REQUEST: &str = "recover.json";
+pub(crate) const RECOVER_REQUEST: &str = "recover.json";
 
 /// Present after `--force-new-cluster` took effect, which it does only once.
-pub const FORCE_NEW_CLUSTER_DONE: &str = "force-new-cluster.json";
+pub(crate) const FORCE_NEW_CLUSTER_DONE: &str = "force-new-cluster.json";
 
 /// A data directory that is being built to replace the content of this one.
-pub const STAGING: &str = "restoring";
+pub(crate) const STAGING: &str = "restoring";
 
 /// Content that a restore or recovery replaced; followed by the time.
-pub const QUARANTINE_PREFIX: &str = "quarantine-";
+pub(crate) const QUARANTINE_PREFIX: &str = "quarantine-";
 
 /// Data that a reseed replaced; followed by the time.
-pub const SET_ASIDE_PREFIX: &str = "set-aside-";
+pub(crate) const SET_ASIDE_PREFIX: &str = "set-aside-";
 
 /// The time in names of files and directories, UTC.
 const TIME_FORMAT: &[BorrowedFormatItem<'_>] =
     format_description!("[year][month][day]T[hour][minute][second]Z");
 
-pub fn format_time(time: OffsetDateTime) -> String {
+pub(crate) fn format_time(time: OffsetDateTime) -> String {
     time.format(TIME_FORMAT).unwrap_or_default()
 }
 
-pub fn parse_time(text: &str) -> Option<OffsetDateTime> {
+pub(crate) fn parse_time(text: &str) -> Option<OffsetDateTime> {
     Some(PrimitiveDateTime::parse(text, TIME_FORMAT).ok()?.assume_utc())
 }

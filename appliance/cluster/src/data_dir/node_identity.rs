@@ -80,7 +80,7 @@ impl NodeIdentity {
     }
 
     /// The same member of a cluster that was made from the data of another one.
-    pub fn with_recovered_from(self, recovered_from: Option<String>) -> NodeIdentity {
+    pub(crate) fn with_recovered_from(self, recovered_from: Option<String>) -> NodeIdentity {
         NodeIdentity { recovered_from, ..self }
     }
 
@@ -91,20 +91,20 @@ impl NodeIdentity {
 
     /// The same node as the first member of a new cluster, which starts with the data of the old one. It keeps
     /// `joined`, so that a start with the `--join` flag of the earlier join is not refused.
-    pub fn into_new_cluster(self, node_name: String) -> NodeIdentity {
+    pub(crate) fn into_new_cluster(self, node_name: String) -> NodeIdentity {
         let founder = NodeIdentity::founder(new_cluster_id(), MemberId::random(), node_name);
         NodeIdentity { joined: self.joined, ..founder }
     }
 
     /// The same node after it has recovered this cluster.
-    pub fn into_recovered(self) -> NodeIdentity {
+    pub(crate) fn into_recovered(self) -> NodeIdentity {
         let recovered_from = Some(self.cluster_id.clone());
         let node_name = self.node_name.clone();
         NodeIdentity { recovered_from, ..self.into_new_cluster(node_name) }
     }
 
     /// The same node as the founder of a cluster that has no certificate authority yet.
-    pub fn into_founder(self) -> NodeIdentity {
+    pub(crate) fn into_founder(self) -> NodeIdentity {
         NodeIdentity { joined: None, has_log: false, ..self }
     }
 
@@ -114,12 +114,12 @@ impl NodeIdentity {
     }
 
     /// The cluster id in the format of the store.
-    pub fn store_cluster(&self) -> ClusterId {
+    pub(crate) fn store_cluster(&self) -> ClusterId {
         ClusterId(self.cluster_number().to_be_bytes())
     }
 
     /// The lower half of the cluster id, which the Raft log contains.
-    pub fn log_cluster(&self) -> u64 {
+    pub(crate) fn log_cluster(&self) -> u64 {
         (self.cluster_number() & u128::from(u64::MAX)) as u64
     }
 
@@ -135,7 +135,7 @@ pub fn new_cluster_id() -> String {
 }
 
 /// Parses a cluster id.
-pub fn cluster_number(id: &str) -> Option<u128> {
+pub(crate) fn cluster_number(id: &str) -> Option<u128> {
     let hexadecimal = id.len() == CLUSTER_ID_DIGITS && id.bytes().all(|digit| digit.is_ascii_hexdigit());
     hexadecimal.then(|| u128::from_str_radix(id, 16).ok()).flatten()
 }

@@ -23,21 +23,21 @@ const TOKEN_USERS_MAX: usize = 16;
 
 /// A request to join, and what it is checked against.
 #[derive(Clone, Copy)]
-pub struct JoinAttempt<'a> {
-    pub records: &'a RecordStore,
-    pub caller: &'a Caller,
+pub(crate) struct JoinAttempt<'a> {
+    pub(crate) records: &'a RecordStore,
+    pub(crate) caller: &'a Caller,
     /// This cluster, and the one that it was recovered from.
-    pub clusters: [Option<&'a String>; 2],
-    pub request: &'a JoinRequest,
-    pub now: OffsetDateTime,
+    pub(crate) clusters: [Option<&'a String>; 2],
+    pub(crate) request: &'a JoinRequest,
+    pub(crate) now: OffsetDateTime,
     /// Whether the node is known to answer at its addresses.
-    pub is_reachable: bool,
+    pub(crate) is_reachable: bool,
 }
 
 /// The conditions and writes of the transaction that makes a node a member.
-pub struct AddMember {
-    pub compare: Vec<Compare>,
-    pub then: Vec<Op>,
+pub(crate) struct AddMember {
+    pub(crate) compare: Vec<Compare>,
+    pub(crate) then: Vec<Op>,
 }
 
 /// The proof that a node may join.
@@ -50,7 +50,7 @@ enum Permission {
 impl JoinAttempt<'_> {
     /// Refuses a node without a valid token or certificate, before it causes more work. An expired token is accepted
     /// here, because the node may be a member already. [`JoinAttempt::add_member`] checks that.
-    pub async fn check_permission(&self) -> Result<(), JoinRefusal> {
+    pub(crate) async fn check_permission(&self) -> Result<(), JoinRefusal> {
         if self.permission(true).is_ok() {
             return Ok(());
         }
@@ -60,7 +60,7 @@ impl JoinAttempt<'_> {
     }
 
     /// The transaction that adds `candidate`; `None` if the node is a member already.
-    pub fn add_member(&self, candidate: &MemberRecord) -> Result<Option<AddMember>, JoinRefusal> {
+    pub(crate) fn add_member(&self, candidate: &MemberRecord) -> Result<Option<AddMember>, JoinRefusal> {
         let JoinRequest { member: id, name, .. } = self.request;
         let is_member = self.is_member(candidate)?;
         let permission = self.permission(is_member)?;

@@ -303,15 +303,15 @@ fn received_keys(response: &JoinResponse, node_key: String, admin_key: String) -
 }
 
 /// What a member of the Raft group sends to a node that cannot issue its own certificates.
-pub struct IssuedKeys {
-    pub keys: NodeKeys,
+pub(crate) struct IssuedKeys {
+    pub(crate) keys: NodeKeys,
     /// Only for a node in the Raft group.
-    pub seal: Option<SealKey>,
+    pub(crate) seal: Option<SealKey>,
 }
 
 /// Requests new certificates, and the seal key if this node may have it. The member checks the certificate of this node, and
 /// finds its record.
-pub async fn renew_keys(
+pub(crate) async fn renew_keys(
     cluster: &ClusterHandle,
     addresses: &MemberAddresses,
 ) -> Result<IssuedKeys, JoinError> {

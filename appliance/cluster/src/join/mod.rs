@@ -4,11 +4,11 @@
 //! It enters the Raft group only if the member can connect to it ([`reachability`]). On a member, `--join` finds the cluster again
 //! ([`search`]).
 
-pub mod attempt;
+pub(crate) mod attempt;
 pub mod client;
 pub mod pinned_ca;
 pub mod protocol;
-pub mod reachability;
+pub(crate) mod reachability;
 pub mod refusal;
 pub mod search;
 pub mod service;

@@ -31,7 +31,7 @@ pub struct JoinRequest {
     pub csr: String,
     /// The request for the certificate in `admin.kubeconfig`, PEM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub admin_csr: Option<String>,
+    pub(crate) admin_csr: Option<String>,
     /// `host:port` for other members.
     pub peer: Vec<String>,
     /// `host:port` of its API.
@@ -57,7 +57,7 @@ pub struct JoinRequest {
     pub has_moved: bool,
     /// Set by a node that does not join, because its data belongs to this other cluster. The member logs it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub belongs_to: Option<String>,
+    pub(crate) belongs_to: Option<String>,
 }
 
 /// The response to a node that has become a member.
@@ -67,19 +67,19 @@ pub struct JoinResponse {
     /// The cluster id.
     pub cluster: String,
     /// The certificates of all trusted certificate authorities, PEM.
-    pub ca_bundle: String,
+    pub(crate) ca_bundle: String,
     /// The new member's certificate, PEM.
     pub certificate: String,
     /// During a rotation, the certificate that the node shows to clients, PEM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub api_certificate: Option<String>,
+    pub(crate) api_certificate: Option<String>,
     /// The answer to `admin_csr`, PEM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub admin_certificate: Option<String>,
+    pub(crate) admin_certificate: Option<String>,
     /// The key that decrypts the private key of the certificate authority in the store, base64. Only for a node in the
     /// Raft group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub seal_key: Option<String>,
+    pub(crate) seal_key: Option<String>,
     /// The cluster from whose data a recovery has made this one. Its hosts can then join through the new member, too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovered_from: Option<String>,
@@ -126,7 +126,7 @@ impl JoinRequest {
     }
 
     /// Whether the node belongs to the cluster already and needs new certificates.
-    pub fn is_renewal(&self) -> bool {
+    pub(crate) fn is_renewal(&self) -> bool {
         self.replaces == Some(self.member)
     }
 
@@ -145,16 +145,16 @@ impl JoinRequest {
 }
 
 #[cfg(test)]
-pub mod tests {
+pub(crate) mod tests {
     use serde_json::{Value, json};
     use time::macros::datetime;
 
     use super::*;
 
-    pub const NOW: OffsetDateTime = datetime!(2026-11-20 12:00 UTC);
+    pub(crate) const NOW: OffsetDateTime = datetime!(2026-11-20 12:00 UTC);
 
     /// A valid request.
-    pub fn request() -> JoinRequest {
+    pub(crate) fn request() -> JoinRequest {
         JoinRequest::parse(valid().to_string().as_bytes(), NOW).expect("valid")
     }
 

@@ -17,7 +17,7 @@ use crate::records::MemberId;
 const TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Whether the node answers at one of its peer addresses.
-pub async fn check(addresses: &[String], member: MemberId) -> bool {
+pub(crate) async fn check(addresses: &[String], member: MemberId) -> bool {
     let ask = async |address: &String| match TcpStream::connect(address).await?.read_u64().await? {
         id if id == member.0 => Ok(()),
         _ => Err(io::Error::from(io::ErrorKind::InvalidData)),
@@ -27,7 +27,7 @@ pub async fn check(addresses: &[String], member: MemberId) -> bool {
 }
 
 /// Answers a check at each of the node's addresses. Later connections are those of Raft, and wait for the transport.
-pub async fn answer(listener: &TcpListener, member: MemberId, addresses: usize) -> Infallible {
+pub(crate) async fn answer(listener: &TcpListener, member: MemberId, addresses: usize) -> Infallible {
     for _ in 0..addresses {
         if let Ok((mut stream, _)) = listener.accept().await {
             // The member then takes this node for unreachable.

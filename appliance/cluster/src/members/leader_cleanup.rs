@@ -39,7 +39,7 @@ const REPORTS_DELETED_MAX: usize = 256;
 const ALARM: &str = "removal";
 
 /// Runs on every member; only the leader does anything.
-pub async fn run(cluster: ClusterHandle) {
+pub(crate) async fn run(cluster: ClusterHandle) {
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut waiting = Waiting::new();

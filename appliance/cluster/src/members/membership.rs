@@ -173,7 +173,7 @@ async fn announce_removal(
 }
 
 /// Changes a member's record. Returns whether there is one.
-pub async fn edit(
+pub(crate) async fn edit(
     cluster: &ClusterHandle,
     author: &Author,
     id: MemberId,

@@ -4,8 +4,8 @@
 //! work through the [`cluster_handle`].
 
 pub mod cluster_handle;
-pub mod leader_cleanup;
+pub(crate) mod leader_cleanup;
 pub mod lost_nodes;
 pub mod membership;
-pub mod raft_group;
+pub(crate) mod raft_group;
 pub mod raise_feature_level;

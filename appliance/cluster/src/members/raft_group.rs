@@ -53,7 +53,7 @@ struct Findings {
 }
 
 /// Runs on every member; only the leader does anything.
-pub async fn run(cluster: ClusterHandle) {
+pub(crate) async fn run(cluster: ClusterHandle) {
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut findings = Findings::default();
@@ -68,7 +68,7 @@ pub async fn run(cluster: ClusterHandle) {
 }
 
 /// Connects to each replica, which learns the new address of this member from that. It may know no other member.
-pub async fn announce_address(cluster: ClusterHandle) {
+pub(crate) async fn announce_address(cluster: ClusterHandle) {
     let status = cluster.records.raft().status();
     let members = cluster.records.members_local().unwrap_or_default().into_iter();
     let mut replicas: Vec<u64> =

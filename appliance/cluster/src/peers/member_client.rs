@@ -121,7 +121,7 @@ impl RequestError {
     }
 
     /// The member did not answer within the time limit.
-    pub fn no_answer(target: &str) -> RequestError {
+    pub(crate) fn no_answer(target: &str) -> RequestError {
         RequestError::Unavailable { target: target.to_owned(), reason: "it does not answer".to_owned() }
     }
 }
@@ -138,7 +138,7 @@ pub async fn request<T: DeserializeOwned>(
 }
 
 /// Forwards the request of another node in the same way.
-pub async fn forward<T: DeserializeOwned>(
+pub(crate) async fn forward<T: DeserializeOwned>(
     server: &Server,
     tls: Arc<ClientConfig>,
     path: &str,
@@ -207,7 +207,7 @@ pub async fn connect(server: &Server, tls: Arc<ClientConfig>) -> Result<TlsStrea
 }
 
 /// The URI in the certificate of the member; empty if it has none.
-pub fn uri_of(stream: &TlsStream<TcpStream>) -> String {
+pub(crate) fn uri_of(stream: &TlsStream<TcpStream>) -> String {
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let certificate = certificate.and_then(|der| Certificate::from_der(der).ok());
     certificate.and_then(|certificate| certificate.uris.into_iter().next()).unwrap_or_default()

@@ -4,7 +4,7 @@
 //! [`peers_file`] for a start without data. [`member_client`] calls the API of another member.
 
 pub mod member_client;
-pub mod name_lookup;
+pub(crate) mod name_lookup;
 pub mod own_addresses;
-pub mod peer_directory;
+pub(crate) mod peer_directory;
 pub mod peers_file;

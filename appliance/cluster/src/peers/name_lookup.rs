@@ -23,10 +23,11 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 const LOOKUPS_MAX: usize = 4;
 
 /// Resolves a `host:port`.
-pub type Resolver = Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> + Send + Sync>;
+pub(crate) type Resolver =
+    Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> + Send + Sync>;
 
 /// The names, and their last known addresses.
-pub struct NameLookup {
+pub(crate) struct NameLookup {
     resolver: Resolver,
     permits: Arc<Semaphore>,
     running: JoinSet<(String, io::Result<Vec<SocketAddr>>)>,
@@ -37,7 +38,7 @@ pub struct NameLookup {
 }
 
 impl NameLookup {
-    pub fn new(resolver: Resolver) -> NameLookup {
+    pub(crate) fn new(resolver: Resolver) -> NameLookup {
         NameLookup {
             resolver,
             permits: Arc::new(Semaphore::new(LOOKUPS_MAX)),
@@ -49,7 +50,7 @@ impl NameLookup {
     }
 
     /// Replaces the set of names, and looks up the new ones.
-    pub fn set_names(&mut self, names: BTreeSet<String>) {
+    pub(crate) fn set_names(&mut self, names: BTreeSet<String>) {
         let new: Vec<String> = names.difference(&self.names).cloned().collect();
         self.addresses.retain(|name, _| names.contains(name));
         self.names = names;
@@ -57,7 +58,7 @@ impl NameLookup {
     }
 
     /// Looks up all names again.
-    pub fn refresh(&mut self) {
+    pub(crate) fn refresh(&mut self) {
         self.names.clone().into_iter().for_each(|name| self.start(name, Duration::ZERO));
     }
 
@@ -87,7 +88,7 @@ impl NameLookup {
 
     /// Waits until a lookup ends, and returns whether any address changed. Waits forever if no lookup runs. Cancel
     /// safe.
-    pub async fn next_change(&mut self) -> bool {
+    pub(crate) async fn next_change(&mut self) -> bool {
         let (name, addresses) = match self.running.join_next().await {
             None => return std::future::pending().await,
             Some(Ok(result)) => result,
@@ -116,13 +117,13 @@ impl NameLookup {
     }
 
     /// The addresses of all names.
-    pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
         self.addresses.values().flatten().copied()
     }
 }
 
 /// The resolver of the host.
-pub fn system_resolver() -> Resolver {
+pub(crate) fn system_resolver() -> Resolver {
     Arc::new(|name| Box::pin(async move { tokio::net::lookup_host(name).await.map(Iterator::collect) }))
 }
 
@@ -131,15 +132,15 @@ fn canonical(address: SocketAddr) -> SocketAddr {
 }
 
 #[cfg(test)]
-pub mod tests {
+pub(crate) mod tests {
     use std::sync::Mutex;
 
     use super::*;
 
     /// The answers of a name server. It never answers for other names.
-    pub type Zone = Arc<Mutex<BTreeMap<String, Result<Vec<SocketAddr>, io::ErrorKind>>>>;
+    pub(crate) type Zone = Arc<Mutex<BTreeMap<String, Result<Vec<SocketAddr>, io::ErrorKind>>>>;
 
-    pub fn resolver(zone: &Zone) -> Resolver {
+    pub(crate) fn resolver(zone: &Zone) -> Resolver {
         let zone = zone.clone();
         Arc::new(move |name| match zone.lock().expect("zone").get(&name).cloned() {
             Some(answer) => Box::pin(std::future::ready(answer.map_err(io::Error::from))),

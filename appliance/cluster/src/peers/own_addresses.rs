@@ -15,7 +15,7 @@ use crate::host;
 /// The addresses of this node. Clones share them.
 #[derive(Clone, Debug)]
 pub struct OwnAddresses {
-    pub api_port: u16,
+    pub(crate) api_port: u16,
     pub peer_port: u16,
     hosts: watch::Sender<Vec<Host>>,
     /// `host:port` for its peers.
@@ -56,7 +56,7 @@ impl OwnAddresses {
     /// Uses the addresses of the default route if the node waits for one, or if the host has lost an address. Returns the new hosts.
     ///
     /// Another change of the route counts at the next start only: a VPN may change it for a short time.
-    pub fn update_from_route(&mut self) -> Option<Vec<Host>> {
+    pub(crate) fn update_from_route(&mut self) -> Option<Vec<Host>> {
         let (old, route) = (self.hosts(), default_route_hosts());
         if self.origin == Origin::Setting
             || route.is_empty()
@@ -77,7 +77,7 @@ impl OwnAddresses {
 
     /// Finds the own addresses among those that the names of all members have. Debian's `/etc/hosts` gives the own name a loopback
     /// address; then the default route decides.
-    pub fn resolve_names(&mut self, looked_up: &BTreeSet<SocketAddr>) {
+    pub(crate) fn resolve_names(&mut self, looked_up: &BTreeSet<SocketAddr>) {
         let has_name = self.hosts().iter().any(|host| matches!(host, Host::Name(_)) && !host.is_loopback());
         let Some(assigned) = has_name.then(host::addresses).flatten() else { return };
         let is_looked_up =
@@ -153,7 +153,7 @@ pub fn reachable_host(address: &str) -> Option<Host> {
 }
 
 /// Whether no other host can connect to any of these `host:port`.
-pub fn only_loopback(addresses: &[String]) -> bool {
+pub(crate) fn only_loopback(addresses: &[String]) -> bool {
     !addresses.is_empty() && addresses.iter().all(|address| reachable_host(address).is_none())
 }
 

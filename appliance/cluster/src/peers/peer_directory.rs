@@ -32,10 +32,10 @@ const COALESCE: Duration = Duration::from_millis(200);
 const REPLICA_COALESCE: Duration = Duration::from_secs(2);
 
 /// `host:port` of every other member, by Raft id.
-pub type PeerAddresses = BTreeMap<u64, Vec<String>>;
+pub(crate) type PeerAddresses = BTreeMap<u64, Vec<String>>;
 
 /// Raft ids of removed members.
-pub type RemovedMembers = BTreeSet<u64>;
+pub(crate) type RemovedMembers = BTreeSet<u64>;
 
 /// What the records say about the members, including this one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -67,7 +67,7 @@ pub struct LocalMember {
 pub struct RaftGroup {
     pub members: BTreeSet<u64>,
     /// Whether this node is a replica and follows one of them. Then it connects to no other host.
-    pub follows_member: bool,
+    pub(crate) follows_member: bool,
     pub has_leader: bool,
 }
 
@@ -80,15 +80,15 @@ pub struct PublishedPeers {
     /// Where the transport connects to.
     pub addresses: watch::Sender<PeerAddresses>,
     /// Set by the transport: addresses that are not in the records yet.
-    pub learned: watch::Sender<PeerAddresses>,
+    pub(crate) learned: watch::Sender<PeerAddresses>,
     /// The other members in the site of this host.
-    pub same_site: watch::Sender<BTreeSet<u64>>,
+    pub(crate) same_site: watch::Sender<BTreeSet<u64>>,
     /// Members whose connections the transport refuses.
     pub removed: watch::Sender<RemovedMembers>,
     /// The connections between members, which no policy may block.
     pub always_open: watch::Sender<AlwaysOpen>,
     /// The oldest protocol that the transport accepts.
-    pub oldest_protocol: watch::Sender<u32>,
+    pub(crate) oldest_protocol: watch::Sender<u32>,
 }
 
 /// Follows the records until it is dropped.
@@ -277,7 +277,7 @@ async fn follow(mut publisher: Publisher, reader: Reader, mut revision: Revision
 }
 
 /// Returns whether the value was new.
-pub fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T) -> bool {
+pub(crate) fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T) -> bool {
     sender.send_if_modified(|current| {
         let changed = *current != value;
         if changed {

@@ -73,13 +73,13 @@ pub fn load_own_hosts(data_dir: &Path, identity: &NodeIdentity) -> Vec<Host> {
     own.filter_map(|address| reachable_host(address)).collect()
 }
 
-pub fn save(data_dir: &Path, cluster: &str, members: &[MemberAddresses]) -> Result<(), FileError> {
+pub(crate) fn save(data_dir: &Path, cluster: &str, members: &[MemberAddresses]) -> Result<(), FileError> {
     let file = PeersFile { format: FORMAT, cluster: cluster.to_owned(), members: members.to_owned() };
     files::write_json(&data_dir.join(layout::PEERS), &file)
 }
 
 #[cfg(test)]
-pub mod tests {
+pub(crate) mod tests {
     use super::*;
 
     fn peer(id: u64, host: &str) -> MemberAddresses {
@@ -92,7 +92,7 @@ pub mod tests {
         }
     }
 
-    pub fn peers() -> [MemberAddresses; 3] {
+    pub(crate) fn peers() -> [MemberAddresses; 3] {
         [peer(1, "10.0.0.1"), peer(2, "[fd00::2]"), peer(3, "localhost")]
     }
 

@@ -27,13 +27,13 @@ const SERIAL_BYTES: usize = 16;
 pub const COMMON_SERVER_NAME: &str = "appliance";
 
 /// The group of administrators.
-pub const ADMIN_GROUP: &str = "appliance:admin";
+pub(crate) const ADMIN_GROUP: &str = "appliance:admin";
 
 /// The group of every node.
-pub const NODE_GROUP: &str = "appliance:node";
+pub(crate) const NODE_GROUP: &str = "appliance:node";
 
 /// The prefix of the common name of a node.
-pub const NODE_USER_PREFIX: &str = "system:node:";
+pub(crate) const NODE_USER_PREFIX: &str = "system:node:";
 
 /// Why no certificate was issued.
 #[derive(Debug, thiserror::Error)]
@@ -93,7 +93,7 @@ impl Authority {
     }
 
     /// The same CA with a certificate that is valid at `now`, and at all times at which the old one is.
-    pub fn extended(&self, now: OffsetDateTime) -> Result<Authority, IssueError> {
+    pub(crate) fn extended(&self, now: OffsetDateTime) -> Result<Authority, IssueError> {
         let issued = now.max(self.certificate.not_after - AUTHORITY_LIFETIME);
         Authority::self_signed(&self.certificate.common_name, &KeyPair::from_pem(&self.pem.key)?, issued)
     }
@@ -128,12 +128,12 @@ impl Authority {
     }
 
     /// A CA that cannot issue certificates here.
-    pub fn without_key(certificate: &str) -> Result<Authority, InvalidCertificate> {
+    pub(crate) fn without_key(certificate: &str) -> Result<Authority, InvalidCertificate> {
         let pem = Pem { certificate: certificate.to_owned(), key: String::new() };
         Ok(Authority { certificate: Certificate::from_pem(certificate)?, pem, issuer: None })
     }
 
-    pub fn has_key(&self) -> bool {
+    pub(crate) fn has_key(&self) -> bool {
         self.issuer.is_some()
     }
 
@@ -158,7 +158,7 @@ impl Authority {
     }
 
     /// Issues a certificate for an existing private key.
-    pub fn issue_for_key(
+    pub(crate) fn issue_for_key(
         &self,
         profile: &Profile<'_>,
         key: &str,
@@ -169,7 +169,7 @@ impl Authority {
     }
 
     /// Issues a certificate for the public key in a certificate request.
-    pub fn issue_for_request(
+    pub(crate) fn issue_for_request(
         &self,
         profile: &Profile<'_>,
         request: &str,

@@ -28,17 +28,17 @@ pub enum CaError {
 
 /// The CAs of a record.
 #[derive(Debug)]
-pub struct Authorities {
+pub(crate) struct Authorities {
     /// Issues the certificates of members.
-    pub current: Authority,
+    pub(crate) current: Authority,
     /// During a rotation, issues the certificates that the API shows to clients.
-    pub previous: Option<Authority>,
+    pub(crate) previous: Option<Authority>,
     /// The certificates of all trusted CAs, PEM.
-    pub bundle: Vec<String>,
+    pub(crate) bundle: Vec<String>,
 }
 
 impl Authorities {
-    pub fn unseal(record: &CaRecord, seal: &SealKey) -> Result<Authorities, CaError> {
+    pub(crate) fn unseal(record: &CaRecord, seal: &SealKey) -> Result<Authorities, CaError> {
         Ok(Authorities {
             current: unseal(&record.current, seal)?,
             previous: record.previous.first().map(|key| unseal(key, seal)).transpose()?,
@@ -47,7 +47,7 @@ impl Authorities {
     }
 
     /// For a replica, which cannot decrypt the private keys.
-    pub fn without_keys(record: &CaRecord) -> Result<Authorities, CaError> {
+    pub(crate) fn without_keys(record: &CaRecord) -> Result<Authorities, CaError> {
         let authority = |key: &CaKey| Authority::without_key(&key.certificate);
         Ok(Authorities {
             current: authority(&record.current)?,
@@ -58,7 +58,7 @@ impl Authorities {
 }
 
 /// The record of a cluster with one CA.
-pub fn first_record(authority: &Authority, seal: &SealKey) -> Result<CaRecord, CaError> {
+pub(crate) fn first_record(authority: &Authority, seal: &SealKey) -> Result<CaRecord, CaError> {
     Ok(CaRecord {
         generation: 1,
         current: sealed(authority, seal)?,
@@ -69,7 +69,7 @@ pub fn first_record(authority: &Authority, seal: &SealKey) -> Result<CaRecord, C
     })
 }
 
-pub fn sealed(authority: &Authority, seal: &SealKey) -> Result<CaKey, CaError> {
+pub(crate) fn sealed(authority: &Authority, seal: &SealKey) -> Result<CaKey, CaError> {
     let Pem { certificate, key } = authority.pem();
     let purpose = seal_purpose(&authority.certificate().fingerprint);
     Ok(CaKey { certificate: certificate.clone(), sealed_key: seal.seal(&purpose, key.as_bytes())? })
@@ -88,14 +88,14 @@ fn seal_purpose(fingerprint: &str) -> Vec<u8> {
 }
 
 /// The certificates of all trusted CAs. The CA that issues certificates comes first.
-pub fn bundle(record: &CaRecord) -> Vec<String> {
+pub(crate) fn bundle(record: &CaRecord) -> Vec<String> {
     let keys = std::iter::once(&record.current).chain(&record.next).chain(&record.previous);
     keys.map(|key| key.certificate.clone()).collect()
 }
 
 /// A hash of a set of trusted CAs, independent of their order. Each member publishes the hash of the CAs that it
 /// trusts, for the rotation.
-pub fn bundle_hash(bundle: &[String]) -> String {
+pub(crate) fn bundle_hash(bundle: &[String]) -> String {
     let fingerprint = |pem: &String| Certificate::from_pem(pem).ok().map(|read| read.fingerprint);
     let mut fingerprints: Vec<String> = bundle.iter().filter_map(fingerprint).collect();
     fingerprints.sort();

@@ -65,7 +65,11 @@ pub fn begin(
 
 /// The record with a new certificate for the same CA, if the old one is not valid at `now`. Older versions took its dates from a
 /// clock that may have been wrong. Tokens and issued certificates stay valid.
-pub fn extend(record: &CaRecord, seal: &SealKey, now: OffsetDateTime) -> Result<Option<CaRecord>, CaError> {
+pub(crate) fn extend(
+    record: &CaRecord,
+    seal: &SealKey,
+    now: OffsetDateTime,
+) -> Result<Option<CaRecord>, CaError> {
     let Certificate { not_before, not_after, .. } = Certificate::from_pem(&record.current.certificate)?;
     if (not_before..not_after).contains(&now) || now < clock::EARLIEST || record.phase != CaPhase::Stable {
         return Ok(None);

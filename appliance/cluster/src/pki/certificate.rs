@@ -21,12 +21,12 @@ pub struct Certificate {
     /// SHA-256 of the certificate, in hexadecimal.
     pub fingerprint: String,
     /// SHA-256 of its SubjectPublicKeyInfo, in hexadecimal.
-    pub key_hash: String,
+    pub(crate) key_hash: String,
     pub public_key: Vec<u8>,
-    pub not_before: OffsetDateTime,
+    pub(crate) not_before: OffsetDateTime,
     pub not_after: OffsetDateTime,
     /// Whether it can issue certificates.
-    pub is_authority: bool,
+    pub(crate) is_authority: bool,
     /// The host names and addresses in it.
     pub hosts: Vec<Host>,
     pub uris: Vec<String>,
@@ -92,13 +92,13 @@ impl Certificate {
     }
 
     /// Compares key identifiers only.
-    pub fn is_issued_by(&self, authority: &Certificate) -> bool {
+    pub(crate) fn is_issued_by(&self, authority: &Certificate) -> bool {
         self.issuer_key.is_some() && self.issuer_key == authority.subject_key
     }
 }
 
 /// Splits a PEM text into its certificates.
-pub fn split_bundle(pem: &str) -> Vec<String> {
+pub(crate) fn split_bundle(pem: &str) -> Vec<String> {
     const END: &str = "-----END CERTIFICATE-----";
     pem.split_inclusive(END)
         .filter(|part| part.contains(END))

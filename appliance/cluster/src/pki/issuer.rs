@@ -33,29 +33,29 @@ pub enum IssuerError {
 
 /// The certificate requests of a node.
 #[derive(Clone, Copy, Debug)]
-pub struct NodeRequests<'a> {
+pub(crate) struct NodeRequests<'a> {
     /// For the node's certificate.
-    pub node: &'a str,
+    pub(crate) node: &'a str,
     /// For the certificate in its `admin.kubeconfig`. Nodes of older versions issue that one themselves.
-    pub admin: Option<&'a str>,
+    pub(crate) admin: Option<&'a str>,
 }
 
 /// The certificates of a node that joins, or that cannot issue its own.
 #[derive(Debug)]
-pub struct IssuedNode {
+pub(crate) struct IssuedNode {
     /// PEM.
-    pub certificate: String,
+    pub(crate) certificate: String,
     /// During a rotation, the certificate for clients, PEM.
-    pub api: Option<String>,
+    pub(crate) api: Option<String>,
     /// PEM.
-    pub admin: Option<String>,
+    pub(crate) admin: Option<String>,
     /// The certificates of all trusted CAs, PEM.
-    pub bundle: String,
+    pub(crate) bundle: String,
     /// The parsed certificate.
-    pub read: Certificate,
+    pub(crate) read: Certificate,
     /// A condition for the transaction that adds the member: the CAs have not changed. Otherwise a rotation could
     /// continue although the new member does not trust the next CA.
-    pub compare: Compare,
+    pub(crate) compare: Compare,
 }
 
 /// The certificate of a user or program.
@@ -82,7 +82,7 @@ impl Issuer {
     }
 
     /// Issues the certificates for the requests of a node.
-    pub async fn issue_node(
+    pub(crate) async fn issue_node(
         &self,
         requests: NodeRequests<'_>,
         subject: &NodeSubject,

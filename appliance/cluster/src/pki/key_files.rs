@@ -80,21 +80,21 @@ impl KeyFiles {
         key.map_err(|source| KeyFilesError::Seal { path: self.path("seal.key"), source })
     }
 
-    pub fn save_seal(&self, seal: &SealKey) -> Result<(), KeyFilesError> {
+    pub(crate) fn save_seal(&self, seal: &SealKey) -> Result<(), KeyFilesError> {
         Ok(self.write("seal.key", &format!("{}\n", seal.to_base64()))?)
     }
 
-    pub fn remove_seal(&self) -> Result<(), KeyFilesError> {
+    pub(crate) fn remove_seal(&self) -> Result<(), KeyFilesError> {
         Ok(files::remove(&self.path("seal.key")).map(drop)?)
     }
 
     /// The CA that an older version stored in unencrypted files.
-    pub fn old_authority(&self) -> Result<Option<Pem>, KeyFilesError> {
+    pub(crate) fn old_authority(&self) -> Result<Option<Pem>, KeyFilesError> {
         Ok(self.pair("ca")?)
     }
 
     /// Removes the files of older versions. Returns whether there were any.
-    pub fn remove_old_files(&self) -> Result<bool, KeyFilesError> {
+    pub(crate) fn remove_old_files(&self) -> Result<bool, KeyFilesError> {
         let mut removed = false;
         for name in OLD_FILES {
             removed |= files::remove(&self.path(name))?;

@@ -194,7 +194,7 @@ impl Keyring {
     }
 
     /// Stores the seal key when this node enters the Raft group, and deletes it when the node leaves the group.
-    pub fn set_seal(&self, seal: Option<SealKey>) -> Result<(), KeyringError> {
+    pub(crate) fn set_seal(&self, seal: Option<SealKey>) -> Result<(), KeyringError> {
         let mut current = self.seal.lock().unwrap_or_else(PoisonError::into_inner);
         match &seal {
             Some(seal) => self.files.save_seal(seal)?,
@@ -205,7 +205,7 @@ impl Keyring {
     }
 
     /// Uses keys that another member has issued.
-    pub fn install(&self, keys: NodeKeys) -> Result<(), KeyringError> {
+    pub(crate) fn install(&self, keys: NodeKeys) -> Result<(), KeyringError> {
         let (api, peers) = (tls::api_config(&keys)?, tls::peer_tls(&keys)?);
         self.files.save(&keys)?;
         self.keys.send_replace(Arc::new(keys));
@@ -288,7 +288,7 @@ impl Keyring {
 
     /// Renews the keys if the record or the time requires it: first on disk, then for new connections. Blocks on the
     /// disk.
-    pub fn renew(
+    pub(crate) fn renew(
         &self,
         record: &Versioned<CaRecord>,
         now: OffsetDateTime,

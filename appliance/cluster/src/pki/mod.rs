@@ -7,7 +7,7 @@
 //! [`renewal`] decides when to renew them, and [`renewal_task`] does it while the node runs.
 
 pub mod authority;
-pub mod ca_record;
+pub(crate) mod ca_record;
 pub mod ca_rotation;
 pub mod certificate;
 pub mod issuer;
@@ -16,6 +16,6 @@ pub mod keyring;
 #[cfg(test)]
 mod keyring_tests;
 pub mod node_keys;
-pub mod renewal;
-pub mod seal;
+pub(crate) mod renewal;
+pub(crate) mod seal;
 pub mod tls;

@@ -26,7 +26,7 @@ impl NodeSubject {
     }
 
     /// Replaces the advertised addresses.
-    pub fn set_hosts(&mut self, addresses: &[Host]) {
+    pub(crate) fn set_hosts(&mut self, addresses: &[Host]) {
         self.hosts = hosts(&self.name, addresses);
     }
 
@@ -38,7 +38,7 @@ impl NodeSubject {
     ///
     /// It revokes the certificate when the member is removed. It differs from the URI of the member, so that peers do
     /// not accept the certificate: the kubeconfig is copied to other hosts.
-    pub fn admin_uri(&self) -> String {
+    pub(crate) fn admin_uri(&self) -> String {
         let (cluster, member) = self.uri.rsplit_once('/').unwrap_or_default();
         format!("{cluster}/admin-of/{member}")
     }
@@ -74,9 +74,9 @@ pub struct NodeKeys {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeySummary {
     /// SHA-256 of the public key.
-    pub key_hash: String,
+    pub(crate) key_hash: String,
     /// The [`bundle_hash`] of the trusted CAs.
-    pub bundle_hash: String,
+    pub(crate) bundle_hash: String,
     /// SHA-256 of the certificate of the issuing CA; empty if that CA is not trusted.
     pub issuer: String,
     pub expires: OffsetDateTime,
@@ -84,13 +84,13 @@ pub struct KeySummary {
 
 impl NodeKeys {
     /// The certificate for clients.
-    pub fn api_certificate(&self) -> &str {
+    pub(crate) fn api_certificate(&self) -> &str {
         self.api.as_deref().unwrap_or(&self.node.certificate)
     }
 
     /// The trusted CA that issued `certificate`. TLS sends it with the certificate, because a node that joins knows
     /// only the hash of its key.
-    pub fn issuer_of(&self, certificate: &str) -> Option<&str> {
+    pub(crate) fn issuer_of(&self, certificate: &str) -> Option<&str> {
         let issued = Certificate::from_pem(certificate).ok()?;
         let issuer = self.bundle.iter().find(|authority| {
             Certificate::from_pem(authority).is_ok_and(|authority| issued.is_issued_by(&authority))

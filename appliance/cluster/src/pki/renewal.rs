@@ -14,22 +14,22 @@ use crate::pki::node_keys::{NodeKeys, NodeSubject};
 
 /// Nodes renew their certificates automatically after 60 days or earlier. So a host that was off for a month can
 /// still connect.
-pub const NODE_LIFETIME: Duration = Duration::days(90);
+pub(crate) const NODE_LIFETIME: Duration = Duration::days(90);
 
 /// The lifetime of a replica's certificate. Only a member of the Raft group can renew it, and that member accepts no expired
 /// one, so a device must be able to connect after more than a year. The removal of a host revokes its certificate at once.
-pub const REPLICA_LIFETIME: Duration = Duration::days(3 * 365);
+pub(crate) const REPLICA_LIFETIME: Duration = Duration::days(3 * 365);
 
 /// Longer, because copies of `admin.kubeconfig` are not renewed.
-pub const ADMIN_LIFETIME: Duration = Duration::days(365);
+pub(crate) const ADMIN_LIFETIME: Duration = Duration::days(365);
 
 /// The user name in `admin.kubeconfig`.
-pub const ADMIN_USER: &str = "admin";
+pub(crate) const ADMIN_USER: &str = "admin";
 
 /// Returns the keys that the node must use now. The texts say for the log why they differ from `old`.
 ///
 /// Without the private key of the CA, a new certificate is the error [`IssueError::NoKey`].
-pub fn renew(
+pub(crate) fn renew(
     old: Option<&NodeKeys>,
     authorities: &Authorities,
     subject: &NodeSubject,

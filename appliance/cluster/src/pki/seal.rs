@@ -42,11 +42,11 @@ impl SealKey {
         Ok(SealKey(bytes))
     }
 
-    pub fn to_base64(&self) -> String {
+    pub(crate) fn to_base64(&self) -> String {
         STANDARD.encode(self.0)
     }
 
-    pub fn from_base64(text: &str) -> Result<SealKey, SealError> {
+    pub(crate) fn from_base64(text: &str) -> Result<SealKey, SealError> {
         let bytes = STANDARD.decode(text.trim()).map_err(|_| SealError::NoKey)?;
         Ok(SealKey(bytes.try_into().map_err(|_| SealError::NoKey)?))
     }

@@ -24,7 +24,7 @@ const SUPPORTED: u32 = 7;
 pub const BULK_WRITES: u32 = 3;
 
 /// From this level on, nodes report the settings that are no defaults.
-pub const SETTINGS: u32 = 4;
+pub(crate) const SETTINGS: u32 = 4;
 
 /// From this level on, nodes outside of the Raft group can be replicas.
 pub const REPLICAS: u32 = 2;
@@ -74,10 +74,10 @@ struct Feature {
 
 /// The level of the cluster, in the store. Without a record it is 0.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct LevelRecord {
-    pub level: u32,
+pub(crate) struct LevelRecord {
+    pub(crate) level: u32,
     #[serde(flatten)]
-    pub other: Other,
+    pub(crate) other: Other,
 }
 
 /// The level that this member supports.
@@ -92,12 +92,12 @@ pub fn of_cluster(reader: &Reader) -> Result<u32, Fatal> {
 }
 
 /// A record that cannot be read was written by a version that this one cannot follow.
-pub fn level_of(record: &[u8]) -> u32 {
+pub(crate) fn level_of(record: &[u8]) -> u32 {
     records::decode::<LevelRecord>(record).map_or(u32::MAX, |record| record.level)
 }
 
 /// The oldest protocol that members may speak at a level: older versions would ignore the level.
-pub fn oldest_protocol(level: u32) -> u32 {
+pub(crate) fn oldest_protocol(level: u32) -> u32 {
     match level {
         0 => transport::PROTOCOL_OLDEST,
         1 => records::PROTOCOL_WITH_LEVELS,

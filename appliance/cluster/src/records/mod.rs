@@ -22,13 +22,13 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use time::OffsetDateTime;
 
 /// The prefix of all records.
-pub const PREFIX: &str = "/appliance/v1/";
+pub(crate) const PREFIX: &str = "/appliance/v1/";
 
 /// [`MemberRecord`], by member id.
 pub const MEMBERS: &str = "/appliance/v1/members/";
 
 /// The [`MemberId`] that has a node name. One key for each name, so that two joins cannot both take it.
-pub const NAMES: &str = "/appliance/v1/names/";
+pub(crate) const NAMES: &str = "/appliance/v1/names/";
 
 /// [`RemovedRecord`], by member id. Never deleted, because a member id must not be used again.
 pub const REMOVED: &str = "/appliance/v1/removed/";
@@ -46,7 +46,7 @@ pub const ADDRESSES: &str = "/appliance/v1/addresses/";
 pub const NAT: &str = "/appliance/v1/nat/";
 
 /// [`CaRecord`]
-pub const CA: &str = "/appliance/v1/ca";
+pub(crate) const CA: &str = "/appliance/v1/ca";
 
 /// [`OpenTrial`](appliance_registry::open_trial::OpenTrial), while there is one.
 pub const OPEN_TRIAL: &str = "/appliance/v1/open-trial";
@@ -67,13 +67,13 @@ pub const FEATURE_LEVEL: &str = "/appliance/v1/feature-level";
 pub const JOIN_PROTOCOL: u32 = 1;
 
 /// Members that speak an older protocol with their peers have no feature levels.
-pub const PROTOCOL_WITH_LEVELS: u32 = 2;
+pub(crate) const PROTOCOL_WITH_LEVELS: u32 = 2;
 
 /// Members that speak an older protocol know neither replicas nor the reports of nodes.
-pub const PROTOCOL_WITH_REPLICAS: u32 = 3;
+pub(crate) const PROTOCOL_WITH_REPLICAS: u32 = 3;
 
 /// Members that speak an older protocol cannot apply a [`Write`](appliance_storage::Command::Write).
-pub const PROTOCOL_WITH_LARGE_VALUES: u32 = 4;
+pub(crate) const PROTOCOL_WITH_LARGE_VALUES: u32 = 4;
 
 /// Fields of newer versions.
 pub type Other = BTreeMap<String, serde_json::Value>;
@@ -187,12 +187,12 @@ pub struct MemberRecord {
 impl MemberRecord {
     /// The feature level that the member supports. A member that went back to a version without levels keeps the field of the
     /// newer version, but writes its own protocol.
-    pub fn supported_level(&self) -> u32 {
+    pub(crate) fn supported_level(&self) -> u32 {
         if self.protocol < PROTOCOL_WITH_LEVELS { 0 } else { self.feature_level }
     }
 
     /// Whether the leader may add the member to the Raft group by itself.
-    pub fn may_vote(&self) -> bool {
+    pub(crate) fn may_vote(&self) -> bool {
         !self.demoted && !self.replica_only && !self.leaving
     }
 
@@ -337,7 +337,7 @@ pub struct CaKey {
     /// PEM.
     pub certificate: String,
     /// The encrypted private key, base64.
-    pub sealed_key: String,
+    pub(crate) sealed_key: String,
 }
 
 /// The steps of a rotation of the certificate authority.
@@ -358,7 +358,7 @@ pub enum CaPhase {
 #[error("is not readable by this version: {0}")]
 pub struct RecordError(pub String);
 
-pub fn encode<T: Serialize>(record: &T) -> Result<Vec<u8>, RecordError> {
+pub(crate) fn encode<T: Serialize>(record: &T) -> Result<Vec<u8>, RecordError> {
     serde_json::to_vec(record).map_err(|error| RecordError(error.to_string()))
 }
 
@@ -395,7 +395,7 @@ pub fn ca_key() -> Key {
 }
 
 /// The last part of a record's key.
-pub fn id_of(key: &Key) -> Option<&str> {
+pub(crate) fn id_of(key: &Key) -> Option<&str> {
     key.as_str().and_then(|key| key.rsplit('/').next())
 }
 

@@ -39,7 +39,7 @@ pub async fn propose(raft: &Raft, command: Vec<u8>, when_busy: WhenBusy) -> Resu
 }
 
 /// Changes the members of the Raft group. A change that is in effect already succeeds.
-pub async fn change_members(raft: &Raft, change: MemberChange) -> Result<(), ChangeError> {
+pub(crate) async fn change_members(raft: &Raft, change: MemberChange) -> Result<(), ChangeError> {
     let is_temporary = |error: &ChangeError| {
         matches!(error, ChangeError::NoLeader | ChangeError::Busy | ChangeError::Uncertain)
     };

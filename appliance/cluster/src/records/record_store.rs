@@ -173,7 +173,7 @@ impl RecordStore {
     }
 
     /// The records of the voters and learners, as this node has them.
-    pub fn group_local(&self) -> Result<Vec<MemberRecord>, RecordStoreError> {
+    pub(crate) fn group_local(&self) -> Result<Vec<MemberRecord>, RecordStoreError> {
         let mut members = Vec::new();
         for id in self.raft().status().group().collect::<BTreeSet<u64>>() {
             members.extend(self.get_local(&records::member_key(MemberId(id)))?.map(|member| member.value));

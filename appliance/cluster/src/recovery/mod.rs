@@ -12,16 +12,16 @@
 
 use std::error::Error;
 
-pub mod new_cluster;
+pub(crate) mod new_cluster;
 pub mod periodic_snapshots;
 pub mod quorum_probe;
 pub mod recover;
 pub mod reseed;
 pub mod restore;
-pub mod revision_floor;
-pub mod snapshot_ca;
-pub mod staging;
+pub(crate) mod revision_floor;
+pub(crate) mod snapshot_ca;
+pub(crate) mod staging;
 pub mod successor;
 
 /// An error that is only shown to the operator. No caller distinguishes the reasons.
-pub type OperatorError = Box<dyn Error + Send + Sync>;
+pub(crate) type OperatorError = Box<dyn Error + Send + Sync>;

@@ -24,23 +24,23 @@ use crate::recovery::{OperatorError, revision_floor};
 const FIRST_SNAPSHOT: &str = "beginning.snapshot";
 
 /// What to build.
-pub struct Plan<'a> {
-    pub data_dir: &'a Path,
+pub(crate) struct Plan<'a> {
+    pub(crate) data_dir: &'a Path,
     /// The only member.
-    pub identity: &'a NodeIdentity,
+    pub(crate) identity: &'a NodeIdentity,
     /// The number of revisions to skip.
-    pub revision_jump: u64,
+    pub(crate) revision_jump: u64,
     /// Whether the snapshot is a backup, and not the current data of this node. Tokens and certificates may have been
     /// revoked after a backup, so tokens are deleted, and the CA is checked.
-    pub is_backup: bool,
+    pub(crate) is_backup: bool,
     /// Whether the node has only the name of its host. Endpoints belong to a node by name, so a wrong name would open
     /// the host.
-    pub is_default_name: bool,
+    pub(crate) is_default_name: bool,
 }
 
 impl Plan<'_> {
     /// Builds the new data in `staging`, and puts it in place. Returns the result as `appliance ctl` prints it.
-    pub fn run(&self, snapshot: &Path, staging: Staging) -> Result<Value, OperatorError> {
+    pub(crate) fn run(&self, snapshot: &Path, staging: Staging) -> Result<Value, OperatorError> {
         let now = OffsetDateTime::now_utc();
         let (info, ca) = self.build(snapshot, staging.path(), now)?;
         let quarantine = staging.commit(ca != SnapshotCa::Kept, now)?;

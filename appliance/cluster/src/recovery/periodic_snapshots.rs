@@ -45,7 +45,7 @@ impl SnapshotName {
 }
 
 /// The revisions in the names of all files.
-pub fn revisions(data_dir: &Path) -> Vec<Revision> {
+pub(crate) fn revisions(data_dir: &Path) -> Vec<Revision> {
     let names = list(&data_dir.join(layout::SNAPSHOTS), OffsetDateTime::now_utc()).unwrap_or_default();
     names.into_iter().map(|name| Revision(name.revision)).collect()
 }

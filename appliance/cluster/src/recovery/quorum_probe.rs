@@ -37,7 +37,7 @@ pub async fn find_quorum(data_dir: &Path, identity: &NodeIdentity) -> Option<Str
 }
 
 /// The same for a member of a cluster that was recovered from this node's cluster.
-pub async fn find_successor(data_dir: &Path, identity: &NodeIdentity) -> Option<String> {
+pub(crate) async fn find_successor(data_dir: &Path, identity: &NodeIdentity) -> Option<String> {
     let is_wanted =
         |status: &QuorumStatus| status.quorum && status.recovered_from.as_ref() == Some(&identity.cluster_id);
     find(data_dir, identity, Identity::SuccessorOf, is_wanted).await

@@ -25,7 +25,7 @@ const EPOCH: OffsetDateTime = datetime!(2020-01-01 00:00 UTC);
 const REVISION_MAX: u64 = 1 << 53;
 
 /// The caller holds the lock of the directory. Files that cannot be read are ignored.
-pub fn find(data_dir: &Path, now: OffsetDateTime) -> Revision {
+pub(crate) fn find(data_dir: &Path, now: OffsetDateTime) -> Revision {
     in_directory(data_dir).max(by_time(now))
 }
 

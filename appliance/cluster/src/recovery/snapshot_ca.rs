@@ -11,14 +11,14 @@ use crate::pki::seal::SealKey;
 use crate::records::CaRecord;
 
 /// Decrypts the private key of the CA. To keep the CA, an operator may copy this file into an empty data directory.
-pub const SEAL_KEY: &str = "pki/seal.key";
+pub(crate) const SEAL_KEY: &str = "pki/seal.key";
 
 /// The CAs that this host trusted last.
 const TRUSTED: &str = "pki/ca.crt";
 
 /// What happens to the CA of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SnapshotCa {
+pub(crate) enum SnapshotCa {
     /// Certificates of the old cluster stay valid.
     Kept,
     /// This host cannot decrypt the private key. The cluster gets a new CA.
@@ -33,7 +33,7 @@ impl SnapshotCa {
     ///
     /// For a backup, this host must also still trust every CA in it. The seal key does not show this, because a
     /// rotation does not change the seal key. Without `pki/ca.crt`, only the private key is checked.
-    pub fn examine(data_dir: &Path, record: Option<&CaRecord>, is_backup: bool) -> SnapshotCa {
+    pub(crate) fn examine(data_dir: &Path, record: Option<&CaRecord>, is_backup: bool) -> SnapshotCa {
         let text = |name| files::read_text(&data_dir.join(name)).ok().flatten();
         let trusted = fingerprints(&split_bundle(&text(TRUSTED).unwrap_or_default()));
         let rotated_out = record.is_some_and(|record| !trusted.is_superset(&fingerprints(&bundle(record))));
@@ -51,7 +51,7 @@ impl SnapshotCa {
     }
 
     /// The result for the operator.
-    pub fn describe(self) -> &'static str {
+    pub(crate) fn describe(self) -> &'static str {
         match self {
             SnapshotCa::Kept => "kept; existing kubeconfigs with certificates stay valid",
             SnapshotCa::KeyMissing => {

@@ -37,7 +37,7 @@ const NAMES_MAX: u32 = 100;
 /// Why the content was not replaced.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}; no data was deleted. Correct the cause, then repeat the command or start the node")]
-pub struct StagingError(#[from] FileError);
+pub(crate) struct StagingError(#[from] FileError);
 
 /// `ready.json`
 #[derive(Debug, Serialize, Deserialize)]
@@ -51,14 +51,14 @@ struct Ready {
 
 /// New content that is being built.
 #[derive(Debug)]
-pub struct Staging {
+pub(crate) struct Staging {
     data_dir: PathBuf,
     path: PathBuf,
 }
 
 impl Staging {
     /// Creates an empty directory for the new content.
-    pub fn begin(data_dir: &Path) -> Result<Staging, StagingError> {
+    pub(crate) fn begin(data_dir: &Path) -> Result<Staging, StagingError> {
         let path = data_dir.join(layout::STAGING);
         files::remove_directory(&path)?;
         files::create_directory(&path)?;
@@ -66,12 +66,12 @@ impl Staging {
     }
 
     /// The directory for the new content.
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
     /// Replaces the old content by the new. Returns the directory with the old content, if there was any.
-    pub fn commit(self, new_keys: bool, now: OffsetDateTime) -> Result<Option<PathBuf>, StagingError> {
+    pub(crate) fn commit(self, new_keys: bool, now: OffsetDateTime) -> Result<Option<PathBuf>, StagingError> {
         for path in NEW.map(|name| self.path.join(name)) {
             if files::exists(&path)? {
                 files::sync(&path)?;
@@ -85,7 +85,7 @@ impl Staging {
 }
 
 /// Completes an interrupted replacement, or removes one that was not ready. Returns the directory with the old content.
-pub fn finish(data_dir: &Path) -> Result<Option<PathBuf>, StagingError> {
+pub(crate) fn finish(data_dir: &Path) -> Result<Option<PathBuf>, StagingError> {
     let staging = data_dir.join(layout::STAGING);
     let Some(ready) = files::read_json::<Ready>(&staging.join(READY))? else {
         files::remove_directory(&staging)?;

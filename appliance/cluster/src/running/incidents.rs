@@ -18,7 +18,7 @@ const ALARM: &str = "incidents";
 const COPY_REMEDY: &str = "stop its node, move everything except dataplane/ out of its data directory, and join it under its own name";
 
 /// Runs until it is aborted.
-pub async fn run(cluster: ClusterHandle) {
+pub(crate) async fn run(cluster: ClusterHandle) {
     loop {
         let (now, incidents) = (OffsetDateTime::now_utc(), cluster.transport.incidents());
         let mut texts = Vec::new();

@@ -2,7 +2,7 @@
 
 #[cfg(debug_assertions)]
 mod divergence;
-pub mod incidents;
+pub(crate) mod incidents;
 pub mod member;
 pub mod own_record;
-pub mod renewal_task;
+pub(crate) mod renewal_task;

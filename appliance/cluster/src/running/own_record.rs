@@ -47,7 +47,11 @@ pub async fn write_first(cluster: &ClusterHandle, addresses: &OwnAddresses) {
 }
 
 /// Runs until it is aborted.
-pub async fn run(cluster: ClusterHandle, mut addresses: OwnAddresses, open: watch::Receiver<AlwaysOpen>) {
+pub(crate) async fn run(
+    cluster: ClusterHandle,
+    mut addresses: OwnAddresses,
+    open: watch::Receiver<AlwaysOpen>,
+) {
     let mut record = cluster.records.watch(records::member_key(cluster.member));
     let mut keys = cluster.keyring.keys();
     let (mut written, mut overwritten_pause) = (None, Duration::ZERO);

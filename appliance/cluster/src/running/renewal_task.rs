@@ -32,7 +32,7 @@ const ALARM_ROTATION: &str = "rotation";
 const ALARM_SEAL: &str = "seal-key";
 
 /// Runs until it is aborted.
-pub async fn run(cluster: ClusterHandle) {
+pub(crate) async fn run(cluster: ClusterHandle) {
     let mut record = cluster.records.watch(records::ca_key());
     let mut roles = cluster.records.raft().roles();
     loop {

@@ -76,14 +76,14 @@ impl ClusterStatus {
 /// What the cluster does by itself.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Autopilot {
+pub(crate) struct Autopilot {
     replace_after_seconds: Option<u64>,
 }
 
 /// The role of a member in Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum MemberRole {
+pub(crate) enum MemberRole {
     Voter,
     Learner,
     /// It is not in the Raft group, and follows a member of it.
@@ -95,10 +95,10 @@ pub enum MemberRole {
 /// One member.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct MemberStatus {
-    pub id: MemberId,
-    pub name: String,
-    pub role: MemberRole,
+pub(crate) struct MemberStatus {
+    pub(crate) id: MemberId,
+    pub(crate) name: String,
+    pub(crate) role: MemberRole,
     leader: bool,
     peer: Vec<String>,
     api: Vec<String>,

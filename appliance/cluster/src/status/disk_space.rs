@@ -27,7 +27,7 @@ impl DiskSpace {
     }
 
     /// A warning ends only with a quarter more than is needed, because each change of it is a write.
-    pub fn is_low(self, was_low: bool) -> bool {
+    pub(crate) fn is_low(self, was_low: bool) -> bool {
         self.free < self.needed + if was_low { self.needed / 4 } else { 0 }
     }
 }

@@ -32,7 +32,7 @@ use crate::records::{self, MemberId, MemberRecord, author, record_store};
 type ReportsError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Reports that may wait for the store.
-pub const WAITING_MAX: usize = 16 * 1024;
+pub(crate) const WAITING_MAX: usize = 16 * 1024;
 
 /// Reports in one transaction.
 const BATCH_MAX: usize = 256;
@@ -146,7 +146,7 @@ impl NodeReports {
     }
 
     /// What the transport sends to the leader.
-    pub fn sent(&self) -> watch::Receiver<Vec<u8>> {
+    pub(crate) fn sent(&self) -> watch::Receiver<Vec<u8>> {
         self.sent.subscribe()
     }
 
@@ -185,7 +185,7 @@ impl NodeReports {
     }
 
     /// Sets the nodes with which the leader has no contact now, and the time since the last contact.
-    pub fn set_lost(
+    pub(crate) fn set_lost(
         &self,
         lost: &BTreeMap<MemberId, Duration>,
         records: &Reader,

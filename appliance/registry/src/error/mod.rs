@@ -3,7 +3,7 @@
 //! 503 means that nothing was done, and clients retry such a request automatically. A write that may still take effect
 //! gets 504, never 503.
 
-pub mod of_cluster;
+pub(crate) mod of_cluster;
 
 use appliance_consensus::{ProposeError, ReadError};
 use appliance_resources::{Reason, Status, StatusCause};
@@ -35,7 +35,7 @@ impl ApiError {
     }
 
     /// Whether nothing was done, and a retry may succeed.
-    pub fn is_temporary(&self) -> bool {
+    pub(crate) fn is_temporary(&self) -> bool {
         [429, 503].contains(&self.0.code)
     }
 

@@ -45,16 +45,16 @@ pub async fn run(store: RecordStore, history: History, node_name: String) {
     }
 }
 
-pub struct Compactor {
-    pub store: RecordStore,
-    pub history: History,
-    pub node_name: String,
+pub(crate) struct Compactor {
+    pub(crate) store: RecordStore,
+    pub(crate) history: History,
+    pub(crate) node_name: String,
     /// How many changes of each class are kept.
-    pub kept: usize,
+    pub(crate) kept: usize,
 }
 
 impl Compactor {
-    pub async fn compact_if_due(&self, checks_length: bool) -> Result<(), RecordStoreError> {
+    pub(crate) async fn compact_if_due(&self, checks_length: bool) -> Result<(), RecordStoreError> {
         if checks_length && !self.store.raft().status().is_replica {
             self.history.prepare().await?;
         }
@@ -90,7 +90,7 @@ impl Compactor {
     }
 
     /// Removes the revisions before this one from the history of the store.
-    pub async fn compact(&self, before: Revision) -> Result<(), RecordStoreError> {
+    pub(crate) async fn compact(&self, before: Revision) -> Result<(), RecordStoreError> {
         let (store, reader, limit) = (&self.store, self.store.reader(), self.limit()?);
         let mut writer =
             archive::Writer::new(store, author::node(&self.node_name, "compaction"), limit.is_some())?;

@@ -11,9 +11,9 @@ use super::archive;
 use super::retention::{Class, is_archive};
 
 #[derive(Default)]
-pub struct Index {
+pub(crate) struct Index {
     changes: BTreeMap<Key, BTreeSet<Revision>>,
-    pub classes: BTreeMap<Revision, Class>,
+    pub(crate) classes: BTreeMap<Revision, Class>,
     /// The index has all changes that the store and the archive have of these revisions.
     covered: Range<Revision>,
     /// The compacted revision of the store at the last update.
@@ -22,19 +22,22 @@ pub struct Index {
 
 impl Index {
     /// Reads the new revisions, and the old ones back to `first`. It stops before a change of the archive that cannot be read.
-    pub fn update(&mut self, reader: &Reader, first: Revision) -> Result<(), Fatal> {
+    pub(crate) fn update(&mut self, reader: &Reader, first: Revision) -> Result<(), Fatal> {
         self.remove_compacted(reader)?;
         self.add_newer(reader)?;
         self.add_older(reader, first)
     }
 
     /// The oldest revision that the index covers.
-    pub fn first(&self) -> Revision {
+    pub(crate) fn first(&self) -> Revision {
         self.covered.start
     }
 
     /// The keys with a prefix, and the revisions that changed each of them.
-    pub fn under<'a>(&'a self, prefix: &'a Key) -> impl Iterator<Item = (&'a Key, &'a BTreeSet<Revision>)> {
+    pub(crate) fn under<'a>(
+        &'a self,
+        prefix: &'a Key,
+    ) -> impl Iterator<Item = (&'a Key, &'a BTreeSet<Revision>)> {
         self.changes.range(prefix..).take_while(move |(key, _)| key.starts_with(prefix))
     }
 

@@ -13,10 +13,10 @@ use super::past::History;
 
 /// The limit. The store and the archive have half of it each.
 #[derive(Clone, Copy, Debug)]
-pub struct Limit {
-    pub bytes: u64,
+pub(crate) struct Limit {
+    pub(crate) bytes: u64,
     /// Older revisions do not count, so that an upgrade removes nothing.
-    pub since: Revision,
+    pub(crate) since: Revision,
 }
 
 /// The size of the history, and how far back it reaches.
@@ -34,7 +34,7 @@ pub struct Usage {
 
 impl Limit {
     /// A limit that an administrator has set applies to all revisions.
-    pub fn read(reader: &Reader) -> Result<Limit, Fatal> {
+    pub(crate) fn read(reader: &Reader) -> Result<Limit, Fatal> {
         let settings =
             reader.get(&ResourceKey::global(Kind::SafetySettings, SAFETY_SETTINGS).path().into())?;
         let settings = settings.and_then(|record| serde_json::from_slice::<Value>(&record.value).ok());

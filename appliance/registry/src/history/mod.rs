@@ -10,12 +10,12 @@
 //! [`archive`] before it removes them, and [`retention`] decides which stay. [`History`] reads both parts, and finds the changes
 //! of a key in the [`index`]. [`limit`] has the setting and the current size.
 
-pub mod archive;
+pub(crate) mod archive;
 pub mod compaction;
-pub mod index;
-pub mod limit;
-pub mod past;
-pub mod retention;
+pub(crate) mod index;
+pub(crate) mod limit;
+pub(crate) mod past;
+pub(crate) mod retention;
 #[cfg(test)]
 mod tests;
 

@@ -48,11 +48,11 @@ fn removed_version(key: &Key, wanted: Revision, oldest: Revision) -> String {
 type PastRecords = Vec<(Key, Option<Record>)>;
 
 impl History {
-    pub fn new(reader: Reader) -> History {
+    pub(crate) fn new(reader: Reader) -> History {
         History { reader, index: Arc::default(), reads: Arc::new(Semaphore::new(READS_MAX)) }
     }
 
-    pub fn reader(&self) -> &Reader {
+    pub(crate) fn reader(&self) -> &Reader {
         &self.reader
     }
 
@@ -104,7 +104,7 @@ impl History {
     }
 
     /// What each known revision has changed.
-    pub async fn classes(&self) -> Result<BTreeMap<Revision, Class>, Fatal> {
+    pub(crate) async fn classes(&self) -> Result<BTreeMap<Revision, Class>, Fatal> {
         self.on_thread(|history, _| Ok(history.index_from(Revision::ZERO)?.classes.clone())).await
     }
 
@@ -173,7 +173,7 @@ impl History {
     }
 
     /// Reads the whole history into the index, so that no request waits for that.
-    pub async fn prepare(&self) -> Result<(), Fatal> {
+    pub(crate) async fn prepare(&self) -> Result<(), Fatal> {
         self.on_thread(|history, _| history.index_from(Revision::ZERO).map(drop)).await
     }
 

@@ -11,7 +11,7 @@ use appliance_storage::{Key, KeyChange, LARGE_VALUE_BYTES, Revision};
 
 /// What a revision has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Class {
+pub(crate) enum Class {
     /// Policy that is small, new or deleted.
     Policy,
     /// Only existing large objects of policy. Without such a change, a reader still sees that a version is missing.
@@ -24,16 +24,16 @@ pub enum Class {
 
 /// The first revision of each class that stays.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Retained {
-    pub policy: Revision,
+pub(crate) struct Retained {
+    pub(crate) policy: Revision,
     /// Also for the large values of other changes.
-    pub large: Revision,
-    pub objects: Revision,
+    pub(crate) large: Revision,
+    pub(crate) objects: Revision,
 }
 
 impl Class {
     /// `None` for the writes of the archive itself.
-    pub fn of(changes: &[KeyChange]) -> Option<Class> {
+    pub(crate) fn of(changes: &[KeyChange]) -> Option<Class> {
         let is_large_rewrite =
             |change: &KeyChange| change.existed && change.value_bytes >= Some(LARGE_VALUE_BYTES);
         let mut policy = changes.iter().filter(|change| is_policy(&change.key)).peekable();
@@ -49,7 +49,7 @@ impl Class {
 
 impl Retained {
     /// The newest changes of each class. Other objects stay as long as the store would keep them without large rewrites.
-    pub fn newest(classes: &BTreeMap<Revision, Class>, count: usize) -> Retained {
+    pub(crate) fn newest(classes: &BTreeMap<Revision, Class>, count: usize) -> Retained {
         let first = |counts: fn(Class) -> bool| {
             let mut counted = classes.iter().rev().filter(|(_, class)| counts(**class));
             counted.nth(count - 1).map_or(Revision::ZERO, |(revision, _)| *revision)
@@ -61,7 +61,7 @@ impl Retained {
         }
     }
 
-    pub fn keeps(self, revision: Revision, class: Class) -> bool {
+    pub(crate) fn keeps(self, revision: Revision, class: Class) -> bool {
         revision >= self.policy
             && match class {
                 Class::Policy => true,
@@ -72,7 +72,7 @@ impl Retained {
     }
 
     /// Retains less if the records, each with its revision and its size, exceed the limit. Small changes of policy go last.
-    pub fn within(self, records: &[(Revision, Class, u64)], bytes_max: u64) -> Retained {
+    pub(crate) fn within(self, records: &[(Revision, Class, u64)], bytes_max: u64) -> Retained {
         let mut kept: Vec<_> =
             records.iter().filter(|(revision, class, _)| self.keeps(*revision, *class)).collect();
         kept.sort_by_key(|(revision, class, _)| {
@@ -94,11 +94,11 @@ impl Retained {
     }
 }
 
-pub fn is_policy(key: &Key) -> bool {
+pub(crate) fn is_policy(key: &Key) -> bool {
     object_key(key).is_some_and(|key| Kind::POLICY.contains(&key.kind))
 }
 
-pub fn is_archive(key: &Key) -> bool {
+pub(crate) fn is_archive(key: &Key) -> bool {
     key.as_bytes().starts_with(ARCHIVE.as_bytes())
 }
 

@@ -22,7 +22,7 @@ const PREPARE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The prepared policy of the last request. Clones share it.
 #[derive(Clone, Default)]
-pub struct PolicyCache(Arc<Mutex<Option<Kept>>>);
+pub(crate) struct PolicyCache(Arc<Mutex<Option<Kept>>>);
 
 struct Kept {
     prepared: Arc<Prepared>,
@@ -31,7 +31,7 @@ struct Kept {
 
 impl PolicyCache {
     /// The policy at the current revision of this member.
-    pub async fn current(&self, reader: &Reader) -> Result<Arc<Prepared>, ApiError> {
+    pub(crate) async fn current(&self, reader: &Reader) -> Result<Arc<Prepared>, ApiError> {
         let (kept, cache, reader) = (self.0.clone().lock_owned().await, self.clone(), reader.clone());
         // All clients share this work. If it ended with one of them, the next one would begin it again beside the old thread.
         tokio::spawn(async move { cache.update(kept, &reader).await }).await.map_err(Status::internal)?
@@ -62,7 +62,7 @@ impl PolicyCache {
     /// Keeps the policy prepared while there are tests, so that no write waits for that. Runs until it is aborted.
     ///
     /// A replica waits for its first write instead: most replicas never get one, and have little memory.
-    pub async fn prepare_for_writes(self, raft: Raft, reader: Reader) {
+    pub(crate) async fn prepare_for_writes(self, raft: Raft, reader: Reader) {
         let tests = Key::from(ResourceKey::prefix(Kind::PolicyTest, None));
         loop {
             if reader.has_any(&tests)

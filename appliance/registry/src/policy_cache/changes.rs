@@ -29,7 +29,7 @@ pub fn of_request(objects: &[Value], deletions: &[TrialDeletion]) -> Result<Chan
 }
 
 /// The objects that a write changes.
-pub fn of_write(ops: &[Op]) -> Changes {
+pub(crate) fn of_write(ops: &[Op]) -> Changes {
     let change = |op: &Op| {
         let key = object_key(op.key())?;
         match op {

@@ -8,5 +8,5 @@
 pub mod cache;
 pub mod changes;
 pub mod prepared;
-pub mod set_budget;
-pub mod test_runs;
+pub(crate) mod set_budget;
+pub(crate) mod test_runs;

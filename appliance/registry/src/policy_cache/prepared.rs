@@ -83,7 +83,7 @@ impl Prepared {
     }
 
     /// The policy after a write. It is kept for the revision of this write.
-    pub fn tracer_after(&self, changes: Changes) -> Arc<Tracer> {
+    pub(crate) fn tracer_after(&self, changes: Changes) -> Arc<Tracer> {
         let tracer = Arc::new(self.tracer.with_changes(changes.clone()));
         *self.last_change.lock().unwrap_or_else(PoisonError::into_inner) = Some((changes, tracer.clone()));
         tracer
@@ -97,7 +97,7 @@ impl Prepared {
 }
 
 /// The kinds that decide about packets, and the tests.
-pub fn kinds() -> impl Iterator<Item = Kind> {
+pub(crate) fn kinds() -> impl Iterator<Item = Kind> {
     KINDS.into_iter().chain([Kind::PolicyTest])
 }
 

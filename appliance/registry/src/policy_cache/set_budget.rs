@@ -33,7 +33,7 @@ const WITH_RULES: [Kind; 5] = [
 
 /// What each stored object costs, so that a check decodes only those that have changed. Clones share it.
 #[derive(Clone, Default)]
-pub struct SetBudget(Arc<Mutex<Known>>);
+pub(crate) struct SetBudget(Arc<Mutex<Known>>);
 
 /// The records have no values.
 type Known = BTreeMap<Key, (Record, Arc<SetUse>)>;
@@ -47,7 +47,7 @@ enum Changed {
 
 impl SetBudget {
     /// Checks the operations of a write.
-    pub async fn check_write(&self, reader: &Reader, ops: &[Op]) -> Result<(), ApiError> {
+    pub(crate) async fn check_write(&self, reader: &Reader, ops: &[Op]) -> Result<(), ApiError> {
         let changed = |op: &Op| {
             let key = object_key(op.key())?;
             match op {
@@ -60,7 +60,7 @@ impl SetBudget {
     }
 
     /// Checks a change that a client asks about.
-    pub async fn check_preview(&self, reader: &Reader, changes: &Changes) -> Result<(), ApiError> {
+    pub(crate) async fn check_preview(&self, reader: &Reader, changes: &Changes) -> Result<(), ApiError> {
         let changed = |(key, object): (&ResourceKey, &Option<AnyResource>)| {
             (key.clone(), object.as_ref().map(SetUse::of).map_or(Changed::Deleted, Changed::Decoded))
         };

@@ -35,7 +35,7 @@ const RESULTS_MAX: usize = 8;
 
 /// The last runs. Clones share them.
 #[derive(Clone)]
-pub struct TestRuns {
+pub(crate) struct TestRuns {
     runs: Arc<Mutex<Vec<Run>>>,
     running: Arc<Semaphore>,
     long: Arc<Semaphore>,
@@ -64,7 +64,7 @@ impl Default for TestRuns {
 
 impl TestRuns {
     /// The cases that a change breaks. `None` if the run needs more time.
-    pub async fn broken(&self, policy: &Arc<Prepared>, changes: Changes) -> Option<RunResult> {
+    pub(crate) async fn broken(&self, policy: &Arc<Prepared>, changes: Changes) -> Option<RunResult> {
         let (before, change) = (policy.clone(), hash(&changes));
         self.result(&policy.tracer, change, move |may_continue: MayContinue<'_>| {
             run_tests(&before, changes, may_continue)

@@ -12,7 +12,7 @@ use super::objects::{Labelled, Objects};
 use super::{Written, subject};
 
 /// The first workload endpoint of the cluster closes the interfaces of all workloads without one.
-pub fn first_workload(objects: &Objects<'_>, written: &Written<'_>) -> Option<String> {
+pub(super) fn first_workload(objects: &Objects<'_>, written: &Written<'_>) -> Option<String> {
     let endpoints = written.of_kind(Kind::WorkloadEndpoint);
     let exists = |key: &&ResourceKey| objects.get::<Labelled>(key).is_some();
     let new = endpoints.filter(exists).count();
@@ -24,7 +24,7 @@ pub fn first_workload(objects: &Objects<'_>, written: &Written<'_>) -> Option<St
     })
 }
 
-pub fn check(objects: &Objects<'_>, written: &Written<'_>) -> Vec<String> {
+pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>) -> Vec<String> {
     let sets_interfaces = |key: &ResourceKey| {
         let configuration: Option<FelixConfiguration> = objects.get(key);
         configuration.is_some_and(|configuration| {
@@ -78,19 +78,19 @@ fn ignored<'a>(
 }
 
 /// The settings in force on each host. They are read at their first use.
-pub struct HostSettings<'a> {
+pub(crate) struct HostSettings<'a> {
     objects: &'a Objects<'a>,
     configurations: OnceCell<Option<Vec<FelixConfiguration>>>,
     hosts: BTreeMap<String, NodeSettings>,
 }
 
 impl<'a> HostSettings<'a> {
-    pub fn new(objects: &'a Objects<'a>) -> HostSettings<'a> {
+    pub(crate) fn new(objects: &'a Objects<'a>) -> HostSettings<'a> {
         HostSettings { objects, configurations: OnceCell::new(), hosts: BTreeMap::new() }
     }
 
     /// `None` if the configurations cannot be read.
-    pub fn of(&mut self, node: &str) -> Option<&NodeSettings> {
+    pub(crate) fn of(&mut self, node: &str) -> Option<&NodeSettings> {
         let all = self.configurations.get_or_init(|| self.objects.all(Kind::FelixConfiguration)).as_ref()?;
         Some(self.hosts.entry(node.to_owned()).or_insert_with(|| {
             let object: Option<Labelled> = self.objects.get(&ResourceKey::global(Kind::Node, node));

@@ -16,7 +16,7 @@ pub struct SshPorts<'a> {
     pub ports: Vec<u16>,
 }
 
-pub fn check(objects: &Objects<'_>, written: &Written<'_>, own: &SshPorts<'_>) -> Vec<String> {
+pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, own: &SshPorts<'_>) -> Vec<String> {
     let mut warnings = Vec::new();
     for key in written.of_kind(Kind::FelixConfiguration) {
         let Some(FelixConfiguration { spec, .. }) = objects.get(key) else { continue };

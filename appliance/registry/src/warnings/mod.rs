@@ -4,12 +4,12 @@
 //! [`after_write`] is called once for each write, also for a dry run. It judges the state after the whole write, so the order of
 //! the objects in a transaction does not matter. Its files check one subject each; they only read.
 
-pub mod endpoints;
-pub mod felix_configuration;
-pub mod objects;
-pub mod policy_order;
-pub mod rules;
-pub mod selectors;
+pub(crate) mod endpoints;
+pub(crate) mod felix_configuration;
+pub(crate) mod objects;
+pub(crate) mod policy_order;
+pub(crate) mod rules;
+pub(crate) mod selectors;
 pub mod unprotected;
 
 use std::collections::BTreeSet;

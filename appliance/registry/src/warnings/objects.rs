@@ -13,14 +13,14 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 /// A write does not wait until more objects of a kind are read. Then nothing is said about them.
 const OBJECTS_MAX: usize = 50_000;
 
-pub struct Objects<'a> {
+pub(crate) struct Objects<'a> {
     reader: &'a Reader,
     /// The new values of a dry run; `None` for deleted objects.
     unstored: BTreeMap<&'a Key, Option<&'a [u8]>>,
 }
 
 impl<'a> Objects<'a> {
-    pub fn new(reader: &'a Reader, unstored: &'a [Op]) -> Objects<'a> {
+    pub(crate) fn new(reader: &'a Reader, unstored: &'a [Op]) -> Objects<'a> {
         let change = |op: &'a Op| match op {
             Op::Put { key, value } => Some((key, Some(value.as_slice()))),
             Op::Delete { key } => Some((key, None)),
@@ -30,7 +30,7 @@ impl<'a> Objects<'a> {
     }
 
     /// One object. `None` if it does not exist or cannot be read.
-    pub fn get<T: DeserializeOwned>(&self, key: &ResourceKey) -> Option<T> {
+    pub(crate) fn get<T: DeserializeOwned>(&self, key: &ResourceKey) -> Option<T> {
         let key = Key::from(key.path());
         match self.unstored.get(&key) {
             Some(value) => serde_json::from_slice((*value)?).ok(),
@@ -39,23 +39,23 @@ impl<'a> Objects<'a> {
     }
 
     /// The same with the type of its kind.
-    pub fn resource(&self, key: &ResourceKey) -> Option<AnyResource> {
+    pub(crate) fn resource(&self, key: &ResourceKey) -> Option<AnyResource> {
         AnyResource::from_value(self.get(key)?, Unknown::Keep).ok()
     }
 
     /// The number of stored objects of a kind, plus the number of those in a dry run. It reads no object.
-    pub fn count(&self, kind: Kind) -> usize {
+    pub(crate) fn count(&self, kind: Kind) -> usize {
         let prefix = Key::from(ResourceKey::prefix(kind, None));
         self.reader.keys(&prefix).len() + self.unstored.keys().filter(|key| key.starts_with(&prefix)).count()
     }
 
     /// All objects of a kind, in the order of their names. `None` if there are too many, or if they cannot be read.
-    pub fn all<T: DeserializeOwned>(&self, kind: Kind) -> Option<Vec<T>> {
+    pub(crate) fn all<T: DeserializeOwned>(&self, kind: Kind) -> Option<Vec<T>> {
         self.all_within(kind, usize::MAX)
     }
 
     /// The same, but also `None` if the objects have more than `bytes_max` together.
-    pub fn all_within<T: DeserializeOwned>(&self, kind: Kind, bytes_max: usize) -> Option<Vec<T>> {
+    pub(crate) fn all_within<T: DeserializeOwned>(&self, kind: Kind, bytes_max: usize) -> Option<Vec<T>> {
         let prefix = Key::from(ResourceKey::prefix(kind, None));
         let (_, stored) = self.reader.list(&prefix).ok()?;
         let mut values: BTreeMap<&Key, &[u8]> =
@@ -73,14 +73,14 @@ impl<'a> Objects<'a> {
     }
 
     /// The addresses that hosts report for their endpoints. `None` if they cannot be read.
-    pub fn reported_addresses(&self) -> Option<ReportedAddresses> {
+    pub(crate) fn reported_addresses(&self) -> Option<ReportedAddresses> {
         reported_addresses::all(self.reader).ok()
     }
 }
 
 impl Objects<'_> {
     /// Whether the cluster has a member with this name, or an endpoint of a host with this name.
-    pub fn has_host(&self, name: &str) -> bool {
+    pub(crate) fn has_host(&self, name: &str) -> bool {
         let members = self.reader.list(&Key::from(MEMBERS)).map(|(_, members)| members).unwrap_or_default();
         let mut members =
             members.iter().filter_map(|member| records::decode::<MemberRecord>(&member.value).ok());
@@ -94,28 +94,28 @@ impl Objects<'_> {
 /// An endpoint, a network set or a profile, with the fields that the checks need. Reading all fields takes much longer.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Labelled {
-    pub metadata: Metadata,
-    pub spec: Spec,
+pub(crate) struct Labelled {
+    pub(crate) metadata: Metadata,
+    pub(crate) spec: Spec,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Metadata {
-    pub name: String,
-    pub namespace: Option<String>,
-    pub labels: Labels,
+pub(crate) struct Metadata {
+    pub(crate) name: String,
+    pub(crate) namespace: Option<String>,
+    pub(crate) labels: Labels,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Spec {
-    pub node: String,
-    pub interface_name: String,
+pub(crate) struct Spec {
+    pub(crate) node: String,
+    pub(crate) interface_name: String,
     #[serde(rename = "expectedIPs")]
-    pub expected_ips: Vec<String>,
-    pub profiles: Vec<String>,
-    pub ports: Vec<EndpointPort>,
+    pub(crate) expected_ips: Vec<String>,
+    pub(crate) profiles: Vec<String>,
+    pub(crate) ports: Vec<EndpointPort>,
     labels_to_apply: Labels,
     service_account_name: String,
     /// Only their number matters.
@@ -125,12 +125,12 @@ pub struct Spec {
 
 impl Labelled {
     /// Whether this endpoint is a HostEndpoint. A WorkloadEndpoint has a namespace.
-    pub fn is_host(&self) -> bool {
+    pub(crate) fn is_host(&self) -> bool {
         self.metadata.namespace.is_none()
     }
 
     /// Whether rules with a selector for this object match any address.
-    pub fn has_addresses(&self, reported: &ReportedAddresses) -> bool {
+    pub(crate) fn has_addresses(&self, reported: &ReportedAddresses) -> bool {
         let Spec { node, interface_name, expected_ips, ip_networks, nets, .. } = &self.spec;
         !expected_ips.is_empty()
             || !ip_networks.is_empty()
@@ -140,7 +140,7 @@ impl Labelled {
 
     /// Adds the labels that selectors see: those of the profiles, the namespace and the service account. Its own labels have
     /// precedence, then those of the first profile.
-    pub fn with_inherited_labels(mut self, profiles: &BTreeMap<String, Labelled>) -> Labelled {
+    pub(crate) fn with_inherited_labels(mut self, profiles: &BTreeMap<String, Labelled>) -> Labelled {
         let Labelled { metadata, spec } = &mut self;
         let used = spec.profiles.iter().filter_map(|name| profiles.get(name));
         let inherited = used.flat_map(|profile| &profile.spec.labels_to_apply);

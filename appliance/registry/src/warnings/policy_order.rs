@@ -36,7 +36,7 @@ struct Policy<'a> {
     rules: Vec<(PolicyType, Vec<Conditions<'a>>)>,
 }
 
-pub fn check(
+pub(super) fn check(
     objects: &Objects<'_>,
     written: &Written<'_>,
     matcher: &Matcher<'_>,

@@ -27,7 +27,7 @@ const KINDS: [Kind; 5] = [
     Kind::StagedNetworkPolicy,
 ];
 
-pub fn check(
+pub(super) fn check(
     objects: &Objects<'_>,
     written: &Written<'_>,
     matcher: &Matcher<'_>,

@@ -16,7 +16,7 @@ use super::{WARNINGS_MAX, Written};
 /// Maximum number of comparisons of a selector with an object. They take about 0.1 seconds.
 const COMPARISONS_MAX: usize = 1_000_000;
 
-pub fn check(objects: &Objects<'_>, written: &Written<'_>, matcher: &Matcher<'_>) -> Vec<String> {
+pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, matcher: &Matcher<'_>) -> Vec<String> {
     let of_kinds = |kinds: &'static [Kind]| kinds.iter().flat_map(|kind| written.of_kind(*kind));
     let policies = || of_kinds(&[Kind::GlobalNetworkPolicy, Kind::NetworkPolicy]);
     if policies().chain(written.of_kind(Kind::Profile)).next().is_none() || matcher.is_empty() {
@@ -47,7 +47,7 @@ struct Policy {
 
 /// Compares selectors and port names with all endpoints and network sets. They are read at their first use. If they cannot be
 /// read, and after too many comparisons, everything matches.
-pub struct Matcher<'a> {
+pub(crate) struct Matcher<'a> {
     objects: &'a Objects<'a>,
     endpoints: OnceCell<Option<Vec<Labelled>>>,
     /// The endpoints and network sets that have an address.
@@ -58,7 +58,7 @@ pub struct Matcher<'a> {
 }
 
 impl<'a> Matcher<'a> {
-    pub fn new(objects: &'a Objects<'a>) -> Matcher<'a> {
+    pub(crate) fn new(objects: &'a Objects<'a>) -> Matcher<'a> {
         Matcher {
             objects,
             endpoints: OnceCell::new(),
@@ -69,17 +69,17 @@ impl<'a> Matcher<'a> {
     }
 
     /// Whether the cluster has no endpoint.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.all_endpoints().is_some_and(<[Labelled]>::is_empty)
     }
 
     /// The endpoints with the labels that selectors see. Each counts as a comparison, so the list can end early.
-    pub fn endpoints(&self) -> impl Iterator<Item = &Labelled> {
+    pub(crate) fn endpoints(&self) -> impl Iterator<Item = &Labelled> {
         self.all_endpoints().unwrap_or_default().iter().take_while(|_| self.may_compare())
     }
 
     /// Whether an endpoint has a port with this name, for this protocol if there is one.
-    pub fn has_port(&self, name: &str, protocol: Option<Protocol>) -> bool {
+    pub(crate) fn has_port(&self, name: &str, protocol: Option<Protocol>) -> bool {
         let Some(endpoints) = self.all_endpoints() else { return true };
         let ports = self.ports.get_or_init(|| {
             let mut ports: BTreeMap<String, BTreeSet<u8>> = BTreeMap::new();

@@ -16,21 +16,21 @@ use crate::error::ApiError;
 use crate::selection::is_label_key;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
+pub(crate) enum Operation {
     Update,
     Delete,
 }
 
 /// Metadata of a new object that clients cannot choose.
 #[derive(Clone, Debug)]
-pub struct NewMetadata {
-    pub uid: String,
+pub(crate) struct NewMetadata {
+    pub(crate) uid: String,
     /// RFC 3339, UTC, whole seconds.
-    pub time: String,
+    pub(crate) time: String,
 }
 
 /// Refuses operations on objects that every cluster needs. Calico's clients search for these texts.
-pub fn protect(kind: Kind, name: &str, operation: Operation) -> Result<(), ApiError> {
+pub(crate) fn protect(kind: Kind, name: &str, operation: Operation) -> Result<(), ApiError> {
     let why = match (kind, operation) {
         (Kind::Tier, Operation::Delete) if tier::built_in_values(name).is_some() => {
             format!("The built-in tier {name} cannot be deleted")
@@ -47,7 +47,7 @@ pub fn protect(kind: Kind, name: &str, operation: Operation) -> Result<(), ApiEr
 }
 
 /// The error for a tier that still has policies.
-pub fn tier_in_use(name: &str) -> ApiError {
+pub(crate) fn tier_in_use(name: &str) -> ApiError {
     let why = format!("operation delete is not supported on {name}: Cannot delete a non-empty tier");
     Status::forbidden(Kind::Tier, name, &why).into()
 }
@@ -59,7 +59,7 @@ pub fn node_reports_are_read_only(name: Option<&str>) -> ApiError {
 }
 
 /// Turns the resource of a client into a new object.
-pub fn create(resource: AnyResource, new_metadata: &NewMetadata) -> Result<AnyResource, ApiError> {
+pub(crate) fn create(resource: AnyResource, new_metadata: &NewMetadata) -> Result<AnyResource, ApiError> {
     let mut resource = keep_status(resource, None)?;
     let meta = resource.meta_mut();
     if meta.resource_version.take().is_some_and(|version| !version.is_empty()) {
@@ -126,7 +126,7 @@ fn keep_status(resource: AnyResource, old: Option<&AnyResource>) -> Result<AnyRe
 }
 
 /// Keeps the status of the stored object if the new one has none.
-pub fn keep_omitted_status(resource: AnyResource, old: &AnyResource) -> Result<AnyResource, ApiError> {
+pub(crate) fn keep_omitted_status(resource: AnyResource, old: &AnyResource) -> Result<AnyResource, ApiError> {
     // Most kinds have no status, and a transaction can have thousands of objects.
     if !old.kind().has_field("status") || resource.to_value().get("status").is_some() {
         return Ok(resource);
@@ -216,12 +216,12 @@ fn differs_outside_metadata(new: &AnyResource, old: &AnyResource) -> bool {
 }
 
 /// The objects without which this one cannot be written.
-pub fn required_objects(resource: &AnyResource) -> Vec<ResourceKey> {
+pub(crate) fn required_objects(resource: &AnyResource) -> Vec<ResourceKey> {
     resource.tier().map(|tier| ResourceKey::global(Kind::Tier, tier)).into_iter().collect()
 }
 
 /// The error for a required object that does not exist.
-pub fn missing_object(resource: &AnyResource, required: &ResourceKey) -> ApiError {
+pub(crate) fn missing_object(resource: &AnyResource, required: &ResourceKey) -> ApiError {
     let path = match required.kind {
         Kind::Tier => "spec.tier",
         _ => "spec",

@@ -9,7 +9,7 @@ use serde_json::Value;
 const ANNOTATION: &str = "kubernetes.io/change-cause";
 
 /// The causes that a write sets, each once. A cause that the stored object has already belongs to an earlier write.
-pub fn of_write(reader: &Reader, ops: &[Op]) -> String {
+pub(crate) fn of_write(reader: &Reader, ops: &[Op]) -> String {
     let cause = |op: &Op| {
         let Op::Put { key, value } = op else { return None };
         let cause = annotation(value)?;

@@ -21,14 +21,14 @@ pub struct Cascade {
     /// Deleted in the transaction of the object if they fit into it, otherwise in transactions before it.
     pub dependents: Vec<Record>,
     /// Always deleted in the transaction of the object.
-    pub keys: Vec<Key>,
+    pub(crate) keys: Vec<Key>,
     /// Compares that fail if a dependent was written after the dependents were listed. Every transaction contains them.
-    pub guard: Vec<Compare>,
+    pub(crate) guard: Vec<Compare>,
 }
 
 /// The state of an object after a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum After {
+pub(crate) enum After {
     Written,
     Deleted,
     /// It has finalizers, so it is still there, and enforced.
@@ -43,7 +43,7 @@ pub fn dependents(reader: &Reader, key: &ResourceKey) -> Result<Cascade, ApiErro
 /// What else a transaction must delete with an object, or the reason why it cannot be deleted. The transaction must delete the
 /// endpoints of a Node itself: deleting an endpoint opens an interface, so a person should have read its name. `changed` has
 /// the objects of the transaction.
-pub fn remaining_dependents(
+pub(crate) fn remaining_dependents(
     reader: &Reader,
     key: &ResourceKey,
     changed: &BTreeMap<Key, After>,

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 /// What a deletion does with an object.
-pub enum DeletionStep {
+pub(crate) enum DeletionStep {
     /// The object has no finalizers.
     Delete,
     /// The object gets a `deletionTimestamp`. This is its new value.
@@ -17,7 +17,7 @@ pub enum DeletionStep {
 }
 
 /// Decides what a deletion at `time` does with an object. An object that cannot be decoded is deleted.
-pub fn deletion_step(record: &Record, time: &str) -> DeletionStep {
+pub(crate) fn deletion_step(record: &Record, time: &str) -> DeletionStep {
     match metadata(record) {
         Metadata { finalizers, .. } if finalizers.is_empty() => DeletionStep::Delete,
         Metadata { deletion_timestamp: Some(_), .. } => DeletionStep::Wait,
@@ -26,12 +26,12 @@ pub fn deletion_step(record: &Record, time: &str) -> DeletionStep {
 }
 
 /// Whether the object waits for its finalizers.
-pub fn is_being_deleted(record: &Record) -> bool {
+pub(crate) fn is_being_deleted(record: &Record) -> bool {
     metadata(record).deletion_timestamp.is_some()
 }
 
 /// Whether an update has removed the last finalizer of an object that is being deleted.
-pub fn is_finished(resource: &AnyResource) -> bool {
+pub(crate) fn is_finished(resource: &AnyResource) -> bool {
     resource.meta().deletion_timestamp.is_some() && resource.meta().finalizers.is_empty()
 }
 

@@ -13,19 +13,19 @@
 //! only causes another attempt. A refusal, or the result that nothing changes, counts only if the state was up to date.
 
 pub mod admission;
-pub mod change_cause;
+pub(crate) mod change_cause;
 pub mod commit;
 pub mod deletion;
 pub mod dependents;
 pub mod finalizers;
-pub mod guard;
+pub(crate) mod guard;
 pub mod incoming;
-pub mod object;
+pub(crate) mod object;
 pub mod plan;
-pub mod proposal;
+pub(crate) mod proposal;
 pub mod test_check;
 pub mod transaction;
-pub mod trial;
+pub(crate) mod trial;
 pub mod trial_expiry;
 pub mod write_request;
 

@@ -17,16 +17,16 @@ const DELETION_BYTES: usize = 256;
 
 /// Does `then` if every compare holds.
 #[derive(Clone)]
-pub struct Proposal {
-    pub compare: Vec<Compare>,
-    pub then: Vec<Op>,
+pub(crate) struct Proposal {
+    pub(crate) compare: Vec<Compare>,
+    pub(crate) then: Vec<Op>,
     /// Whether it may have many objects. Members below the feature level for large values have another command for that.
-    pub is_bulk: bool,
+    pub(crate) is_bulk: bool,
 }
 
 /// Refuses an object whose stored form is too large. One that is being deleted has grown by the mark, and must still be able to
 /// lose its finalizers.
-pub fn check_object_size(object: &AnyResource, bytes: usize) -> Result<(), ApiError> {
+pub(crate) fn check_object_size(object: &AnyResource, bytes: usize) -> Result<(), ApiError> {
     let limit = if object.kind() == Kind::Trial { TRIAL_BYTES_MAX } else { OBJECT_BYTES_MAX };
     if bytes <= limit + object.meta().deletion_timestamp.as_ref().map_or(0, |_| DELETION_BYTES) {
         return Ok(());
@@ -46,7 +46,7 @@ pub fn check_object_size(object: &AnyResource, bytes: usize) -> Result<(), ApiEr
 
 impl Proposal {
     /// The command, in a form that all members can apply.
-    pub fn into_command(self, author: Author, reader: &Reader) -> Result<Command, ApiError> {
+    pub(crate) fn into_command(self, author: Author, reader: &Reader) -> Result<Command, ApiError> {
         let bytes: usize = self.then.iter().map(written_bytes).sum();
         if bytes > BULK_BYTES_MAX {
             let why = format!(

@@ -34,7 +34,7 @@ impl TestCheck {
 }
 
 /// The error for a write of `object`, if one of the cases refuses it. `kubectl` prints only the causes, and `ctl` the message.
-pub fn refusal(object: &ResourceKey, broken: &[CaseReport]) -> Option<ApiError> {
+pub(crate) fn refusal(object: &ResourceKey, broken: &[CaseReport]) -> Option<ApiError> {
     let refusing: Vec<&CaseReport> =
         broken.iter().filter(|case| case.on_failure == OnFailure::Refuse).collect();
     let count = match refusing.len() {

@@ -21,7 +21,7 @@ use crate::error::ApiError;
 const TRANSACTIONS_MAX: u32 = 32;
 
 /// The transactions of a client's request that write one key.
-pub struct WriteRequest<'a> {
+pub(crate) struct WriteRequest<'a> {
     raft: &'a Raft,
     reader: &'a Reader,
     author: Author,
@@ -33,18 +33,21 @@ pub struct WriteRequest<'a> {
 
 impl<'a> WriteRequest<'a> {
     /// A write to `key`. `author.request` is the request id.
-    pub fn new(raft: &'a Raft, reader: &'a Reader, author: Author, key: &Key) -> WriteRequest<'a> {
+    pub(crate) fn new(raft: &'a Raft, reader: &'a Reader, author: Author, key: &Key) -> WriteRequest<'a> {
         let id_hash = author.request.map(|id| digest(&[&id.0, key.as_bytes()]));
         WriteRequest { raft, reader, author, id_hash, transactions: 0 }
     }
 
-    pub fn set_reason(&mut self, reason: String) {
+    pub(crate) fn set_reason(&mut self, reason: String) {
         self.author.reason = reason;
     }
 
     /// Proposes a command, unless an earlier request with the same id has a result. Returns `None` if a condition has failed.
     /// Only the first reply is certain to exist, and to have its value.
-    pub async fn send(&mut self, proposal: Proposal) -> Result<Option<(Revision, Vec<Reply>)>, ApiError> {
+    pub(crate) async fn send(
+        &mut self,
+        proposal: Proposal,
+    ) -> Result<Option<(Revision, Vec<Reply>)>, ApiError> {
         loop {
             let id = self.next_id();
             let command = proposal.clone().into_command(self.author_with(id), self.reader)?;
@@ -68,7 +71,7 @@ impl<'a> WriteRequest<'a> {
     }
 
     /// The revision of an earlier request with the same id, and the replies.
-    pub async fn earlier_result(&mut self) -> Result<Option<(Revision, Vec<Reply>)>, ApiError> {
+    pub(crate) async fn earlier_result(&mut self) -> Result<Option<(Revision, Vec<Reply>)>, ApiError> {
         while self.id_hash.is_some() && self.transactions < TRANSACTIONS_MAX {
             let id = self.next_id();
             match self.earlier_outcome(id).await? {
@@ -118,7 +121,7 @@ impl<'a> WriteRequest<'a> {
 }
 
 /// The record that a request has written.
-pub fn read_version(reader: &Reader, key: &Key, revision: Revision) -> Result<Record, ApiError> {
+pub(crate) fn read_version(reader: &Reader, key: &Key, revision: Revision) -> Result<Record, ApiError> {
     reader.version(key, revision)?.ok_or_else(|| {
         let message = format!(
             "the change was made, but its revision {revision} is no longer stored: read the object again"

@@ -32,13 +32,13 @@ struct Request {
     force: bool,
 }
 
-pub async fn get(api: &Api) -> Answer {
+pub(crate) async fn get(api: &Api) -> Answer {
     let cluster = api.cluster();
     let record = record(cluster).await?;
     Ok(response::json(StatusCode::OK, &to_json(&record.value, &cluster.records.members_local()?)))
 }
 
-pub async fn rotate(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+pub(crate) async fn rotate(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let request: Request = decode(body)?;
     let cluster = api.cluster();
     for _ in 0..ATTEMPTS {

@@ -56,7 +56,7 @@ struct Request {
 }
 
 /// A bearer token without its hash.
-pub fn to_json(credential: &CredentialRecord) -> Value {
+pub(crate) fn to_json(credential: &CredentialRecord) -> Value {
     json!({
         "id": credential.id,
         "user": credential.user,
@@ -67,7 +67,7 @@ pub fn to_json(credential: &CredentialRecord) -> Value {
     })
 }
 
-pub async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let request: Request = decode(body)?;
     let role = client_role(&request.role).ok_or_else(|| {
         let message = format!("role: {:?} is not one of admin, operator, viewer", request.role);

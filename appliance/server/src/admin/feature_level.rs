@@ -18,7 +18,7 @@ use crate::response;
 #[serde(deny_unknown_fields)]
 struct Raise {}
 
-pub async fn raise(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+pub(crate) async fn raise(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let Raise {} = decode(body)?;
     let reachable = status::status(api).await?.reachable();
     let is_reachable = |id| reachable.contains(&id);

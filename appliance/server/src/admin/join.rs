@@ -12,7 +12,7 @@ use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::response::json;
 
-pub async fn post(api: &Api, call: &Call<'_>, body: &[u8]) -> Answer {
+pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &[u8]) -> Answer {
     let cluster = api.cluster();
     if cluster.keyring.seal().is_none() {
         if call.is_forwarded() {

@@ -15,7 +15,7 @@ use serde_json::Value;
 ///
 /// Only a request with a token can be forwarded. For the others, the certificate of the client is the proof. This replica shows no
 /// certificate of its own, so the sender of the request gets no rights that its token does not have.
-pub async fn forward(cluster: &ClusterHandle, body: &[u8]) -> Result<Value, ApiError> {
+pub(crate) async fn forward(cluster: &ClusterHandle, body: &[u8]) -> Result<Value, ApiError> {
     let request: JoinRequest = serde_json::from_slice(body)
         .map_err(|error| Status::bad_request(format!("invalid request to join: {error}")))?;
     let Some(token) = request.token.filter(|_| request.replaces.is_none()) else {

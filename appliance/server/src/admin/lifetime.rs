@@ -8,7 +8,11 @@ use time::Duration;
 const TTL_MIN: Duration = Duration::MINUTE;
 
 /// The requested lifetime, if it is within the limits.
-pub fn lifetime(requested: Option<u64>, default: Duration, max: Duration) -> Result<Duration, ApiError> {
+pub(crate) fn lifetime(
+    requested: Option<u64>,
+    default: Duration,
+    max: Duration,
+) -> Result<Duration, ApiError> {
     let Some(seconds) = requested else { return Ok(default) };
     match i64::try_from(seconds).map(Duration::seconds) {
         Ok(lifetime) if (TTL_MIN..=max).contains(&lifetime) => Ok(lifetime),

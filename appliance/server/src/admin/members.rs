@@ -28,13 +28,13 @@ struct Demotion {
     replica: bool,
 }
 
-pub async fn promote(api: &Api, call: &Call<'_>, member: &str) -> Answer {
+pub(crate) async fn promote(api: &Api, call: &Call<'_>, member: &str) -> Answer {
     let member = membership::find(api.cluster(), member).await?;
     membership::promote(api.cluster(), &call.author()?, member.id).await?;
     success(call, &member, "is a voter")
 }
 
-pub async fn demote(api: &Api, call: &Call<'_>, member: &str, body: &Bytes) -> Answer {
+pub(crate) async fn demote(api: &Api, call: &Call<'_>, member: &str, body: &Bytes) -> Answer {
     let Demotion { replica } = decode(body)?;
     let (cluster, author) = (api.cluster(), call.author()?);
     let member = membership::find(cluster, member).await?;
@@ -46,7 +46,7 @@ pub async fn demote(api: &Api, call: &Call<'_>, member: &str, body: &Bytes) -> A
     success(call, &member, "is a learner until it is promoted")
 }
 
-pub async fn remove(api: &Api, call: &Call<'_>, member: &str) -> Answer {
+pub(crate) async fn remove(api: &Api, call: &Call<'_>, member: &str) -> Answer {
     let member = membership::remove(api.cluster(), &call.author()?, member).await?;
     success(
         call,
@@ -64,7 +64,7 @@ fn success(call: &Call<'_>, member: &MemberRef, change: &str) -> Answer {
     Ok(response::json(StatusCode::OK, &json!({"message": message, "member": member})))
 }
 
-pub async fn transfer(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+pub(crate) async fn transfer(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let request: Transfer = decode(body)?;
     let to = match request.to {
         Some(text) => Some(membership::find(api.cluster(), &text).await?.id.0),

@@ -2,23 +2,23 @@
 //!
 //! [`route`] parses the path and checks the role of the client. This file calls the handler.
 
-pub mod ca;
-pub mod credentials;
-pub mod feature_level;
-pub mod join;
-pub mod join_forward;
+pub(crate) mod ca;
+pub(crate) mod credentials;
+pub(crate) mod feature_level;
+pub(crate) mod join;
+pub(crate) mod join_forward;
 #[cfg(test)]
 mod join_tests;
-pub mod lifetime;
-pub mod members;
-pub mod ping;
-pub mod questions;
-pub mod recovery;
-pub mod snapshot_download;
-pub mod status;
+pub(crate) mod lifetime;
+pub(crate) mod members;
+pub(crate) mod ping;
+pub(crate) mod questions;
+pub(crate) mod recovery;
+pub(crate) mod snapshot_download;
+pub(crate) mod status;
 #[cfg(test)]
 mod tests;
-pub mod tokens;
+pub(crate) mod tokens;
 
 use appliance_cluster::records::record_store::{self, TxnResult};
 use appliance_cluster::records::{self, reported_addresses};
@@ -42,7 +42,12 @@ use crate::response::body::{self, RequestBody};
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
 
 /// Answers a request below `/cluster/`.
-pub async fn respond<B: RequestBody>(api: &Api, call: &Call<'_>, target: &ClusterTarget, body: B) -> Answer {
+pub(crate) async fn respond<B: RequestBody>(
+    api: &Api,
+    call: &Call<'_>,
+    target: &ClusterTarget,
+    body: B,
+) -> Answer {
     if !cluster_route::allows(&call.caller.identity, target) {
         let message =
             format!("User {:?} cannot {} path {:?}", call.caller.name(), target.verb(), call.path());

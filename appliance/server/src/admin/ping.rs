@@ -21,7 +21,7 @@ use crate::response;
 const PATH: &str = "/cluster/ping";
 
 /// The longest time limit.
-pub const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -34,7 +34,7 @@ fn default_timeout() -> u64 {
     5_000
 }
 
-pub async fn ping(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+pub(crate) async fn ping(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let request: Ping = decode(body)?;
     let cluster = api.cluster();
     if feature_level::of_cluster(cluster.records.reader())? < REPLICAS {

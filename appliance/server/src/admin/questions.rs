@@ -11,9 +11,9 @@ use crate::api::{Answer, Api};
 use crate::response;
 
 /// Enough for the largest question, and the names of all nodes.
-pub const REQUEST_BYTES_MAX: usize = 2 * QUESTION_BYTES_MAX;
+pub(crate) const REQUEST_BYTES_MAX: usize = 2 * QUESTION_BYTES_MAX;
 
-pub async fn pass_on(api: &Api, body: &Bytes) -> Answer {
+pub(crate) async fn pass_on(api: &Api, body: &Bytes) -> Answer {
     if api.cluster().records.raft().status().is_replica {
         return Err(unavailable("this node is not in the Raft group any more").into());
     }

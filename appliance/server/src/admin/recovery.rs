@@ -36,7 +36,7 @@ fn conflict(message: impl Into<String>) -> ApiError {
 }
 
 /// Makes a new cluster of this member alone, with its data.
-pub async fn recover(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+pub(crate) async fn recover(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let cluster = api.cluster();
     let request: Recover = decode(body)?;
     if request.cluster != cluster.cluster_id {
@@ -62,7 +62,7 @@ pub async fn recover(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
 }
 
 /// Replaces the data of this member by a copy from the other members.
-pub fn reseed(api: &Api, call: &Call<'_>) -> Answer {
+pub(crate) fn reseed(api: &Api, call: &Call<'_>) -> Answer {
     let cluster = api.cluster();
     if cluster.removed {
         return Err(conflict(reseed::REMOVED));

@@ -39,7 +39,7 @@ const REVISION_HEADER: HeaderName = HeaderName::from_static("appliance-revision"
 const CLUSTER_HEADER: HeaderName = HeaderName::from_static("appliance-cluster");
 
 /// Sends the latest state. With `resourceVersion=0`, sends the state of this member, which needs no quorum.
-pub async fn get(api: &Api, call: &Call<'_>) -> Answer {
+pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
     let local = form_urlencoded::parse(call.query.as_bytes())
         .any(|(name, value)| name == "resourceVersion" && value == "0");
     let permit = DOWNLOADS.try_acquire().map_err(|_| {

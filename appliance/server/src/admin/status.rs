@@ -51,7 +51,7 @@ struct Response {
     history: Usage,
 }
 
-pub async fn get(api: &Api, call: &Call<'_>) -> Answer {
+pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
     let status = status(api).await?;
     match call.caller.role() {
         Some(Role::Node(_)) => {
@@ -64,7 +64,7 @@ pub async fn get(api: &Api, call: &Call<'_>) -> Answer {
     }
 }
 
-pub async fn status(api: &Api) -> Result<ClusterStatus, ApiError> {
+pub(crate) async fn status(api: &Api) -> Result<ClusterStatus, ApiError> {
     let cluster = api.cluster();
     let (raft, reader) = (cluster.records.raft().status(), cluster.records.reader());
     if raft.voters.is_empty() && !cluster.removed {
@@ -143,7 +143,7 @@ async fn hosts(api: &Api) -> Result<Hosts, ApiError> {
 }
 
 /// What this node has received as the leader.
-pub fn received_hosts(cluster: &ClusterHandle) -> Hosts {
+pub(crate) fn received_hosts(cluster: &ClusterHandle) -> Hosts {
     lost_nodes::mark(cluster);
     cluster.reports.hosts()
 }

@@ -42,7 +42,7 @@ struct Request {
 }
 
 /// A token without its hash.
-pub fn to_json(token: &TokenRecord) -> Value {
+pub(crate) fn to_json(token: &TokenRecord) -> Value {
     json!({
         "id": token.id,
         "role": token.role,
@@ -55,7 +55,7 @@ pub fn to_json(token: &TokenRecord) -> Value {
     })
 }
 
-pub async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let request: Request = decode(body)?;
     let lifetime = lifetime(request.ttl_seconds, TTL_DEFAULT, TTL_MAX)?;
     check(&request)?;

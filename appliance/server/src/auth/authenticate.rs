@@ -26,7 +26,12 @@ const SCHEME: &str = "bearer ";
 const REPLACEMENTS_MAX: usize = 64;
 
 /// The caller of a request. Without valid credentials it is anonymous.
-pub fn authenticate(reader: &Reader, caller: Caller, headers: &HeaderMap, now: OffsetDateTime) -> Caller {
+pub(crate) fn authenticate(
+    reader: &Reader,
+    caller: Caller,
+    headers: &HeaderMap,
+    now: OffsetDateTime,
+) -> Caller {
     match &caller.identity {
         Identity::Anonymous => match bearer_token(headers) {
             Some(token) => {
@@ -45,7 +50,7 @@ fn anonymous(caller: Caller) -> Caller {
 }
 
 /// Whether the credentials of a caller are still valid.
-pub fn is_valid(reader: &Reader, caller: &Caller, now: OffsetDateTime) -> bool {
+pub(crate) fn is_valid(reader: &Reader, caller: &Caller, now: OffsetDateTime) -> bool {
     let is_proven = match &caller.proof {
         Proof::Connection => true,
         Proof::Certificate { ends } => clock::for_expiry(reader, now) <= *ends,
@@ -135,7 +140,7 @@ fn identity(certificates: Option<&[CertificateDer<'_>]>) -> Identity {
 }
 
 /// The client of a connection, by its verified certificate.
-pub fn caller_of_connection(
+pub(crate) fn caller_of_connection(
     certificates: Option<&[CertificateDer<'_>]>,
     address: String,
     connected: Instant,

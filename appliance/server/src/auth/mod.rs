@@ -1,4 +1,4 @@
 //! Identifies the sender of a request ([`authenticate`]), and decides what its role allows ([`permissions`]).
 
-pub mod authenticate;
-pub mod permissions;
+pub(crate) mod authenticate;
+pub(crate) mod permissions;

@@ -7,18 +7,18 @@ use appliance_resources::{Kind, Writers};
 use crate::request::{Scope, Verb};
 
 /// The kinds that an operator writes. Only administrators and nodes write the others.
-pub fn operator_kinds() -> Vec<Kind> {
+pub(crate) fn operator_kinds() -> Vec<Kind> {
     Kind::ALL.iter().copied().filter(|kind| kind.info().writers == Writers::Operators).collect()
 }
 
 /// The kinds of which a node writes its own object.
-pub const NODE_KINDS: [Kind; 2] = [Kind::Node, Kind::NodeReport];
+pub(crate) const NODE_KINDS: [Kind; 2] = [Kind::Node, Kind::NodeReport];
 
-pub const NODE_VERBS: [Verb; 4] = [Verb::Create, Verb::Get, Verb::Patch, Verb::Update];
+pub(crate) const NODE_VERBS: [Verb; 4] = [Verb::Create, Verb::Get, Verb::Patch, Verb::Update];
 
 /// Whether a role allows a request. A node may not delete its Node: its endpoints, and so its firewall, would be
 /// deleted too.
-pub fn allows(role: &Role, verb: Verb, scope: &Scope) -> bool {
+pub(crate) fn allows(role: &Role, verb: Verb, scope: &Scope) -> bool {
     match role {
         _ if scope.kind.info().writers == Writers::Nodes && !verb.reads() => false,
         Role::Admin => true,
@@ -38,7 +38,7 @@ pub fn allows(role: &Role, verb: Verb, scope: &Scope) -> bool {
 }
 
 /// The message for a request that is not allowed, after `is forbidden: `.
-pub fn denial(caller: &Caller, verb: Verb, scope: &Scope) -> String {
+pub(crate) fn denial(caller: &Caller, verb: Verb, scope: &Scope) -> String {
     let place = match &scope.namespace {
         Some(namespace) => format!("in the namespace {namespace:?}"),
         None => "at the cluster scope".to_owned(),

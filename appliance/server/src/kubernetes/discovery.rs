@@ -23,7 +23,7 @@ const KUBERNETES_MAJOR: &str = "1";
 const KUBERNETES_MINOR: &str = "33";
 
 /// `GET /version`
-pub fn version(commit: &str) -> Answer {
+pub(crate) fn version(commit: &str) -> Answer {
     let git_version = format!("v{KUBERNETES_MAJOR}.{KUBERNETES_MINOR}.0-appliance.{VERSION}");
     let platform = format!("linux/{}", go_architecture(std::env::consts::ARCH));
     Ok(response::json(
@@ -44,7 +44,7 @@ fn go_architecture(rust: &str) -> &str {
 }
 
 /// `GET /api`: the versions of the core group. kubectl uses aggregated discovery only if both `/api` and `/apis` support it.
-pub fn core_versions(call: &Call<'_>) -> Answer {
+pub(crate) fn core_versions(call: &Call<'_>) -> Answer {
     Ok(match accept::discovery(call.accept()) {
         Some(form) => aggregated(call, form, vec![aggregated_core_group()]),
         None => response::json(
@@ -58,7 +58,7 @@ pub fn core_versions(call: &Call<'_>) -> Answer {
 const CORE_VERBS: [&str; 3] = ["get", "list", "watch"];
 
 /// `GET /api/v1`
-pub fn core_resources() -> Answer {
+pub(crate) fn core_resources() -> Answer {
     let resources = CoreKind::CORE.map(|kind| {
         json!({"name": kind.plural(), "singularName": kind.name().to_lowercase(),
             "namespaced": kind.namespaced(), "kind": kind.name(), "verbs": CORE_VERBS,
@@ -80,7 +80,7 @@ fn aggregated_core_group() -> Value {
 }
 
 /// `GET /apis`
-pub fn groups(call: &Call<'_>) -> Answer {
+pub(crate) fn groups(call: &Call<'_>) -> Answer {
     Ok(match accept::discovery(call.accept()) {
         Some(form) => aggregated(call, form, GROUPS.into_iter().map(aggregated_group).collect()),
         None => {
@@ -94,7 +94,7 @@ pub fn groups(call: &Call<'_>) -> Answer {
 }
 
 /// `GET /apis/<group>`
-pub fn group(group: &str) -> Answer {
+pub(crate) fn group(group: &str) -> Answer {
     let mut value = group_value(group);
     value["kind"] = "APIGroup".into();
     value["apiVersion"] = "v1".into();
@@ -102,7 +102,7 @@ pub fn group(group: &str) -> Answer {
 }
 
 /// `GET /apis/<group>/<version>`
-pub fn resources(group: &str) -> Answer {
+pub(crate) fn resources(group: &str) -> Answer {
     let objects = kinds(group).map(|kind| {
         json!({"name": kind.plural(), "singularName": kind.singular(), "namespaced": kind.namespaced(),
             "group": kind.group(), "version": kind.version(), "kind": kind.name(), "verbs": verbs(),

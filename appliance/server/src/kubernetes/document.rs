@@ -9,12 +9,12 @@ use crate::call::Call;
 use crate::response::body::ApiBody;
 
 /// A hash of the document.
-pub fn tag(document: &[u8]) -> String {
+pub(crate) fn tag(document: &[u8]) -> String {
     Sha256::digest(document).iter().take(16).map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Returns the document, or 304 if the client has the same one.
-pub fn respond(
+pub(crate) fn respond(
     call: &Call<'_>,
     content_type: &'static str,
     cache_control: &'static str,

@@ -18,7 +18,7 @@ use crate::request::decode::media_type;
 use crate::request::{Review, Scope, Verb, protobuf};
 use crate::response;
 
-pub fn review(call: &Call<'_>, review: Review, body: &Bytes) -> Answer {
+pub(crate) fn review(call: &Call<'_>, review: Review, body: &Bytes) -> Answer {
     let Some(role) = call.caller.role() else { return Err(Status::unauthorized().into()) };
     let request = decode(call, body)?;
     let spec = request.get("spec").cloned().unwrap_or_else(|| json!({}));

@@ -41,7 +41,7 @@ pub fn peers(wanted: SocketAddr) -> Result<(TcpListener, SocketAddr), ListenErro
 }
 
 /// `[::]` listens on IPv4 too. On a host without IPv6 it becomes `0.0.0.0`.
-pub fn tcp(
+pub(crate) fn tcp(
     what: &'static str,
     wanted: SocketAddr,
     setting: &'static str,
@@ -85,7 +85,7 @@ fn lacks_ipv6(error: &io::Error) -> bool {
 }
 
 /// Logs a failed accept and pauses.
-pub async fn pause_if_failed<T>(accepted: io::Result<T>) -> Option<T> {
+pub(crate) async fn pause_if_failed<T>(accepted: io::Result<T>) -> Option<T> {
     match accepted {
         Ok(accepted) => Some(accepted),
         Err(error) => {

@@ -55,7 +55,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The HTTP version of a connection. It is chosen by ALPN, never by waiting for the first bytes of the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Protocol {
+pub(crate) enum Protocol {
     Http1,
     Http2,
 }
@@ -70,7 +70,7 @@ pub enum Responder {
 
 impl Responder {
     /// Counts a connection in the metrics until the result is dropped.
-    pub fn count_connection(&self, listener: &'static str) -> Option<OpenConnection> {
+    pub(crate) fn count_connection(&self, listener: &'static str) -> Option<OpenConnection> {
         match self {
             Responder::Api(api) => Some(api.options.metrics.connection(listener)),
             Responder::Unavailable(_) => None,
@@ -91,7 +91,7 @@ impl Responder {
 }
 
 /// Serves requests until the client disconnects, violates the protocol, or the node stops.
-pub async fn serve<S>(
+pub(crate) async fn serve<S>(
     stream: S,
     protocol: Protocol,
     caller: Caller,
@@ -147,7 +147,7 @@ async fn run<C: Future<Output = hyper::Result<()>>>(
 }
 
 /// Waits for the connections of a listener that has stopped, then closes them.
-pub async fn drain(mut connections: JoinSet<()>) {
+pub(crate) async fn drain(mut connections: JoinSet<()>) {
     let all_ended = async { while connections.join_next().await.is_some() {} };
     if tokio::time::timeout(DRAIN_TIMEOUT, all_ended).await.is_err() {
         connections.shutdown().await;

@@ -28,7 +28,7 @@ const AUTHENTICATED_MAX: usize = 2_048;
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
 /// The connections of one listener.
-pub struct ConnectionLimits {
+pub(crate) struct ConnectionLimits {
     handshakes: PendingConnections,
     unauthenticated: PendingConnections,
     authenticated: Arc<Semaphore>,
@@ -36,7 +36,7 @@ pub struct ConnectionLimits {
 
 /// The requests of a connection, as far as the limits need them. Clones share the state.
 #[derive(Clone, Default)]
-pub struct Activity(watch::Sender<Requests>);
+pub(crate) struct Activity(watch::Sender<Requests>);
 
 #[derive(Clone, Copy, Default)]
 struct Requests {
@@ -45,10 +45,10 @@ struct Requests {
 }
 
 /// A request in progress, until this is dropped.
-pub struct RequestInProgress(Activity);
+pub(crate) struct RequestInProgress(Activity);
 
 impl ConnectionLimits {
-    pub fn new() -> ConnectionLimits {
+    pub(crate) fn new() -> ConnectionLimits {
         ConnectionLimits {
             handshakes: PendingConnections::new(HANDSHAKES),
             unauthenticated: PendingConnections::new(UNAUTHENTICATED),
@@ -57,12 +57,12 @@ impl ConnectionLimits {
     }
 
     /// Counts a connection from this address until its TLS handshake ends.
-    pub fn handshake(&self, address: IpAddr) -> PendingConnection {
+    pub(crate) fn handshake(&self, address: IpAddr) -> PendingConnection {
         self.handshakes.add(address)
     }
 
     /// Counts a connection after its handshake, and returns the reason when it must be closed.
-    pub async fn exceeded(&self, address: IpAddr, activity: Activity) -> &'static str {
+    pub(crate) async fn exceeded(&self, address: IpAddr, activity: Activity) -> &'static str {
         let mut place = self.unauthenticated.add(address);
         tokio::select! {
             () = place.evicted() => "too many connections from its network",
@@ -83,7 +83,7 @@ impl ConnectionLimits {
 }
 
 impl Activity {
-    pub fn begin_request(&self) -> RequestInProgress {
+    pub(crate) fn begin_request(&self) -> RequestInProgress {
         self.0.send_modify(|requests| requests.in_progress += 1);
         RequestInProgress(self.clone())
     }
@@ -97,7 +97,7 @@ impl Activity {
 
 impl RequestInProgress {
     /// The client has proved who it is. From now on its connection counts as authenticated.
-    pub fn authenticated(&self) {
+    pub(crate) fn authenticated(&self) {
         self.0.0.send_if_modified(|requests| !std::mem::replace(&mut requests.authenticated, true));
     }
 }

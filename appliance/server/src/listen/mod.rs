@@ -5,7 +5,7 @@
 
 pub mod bind;
 pub mod connection;
-pub mod limits;
+pub(crate) mod limits;
 pub mod tls_listener;
 pub mod unavailable;
 pub mod unix_listener;

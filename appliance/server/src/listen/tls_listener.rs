@@ -65,7 +65,7 @@ impl TlsListener {
 
     /// Accepts until shutdown and returns the open connections. Each connection uses the TLS configuration of the
     /// moment it is accepted, so certificates are renewed without a restart.
-    pub async fn accept(
+    pub(crate) async fn accept(
         &self,
         tls: watch::Receiver<Arc<ServerConfig>>,
         responder: Responder,

@@ -64,7 +64,7 @@ impl SocketListener {
     }
 
     /// Accepts until shutdown and returns the open connections.
-    pub async fn accept(&self, responder: Responder, shutdown: CancellationToken) -> JoinSet<()> {
+    pub(crate) async fn accept(&self, responder: Responder, shutdown: CancellationToken) -> JoinSet<()> {
         let mut connections = JoinSet::new();
         loop {
             let accepted = tokio::select! {

@@ -89,7 +89,7 @@ impl Metrics {
     }
 
     /// Returns all metrics in Prometheus' text format.
-    pub fn encode(&self) -> Result<String, fmt::Error> {
+    pub(crate) fn encode(&self) -> Result<String, fmt::Error> {
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &self.registry)?;
         Ok(text)

@@ -68,7 +68,7 @@ fn may_change_policy(call: &Call<'_>) -> bool {
         .is_ok()
 }
 
-pub fn authorise_sever(call: &Call<'_>) -> Result<(), ApiError> {
+pub(crate) fn authorise_sever(call: &Call<'_>) -> Result<(), ApiError> {
     if may_change_policy(call) {
         return Ok(());
     }
@@ -77,7 +77,7 @@ pub fn authorise_sever(call: &Call<'_>) -> Result<(), ApiError> {
     Err(Status::forbidden_path(message).into())
 }
 
-pub async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let ImpactSpec { objects, delete, ssh_only } = queries::read_spec(call, "Impact", body)?;
     let changes = changes::of_request(&objects, &delete)?;
     if ssh_only {
@@ -121,7 +121,7 @@ async fn closed_logins(api: &Api, call: &Call<'_>, changes: Changes) -> Answer {
     queries::created("Impact", &json!({}), &json!({"closedLogins": closed.await?}))
 }
 
-pub async fn sever(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+pub(crate) async fn sever(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let spec: queries::EmptySpec = queries::read_spec(call, "Sever", body)?;
     let purpose = match call.write_options("CreateOptions")?.dry_run {
         true => Purpose::Preview { objects: Vec::new(), delete: Vec::new() },

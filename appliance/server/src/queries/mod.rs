@@ -2,9 +2,9 @@
 //!
 //! Nothing is stored. The answer is the same object with a `status`, as for a SelfSubjectAccessReview.
 
-pub mod impact;
-pub mod test_run;
-pub mod trace;
+pub(crate) mod impact;
+pub(crate) mod test_run;
+pub(crate) mod trace;
 
 use std::time::Duration;
 
@@ -39,15 +39,15 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The `spec` of a kind without fields.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct EmptySpec {}
+pub(crate) struct EmptySpec {}
 
 /// The answers show policy, so the caller must be allowed to read all of it.
-pub fn authorise(call: &Call<'_>) -> Result<(), ApiError> {
+pub(crate) fn authorise(call: &Call<'_>) -> Result<(), ApiError> {
     let scope = |kind| Scope { kind, namespace: None, name: None };
     KINDS.into_iter().try_for_each(|kind| call.authorise(Verb::List, &scope(kind)))
 }
 
-pub fn read_spec<Spec: DeserializeOwned>(
+pub(crate) fn read_spec<Spec: DeserializeOwned>(
     call: &Call<'_>,
     kind: &str,
     body: &Bytes,
@@ -67,7 +67,7 @@ pub fn read_spec<Spec: DeserializeOwned>(
 }
 
 /// Runs a calculation with [`parallel::calculate`] as soon as a thread is free.
-pub async fn calculate<T: Send + 'static>(
+pub(crate) async fn calculate<T: Send + 'static>(
     work: impl FnOnce(MayContinue<'_>) -> T + Send + 'static,
 ) -> Result<T, ApiError> {
     let busy = || unavailable("too many calculations at this node");
@@ -77,7 +77,7 @@ pub async fn calculate<T: Send + 'static>(
     Ok(parallel::calculate(move |may_continue| (work(may_continue), permit).0).await?)
 }
 
-pub fn created(kind: &str, spec: &impl Serialize, status: &impl Serialize) -> Answer {
+pub(crate) fn created(kind: &str, spec: &impl Serialize, status: &impl Serialize) -> Answer {
     let object = json!({"kind": kind, "apiVersion": API_VERSION, "metadata": {"creationTimestamp": null},
         "spec": spec, "status": status});
     Ok(response::json(StatusCode::CREATED, &object))

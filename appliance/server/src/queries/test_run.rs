@@ -11,7 +11,7 @@ use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::{queries, response};
 
-pub async fn run(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+pub(crate) async fn run(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let spec: EmptySpec = queries::read_spec(call, "TestRun", body)?;
     api.registry.wait_until_fresh(Freshness::Latest).await?;
     let stored = api.registry.policy().await?;

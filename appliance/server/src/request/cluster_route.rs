@@ -6,11 +6,11 @@ use http::Method;
 
 use crate::request::path::{RouteError, segment};
 
-pub const ROOT: &str = "/cluster/";
+pub(crate) const ROOT: &str = "/cluster/";
 
 /// A request below `/cluster/`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ClusterTarget {
+pub(crate) enum ClusterTarget {
     Status,
     /// What each node has reported last, for other nodes.
     Hosts,
@@ -50,7 +50,7 @@ pub enum ClusterTarget {
 
 /// The role that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
+pub(crate) enum Access {
     /// No role, because the request contains a token.
     Anyone,
     /// Any role.
@@ -61,7 +61,7 @@ pub enum Access {
 }
 
 impl ClusterTarget {
-    pub fn access(&self) -> Access {
+    pub(crate) fn access(&self) -> Access {
         match self {
             ClusterTarget::Join => Access::Anyone,
             ClusterTarget::Status | ClusterTarget::Hosts | ClusterTarget::Addresses | ClusterTarget::Ping => {
@@ -73,7 +73,7 @@ impl ClusterTarget {
     }
 
     /// The verb in errors and metrics.
-    pub fn verb(&self) -> &'static str {
+    pub(crate) fn verb(&self) -> &'static str {
         match self {
             ClusterTarget::Status
             | ClusterTarget::Hosts
@@ -91,7 +91,7 @@ impl ClusterTarget {
 }
 
 /// Whether a client may send a request.
-pub fn allows(identity: &Identity, target: &ClusterTarget) -> bool {
+pub(crate) fn allows(identity: &Identity, target: &ClusterTarget) -> bool {
     let role = match identity {
         Identity::Anonymous => None,
         Identity::User { role, .. } => Some(role),
@@ -106,7 +106,7 @@ pub fn allows(identity: &Identity, target: &ClusterTarget) -> bool {
 }
 
 /// Parses a method and the path after [`ROOT`].
-pub fn parse(method: &Method, rest: &str) -> Result<ClusterTarget, RouteError> {
+pub(crate) fn parse(method: &Method, rest: &str) -> Result<ClusterTarget, RouteError> {
     use ClusterTarget::*;
     let segments: Vec<&str> = rest.split('/').collect();
     let method = method.as_str();

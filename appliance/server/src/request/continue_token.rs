@@ -7,20 +7,20 @@ use serde::{Deserialize, Serialize};
 
 /// Where the next page begins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ContinueToken {
+pub(crate) struct ContinueToken {
     /// The revision of all pages.
     #[serde(rename = "rv")]
-    pub revision: u64,
+    pub(crate) revision: u64,
     /// The last key of the page before it, without the prefix of its kind.
     #[serde(rename = "start")]
-    pub after: String,
+    pub(crate) after: String,
     #[serde(rename = "v")]
-    pub version: TokenVersion,
+    pub(crate) version: TokenVersion,
 }
 
 /// The format of the token, by its name in Kubernetes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum TokenVersion {
+pub(crate) enum TokenVersion {
     #[default]
     #[serde(rename = "meta.k8s.io/v1")]
     V1,
@@ -28,7 +28,7 @@ pub enum TokenVersion {
 
 impl ContinueToken {
     /// Reads the value of the parameter `continue`.
-    pub fn parse(text: &str) -> Option<ContinueToken> {
+    pub(crate) fn parse(text: &str) -> Option<ContinueToken> {
         let json = BASE64_URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()?;
         serde_json::from_slice(&json).ok()
     }

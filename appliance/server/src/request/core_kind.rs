@@ -8,7 +8,7 @@ use crate::response::representation::Described;
 
 /// A kind of Kubernetes, most of them of the core group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CoreKind {
+pub(crate) enum CoreKind {
     Namespace,
     Node,
     /// There are none. Calico's programs list them, and need an answer.
@@ -24,27 +24,27 @@ pub enum CoreKind {
 }
 
 /// The common start of the paths of a group, and its version.
-pub const ROOTS: [(&str, &str); 3] = [
+pub(crate) const ROOTS: [(&str, &str); 3] = [
     ("/api/v1/", CORE),
     ("/apis/discovery.k8s.io/v1/", "discovery.k8s.io/v1"),
     ("/apis/networking.k8s.io/v1/", "networking.k8s.io/v1"),
 ];
 
 /// The version of the core group.
-pub const CORE: &str = "v1";
+pub(crate) const CORE: &str = "v1";
 
 /// Returns the cell of an object.
 type CellOf = fn(&Value) -> Value;
 
 impl CoreKind {
     /// The kinds of the core group. Discovery has no others: `kubectl get networkpolicies` is for those of Calico.
-    pub const CORE: [CoreKind; 5] =
+    pub(crate) const CORE: [CoreKind; 5] =
         [CoreKind::Namespace, CoreKind::Node, CoreKind::Pod, CoreKind::Service, CoreKind::ServiceAccount];
 
     const OTHERS: [CoreKind; 2] = [CoreKind::EndpointSlice, CoreKind::NetworkPolicy];
 
     /// The name in URLs.
-    pub fn plural(self) -> &'static str {
+    pub(crate) fn plural(self) -> &'static str {
         match self {
             CoreKind::Namespace => "namespaces",
             CoreKind::Node => "nodes",
@@ -56,12 +56,12 @@ impl CoreKind {
         }
     }
 
-    pub fn from_plural(api_version: &str, plural: &str) -> Option<CoreKind> {
+    pub(crate) fn from_plural(api_version: &str, plural: &str) -> Option<CoreKind> {
         let mut kinds = CoreKind::CORE.into_iter().chain(CoreKind::OTHERS);
         kinds.find(|kind| kind.api_version() == api_version && kind.plural() == plural)
     }
 
-    pub fn short_names(self) -> &'static [&'static str] {
+    pub(crate) fn short_names(self) -> &'static [&'static str] {
         match self {
             CoreKind::Namespace => &["ns"],
             CoreKind::Node => &["no"],
@@ -72,12 +72,12 @@ impl CoreKind {
         }
     }
 
-    pub fn namespaced(self) -> bool {
+    pub(crate) fn namespaced(self) -> bool {
         !matches!(self, CoreKind::Namespace | CoreKind::Node)
     }
 
     /// The answer to a write.
-    pub fn refusal(self) -> String {
+    pub(crate) fn refusal(self) -> String {
         let why = match self {
             CoreKind::Namespace => "a namespace exists while an object uses it",
             CoreKind::Node => {

@@ -7,15 +7,15 @@ use crate::request::path::{RouteError, segment};
 
 /// A request for objects of the core group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CoreTarget {
-    pub kind: CoreKind,
+pub(crate) struct CoreTarget {
+    pub(crate) kind: CoreKind,
     /// Absent for all namespaces, and for kinds without one.
-    pub namespace: Option<String>,
-    pub action: CoreAction,
+    pub(crate) namespace: Option<String>,
+    pub(crate) action: CoreAction,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CoreAction {
+pub(crate) enum CoreAction {
     Get(String),
     List,
     Watch,
@@ -25,7 +25,7 @@ pub enum CoreAction {
 
 impl CoreAction {
     /// The verb in the metrics.
-    pub fn verb(&self) -> &'static str {
+    pub(crate) fn verb(&self) -> &'static str {
         match self {
             CoreAction::Get(_) => "get",
             CoreAction::List => "list",
@@ -36,7 +36,12 @@ impl CoreAction {
 }
 
 /// Parses the path after the version, for example after `/api/v1/`. `watch` is the query parameter.
-pub fn parse(method: &Method, api_version: &str, path: &str, watch: bool) -> Result<CoreTarget, RouteError> {
+pub(crate) fn parse(
+    method: &Method,
+    api_version: &str,
+    path: &str,
+    watch: bool,
+) -> Result<CoreTarget, RouteError> {
     let segments: Vec<&str> = path.split('/').collect();
     let (namespace, plural, rest) = match segments[..] {
         ["namespaces", namespace, plural, ref rest @ ..] if plural != "status" && plural != "finalize" => {

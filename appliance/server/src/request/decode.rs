@@ -12,7 +12,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visi
 use serde_json::{Map, Value};
 
 #[derive(Debug, PartialEq, thiserror::Error)]
-pub enum DecodeError {
+pub(crate) enum DecodeError {
     #[error("the body of the request was in an unknown format - accepted media types include: {0}")]
     MediaType(&'static str),
     #[error("couldn't read the body: {0}")]
@@ -23,13 +23,13 @@ pub enum DecodeError {
 const RESOURCE_TYPES: &str = "application/json, application/yaml";
 
 /// The media type of a `Content-Type` header without its parameters. The default is JSON.
-pub fn media_type(header: Option<&str>) -> &str {
+pub(crate) fn media_type(header: Option<&str>) -> &str {
     let bare = header.unwrap_or("").split(';').next().unwrap_or("").trim();
     if bare.is_empty() { "application/json" } else { bare }
 }
 
 /// Reads a resource or an options object.
-pub fn body(content_type: Option<&str>, bytes: &[u8]) -> Result<Decoded, DecodeError> {
+pub(crate) fn body(content_type: Option<&str>, bytes: &[u8]) -> Result<Decoded, DecodeError> {
     match media_type(content_type) {
         "application/json" => json(bytes),
         "application/yaml" | "application/x-yaml" | "text/yaml" => yaml(bytes),
@@ -38,7 +38,7 @@ pub fn body(content_type: Option<&str>, bytes: &[u8]) -> Result<Decoded, DecodeE
 }
 
 /// Reads one JSON document.
-pub fn json(bytes: &[u8]) -> Result<Decoded, DecodeError> {
+pub(crate) fn json(bytes: &[u8]) -> Result<Decoded, DecodeError> {
     let mut findings = Findings::default();
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
     let seed = Tracked { path: &Path::Root, findings: &mut findings };
@@ -50,7 +50,7 @@ pub fn json(bytes: &[u8]) -> Result<Decoded, DecodeError> {
 }
 
 /// Reads one YAML document. Duplicate keys, unknown tags and aliases that multiply are refused.
-pub fn yaml(bytes: &[u8]) -> Result<Decoded, DecodeError> {
+pub(crate) fn yaml(bytes: &[u8]) -> Result<Decoded, DecodeError> {
     let malformed = |error: &dyn fmt::Display| DecodeError::Malformed(error.to_string());
     let text = text::decode(bytes).map_err(|error| malformed(&YamlError::from(error)))?;
     let value = yaml::to_value(&text).map_err(|error| malformed(&error))?;

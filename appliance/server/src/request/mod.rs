@@ -1,13 +1,13 @@
 //! Parses the method, path and query of a request.
 
-pub mod cluster_route;
-pub mod continue_token;
-pub mod core_kind;
-pub mod core_path;
-pub mod decode;
-pub mod options;
-pub mod path;
-pub mod protobuf;
+pub(crate) mod cluster_route;
+pub(crate) mod continue_token;
+pub(crate) mod core_kind;
+pub(crate) mod core_path;
+pub(crate) mod decode;
+pub(crate) mod options;
+pub(crate) mod path;
+pub(crate) mod protobuf;
 
 use appliance_resources::{Kind, ResourceKey};
 use http::Method;
@@ -19,7 +19,7 @@ use self::path::{RouteError, segment};
 
 /// A verb, by its name in Kubernetes permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Verb {
+pub(crate) enum Verb {
     Get,
     List,
     Watch,
@@ -32,7 +32,7 @@ pub enum Verb {
 
 impl Verb {
     /// In the order of discovery documents.
-    pub const ALL: [Verb; 8] = [
+    pub(crate) const ALL: [Verb; 8] = [
         Verb::Create,
         Verb::Delete,
         Verb::DeleteCollection,
@@ -43,7 +43,7 @@ impl Verb {
         Verb::Watch,
     ];
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Verb::Get => "get",
             Verb::List => "list",
@@ -56,18 +56,18 @@ impl Verb {
         }
     }
 
-    pub fn from_name(name: &str) -> Option<Verb> {
+    pub(crate) fn from_name(name: &str) -> Option<Verb> {
         Verb::ALL.into_iter().find(|verb| verb.name() == name)
     }
 
-    pub fn reads(self) -> bool {
+    pub(crate) fn reads(self) -> bool {
         matches!(self, Verb::Get | Verb::List | Verb::Watch)
     }
 }
 
 /// A health check of this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Probe {
+pub(crate) enum Probe {
     Healthz,
     Livez,
     Readyz,
@@ -75,7 +75,7 @@ pub enum Probe {
 
 /// A review of the caller itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Review {
+pub(crate) enum Review {
     /// Whether the caller may do something.
     Access,
     /// All that the caller may do.
@@ -86,16 +86,16 @@ pub enum Review {
 
 /// One object or a collection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Scope {
-    pub kind: Kind,
+pub(crate) struct Scope {
+    pub(crate) kind: Kind,
     /// Absent for cluster-scoped kinds, and for all namespaces.
-    pub namespace: Option<String>,
-    pub name: Option<String>,
+    pub(crate) namespace: Option<String>,
+    pub(crate) name: Option<String>,
 }
 
 impl Scope {
     /// The key of the object. The key of a collection has no name.
-    pub fn key(&self) -> ResourceKey {
+    pub(crate) fn key(&self) -> ResourceKey {
         ResourceKey {
             kind: self.kind,
             namespace: self.namespace.clone(),
@@ -106,7 +106,7 @@ impl Scope {
 
 /// What a request asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Target {
+pub(crate) enum Target {
     Probe(Probe),
     Metrics,
     Version,
@@ -147,7 +147,7 @@ pub enum Target {
 }
 
 /// The served groups, the preferred one first.
-pub const GROUPS: [&str; 2] = ["projectcalico.org", "appliance"];
+pub(crate) const GROUPS: [&str; 2] = ["projectcalico.org", "appliance"];
 
 /// Paths without a kind, and the method that each accepts.
 static FIXED: [(&str, Target, Method); 19] = [
@@ -178,7 +178,7 @@ static FIXED: [(&str, Target, Method); 19] = [
 ];
 
 /// Parses a request. HEAD is handled as GET.
-pub fn parse(method: &Method, path: &str, query: &str) -> Result<Target, RouteError> {
+pub(crate) fn parse(method: &Method, path: &str, query: &str) -> Result<Target, RouteError> {
     let method = if method == Method::HEAD { &Method::GET } else { method };
     let path = path.strip_suffix('/').unwrap_or(path);
     if let Some((_, target, allowed)) = FIXED.iter().find(|(fixed, ..)| *fixed == path) {
@@ -223,7 +223,7 @@ fn served_version(group: &str, version: &str) -> Result<&'static str, RouteError
 }
 
 /// The version of a group. Each group has one.
-pub fn version_of(group: &str) -> &'static str {
+pub(crate) fn version_of(group: &str) -> &'static str {
     Kind::ALL.iter().find(|kind| kind.group() == group).map_or("", |kind| kind.version())
 }
 
@@ -258,7 +258,7 @@ fn resource(
 }
 
 /// The verbs for the status of an object.
-pub const STATUS_VERBS: [Verb; 3] = [Verb::Get, Verb::Patch, Verb::Update];
+pub(crate) const STATUS_VERBS: [Verb; 3] = [Verb::Get, Verb::Patch, Verb::Update];
 
 fn status(method: &Method, group: &str, plural: &str, name: &str) -> Result<Target, RouteError> {
     let kind = Kind::from_plural(group, plural).filter(|kind| kind.info().has_status_path);
@@ -287,7 +287,7 @@ fn is_watch(query: &str) -> bool {
 }
 
 /// Whether a flag is set, as Kubernetes reads it: present and not false.
-pub fn is_true(value: &str) -> bool {
+pub(crate) fn is_true(value: &str) -> bool {
     !matches!(value, "false" | "False" | "FALSE" | "f" | "F" | "0")
 }
 

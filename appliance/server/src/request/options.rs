@@ -18,7 +18,7 @@ use super::continue_token::ContinueToken;
 use super::is_true;
 
 #[derive(Debug, PartialEq)]
-pub enum OptionsError {
+pub(crate) enum OptionsError {
     /// 400 with this message.
     Unreadable(String),
     /// 422 that names the options, the field and the reason.
@@ -27,7 +27,7 @@ pub enum OptionsError {
 
 /// The rule that an option broke, as Kubernetes names it in the causes of a 422.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Rule {
+pub(crate) enum Rule {
     Forbidden,
     NotSupported,
     Invalid,
@@ -35,19 +35,19 @@ pub enum Rule {
 }
 
 #[derive(Debug, PartialEq)]
-pub struct ListOptions {
-    pub selection: Selection,
-    pub freshness: Freshness,
+pub(crate) struct ListOptions {
+    pub(crate) selection: Selection,
+    pub(crate) freshness: Freshness,
     /// The maximum number of objects.
-    pub limit: Option<usize>,
+    pub(crate) limit: Option<usize>,
     /// The page to return; without it, the first one.
-    pub next: Option<ContinueToken>,
+    pub(crate) next: Option<ContinueToken>,
     /// Only for revisions: later ones are omitted.
-    pub until: Option<OffsetDateTime>,
+    pub(crate) until: Option<OffsetDateTime>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WatchStart {
+pub(crate) enum WatchStart {
     /// All objects as ADDED, then changes. With `initial_events_end`, a bookmark between them.
     State { freshness: Freshness, initial_events_end: bool },
     /// Changes after the current revision.
@@ -57,11 +57,11 @@ pub enum WatchStart {
 }
 
 #[derive(Debug, PartialEq)]
-pub struct WatchOptions {
-    pub selection: Selection,
-    pub start: WatchStart,
-    pub bookmarks: bool,
-    pub timeout: Option<Duration>,
+pub(crate) struct WatchOptions {
+    pub(crate) selection: Selection,
+    pub(crate) start: WatchStart,
+    pub(crate) bookmarks: bool,
+    pub(crate) timeout: Option<Duration>,
 }
 
 /// The longest watch. Larger values would overflow the clock, and clients must expect that a watch ends early.
@@ -165,12 +165,12 @@ fn dry_run<T: AsRef<str>>(
     Ok(dry_run)
 }
 
-pub fn get_options(query: &str) -> Result<Freshness, OptionsError> {
+pub(crate) fn get_options(query: &str) -> Result<Freshness, OptionsError> {
     Ok(freshness(Query(query).version()?, false))
 }
 
 /// The options of a list or a delete collection.
-pub fn list_options(kind: Kind, query: &str) -> Result<ListOptions, OptionsError> {
+pub(crate) fn list_options(kind: Kind, query: &str) -> Result<ListOptions, OptionsError> {
     let query = Query(query);
     if query.flag("sendInitialEvents").is_some() {
         let detail = "sendInitialEvents is forbidden for list";
@@ -193,7 +193,7 @@ pub fn list_options(kind: Kind, query: &str) -> Result<ListOptions, OptionsError
     })
 }
 
-pub fn watch_options(kind: Kind, query: &str) -> Result<WatchOptions, OptionsError> {
+pub(crate) fn watch_options(kind: Kind, query: &str) -> Result<WatchOptions, OptionsError> {
     let query = Query(query);
     let version = query.version()?;
     let seconds = query.integer("timeoutSeconds")?.and_then(|seconds| u64::try_from(seconds).ok());
@@ -243,7 +243,7 @@ fn freshness(version: Option<u64>, exact: bool) -> Freshness {
 const FIELD_MANAGER_MAX_CHARS: usize = 128;
 
 /// The options of a server-side apply.
-pub fn apply_options(query: &str) -> Result<WriteOptions, OptionsError> {
+pub(crate) fn apply_options(query: &str) -> Result<WriteOptions, OptionsError> {
     let options = "PatchOptions";
     let read = read_write_options(options, query)?;
     if read.manager.is_empty() {
@@ -255,7 +255,7 @@ pub fn apply_options(query: &str) -> Result<WriteOptions, OptionsError> {
 }
 
 /// The options of a create, replace or patch. `options` is their name in Kubernetes.
-pub fn write_options(options: &'static str, query: &str) -> Result<WriteOptions, OptionsError> {
+pub(crate) fn write_options(options: &'static str, query: &str) -> Result<WriteOptions, OptionsError> {
     if options == "PatchOptions" && Query(query).flag("force").is_some() {
         let detail = "may not be specified for non-apply patch".to_owned();
         return Err(OptionsError::Invalid { options, field: "force", rule: Rule::Forbidden, detail });
@@ -306,7 +306,10 @@ struct Preconditions {
 }
 
 /// The options of a delete, from the body (kubectl) and the query (Python client).
-pub fn delete_options(query: &str, body: Option<serde_json::Value>) -> Result<DeleteOptions, OptionsError> {
+pub(crate) fn delete_options(
+    query: &str,
+    body: Option<serde_json::Value>,
+) -> Result<DeleteOptions, OptionsError> {
     const OPTIONS: &str = "DeleteOptions";
     let body: DeleteBody = match body {
         None | Some(serde_json::Value::Null) => DeleteBody::default(),

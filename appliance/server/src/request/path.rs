@@ -6,7 +6,7 @@ use percent_encoding::percent_decode_str;
 
 /// Why no handler fits a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RouteError {
+pub(crate) enum RouteError {
     NotFound,
     /// The path exists, but not with this method.
     MethodNotAllowed,
@@ -16,7 +16,7 @@ pub enum RouteError {
 const SEGMENT_BYTES_MAX: usize = 253;
 
 /// Decodes a path segment. A name with a slash could reach the keys of another kind.
-pub fn segment(raw: &str) -> Result<String, RouteError> {
+pub(crate) fn segment(raw: &str) -> Result<String, RouteError> {
     let decoded = percent_decode_str(raw).decode_utf8().map_err(|_| RouteError::NotFound)?;
     if decoded.is_empty() || decoded.len() > SEGMENT_BYTES_MAX || decoded.contains('/') {
         return Err(RouteError::NotFound);

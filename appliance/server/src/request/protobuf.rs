@@ -9,7 +9,7 @@ const MAGIC: &[u8] = b"k8s\0";
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the body is not a Kubernetes protobuf message")]
-pub struct Malformed;
+pub(crate) struct Malformed;
 
 /// A field with a length. Numbers are skipped: no field that is read here is one.
 struct Field<'b> {
@@ -18,7 +18,7 @@ struct Field<'b> {
 }
 
 /// A self subject access or rules review in its JSON form.
-pub fn review(body: &[u8]) -> Result<Value, Malformed> {
+pub(crate) fn review(body: &[u8]) -> Result<Value, Malformed> {
     let envelope = fields(body.strip_prefix(MAGIC).ok_or(Malformed)?)?;
     let raw = last(&envelope, 2).unwrap_or(&[]);
     let spec = fields(last(&fields(raw)?, 2).unwrap_or(&[]))?;

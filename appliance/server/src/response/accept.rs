@@ -8,7 +8,7 @@ use appliance_resources::Status;
 
 /// Which part of an object the response contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Shape {
+pub(crate) enum Shape {
     /// The object itself.
     Whole,
     /// Rows of cells, as `kubectl get` prints them.
@@ -19,13 +19,13 @@ pub enum Shape {
 
 /// The version of the `meta.k8s.io` group. The versions differ only in their name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum MetaVersion {
+pub(crate) enum MetaVersion {
     V1,
     V1Beta1,
 }
 
 impl MetaVersion {
-    pub fn api_version(self) -> &'static str {
+    pub(crate) fn api_version(self) -> &'static str {
         match self {
             MetaVersion::V1 => "meta.k8s.io/v1",
             MetaVersion::V1Beta1 => "meta.k8s.io/v1beta1",
@@ -35,7 +35,7 @@ impl MetaVersion {
 
 /// Which part of the object each row of a table contains.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum IncludeObject {
+pub(crate) enum IncludeObject {
     None,
     #[default]
     Metadata,
@@ -44,13 +44,13 @@ pub enum IncludeObject {
 
 /// The syntax of the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Format {
+pub(crate) enum Format {
     Json,
     Yaml,
 }
 
 impl Format {
-    pub fn content_type(self) -> &'static str {
+    pub(crate) fn content_type(self) -> &'static str {
         match self {
             Format::Json => "application/json",
             Format::Yaml => "application/yaml",
@@ -59,28 +59,28 @@ impl Format {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Representation {
-    pub shape: Shape,
-    pub format: Format,
+pub(crate) struct Representation {
+    pub(crate) shape: Shape,
+    pub(crate) format: Format,
 }
 
 impl Representation {
     /// The response without an `Accept` header.
-    pub const PLAIN: Representation = Representation { shape: Shape::Whole, format: Format::Json };
+    pub(crate) const PLAIN: Representation = Representation { shape: Shape::Whole, format: Format::Json };
 }
 
 /// No media type that the client accepts is supported.
 #[derive(Debug, PartialEq, Eq)]
-pub struct NotAcceptable;
+pub(crate) struct NotAcceptable;
 
 impl NotAcceptable {
     /// The supported media types, for the message.
-    pub const OFFERED: &'static str = "application/json, application/yaml";
+    pub(crate) const OFFERED: &'static str = "application/json, application/yaml";
 }
 
 /// The version of the aggregated discovery document that a client prefers to the plain one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Aggregated {
+pub(crate) enum Aggregated {
     V2,
     V2Beta1,
 }
@@ -137,7 +137,7 @@ fn alternatives(header: &str) -> Vec<Alternative<'_>> {
 }
 
 /// The representation of an object or a list. Without a header it is plain JSON.
-pub fn representation(accept: Option<&str>, query: &str) -> Result<Representation, NotAcceptable> {
+pub(crate) fn representation(accept: Option<&str>, query: &str) -> Result<Representation, NotAcceptable> {
     let header = accept.map(str::trim).filter(|header| !header.is_empty());
     let Some(header) = header else { return Ok(Representation::PLAIN) };
     let include = include_object(query);
@@ -157,7 +157,7 @@ fn include_object(query: &str) -> IncludeObject {
 }
 
 /// The discovery document that a client prefers: aggregated, or plain for `None`.
-pub fn discovery(accept: Option<&str>) -> Option<Aggregated> {
+pub(crate) fn discovery(accept: Option<&str>) -> Option<Aggregated> {
     // `None` for an alternative that is not supported, `Some(None)` for the plain document.
     let wanted = |a: &Alternative<'_>| match (a.media_type, a.get("as"), a.get("g"), a.get("v")) {
         ("application/json", Some("APIGroupDiscoveryList"), Some("apidiscovery.k8s.io"), Some("v2")) => {

@@ -13,7 +13,7 @@ use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body, Frame, SizeHint};
 
 /// Limit for a request body: the largest object, with indentation.
-pub const BODY_BYTES_MAX: usize = 2 * OBJECT_BYTES_MAX;
+pub(crate) const BODY_BYTES_MAX: usize = 2 * OBJECT_BYTES_MAX;
 
 /// Time limit for a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -21,16 +21,17 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How much of an unwanted request body is read and discarded. Many clients read no response before they have sent the
 /// whole body.
 #[derive(Clone, Copy, Debug)]
-pub struct DrainLimit {
+pub(crate) struct DrainLimit {
     bytes: usize,
     timeout: Duration,
 }
 
 impl DrainLimit {
     /// For unauthenticated clients, which must not hold a connection for long.
-    pub const UNAUTHENTICATED: DrainLimit = DrainLimit { bytes: 16 * 1024, timeout: Duration::from_secs(1) };
+    pub(crate) const UNAUTHENTICATED: DrainLimit =
+        DrainLimit { bytes: 16 * 1024, timeout: Duration::from_secs(1) };
     /// Enough for the largest input of `ctl`, so that its user sees the error.
-    pub const AUTHENTICATED: DrainLimit =
+    pub(crate) const AUTHENTICATED: DrainLimit =
         DrainLimit { bytes: 64 * 1024 * 1024, timeout: Duration::from_secs(10) };
 }
 
@@ -83,7 +84,7 @@ impl Body for ApiBody {
 }
 
 #[derive(Debug, PartialEq, thiserror::Error)]
-pub enum ReadBodyError {
+pub(crate) enum ReadBodyError {
     /// `size` is the announced length, if there is one.
     #[error("the body is larger than {limit} bytes")]
     TooLarge { size: Option<u64>, limit: usize },
@@ -94,12 +95,12 @@ pub enum ReadBodyError {
 }
 
 /// Reads a whole body. If its announced length is too large, nothing is read.
-pub async fn read<B: RequestBody>(body: B) -> Result<Bytes, ReadBodyError> {
+pub(crate) async fn read<B: RequestBody>(body: B) -> Result<Bytes, ReadBodyError> {
     read_up_to(body, BODY_BYTES_MAX).await
 }
 
 /// Like [`read`], with another limit.
-pub async fn read_up_to<B: RequestBody>(body: B, limit: usize) -> Result<Bytes, ReadBodyError> {
+pub(crate) async fn read_up_to<B: RequestBody>(body: B, limit: usize) -> Result<Bytes, ReadBodyError> {
     if body.size_hint().lower() > limit as u64 {
         return Err(ReadBodyError::TooLarge { size: Some(body.size_hint().lower()), limit });
     }
@@ -115,7 +116,7 @@ pub async fn read_up_to<B: RequestBody>(body: B, limit: usize) -> Result<Bytes, 
 }
 
 /// Reads and discards the rest of a body.
-pub async fn discard<B: RequestBody>(body: B, limit: DrainLimit) {
+pub(crate) async fn discard<B: RequestBody>(body: B, limit: DrainLimit) {
     if body.is_end_stream() {
         return;
     }

@@ -6,7 +6,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 /// The `columnDefinitions` of a table of this kind.
-pub fn definitions(kind: Kind) -> Value {
+pub(crate) fn definitions(kind: Kind) -> Value {
     let name = json!({"name": "Name", "type": "string", "format": "name",
         "description": "The name, unique within its kind and namespace.", "priority": 0});
     let others = kind.info().kubectl_columns.iter().map(|column| definition(kind, column));
@@ -32,7 +32,7 @@ fn definition(kind: Kind, column: &Column) -> Value {
 }
 
 /// The cells of one object, as it is at `now`.
-pub fn cells(kind: Kind, object: &Value, now: OffsetDateTime) -> Value {
+pub(crate) fn cells(kind: Kind, object: &Value, now: OffsetDateTime) -> Value {
     let name = object.pointer("/metadata/name").cloned().unwrap_or(Value::Null);
     let others = kind.info().kubectl_columns.iter().map(|column| cell(column.cell, object, now));
     std::iter::once(name).chain(others).collect()
@@ -68,7 +68,7 @@ fn cell(cell: Cell, object: &Value, now: OffsetDateTime) -> Value {
 const CREATED: &str = "/metadata/creationTimestamp";
 
 /// The time since the creation of an object.
-pub fn age(object: &Value, now: OffsetDateTime) -> Value {
+pub(crate) fn age(object: &Value, now: OffsetDateTime) -> Value {
     since(object, CREATED, now).unwrap_or(UNKNOWN_AGE.to_owned()).into()
 }
 

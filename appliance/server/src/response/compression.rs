@@ -14,7 +14,7 @@ const BYTES_MIN: usize = 128 * 1024;
 
 /// Compresses the response if that is useful. The events of a watch are never compressed, because they would wait in the buffer
 /// of the compression.
-pub async fn compress(request: &HeaderMap, response: Response<ApiBody>) -> Response<ApiBody> {
+pub(crate) async fn compress(request: &HeaderMap, response: Response<ApiBody>) -> Response<ApiBody> {
     let (mut head, body) = response.into_parts();
     let body = match body {
         ApiBody::Whole(bytes) if bytes.len() >= BYTES_MIN && head.status == StatusCode::OK => bytes,

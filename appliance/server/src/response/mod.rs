@@ -1,10 +1,10 @@
 //! Builds HTTP responses: documents, errors and warnings.
 
-pub mod accept;
+pub(crate) mod accept;
 pub mod body;
-pub mod columns;
-pub mod compression;
-pub mod representation;
+pub(crate) mod columns;
+pub(crate) mod compression;
+pub(crate) mod representation;
 
 use appliance_registry::error::ApiError;
 use appliance_registry::warnings::WARNINGS_MAX;
@@ -16,25 +16,25 @@ use http::{Response, StatusCode};
 use self::accept::Format;
 use self::body::ApiBody;
 
-pub fn answer(code: StatusCode, format: Format, body: Vec<u8>) -> Response<ApiBody> {
+pub(crate) fn answer(code: StatusCode, format: Format, body: Vec<u8>) -> Response<ApiBody> {
     typed(code, format.content_type(), body)
 }
 
-pub fn typed(code: StatusCode, content_type: &'static str, body: Vec<u8>) -> Response<ApiBody> {
+pub(crate) fn typed(code: StatusCode, content_type: &'static str, body: Vec<u8>) -> Response<ApiBody> {
     let mut response = Response::new(ApiBody::Whole(Bytes::from(body)));
     *response.status_mut() = code;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }
 
-pub fn json(code: StatusCode, value: &impl serde::Serialize) -> Response<ApiBody> {
+pub(crate) fn json(code: StatusCode, value: &impl serde::Serialize) -> Response<ApiBody> {
     match serde_json::to_vec(value) {
         Ok(body) => answer(code, Format::Json, body),
         Err(error) => error_response(&Status::internal(error).into()),
     }
 }
 
-pub fn error_response(error: &ApiError) -> Response<ApiBody> {
+pub(crate) fn error_response(error: &ApiError) -> Response<ApiBody> {
     let status = error.status();
     let code = StatusCode::from_u16(status.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     // A status has only strings and numbers, which JSON can always represent.
@@ -51,7 +51,7 @@ pub fn error_response(error: &ApiError) -> Response<ApiBody> {
 const WARNING_CHARS_MAX: usize = 256;
 
 /// Adds warnings to a successful response.
-pub fn warn(mut response: Response<ApiBody>, warnings: &[String]) -> Response<ApiBody> {
+pub(crate) fn warn(mut response: Response<ApiBody>, warnings: &[String]) -> Response<ApiBody> {
     for warning in warnings.iter().take(WARNINGS_MAX) {
         let text: String = warning.chars().filter(|c| !c.is_control()).take(WARNING_CHARS_MAX).collect();
         let quoted = text.replace('\\', "\\\\").replace('"', "\\\"");

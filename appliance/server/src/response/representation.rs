@@ -14,22 +14,22 @@ use super::columns;
 
 /// A stored object and the revision that the response shows.
 #[derive(Clone, Copy, Debug)]
-pub struct Stored<'a> {
-    pub kind: Kind,
-    pub value: &'a [u8],
+pub(crate) struct Stored<'a> {
+    pub(crate) kind: Kind,
+    pub(crate) value: &'a [u8],
     /// The revision of the record, or of the deletion in a DELETED event. Zero for an object that a dry run would
     /// create.
-    pub revision: Revision,
+    pub(crate) revision: Revision,
 }
 
 impl<'a> Stored<'a> {
-    pub fn of(kind: Kind, record: &'a Record) -> Stored<'a> {
+    pub(crate) fn of(kind: Kind, record: &'a Record) -> Stored<'a> {
         Stored { kind, value: &record.value, revision: record.mod_revision }
     }
 }
 
 /// The names of a kind, and the columns of its tables.
-pub trait Described: Copy {
+pub(crate) trait Described: Copy {
     fn name(self) -> &'static str;
     fn api_version(self) -> &'static str;
     fn column_definitions(self) -> Value;
@@ -56,13 +56,13 @@ impl Described for Kind {
 
 /// The metadata of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ListMetadata {
+pub(crate) struct ListMetadata {
     /// The revision at which the list was read.
-    pub revision: Revision,
+    pub(crate) revision: Revision,
     /// The token of the next page, if there is one.
-    pub next: Option<String>,
+    pub(crate) next: Option<String>,
     /// The number of objects on the next pages, if it is known.
-    pub remaining: Option<usize>,
+    pub(crate) remaining: Option<usize>,
 }
 
 impl ListMetadata {
@@ -88,13 +88,13 @@ impl From<Revision> for ListMetadata {
 /// A stored value is not a resource.
 #[derive(Debug, PartialEq, thiserror::Error)]
 #[error("cannot read the stored {kind}: {reason}")]
-pub struct Unreadable {
+pub(crate) struct Unreadable {
     kind: Kind,
     reason: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EventType {
+pub(crate) enum EventType {
     Added,
     Modified,
     Deleted,
@@ -103,7 +103,7 @@ pub enum EventType {
 impl EventType {
     /// What a change means for a client that saw `before`, if anything, and now sees `after`. DELETED has the last state that
     /// the client saw.
-    pub fn of<T>(before: Option<T>, after: Option<T>) -> Option<(EventType, T)> {
+    pub(crate) fn of<T>(before: Option<T>, after: Option<T>) -> Option<(EventType, T)> {
         match (before, after) {
             (None, Some(after)) => Some((EventType::Added, after)),
             (Some(_), Some(after)) => Some((EventType::Modified, after)),
@@ -123,13 +123,13 @@ impl EventType {
 
 /// How the responses to one request are rendered. Ages are relative to `now`.
 #[derive(Clone, Copy, Debug)]
-pub struct Renderer {
-    pub representation: Representation,
-    pub now: OffsetDateTime,
+pub(crate) struct Renderer {
+    pub(crate) representation: Representation,
+    pub(crate) now: OffsetDateTime,
 }
 
 impl Renderer {
-    pub fn object(&self, stored: Stored<'_>) -> Result<Vec<u8>, Unreadable> {
+    pub(crate) fn object(&self, stored: Stored<'_>) -> Result<Vec<u8>, Unreadable> {
         match self.representation {
             Representation::PLAIN => plain(stored),
             _ => Ok(self.value(stored.kind, parse(stored)?)),
@@ -137,7 +137,12 @@ impl Renderer {
     }
 
     /// A list of records.
-    pub fn list(&self, kind: Kind, list: &ListMetadata, records: &[Record]) -> Result<Vec<u8>, Unreadable> {
+    pub(crate) fn list(
+        &self,
+        kind: Kind,
+        list: &ListMetadata,
+        records: &[Record],
+    ) -> Result<Vec<u8>, Unreadable> {
         let stored = records.iter().map(|record| Stored::of(kind, record));
         if self.representation == Representation::PLAIN {
             return plain_list(kind, list, stored, records.iter().map(|record| record.value.len()).sum());
@@ -146,7 +151,7 @@ impl Renderer {
     }
 
     /// An object that is not in the stored form.
-    pub fn value(&self, kind: impl Described, object: Value) -> Vec<u8> {
+    pub(crate) fn value(&self, kind: impl Described, object: Value) -> Vec<u8> {
         self.print(&match self.representation.shape {
             Shape::Whole => object,
             Shape::Metadata { version } => metadata(version.api_version(), object),
@@ -159,7 +164,7 @@ impl Renderer {
     }
 
     /// A list of objects that are not in the stored form.
-    pub fn values(&self, kind: impl Described, list: &ListMetadata, objects: Vec<Value>) -> Vec<u8> {
+    pub(crate) fn values(&self, kind: impl Described, list: &ListMetadata, objects: Vec<Value>) -> Vec<u8> {
         let objects = objects.into_iter();
         self.print(&match self.representation.shape {
             Shape::Whole => {
@@ -178,18 +183,23 @@ impl Renderer {
     }
 
     /// One line of a watch of objects that are not in the stored form.
-    pub fn value_event(&self, event: EventType, kind: impl Described, object: Value) -> Vec<u8> {
+    pub(crate) fn value_event(&self, event: EventType, kind: impl Described, object: Value) -> Vec<u8> {
         line(event.name(), &self.value(kind, object))
     }
 
     /// One line of a watch.
-    pub fn event(&self, event: EventType, stored: Stored<'_>) -> Result<Vec<u8>, Unreadable> {
+    pub(crate) fn event(&self, event: EventType, stored: Stored<'_>) -> Result<Vec<u8>, Unreadable> {
         Ok(line(event.name(), &self.object(stored)?))
     }
 
     /// A watcher that gets this event has received everything up to `revision`, and, with `initial_events_end`, the
     /// initial state is complete.
-    pub fn bookmark(&self, kind: impl Described, revision: Revision, initial_events_end: bool) -> Vec<u8> {
+    pub(crate) fn bookmark(
+        &self,
+        kind: impl Described,
+        revision: Revision,
+        initial_events_end: bool,
+    ) -> Vec<u8> {
         let mut metadata = json!({"resourceVersion": revision.to_string(), "creationTimestamp": null});
         if initial_events_end {
             metadata["annotations"] = json!({"k8s.io/initial-events-end": "true"});
@@ -243,7 +253,7 @@ fn table(kind: impl Described, version: MetaVersion, metadata: &Value, rows: Vec
 }
 
 /// `{"type":…,"object":…}` and the newline that ends it.
-pub fn line(event: &str, object: &[u8]) -> Vec<u8> {
+pub(crate) fn line(event: &str, object: &[u8]) -> Vec<u8> {
     let mut line = Vec::with_capacity(object.len() + 40);
     line.extend_from_slice(b"{\"type\":\"");
     line.extend_from_slice(event.as_bytes());
@@ -328,7 +338,7 @@ fn list_of(kind: &str, api_version: &str, list: &ListMetadata, items: Value) -> 
 }
 
 /// The object with its `resourceVersion`.
-pub fn parse(stored: Stored<'_>) -> Result<Value, Unreadable> {
+pub(crate) fn parse(stored: Stored<'_>) -> Result<Value, Unreadable> {
     let unreadable = |reason: String| Unreadable { kind: stored.kind, reason };
     let mut object: Value =
         serde_json::from_slice(stored.value).map_err(|error| unreadable(error.to_string()))?;

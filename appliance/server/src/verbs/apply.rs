@@ -18,9 +18,9 @@ use crate::call::Call;
 use crate::request::{Scope, Verb, decode};
 
 /// The media type of the patch. JSON is also YAML.
-pub const MEDIA_TYPE: &str = "application/apply-patch+yaml";
+pub(crate) const MEDIA_TYPE: &str = "application/apply-patch+yaml";
 
-pub async fn apply(api: &Api, call: &Call<'_>, scope: &Scope, body: &Bytes) -> Answer {
+pub(crate) async fn apply(api: &Api, call: &Call<'_>, scope: &Scope, body: &Bytes) -> Answer {
     let options = call.apply_options()?;
     let renderer = call.renderer()?;
     let key = scope.key();

@@ -13,7 +13,7 @@ use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::request::{Scope, Verb};
 
-pub async fn create(api: &Api, call: &Call<'_>, scope: &Scope, body: &Bytes) -> Answer {
+pub(crate) async fn create(api: &Api, call: &Call<'_>, scope: &Scope, body: &Bytes) -> Answer {
     let options = call.write_options("CreateOptions")?;
     let renderer = call.renderer()?;
     let expected = Expected { kind: scope.kind, namespace: scope.namespace.as_deref(), name: None };

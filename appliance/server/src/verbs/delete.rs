@@ -18,7 +18,7 @@ use crate::request::options::delete_options;
 use crate::response::representation::Stored;
 use crate::response::{answer, json, warn};
 
-pub async fn delete(api: &Api, call: &Call<'_>, scope: &Scope, body: &Bytes) -> Answer {
+pub(crate) async fn delete(api: &Api, call: &Call<'_>, scope: &Scope, body: &Bytes) -> Answer {
     let options = delete_options(call.query, call.decode(body)?.map(|body| body.value))?;
     let renderer = call.renderer()?;
     let key = scope.key();
@@ -37,7 +37,7 @@ pub async fn delete(api: &Api, call: &Call<'_>, scope: &Scope, body: &Bytes) -> 
 }
 
 /// The warnings about the endpoints that are deleted together with a Node.
-pub fn opened_by(api: &Api, key: &ResourceKey) -> Vec<String> {
+pub(crate) fn opened_by(api: &Api, key: &ResourceKey) -> Vec<String> {
     let reader = api.registry.reader();
     let Some(cascade) = (key.kind == Kind::Node).then(|| dependents(reader, key).ok()).flatten() else {
         return Vec::new();
@@ -54,7 +54,7 @@ fn waits(key: &ResourceKey, record: &Record) -> String {
 }
 
 /// Deletes one object. Also used for each object of a delete collection.
-pub async fn remove(
+pub(crate) async fn remove(
     api: &Api,
     call: &Call<'_>,
     key: &ResourceKey,

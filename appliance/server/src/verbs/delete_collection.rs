@@ -17,7 +17,7 @@ use crate::request::Scope;
 use crate::request::options::{delete_options, list_options};
 use crate::response::{answer, warn};
 
-pub async fn delete_collection(api: &Api, call: &Call<'_>, scope: &Scope, body: &Bytes) -> Answer {
+pub(crate) async fn delete_collection(api: &Api, call: &Call<'_>, scope: &Scope, body: &Bytes) -> Answer {
     let options = delete_options(call.query, call.decode(body)?.map(|body| body.value))?;
     let list = list_options(scope.kind, call.query)?;
     let renderer = call.renderer()?;

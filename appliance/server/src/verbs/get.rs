@@ -10,7 +10,7 @@ use crate::request::options::get_options;
 use crate::response::answer;
 use crate::response::representation::Stored;
 
-pub async fn get(api: &Api, call: &Call<'_>, scope: &Scope) -> Answer {
+pub(crate) async fn get(api: &Api, call: &Call<'_>, scope: &Scope) -> Answer {
     let freshness = get_options(call.query)?;
     let renderer = call.renderer()?;
     let key = scope.key();

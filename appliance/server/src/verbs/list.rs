@@ -11,7 +11,7 @@ use crate::request::Scope;
 use crate::request::options::list_options;
 use crate::response::answer;
 
-pub async fn list(api: &Api, call: &Call<'_>, scope: &Scope) -> Answer {
+pub(crate) async fn list(api: &Api, call: &Call<'_>, scope: &Scope) -> Answer {
     let options = list_options(scope.kind, call.query)?;
     let renderer = call.renderer()?;
     let page = page::read(&api.registry_of(scope.kind)?, scope, &options).await?;

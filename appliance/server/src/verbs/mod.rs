@@ -1,16 +1,16 @@
 //! The handlers for objects, one file for each verb. [`trials`] and [`revisions`] are the kinds that need more than the registry.
 
-pub mod apply;
-pub mod create;
-pub mod delete;
-pub mod delete_collection;
-pub mod get;
-pub mod list;
-pub mod object_write;
-pub mod page;
-pub mod patch;
-pub mod replace;
-pub mod revisions;
-pub mod transaction;
-pub mod trials;
-pub mod watch;
+pub(crate) mod apply;
+pub(crate) mod create;
+pub(crate) mod delete;
+pub(crate) mod delete_collection;
+pub(crate) mod get;
+pub(crate) mod list;
+pub(crate) mod object_write;
+pub(crate) mod page;
+pub(crate) mod patch;
+pub(crate) mod replace;
+pub(crate) mod revisions;
+pub(crate) mod transaction;
+pub(crate) mod trials;
+pub(crate) mod watch;

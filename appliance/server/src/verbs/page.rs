@@ -17,13 +17,17 @@ use crate::request::options::ListOptions;
 use crate::response::representation::ListMetadata;
 
 /// The objects of a response, and its metadata.
-pub struct Page {
-    pub metadata: ListMetadata,
-    pub records: Vec<Record>,
+pub(crate) struct Page {
+    pub(crate) metadata: ListMetadata,
+    pub(crate) records: Vec<Record>,
 }
 
 /// Reads the page that a client asks for.
-pub async fn read(registry: &Registry, scope: &Scope, options: &ListOptions) -> Result<Page, ApiError> {
+pub(crate) async fn read(
+    registry: &Registry,
+    scope: &Scope,
+    options: &ListOptions,
+) -> Result<Page, ApiError> {
     let (revision, mut records) = match (&options.next, options.freshness) {
         (Some(token), _) => {
             let revision = Revision(token.revision);
@@ -94,7 +98,7 @@ fn oldest(registry: &Registry, kind: Kind) -> Result<Revision, Fatal> {
 }
 
 /// The selected records in key order, and the revision of the list.
-pub async fn select(
+pub(crate) async fn select(
     registry: &Registry,
     scope: &Scope,
     selection: &Selection,
@@ -109,7 +113,7 @@ pub async fn select(
 }
 
 /// The prefix of all keys that can match. It is one key if the selector requires a name.
-pub fn prefix(scope: &Scope, selection: &Selection) -> Key {
+pub(crate) fn prefix(scope: &Scope, selection: &Selection) -> Key {
     let required = selection.required_namespace().filter(|name| scope.kind.namespaced() && !name.is_empty());
     let namespace = scope.namespace.as_deref().or(required);
     match selection.required_name() {

@@ -21,18 +21,18 @@ use crate::request::{Scope, decode};
 use crate::response::representation::{self, Stored};
 
 /// The media types of patches of an object.
-pub const ACCEPTED: [&str; 3] =
+pub(crate) const ACCEPTED: [&str; 3] =
     ["application/json-patch+json", "application/merge-patch+json", apply::MEDIA_TYPE];
 
 /// The media types of patches of a status.
-pub const ACCEPTED_FOR_STATUS: [&str; 2] = [ACCEPTED[0], ACCEPTED[1]];
+pub(crate) const ACCEPTED_FOR_STATUS: [&str; 2] = [ACCEPTED[0], ACCEPTED[1]];
 
 enum Patch {
     Merge(Value),
     Operations(Value),
 }
 
-pub async fn patch(api: &Api, call: &Call<'_>, scope: &Scope, body: &Bytes) -> Answer {
+pub(crate) async fn patch(api: &Api, call: &Call<'_>, scope: &Scope, body: &Bytes) -> Answer {
     if decode::media_type(call.content_type()) == apply::MEDIA_TYPE {
         return apply::apply(api, call, scope, body).await;
     }
@@ -41,7 +41,7 @@ pub async fn patch(api: &Api, call: &Call<'_>, scope: &Scope, body: &Bytes) -> A
 }
 
 /// Server-side apply is not supported here: it would need separate owners for the fields of the status.
-pub async fn patch_status(api: &Api, call: &Call<'_>, scope: &Scope, body: &Bytes) -> Answer {
+pub(crate) async fn patch_status(api: &Api, call: &Call<'_>, scope: &Scope, body: &Bytes) -> Answer {
     let patch = read(call.content_type(), body, &ACCEPTED_FOR_STATUS)?;
     change(api, call, scope, patch, admission::update_status).await
 }

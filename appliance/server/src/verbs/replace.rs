@@ -13,7 +13,7 @@ use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::request::Scope;
 
-pub async fn replace(
+pub(crate) async fn replace(
     api: &Api,
     call: &Call<'_>,
     scope: &Scope,

@@ -24,7 +24,7 @@ use crate::request::{Scope, Verb};
 use crate::response;
 use crate::response::representation::{ListMetadata, Stored};
 
-pub async fn respond(api: &Api, call: &Call<'_>, verb: Verb, scope: &Scope) -> Answer {
+pub(crate) async fn respond(api: &Api, call: &Call<'_>, verb: Verb, scope: &Scope) -> Answer {
     match verb {
         Verb::Get => get(api, call, scope).await,
         Verb::List => list(api, call, scope).await,
@@ -33,13 +33,13 @@ pub async fn respond(api: &Api, call: &Call<'_>, verb: Verb, scope: &Scope) -> A
 }
 
 /// The error for a write or a watch.
-pub fn read_only() -> ApiError {
+pub(crate) fn read_only() -> ApiError {
     let message = "revisions can only be read and listed: the nodes make them from the history of the data";
     ApiError::new(405, Some(Reason::MethodNotAllowed), message)
 }
 
 /// The last revision until a time, in whole seconds as the history shows them.
-pub fn revision_at(history: &History, time: OffsetDateTime) -> Result<Revision, ApiError> {
+pub(crate) fn revision_at(history: &History, time: OffsetDateTime) -> Result<Revision, ApiError> {
     if let Some(revision) = history.last_until(u64::try_from(time.unix_timestamp()).unwrap_or(0))? {
         return Ok(revision);
     }

@@ -33,13 +33,13 @@ use crate::request::{Scope, Verb};
 use crate::response;
 
 /// Limit for the body, which has up to [`BULK_OPS_MAX`] objects.
-pub const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub(crate) const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Maximum number of refused operations in an answer.
 const REFUSED_MAX: usize = 100;
 
 /// Refuses callers that may write nothing, before their body is read.
-pub fn authorise(call: &Call<'_>) -> Result<(), ApiError> {
+pub(crate) fn authorise(call: &Call<'_>) -> Result<(), ApiError> {
     let may_write = |kind: &Kind| {
         call.authorise(Verb::Update, &Scope { kind: *kind, namespace: None, name: None }).is_ok()
     };
@@ -52,7 +52,7 @@ pub fn authorise(call: &Call<'_>) -> Result<(), ApiError> {
     }
 }
 
-pub async fn transact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+pub(crate) async fn transact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let mut options = call.write_options("TransactionOptions")?;
     // A warning for one of many objects would be overlooked.
     if options.field_validation == FieldValidation::Warn {
@@ -86,7 +86,7 @@ pub async fn transact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
 }
 
 /// Returns the path of an operation in the request, for example `operations[3].object`.
-pub type Place<'a> = &'a (dyn Fn(usize) -> String + Sync);
+pub(crate) type Place<'a> = &'a (dyn Fn(usize) -> String + Sync);
 
 fn place(index: usize) -> String {
     format!("operations[{index}].object")
@@ -105,7 +105,7 @@ fn result(change: &Change, effect: Effect) -> Value {
 }
 
 /// One answer for all refused operations. Its code is that of the first one.
-pub fn refused(operations: usize, errors: Vec<(usize, ApiError)>, place: Place<'_>) -> ApiError {
+pub(crate) fn refused(operations: usize, errors: Vec<(usize, ApiError)>, place: Place<'_>) -> ApiError {
     let count = errors.len();
     let first = errors.first().map(|(_, error)| error.status().clone()).unwrap_or_default();
     let causes = errors.into_iter().take(REFUSED_MAX).flat_map(|(index, error)| causes(place(index), &error));
@@ -145,7 +145,7 @@ fn operations(body: Value) -> Result<Vec<Value>, ApiError> {
 }
 
 /// Reads all operations, and checks that the caller may do them.
-pub fn changes(
+pub(crate) fn changes(
     call: &Call<'_>,
     options: &WriteOptions,
     operations: Vec<Value>,

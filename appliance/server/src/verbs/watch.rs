@@ -58,7 +58,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const FUTURE_REVISION_WAIT: Duration = Duration::from_secs(60);
 
 /// What a watch shows: objects of the store, or objects that are made from them.
-pub trait View: Send + 'static {
+pub(crate) trait View: Send + 'static {
     /// The prefix of all keys whose events concern this watch.
     fn prefix(&self) -> Key;
 
@@ -81,7 +81,7 @@ pub trait View: Send + 'static {
     fn bookmark(&self, revision: Revision, initial_events_end: bool) -> Vec<u8>;
 }
 
-pub async fn watch(api: &Api, call: &Call<'_>, scope: &Scope) -> Answer {
+pub(crate) async fn watch(api: &Api, call: &Call<'_>, scope: &Scope) -> Answer {
     let options = watch_options(scope.kind, call.query)?;
     let selection = options.selection.clone();
     let view = StoredView { scope: scope.clone(), selection, renderer: call.renderer()? };
@@ -89,7 +89,7 @@ pub async fn watch(api: &Api, call: &Call<'_>, scope: &Scope) -> Answer {
 }
 
 /// Answers a watch request.
-pub async fn stream<V: View>(
+pub(crate) async fn stream<V: View>(
     api: &Api,
     call: &Call<'_>,
     registry: Registry,

@@ -16,13 +16,13 @@ const LZ4: u8 = 4;
 const ENCODING: Configuration<LittleEndian, Varint, Limit<DECODED_BYTES_MAX>> =
     bincode::config::standard().with_limit();
 
-pub fn encode(stored: impl Encode) -> io::Result<Vec<u8>> {
+pub(crate) fn encode(stored: impl Encode) -> io::Result<Vec<u8>> {
     let encoded = bincode::encode_to_vec(stored, ENCODING).map_err(io::Error::other)?;
     Ok([&[LZ4][..], &lz4_flex::compress_prepend_size(&encoded)].concat())
 }
 
 /// Decodes the values of all parts. `None` if they are missing or incomplete.
-pub fn decode<T: Decode<()>>(parts: &[Record]) -> Option<T> {
+pub(crate) fn decode<T: Decode<()>>(parts: &[Record]) -> Option<T> {
     decode_joined(&parts.iter().map(|part| &*part.value).collect::<Vec<_>>().concat())
 }
 

@@ -8,8 +8,8 @@
 //!
 //! Deltas lead from new values to old ones, and begin at a value in the store. So the oldest ones can be deleted at any time.
 
-pub mod encoding;
-pub mod writer;
+pub(crate) mod encoding;
+pub(crate) mod writer;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use appliance_storage::{
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-pub use self::writer::Writer;
+pub(crate) use self::writer::Writer;
 use appliance_cluster::records::{self, ARCHIVE};
 
 /// What the store needs for a record besides its key and its value.
@@ -47,18 +47,18 @@ struct RangeRecord {
 }
 
 /// A record with a change or a value.
-pub struct Part {
+pub(crate) struct Part {
     key: Key,
     /// The revision of the change, or the one that replaced the value.
-    pub revision: Revision,
-    pub is_value: bool,
-    pub bytes: usize,
+    pub(crate) revision: Revision,
+    pub(crate) is_value: bool,
+    pub(crate) bytes: usize,
 }
 
 /// The revisions that are only in the archive. They end where the history of the store begins.
 ///
 /// A leader of an older version compacts without the archive. Then changes are missing between the two, and the range is empty.
-pub fn range(reader: &Reader) -> Result<Range<Revision>, Fatal> {
+pub(crate) fn range(reader: &Reader) -> Result<Range<Revision>, Fatal> {
     let compacted = reader.compacted();
     let (RangeRecord { start, end, .. }, _) = read_range(reader)?;
     let start = if end < compacted.0 { compacted } else { compacted.min(Revision(start)) };
@@ -66,12 +66,12 @@ pub fn range(reader: &Reader) -> Result<Range<Revision>, Fatal> {
 }
 
 /// The first revision from which on no large change is missing.
-pub fn large_start(reader: &Reader) -> Result<Revision, Fatal> {
+pub(crate) fn large_start(reader: &Reader) -> Result<Revision, Fatal> {
     Ok(range(reader)?.start.max(Revision(read_range(reader)?.0.large_start)))
 }
 
 /// The revisions in a range whose changes the archive has, in ascending order.
-pub fn revisions(reader: &Reader, range: &Range<Revision>) -> Vec<Revision> {
+pub(crate) fn revisions(reader: &Reader, range: &Range<Revision>) -> Vec<Revision> {
     let changes = parts_under(reader, &format!("{ARCHIVE}changes/")).into_iter();
     let mut revisions: Vec<Revision> =
         changes.map(|part| part.revision).filter(|found| range.contains(found)).collect();
@@ -80,12 +80,12 @@ pub fn revisions(reader: &Reader, range: &Range<Revision>) -> Vec<Revision> {
 }
 
 /// All records with changes and values.
-pub fn parts(reader: &Reader) -> Vec<Part> {
+pub(crate) fn parts(reader: &Reader) -> Vec<Part> {
     parts_under(reader, ARCHIVE)
 }
 
 /// Reads a change without its large values. `None` if it is missing or incomplete.
-pub fn read(reader: &Reader, revision: Revision) -> Result<Option<PastChange>, Fatal> {
+pub(crate) fn read(reader: &Reader, revision: Revision) -> Result<Option<PastChange>, Fatal> {
     let (_, parts) = reader.list(&Key::from(change_prefix(revision)))?;
     let event = |(key, before, after)| Arc::new(Event { revision, key, before, after });
     Ok(encoding::decode(&parts).map(|(author, events): StoredChange| PastChange {
@@ -96,7 +96,7 @@ pub fn read(reader: &Reader, revision: Revision) -> Result<Option<PastChange>, F
 }
 
 /// Reads a change without its records.
-pub fn outline(reader: &Reader, revision: Revision) -> Result<Option<Outline>, Fatal> {
+pub(crate) fn outline(reader: &Reader, revision: Revision) -> Result<Option<Outline>, Fatal> {
     let change = |event: &Arc<Event>| {
         let change = KeyChange::from(&**event);
         let omitted = change.value_bytes.filter(|bytes| *bytes == 0).map(|_| LARGE_VALUE_BYTES);
@@ -108,7 +108,7 @@ pub fn outline(reader: &Reader, revision: Revision) -> Result<Option<Outline>, F
 }
 
 /// Adds the value to a record of a change. It stays empty if the history does not have it any more.
-pub fn with_value(reader: &Reader, record: &Record) -> Result<Record, Fatal> {
+pub(crate) fn with_value(reader: &Reader, record: &Record) -> Result<Record, Fatal> {
     let value = match record.value.is_empty() {
         true => read_value(reader, &record.key, record.mod_revision)?.map(Arc::from),
         false => None,

@@ -20,7 +20,7 @@ const PART_BYTES_MAX: usize = 256 * 1024;
 const BATCH_RECORDS_MAX: usize = 500;
 
 /// The transactions fail if another leader has changed the range meanwhile.
-pub struct Writer<'a> {
+pub(crate) struct Writer<'a> {
     store: &'a RecordStore,
     author: Author,
     /// Whether all members can read values that are not part of their change.
@@ -32,7 +32,11 @@ pub struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    pub fn new(store: &RecordStore, author: Author, separates_values: bool) -> Result<Writer<'_>, Fatal> {
+    pub(crate) fn new(
+        store: &RecordStore,
+        author: Author,
+        separates_values: bool,
+    ) -> Result<Writer<'_>, Fatal> {
         let (range, range_revision) = read_range(store.reader())?;
         Ok(Writer {
             store,
@@ -46,7 +50,7 @@ impl Writer<'_> {
     }
 
     /// Copies a change from the store. Readers use it only after [`Writer::finish`].
-    pub async fn add(&mut self, revision: Revision) -> Result<(), RecordStoreError> {
+    pub(crate) async fn add(&mut self, revision: Revision) -> Result<(), RecordStoreError> {
         let (reader, separates_values) = (self.store.reader().clone(), self.separates_values);
         let read = move || match reader.past_change(revision).map_err(io::Error::other)? {
             Some(change) => encode_change(change, separates_values),
@@ -63,7 +67,7 @@ impl Writer<'_> {
     }
 
     /// Records that the archive is complete up to `end`, and deletes the surplus.
-    pub async fn finish(
+    pub(crate) async fn finish(
         mut self,
         retained: Retained,
         end: Revision,
@@ -93,7 +97,7 @@ impl Writer<'_> {
     }
 
     /// Writes the changes that were added.
-    pub async fn flush(&mut self) -> Result<(), RecordStoreError> {
+    pub(crate) async fn flush(&mut self) -> Result<(), RecordStoreError> {
         let batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
         if batch.is_empty() { Ok(()) } else { self.txn(batch).await.map(drop) }

@@ -3,8 +3,8 @@
 //! `kubectl get nodes`, calicoctl and Felix read them. The objects are not stored: [`objects`] makes them from the resources of
 //! `projectcalico.org/v3`. Pods and some other kinds are empty lists, which Calico's programs expect.
 
-pub mod objects;
-pub mod view;
+pub(crate) mod objects;
+pub(crate) mod view;
 
 use appliance_cluster::access::role::Role;
 use appliance_registry::error::{ApiError, expired};
@@ -25,7 +25,7 @@ use crate::request::{Scope, Verb};
 use crate::response::answer;
 use crate::verbs::watch;
 
-pub async fn respond(api: &Api, call: &Call<'_>, target: &CoreTarget) -> Answer {
+pub(crate) async fn respond(api: &Api, call: &Call<'_>, target: &CoreTarget) -> Answer {
     let CoreTarget { kind, action, .. } = target;
     let (verb, name) = match action {
         CoreAction::Get(name) => (Verb::Get, Some(name.as_str())),
@@ -94,7 +94,7 @@ fn without_field_selector(kind: CoreKind, query: &str) -> String {
 }
 
 /// Whether a role may read objects of the core group. They contain what the stored nodes contain.
-pub fn allows(role: &Role, verb: Verb, kind: CoreKind, name: Option<&str>) -> bool {
+pub(crate) fn allows(role: &Role, verb: Verb, kind: CoreKind, name: Option<&str>) -> bool {
     let name = name.filter(|_| kind == CoreKind::Node).map(str::to_owned);
     verb.reads() && permissions::allows(role, verb, &Scope { kind: Kind::Node, namespace: None, name })
 }

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 /// The namespace that always exists.
-pub const DEFAULT_NAMESPACE: &str = "default";
+pub(crate) const DEFAULT_NAMESPACE: &str = "default";
 
 /// The core node of a stored node, as it was at `revision`. `None` if the stored one is not readable.
-pub fn node(stored: &Record, revision: Revision) -> Option<Value> {
+pub(crate) fn node(stored: &Record, revision: Revision) -> Option<Value> {
     let mut stored: Value = serde_json::from_slice(&stored.value).ok()?;
     let mut metadata = stored.get_mut("metadata")?.take();
     let name = metadata.get("name")?.clone();
@@ -41,14 +41,14 @@ pub fn node(stored: &Record, revision: Revision) -> Option<Value> {
 
 /// What all namespaces of a cluster have in common.
 #[derive(Clone, Debug)]
-pub struct NamespaceTemplate {
+pub(crate) struct NamespaceTemplate {
     cluster_id: String,
     /// The creation time of the cluster. A namespace has no time of its own.
     created: Value,
 }
 
 impl NamespaceTemplate {
-    pub fn new(reader: &Reader, cluster_id: &str) -> NamespaceTemplate {
+    pub(crate) fn new(reader: &Reader, cluster_id: &str) -> NamespaceTemplate {
         let information = ResourceKey::global(Kind::ClusterInformation, "default");
         let record = reader.get(&Key::from(information.path())).ok().flatten();
         let stored: Option<Value> = record.and_then(|record| serde_json::from_slice(&record.value).ok());
@@ -56,7 +56,7 @@ impl NamespaceTemplate {
         NamespaceTemplate { cluster_id: cluster_id.to_owned(), created: created.unwrap_or_default() }
     }
 
-    pub fn object(&self, name: &str, revision: Revision) -> Value {
+    pub(crate) fn object(&self, name: &str, revision: Revision) -> Value {
         json!({"kind": "Namespace", "apiVersion": "v1",
             "metadata": {"name": name, "uid": self.uid(name), "resourceVersion": revision.to_string(),
                 "creationTimestamp": self.created, "labels": {"kubernetes.io/metadata.name": name}},
@@ -74,7 +74,7 @@ impl NamespaceTemplate {
 
 /// The namespaces in use, and the number of their objects.
 #[derive(Clone, Debug, Default)]
-pub struct UsedNamespaces(BTreeMap<String, Usage>);
+pub(crate) struct UsedNamespaces(BTreeMap<String, Usage>);
 
 #[derive(Clone, Copy, Debug)]
 struct Usage {
@@ -85,7 +85,7 @@ struct Usage {
 
 impl UsedNamespaces {
     /// The namespaces in use at a revision.
-    pub async fn at(reader: &Reader, revision: Revision) -> Result<UsedNamespaces, WatchClosed> {
+    pub(crate) async fn at(reader: &Reader, revision: Revision) -> Result<UsedNamespaces, WatchClosed> {
         let mut used = UsedNamespaces::default();
         for kind in Kind::ALL.iter().filter(|kind| kind.namespaced()) {
             let prefix = Key::from(ResourceKey::prefix(*kind, None));
@@ -99,7 +99,7 @@ impl UsedNamespaces {
     }
 
     /// Counts a new object. Returns whether it is the first one in its namespace.
-    pub fn add(&mut self, namespace: String, created: Revision) -> bool {
+    pub(crate) fn add(&mut self, namespace: String, created: Revision) -> bool {
         let usage = self.0.entry(namespace).or_insert(Usage { objects: 0, since: created });
         usage.objects += 1;
         usage.since = usage.since.min(created);
@@ -107,7 +107,7 @@ impl UsedNamespaces {
     }
 
     /// Counts a deleted object. Returns whether it was the last one in its namespace.
-    pub fn remove(&mut self, namespace: &str) -> bool {
+    pub(crate) fn remove(&mut self, namespace: &str) -> bool {
         let Some(usage) = self.0.get_mut(namespace) else { return false };
         usage.objects -= 1;
         let was_last = usage.objects == 0;
@@ -118,7 +118,7 @@ impl UsedNamespaces {
     }
 
     /// All namespaces with their revisions, in the order of their names.
-    pub fn all(&self) -> BTreeMap<&str, Revision> {
+    pub(crate) fn all(&self) -> BTreeMap<&str, Revision> {
         let mut all: BTreeMap<&str, Revision> =
             self.0.iter().map(|(name, usage)| (name.as_str(), usage.since)).collect();
         all.insert(DEFAULT_NAMESPACE, Revision::FIRST);
@@ -127,7 +127,7 @@ impl UsedNamespaces {
 }
 
 /// The namespace of a resource; `None` for kinds without one, and for keys that are not resources.
-pub fn namespace_of(key: &Key) -> Option<String> {
+pub(crate) fn namespace_of(key: &Key) -> Option<String> {
     ResourceKey::parse(key.as_str()?)?.namespace
 }
 

@@ -17,18 +17,18 @@ use crate::verbs::page;
 use crate::verbs::watch::View;
 
 /// Shows the selected objects of a core kind.
-pub struct CoreView {
-    pub kind: CoreKind,
-    pub selection: Selection,
-    pub renderer: Renderer,
-    pub template: NamespaceTemplate,
+pub(crate) struct CoreView {
+    pub(crate) kind: CoreKind,
+    pub(crate) selection: Selection,
+    pub(crate) renderer: Renderer,
+    pub(crate) template: NamespaceTemplate,
     /// The namespaces in use after the last event. Other kinds do not need them.
-    pub used: UsedNamespaces,
+    pub(crate) used: UsedNamespaces,
 }
 
 impl CoreView {
     /// The selected objects, and the revision of the list.
-    pub async fn objects(&mut self, reader: &Reader) -> Result<(Revision, Vec<Value>), ApiError> {
+    pub(crate) async fn objects(&mut self, reader: &Reader) -> Result<(Revision, Vec<Value>), ApiError> {
         let (revision, mut objects) = match self.kind {
             CoreKind::Node => {
                 let (revision, records) = reader.list(&self.prefix())?;

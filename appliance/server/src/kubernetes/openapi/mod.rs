@@ -4,8 +4,8 @@
 //! Old versions of `kubectl` read version 2 in [`protobuf`], newer ones version 3 in JSON. Both have the same definitions, which
 //! `appliance_resources` generates from the fields of the kinds, and the same [`operations`].
 
-pub mod operations;
-pub mod protobuf;
+pub(crate) mod operations;
+pub(crate) mod protobuf;
 
 use appliance_cluster::VERSION;
 use appliance_resources::{Kind, definition};
@@ -30,7 +30,7 @@ const REVALIDATE: &str = "public, no-cache";
 const FOREVER: &str = "public, max-age=31536000, immutable";
 
 /// `GET /openapi/v2`
-pub fn v2(call: &Call<'_>) -> Answer {
+pub(crate) fn v2(call: &Call<'_>) -> Answer {
     let kinds = || Kind::ALL.iter().copied();
     let document = json!({"swagger": "2.0", "info": info(), "paths": paths(Version::V2, kinds()),
         "definitions": definitions(kinds())});
@@ -42,7 +42,7 @@ pub fn v2(call: &Call<'_>) -> Answer {
 }
 
 /// `GET /openapi/v3`: the URL of the document of each group.
-pub fn v3_index() -> Answer {
+pub(crate) fn v3_index() -> Answer {
     let path = |group: &str| {
         let path = format!("apis/{group}/{}", version_of(group));
         let hash = document::tag(&v3_document(group));
@@ -53,7 +53,7 @@ pub fn v3_index() -> Answer {
 }
 
 /// `GET /openapi/v3/apis/<group>/<version>`
-pub fn v3(call: &Call<'_>, group: &str) -> Answer {
+pub(crate) fn v3(call: &Call<'_>, group: &str) -> Answer {
     let cache_control = if call.query.contains("hash=") { FOREVER } else { REVALIDATE };
     Ok(document::respond(call, "application/json", cache_control, v3_document(group)))
 }

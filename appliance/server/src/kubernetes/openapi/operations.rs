@@ -9,7 +9,7 @@ use crate::verbs::patch;
 
 /// The version of OpenAPI. They write parameters, bodies and references differently.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Version {
+pub(crate) enum Version {
     V2,
     V3,
 }
@@ -53,7 +53,7 @@ const DELETE: &[Parameter] = &[
 ];
 
 /// The paths of these kinds.
-pub fn paths(version: Version, kinds: impl Iterator<Item = Kind>) -> Map<String, Value> {
+pub(crate) fn paths(version: Version, kinds: impl Iterator<Item = Kind>) -> Map<String, Value> {
     kinds.flat_map(|kind| paths_of(version, kind)).collect()
 }
 

@@ -16,7 +16,7 @@ use time::format_description::well_known::Rfc3339;
 /// Earlier versions of an object in which a rule is searched.
 const VERSIONS_MAX: usize = 100;
 
-pub struct Authors<'a> {
+pub(crate) struct Authors<'a> {
     history: &'a History,
     records: &'a Records,
     may_continue: MayContinue<'a>,
@@ -25,12 +25,16 @@ pub struct Authors<'a> {
 }
 
 impl<'a> Authors<'a> {
-    pub fn new(history: &'a History, records: &'a Records, may_continue: MayContinue<'a>) -> Authors<'a> {
+    pub(crate) fn new(
+        history: &'a History,
+        records: &'a Records,
+        may_continue: MayContinue<'a>,
+    ) -> Authors<'a> {
         Authors { history, records, may_continue, known: BTreeMap::new() }
     }
 
     /// Adds the change to each step that has an object. Objects of the request have none.
-    pub fn add_to(&mut self, answer: &mut Answer) -> Result<(), Fatal> {
+    pub(crate) fn add_to(&mut self, answer: &mut Answer) -> Result<(), Fatal> {
         for step in answer.halves.iter_mut().flat_map(|half| &mut half.steps) {
             if let Some(origin) = &step.origin {
                 step.change = self.of(origin)?;
@@ -40,7 +44,7 @@ impl<'a> Authors<'a> {
     }
 
     /// The last change of an object or of its rule.
-    pub fn of(&mut self, origin: &Origin) -> Result<Option<Change>, Fatal> {
+    pub(crate) fn of(&mut self, origin: &Origin) -> Result<Option<Change>, Fatal> {
         let Some(record) = self.records.get(&origin.key).filter(|_| (self.may_continue)()) else {
             return Ok(None);
         };

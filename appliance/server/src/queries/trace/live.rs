@@ -28,7 +28,12 @@ const DURATION_MIN: Duration = Duration::from_secs(1);
 const FIELDS: [&str; 6] = ["from", "to", "via", "dnat", "live", "for"];
 
 /// Runs the trace, and returns its status.
-pub async fn trace(api: &Api, call: &Call<'_>, spec: &Spec, question: &Question) -> Result<Value, ApiError> {
+pub(super) async fn trace(
+    api: &Api,
+    call: &Call<'_>,
+    spec: &Spec,
+    question: &Question,
+) -> Result<Value, ApiError> {
     let user = call.caller.name();
     if call.caller.role() != Some(&Role::Admin) {
         let message = format!("User {user:?} cannot trace real packets: this needs the role admin");

@@ -7,9 +7,9 @@
 //! [`state`] finds the policy that the question is about, `appliance_analysis::tracer` answers, and [`authors`] finds the author
 //! of each rule. With [`live`], the hosts trace real packets instead.
 
-pub mod authors;
-pub mod live;
-pub mod state;
+pub(crate) mod authors;
+pub(crate) mod live;
+pub(crate) mod state;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -81,7 +81,7 @@ struct TraceStatus {
     answer: TraceAnswer,
 }
 
-pub async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let spec: Spec = queries::read_spec(call, KIND, body)?;
     let question = question(&spec).map_err(|error| Status::bad_request(format!("spec.{error}")))?;
     if spec.live || spec.duration.is_some() {

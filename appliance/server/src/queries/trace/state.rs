@@ -17,7 +17,7 @@ use crate::queries;
 use crate::verbs::revisions::revision_at;
 
 /// The revision that a client asks for. `None` stands for the current one.
-pub fn revision(
+pub(crate) fn revision(
     history: &History,
     revision: Option<u64>,
     time: Option<OffsetDateTime>,
@@ -31,7 +31,7 @@ pub fn revision(
 }
 
 /// The policy of an earlier revision. Most of its objects are those of the current one, and are prepared already.
-pub async fn at(registry: &Registry, revision: Revision) -> Result<Prepared, ApiError> {
+pub(crate) async fn at(registry: &Registry, revision: Revision) -> Result<Prepared, ApiError> {
     if registry.is_future(revision.0) {
         registry.wait_until_fresh(Freshness::Latest).await?;
     }
@@ -51,7 +51,7 @@ pub async fn at(registry: &Registry, revision: Revision) -> Result<Prepared, Api
 }
 
 /// The name of the trial that was open at an earlier revision. The archive does not know it.
-pub async fn trial_at(history: &History, revision: Revision) -> Option<String> {
+pub(crate) async fn trial_at(history: &History, revision: Revision) -> Option<String> {
     if history.is_compacted(revision) {
         return None;
     }
@@ -60,7 +60,7 @@ pub async fn trial_at(history: &History, revision: Revision) -> Option<String> {
 }
 
 /// What the open trial changes.
-pub fn trial_changes(registry: &Registry) -> Result<Changes, ApiError> {
+pub(crate) fn trial_changes(registry: &Registry) -> Result<Changes, ApiError> {
     let none = || Status::bad_request("spec.trial: no trial is open");
     let key = ResourceKey::global(Kind::Trial, registry.open_trial_name()?.ok_or_else(none)?);
     let AnyResource::Trial(trial) = registry.current(&key)?.resource else { return Err(none().into()) };

@@ -31,7 +31,7 @@ use crate::call::Call;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Checks whether this request may confirm a trial. Returns a note for the status of the trial.
-pub async fn check(
+pub(crate) async fn check(
     api: &Api,
     call: &Call<'_>,
     trial: &Trial,

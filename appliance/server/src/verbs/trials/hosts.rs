@@ -21,7 +21,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The hosts that are not known to enforce a trial.
-pub struct Hosts {
+pub(crate) struct Hosts {
     /// Each host that does not enforce the whole change, with its reason.
     not_tried: Vec<String>,
     silent: Vec<String>,
@@ -30,7 +30,10 @@ pub struct Hosts {
 }
 
 impl Hosts {
-    pub async fn ask(cluster: &ClusterHandle, trial: &Versioned<OpenTrial>) -> Result<Hosts, ApiError> {
+    pub(crate) async fn ask(
+        cluster: &ClusterHandle,
+        trial: &Versioned<OpenTrial>,
+    ) -> Result<Hosts, ApiError> {
         let (answers, silent) = ask(cluster, trial.revision).await?;
         let lost = answers.is_some().then(|| silent.difference(&trial.value.absent).cloned().collect());
         let not_tried = answers
@@ -43,7 +46,7 @@ impl Hosts {
 
     /// All reasons against a confirmation. A login proves nothing at a host that does not enforce the whole change. A host that
     /// the change has cut off, for example from its VPN, would be cut off again by the confirmed policy, without a time limit.
-    pub fn objections(&self) -> Vec<String> {
+    pub(crate) fn objections(&self) -> Vec<String> {
         let not_tried =
             first_of(&self.not_tried).map(|hosts| format!("not all hosts have tried the change: {hosts}"));
         let lost = match &self.lost {
@@ -55,13 +58,13 @@ impl Hosts {
     }
 
     /// The warning about hosts without an answer. In a large cluster, some are always off.
-    pub fn warning(&self, consequence: &str) -> Option<String> {
+    pub(crate) fn warning(&self, consequence: &str) -> Option<String> {
         Some(format!("no answer from {}; such a host {consequence}", first_of(&self.silent)?))
     }
 }
 
 /// The hosts that do not answer before a trial begins. Empty if the question fails, because then nothing is known.
-pub async fn absent(cluster: &ClusterHandle) -> Result<BTreeSet<String>, ApiError> {
+pub(crate) async fn absent(cluster: &ClusterHandle) -> Result<BTreeSet<String>, ApiError> {
     let (answers, silent) = ask(cluster, Revision::ZERO).await?;
     Ok(if answers.is_some() { silent } else { BTreeSet::new() })
 }

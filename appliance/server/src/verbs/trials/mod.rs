@@ -3,8 +3,8 @@
 //! Each object of a trial passes the checks of a transaction ([`super::transaction`]), and the caller needs the permission to write it.
 //! [`conditions`] protects operators from the confirmation of a change that has locked them out.
 
-pub mod conditions;
-pub mod hosts;
+pub(crate) mod conditions;
+pub(crate) mod hosts;
 #[cfg(test)]
 mod tests;
 
@@ -38,7 +38,7 @@ const BEGIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Api {
     /// Checks and stores a new trial. The hosts begin to enforce it.
-    pub async fn start_trial(
+    pub(crate) async fn start_trial(
         &self,
         call: &Call<'_>,
         author: Author,
@@ -68,7 +68,7 @@ impl Api {
 
     /// Warns a client that reads stored objects if the hosts enforce others now. `path` is the key of an object, or the prefix of a
     /// list.
-    pub fn warn_of_trial(&self, path: &str, response: http::Response<ApiBody>) -> Answer {
+    pub(crate) fn warn_of_trial(&self, path: &str, response: http::Response<ApiBody>) -> Answer {
         let Some(open) = open_trial::read(self.registry.reader())? else { return Ok(response) };
         let is_read = |key: &&String| *key == path || (path.ends_with('/') && key.starts_with(path));
         let changed: Vec<ResourceKey> =
@@ -92,7 +92,7 @@ impl Api {
     }
 
     /// Ends the open trial. `next` is its object with the decision.
-    pub async fn decide_trial(
+    pub(crate) async fn decide_trial(
         &self,
         call: &Call<'_>,
         author: Author,
