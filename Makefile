@@ -1,49 +1,71 @@
-# `make run` starts a node, `make test` runs all tests. Both install missing packages first.
+# `make run` starts a node, `make test` runs the tests. Both install missing packages first.
 
 SHELL := /bin/sh
 ROOT := $(if $(filter 0,$(shell id -u)),,sudo -E)
 # The tests create network namespaces and loop devices, so they run as root. cargo does not.
 RUNNER := $(if $(ROOT),--config 'target."cfg(all())".runner = "$(ROOT)"',)
 RUN_DIR := target/run
+# One set of packages for all builds of tests. Other sets have other features, and would build the dependencies again.
+PACKAGES := --workspace --exclude appliance-bench
 
-.PHONY: help run build test test-platforms check demo bench bench-fleet deny setup setup-test setup-bench clean
+# With fixed seeds, a commit passes or fails in the same way in each run.
+export APPLIANCE_SEED ?= 1
+export PROPTEST_RNG_SEED ?= 1
+
+.PHONY: help run build quick test test-all test-rest test-random test-platforms check demo bench bench-fleet deny clean
+.PHONY: setup setup-test setup-test-all setup-bench
 
 help:
-	@echo 'make run     install missing packages, build, start one node on this host (data in $(RUN_DIR))'
-	@echo 'make test    install missing packages, build, run all tests (namespaces, real packets, kubectl)'
-	@echo 'make test-platforms  run the packet tests with nft 1.1, and on kernel 6.1 in a virtual machine'
-	@echo 'make demo    show allowed traffic before and after a policy, between two network namespaces'
-	@echo 'make bench   compare the speed with etcd, kubectl and nft (release build, some minutes)'
-	@echo 'make bench-fleet  measure a cluster of 250 hosts, and one with 5000 replicas without a store (some minutes; NODES=100 REPLICAS=1000 for other sizes)'
-	@echo 'make check   formatting, clippy and documentation, warnings denied'
-	@echo 'make deny    check licences and banned dependencies (needs cargo-deny)'
+	@echo 'make run       build, and start one node on this host (data in $(RUN_DIR))'
+	@echo 'make build     build the fully optimised binary, target/release/appliance'
+	@echo 'make quick     unit tests and golden files of what has changed; needs no root'
+	@echo 'make test      also kernel and end-to-end tests with real packets'
+	@echo 'make test-all  also the Go, Python and Rust clients, upgrades from each release, fuzzing, long simulations'
+	@echo 'make test-random     make test with new seeds'
+	@echo 'make test-platforms  the packet tests with nft 1.1, and on kernel 6.1 in a virtual machine'
+	@echo 'make demo      show allowed traffic before and after a policy, between two network namespaces'
+	@echo 'make bench     compare the speed with etcd, kubectl and nft (release build, some minutes)'
+	@echo 'make bench-fleet     measure 250 hosts, and 5000 replicas without a store (NODES=100 REPLICAS=1000 for other sizes)'
+	@echo 'make check     formatting, clippy and documentation, warnings denied'
+	@echo 'make deny      check licences and banned dependencies (needs cargo-deny)'
 
 run: setup
-	cargo build --release
+	cargo build --profile local
 	@mkdir -p $(RUN_DIR)
-	@sh tests/run $(RUN_DIR) target/release/appliance $(ROOT)
+	@sh tests/run $(RUN_DIR) target/local/appliance $(ROOT)
 
 build: setup
-	cargo build --workspace
+	cargo build --release
 
-# All targets in one build. Otherwise the features that the tests need would build the dependencies twice.
-# Most tests wait for other processes, so two run on each core.
-test: export RUST_TEST_THREADS ?= $(shell expr 2 '*' $$(nproc))
+quick:
+	@tests/schedule quick
+
 # The tests of the API write their requests there, as the first inputs of the fuzz targets.
 test: export FUZZ_SEEDS = $(CURDIR)/target/fuzz/seeds
 test: setup-test
-	cargo build --workspace --all-targets
 	@mkdir -p $(FUZZ_SEEDS)
-	cargo test --workspace --no-fail-fast $(RUNNER)
+	@SUDO='$(ROOT)' tests/schedule all
+
+test-all: test test-rest
+
+test-rest: setup-test-all
+	cargo build $(PACKAGES) --bins --tests
+	cargo test $(PACKAGES) $(RUNNER) --test it -- --test-threads 4 interop::
+	SIM_SEEDS=2000 cargo test $(PACKAGES) --lib -- no_schedule_breaks_a_guarantee
+	SIM_SEEDS=10000 cargo test $(PACKAGES) --lib -- trial_simulation
 	tests/fuzz/run
+
+test-random:
+	@seed=$$(od -A n -N 4 -t u4 /dev/urandom | tr -d ' ') && set -x && \
+		APPLIANCE_SEED=$$seed PROPTEST_RNG_SEED=$$seed SIM_FIRST=$$seed $(MAKE) test
 
 test-platforms: setup-test
 	@tests/setup platforms
-	cargo build --workspace --all-targets
+	cargo build $(PACKAGES) --bins --tests
 	$(ROOT) tests/platforms
 
 demo: setup-test
-	cargo build --release -p appliance -p appliance-tests
+	cargo build --release -p appliance -p appliance-bench
 	$(ROOT) target/release/demo
 
 bench: setup-bench
@@ -58,13 +80,13 @@ bench: setup-bench
 bench-fleet: NODES ?= 250
 bench-fleet: REPLICAS ?= 5000
 bench-fleet: setup-bench
-	cargo build --release -p appliance -p appliance-tests
+	cargo build --release -p appliance -p appliance-bench
 	$(ROOT) target/release/bench_fleet --nodes $(NODES)
 	$(ROOT) target/release/bench_replicas --replicas $(REPLICAS)
 
 check:
 	cargo fmt --all --check
-	shellcheck tests/platforms
+	shellcheck tests/platforms tests/schedule
 	cargo clippy --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --document-private-items
 
@@ -77,6 +99,9 @@ setup:
 
 setup-test:
 	@tests/setup test
+
+setup-test-all:
+	@tests/setup test-all
 
 setup-bench:
 	@tests/setup bench
