@@ -8,8 +8,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use appliance_tests::prerequisites;
-
-use crate::testbed::{BARE, Testbed};
+use appliance_tests::testbed::{BARE, Testbed};
 
 /// The time limit of a program, in seconds.
 const TIME_LIMIT: &str = "180";

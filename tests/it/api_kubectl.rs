@@ -9,8 +9,7 @@ use std::thread;
 use appliance_tests::ctl::{CommandOutput, run};
 use appliance_tests::eventually::TIMEOUT;
 use appliance_tests::prerequisites;
-
-use crate::testbed::{BARE, Testbed, object, policy};
+use appliance_tests::testbed::{BARE, Testbed, object, policy};
 
 /// The kubectl 1.20 of Debian 12, and the current one from `tests/clients/go`.
 fn kubectls() -> [PathBuf; 2] {

@@ -4,8 +4,7 @@
 use appliance_tests::eventually::eventually;
 use appliance_tests::netns::Lan;
 use appliance_tests::node::Node;
-
-use crate::testbed::Testbed;
+use appliance_tests::testbed::Testbed;
 
 /// The manifest of the how-to, with values for its placeholders.
 fn how_to(name: &str, interface: &str) -> String {

@@ -4,8 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use appliance_tests::ctl::CommandOutput;
-
-use crate::testbed::{Testbed, object, policy};
+use appliance_tests::testbed::{Testbed, object, policy};
 
 /// The output of a real Calico; its README explains the files.
 fn data() -> PathBuf {

@@ -1,86 +1,17 @@
 //! Clock jumps. Only certificates and tokens use the wall clock; revisions and elections do not.
-//!
-//! libfaketime changes the clocks of the nodes, because namespaces cannot change the wall clock.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
 use appliance_tests::chaos::{Plan, record};
+use appliance_tests::clocks::{
+    TEN_YEARS, clock_environment, cluster_with_adjustable_clocks, set_clock_offset,
+};
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::ctl::run;
 use appliance_tests::prerequisites::{appliance, previous_appliance, tool};
 use appliance_tests::rng::{Rng, seed};
-
-use crate::testbed::Testbed;
-
-/// The library that `make setup-test` unpacks.
-fn library() -> PathBuf {
-    let tools = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace").join("target/tools");
-    let path = tools.join("libfaketimeMT.so.1");
-    assert!(path.exists(), "{} is missing: run `make setup-test`", path.display());
-    path
-}
-
-/// The variables that change the wall clock of a process by the offset in this file. The monotonic clock is not
-/// changed.
-pub(crate) fn clock_environment(offset_file: &Path) -> [(&'static str, String); 5] {
-    [
-        ("LD_PRELOAD", library().display().to_string()),
-        ("FAKETIME_TIMESTAMP_FILE", offset_file.display().to_string()),
-        ("FAKETIME_NO_CACHE", "1".to_owned()),
-        ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
-        ("DONT_FAKE_MONOTONIC", "1".to_owned()),
-    ]
-}
-
-/// Three members, and one file for each with the offset of its clock, at first 0.
-pub(crate) fn cluster_with_adjustable_clocks(directory: &Path, seed: u64) -> (Cluster, Vec<PathBuf>) {
-    adjustable_cluster(directory, Options { seed, ..Options::default() })
-}
-
-/// The same with options.
-pub(crate) fn adjustable_cluster(directory: &Path, options: Options) -> (Cluster, Vec<PathBuf>) {
-    let mut cluster = Cluster::prepare(3, options);
-    let offset_files: Vec<PathBuf> = (0..3).map(|number| directory.join(format!("clock-{number}"))).collect();
-    for (node, offset_file) in cluster.nodes.iter_mut().zip(&offset_files) {
-        set_clock_offset(offset_file, 0);
-        for (variable, value) in clock_environment(offset_file) {
-            node.set_environment(variable, &value);
-        }
-    }
-    cluster.nodes[0].run();
-    cluster.join(1, 0);
-    cluster.join(2, 0);
-    cluster.wait_healthy();
-    (cluster, offset_files)
-}
-
-impl Testbed {
-    /// Restarts the node, and returns the file with the offset of its clock.
-    pub(crate) fn adjustable_clock(&mut self) -> PathBuf {
-        let offset_file = self.node.data_dir().with_file_name("clock");
-        set_clock_offset(&offset_file, 0);
-        for (variable, value) in clock_environment(&offset_file) {
-            self.node.set_environment(variable, &value);
-        }
-        self.node.stop();
-        self.node.run();
-        offset_file
-    }
-}
-
-/// Sets the offset of a clock in seconds.
-pub(crate) fn set_clock_offset(offset_file: &Path, seconds: i64) {
-    // The node can read the file at any time, so it is replaced atomically.
-    let new = offset_file.with_extension("new");
-    fs::write(&new, format!("{seconds:+}\n")).expect("write the offset");
-    fs::rename(&new, offset_file).expect("put it in place");
-}
-
-/// Ten years in seconds. No certificate is valid then.
-const TEN_YEARS: i64 = 10 * 365 * 86_400;
 
 #[test]
 fn clock_jumps_lose_nothing_and_cause_no_election() {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use appliance_tests::chaos::{Plan, record};
 use appliance_tests::cluster::{Cluster, Options};
+use appliance_tests::damage::{flip_bits, listed};
 use appliance_tests::rng::{Rng, seed};
 use appliance_tests::slow_disk::SlowDisk;
 use appliance_tests::tmpfs::Tmpfs;
@@ -90,7 +91,7 @@ fn slow_disk_of_a_leader_causes_an_election_and_loses_nothing() {
 
 /// The damaged files.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Damage {
+enum Damage {
     Database,
     DatabaseAndNewestSnapshot,
     DatabaseAndSnapshots,
@@ -108,7 +109,7 @@ const REJOIN_LOG_LINES: [&str; 2] = ["a new copy is fetched from the other membe
 
 impl Damage {
     /// The files to damage in a data directory.
-    pub(crate) fn files(self, data_dir: &Path) -> Vec<PathBuf> {
+    fn files(self, data_dir: &Path) -> Vec<PathBuf> {
         let store = data_dir.join("store");
         let name = fs::read_to_string(store.join("CURRENT")).expect("the name of the database");
         let database = store.join(name.trim()).join("db");
@@ -140,18 +141,6 @@ impl Damage {
     fn is_repaired_locally(self) -> bool {
         matches!(self, Damage::Database | Damage::DatabaseAndNewestSnapshot)
     }
-}
-
-/// The files with this extension, the oldest first.
-fn listed(directory: &Path, extension: &str) -> Vec<PathBuf> {
-    let entries = fs::read_dir(directory).expect("list a directory");
-    let mut files: Vec<PathBuf> = entries.map(|entry| entry.expect("an entry").path()).collect();
-    files.retain(|file| file.extension().is_some_and(|found| found == extension));
-    files.sort_by_key(|file| {
-        let name = file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-        (name.len(), name)
-    });
-    files
 }
 
 /// Waits until a member has two snapshots and a compacted log, so that each kind of damage has one possible repair.
@@ -250,20 +239,4 @@ const ALIGNMENT_OFFSET: u64 = 61;
 fn flip_alignment(path: &Path) {
     let file = OpenOptions::new().write(true).open(path).expect("open the file");
     file.write_all_at(&[1], ALIGNMENT_OFFSET).expect("flip a bit");
-}
-
-/// One byte of each block with this length is damaged. Every record, page and frame is longer.
-const DAMAGE_EVERY: usize = 64;
-
-/// Flips bits in the whole written part of a file. Log files end with unused zeros.
-pub(crate) fn flip_bits(path: &Path, rng: &mut Rng) {
-    let file = OpenOptions::new().write(true).open(path).expect("open the file");
-    let whole = fs::read(path).expect("read the file");
-    let written = whole.iter().rposition(|byte| *byte != 0).expect("something is written") + 1;
-    for begin in (0..written).step_by(DAMAGE_EVERY) {
-        let length = DAMAGE_EVERY.min(written - begin);
-        let at = begin + usize::try_from(rng.below(length as u64)).expect("small");
-        file.write_all_at(&[whole[at] ^ 0x55], at as u64).expect("flip a byte");
-    }
-    eprintln!("damaged {written} bytes of {}", path.display());
 }

@@ -7,23 +7,17 @@ use std::thread;
 
 use appliance_tests::api::{Api, Response};
 use appliance_tests::cluster::{API_PORT, Cluster, Options, name};
+use appliance_tests::enforcement::{CLOSED, OPEN, answers_during, endpoints};
 use appliance_tests::eventually::eventually_true;
+use appliance_tests::log_lines::{SNAPSHOT_RECEIVED, STOPPED};
 use appliance_tests::packets::{self, Listeners};
 use appliance_tests::rng::seed;
 use appliance_tests::sets::SETS;
 use appliance_tests::stop_on_drop::StopOnDrop;
 use serde_json::{Value, json};
 
-use crate::cluster_policy::{CLOSED, OPEN, answers_during, endpoints};
-
 /// The member with the injected fault.
 const DIVERGED: usize = 2;
-
-/// The log line when consensus stops on that member.
-pub(crate) const STOPPED: &str = "the data of this member differs from the other members' data";
-
-/// The log line of a member that received a snapshot.
-pub(crate) const SNAPSHOT_RECEIVED: &str = "received a snapshot of";
 
 /// A cluster of three members with enforcement. One member applies a certain write differently. The logs are so short
 /// that a new copy needs a snapshot.

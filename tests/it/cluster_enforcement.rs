@@ -3,48 +3,18 @@
 
 use std::fs;
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
-use std::thread;
 
 use appliance_tests::api::Api;
 use appliance_tests::cluster::{Cluster, Options, TIMEOUT, name};
-use appliance_tests::ctl::{CommandOutput, program, run};
+use appliance_tests::damage::{flip_bits, listed};
+use appliance_tests::enforcement::{
+    CLOSED, NO_FAILSAFES, OPEN, answers_during, close_hosts, endpoints, enforcing_cluster, none_reached,
+    outside_host, reached,
+};
 use appliance_tests::eventually::{eventually, eventually_true};
-use appliance_tests::netns::Host;
-use appliance_tests::node::Node;
+use appliance_tests::kubectl::kubectl_at;
 use appliance_tests::packets::{self, Listeners};
 use appliance_tests::rng::{Rng, seed};
-
-use crate::cluster_disks::{Damage, flip_bits};
-use crate::cluster_policy::{CLOSED, NO_FAILSAFES, OPEN, answers_during, endpoints, outside_host};
-
-pub(crate) fn enforcing_cluster() -> Cluster {
-    Cluster::form_with(3, Options { seed: seed(), enforce: true, ..Options::default() })
-}
-
-/// The kubectl 1.20 of Debian 12 from `make setup-test`, or the one in the PATH.
-fn kubectl() -> PathBuf {
-    let unpacked = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/tools/usr/bin/kubectl");
-    if unpacked.is_file() {
-        return unpacked;
-    }
-    let installed = PathBuf::from(program("sh", &["-c", "command -v kubectl"]).out.trim());
-    assert!(installed.is_file(), "kubectl is missing: run `make setup-test`");
-    installed
-}
-
-/// Runs `kubectl` on the host of a node.
-pub(crate) fn kubectl_at(cluster: &Cluster, number: usize, arguments: &[&str], input: &str) -> CommandOutput {
-    kubectl_from(&cluster.hosts[number], &cluster.nodes[number], arguments, input)
-}
-
-/// Runs `kubectl` for a node on any host.
-pub(crate) fn kubectl_from(host: &Host, node: &Node, arguments: &[&str], input: &str) -> CommandOutput {
-    let mut command = host.namespace.command(kubectl().to_str().expect("a printable path"));
-    command.arg("--cache-dir").arg(node.data_dir().join("../kube-cache"));
-    command.arg("--kubeconfig").arg(node.kubeconfig()).args(arguments);
-    run(&mut command, input)
-}
 
 #[test]
 fn every_node_accepts_writes_and_every_host_enforces_them() {
@@ -98,43 +68,13 @@ fn policy_cannot_block_new_members() {
     );
 }
 
-/// Connects to all hosts at the same time, because each dropped connection needs the whole timeout.
-pub(crate) fn reached(outsider: &Host, hosts: &[IpAddr], port: u16) -> Vec<bool> {
-    thread::scope(|scope| {
-        let asked: Vec<_> = hosts
-            .iter()
-            .map(|host| scope.spawn(move || packets::tcp(&outsider.namespace, *host, port)))
-            .collect();
-        asked.into_iter().map(|asked| asked.join().expect("an answer")).collect()
-    })
-}
-
-/// Closes all hosts except for the failsafe ports, and waits until this policy is saved on their disks.
-pub(crate) fn close_hosts(outsider: &Host, cluster: &Cluster, hosts: &[IpAddr]) {
-    let _ = cluster.nodes[0].ctl_with(&["apply", "-f", "-"], &endpoints(hosts.len())).success();
-    for node in &cluster.nodes {
-        let saved = node.data_dir().join("dataplane/ruleset.nft");
-        let has_endpoint = || fs::read_to_string(&saved).is_ok_and(|text| text.contains("eth0"));
-        eventually_true("the ruleset to be saved", has_endpoint);
-    }
-    let _ = eventually(
-        "every host to be closed",
-        || reached(outsider, hosts, CLOSED),
-        |reached| none_reached(reached),
-    );
-}
-
-pub(crate) fn none_reached(reached: &[bool]) -> bool {
-    reached.iter().all(|reached| !reached)
-}
-
 /// Deletes the database of one member and damages the log of another.
 fn damage(cluster: &Cluster, [database, log]: [usize; 2]) {
     let store = cluster.nodes[database].data_dir().join("store");
     let name = fs::read_to_string(store.join("CURRENT")).expect("the name of the database");
     fs::remove_dir_all(store.join(name.trim())).expect("lose the database");
     let mut rng = Rng::new(seed());
-    let files = Damage::Log.files(&cluster.nodes[log].data_dir());
+    let files = listed(&cluster.nodes[log].data_dir().join("wal"), "raftlog");
     files.iter().for_each(|file| flip_bits(file, &mut rng));
 }
 

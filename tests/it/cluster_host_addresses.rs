@@ -3,11 +3,10 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 use appliance_tests::cluster::{Cluster, Options, name};
+use appliance_tests::enforcement::{CLOSED, OPEN};
 use appliance_tests::netns::Host;
 use appliance_tests::packets::{self, Listeners};
 use appliance_tests::rng::seed;
-
-use crate::cluster_policy::{CLOSED, OPEN};
 
 /// h1 accepts only clients. h2 is a client.
 const SERVER_AND_CLIENT: &str = "

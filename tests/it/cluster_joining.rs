@@ -1,16 +1,14 @@
 //! Joining a cluster: through any member, at the same time, after an interruption, and after a removal.
 
-use std::fs;
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use appliance_tests::cluster::{Cluster, Options, name};
 use appliance_tests::ctl::run;
 use appliance_tests::prerequisites;
+use appliance_tests::replicas::REPLICA_ONLY;
 use appliance_tests::rng::{Rng, seed};
 use appliance_tests::sets::{self, SETS};
-
-use crate::cluster_replica_connections::REPLICA_ONLY;
 
 fn prepared(size: usize) -> Cluster {
     Cluster::prepare(size, Options { seed: seed(), ..Options::default() })

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use appliance_tests::api::Api;
+use appliance_tests::certificates::server_certificate;
 use appliance_tests::cluster::Cluster;
 use appliance_tests::ctl::{CommandOutput, program, run};
 use appliance_tests::eventually::eventually;
@@ -302,17 +303,6 @@ fn ca_rotation_keeps_all_clients_until_it_is_finished() {
     assert_eq!(server_certificate(&test.host, 6443), new.trim());
     assert_eq!(test.node.pid(), pid, "the node did not restart");
     assert_eq!(test.as_root("GET", "/cluster/ca", &Value::Null)["phase"], "stable");
-}
-
-/// The certificate that the server on this port uses.
-pub(crate) fn server_certificate(host: &Host, port: u16) -> String {
-    let mut command = host.namespace.command("openssl");
-    command.args(["s_client", "-connect", &format!("127.0.0.1:{port}"), "-servername", "appliance"]);
-    let printed = run(&mut command, "").out;
-    let end = "-----END CERTIFICATE-----";
-    let begin = printed.find("-----BEGIN CERTIFICATE-----").unwrap_or(printed.len());
-    let stop = printed.find(end).map_or(printed.len(), |at| at + end.len());
-    printed[begin..stop.max(begin)].to_owned()
 }
 
 #[test]

@@ -5,15 +5,13 @@ use std::thread;
 
 use appliance_tests::api::Api;
 use appliance_tests::cluster::{Cluster, Options};
+use appliance_tests::log_lines::STOPPED;
+use appliance_tests::replicas::{GROUP, REPLICA_ONLY, wait_group, with_role, write};
 use appliance_tests::rng::seed;
 use appliance_tests::sets::{self, SETS};
 use appliance_tests::stop_on_drop::StopOnDrop;
 use appliance_tests::tmpfs::Tmpfs;
 use serde_json::json;
-
-use crate::cluster_divergence::STOPPED;
-use crate::cluster_replica_connections::REPLICA_ONLY;
-use crate::cluster_replicas::{GROUP, wait_group, with_role, write};
 
 /// All hosts.
 const HOSTS: usize = 30;

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use appliance_tests::chaos::{Plan, record};
 use appliance_tests::cluster::{Cluster, Options, name};
+use appliance_tests::log_lines::SNAPSHOT_RECEIVED;
 use appliance_tests::rng::seed;
-
-use crate::cluster_divergence::SNAPSHOT_RECEIVED;
 
 #[test]
 fn membership_changes_under_load_lose_nothing() {

@@ -4,10 +4,9 @@ use std::fs;
 use std::net::IpAddr;
 
 use appliance_tests::cluster::{Cluster, Options, name};
+use appliance_tests::enforcement::NO_FAILSAFES;
 use appliance_tests::netns::Host;
 use appliance_tests::rng::seed;
-
-use crate::cluster_policy::NO_FAILSAFES;
 
 /// Runs a program in a mount namespace with another `/etc/hosts`.
 const WITH_HOSTS: &str = "mount --bind \"$0\" /etc/hosts && exec \"$@\"";

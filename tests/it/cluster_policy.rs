@@ -1,89 +1,14 @@
 //! Hosts stay closed during failures of the cluster: packets to a closed port are never answered.
 
-use std::fs;
-use std::net::{IpAddr, UdpSocket};
-use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::net::IpAddr;
+use std::time::Duration;
+use std::{fs, thread};
 
 use appliance_tests::cluster::{Cluster, Options, name};
+use appliance_tests::enforcement::{CLOSED, NO_FAILSAFES, OPEN, answers_during, endpoints, outside_host};
 use appliance_tests::eventually::eventually_true;
-use appliance_tests::netns::Host;
 use appliance_tests::packets::{self, Listeners};
 use appliance_tests::rng::seed;
-use appliance_tests::stop_on_drop::StopOnDrop;
-
-pub(crate) const CLOSED: u16 = 8055;
-pub(crate) const OPEN: u16 = 22;
-
-/// Disables all failsafe ports. Only the ports of the cluster itself stay open.
-pub(crate) const NO_FAILSAFES: &str = "
-apiVersion: projectcalico.org/v3
-kind: FelixConfiguration
-metadata: {name: default}
-spec: {failsafeInboundHostPorts: [], failsafeOutboundHostPorts: []}
-";
-
-/// An endpoint for every node that allows only the failsafe ports.
-pub(crate) fn endpoints(nodes: usize) -> String {
-    let endpoint = |number: usize| {
-        let (name, address) = (name(number), format!("172.17.0.{}", number + 2));
-        format!(
-            "---\napiVersion: projectcalico.org/v3\nkind: HostEndpoint\nmetadata: {{name: {name}-eth0}}\n\
-             spec: {{node: {name}, interfaceName: eth0, expectedIPs: [{address}]}}\n"
-        )
-    };
-    (0..nodes).map(endpoint).collect()
-}
-
-/// The source ports of the datagrams. They are outside the range of the kernel, because conntrack still allows flows
-/// from before the host was closed.
-const SOURCE_PORTS: Range<u16> = 10_000..30_000;
-
-/// Sends datagrams at the closed port of every host while `f` runs, and counts the answers.
-pub(crate) fn answers_during(outsider: &Host, hosts: &[IpAddr], f: impl FnOnce()) -> (usize, usize) {
-    let (stop, sent, answered) = (AtomicBool::new(false), AtomicUsize::new(0), AtomicUsize::new(0));
-    thread::scope(|scope| {
-        scope.spawn(|| {
-            outsider.namespace.inside(|| {
-                let since = Instant::now();
-                for (to, from) in hosts.iter().cycle().zip(SOURCE_PORTS.cycle()) {
-                    if stop.load(Ordering::Relaxed) {
-                        break;
-                    }
-                    // A new port for each datagram, so that each is a new flow and the policy applies.
-                    let Ok(socket) = UdpSocket::bind(("0.0.0.0", from)) else { continue };
-                    socket.set_read_timeout(Some(Duration::from_millis(3))).expect("a time limit");
-                    // Sending can fail during a partition, because the neighbour is unknown.
-                    sent.fetch_add(
-                        usize::from(socket.send_to(b"?", (*to, CLOSED)).is_ok()),
-                        Ordering::Relaxed,
-                    );
-                    if socket.recv(&mut [0; 8]).is_ok() {
-                        eprintln!(
-                            "{to} answered a datagram from port {from}, {:?} after the first",
-                            since.elapsed()
-                        );
-                        answered.fetch_add(1, Ordering::Relaxed);
-                    }
-                }
-            });
-        });
-        let over = StopOnDrop(&stop);
-        f();
-        drop(over);
-    });
-    (sent.into_inner(), answered.into_inner())
-}
-
-/// A host outside the cluster, the addresses of the members, and the echo servers on the members.
-pub(crate) fn outside_host(cluster: &Cluster) -> (Host, Vec<IpAddr>, Vec<Listeners>) {
-    let listeners =
-        cluster.hosts.iter().map(|host| Listeners::new(&host.namespace, &[CLOSED, OPEN])).collect();
-    let hosts = cluster.hosts.iter().map(|host| IpAddr::V4(host.ipv4)).collect();
-    (cluster.network.host(99), hosts, listeners)
-}
 
 #[test]
 fn hosts_stay_closed_during_cluster_failures() {

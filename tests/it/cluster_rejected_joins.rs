@@ -3,15 +3,14 @@
 use std::fs;
 use std::net::Ipv4Addr;
 
+use appliance_tests::clocks::{clock_environment, set_clock_offset};
 use appliance_tests::cluster::{Cluster, Options, name};
 use appliance_tests::ctl::run;
 use appliance_tests::netns::Host;
 use appliance_tests::node::Node;
+use appliance_tests::replicas::add_replicas;
 use appliance_tests::rng::seed;
 use serde_json::{Value, json};
-
-use crate::cluster_clocks::{clock_environment, set_clock_offset};
-use crate::cluster_replica_connections::add_replicas;
 
 /// Seconds. More than the shortest lifetime of a token, and less than the allowed clock difference.
 const TWO_MINUTES: i64 = 120;

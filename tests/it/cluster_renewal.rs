@@ -1,19 +1,17 @@
 //! Certificate renewal after two thirds of the lifetime: without a restart, an election or a failed request.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
+use appliance_tests::certificates::server_certificate;
+use appliance_tests::clocks::{clock_environment, cluster_with_adjustable_clocks, set_clock_offset};
 use appliance_tests::cluster::{Cluster, name};
 use appliance_tests::ctl::run;
 use appliance_tests::rng::seed;
 use appliance_tests::stop_on_drop::StopOnDrop;
 use serde_json::Value;
-
-use crate::cluster_clocks::{clock_environment, cluster_with_adjustable_clocks, set_clock_offset};
-use crate::cluster_keys::server_certificate;
 
 const NODES: &str = "https://appliance:6443/apis/projectcalico.org/v3/nodes";
 

@@ -9,19 +9,15 @@ use std::time::{Duration, Instant};
 
 use appliance_tests::api::Api;
 use appliance_tests::cluster::{Cluster, Options, name, port};
+use appliance_tests::enforcement::{CLOSED, NO_FAILSAFES, OPEN, endpoints};
 use appliance_tests::eventually::eventually;
 use appliance_tests::netem::Link;
 use appliance_tests::node::FOLLOWING;
 use appliance_tests::packets::{self, Listeners};
+use appliance_tests::replicas::{REPLICA_ONLY, add_replicas, write};
 use appliance_tests::rng::seed;
 use appliance_tests::sets::{self, SETS};
 use serde_json::{Value, json};
-
-use crate::cluster_policy::{CLOSED, NO_FAILSAFES, OPEN, endpoints};
-use crate::cluster_replicas::write;
-
-/// The setting that keeps a host out of the Raft group.
-pub(crate) const REPLICA_ONLY: &str = "APPLIANCE_REPLICA_ONLY";
 
 /// The path of the policies.
 const POLICIES_PATH: &str = "/apis/projectcalico.org/v3/globalnetworkpolicies";
@@ -33,21 +29,6 @@ kind: GlobalNetworkPolicy
 metadata: {name: allow-port}
 spec: {selector: all(), types: [Ingress], ingress: [{action: Allow, protocol: TCP, destination: {ports: [8055]}}]}
 ";
-
-/// Adds hosts that stay replicas. Returns their numbers.
-pub(crate) fn add_replicas(cluster: &mut Cluster, count: usize) -> Vec<usize> {
-    let replicas: Vec<usize> = (0..count).map(|_| cluster.add_host()).collect();
-    let token = cluster.token(0, &[]);
-    for number in &replicas {
-        cluster.nodes[*number].set_environment(REPLICA_ONLY, "true");
-        cluster.begin_join_with(*number, 0, &token);
-    }
-    for number in &replicas {
-        let followed = || cluster.nodes[*number].followed_member();
-        let _ = cluster.eventually("the replica to follow a member", followed, Option::is_some);
-    }
-    replicas
-}
 
 /// The numbers of the voters, as this node reports them.
 fn voters(cluster: &Cluster, observer: usize) -> BTreeSet<usize> {

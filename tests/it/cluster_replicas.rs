@@ -2,41 +2,10 @@
 
 use appliance_tests::api::Api;
 use appliance_tests::cluster::{Cluster, Options, name};
+use appliance_tests::replicas::{GROUP, REPLICA_ONLY, has_seal_key, role, wait_group, with_role, write};
 use appliance_tests::rng::seed;
 use appliance_tests::sets::SETS;
-use serde_json::{Value, json};
-
-use crate::cluster_replica_connections::REPLICA_ONLY;
-
-/// Voters and learners of a large cluster.
-pub(crate) const GROUP: usize = 7;
-
-/// The role of a host, as it sees itself.
-fn role(cluster: &Cluster, number: usize) -> Option<String> {
-    let member = cluster.member_seen_by(number, number)?;
-    member["role"].as_str().map(str::to_owned)
-}
-
-pub(crate) fn with_role(cluster: &Cluster, wanted: &str) -> Vec<usize> {
-    cluster.running().into_iter().filter(|number| role(cluster, *number).as_deref() == Some(wanted)).collect()
-}
-
-pub(crate) fn wait_group(cluster: &Cluster, size: usize) {
-    let group = || {
-        let members = [with_role(cluster, "voter"), with_role(cluster, "learner")].concat();
-        (members.len(), with_role(cluster, "replica").len())
-    };
-    let replicas = cluster.running().len() - size;
-    let _ = cluster.eventually("the group to have its size", group, |counts| *counts == (size, replicas));
-}
-
-/// Writes a set through one host.
-pub(crate) fn write(cluster: &Cluster, at: usize, set: &str) {
-    let object =
-        json!({"apiVersion": "projectcalico.org/v3", "kind": "GlobalNetworkSet", "metadata": {"name": set}});
-    let answer = Api::new(cluster.nodes[at].socket()).ask("POST", SETS, Some(&object)).expect("an answer");
-    assert_eq!(answer.status, 201, "{answer:?}");
-}
+use serde_json::Value;
 
 /// Checks that a default read through each running host returns the set, so that no host answers with old data.
 fn assert_readable(cluster: &Cluster, set: &str) {
@@ -50,10 +19,6 @@ fn assert_readable(cluster: &Cluster, set: &str) {
 /// Asks all hosts through this one. Returns what `ctl` prints.
 fn ping(cluster: &Cluster, at: usize) -> String {
     cluster.ctl(at, &["cluster", "ping", "--timeout", "3s"]).out
-}
-
-pub(crate) fn has_seal_key(cluster: &Cluster, number: usize) -> bool {
-    cluster.nodes[number].data_dir().join("pki/seal.key").exists()
 }
 
 #[test]

@@ -4,14 +4,13 @@ use std::process::Command;
 
 use appliance_resources::yaml;
 use appliance_tests::ctl::{CommandOutput, run};
+use appliance_tests::enforcement::OPEN;
+use appliance_tests::kubectl::{kubectl_at, kubectl_from};
+use appliance_tests::replicas::REPLICA_ONLY;
+use appliance_tests::testbed::{BARE, Testbed, object};
+use appliance_tests::trials::{Hosts, TRIED};
 use appliance_tests::{packets, prerequisites};
 use serde_json::{Value, json};
-
-use crate::cluster_enforcement::{kubectl_at, kubectl_from};
-use crate::cluster_policy::OPEN;
-use crate::cluster_replica_connections::REPLICA_ONLY;
-use crate::cluster_trials::{Hosts, TRIED};
-use crate::testbed::{BARE, Testbed, object};
 
 /// Runs `appliance ctl` in an SSH session that uses this connection.
 fn in_session(hosts: &Hosts, at: usize, session: &std::net::TcpStream, arguments: &[&str]) -> CommandOutput {

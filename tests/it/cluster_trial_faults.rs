@@ -3,17 +3,16 @@
 use std::thread;
 
 use appliance_tests::api::Api;
+use appliance_tests::clocks::{adjustable_cluster, set_clock_offset};
 use appliance_tests::cluster::{Options, PEER_PORT};
 use appliance_tests::ctl::CommandOutput;
 use appliance_tests::eventually::{eventually, eventually_true};
-use appliance_tests::packets;
 use appliance_tests::rng::seed;
+use appliance_tests::snapshots::{restore, snapshot_of};
+use appliance_tests::testbed::{BARE, Testbed, object, policy};
+use appliance_tests::trials::{Hosts, TRIED, trial_name};
+use appliance_tests::{packets, units};
 use serde_json::json;
-
-use crate::cluster_clocks::{adjustable_cluster, set_clock_offset};
-use crate::cluster_trials::{Hosts, TRIED, trial_name};
-use crate::testbed::{BARE, Testbed, object, policy};
-use crate::{disaster, units};
 
 const DAY: i64 = 86_400;
 
@@ -206,9 +205,9 @@ fn reboot_and_restore_end_a_trial() {
 
     try_open(&testbed, "default");
     let revision = testbed.revision();
-    let file = disaster::snapshot_of(&testbed.node, revision);
+    let file = snapshot_of(&testbed.node, revision);
     testbed.node.kill();
-    let _ = disaster::restore(&file, &testbed.node.data_dir(), &[]).success();
+    let _ = restore(&file, &testbed.node.data_dir(), &[]).success();
     testbed.node.run();
     eventually_true("the stored policy", || !testbed.reaches(8055));
     assert_eq!(testbed.node.ctl(&["trial", "status"]).failure(), "there is no trial\n");

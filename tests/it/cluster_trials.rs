@@ -2,35 +2,17 @@
 //! change.
 
 use std::io::{Read, Write};
-use std::net::IpAddr;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-use appliance_tests::cluster::{Cluster, PEER_PORT, name, port};
+use appliance_tests::cluster::{PEER_PORT, name, port};
 use appliance_tests::ctl::{CommandOutput, run};
+use appliance_tests::enforcement::{CLOSED, OPEN, endpoints, reached};
+use appliance_tests::kubectl::kubectl_at;
 use appliance_tests::netns::Host;
 use appliance_tests::packets::Listeners;
 use appliance_tests::prerequisites;
-use serde_json::{Value, json};
-
-use crate::cluster_enforcement::{enforcing_cluster, kubectl_at, reached};
-use crate::cluster_policy::{CLOSED, OPEN, endpoints, outside_host};
-
-/// Allows all traffic.
-const STORED: &str = "
----
-apiVersion: projectcalico.org/v3
-kind: GlobalNetworkPolicy
-metadata: {name: access}
-spec: {selector: all(), types: [Ingress, Egress], ingress: [{action: Allow}], egress: [{action: Allow}]}
-";
-
-/// The same policy on trial. Only the failsafe ports are open.
-pub(crate) const TRIED: &str = "
-apiVersion: projectcalico.org/v3
-kind: GlobalNetworkPolicy
-metadata: {name: access}
-spec: {selector: all(), types: [Ingress, Egress], egress: [{action: Allow}]}
-";
+use appliance_tests::trials::{Hosts, TRIED};
+use serde_json::json;
 
 /// An `nft` that sends the rules of a trial with jumps to missing chains, so that the kernel refuses them.
 const REFUSING_NFT: &str = r#"#!/bin/sh
@@ -47,95 +29,35 @@ const CONTROL_C: &str = "\u{3}";
 /// The port of the outside host in the network.
 const OUTSIDER: u8 = 99;
 
-/// Three hosts that allow all traffic by policy, and a host outside of the cluster.
-pub(crate) struct Hosts {
-    pub(crate) cluster: Cluster,
-    pub(crate) outsider: Host,
-    pub(crate) addresses: Vec<IpAddr>,
-    _listeners: Vec<Listeners>,
+/// Begins `appliance ctl apply --confirm` on a terminal of the outside host, and waits for its question. The operator
+/// types `y` too early, which must have no effect.
+fn ask_operator(hosts: &Hosts, duration: &str) -> Operator {
+    let file = hosts.cluster.nodes[0].data_dir().with_file_name("tried.yaml");
+    std::fs::write(&file, TRIED).expect("write the manifest");
+    let (program, kubeconfig) = (prerequisites::appliance(), hosts.cluster.nodes[0].kubeconfig());
+    let (program, kubeconfig, file) = (program.display(), kubeconfig.display(), file.display());
+    let command =
+        format!("exec {program} ctl --kubeconfig {kubeconfig} apply -f {file} --confirm {duration}");
+    let mut script = hosts.outsider.namespace.command("script");
+    script.args(["--quiet", "--return", "--command", &command, "/dev/null"]);
+    let mut terminal = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("start script");
+    writeln!(terminal.stdin.as_mut().expect("a piped standard input"), "y").expect("type an answer");
+    let mut output = terminal.stdout.take().expect("a piped standard output");
+    let (mut printed, mut byte) = (Vec::new(), [0]);
+    while !printed.ends_with(QUESTION.as_bytes()) {
+        let count = output.read(&mut byte).expect("read from the terminal");
+        assert_eq!(count, 1, "the command has ended: {}", String::from_utf8_lossy(&printed));
+        printed.push(byte[0]);
+    }
+    Operator { terminal, output }
 }
 
-impl Hosts {
-    pub(crate) fn new() -> Hosts {
-        Hosts::of(enforcing_cluster())
-    }
-
-    pub(crate) fn of(cluster: Cluster) -> Hosts {
-        let (outsider, addresses, listeners) = outside_host(&cluster);
-        let _ = cluster.nodes[0]
-            .ctl_with(&["apply", "--wait", "-f", "-"], &(STORED.to_owned() + &endpoints(3)))
-            .success();
-        let hosts = Hosts { cluster, outsider, addresses, _listeners: listeners };
-        hosts.wait_open([true; 3]);
-        hosts
-    }
-
-    /// Waits until exactly these hosts answer on the port that the trial closes.
-    pub(crate) fn wait_open(&self, expected: [bool; 3]) {
-        let ask = || reached(&self.outsider, &self.addresses, CLOSED);
-        let _ = self.cluster.eventually("the expected hosts to be open", ask, |open| *open == expected);
-    }
-
-    /// Starts a trial at a node, and waits until all hosts enforce it. Returns its name.
-    pub(crate) fn start(&self, at: usize, duration: &str) -> String {
-        self.start_with(at, duration, TRIED)
-    }
-
-    pub(crate) fn start_with(&self, at: usize, duration: &str, manifest: &str) -> String {
-        let arguments = ["apply", "-f", "-", "--confirm", duration, "--detach"];
-        let started = self.cluster.nodes[at].ctl_with(&arguments, manifest).success();
-        assert!(started.contains("1 object, in force on 3 of 3 nodes"), "{started}");
-        self.wait_open([false; 3]);
-        assert_eq!(reached(&self.outsider, &self.addresses, OPEN), [true; 3], "failsafe ports stay open");
-        trial_name(&started)
-    }
-
-    /// Begins `appliance ctl apply --confirm` on a terminal of the outside host, and waits for its question. The operator
-    /// types `y` too early, which must have no effect.
-    fn ask_operator(&self, duration: &str) -> Operator {
-        let file = self.cluster.nodes[0].data_dir().with_file_name("tried.yaml");
-        std::fs::write(&file, TRIED).expect("write the manifest");
-        let (program, kubeconfig) = (prerequisites::appliance(), self.cluster.nodes[0].kubeconfig());
-        let (program, kubeconfig, file) = (program.display(), kubeconfig.display(), file.display());
-        let command =
-            format!("exec {program} ctl --kubeconfig {kubeconfig} apply -f {file} --confirm {duration}");
-        let mut script = self.outsider.namespace.command("script");
-        script.args(["--quiet", "--return", "--command", &command, "/dev/null"]);
-        let mut terminal = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("start script");
-        writeln!(terminal.stdin.as_mut().expect("a piped standard input"), "y").expect("type an answer");
-        let mut output = terminal.stdout.take().expect("a piped standard output");
-        let (mut printed, mut byte) = (Vec::new(), [0]);
-        while !printed.ends_with(QUESTION.as_bytes()) {
-            let count = output.read(&mut byte).expect("read from the terminal");
-            assert_eq!(count, 1, "the command has ended: {}", String::from_utf8_lossy(&printed));
-            printed.push(byte[0]);
-        }
-        Operator { terminal, output }
-    }
-
-    /// Runs `appliance ctl apply --confirm` on a host, with a probe of this port of h3.
-    fn apply_with_probe(&self, client: &Host, port: u16) -> CommandOutput {
-        let mut command = client.namespace.command(prerequisites::appliance().to_str().expect("a path"));
-        command.args(["ctl", "--kubeconfig"]).arg(self.cluster.nodes[1].kubeconfig());
-        command.args(["apply", "-f", "-", "--confirm", "1h", "--probe"]);
-        run(command.arg(format!("{}:{port}", self.addresses[2])), TRIED)
-    }
-
-    pub(crate) fn wait_phase(&self, trial: &str, phase: &str) {
-        let read = || self.trial(trial)["status"]["phase"].clone();
-        let _ = self.cluster.eventually("the trial to end", read, |found| found == phase);
-    }
-
-    pub(crate) fn trial(&self, trial: &str) -> Value {
-        let printed = self.cluster.ctl(self.cluster.running()[0], &["get", "trial", trial, "-o", "json"]);
-        serde_json::from_str(&printed.out).unwrap_or_default()
-    }
-}
-
-/// The name of the trial in the output of `--confirm`.
-pub(crate) fn trial_name(started: &str) -> String {
-    let (_, name) = started.split_once("Trial ").expect("a trial");
-    name.split(':').next().expect("a name").to_owned()
+/// Runs `appliance ctl apply --confirm` on a host, with a probe of this port of h3.
+fn apply_with_probe(hosts: &Hosts, client: &Host, port: u16) -> CommandOutput {
+    let mut command = client.namespace.command(prerequisites::appliance().to_str().expect("a path"));
+    command.args(["ctl", "--kubeconfig"]).arg(hosts.cluster.nodes[1].kubeconfig());
+    command.args(["apply", "-f", "-", "--confirm", "1h", "--probe"]);
+    run(command.arg(format!("{}:{port}", hosts.addresses[2])), TRIED)
 }
 
 /// An operator who has to answer the question of `--confirm`.
@@ -158,7 +80,7 @@ impl Operator {
 #[test]
 fn operator_cut() {
     let hosts = Hosts::new();
-    let operator = hosts.ask_operator("15s");
+    let operator = ask_operator(&hosts, "15s");
     hosts.wait_open([false; 3]);
     hosts.cluster.network.partition(&[OUTSIDER], &[port(0), port(1), port(2)]);
     let (code, printed) = operator.answer("y");
@@ -171,15 +93,15 @@ fn operator_cut() {
 #[test]
 fn operator_keeps_or_ends_the_change() {
     let hosts = Hosts::new();
-    let operator = hosts.ask_operator("1h");
+    let operator = ask_operator(&hosts, "1h");
     hosts.wait_open([false; 3]);
     let (code, printed) = operator.answer("n");
     assert!(code == Some(3) && printed.contains("Not confirmed. Revision "), "{code:?} {printed}");
     hosts.wait_open([true; 3]);
-    let (code, printed) = hosts.ask_operator("1h").answer(CONTROL_C);
+    let (code, printed) = ask_operator(&hosts, "1h").answer(CONTROL_C);
     assert!(code == Some(3) && printed.contains("Not confirmed. Revision "), "{code:?} {printed}");
     hosts.wait_open([true; 3]);
-    let (code, printed) = hosts.ask_operator("1h").answer("y");
+    let (code, printed) = ask_operator(&hosts, "1h").answer("y");
     assert!(code == Some(0) && printed.contains("Kept as revision "), "{code:?} {printed}");
     hosts.wait_open([false; 3]);
 }
@@ -187,8 +109,8 @@ fn operator_keeps_or_ends_the_change() {
 #[test]
 fn probes_of_the_operator_decide() {
     let hosts = Hosts::new();
-    let apply = |port| hosts.apply_with_probe(&hosts.outsider, port);
-    let own = hosts.apply_with_probe(&hosts.cluster.hosts[2], CLOSED);
+    let apply = |port| apply_with_probe(&hosts, &hosts.outsider, port);
+    let own = apply_with_probe(&hosts, &hosts.cluster.hosts[2], CLOSED);
     assert!(own.code == 1 && own.err.contains("is this machine, so policy does not apply"), "{own:?}");
     let ended = apply(CLOSED);
     assert!(ended.code == 3 && ended.err.contains("no TCP connection to 172.17.0.4:8055"), "{ended:?}");
@@ -204,7 +126,7 @@ fn node_reconnects() {
     hosts.cluster.partition(&[2], &[0, 1]);
     hosts.cluster.wait_leader(&[0, 1]);
     // This probe works only because h3 does not know the change.
-    let probed = hosts.apply_with_probe(&hosts.outsider, CLOSED);
+    let probed = apply_with_probe(&hosts, &hosts.outsider, CLOSED);
     assert!(probed.code == 3 && probed.err.contains("a node that did not answer"), "{probed:?}");
     let arguments = ["apply", "-f", "-", "--confirm", "1h", "--detach"];
     let started = hosts.cluster.nodes[0].ctl_with(&arguments, TRIED).success();
@@ -395,7 +317,7 @@ fn kernel_refuses_the_trial() {
     hosts.cluster.restart(2);
     hosts.cluster.wait_healthy();
     hosts.cluster.nodes[2].wait_enforced();
-    let probed = hosts.apply_with_probe(&hosts.outsider, CLOSED);
+    let probed = apply_with_probe(&hosts, &hosts.outsider, CLOSED);
     assert!(probed.code == 3 && probed.out.contains("on 2 of 3 nodes; h3 refused it"), "{probed:?}");
     let _ = hosts.cluster.nodes[0]
         .ctl_with(&["apply", "-f", "-", "--confirm", "1h", "--detach"], TRIED)

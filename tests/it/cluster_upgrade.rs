@@ -1,25 +1,23 @@
 //! Rolling upgrades: the real previous version first, then the new one on the same data directories.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use appliance_tests::api::Api;
 use appliance_tests::cluster::{Cluster, Options, name};
+use appliance_tests::enforcement::{CLOSED, answers_during, endpoints, outside_host};
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::netns::Host;
 use appliance_tests::packets::{self, Listeners};
 use appliance_tests::prerequisites::{appliance, previous_appliance};
+use appliance_tests::replicas::{GROUP, has_seal_key, wait_group, with_role};
 use appliance_tests::rng::seed;
 use appliance_tests::stop_on_drop::StopOnDrop;
 use serde_json::{Value, json};
-
-use crate::cluster_policy::{CLOSED, answers_during, endpoints, outside_host};
-use crate::cluster_replicas::{GROUP, has_seal_key, wait_group, with_role};
 
 /// A policy opens and closes this port on all hosts.
 const TOGGLED: u16 = 8056;

@@ -8,8 +8,7 @@ use appliance_tests::eventually::eventually;
 use appliance_tests::netns::Lan;
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;
-
-use crate::testbed::{ALLOWING, Testbed, object, policy};
+use appliance_tests::testbed::{ALLOWING, Testbed, object, policy};
 
 const POLICY: &str = "
 apiVersion: projectcalico.org/v3

@@ -6,44 +6,40 @@ use std::fs;
 use std::process::Command;
 
 use appliance_tests::api::Api;
+use appliance_tests::clocks::set_clock_offset;
 use appliance_tests::ctl::{CommandOutput, run};
 use appliance_tests::eventually::eventually_true;
+use appliance_tests::testbed::{ALLOWING, BARE, Testbed};
 use appliance_tests::tmpfs::Tmpfs;
-use appliance_tests::{packets, prerequisites};
+use appliance_tests::{packets, prerequisites, units};
 use serde_json::Value;
-
-use crate::cluster_clocks::set_clock_offset;
-use crate::testbed::{ALLOWING, BARE, Testbed};
-use crate::units;
 
 /// A port that the policy closes.
 const CLOSED: u16 = 8055;
 
-impl Testbed {
-    /// Runs a command of `appliance` on h1, with a `PATH` that has no `nft`.
-    fn emergency(&self, arguments: &[&str]) -> CommandOutput {
-        let binary = prerequisites::appliance();
-        // `ip netns exec` needs the usual `PATH`.
-        let mut command = self.h1.namespace.command("env");
-        command.args(["PATH=/nonexistent", "SUDO_USER=alice", "SSH_CONNECTION=192.0.2.1 5 192.0.2.2 22"]);
-        run(command.arg(binary).args(arguments).arg("--data-dir").arg(self.node.data_dir()), "")
-    }
+/// Runs a command of `appliance` on h1, with a `PATH` that has no `nft`.
+fn emergency(testbed: &Testbed, arguments: &[&str]) -> CommandOutput {
+    let binary = prerequisites::appliance();
+    // `ip netns exec` needs the usual `PATH`.
+    let mut command = testbed.h1.namespace.command("env");
+    command.args(["PATH=/nonexistent", "SUDO_USER=alice", "SSH_CONNECTION=192.0.2.1 5 192.0.2.2 22"]);
+    run(command.arg(binary).args(arguments).arg("--data-dir").arg(testbed.node.data_dir()), "")
+}
 
-    fn disarm(&self, reason: &str) -> CommandOutput {
-        self.emergency(&["disarm", "--for", "10m", "--reason", reason, "--yes-open", &host_name()])
-    }
+fn disarm(testbed: &Testbed, reason: &str) -> CommandOutput {
+    emergency(testbed, &["disarm", "--for", "10m", "--reason", reason, "--yes-open", &host_name()])
+}
 
-    fn is_open(&self) -> bool {
-        let open = self.reaches(CLOSED);
-        assert_eq!(open, self.reaches6(CLOSED), "both families are open or closed");
-        open
-    }
+fn is_open(testbed: &Testbed) -> bool {
+    let open = testbed.reaches(CLOSED);
+    assert_eq!(open, testbed.reaches6(CLOSED), "both families are open or closed");
+    open
+}
 
-    fn records(&self) -> Vec<Value> {
-        let text = fs::read_to_string(self.node.data_dir().join("dataplane/disarms.jsonl"));
-        let text = text.unwrap_or_default();
-        text.lines().map(|line| serde_json::from_str(line).expect("a line of JSON")).collect()
-    }
+fn records(testbed: &Testbed) -> Vec<Value> {
+    let text = fs::read_to_string(testbed.node.data_dir().join("dataplane/disarms.jsonl"));
+    let text = text.unwrap_or_default();
+    text.lines().map(|line| serde_json::from_str(line).expect("a line of JSON")).collect()
 }
 
 fn host_name() -> String {
@@ -54,11 +50,11 @@ fn host_name() -> String {
 fn host_opens_and_closes_without_a_node() {
     let mut testbed = Testbed::enforcing(BARE);
     testbed.node.kill();
-    assert!(!testbed.is_open());
-    let printed = testbed.disarm("locked out");
+    assert!(!is_open(&testbed));
+    let printed = disarm(&testbed, "locked out");
     assert!(printed.err.is_empty(), "{printed:?}");
     assert!(printed.success().contains(" is open until 2"));
-    assert!(testbed.is_open());
+    assert!(is_open(&testbed));
     let set = testbed.h1.namespace.shell("nft list set inet appliance disarmed");
     assert_eq!(set.matches("timeout 10m").count(), 2, "both families expire: {set}");
 
@@ -69,14 +65,14 @@ fn host_opens_and_closes_without_a_node() {
     assert!(
         testbed.node.log().contains("WARN") && testbed.node.log().contains("this host is disarmed until")
     );
-    assert!(testbed.is_open(), "the start of the node changes nothing");
+    assert!(is_open(&testbed), "the start of the node changes nothing");
 
-    assert!(testbed.emergency(&["arm"]).success().contains("is in force again"));
-    assert!(!testbed.is_open());
-    assert!(testbed.emergency(&["arm"]).success().contains("was not disarmed"));
+    assert!(emergency(&testbed, &["arm"]).success().contains("is in force again"));
+    assert!(!is_open(&testbed));
+    assert!(emergency(&testbed, &["arm"]).success().contains("was not disarmed"));
     eventually_true("the report", || testbed.node.report()["status"]["state"] == "Enforcing");
 
-    let records = testbed.records();
+    let records = records(&testbed);
     assert_eq!(records.len(), 2, "{records:?}");
     assert_eq!((&records[0]["command"], &records[1]["command"]), (&"disarm".into(), &"arm".into()));
     assert_eq!((&records[0]["login"], &records[0]["reason"]), (&"alice".into(), &"locked out".into()));
@@ -94,7 +90,7 @@ fn host_opens_and_closes_without_a_node() {
 #[test]
 fn long_reason_is_recorded() {
     let testbed = Testbed::enforcing(BARE);
-    let _ = testbed.disarm(&"ü".repeat(1_000)).success();
+    let _ = disarm(&testbed, &"ü".repeat(1_000)).success();
     eventually_true("the record", || testbed.node.ctl(&["history", "disarm"]).out.contains("disarm: üü"));
 }
 
@@ -102,7 +98,7 @@ fn long_reason_is_recorded() {
 fn clock_jumps_change_nothing_and_connections_continue() {
     let mut testbed = Testbed::enforcing(BARE);
     let clock = testbed.adjustable_clock();
-    let _ = testbed.disarm("test").success();
+    let _ = disarm(&testbed, "test").success();
     let message = || testbed.node.report()["status"]["message"].to_string();
     eventually_true("the report", || message().contains("disarmed"));
     for offset in [86_400, -3_600] {
@@ -110,33 +106,33 @@ fn clock_jumps_change_nothing_and_connections_continue() {
         set_clock_offset(&clock, offset);
         eventually_true("the end on the new clock", || message() != before);
         let set = testbed.h1.namespace.shell("nft list set inet appliance disarmed");
-        assert!(testbed.is_open() && set.matches("timeout 10m").count() == 2, "{set}");
+        assert!(is_open(&testbed) && set.matches("timeout 10m").count() == 2, "{set}");
     }
     let mut opened =
         packets::open(&testbed.x.namespace, testbed.h1.ipv4.into(), CLOSED).expect("a connection");
     assert!(packets::carries_data(&mut opened));
-    let _ = testbed.emergency(&["arm"]).success();
-    assert!(!testbed.is_open() && packets::carries_data(&mut opened));
+    let _ = emergency(&testbed, &["arm"]).success();
+    assert!(!is_open(&testbed) && packets::carries_data(&mut opened));
 }
 
 #[test]
 fn host_is_closed_after_a_reboot() {
     let mut testbed = Testbed::enforcing(BARE);
-    let _ = testbed.disarm("test").success();
+    let _ = disarm(&testbed, "test").success();
     eventually_true("the report", || testbed.node.report()["status"]["state"] == "Disarmed");
     // The node saves its ruleset at the end.
     testbed.node.stop();
-    assert!(testbed.is_open());
+    assert!(is_open(&testbed));
     assert_eq!(testbed.h1.namespace.shell("nft flush ruleset"), "");
     assert!(units::boot(&testbed.h1.namespace, &testbed.node.data_dir()), "the boot unit");
-    assert!(!testbed.is_open());
+    assert!(!is_open(&testbed));
 }
 
 #[test]
 fn mistakes_do_not_open_a_host() {
     let testbed = Testbed::enforcing(BARE);
     let disarm = |time, rest: &[&str]| {
-        testbed.emergency(&[&["disarm", "--for", time, "--reason", "test"], rest].concat())
+        emergency(&testbed, &[&["disarm", "--for", time, "--reason", "test"], rest].concat())
     };
     let error = disarm("10m", &["--yes-open", "other-host"]).failure();
     assert!(error.contains("this host is not \"other-host\"; nothing was changed"), "{error}");
@@ -146,8 +142,8 @@ fn mistakes_do_not_open_a_host() {
         let printed = disarm(time, &["--yes-open", &host_name()]);
         assert!(printed.code == 2 && printed.err.contains("must be from 1m to 60m"), "{printed:?}");
     }
-    assert!(!testbed.is_open());
-    assert_eq!(testbed.records(), Vec::<Value>::new());
+    assert!(!is_open(&testbed));
+    assert_eq!(records(&testbed), Vec::<Value>::new());
 }
 
 /// `script` runs the command on a terminal of its own.
@@ -163,11 +159,11 @@ fn operator_types_the_host_name_on_a_terminal() {
     };
     let printed = answer("other-host");
     assert!(printed.code == 1 && printed.out.contains("this host is not \"other-host\""), "{printed:?}");
-    assert!(!testbed.is_open());
+    assert!(!is_open(&testbed));
     let printed = answer(&host_name()).success();
     assert!(printed.contains("opens all ports of this host for 5 min"), "{printed}");
-    assert!(testbed.is_open());
-    let terminal = testbed.records()[0]["terminal"].to_string();
+    assert!(is_open(&testbed));
+    let terminal = records(&testbed)[0]["terminal"].to_string();
     assert!(terminal.contains("/dev/pts/"), "{terminal}");
 }
 
@@ -178,14 +174,14 @@ fn read_only_disk_does_not_prevent_it() {
     let disk = Tmpfs::mount(testbed.node.data_dir(), 1);
     disk.remount("ro");
     let reason = format!("the disk fails in {}", testbed.h1.namespace.name());
-    let printed = testbed.disarm(&reason);
+    let printed = disarm(&testbed, &reason);
     assert_eq!(printed.code, 0, "{printed:?}");
     assert!(
         printed.err.contains("disarms.jsonl") && printed.err.contains("log of the kernel"),
         "{printed:?}"
     );
     assert!(run(&mut Command::new("dmesg"), "").success().contains(&reason));
-    assert!(testbed.is_open());
+    assert!(is_open(&testbed));
 }
 
 #[test]
@@ -194,13 +190,13 @@ fn command_names_what_it_cannot_change() {
     let other =
         "nft 'table ip other { chain c { type filter hook input priority 0; tcp dport 8055 drop; }; }'";
     assert_eq!(testbed.h1.namespace.shell(other), "");
-    let printed = testbed.disarm("test");
+    let printed = disarm(&testbed, "test");
     assert!(printed.err.contains("this command cannot change that: ip other"), "{printed:?}");
     assert!(!testbed.reaches(CLOSED) && testbed.reaches(8056));
 
     testbed.node.kill();
     assert_eq!(testbed.h1.namespace.shell("nft flush ruleset"), "");
-    for printed in [testbed.disarm("test"), testbed.emergency(&["arm"])] {
+    for printed in [disarm(&testbed, "test"), emergency(&testbed, &["arm"])] {
         let error = printed.failure();
         assert!(error.contains("nothing is enforced on this host"), "{error}");
     }
@@ -213,12 +209,12 @@ fn disarmed_host_accepts_no_confirmation() {
     let _ = node
         .ctl_with(&["apply", "-f", "-", "--confirm", "5m", "--detach", "--reason", "ticket 88"], BARE)
         .success();
-    let _ = testbed.disarm("locked out").success();
+    let _ = disarm(&testbed, "locked out").success();
     eventually_true("the report", || node.ctl(&["trial", "status"]).out.contains("Disarmed"));
     assert_eq!(Api::new(node.socket()).metric("appliance_disarmed").expect("metrics"), Some(1.0));
     let confirm = || node.ctl(&["trial", "confirm", "--at-console"]);
     assert!(confirm().failure().contains("appliance arm"));
-    let _ = testbed.emergency(&["arm"]).success();
+    let _ = emergency(&testbed, &["arm"]).success();
     eventually_true("the confirmation", || confirm().code == 0);
     assert!(
         node.ctl(&["history", "hep"]).success().contains("ticket 88"),

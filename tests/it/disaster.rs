@@ -2,8 +2,7 @@
 //! and the old objects, and clients notice the change.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 
 use appliance_tests::api::Api;
 use appliance_tests::cluster::{Cluster, PEER_PORT};
@@ -14,9 +13,9 @@ use appliance_tests::node::Node;
 use appliance_tests::prerequisites;
 use appliance_tests::rng::seed;
 use appliance_tests::sets::{SETS, revision};
+use appliance_tests::snapshots::{restore, snapshot_command, snapshot_of};
+use appliance_tests::writers::object;
 use serde_json::{Value, json};
-
-use crate::writers::object;
 
 /// The number of revisions that a restore skips.
 const JUMP: u64 = 1_000_000_000;
@@ -29,17 +28,6 @@ fn create(api: &Api, name: &str, content: u64) -> u64 {
 
 fn list(api: &Api) -> Value {
     api.ask("GET", SETS, None).expect("a list").body
-}
-
-fn snapshot_command(arguments: &[&str]) -> CommandOutput {
-    let mut command = Command::new(prerequisites::appliance());
-    command.arg("ctl").arg("snapshot").args(arguments);
-    ctl::run(&mut command, "")
-}
-
-pub(crate) fn restore(file: &Path, data_dir: &Path, more: &[&str]) -> CommandOutput {
-    let (file, data_dir) = (file.display().to_string(), data_dir.display().to_string());
-    snapshot_command(&[&["restore", &file, "--data-dir", &data_dir, "-o", "json"], more].concat())
 }
 
 fn json(printed: CommandOutput) -> Value {
@@ -78,20 +66,6 @@ impl Clients {
         command.arg("ctl").arg("--kubeconfig").arg(self.folder.path().join(name)).args(more);
         ctl::run(command.args(["get", "globalnetworksets", "-o", "name"]), "")
     }
-}
-
-/// Waits until the node has written a snapshot of this revision or a later one.
-pub(crate) fn snapshot_of(node: &Node, revision: u64) -> PathBuf {
-    let newest = || {
-        let files = fs::read_dir(node.data_dir().join("snapshots")).ok()?;
-        let reaches = |path: &PathBuf| {
-            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            let number = name.strip_suffix(".snap").and_then(|name| name.split_once("-r")?.1.parse().ok());
-            number.is_some_and(|number: u64| number >= revision)
-        };
-        files.filter_map(|file| Some(file.ok()?.path())).find(reaches)
-    };
-    eventually("a periodic snapshot", newest, Option::is_some).expect("a snapshot")
 }
 
 /// Checks that a watch from a revision of the old cluster fails with 410.

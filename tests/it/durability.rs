@@ -14,16 +14,15 @@ use appliance_consensus::{Config, Origin};
 use appliance_storage::{Author, Command as StoreCommand, Op, StoreOptions};
 use appliance_tests::api::Api;
 use appliance_tests::netns::Lan;
-use appliance_tests::node::Node;
+use appliance_tests::node::{Node, assert_start_fails};
+use appliance_tests::packets::answers_during;
 use appliance_tests::rng::{Rng, seed};
 use appliance_tests::sets::{SETS, name, revision};
 use appliance_tests::stop_on_drop::StopOnDrop;
+use appliance_tests::testbed::{BARE, Testbed};
 use appliance_tests::tmpfs::Tmpfs;
+use appliance_tests::writers::{AcknowledgedWrites, content, object, write_during};
 use serde_json::Value;
-
-use crate::policy_stays_closed::answers_during;
-use crate::testbed::{BARE, Testbed};
-use crate::writers::{AcknowledgedWrites, content, object, write_during};
 
 const KILLS: u32 = 20;
 
@@ -36,16 +35,6 @@ const EARLY_KILL_EVERY: u64 = 4;
 /// A node without enforcement.
 fn store_only(lan: &Lan) -> Node {
     Node::start_with(&lan.host(2), "h1", &["--no-enforce"])
-}
-
-/// Starts a node that must fail, and returns its log.
-pub(crate) fn assert_start_fails(node: &mut Node) -> String {
-    let before = node.log().len();
-    node.spawn();
-    let status = node.wait();
-    let output = node.log().split_off(before);
-    assert_eq!(status.code(), Some(1), "the node must fail to start: {output}");
-    output
 }
 
 /// Watches all changes after `from`, also after restarts of the node, until [`LAST`]. Returns the revision, the name and

@@ -1,8 +1,9 @@
 //! Checks `FAILURES.md`, the list of failures and their tests: every named test exists.
 
-use std::{collections::BTreeSet, fs};
+use std::collections::BTreeSet;
+use std::fs;
 
-use crate::tree;
+use appliance_tests::tree;
 
 /// The names of all tests, and of all golden scripts.
 fn names() -> BTreeSet<String> {

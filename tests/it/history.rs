@@ -1,10 +1,8 @@
 //! The history of changes, and the return to an earlier revision, with a real node and real packets.
 
-use appliance_tests::ctl;
 use appliance_tests::eventually::eventually_true;
-use appliance_tests::prerequisites;
-
-use crate::testbed::{ALLOWING, Testbed, policy};
+use appliance_tests::testbed::{ALLOWING, Testbed, policy};
+use appliance_tests::{ctl, prerequisites};
 
 /// The names of the revisions that have changed the policy, the newest first.
 fn revisions(testbed: &Testbed) -> Vec<String> {

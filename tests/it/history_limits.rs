@@ -1,16 +1,15 @@
 //! The limits of the history: its length, compaction and snapshots, clocks that jump, and rollbacks that are refused.
 
-use appliance_tests::api::{Api, Response};
+use appliance_tests::api::Api;
+use appliance_tests::clocks::set_clock_offset;
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::eventually::{eventually, eventually_true};
+use appliance_tests::log_lines::SNAPSHOT_RECEIVED;
 use appliance_tests::records::{put, put_all};
 use appliance_tests::rng::{Rng, seed};
 use appliance_tests::sets::{self, SETS};
+use appliance_tests::testbed::{BARE, Testbed, object, policy, sets_at};
 use serde_json::Value;
-
-use crate::cluster_clocks::set_clock_offset;
-use crate::cluster_divergence::SNAPSHOT_RECEIVED;
-use crate::testbed::{BARE, Testbed, object, policy};
 
 const PREFIX: &str = "/calico/resources/v3/projectcalico.org";
 
@@ -22,28 +21,6 @@ const REMOVED: u64 = 1_100;
 const OTHERS: u64 = 200;
 /// Writes whose results are compared with the history.
 const RANDOM_WRITES: u64 = 200;
-
-impl Testbed {
-    /// The current revision of the store.
-    pub(crate) fn revision(&self) -> u64 {
-        sets::revision(&Api::new(self.node.socket()).ask("GET", SETS, None).expect("a list").body)
-    }
-
-    /// Waits until a revision is refused with 410. Returns the oldest revision that the error names.
-    pub(crate) fn oldest_revision_after(&self, gone: u64) -> u64 {
-        let ask = || sets_at(&Api::new(self.node.socket()), gone);
-        eventually("the status 410", ask, |answer| answer.status == 410);
-        let error = self.node.ctl(&["rollback", &gone.to_string(), "--now"]).failure();
-        let oldest = error.rsplit(['(', ')']).nth(1).unwrap_or_else(|| panic!("no revision in {error}"));
-        let _ = self.node.ctl(&["get", "gnp", "--at", oldest]).success();
-        oldest.parse().expect("a revision")
-    }
-}
-
-fn sets_at(api: &Api, revision: u64) -> Response {
-    api.ask("GET", &format!("{SETS}?resourceVersion={revision}&resourceVersionMatch=Exact"), None)
-        .expect("an answer")
-}
 
 /// The key and the value for a change of the network set `a`.
 fn set_record(number: u64) -> (String, String) {

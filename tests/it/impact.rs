@@ -6,17 +6,16 @@ use std::process::Command;
 
 use appliance_tests::cluster::name;
 use appliance_tests::ctl::{CommandOutput, run};
+use appliance_tests::enforcement::{NO_FAILSAFES, endpoints, enforcing_cluster};
 use appliance_tests::eventually::eventually;
+use appliance_tests::kubectl::kubectl_at;
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
 use appliance_tests::packets::{self, ATTEMPT};
 use appliance_tests::prerequisites;
-
-use crate::cluster_enforcement::{enforcing_cluster, kubectl_at};
-use crate::cluster_policy::{NO_FAILSAFES, endpoints};
-use crate::cluster_replica_connections::REPLICA_ONLY;
-use crate::policy_routed::Routed;
-use crate::testbed::{ALLOWING, BARE, Testbed, object, policy};
+use appliance_tests::replicas::REPLICA_ONLY;
+use appliance_tests::router::Routed;
+use appliance_tests::testbed::{ALLOWING, BARE, Testbed, object, policy};
 
 const IMPACT: [&str; 4] = ["diff", "-f", "-", "--impact"];
 const SEVER: [&str; 4] = ["apply", "-f", "-", "--sever"];

@@ -5,13 +5,12 @@ use std::net::Ipv6Addr;
 use appliance_tests::api::Api;
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::eventually::eventually;
+use appliance_tests::log_lines::SNAPSHOT_RECEIVED;
+use appliance_tests::replicas::REPLICA_ONLY;
 use appliance_tests::rng::{Rng, seed};
 use appliance_tests::sets::{self, SETS};
+use appliance_tests::testbed::{Testbed, object};
 use appliance_tests::tmpfs::Tmpfs;
-
-use crate::cluster_divergence::SNAPSHOT_RECEIVED;
-use crate::cluster_replica_connections::REPLICA_ONLY;
-use crate::testbed::{Testbed, object};
 
 /// Random addresses of 46 bytes each in JSON. They hardly compress, so the log has the largest entries too.
 fn addresses(rng: &mut Rng, count: usize) -> Vec<String> {

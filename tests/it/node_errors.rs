@@ -9,8 +9,7 @@ use appliance_tests::ctl::run;
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;
-
-use crate::testbed::{BARE, Testbed, object, policy};
+use appliance_tests::testbed::{BARE, Testbed, object, policy};
 
 #[test]
 fn invalid_manifest_names_the_field_and_changes_nothing() {

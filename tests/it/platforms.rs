@@ -10,8 +10,7 @@ use appliance_tests::netns::Lan;
 use appliance_tests::node::Node;
 use appliance_tests::packets;
 use appliance_tests::prerequisites::{appliance, tool};
-
-use crate::testbed::{BARE, Testbed, object};
+use appliance_tests::testbed::{BARE, Testbed, object};
 
 /// A folder with an nft that fails as on a kernel without the expression `word`.
 fn nft_without(word: &str) -> tempfile::TempDir {
@@ -67,7 +66,7 @@ fn old_nft_that_crashes_on_a_newer_set_names_the_table() {
         .h1
         .namespace
         .shell(&format!("{} 'table ip container {{ set s {{ type ipv4_addr; }}; }}'", newer.display()));
-    let allow = crate::testbed::policy("allow", "ingress: [{action: Allow}]");
+    let allow = appliance_tests::testbed::policy("allow", "ingress: [{action: Allow}]");
     let _ = testbed.node.ctl_with(&["apply", "-f", "-"], &allow).success();
     eventually(
         "the cause",

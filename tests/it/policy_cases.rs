@@ -9,10 +9,9 @@ use std::process::Command;
 use appliance_tests::eventually::{TIMEOUT, eventually, eventually_true};
 use appliance_tests::netns::Host;
 use appliance_tests::node::Node;
+use appliance_tests::packet_checks::TestHosts;
 use appliance_tests::packets::Listeners;
-
-use crate::packet_checks::TestHosts;
-use crate::testbed::{ALLOWING, BARE, Testbed, object, policy};
+use appliance_tests::testbed::{ALLOWING, BARE, Testbed, object, policy};
 
 #[test]
 fn policies_apply_to_selected_endpoints_and_profiles_to_the_rest() {

@@ -4,8 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::packets;
-
-use crate::testbed::{ALLOWING, BARE, Testbed, object};
+use appliance_tests::testbed::{ALLOWING, BARE, Testbed, object};
 
 #[test]
 fn endpoint_without_policy_allows_only_failsafe_ports() {

@@ -3,11 +3,10 @@
 use std::net::IpAddr;
 
 use appliance_tests::eventually::{eventually, eventually_true};
+use appliance_tests::packet_checks::TestHosts;
 use appliance_tests::packets::Listeners;
+use appliance_tests::testbed::{ALLOWING, BARE, Testbed, object, policy};
 use serde_json::Value;
-
-use crate::packet_checks::TestHosts;
-use crate::testbed::{ALLOWING, BARE, Testbed, object, policy};
 
 /// The status of an endpoint in the report of the node.
 fn reported(testbed: &Testbed, name: &str) -> Value {

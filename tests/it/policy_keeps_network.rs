@@ -4,8 +4,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use appliance_tests::netns::Namespace;
-
-use crate::testbed::{BARE, Testbed, object, policy};
+use appliance_tests::testbed::{BARE, Testbed, object, policy};
 
 /// Whether one datagram arrives. No answer is sent, so connection tracking does not help.
 fn arrives(from: &Namespace, source: u16, to: &Namespace, destination: SocketAddr) -> bool {

@@ -7,17 +7,16 @@ use std::process::Command;
 
 use appliance_tests::cluster::PEER_PORT;
 use appliance_tests::ctl::run;
+use appliance_tests::enforcement::{
+    CLOSED, OPEN, answers_during, close_hosts, enforcing_cluster, none_reached, outside_host, reached,
+};
 use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::netns::Lan;
-use appliance_tests::node::Node;
+use appliance_tests::node::{Node, assert_start_fails};
 use appliance_tests::packets::{self, Listeners};
+use appliance_tests::testbed::{BARE, Testbed};
 use appliance_tests::tmpfs::Tmpfs;
-
-use crate::cluster_enforcement::{close_hosts, enforcing_cluster, none_reached, reached};
-use crate::cluster_policy::{CLOSED, OPEN, answers_during, outside_host};
-use crate::durability::assert_start_fails;
-use crate::testbed::{BARE, Testbed};
-use crate::units;
+use appliance_tests::units;
 
 /// The log line of a removed member that never received a copy of the data.
 const NO_COPY_OF_THE_DATA: &str = "this member was removed, and its copy of the policy (revision 1)";

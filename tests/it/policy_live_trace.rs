@@ -10,12 +10,10 @@ use appliance_tests::eventually::eventually_true;
 use appliance_tests::netns::Host;
 use appliance_tests::node::Node;
 use appliance_tests::packets::{self, Listeners};
-use appliance_tests::prerequisites;
+use appliance_tests::replicas::add_replicas;
 use appliance_tests::rng::seed;
-
-use crate::cluster_replica_connections::add_replicas;
-use crate::testbed::{BARE, Testbed, object, policy};
-use crate::workloads;
+use appliance_tests::testbed::{BARE, Testbed, object, policy};
+use appliance_tests::{prerequisites, workloads};
 
 /// The exit codes.
 const ALLOWED: i32 = 0;

@@ -5,9 +5,8 @@
 use std::net::IpAddr;
 
 use appliance_tests::packets;
-
-use crate::testbed::{ALLOWING, BARE, object, policy};
-use crate::workloads::Workloads;
+use appliance_tests::testbed::{ALLOWING, BARE, object, policy};
+use appliance_tests::workloads::Workloads;
 
 /// The rules of another program, such as kube-proxy.
 const TRANSLATION: &str = "

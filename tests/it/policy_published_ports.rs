@@ -6,8 +6,7 @@ use std::sync::Arc;
 use appliance_tests::eventually::eventually;
 use appliance_tests::netns::{Host, Namespace};
 use appliance_tests::packets::{self, Listeners};
-
-use crate::testbed::{BARE, Testbed, policy};
+use appliance_tests::testbed::{BARE, Testbed, policy};
 
 /// As Docker and Podman's CNI plugin write them.
 const IPTABLES: &str = "

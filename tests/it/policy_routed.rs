@@ -1,70 +1,10 @@
 //! Forwarded traffic on a router with two endpoints, and destinations that another table translates (DNAT).
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::sync::Arc;
+use std::net::IpAddr;
 
-use appliance_tests::netns::{Host, Lan, Namespace};
-use appliance_tests::node::Node;
-use appliance_tests::packets::{self, Listeners};
-
-use crate::packet_checks::TestHosts;
-use crate::policy_stays_closed::answers_during;
-use crate::testbed::{PORTS, object, policy};
-
-/// A router `r1` between p0 (on eth0) and p1 (on eth1).
-pub(crate) struct Routed {
-    pub(crate) node: Node,
-    pub(crate) r1: Host,
-    pub(crate) p0: Host,
-    pub(crate) p1: Host,
-    _lans: [Lan; 2],
-    _listeners: [Listeners; 3],
-}
-
-impl Routed {
-    pub(crate) fn new() -> Routed {
-        let (near, far) = (Lan::new(), Lan::new());
-        let (r1, p0) = (near.host(1), near.host(2));
-        far.plug(&r1.namespace, "eth1", 1);
-        let namespace = Namespace::new("p1");
-        far.plug(&namespace, "eth0", 2);
-        let addresses = |number: u8| {
-            let ipv6 = Ipv6Addr::new(0xfd98, 0, 0, 0, 0, 0, 0, number.into());
-            (Ipv4Addr::new(198, 51, 100, number), ipv6)
-        };
-        let (ipv4, ipv6) = addresses(2);
-        let p1 = Host { namespace: Arc::new(namespace), ipv4, ipv6 };
-        let (gateway, gateway6) = addresses(1);
-        for (host, interface, ipv4, ipv6) in [(&r1, "eth1", gateway, gateway6), (&p1, "eth0", ipv4, ipv6)] {
-            host.add_address(interface, IpAddr::V4(ipv4));
-            host.add_address(interface, IpAddr::V6(ipv6));
-        }
-        for (host, gateway, gateway6) in [(&p0, r1.ipv4, r1.ipv6), (&p1, gateway, gateway6)] {
-            host.namespace.ip(&["route", "add", "default", "via", &gateway.to_string()]);
-            host.namespace.ip(&["-6", "route", "add", "default", "via", &gateway6.to_string()]);
-        }
-        let output = r1
-            .namespace
-            .shell("echo 1 >/proc/sys/net/ipv4/ip_forward; echo 1 >/proc/sys/net/ipv6/conf/all/forwarding");
-        assert_eq!(output, "");
-        let listeners = [&r1, &p0, &p1].map(|host| Listeners::new(&host.namespace, &PORTS));
-        let node = Node::start(&r1, "h1");
-        Routed { node, r1, p0, p1, _lans: [near, far], _listeners: listeners }
-    }
-
-    fn hosts(&self) -> TestHosts<'_> {
-        TestHosts::new(&[("r1", &self.r1), ("p0", &self.p0), ("p1", &self.p1)])
-    }
-}
-
-/// An endpoint of the router.
-pub(crate) fn endpoint(interface: &str, label: &str, profiles: &str) -> String {
-    object(
-        "HostEndpoint",
-        &format!("name: r-{interface}, labels: {{ep: {label}}}"),
-        &format!("node: h1, interfaceName: {interface}, profiles: [{profiles}]"),
-    )
-}
+use appliance_tests::packets::{self, answers_during};
+use appliance_tests::router::{Routed, endpoint};
+use appliance_tests::testbed::{object, policy};
 
 #[test]
 fn forwarded_traffic_needs_apply_on_forward() {

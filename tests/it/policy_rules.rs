@@ -4,11 +4,10 @@
 
 use std::net::SocketAddr;
 
+use appliance_tests::packet_checks::TestHosts;
 use appliance_tests::packets::{self, Listeners};
+use appliance_tests::testbed::{BARE, Testbed, object, policy};
 use rustix::net::{AddressFamily, SocketType, bind, connect, socket, sockopt};
-
-use crate::packet_checks::TestHosts;
-use crate::testbed::{BARE, Testbed, object, policy};
 
 /// An endpoint for h2, so that rules can select its addresses by label and its ports by name.
 const CLIENT: &str = "---

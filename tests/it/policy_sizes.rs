@@ -2,11 +2,10 @@
 
 use std::net::UdpSocket;
 
+use appliance_tests::packet_checks::TestHosts;
 use appliance_tests::packets;
+use appliance_tests::testbed::{BARE, Testbed, object, policy};
 use serde_json::json;
-
-use crate::packet_checks::TestHosts;
-use crate::testbed::{BARE, Testbed, object, policy};
 
 #[test]
 fn long_and_overlapping_lists_are_enforced() {

@@ -1,9 +1,8 @@
 //! Staged policies change no verdict, but the node counts what they would deny. Its report also has the settings in use.
 
 use appliance_tests::eventually::eventually;
-
-use crate::packet_checks::TestHosts;
-use crate::testbed::{ALLOWING, Testbed, object, policy};
+use appliance_tests::packet_checks::TestHosts;
+use appliance_tests::testbed::{ALLOWING, Testbed, object, policy};
 
 #[test]
 fn node_reports_what_staged_policies_would_deny() {

@@ -1,40 +1,14 @@
 //! A closed host stays closed: during restarts, policy changes, and changes of the ruleset by other programs.
 
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use appliance_tests::eventually::eventually_true;
-use appliance_tests::netns::Host;
-use appliance_tests::packets;
-
-use crate::testbed::{BARE, Testbed, object, policy};
+use appliance_tests::packets::{self, answers_during};
+use appliance_tests::testbed::{BARE, Testbed, object, policy};
 
 /// Time limit for the repair of the ruleset.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Sends datagrams to a closed port while `f` runs. Returns how many were sent, and how many were answered.
-pub(crate) fn answers_during(from: &Host, to: IpAddr, f: impl FnOnce()) -> (usize, usize) {
-    let (stop, sent, answered) = (AtomicBool::new(false), AtomicUsize::new(0), AtomicUsize::new(0));
-    thread::scope(|scope| {
-        scope.spawn(|| {
-            from.namespace.inside(|| {
-                while !stop.load(Ordering::Relaxed) {
-                    // A new socket for each datagram, so that each is a new flow and the policy applies.
-                    let socket = std::net::UdpSocket::bind("0.0.0.0:0").expect("a socket");
-                    socket.set_read_timeout(Some(Duration::from_millis(3))).expect("a time limit");
-                    socket.send_to(b"?", (to, 8055)).expect("send");
-                    sent.fetch_add(1, Ordering::Relaxed);
-                    answered.fetch_add(usize::from(socket.recv(&mut [0; 8]).is_ok()), Ordering::Relaxed);
-                }
-            });
-        });
-        f();
-        stop.store(true, Ordering::Relaxed);
-    });
-    (sent.into_inner(), answered.into_inner())
-}
 
 #[test]
 fn host_stays_closed_while_the_node_restarts() {

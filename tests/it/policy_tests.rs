@@ -6,11 +6,10 @@ use appliance_tests::api::Api;
 use appliance_tests::cluster::Cluster;
 use appliance_tests::ctl::CommandOutput;
 use appliance_tests::eventually::{eventually, eventually_true};
+use appliance_tests::kubectl::kubectl_from;
 use appliance_tests::rng::seed;
+use appliance_tests::testbed::{BARE, Testbed, object, policy};
 use serde_json::{Value, json};
-
-use crate::cluster_enforcement::kubectl_from;
-use crate::testbed::{BARE, Testbed, object, policy};
 
 const POLICIES: &str = "/apis/projectcalico.org/v3/globalnetworkpolicies";
 

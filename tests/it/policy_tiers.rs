@@ -6,10 +6,9 @@ use std::net::IpAddr;
 use std::process::Command;
 
 use appliance_tests::eventually::eventually_true;
+use appliance_tests::packet_checks::TestHosts;
 use appliance_tests::packets;
-
-use crate::packet_checks::TestHosts;
-use crate::testbed::{ALLOWING, BARE, Testbed, object, policy};
+use appliance_tests::testbed::{ALLOWING, BARE, Testbed, object, policy};
 
 const DENY_8055: &str = "{action: Deny, protocol: TCP, destination: {ports: [8055]}}";
 

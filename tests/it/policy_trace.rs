@@ -5,8 +5,7 @@ use std::net::IpAddr;
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::packets::{self, Listeners};
 use appliance_tests::rng::seed;
-
-use crate::testbed::{BARE, Testbed, object, policy};
+use appliance_tests::testbed::{BARE, Testbed, object, policy};
 
 /// The exit codes.
 const ALLOWED: i32 = 0;

@@ -2,9 +2,8 @@
 
 use appliance_tests::eventually::eventually;
 use appliance_tests::packets;
-
-use crate::policy_routed::{Routed, endpoint};
-use crate::testbed::policy;
+use appliance_tests::router::{Routed, endpoint};
+use appliance_tests::testbed::policy;
 
 /// Translates two ports of the router to the host behind it, and drops packets to a failsafe port.
 const OTHER_TABLE: &str = "nft 'table ip other {

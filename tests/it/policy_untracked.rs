@@ -5,10 +5,9 @@ use std::net::IpAddr;
 
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::netns::Host;
+use appliance_tests::packet_checks::TestHosts;
 use appliance_tests::packets::{self, Listeners};
-
-use crate::packet_checks::TestHosts;
-use crate::testbed::{PORTS, object};
+use appliance_tests::testbed::{PORTS, object};
 
 /// An untracked policy for the endpoint of one host.
 fn untracked(host: &str, spec: &str) -> String {

@@ -6,9 +6,8 @@ use appliance_tests::ctl::{CommandOutput, run};
 use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::packets;
 use appliance_tests::prerequisites::appliance;
+use appliance_tests::testbed::{BARE, Testbed, object, policy};
 use rustix::process::Signal;
-
-use crate::testbed::{BARE, Testbed, object, policy};
 
 fn status(testbed: &Testbed) -> String {
     testbed.node.ctl(&["cluster", "status"]).out

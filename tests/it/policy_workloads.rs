@@ -4,11 +4,10 @@
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
 use appliance_tests::netns::Host;
+use appliance_tests::packet_checks::TestHosts;
 use appliance_tests::packets::{self, Listeners};
-
-use crate::packet_checks::TestHosts;
-use crate::testbed::{ALLOWING, BARE, object, policy};
-use crate::workloads::{Workloads, endpoint, endpoints};
+use appliance_tests::testbed::{ALLOWING, BARE, object, policy};
+use appliance_tests::workloads::{Workloads, endpoint, endpoints};
 
 /// An endpoint for all interfaces of h1 that have no other one.
 fn wildcard(fields: &str) -> String {

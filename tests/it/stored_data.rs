@@ -2,8 +2,7 @@
 //! would reject them.
 
 use appliance_tests::records::put;
-
-use crate::testbed::{ALLOWING, BARE, Testbed, policy};
+use appliance_tests::testbed::{ALLOWING, BARE, Testbed, policy};
 
 #[test]
 fn invalid_stored_endpoint_without_an_interface_is_logged() {

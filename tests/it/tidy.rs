@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use appliance_tests::tree::{self, root};
+
 use crate::imports::Crate;
-use crate::tree::{self, root};
 
 /// The crates of the workspace, by folder.
 const CRATES: [&str; 7] = ["appliance", "storage", "consensus", "dataplane", "resources", "cli", "tests"];

@@ -1,46 +1,18 @@
 //! The systemd units in `images/`: their order and restarts, and the ruleset that the boot unit loads.
 
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 
 use appliance_tests::ctl::run;
 use appliance_tests::eventually::eventually_true;
-use appliance_tests::netns::Namespace;
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;
-
-use crate::testbed::{ALLOWING, BARE, Testbed};
-use crate::tree;
-
-/// The data directory in the units.
-const DATA_DIR: &str = "/var/lib/appliance";
-
-fn unit(name: &str) -> String {
-    fs::read_to_string(tree::root().join("images").join(name)).expect("a unit")
-}
-
-/// All values of a directive. Continued lines are joined.
-fn values(unit: &str, directive: &str) -> Vec<String> {
-    let joined = unit.replace("\\\n", " ");
-    let lines = joined.lines().filter_map(|line| line.strip_prefix(directive)?.strip_prefix('='));
-    lines.map(str::to_owned).collect()
-}
+use appliance_tests::testbed::{ALLOWING, BARE, Testbed};
+use appliance_tests::units::{DATA_DIR, boot, unit, values};
 
 /// Whether a directive contains this unit.
 fn names(unit: &str, directive: &str, other: &str) -> bool {
     values(unit, directive).iter().any(|value| value.split_whitespace().any(|name| name == other))
-}
-
-/// Runs the script of the boot unit on a host with another data directory. Returns whether it succeeded.
-pub(crate) fn boot(host: &Namespace, data_dir: &Path) -> bool {
-    let start = values(&unit("appliance-firewall.service"), "ExecStart");
-    let [start] = &start[..] else { panic!("one ExecStart: {start:?}") };
-    let script = start.strip_prefix("/bin/sh -c '").and_then(|script| script.strip_suffix('\''));
-    let script = script.expect("a shell and its script").replace("$$", "$");
-    assert!(script.contains(DATA_DIR) && !script.contains('%'), "{script}");
-    let script = script.replace(DATA_DIR, &data_dir.display().to_string());
-    run(host.command("/bin/sh").args(["-c", &script]), "").code == 0
 }
 
 #[test]

@@ -401,3 +401,13 @@ impl Drop for Node {
         }
     }
 }
+
+/// Starts a node that must fail, and returns its log.
+pub fn assert_start_fails(node: &mut Node) -> String {
+    let before = node.log().len();
+    node.spawn();
+    let status = node.wait();
+    let output = node.log().split_off(before);
+    assert_eq!(status.code(), Some(1), "the node must fail to start: {output}");
+    output
+}

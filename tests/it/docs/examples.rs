@@ -11,13 +11,13 @@ use appliance_resources::{Kind, manifest};
 use appliance_tests::eventually::TIMEOUT;
 use appliance_tests::netns::Lan;
 use appliance_tests::packets::{self, Listeners};
+use appliance_tests::tree::root;
+use appliance_tests::workloads;
 
 use super::console::{Block, Step, blocks};
 use super::kind_page::READ_ONLY;
 use super::machine::{Machine, Printed};
 use super::{Page, pages};
-use crate::tree::root;
-use crate::workloads;
 
 /// The hosts in the prompts, and the last byte of their addresses. The prompt `#` is that of the first.
 const HOSTS: [(&str, u8); 5] = [("my-host", 1), ("host1", 1), ("host2", 2), ("host3", 3), ("client", 9)];

@@ -2,8 +2,9 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use appliance_tests::tree::root;
+
 use super::{Page, markdown_files, pages, read};
-use crate::tree::root;
 
 const SUMMARY: &str = "docs/SUMMARY.md";
 

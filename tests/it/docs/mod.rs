@@ -15,7 +15,7 @@ mod stages_page;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::tree::root;
+use appliance_tests::tree::root;
 
 /// A Markdown page of the documentation.
 struct Page {

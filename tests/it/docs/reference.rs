@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use appliance_resources::kinds::felix_configuration::{FAILSAFE_INBOUND, FAILSAFE_OUTBOUND};
 use appliance_resources::rule::protocol::ProtocolName;
 use appliance_resources::{Kind, Writers, field_definition};
+use appliance_tests::tree::root;
 
 use super::{ctl_page, kind_page, markdown_files, stages_page};
-use crate::tree::root;
 
 const FOLDER: &str = "docs/reference";
 const UPDATE: &str = "UPDATE_GOLDENS=1 cargo test --workspace --test it -- docs::reference";

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::tree::root;
+use appliance_tests::tree::root;
 
 /// The value of `FILE NAME`. A duration is in seconds. The definition must be a product of numbers and of other constants.
 pub(super) fn value(constant: &str) -> usize {

@@ -9,10 +9,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use appliance_tests::api::{Api, Response};
-use appliance_tests::rng::Rng;
-use appliance_tests::sets::{self, SETS, name, revision};
 use serde_json::Value;
+
+use crate::api::{Api, Response};
+use crate::rng::Rng;
+use crate::sets::{self, SETS, name, revision};
 
 const WRITERS: u64 = 4;
 
@@ -29,19 +30,19 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// The acknowledged writes of all writers.
 #[derive(Default)]
-pub(crate) struct AcknowledgedWrites {
+pub struct AcknowledgedWrites {
     stop: AtomicBool,
     highest_revision: AtomicU64,
     /// All creations and updates: name and content by revision.
-    pub(crate) by_revision: Mutex<BTreeMap<u64, (String, u64)>>,
+    pub by_revision: Mutex<BTreeMap<u64, (String, u64)>>,
     /// The objects that the store must contain: revision and content by name.
-    pub(crate) objects: Mutex<BTreeMap<String, (u64, u64)>>,
+    pub objects: Mutex<BTreeMap<String, (u64, u64)>>,
     /// The number of requests whose first attempt had no response.
-    pub(crate) unanswered: AtomicU64,
+    pub unanswered: AtomicU64,
 }
 
 /// Runs the writers during `f`. The node must serve requests when `f` returns.
-pub(crate) fn write_during(api: &Api, seed: u64, f: impl FnOnce()) -> AcknowledgedWrites {
+pub fn write_during(api: &Api, seed: u64, f: impl FnOnce()) -> AcknowledgedWrites {
     let writes = AcknowledgedWrites::default();
     thread::scope(|scope| {
         let writers: Vec<_> = (0..WRITERS)
@@ -64,7 +65,7 @@ pub(crate) fn write_during(api: &Api, seed: u64, f: impl FnOnce()) -> Acknowledg
 
 impl AcknowledgedWrites {
     /// Checks that the store contains exactly `objects`.
-    pub(crate) fn assert_stored_in(&self, api: &Api) {
+    pub fn assert_stored_in(&self, api: &Api) {
         let list = api.ask("GET", SETS, None).expect("a list");
         let newest = revision(&list.body);
         assert!(
@@ -169,7 +170,7 @@ impl Writer<'_> {
 }
 
 /// The object of a write. Some objects are larger than a row of the store.
-pub(crate) fn object(name: &str, at: Option<u64>, content: u64) -> Value {
+pub fn object(name: &str, at: Option<u64>, content: u64) -> Value {
     let nets = nets(content);
     let mut object = sets::object(name, at, content, &nets);
     if nets.len() as u64 == LARGE_NETS {
@@ -185,6 +186,6 @@ fn nets(content: u64) -> Vec<String> {
 }
 
 /// The number of the write that produced an object.
-pub(crate) fn content(item: &Value) -> u64 {
+pub fn content(item: &Value) -> u64 {
     sets::content(item, nets)
 }

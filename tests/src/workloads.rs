@@ -6,27 +6,35 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
-use appliance_tests::netns::{Host, Namespace};
-use appliance_tests::packets::Listeners;
-
+use crate::netns::{Host, Namespace};
 use crate::packet_checks::TestHosts;
+use crate::packets::Listeners;
 use crate::testbed::{PORTS, Testbed, object};
 
 /// The name, the node, the interface on the node, and the last two parts of the addresses.
 const WORKLOADS: [(&str, &str, &str, u8, u8); 3] =
     [("w1", "h1", "cali1", 0, 2), ("w1b", "h1", "cali2", 0, 3), ("w2", "h2", "cali1", 1, 2)];
 
-pub(crate) struct Workloads {
-    pub(crate) testbed: Testbed,
-    pub(crate) w1: Host,
+/// The hosts of a [`Testbed`] with three workloads.
+pub struct Workloads {
+    /// The hosts and the node.
+    pub testbed: Testbed,
+    /// The first workload on h1.
+    pub w1: Host,
     w1b: Host,
     w2: Host,
     _listeners: [Listeners; 3],
 }
 
+impl Default for Workloads {
+    fn default() -> Workloads {
+        Workloads::new()
+    }
+}
+
 impl Workloads {
     /// Creates the hosts and the workloads, but no WorkloadEndpoint.
-    pub(crate) fn new() -> Workloads {
+    pub fn new() -> Workloads {
         let testbed = Testbed::new();
         let (h1, h2) = (&testbed.h1, &testbed.h2);
         for host in [h1, h2] {
@@ -55,14 +63,14 @@ impl Workloads {
     }
 
     /// Creates the hosts, the workloads, and a WorkloadEndpoint for each. They allow all traffic that no policy matches.
-    pub(crate) fn with_endpoints() -> Workloads {
+    pub fn with_endpoints() -> Workloads {
         let workloads = Workloads::new();
         workloads.testbed.node.apply(&endpoints("profiles: [projectcalico-default-allow]"));
         workloads
     }
 
     /// All hosts and workloads.
-    pub(crate) fn hosts(&self) -> TestHosts<'_> {
+    pub fn hosts(&self) -> TestHosts<'_> {
         let Testbed { h1, h2, x, .. } = &self.testbed;
         TestHosts::new(&[
             ("h1", h1),
@@ -76,12 +84,12 @@ impl Workloads {
 }
 
 /// A WorkloadEndpoint for each workload, with more fields in flow style. The label `name` has the name of the workload.
-pub(crate) fn endpoints(fields: &str) -> String {
+pub fn endpoints(fields: &str) -> String {
     WORKLOADS.map(|(name, ..)| endpoint(name, fields)).concat()
 }
 
 /// The WorkloadEndpoint of one workload.
-pub(crate) fn endpoint(name: &str, fields: &str) -> String {
+pub fn endpoint(name: &str, fields: &str) -> String {
     let (_, node, interface, subnet, number) =
         WORKLOADS.into_iter().find(|(known, ..)| *known == name).expect("a workload with this name");
     let (ipv4, ipv6) = addresses(subnet, number);
@@ -102,7 +110,7 @@ fn addresses(subnet: u8, number: u8) -> (Ipv4Addr, Ipv6Addr) {
 }
 
 /// Connects a new workload to an interface of `host`.
-pub(crate) fn attach(host: &Host, interface: &str, (ipv4, ipv6): (Ipv4Addr, Ipv6Addr)) -> Host {
+pub fn attach(host: &Host, interface: &str, (ipv4, ipv6): (Ipv4Addr, Ipv6Addr)) -> Host {
     let workload = Host { namespace: Arc::new(Namespace::new("workload")), ipv4, ipv6 };
     run(
         host,

@@ -7,16 +7,15 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::thread;
 use std::time::Duration;
 
-use appliance_tests::netns::{Host, Namespace};
-use appliance_tests::packets::{self, Request};
-
+use crate::netns::{Host, Namespace};
+use crate::packets::{self, Request};
 use crate::testbed::Testbed;
 
 /// How long a check waits for an answer that must not come. It would come in less than a millisecond.
 const SILENCE: Duration = Duration::from_millis(400);
 
 /// A host that can send and receive.
-pub(crate) struct TestHost<'a> {
+struct TestHost<'a> {
     name: &'static str,
     namespace: &'a Namespace,
     ipv4: Ipv4Addr,
@@ -24,10 +23,11 @@ pub(crate) struct TestHost<'a> {
 }
 
 /// All hosts of a test.
-pub(crate) struct TestHosts<'a>(Vec<TestHost<'a>>);
+pub struct TestHosts<'a>(Vec<TestHost<'a>>);
 
 impl<'a> TestHosts<'a> {
-    pub(crate) fn new(hosts: &[(&'static str, &'a Host)]) -> TestHosts<'a> {
+    /// Hosts with the names that the checks use.
+    pub fn new(hosts: &[(&'static str, &'a Host)]) -> TestHosts<'a> {
         let test_host = |(name, host): &(&'static str, &'a Host)| TestHost {
             name,
             namespace: &host.namespace,
@@ -38,7 +38,7 @@ impl<'a> TestHosts<'a> {
     }
 
     /// h1, h2 and x, and `lo` for the loopback address of h1.
-    pub(crate) fn of(testbed: &'a Testbed) -> TestHosts<'a> {
+    pub fn of(testbed: &'a Testbed) -> TestHosts<'a> {
         let mut hosts = TestHosts::new(&[("h1", &testbed.h1), ("h2", &testbed.h2), ("x", &testbed.x)]);
         hosts.0.push(TestHost {
             name: "lo",
@@ -54,7 +54,7 @@ impl<'a> TestHosts<'a> {
     /// # Panics
     /// If a result differs, or if `expected` is not in the notation.
     #[track_caller]
-    pub(crate) fn check(&self, case: &str, expected: &str) {
+    pub fn check(&self, case: &str, expected: &str) {
         let packets: Vec<&str> = expected.split(',').map(str::trim).collect();
         let wrong: Vec<&str> = thread::scope(|scope| {
             let sent: Vec<_> =

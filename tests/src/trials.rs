@@ -1,0 +1,101 @@
+//! A cluster whose hosts are open by policy, and a trial that closes them.
+
+use std::net::IpAddr;
+
+use serde_json::Value;
+
+use crate::cluster::Cluster;
+use crate::enforcement::{CLOSED, OPEN, endpoints, enforcing_cluster, outside_host, reached};
+use crate::netns::Host;
+use crate::packets::Listeners;
+
+/// Allows all traffic.
+pub const STORED: &str = "
+---
+apiVersion: projectcalico.org/v3
+kind: GlobalNetworkPolicy
+metadata: {name: access}
+spec: {selector: all(), types: [Ingress, Egress], ingress: [{action: Allow}], egress: [{action: Allow}]}
+";
+
+/// The same policy on trial. Only the failsafe ports are open.
+pub const TRIED: &str = "
+apiVersion: projectcalico.org/v3
+kind: GlobalNetworkPolicy
+metadata: {name: access}
+spec: {selector: all(), types: [Ingress, Egress], egress: [{action: Allow}]}
+";
+
+/// Three hosts that allow all traffic by policy, and a host outside of the cluster.
+pub struct Hosts {
+    /// The three members.
+    pub cluster: Cluster,
+    /// The host outside of the cluster.
+    pub outsider: Host,
+    /// The addresses of the members.
+    pub addresses: Vec<IpAddr>,
+    _listeners: Vec<Listeners>,
+}
+
+impl Default for Hosts {
+    fn default() -> Hosts {
+        Hosts::new()
+    }
+}
+
+impl Hosts {
+    /// Forms a cluster, and opens its hosts.
+    pub fn new() -> Hosts {
+        Hosts::of(enforcing_cluster())
+    }
+
+    /// Opens the hosts of a cluster that enforces policy.
+    pub fn of(cluster: Cluster) -> Hosts {
+        let (outsider, addresses, listeners) = outside_host(&cluster);
+        let _ = cluster.nodes[0]
+            .ctl_with(&["apply", "--wait", "-f", "-"], &(STORED.to_owned() + &endpoints(3)))
+            .success();
+        let hosts = Hosts { cluster, outsider, addresses, _listeners: listeners };
+        hosts.wait_open([true; 3]);
+        hosts
+    }
+
+    /// Waits until exactly these hosts answer on the port that the trial closes.
+    pub fn wait_open(&self, expected: [bool; 3]) {
+        let ask = || reached(&self.outsider, &self.addresses, CLOSED);
+        let _ = self.cluster.eventually("the expected hosts to be open", ask, |open| *open == expected);
+    }
+
+    /// Starts a trial at a node, and waits until all hosts enforce it. Returns its name.
+    pub fn start(&self, at: usize, duration: &str) -> String {
+        self.start_with(at, duration, TRIED)
+    }
+
+    /// The same with another manifest.
+    pub fn start_with(&self, at: usize, duration: &str, manifest: &str) -> String {
+        let arguments = ["apply", "-f", "-", "--confirm", duration, "--detach"];
+        let started = self.cluster.nodes[at].ctl_with(&arguments, manifest).success();
+        assert!(started.contains("1 object, in force on 3 of 3 nodes"), "{started}");
+        self.wait_open([false; 3]);
+        assert_eq!(reached(&self.outsider, &self.addresses, OPEN), [true; 3], "failsafe ports stay open");
+        trial_name(&started)
+    }
+
+    /// Waits until a trial has this phase.
+    pub fn wait_phase(&self, trial: &str, phase: &str) {
+        let read = || self.trial(trial)["status"]["phase"].clone();
+        let _ = self.cluster.eventually("the trial to end", read, |found| found == phase);
+    }
+
+    /// The Trial object, or null if it cannot be read.
+    pub fn trial(&self, trial: &str) -> Value {
+        let printed = self.cluster.ctl(self.cluster.running()[0], &["get", "trial", trial, "-o", "json"]);
+        serde_json::from_str(&printed.out).unwrap_or_default()
+    }
+}
+
+/// The name of the trial in the output of `--confirm`.
+pub fn trial_name(started: &str) -> String {
+    let (_, name) = started.split_once("Trial ").expect("a trial");
+    name.split(':').next().expect("a name").to_owned()
+}

@@ -1,0 +1,34 @@
+//! Reads the systemd units in `images/`, and runs the script of the boot unit.
+
+use std::fs;
+use std::path::Path;
+
+use crate::ctl::run;
+use crate::netns::Namespace;
+use crate::tree;
+
+/// The data directory in the units.
+pub const DATA_DIR: &str = "/var/lib/appliance";
+
+/// The text of a unit.
+pub fn unit(name: &str) -> String {
+    fs::read_to_string(tree::root().join("images").join(name)).expect("a unit")
+}
+
+/// All values of a directive. Continued lines are joined.
+pub fn values(unit: &str, directive: &str) -> Vec<String> {
+    let joined = unit.replace("\\\n", " ");
+    let lines = joined.lines().filter_map(|line| line.strip_prefix(directive)?.strip_prefix('='));
+    lines.map(str::to_owned).collect()
+}
+
+/// Runs the script of the boot unit on a host with another data directory. Returns whether it succeeded.
+pub fn boot(host: &Namespace, data_dir: &Path) -> bool {
+    let start = values(&unit("appliance-firewall.service"), "ExecStart");
+    let [start] = &start[..] else { panic!("one ExecStart: {start:?}") };
+    let script = start.strip_prefix("/bin/sh -c '").and_then(|script| script.strip_suffix('\''));
+    let script = script.expect("a shell and its script").replace("$$", "$");
+    assert!(script.contains(DATA_DIR) && !script.contains('%'), "{script}");
+    let script = script.replace(DATA_DIR, &data_dir.display().to_string());
+    run(host.command("/bin/sh").args(["-c", &script]), "").code == 0
+}
