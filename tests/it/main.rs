@@ -1,78 +1,13 @@
 //! End-to-end tests: the real binary in network namespaces, real packets, real `kubectl`.
 //!
-//! `cluster_*` tests several nodes, `policy_*` tests the traffic that one node allows, the others test one node or
-//! the source tree. The tests need root, `nft` and `ip`, and fail without them. Each test has its own namespaces and
-//! data.
+//! Each folder is one subject. Except in `source`, the tests need root, `nft` and `ip`, and fail without them. Each test
+//! has its own namespaces and data. Helpers that several files use are in the library, in `tests/src`.
 
-mod api_clients;
-mod api_floods;
-mod api_kubectl;
-mod calico_examples;
-mod calico_import;
-mod cluster_addresses;
-mod cluster_autopilot;
-mod cluster_checks;
-mod cluster_clocks;
-mod cluster_copied_data;
-mod cluster_disks;
-mod cluster_divergence;
-mod cluster_enforcement;
-mod cluster_host_addresses;
-mod cluster_joining;
-mod cluster_keys;
-mod cluster_kills;
-mod cluster_large;
-mod cluster_links;
-mod cluster_members;
-mod cluster_names;
-mod cluster_network;
-mod cluster_partitions;
-mod cluster_policy;
-mod cluster_random_failures;
-mod cluster_reads;
-mod cluster_rejected_joins;
-mod cluster_renewal;
-mod cluster_replica_connections;
-mod cluster_replicas;
-mod cluster_transactions;
-mod cluster_trial_confirmations;
-mod cluster_trial_faults;
-mod cluster_trials;
-mod cluster_upgrade;
-mod ctl_commands;
-mod disarm;
-mod disaster;
+mod api;
+mod cluster;
 mod docs;
-mod durability;
-mod failures;
-mod history;
-mod history_limits;
-mod impact;
-mod imports;
-mod large_objects;
-mod limits;
-mod node_errors;
-mod platforms;
-mod policy_cases;
-mod policy_endpoints;
-mod policy_interfaces;
-mod policy_keeps_network;
-mod policy_last_ruleset;
-mod policy_live_trace;
-mod policy_pre_dnat;
-mod policy_published_ports;
-mod policy_routed;
-mod policy_rules;
-mod policy_sizes;
-mod policy_staged;
-mod policy_stays_closed;
-mod policy_tests;
-mod policy_tiers;
-mod policy_trace;
-mod policy_trace_routed;
-mod policy_untracked;
-mod policy_warnings;
-mod policy_workloads;
-mod stored_data;
-mod tidy;
-mod units;
+mod interop;
+mod node;
+mod policy;
+mod safety;
+mod source;

@@ -1,6 +1,6 @@
 """Manages a policy with the Kubernetes client for Python, and expects the events and errors of the Kubernetes API.
 
-`tests/it/api_clients.rs` starts it, and checks with real packets that each change is enforced.
+`tests/it/interop/clients.rs` starts it, and checks with real packets that each change is enforced.
 """
 
 import json

@@ -1,12 +1,13 @@
 //! Tests of the documentation for operators: the pages in `docs/`, and the README.
 //!
 //! `reference` compares the generated pages with the schema and the command line. `examples` runs the commands of the pages
-//! on real hosts. `links` follows the links.
+//! on real hosts. `links` follows the links. `limits` exceeds each documented limit.
 
 mod console;
 mod ctl_page;
 mod examples;
 mod kind_page;
+mod limits;
 mod links;
 mod machine;
 mod reference;

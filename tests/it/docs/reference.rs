@@ -11,7 +11,7 @@ use appliance_resources::rule::protocol::ProtocolName;
 use appliance_resources::{Kind, Writers, field_definition};
 use appliance_tests::tree::root;
 
-use super::{ctl_page, kind_page, markdown_files, stages_page};
+use super::{ctl_page, kind_page, limits, markdown_files, stages_page};
 
 const FOLDER: &str = "docs/reference";
 const UPDATE: &str = "UPDATE_GOLDENS=1 cargo test --workspace --test it -- docs::reference";
@@ -23,7 +23,7 @@ fn reference_pages_are_current() {
         (path("metadata"), kind_page::metadata()),
         (path("ctl"), ctl_page::page()),
         (path("stages"), stages_page::page()),
-        (path("limits"), crate::limits::page()),
+        (path("limits"), limits::page()),
     ]);
     pages.extend(Kind::ALL.iter().map(|kind| (path(&kind.singular()), kind_page::page(*kind))));
 

@@ -1,6 +1,6 @@
 //! Manages a policy with `kube`, the Rust client for Kubernetes, and expects the events and errors of the Kubernetes API.
 //!
-//! `tests/it/api_clients.rs` starts it, and checks with real packets that each change is enforced.
+//! `tests/it/interop/clients.rs` starts it, and checks with real packets that each change is enforced.
 
 use std::error::Error;
 use std::time::Duration;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use appliance_tests::tree::{self, root};
 
-use crate::imports::Crate;
+use crate::source::imports::Crate;
 
 /// The crates of the workspace, by folder.
 const CRATES: [&str; 7] = ["appliance", "storage", "consensus", "dataplane", "resources", "cli", "tests"];

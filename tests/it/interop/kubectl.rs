@@ -1,4 +1,4 @@
-//! The API over TLS: with `kubectl` 1.20, with the current `kubectl`, and without authentication.
+//! The API over TLS: with `kubectl` 1.20 and with the current `kubectl`.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -216,32 +216,6 @@ fn watch_sees_changes(testbed: &Testbed, path: &Path) {
     assert!(next().starts_with("other"), "the event of the deletion contains the object");
     child.kill().expect("stop kubectl");
     child.wait().expect("reap kubectl");
-}
-
-#[test]
-fn unauthenticated_clients_can_only_read_health_checks() {
-    let testbed = Testbed::new();
-    let curl = |path: &str, more: &[&str]| {
-        let url = format!("https://127.0.0.1:6443{path}");
-        let mut command = testbed.h1.namespace.command("curl");
-        command.args(["-sS", "-k", "-m", "20", "-o", "/dev/null", "-w", "%{http_code}"]).args(more).arg(url);
-        let printed = run(&mut command, "");
-        printed.out + &printed.err
-    };
-    for open in ["/healthz", "/livez", "/readyz"] {
-        assert_eq!(curl(open, &[]), "200", "{open}");
-    }
-    let endpoints = "/apis/projectcalico.org/v3/hostendpoints";
-    for closed in [endpoints, "/apis", "/api", "/metrics", "/apis/projectcalico.org/v3", "/nothing"] {
-        assert_eq!(curl(closed, &[]), "401", "{closed}");
-        assert_eq!(
-            curl(closed, &["-H", "Authorization: Bearer guess"]),
-            "401",
-            "{closed} with an invalid token"
-        );
-    }
-    assert_eq!(curl(endpoints, &["-X", "POST", "-d", "{}"]), "401");
-    assert_eq!(curl(endpoints, &["-X", "DELETE"]), "401");
 }
 
 #[test]

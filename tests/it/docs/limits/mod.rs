@@ -24,7 +24,7 @@ feature level 7, a write can have 1.5 MiB: after compression in a transaction, a
 ";
 
 /// The reference page.
-pub(crate) fn page() -> String {
+pub(super) fn page() -> String {
     let mut page = ABOUT.to_owned();
     for (title, limits) in SECTIONS {
         write!(page, "\n## {title}\n\n| what | limit | beyond it |\n|---|---|---|\n")

@@ -1,0 +1,5 @@
+//! The API of one node, and `appliance ctl` as its client.
+
+mod ctl_commands;
+mod floods;
+mod unauthenticated;

@@ -1,0 +1,30 @@
+//! Several nodes: membership, certificates, failures and recovery.
+
+mod addresses;
+mod autopilot;
+mod checks;
+mod clocks;
+mod copied_data;
+mod disaster;
+mod disks;
+mod divergence;
+mod enforcement;
+mod host_addresses;
+mod joining;
+mod keys;
+mod kills;
+mod large;
+mod large_objects;
+mod links;
+mod members;
+mod names;
+mod network;
+mod partitions;
+mod random_failures;
+mod reads;
+mod rejected_joins;
+mod renewal;
+mod replica_connections;
+mod replicas;
+mod stays_closed;
+mod transactions;
