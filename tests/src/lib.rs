@@ -8,7 +8,6 @@
 //! or `ip`, [`prerequisites::check`] panics.
 
 pub mod api;
-pub mod bench;
 pub mod certificates;
 pub mod chaos;
 pub mod clocks;
@@ -17,7 +16,9 @@ pub mod ctl;
 pub mod damage;
 pub mod enforcement;
 pub mod eventually;
+pub mod h2;
 pub mod history;
+pub mod idle_watches;
 pub mod kubectl;
 pub mod log_lines;
 pub mod netem;
@@ -26,6 +27,7 @@ pub mod node;
 pub mod packet_checks;
 pub mod packets;
 pub mod prerequisites;
+pub mod process;
 pub mod records;
 pub mod replicas;
 pub mod rng;

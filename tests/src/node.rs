@@ -161,7 +161,7 @@ impl Node {
     /// If it does not run.
     pub fn kill(&mut self) {
         let mut process = self.process.take().expect("a running node");
-        crate::bench::process::kill_tree(&mut process);
+        crate::process::kill_tree(&mut process);
     }
 
     /// Stops the process with SIGTERM, and waits for its end.
@@ -394,7 +394,7 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         if let Some(mut process) = self.process.take() {
-            crate::bench::process::kill_tree(&mut process);
+            crate::process::kill_tree(&mut process);
         }
         if std::thread::panicking() {
             eprintln!("---- log of node {} ----\n{}", self.name, self.log());

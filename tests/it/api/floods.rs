@@ -10,13 +10,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use appliance_tests::bench::idle_watches;
-use appliance_tests::bench::process::rss;
 use appliance_tests::ctl::{CommandOutput, run};
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
-use appliance_tests::prerequisites;
+use appliance_tests::process::rss;
+use appliance_tests::{idle_watches, prerequisites};
 use http_body_util::BodyExt;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use rustls_pki_types::pem::PemObject;

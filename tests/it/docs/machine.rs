@@ -5,10 +5,10 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::Ipv4Addr;
 use std::process::{Child, ChildStdin, ChildStdout, Stdio};
 
-use appliance_tests::bench::process::kill_tree;
 use appliance_tests::eventually::eventually;
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::prerequisites;
+use appliance_tests::process::kill_tree;
 use tempfile::TempDir;
 
 /// The beginning of the line after the output of each command. The exit code follows.

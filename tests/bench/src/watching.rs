@@ -9,8 +9,8 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tokio::task::JoinHandle;
 
-use super::cluster::Clients;
-use super::load::percentile;
+use crate::cluster::Clients;
+use crate::load::percentile;
 
 /// The prefix of all record names. [`DIGITS`] digits follow.
 const NAME: &[u8] = b"set-";

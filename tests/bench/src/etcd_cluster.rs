@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 
+use appliance_tests::eventually::{eventually, eventually_true};
+use appliance_tests::netns::Namespace;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use serde_json::Value;
 
-use super::etcd_clients::{EtcdClients, PASSWORD};
-use crate::eventually::{eventually, eventually_true};
-use crate::netns::Namespace;
+use crate::etcd_clients::{EtcdClients, PASSWORD};
 
 const CLIENT_PORT: u16 = 2379;
 
@@ -109,7 +109,7 @@ impl Etcd {
     /// If it does not run.
     pub fn kill(&mut self, number: usize) {
         let mut process = self.members[number].process.take().expect("a running member");
-        super::process::kill_tree(&mut process);
+        appliance_tests::process::kill_tree(&mut process);
     }
 
     /// The number of the leader.
@@ -189,7 +189,7 @@ impl Etcd {
 impl Drop for Etcd {
     fn drop(&mut self) {
         for process in self.members.iter_mut().filter_map(|member| member.process.as_mut()) {
-            super::process::kill_tree(process);
+            appliance_tests::process::kill_tree(process);
         }
     }
 }

@@ -1,8 +1,10 @@
-//! HTTP/2 connections with TLS. Both clusters are measured with the same client.
+//! HTTP/2 connections with TLS. The benchmarks measure etcd with the same client.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
@@ -14,6 +16,8 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+
+use crate::node::Node;
 
 /// A connection. Several requests can share it.
 #[derive(Clone)]
@@ -101,4 +105,21 @@ impl Connection {
         }
         Some(Response::from_parts(head, body.to_bytes()))
     }
+}
+
+/// The administrator's credentials from the kubeconfig of a node.
+///
+/// # Panics
+/// If there is no kubeconfig.
+#[must_use]
+pub fn credentials(node: &Node) -> Credentials {
+    let kubeconfig = std::fs::read_to_string(node.kubeconfig()).expect("read the admin's kubeconfig");
+    let pem = |key: &str| {
+        let (_, value) = kubeconfig.split_once(&format!("{key}: ")).expect("a field of it");
+        let value = value.split([',', '}', '\n']).next().unwrap_or_default().trim_matches('"');
+        let text = STANDARD.decode(value).expect("base64");
+        String::from_utf8(text).expect("PEM is text")
+    };
+    let (chain, key) = (pem("client-certificate-data"), pem("client-key-data"));
+    Credentials::new(&pem("certificate-authority-data"), Some((&chain, &key)))
 }

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use appliance_tests::bench::appliance_cluster::ApplianceCluster;
-use appliance_tests::bench::cluster::BenchCluster;
-use appliance_tests::bench::etcd_cluster::Etcd;
-use appliance_tests::bench::load::{self, READ, Round, Target, Work};
-use appliance_tests::bench::watching::WatchLatency;
-use appliance_tests::bench::{disk, failover, watching};
+use appliance_bench::appliance_cluster::ApplianceCluster;
+use appliance_bench::cluster::BenchCluster;
+use appliance_bench::etcd_cluster::Etcd;
+use appliance_bench::load::{self, READ, Round, Target, Work};
+use appliance_bench::watching::{self, WatchLatency};
+use appliance_bench::{disk, failover};
 use appliance_tests::netns::{Host, Lan, Namespace};
 use appliance_tests::prerequisites;
 use tempfile::TempDir;
@@ -360,7 +360,7 @@ fn list(times: &[Duration]) -> String {
 }
 
 fn tool(name: &str) -> PathBuf {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/tools/usr/bin").join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/tools/usr/bin").join(name);
     assert!(path.is_file(), "{} is not there: run `make setup-bench`", path.display());
     path
 }

@@ -6,9 +6,8 @@ use http::Request;
 use http_body_util::Full;
 use hyper::body::Incoming;
 
-use super::appliance_clients::credentials;
-use super::h2::Connection;
 use crate::api::Api;
+use crate::h2::{Connection, credentials};
 use crate::node::Node;
 
 /// Opens `each` watches of tiers on every connection to the local node.

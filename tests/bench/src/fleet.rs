@@ -8,12 +8,11 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use appliance_tests::api::Api;
+use appliance_tests::netns::{Host, Lan};
+use appliance_tests::node::Node;
+use appliance_tests::process;
 use serde_json::Value;
-
-use super::process;
-use crate::api::Api;
-use crate::netns::{Host, Lan};
-use crate::node::Node;
 
 /// Nodes that join at the same time. A member refuses further ones, and they try again later.
 const JOINS_MAX: usize = 16;

@@ -4,13 +4,13 @@
 
 use std::net::SocketAddr;
 
+use appliance_tests::h2::{Connection, Credentials};
 use bytes::{BufMut, Bytes, BytesMut};
 use http::{Request, Response};
 use http_body_util::Full;
 use hyper::body::Incoming;
 
-use super::h2::{Connection, Credentials};
-use super::load::Target;
+use crate::load::Target;
 
 /// The password of the user `root`.
 pub(crate) const PASSWORD: &str = "bench";

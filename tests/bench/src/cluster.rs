@@ -4,16 +4,16 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use appliance_tests::h2::Connection;
+use appliance_tests::process;
 use http::Response;
 use hyper::body::Incoming;
 
-use super::appliance_clients::ApiClients;
-use super::appliance_cluster::ApplianceCluster;
-use super::etcd_clients::EtcdClients;
-use super::etcd_cluster::Etcd;
-use super::h2::Connection;
-use super::load::Target;
-use super::process;
+use crate::appliance_clients::ApiClients;
+use crate::appliance_cluster::ApplianceCluster;
+use crate::etcd_clients::EtcdClients;
+use crate::etcd_cluster::Etcd;
+use crate::load::Target;
 
 /// Clients that can also watch.
 pub trait Clients: Target {
@@ -161,7 +161,7 @@ impl BenchCluster for Etcd {
     }
 
     async fn answers(&self, number: usize) -> bool {
-        let credentials = super::h2::Credentials::new(self.ca(), None);
+        let credentials = appliance_tests::h2::Credentials::new(self.ca(), None);
         match Connection::try_open(self.address(number), "localhost", &credentials).await {
             Some(connection) => EtcdClients::answers(&connection).await,
             None => false,

@@ -5,13 +5,12 @@
 
 use std::time::Instant;
 
+use appliance_bench::targets::{print_heading, print_row};
 use appliance_tests::api::Api;
-use appliance_tests::bench::process::{disk, peak_rss};
-use appliance_tests::bench::targets::{print_heading, print_row};
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
-use appliance_tests::prerequisites;
-use appliance_tests::sets;
+use appliance_tests::process::{disk, peak_rss};
+use appliance_tests::{prerequisites, sets};
 use serde_json::{Value, json};
 
 /// Networks in each set.

@@ -7,16 +7,15 @@ use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use appliance_bench::appliance_cluster::ApplianceCluster;
+use appliance_bench::light_replicas::{LightReplicas, acknowledged, join};
+use appliance_bench::targets::{print_heading, print_row};
 use appliance_consensus::transport::Addresses;
 use appliance_consensus::transport::light_replica::LightReplica;
 use appliance_tests::api::Api;
-use appliance_tests::bench::appliance_cluster::ApplianceCluster;
-use appliance_tests::bench::light_replicas::{LightReplicas, acknowledged, join};
-use appliance_tests::bench::process;
-use appliance_tests::bench::targets::{print_heading, print_row};
 use appliance_tests::netns::{Host, Lan};
-use appliance_tests::prerequisites;
 use appliance_tests::sets::{self, SETS};
+use appliance_tests::{prerequisites, process};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
 

@@ -11,15 +11,15 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
-use appliance_tests::bench::appliance_clients::ApiClients;
-use appliance_tests::bench::disk;
-use appliance_tests::bench::etcd_cluster::Etcd;
-use appliance_tests::bench::load::{self, Round, Work};
-use appliance_tests::bench::process::rss;
+use appliance_bench::appliance_clients::ApiClients;
+use appliance_bench::disk;
+use appliance_bench::etcd_cluster::Etcd;
+use appliance_bench::load::{self, Round, Work};
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
 use appliance_tests::packets::{self, Listeners};
 use appliance_tests::prerequisites;
+use appliance_tests::process::rss;
 
 /// Rounds for each store. The median counts.
 const ROUNDS: usize = 3;
@@ -157,7 +157,7 @@ fn megabytes(bytes: u64) -> f64 {
 }
 
 fn tool(name: &str) -> PathBuf {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/tools/usr/bin").join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/tools/usr/bin").join(name);
     assert!(path.is_file(), "{} is not there: run `make setup-bench`", path.display());
     path
 }

@@ -2,17 +2,15 @@
 
 use std::net::SocketAddr;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use appliance_tests::h2::{Connection, Credentials, credentials};
+use appliance_tests::node::Node;
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
 
-use super::disk::RECORD_BYTES;
-use super::h2::{Connection, Credentials};
-use super::load::Target;
-use crate::node::Node;
+use crate::disk::RECORD_BYTES;
+use crate::load::Target;
 
 /// Clients of the API.
 pub struct ApiClients {
@@ -70,23 +68,6 @@ impl ApiClients {
         let request = request.body(Full::default()).expect("a request");
         self.connections[client % self.connections.len()].stream(request).await
     }
-}
-
-/// The administrator's credentials from the kubeconfig of a node.
-///
-/// # Panics
-/// If there is no kubeconfig.
-#[must_use]
-pub fn credentials(node: &Node) -> Credentials {
-    let kubeconfig = std::fs::read_to_string(node.kubeconfig()).expect("read the admin's kubeconfig");
-    let pem = |key: &str| {
-        let (_, value) = kubeconfig.split_once(&format!("{key}: ")).expect("a field of it");
-        let value = value.split([',', '}', '\n']).next().unwrap_or_default().trim_matches('"');
-        let text = STANDARD.decode(value).expect("base64");
-        String::from_utf8(text).expect("PEM is text")
-    };
-    let (chain, key) = (pem("client-certificate-data"), pem("client-key-data"));
-    Credentials::new(&pem("certificate-authority-data"), Some((&chain, &key)))
 }
 
 impl Target for ApiClients {

@@ -3,14 +3,12 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
+use appliance_tests::api::Api;
+use appliance_tests::eventually::eventually;
+use appliance_tests::h2::{Credentials, credentials};
+use appliance_tests::netns::Host;
+use appliance_tests::node::Node;
 use serde_json::Value;
-
-use super::appliance_clients;
-use super::h2::Credentials;
-use crate::api::Api;
-use crate::eventually::eventually;
-use crate::netns::Host;
-use crate::node::Node;
 
 const API: u16 = 6443;
 
@@ -58,7 +56,7 @@ impl ApplianceCluster {
     /// The administrator's credentials, which are valid for all members.
     #[must_use]
     pub fn credentials(&self) -> Credentials {
-        appliance_clients::credentials(&self.nodes[0])
+        credentials(&self.nodes[0])
     }
 
     /// The number of the leader.

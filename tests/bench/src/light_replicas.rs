@@ -8,14 +8,13 @@ use std::time::{Duration, Instant, SystemTime};
 
 use appliance_consensus::transport::light_replica::LightReplica;
 use appliance_consensus::transport::{Addresses, Options, PROTOCOL_OLDEST, PeerTls, Removed};
+use appliance_tests::api::Api;
+use appliance_tests::h2::Credentials;
 use rustls::ServerConfig;
 use rustls::server::ResolvesServerCertUsingSni;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::sync::{mpsc, watch};
-
-use super::h2::Credentials;
-use crate::api::Api;
 
 /// The keepalive interval of the replicas. It is the default of `appliance run`.
 const KEEPALIVE: Duration = Duration::from_secs(8);

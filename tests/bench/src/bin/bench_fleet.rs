@@ -9,9 +9,9 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use appliance_bench::fleet::{Fleet, Roles, Usage};
+use appliance_bench::targets::{print_heading, print_row};
 use appliance_tests::api::Api;
-use appliance_tests::bench::fleet::{Fleet, Roles, Usage};
-use appliance_tests::bench::targets::{print_heading, print_row};
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;
 use appliance_tests::sets::{self, SETS};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use super::cluster::BenchCluster;
-use super::load::Target;
+use crate::cluster::BenchCluster;
+use crate::load::Target;
 
 /// The number of clients for each remaining member.
 const CLIENTS: usize = 4;
@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub async fn measure<S: BenchCluster>(cluster: &mut S, numbers: &Arc<AtomicU64>) -> Duration {
     let leader = cluster.leader();
     let survivors: Vec<usize> = (0..cluster.size()).filter(|number| *number != leader).collect();
-    let clients = cluster.clients(&survivors, survivors.len(), super::disk::RECORD_BYTES).await;
+    let clients = cluster.clients(&survivors, survivors.len(), crate::disk::RECORD_BYTES).await;
     // Write once before, so that the measurement has no connection setup.
     assert!(clients.write(0, numbers.fetch_add(1, Ordering::Relaxed)).await, "a write before the failure");
     cluster.kill(leader);

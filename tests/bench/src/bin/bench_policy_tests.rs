@@ -4,14 +4,14 @@
 
 use std::time::{Duration, Instant};
 
+use appliance_bench::targets::{print_heading, print_ratio, print_row};
 use appliance_resources::{AnyResource, Unknown};
 use appliance_storage::StoreOptions;
-use appliance_tests::bench::process::rss;
-use appliance_tests::bench::targets::{print_heading, print_ratio, print_row};
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::netns::Lan;
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;
+use appliance_tests::process::rss;
 use appliance_tests::records::put_all;
 use serde_json::{Value, json};
 
