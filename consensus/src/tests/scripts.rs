@@ -1,7 +1,7 @@
 //! Runs the scripts in `testscripts/` and compares their output.
 //!
 //! A script has commands (`>`), comments (`#`), and the output of each command below it: the members whose state has
-//! changed and the callers that were answered. `UPDATE_GOLDEN=1` writes the current output into the scripts.
+//! changed and the callers that were answered. `UPDATE_EXPECT=1` writes the current output into the scripts.
 //!
 //! The members have real logs on disk, but no thread, clock or network.
 
@@ -13,6 +13,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use expect_test::expect_file;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, MessageType};
 use tempfile::TempDir;
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -60,14 +61,9 @@ fn every_script_has_a_test() {
 }
 
 fn run(name: &str) {
-    let script = folder().join(name).with_extension("txt");
-    let wanted = fs::read_to_string(&script).unwrap();
-    let printed = TestCluster::new().run(&wanted);
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        fs::write(&script, printed).unwrap();
-    } else {
-        assert_eq!(printed, wanted, "{} prints something else", script.display());
-    }
+    let path = folder().join(name).with_extension("txt");
+    let script = fs::read_to_string(&path).unwrap();
+    expect_file![path].assert_eq(&TestCluster::new().run(&script));
 }
 
 /// Returns the text of an answer when it has arrived.

@@ -1,11 +1,11 @@
 //! Compares the rendered table and the report of every case in `testdata/` with its `golden.nft`.
 //!
-//! `UPDATE_GOLDENS=1 cargo test -p appliance-dataplane golden` writes the files. Read the difference before you commit.
+//! `UPDATE_EXPECT=1 cargo test -p appliance-dataplane golden` writes the files. Read the difference before you commit.
 
-use std::fs;
 use std::path::Path;
 
 use appliance_resources::EndpointState;
+use expect_test::expect_file;
 
 use super::golden_case::{cases, desired, options, testdata, without_fingerprint};
 use super::*;
@@ -48,20 +48,10 @@ fn printed(case: &Path) -> String {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "UPDATE_GOLDENS is for the developer who runs the test")]
 fn rendered_rulesets_match_the_golden_files() {
-    let update = std::env::var_os("UPDATE_GOLDENS").is_some();
-    let mut wrong = Vec::new();
     for case in cases() {
-        let text = printed(&case);
-        let golden = case.join("golden.nft");
-        if update {
-            fs::write(&golden, &text).expect("write the golden");
-        } else if fs::read_to_string(&golden).unwrap_or_default() != text {
-            wrong.push(format!("{} is now:\n{text}", golden.display()));
-        }
+        expect_file![case.join("golden.nft")].assert_eq(&printed(&case));
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 /// Every chain and set that a rule uses exists, and every existing one is used.

@@ -1,11 +1,12 @@
 //! Runs the scripts in `testdata/scripts` and compares their output.
 //!
-//! A script has blocks of commands, a line `----`, and the expected output up to an empty line. With `UPDATE=1` in the
-//! environment, the test writes the actual output into the files. Read the difference before you commit it.
+//! A script has blocks of commands, a line `----`, and the expected output up to an empty line. With `UPDATE_EXPECT=1`,
+//! the test writes the actual output into the files. Read the difference before you commit it.
 
 use std::{collections::BTreeMap, fmt::Write, fs, path::Path};
 
 use appliance_storage::{Command, Compare, Key, Op, Revision, WatchClosed, Watcher};
+use expect_test::expect_file;
 
 use crate::support::{Fixture, author, now_or_never, show_event, show_outcome, show_record, txn};
 
@@ -24,15 +25,10 @@ fn watch() {
     check("watch.txt");
 }
 
-#[expect(clippy::disallowed_methods, reason = "UPDATE decides whether to write the files")]
 fn check(file: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/scripts").join(file);
     let script = fs::read_to_string(&path).unwrap();
-    let printed = run(&script);
-    if std::env::var("UPDATE").is_ok() {
-        fs::write(&path, &printed).unwrap();
-    }
-    assert_eq!(printed, script, "wrong output of {file}");
+    expect_file![path].assert_eq(&run(&script));
 }
 
 /// Returns the script with its actual output.

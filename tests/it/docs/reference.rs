@@ -1,20 +1,19 @@
 //! Compares the reference pages with what the schema and the command line say now.
 //!
-//! `UPDATE_GOLDENS=1 cargo test --workspace --test it -- docs::reference` writes the pages. Read the difference before you commit.
+//! `UPDATE_EXPECT=1 cargo test --workspace --test it -- docs::reference` writes the pages. Read the difference before you commit.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use appliance_resources::kinds::felix_configuration::{FAILSAFE_INBOUND, FAILSAFE_OUTBOUND};
 use appliance_resources::rule::protocol::ProtocolName;
 use appliance_resources::{Kind, Writers, field_definition};
 use appliance_tests::tree::root;
+use expect_test::expect_file;
 
 use super::{ctl_page, kind_page, limits, markdown_files, stages_page};
 
 const FOLDER: &str = "docs/reference";
-const UPDATE: &str = "UPDATE_GOLDENS=1 cargo test --workspace --test it -- docs::reference";
 
 #[test]
 fn reference_pages_are_current() {
@@ -31,20 +30,9 @@ fn reference_pages_are_current() {
     let unknown: Vec<_> = existing.iter().filter(|path| !pages.contains_key(*path)).collect();
     assert!(unknown.is_empty(), "no kind has these pages, delete them: {unknown:#?}");
 
-    let update = std::env::var_os("UPDATE_GOLDENS").is_some();
-    let mut old = Vec::new();
     for (path, text) in pages {
-        let file = root().join(&path);
-        if update {
-            fs::write(&file, text).expect("write a reference page");
-        } else if fs::read_to_string(&file).unwrap_or_default() != text {
-            old.push(path);
-        }
+        expect_file![root().join(path)].assert_eq(&text);
     }
-    assert!(
-        old.is_empty(),
-        "these pages are not current: {old:#?}\nThis command writes them again:\n{UPDATE}"
-    );
 }
 
 /// The descriptions of the failsafe ports are texts, so they cannot use the constants.
