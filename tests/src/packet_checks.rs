@@ -1,7 +1,7 @@
 //! Checks which packets are answered. A check is written as `x → h1:8055 ✔, x → h1:22/udp ✘, x → h1 ping ✔`.
 //!
 //! All packets of a check are sent at the same time, because each dropped packet needs the whole timeout. A failure
-//! prints the name of its case, such as Q1.
+//! prints the name of its case.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::thread;

@@ -1,5 +1,5 @@
-//! Tests with the tables in `testdata/validate`. Each case has all its errors with their exact text. `V1` to `V99` are
-//! the rules of Calico's own validation. A case that differs on purpose has a comment.
+//! Tests with the tables in `testdata/validate`. Each case has all its errors with their exact text. An id that starts
+//! with `calico/` names a rule of Calico's own validation. A case that differs on purpose has a comment.
 
 use std::collections::BTreeSet;
 
@@ -108,10 +108,8 @@ fn every_case_has_exactly_its_errors() {
 fn every_rule_of_calico_has_a_case() {
     let ids: BTreeSet<String> =
         cases().iter().map(|(_, case)| case["id"].as_str().unwrap().to_owned()).collect();
-    let missing: Vec<String> =
-        (1..=99).map(|number| format!("V{number}")).filter(|id| !ids.contains(id)).collect();
-    // V74 depends on the existing tiers.
-    assert_eq!(missing, ["V74"]);
+    // Of 99 rules, one has no case here, because it depends on the existing tiers.
+    assert_eq!(ids.iter().filter(|id| id.starts_with("calico/")).count(), 98);
 }
 
 #[test]

@@ -1,151 +1,151 @@
 # Host endpoints and workload endpoints.
 # `$repeat: [text, n]` repeats a text n times. `$times: [item, n]` is a list of n items, with `#` as the number of the item.
 # A case without `errors` is valid. All errors are listed with their exact text.
-- id: V81
+- id: calico/endpoint-by-interface
   kind: HostEndpoint
   spec: {node: h1, interfaceName: eth0}
-- id: V82
+- id: calico/endpoint-by-address
   kind: HostEndpoint
   spec: {node: h1, expectedIPs: [10.0.0.1]}
-- id: V83
+- id: calico/endpoint-needs-interface-or-address
   kind: HostEndpoint
   spec: {node: h1}
   errors:
   - 'spec: Required value: at least one of interfaceName or expectedIPs must be specified'
-- id: V84
+- id: calico/endpoint-needs-node
   kind: HostEndpoint
   spec: {interfaceName: eth0}
   errors:
   - 'spec.node: Required value: node must be specified'
-- id: V85
+- id: calico/wildcard-interface
   kind: HostEndpoint
   spec: {node: h1, interfaceName: "*"}
-- id: V85
+- id: calico/wildcard-interface
   kind: HostEndpoint
   spec: {node: h1, interfaceName: "*", expectedIPs: [10.0.0.1]}
-- id: V86
+- id: calico/invalid-interface-name
   kind: HostEndpoint
   spec: {node: h1, interfaceName: "eth*"}
   errors:
   - 'spec.interfaceName: Invalid value: "eth*": must be an interface name: 1 to 15 letters, digits, ''_'', ''.'' or ''-''; or ''*'' for every interface'
-- id: V86
+- id: calico/invalid-interface-name
   kind: HostEndpoint
   spec: {node: h1, interfaceName: "eth 0"}
   errors:
   - 'spec.interfaceName: Invalid value: "eth 0": must be an interface name: 1 to 15 letters, digits, ''_'', ''.'' or ''-''; or ''*'' for every interface'
-- id: V86
+- id: calico/invalid-interface-name
   kind: HostEndpoint
   spec: {node: h1, interfaceName: abcdefghijklmnop}
   errors:
   - 'spec.interfaceName: Invalid value: "abcdefghijklmnop": must be an interface name: 1 to 15 letters, digits, ''_'', ''.'' or ''-''; or ''*'' for every interface'
-- id: V87
+- id: calico/invalid-expected-ips
   kind: HostEndpoint
   spec: {node: h1, expectedIPs: [10.0.0.1/32, foo]}
   errors:
   - 'spec.expectedIPs[0]: Invalid value: "10.0.0.1/32": must be an IPv4 or IPv6 address without prefix length'
   - 'spec.expectedIPs[1]: Invalid value: "foo": must be an IPv4 or IPv6 address without prefix length'
-- id: V87
+- id: calico/invalid-expected-ips
   kind: HostEndpoint
   spec: {node: h1, expectedIPs: [10.0.0.1, 10.0.0.1]}
   errors:
   - 'spec.expectedIPs[1]: Duplicate value: "10.0.0.1"'
-- id: V88
+- id: calico/expected-ips-of-both-families
   kind: HostEndpoint
   spec: {node: h1, expectedIPs: [10.0.0.1, "fd00::1"]}
-- id: V89
+- id: calico/endpoint-ports
   kind: HostEndpoint
   spec: {node: h1, interfaceName: eth0, ports: [{name: "", protocol: TCP, port: 1}]}
   errors:
   - 'spec.ports[0].name: Invalid value: "": must be a port name: 1 to 15 lower case letters, digits or ''-'', at least one letter, no ''-'' at an end or next to another'
-- id: V89
+- id: calico/endpoint-ports
   kind: HostEndpoint
   spec: {node: h1, interfaceName: eth0, ports: [{protocol: TCP, port: 1}]}
   errors:
   - 'spec.ports[0].name: Invalid value: "": must be a port name: 1 to 15 lower case letters, digits or ''-'', at least one letter, no ''-'' at an end or next to another'
-- id: V89
+- id: calico/endpoint-ports
   kind: HostEndpoint
   spec: {node: h1, interfaceName: eth0, ports: [{name: "!", protocol: TCP, port: 1}]}
   errors:
   - 'spec.ports[0].name: Invalid value: "!": must be a port name: 1 to 15 lower case letters, digits or ''-'', at least one letter, no ''-'' at an end or next to another'
-- id: V89
+- id: calico/endpoint-ports
   kind: HostEndpoint
   spec: {node: h1, interfaceName: eth0, ports: [{name: abcdefghijklmnop, protocol: TCP, port: 1}]}
   errors:
   - 'spec.ports[0].name: Invalid value: "abcdefghijklmnop": must be a port name: 1 to 15 lower case letters, digits or ''-'', at least one letter, no ''-'' at an end or next to another'
-- id: V89
+- id: calico/endpoint-ports
   kind: HostEndpoint
   spec: {node: h1, interfaceName: eth0, ports: [{name: a, protocol: ICMP, port: 1}]}
   errors:
   - 'spec.ports[0].protocol: Invalid value: "ICMP": must be a protocol with ports: TCP, UDP or SCTP'
-- id: V89
+- id: calico/endpoint-ports
   kind: HostEndpoint
   spec: {node: h1, interfaceName: eth0, ports: [{name: a, protocol: foo, port: 1}]}
   errors:
   - 'spec.ports[0].protocol: Unsupported value: "foo": protocol name invalid: supported values: "TCP", "UDP", "ICMP", "ICMPv6", "SCTP", "UDPLite", or a number between 1 and 255'
-- id: V89
+- id: calico/endpoint-ports
   kind: HostEndpoint
   spec: {node: h1, interfaceName: eth0, ports: [{name: a, protocol: TCP, port: 0}]}
   errors:
   - 'spec.ports[0].port: Invalid value: 0: port range invalid, port number must be between 1 and 65535'
-- id: V89
+- id: calico/endpoint-ports
   kind: HostEndpoint
   spec: {node: h1, interfaceName: eth0, ports: [{name: a, protocol: TCP, port: 65536}]}
   errors:
   - 'spec.ports[0].port: Invalid value: 65536: must be a whole number between 0 and 65535'
-- id: V89
+- id: calico/endpoint-ports
   kind: HostEndpoint
   spec: {node: h1, interfaceName: eth0, ports: [{name: a}]}
   errors:
   - 'spec.ports[0].protocol: Required value: protocol must be specified'
   - 'spec.ports[0].port: Required value: port must be specified'
-- id: V90
+- id: calico/endpoint-ports-with-one-name
   kind: HostEndpoint
   spec: {node: h1, interfaceName: eth0, ports: [{name: a, protocol: TCP, port: 1}, {name: a, protocol: 17, port: 2}]}
-- id: V91
+- id: calico/labels-and-annotations
   kind: HostEndpoint
   metadata: {labels: {Upper.Case/a: b}}
   spec: {node: h1, interfaceName: eth0}
   errors:
   - 'metadata.labels[Upper.Case/a]: Invalid value: "Upper.Case/a": prefix of the key: name must consist of lower case alphanumeric characters, ''-'' or ''.'' (regex: [a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*)'
-- id: V91
+- id: calico/labels-and-annotations
   kind: HostEndpoint
   metadata: {labels: {UPPER: Case}}
   spec: {node: h1, interfaceName: eth0}
-- id: V91
+- id: calico/labels-and-annotations
   kind: HostEndpoint
   metadata: {labels: {a: "b c"}}
   spec: {node: h1, interfaceName: eth0}
   errors:
   - 'metadata.labels[a]: Invalid value: "b c": value must consist of alphanumeric characters, ''-'', ''_'' or ''.'', with an alphanumeric character at each end'
-- id: V91
+- id: calico/labels-and-annotations
   kind: HostEndpoint
   metadata: {labels: {a: -b}}
   spec: {node: h1, interfaceName: eth0}
   errors:
   - 'metadata.labels[a]: Invalid value: "-b": value must consist of alphanumeric characters, ''-'', ''_'' or ''.'', with an alphanumeric character at each end'
-- id: V91
+- id: calico/labels-and-annotations
   kind: HostEndpoint
   metadata: {labels: {"": b}}
   spec: {node: h1, interfaceName: eth0}
   errors:
   - 'metadata.labels[]: Invalid value: "": a label key needs a name'
-- id: V91
+- id: calico/labels-and-annotations
   kind: HostEndpoint
   metadata: {labels: {aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa: b}}
   spec: {node: h1, interfaceName: eth0}
   errors:
   - 'metadata.labels[aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa]: Invalid value: "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa": name part of the key is too long by 1 bytes, the limit is 63'
-- id: V91
+- id: calico/labels-and-annotations
   kind: HostEndpoint
   metadata: {annotations: {Upper.Case/a: "any value\n"}}
   spec: {node: h1, interfaceName: eth0}
-- id: V91
+- id: calico/labels-and-annotations
   kind: HostEndpoint
   metadata: {annotations: {"a b": c}}
   spec: {node: h1, interfaceName: eth0}
   errors:
   - 'metadata.annotations[a b]: Invalid value: "a b": name part of the key must consist of alphanumeric characters, ''-'', ''_'' or ''.'', with an alphanumeric character at each end'
-- id: V91
+- id: calico/labels-and-annotations
   kind: HostEndpoint
   metadata: {annotations: {a: {$repeat: [x, 262144]}}}
   spec: {node: h1, interfaceName: eth0}

@@ -1,16 +1,16 @@
 # Network sets, tiers, configurations, nodes.
 # `$repeat: [text, n]` repeats a text n times. `$times: [item, n]` is a list of n items, with `#` as the number of the item.
 # A case without `errors` is valid. All errors are listed with their exact text.
-- id: V92
+- id: calico/set-nets
   kind: GlobalNetworkSet
   spec: {nets: [10.0.0.1/8, 10.0.0.1, "fd00::1"]}
-- id: V93
+- id: calico/invalid-set-nets
   kind: GlobalNetworkSet
   spec: {nets: [foo, 1.2.3.4/33]}
   errors:
   - 'spec.nets[0]: Invalid value: "foo": must be an IPv4 or IPv6 address or CIDR'
   - 'spec.nets[1]: Invalid value: "1.2.3.4/33": must be an IPv4 or IPv6 address or CIDR'
-- id: V93
+- id: calico/invalid-set-nets
   kind: GlobalNetworkSet
   spec: {nets: [10.0.0.1, 10.0.0.1]}
   errors:
@@ -21,76 +21,76 @@
   spec: {}
   errors:
   - 'metadata.labels[projectcalico.org/namespace]: Forbidden: a GlobalNetworkSet has no namespace, so this label is not allowed'
-- id: V94
+- id: calico/tier-name
   kind: Tier
   metadata: {name: a.b}
   spec: {}
   errors:
   - 'metadata.name: Invalid value: "a.b": name must consist of lower case alphanumeric characters or ''-'' (regex: [a-z0-9]([-a-z0-9]*[a-z0-9])?)'
-- id: V94
+- id: calico/tier-name
   kind: Tier
   metadata: {name: aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa}
   spec: {}
   errors:
   - 'metadata.name: Invalid value: "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa": name is too long by 1 bytes, the limit is 63'
-- id: V94
+- id: calico/tier-name
   kind: Tier
   metadata: {name: A}
   spec: {}
   errors:
   - 'metadata.name: Invalid value: "A": name must consist of lower case alphanumeric characters or ''-'' (regex: [a-z0-9]([-a-z0-9]*[a-z0-9])?)'
-- id: V94
+- id: calico/tier-name
   kind: Tier
   metadata: {name: a-b}
   spec: {}
-- id: V95
+- id: calico/tier-default-action
   kind: Tier
   metadata: {name: a}
   spec: {defaultAction: Allow}
   errors:
   - 'spec.defaultAction: Unsupported value: "Allow": supported values: "Deny", "Pass"'
-- id: V95
+- id: calico/tier-default-action
   kind: Tier
   metadata: {name: a}
   spec: {defaultAction: Log}
   errors:
   - 'spec.defaultAction: Unsupported value: "Log": supported values: "Deny", "Pass"'
-- id: V96
+- id: calico/built-in-tiers
   kind: Tier
   spec: {order: 10}
   errors:
   - 'spec.order: Invalid value: 10: default tier order must be 1000000'
-- id: V96
+- id: calico/built-in-tiers
   kind: Tier
   spec: {defaultAction: Pass}
   errors:
   - 'spec.defaultAction: Invalid value: "Pass": The ''default'' tier must have default action ''Deny'''
-- id: V96
+- id: calico/built-in-tiers
   kind: Tier
   spec: {order: 1000000, defaultAction: Deny}
-- id: V96
+- id: calico/built-in-tiers
   kind: Tier
   spec: {}
-- id: V96
+- id: calico/built-in-tiers
   kind: Tier
   metadata: {name: kube-admin}
   spec: {order: 1, defaultAction: Deny}
   errors:
   - 'spec.order: Invalid value: 1: kube-admin tier order must be 1000'
   - 'spec.defaultAction: Invalid value: "Deny": The ''kube-admin'' tier must have default action ''Pass'''
-- id: V96
+- id: calico/built-in-tiers
   kind: Tier
   metadata: {name: kube-baseline}
   spec: {order: 10000000, defaultAction: Pass}
-- id: V97
+- id: calico/failsafe-ports
   kind: FelixConfiguration
   spec: {failsafeInboundHostPorts: [{protocol: tcp, port: 22}]}
-- id: V97
+- id: calico/failsafe-ports
   kind: FelixConfiguration
   spec: {failsafeOutboundHostPorts: [{protocol: ICMP, port: 22}]}
   errors:
   - 'spec.failsafeOutboundHostPorts[0].protocol: Unsupported value: "ICMP": supported values: "TCP", "UDP", "SCTP", "tcp", "udp", "sctp"'
-- id: V97
+- id: calico/failsafe-ports
   kind: FelixConfiguration
   spec: {failsafeInboundHostPorts: [{protocol: SCTP, port: 22, net: 10.0.0.1}, {port: 23, net: "fd00::/8"}], failsafeOutboundHostPorts: []}
 - id: failsafes
@@ -109,35 +109,35 @@
   spec: {failsafeInboundHostPorts: [{protocol: TCP, port: 1, net: foo}]}
   errors:
   - 'spec.failsafeInboundHostPorts[0].net: Invalid value: "foo": must be an IPv4 or IPv6 address or CIDR'
-- id: V98
+- id: calico/node-port-ranges
   kind: FelixConfiguration
   spec: {kubeNodePortRanges: [http]}
   errors:
   - 'spec.kubeNodePortRanges[0]: Invalid value: "http": node ports are numbers or ranges, not names'
-- id: V98
+- id: calico/node-port-ranges
   kind: FelixConfiguration
   spec: {kubeNodePortRanges: ["1:2", 3, 4, 5, 6, 7, 8, 9]}
   errors:
   - 'spec.kubeNodePortRanges: Too long: must have at most 7 items, has 8; join ranges'
-- id: V98
+- id: calico/node-port-ranges
   kind: FelixConfiguration
   spec: {kubeNodePortRanges: ["30000:32767"]}
-- id: V99
+- id: calico/felix-node-selector
   kind: FelixConfiguration
   spec: {nodeSelector: has(a)}
   errors:
   - 'spec.nodeSelector: Forbidden: nodeSelector must not be set on the ''default'' or per-node (''node.*'') FelixConfiguration'
-- id: V99
+- id: calico/felix-node-selector
   kind: FelixConfiguration
   metadata: {name: node.x}
   spec: {nodeSelector: has(a)}
   errors:
   - 'spec.nodeSelector: Forbidden: nodeSelector must not be set on the ''default'' or per-node (''node.*'') FelixConfiguration'
-- id: V99
+- id: calico/felix-node-selector
   kind: FelixConfiguration
   metadata: {name: rack}
   spec: {nodeSelector: has(a)}
-- id: V99
+- id: calico/felix-node-selector
   kind: FelixConfiguration
   metadata: {name: rack}
   spec: {nodeSelector: "%"}

@@ -1,127 +1,127 @@
 # Policies and profiles.
 # `$repeat: [text, n]` repeats a text n times. `$times: [item, n]` is a list of n items, with `#` as the number of the item.
 # A case without `errors` is valid. All errors are listed with their exact text.
-- id: V66
+- id: calico/duplicate-types
   kind: GlobalNetworkPolicy
   spec: {types: [Ingress, Ingress]}
   errors:
   - 'spec.types[1]: Duplicate value: "Ingress"'
-- id: V67
+- id: calico/unknown-type
   kind: GlobalNetworkPolicy
   spec: {types: [ingress]}
   errors:
   - 'spec.types[0]: Unsupported value: "ingress": supported values: "Ingress", "Egress"'
-- id: V67
+- id: calico/unknown-type
   kind: GlobalNetworkPolicy
   spec: {types: [Foo]}
   errors:
   - 'spec.types[0]: Unsupported value: "Foo": supported values: "Ingress", "Egress"'
-- id: V68
+- id: calico/empty-types
   kind: GlobalNetworkPolicy
   spec: {types: []}
 
 # Valid in Calico, but this version does not enforce these policies.
-- id: V69
+- id: calico/pre-dnat
   kind: GlobalNetworkPolicy
   spec: {preDNAT: true, applyOnForward: true, ingress: [{action: Allow}]}
-- id: V70
+- id: calico/needs-apply-on-forward
   kind: GlobalNetworkPolicy
   spec: {preDNAT: true}
   errors:
   - 'spec.applyOnForward: Invalid value: false: applyOnForward must be true if either preDNAT or doNotTrack is true'
-- id: V70
+- id: calico/needs-apply-on-forward
   kind: GlobalNetworkPolicy
   spec: {doNotTrack: true}
   errors:
   - 'spec.applyOnForward: Invalid value: false: applyOnForward must be true if either preDNAT or doNotTrack is true'
-- id: V71
+- id: calico/pre-dnat-and-untracked
   kind: GlobalNetworkPolicy
   spec: {preDNAT: true, doNotTrack: true, applyOnForward: true}
   errors:
   - 'spec.preDNAT: Forbidden: preDNAT and doNotTrack cannot both be true'
-- id: V72
+- id: calico/pre-dnat-with-egress
   kind: GlobalNetworkPolicy
   spec: {preDNAT: true, applyOnForward: true, egress: [{action: Allow}]}
   errors:
   - 'spec.egress: Forbidden: preDNAT policy cannot have any egress rules'
-- id: V72
+- id: calico/pre-dnat-with-egress
   kind: GlobalNetworkPolicy
   spec: {preDNAT: true, applyOnForward: true, types: [Ingress, Egress]}
   errors:
   - 'spec.types: Forbidden: preDNAT policy cannot have ''Egress'' type'
-- id: V73
+- id: calico/untracked-with-egress
   kind: GlobalNetworkPolicy
   spec: {doNotTrack: true, applyOnForward: true, egress: [{action: Allow}]}
 - id: apply-on-forward
   kind: GlobalNetworkPolicy
   spec: {applyOnForward: true, ingress: [{action: Allow}]}
-- id: V75
+- id: calico/rule-count
   kind: GlobalNetworkPolicy
   spec: {ingress: {$times: [{action: Allow}, 1024]}, egress: {$times: [{action: Allow}, 1024]}}
-- id: V75
+- id: calico/rule-count
   kind: GlobalNetworkPolicy
   spec: {ingress: {$times: [{action: Allow}, 1025]}}
   errors:
   - 'spec.ingress: Too long: must have at most 1024 items, has 1025; move the others to a second policy'
-- id: V75
+- id: calico/rule-count
   kind: GlobalNetworkPolicy
   spec: {egress: {$times: [{action: Allow}, 1025]}}
   errors:
   - 'spec.egress: Too long: must have at most 1024 items, has 1025; move the others to a second policy'
-- id: V76
+- id: calico/policy-name
   kind: GlobalNetworkPolicy
   metadata: {name: a}
   spec: {}
-- id: V76
+- id: calico/policy-name
   kind: GlobalNetworkPolicy
   metadata: {name: a.b}
   spec: {}
-- id: V77
+- id: calico/invalid-policy-name
   kind: GlobalNetworkPolicy
   metadata: {name: a.b.c}
   spec: {}
   errors:
   - 'metadata.name: Invalid value: "a.b.c": name must consist of lower case alphanumeric characters or ''-'', with at most one ''.'' (regex: [a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)?)'
-- id: V77
+- id: calico/invalid-policy-name
   kind: GlobalNetworkPolicy
   metadata: {name: A}
   spec: {}
   errors:
   - 'metadata.name: Invalid value: "A": name must consist of lower case alphanumeric characters or ''-'', with at most one ''.'' (regex: [a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)?)'
-- id: V77
+- id: calico/invalid-policy-name
   kind: GlobalNetworkPolicy
   metadata: {name: a_b}
   spec: {}
   errors:
   - 'metadata.name: Invalid value: "a_b": name must consist of lower case alphanumeric characters or ''-'', with at most one ''.'' (regex: [a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)?)'
-- id: V77
+- id: calico/invalid-policy-name
   kind: GlobalNetworkPolicy
   metadata: {name: "-a"}
   spec: {}
   errors:
   - 'metadata.name: Invalid value: "-a": name must consist of lower case alphanumeric characters or ''-'', with at most one ''.'' (regex: [a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)?)'
-- id: V77
+- id: calico/invalid-policy-name
   kind: GlobalNetworkPolicy
   metadata: {name: a-}
   spec: {}
   errors:
   - 'metadata.name: Invalid value: "a-": name must consist of lower case alphanumeric characters or ''-'', with at most one ''.'' (regex: [a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)?)'
-- id: V77
+- id: calico/invalid-policy-name
   kind: GlobalNetworkPolicy
   metadata: {name: a..b}
   spec: {}
   errors:
   - 'metadata.name: Invalid value: "a..b": name must consist of lower case alphanumeric characters or ''-'', with at most one ''.'' (regex: [a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)?)'
-- id: V79
+- id: calico/order
   kind: GlobalNetworkPolicy
   spec: {order: -1.5}
-- id: V79
+- id: calico/order
   kind: GlobalNetworkPolicy
   spec: {order: 0}
-- id: V79
+- id: calico/order
   kind: GlobalNetworkPolicy
   spec: {order: 1e9}
-- id: V79
+- id: calico/order
   kind: GlobalNetworkPolicy
   spec: {order: null}
 - id: order-is-a-number
@@ -129,15 +129,15 @@
   spec: {order: "10"}
   errors:
   - 'spec.order: Invalid value: "10": must be a number, not a string'
-- id: V80
+- id: calico/performance-hints
   kind: GlobalNetworkPolicy
   spec: {performanceHints: [AssumeNeededOnEveryNode]}
-- id: V80
+- id: calico/performance-hints
   kind: GlobalNetworkPolicy
   spec: {performanceHints: [Foo]}
   errors:
   - 'spec.performanceHints[0]: Unsupported value: "Foo": supported values: "AssumeNeededOnEveryNode"'
-- id: V80
+- id: calico/performance-hints
   kind: GlobalNetworkPolicy
   spec: {performanceHints: [AssumeNeededOnEveryNode, AssumeNeededOnEveryNode]}
   errors:

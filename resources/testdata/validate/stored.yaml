@@ -15,7 +15,7 @@
   spec: {doNotTrack: true, stagedAction: Set}
   errors:
   - 'strict decoding error: unknown field "spec.doNotTrack", unknown field "spec.stagedAction"'
-- id: V78
+- id: calico/kubernetes-policy-name
   kind: NetworkPolicy
   metadata: {name: knp.default.a.b.c, namespace: default}
   spec: {}

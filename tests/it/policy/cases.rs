@@ -1,4 +1,4 @@
-//! Calico's behaviour on one interface. A failure prints the name of its case, such as S1 or Q1. If a test has several
+//! Calico's behaviour on one interface. A failure prints the name of its case. If a test has several
 //! cases, it replaces the policy `p` for each of them.
 
 use std::fs;
@@ -20,33 +20,36 @@ fn policies_apply_to_selected_endpoints_and_profiles_to_the_rest() {
          spec: {selector: all(), ingress: [{action: Deny}], egress: [{action: Deny}]}\n",
     );
     let hosts = TestHosts::of(&testbed);
-    hosts.check("S1", "x → h1:8055 ✔, h1 → x:8055 ✔");
+    hosts.check("a host without an endpoint", "x → h1:8055 ✔, h1 → x:8055 ✔");
     testbed.node.delete("gnp", "d");
 
     testbed.node.apply(ALLOWING);
-    hosts.check("S11", "x → h1:8055 ✔, h1 → x:8055 ✔, x → h1/6:8055 ✔, x → h1 ping ✔, h1 → x/6 ping ✔");
+    hosts.check(
+        "the default profile",
+        "x → h1:8055 ✔, h1 → x:8055 ✔, x → h1/6:8055 ✔, x → h1 ping ✔, h1 → x/6 ping ✔",
+    );
     testbed.node.apply(&policy("p", "egress: [{action: Deny}]"));
-    hosts.check("S12", "h1 → x:8055 ✘, x → h1:8055 ✔");
+    hosts.check("a policy with only egress rules", "h1 → x:8055 ✘, x → h1:8055 ✔");
     testbed
         .node
         .apply(&policy("p", "ingress: [{action: Allow, protocol: TCP, destination: {ports: [8055]}}]"));
-    hosts.check("S13", "x → h1:8055 ✔, x → h1:8056 ✘, h1 → x:8055 ✔");
+    hosts.check("a policy with only ingress rules", "x → h1:8055 ✔, x → h1:8056 ✘, h1 → x:8055 ✔");
     testbed.node.apply(&policy("p", ""));
-    hosts.check("S84", "x → h1:8055 ✘, h1 → x:8055 ✔");
+    hosts.check("a policy without rules", "x → h1:8055 ✘, h1 → x:8055 ✔");
     testbed.node.apply(&policy("p", "ingress: [{action: Pass}]"));
-    hosts.check("S25 with the profile", "x → h1:8055 ✔");
+    hosts.check("Pass, with a profile", "x → h1:8055 ✔");
 
     testbed.node.apply(BARE);
-    hosts.check("S25", "x → h1:8055 ✘");
+    hosts.check("Pass, without a profile", "x → h1:8055 ✘");
     testbed.node.apply(&BARE.replace("labels: {ep: h1}", "labels: {}").replace("172.17.0.2", "172.17.0.99"));
-    hosts.check("S79", "x → h1:8055 ✘, x → h1:22 ✔");
+    hosts.check("an endpoint that no policy selects", "x → h1:8055 ✘, x → h1:22 ✔");
     testbed.node.apply(&object(
         "HostEndpoint",
         "name: h1-eth0",
         "node: h1, interfaceName: eth0, profiles: [nope]",
     ));
-    hosts.check("S14", "x → h1:8055 ✘, x → h1:22 ✔");
-    assert!(testbed.node.logged("nope").contains("WARN"), "S14");
+    hosts.check("a missing profile", "x → h1:8055 ✘, x → h1:22 ✔");
+    assert!(testbed.node.logged("nope").contains("WARN"), "a missing profile");
 }
 
 #[test]
@@ -58,23 +61,23 @@ fn failsafe_ports_and_neighbour_discovery() {
     let _udp = Listeners::new(&testbed.x.namespace, &[2379]);
     let hosts = TestHosts::of(&testbed);
     hosts.check(
-        "S33",
+        "failsafe ports under a policy that denies all",
         "x → h1:22 ✔, x → h1:8055 ✘, h1 → x:53/udp ✔, h1 → x/6:53/udp ✔, h1 → x:2379 ✔, h1 → x:22 ✘",
     );
     for host in [&testbed.h1, &testbed.x] {
         host.namespace.ip(&["-6", "neigh", "flush", "dev", "eth0"]);
     }
-    hosts.check("Q12, in", "x → h1/6:22 ✔, x → h1/6 ping ✘");
+    hosts.check("neighbour discovery, in", "x → h1/6:22 ✔, x → h1/6 ping ✘");
     for host in [&testbed.h1, &testbed.x] {
         host.namespace.ip(&["-6", "neigh", "flush", "dev", "eth0"]);
     }
-    hosts.check("Q12, out", "h1 → x/6:53/udp ✔");
+    hosts.check("neighbour discovery, out", "h1 → x/6:53/udp ✔");
 
     let felix = |spec: &str| object("FelixConfiguration", "name: default", spec);
     testbed.node.apply(&felix("failsafeOutboundHostPorts: []"));
-    hosts.check("S85", "h1 → x:53/udp ✘, h1 → x:2379 ✘, x → h1:22 ✔");
+    hosts.check("no outbound failsafe ports", "h1 → x:53/udp ✘, h1 → x:2379 ✘, x → h1:22 ✔");
     testbed.node.apply(&felix("failsafeInboundHostPorts: [{protocol: UDP, port: 22}]"));
-    hosts.check("S86", "x → h1:22 ✘, x → h1:22/udp ✔, h1 → x:53/udp ✔");
+    hosts.check("a failsafe port for UDP only", "x → h1:22 ✘, x → h1:22/udp ✔, h1 → x:53/udp ✔");
     testbed.node.apply(&felix(
         "failsafeOutboundHostPorts: [{protocol: TCP, port: 8055, net: \"fd17::9/128\"}], \
          failsafeInboundHostPorts: [{protocol: TCP, port: 8055, net: \"fd17::3/128\"}]",
@@ -96,8 +99,11 @@ fn endpoints_on_two_hosts() {
         "name: h2-eth0, labels: {ep: h2}",
         "node: h2, interfaceName: eth0, expectedIPs: [172.17.0.2]",
     ));
-    hosts.check("S4", "x → h2:8055 ✘, x → h2:22 ✔");
-    hosts.check("S36", "h1 → h2:2379 ✔, h1 → h2:22 ✘, x → h2:22 ✔, x → h1:22 ✔");
+    hosts.check("expectedIPs of another host", "x → h2:8055 ✘, x → h2:22 ✔");
+    hosts.check(
+        "failsafe ports between two closed hosts",
+        "h1 → h2:2379 ✔, h1 → h2:22 ✘, x → h2:22 ✔, x → h1:22 ✔",
+    );
 }
 
 #[test]
@@ -110,11 +116,11 @@ fn policies_with_equal_order_are_sorted_by_name() {
         &[BARE, &policy("a-allow", &rules("Allow")), &policy("b-deny", &rules("Deny"))].concat(),
     );
     let hosts = TestHosts::of(&testbed);
-    hosts.check("S18", "x → h1:8055 ✔");
+    hosts.check("no order", "x → h1:8055 ✔");
     testbed
         .node
         .apply(&[policy("a-allow", &rules("Deny")), ordered("b-deny", "1000000000", "Allow")].concat());
-    hosts.check("S82", "x → h1:8055 ✔");
+    hosts.check("any order comes before no order", "x → h1:8055 ✔");
     testbed.node.apply(&[ordered("b-deny", "0", "Allow"), ordered("a-allow", "-1.5", "Deny")].concat());
     hosts.check("an order below zero", "x → h1:8055 ✘");
     testbed.node.apply(&[ordered("b-deny", "-1.6", "Allow"), ordered("a-allow", "-1.5", "Deny")].concat());
@@ -123,12 +129,12 @@ fn policies_with_equal_order_are_sorted_by_name() {
     testbed.node.delete("gnp", "b-deny");
 
     testbed.node.apply(&[policy("x-1", &rules("Allow")), policy("x", &rules("Deny"))].concat());
-    hosts.check("Q7, the dash", "x → h1:8055 ✔");
+    hosts.check("x-1 comes before x", "x → h1:8055 ✔");
     testbed.node.apply(&[policy("x-1", &rules("Deny")), policy("x", &rules("Allow"))].concat());
-    hosts.check("Q7, the dash again", "x → h1:8055 ✘");
+    hosts.check("x-1 comes before x, and denies", "x → h1:8055 ✘");
     testbed.node.delete("gnp", "x-1");
     testbed.node.apply(&[policy("x.1", &rules("Deny")), policy("x", &rules("Allow"))].concat());
-    hosts.check("Q7, the dot", "x → h1:8055 ✘");
+    hosts.check("x.1 comes before x", "x → h1:8055 ✘");
 }
 
 #[test]
@@ -170,8 +176,8 @@ fn log_action_does_not_allow_and_has_a_rate_limit() {
     let testbed = Testbed::enforcing(&format!("{BARE}{}", policy("p", &format!("ingress: [{log}]"))));
     let _listeners = Listeners::new(&testbed.h1.namespace, &[port]);
     let before = lines("calico-packet: ");
-    assert!(!testbed.reaches(port), "S23");
-    eventually_true("S23: the line", || lines("calico-packet: ") > before);
+    assert!(!testbed.reaches(port), "Log does not allow");
+    eventually_true("the line in the kernel's log", || lines("calico-packet: ") > before);
 
     let limited = format!("limit{}", std::process::id());
     testbed.node.apply(&format!(
@@ -199,29 +205,33 @@ fn api_rejects_invalid_policies_and_sets_defaults() {
     let refused = |manifest: &str, case: &str, text: &str| {
         fails(&["create", "-f", "-"], manifest, case, text);
     };
-    refused(&policy("p", "preDNAT: true, ingress: [{action: Allow}]"), "S69", "applyOnForward");
-    refused(&object("HostEndpoint", "name: e", "interfaceName: eth0"), "S70", "node must be specified");
-    refused(&object("HostEndpoint", "name: e", "node: h1"), "S70", "expectedIPs");
-    refused(&policy("p", "tier: nope"), "S71", "resource does not exist: Tier(nope)");
+    refused(&policy("p", "preDNAT: true, ingress: [{action: Allow}]"), "preDNAT alone", "applyOnForward");
+    refused(
+        &object("HostEndpoint", "name: e", "interfaceName: eth0"),
+        "an incomplete endpoint",
+        "node must be specified",
+    );
+    refused(&object("HostEndpoint", "name: e", "node: h1"), "an incomplete endpoint", "expectedIPs");
+    refused(&policy("p", "tier: nope"), "a missing tier", "resource does not exist: Tier(nope)");
     let rule = "{action: Allow, protocol: TCP, destination: {ports: [8055]}}";
     refused(&policy("p", &format!("ingress: [{}]", vec![rule; 1025].join(", "))), "a long policy", "ingress");
     testbed.node.apply(&policy("p", "ingress: [{action: Allow}]"));
     let stored = testbed.node.object("gnp", "p");
-    assert_eq!(stored["spec"]["types"], serde_json::json!(["Ingress"]), "S74: {stored:#}");
-    assert_eq!(stored["spec"]["tier"], "default", "S74");
-    assert_eq!(stored["metadata"]["labels"]["projectcalico.org/tier"], "default", "S74");
+    assert_eq!(stored["spec"]["types"], serde_json::json!(["Ingress"]), "the defaults: {stored:#}");
+    assert_eq!(stored["spec"]["tier"], "default", "the defaults");
+    assert_eq!(stored["metadata"]["labels"]["projectcalico.org/tier"], "default", "the defaults");
 
     let default = object("Profile", "name: projectcalico-default-allow", "ingress: [{action: Allow}]");
-    refused(&default, "S16", "already exists");
-    fails(&["replace", "-f", "-"], &default, "S16", "not supported");
-    fails(&["delete", "profile", "projectcalico-default-allow"], "", "S16", "not supported");
+    refused(&default, "the default profile", "already exists");
+    fails(&["replace", "-f", "-"], &default, "the default profile", "not supported");
+    fails(&["delete", "profile", "projectcalico-default-allow"], "", "the default profile", "not supported");
 
     testbed.node.apply(&[object("Tier", "name: used", "order: 1"), policy("q", "tier: used")].concat());
-    fails(&["delete", "tier", "used"], "", "S72", "not supported");
-    fails(&["delete", "tier", "default"], "", "S72", "not supported");
-    refused(&policy("p", "ingress: [{action: Allow}]"), "S73", "already exists");
+    fails(&["delete", "tier", "used"], "", "a tier that must stay", "not supported");
+    fails(&["delete", "tier", "default"], "", "a tier that must stay", "not supported");
+    refused(&policy("p", "ingress: [{action: Allow}]"), "a conflict", "already exists");
     let old = &stored["metadata"]["resourceVersion"];
     testbed.node.apply(&policy("p", "ingress: [{action: Deny}]"));
     let old = object("GlobalNetworkPolicy", &format!("name: p, resourceVersion: {old}"), "ingress: []");
-    fails(&["replace", "-f", "-"], &old, "S73", "update conflict");
+    fails(&["replace", "-f", "-"], &old, "a conflict", "update conflict");
 }

@@ -44,7 +44,7 @@ fn interface_that_returns_is_filtered_again() {
     h1.ip(&["link", "set", "eth0", "down"]);
     until_state(&testbed, "h1-eth0", "down");
     h1.ip(&["link", "set", "eth0", "up"]);
-    wait_link_closed(&testbed, "S77, up again");
+    wait_link_closed(&testbed, "the interface is up again");
     until_state(&testbed, "h1-eth0", "up");
 
     h1.ip(&["link", "del", "eth0"]);
@@ -53,11 +53,11 @@ fn interface_that_returns_is_filtered_again() {
     testbed.h1.add_address("eth0", IpAddr::V4(testbed.h1.ipv4));
     // The new interface has another hardware address, so the neighbour cache of x is wrong.
     testbed.x.namespace.ip(&["neigh", "flush", "dev", "eth0"]);
-    wait_link_closed(&testbed, "S10, the interface appears");
-    hosts.check("S10, the interface appears", "x → h1:8055 ✘, h1 → x:8055 ✘, x → h1:22 ✔");
+    wait_link_closed(&testbed, "the interface appears");
+    hosts.check("the interface appears", "x → h1:8055 ✘, h1 → x:8055 ✘, x → h1:22 ✔");
     until_state(&testbed, "h1-eth0", "up");
     testbed.node.delete("hep", "h1-eth0");
-    eventually("S77: the deleted endpoint is not reported", || reported(&testbed, "h1-eth0"), Value::is_null);
+    eventually("the deleted endpoint is not reported", || reported(&testbed, "h1-eth0"), Value::is_null);
 }
 
 #[test]
@@ -78,7 +78,10 @@ fn renamed_interface_stays_filtered() {
 
     testbed.node.delete("hep", "h1-eth0");
     testbed.node.apply(&object("HostEndpoint", "name: here", "node: h1, expectedIPs: [172.17.0.2]"));
-    hosts.check("S5", "x → h1:8055 ✘, h1 → x:8055 ✘, x → h1 ping ✘, x → h1:22 ✔, h1 → x:53/udp ✔");
+    hosts.check(
+        "an endpoint by address",
+        "x → h1:8055 ✘, h1 → x:8055 ✘, x → h1 ping ✘, x → h1:22 ✔, h1 → x:53/udp ✔",
+    );
     rename("eth0", "lan0");
     eventually(
         "the endpoint to follow the address",
@@ -86,12 +89,15 @@ fn renamed_interface_stays_filtered() {
         |here| here["interfaces"][0] == "lan0",
     );
     eventually_true("the link to carry packets", || testbed.reaches(22));
-    hosts.check("S5 under another name", "x → h1:8055 ✘, h1 → x:8055 ✘, x → h1:22 ✔, h1 → x:53/udp ✔");
+    hosts.check(
+        "an endpoint by address under another name",
+        "x → h1:8055 ✘, h1 → x:8055 ✘, x → h1:22 ✔, h1 → x:53/udp ✔",
+    );
 
     testbed.node.delete("hep", "here");
     testbed.node.apply(&object("HostEndpoint", "name: all", "node: h1, interfaceName: \"*\""));
     rename("lan0", "eth0");
-    wait_link_closed(&testbed, "S3 under another name");
+    wait_link_closed(&testbed, "the wildcard under another name");
 }
 
 #[test]
@@ -145,7 +151,7 @@ fn loopback_can_have_a_wildcard_or_its_own_endpoint() {
     let _listeners = Listeners::new(&testbed.h1.namespace, &[2379]);
     let hosts = TestHosts::of(&testbed);
     hosts.check(
-        "S3",
+        "the wildcard",
         "x → h1:8055 ✘, h1 → x:8055 ✘, x → h1 ping ✘, x → h1:22 ✔, h1 → x:53/udp ✔, x → h1/6:8055 ✘, x → h1/6:22 ✔",
     );
     hosts.check(
@@ -183,7 +189,10 @@ fn interfaces_without_an_endpoint_stay_open() {
     testbed.lan.plug(&testbed.h1.namespace, "cali1", 101);
     testbed.node.apply(&object("HostEndpoint", "name: workload", "node: h1, interfaceName: cali1"));
     let workload = until_state(&testbed, "workload", "error");
-    assert!(workload["reason"].as_str().is_some_and(|reason| reason.contains("cali")), "S9: {workload:#}");
+    assert!(
+        workload["reason"].as_str().is_some_and(|reason| reason.contains("cali")),
+        "an endpoint on a workload's interface: {workload:#}"
+    );
 
     let exclude =
         |list: &str| object("FelixConfiguration", "name: default", &format!("interfaceExclude: \"{list}\""));
@@ -231,17 +240,17 @@ fn fast_endpoint_changes_are_all_enforced() {
     let _ = write(&burst(&[named("burst", "eth1", ""), named("h1-eth0", "eth0", all)].concat()));
     let _ = write(&burst(&[named("burst", "eth3", ""), named("h1-eth0", "eth0", "")].concat()));
     testbed.node.wait_enforced();
-    hosts.check("S2 after a burst", "x → h1:8055 ✘, h1 → x:8055 ✘, x → h1:22 ✔");
+    hosts.check("an endpoint without policy after a burst", "x → h1:8055 ✘, h1 → x:8055 ✘, x → h1:22 ✔");
 
     let _ = write(&named("aaa", "eth0", all));
     let _ = write(&object("HostEndpoint", "name: bbb", "node: h1, expectedIPs: [172.17.0.2]"));
     let _ = testbed.node.ctl(&["delete", "hep", "h1-eth0", "burst", "burst-eth2"]).success();
     testbed.node.wait_enforced();
-    hosts.check("S7", "x → h1:8055 ✔");
+    hosts.check("the first of two endpoints", "x → h1:8055 ✔");
     testbed.node.delete("hep", "aaa");
-    hosts.check("S7, deleted", "x → h1:8055 ✘");
+    hosts.check("the first of two endpoints, deleted", "x → h1:8055 ✘");
     testbed.node.apply(&named("aaa", "eth0", all));
-    hosts.check("S7, created again", "x → h1:8055 ✔");
+    hosts.check("the first of two endpoints, created again", "x → h1:8055 ✔");
     for _ in 0..5 {
         let _ = testbed.node.ctl(&["delete", "hep", "aaa"]).success();
         let _ = write(&named("aaa", "eth0", ""));

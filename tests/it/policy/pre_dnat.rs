@@ -1,6 +1,6 @@
 //! Policy before the destination of a packet is translated (`preDNAT`). Host h1 forwards its port 32010 to w1.
 //!
-//! A failure prints the name of its case, such as S42.
+//! A failure prints the name of its case.
 
 use std::net::IpAddr;
 
@@ -37,27 +37,31 @@ fn pre_dnat_policy_matches_the_original_destination() {
     };
     check("without policy", BARE, "x → h1:32010 ✔, x → h1/6:32010 ✔, x → w1:8055 ✔, x → h1:8055 ✘");
     check(
-        "S42",
+        "deny all before the translation",
         &before_translation("deny", 20, "action: Deny"),
         "x → h1:32010 ✘, w1b → w1:8055 ✔, x → h1:22 ✔, x → h1/6:32010 ✘, x → h1/6:22 ✔, h1 → w1:8055 ✔",
     );
     check(
-        "S43",
+        "allow the published port",
         &before_translation("open", 10, &allow(32010)),
         "x → h1:32010 ✔, x → w1:8055 ✘, x → h1/6:32010 ✔, x → w1/6:8055 ✘",
     );
     check(
-        "S44",
+        "allow the port of the workload",
         &before_translation("open", 10, &allow(8055)),
         "x → h1:32010 ✘, x → w1:8055 ✔, x → h1/6:32010 ✘, x → w1/6:8055 ✔",
     );
     node.delete("gnp", "deny");
     check(
-        "S45",
+        "Allow skips the normal policy",
         &before_translation("open", 10, &allow(8055)),
         "x → h1:8055 ✔, x → h1:8056 ✘, x → h1/6:8055 ✔",
     );
-    check("S46", &before_translation("open", 10, &allow(1234)), "x → h1:8055 ✘, x → h1/6:8055 ✘");
+    check(
+        "without a match, the normal policy applies",
+        &before_translation("open", 10, &allow(1234)),
+        "x → h1:8055 ✘, x → h1/6:8055 ✘",
+    );
     node.delete("gnp", "open");
 
     node.apply(ALLOWING);
@@ -65,14 +69,18 @@ fn pre_dnat_policy_matches_the_original_destination() {
         packets::open(&testbed.x.namespace, IpAddr::V4(testbed.h1.ipv4), port).expect("open a connection")
     };
     let mut connections = [open(8055), open(32010)];
-    check("S90", &before_translation("deny", 20, "action: Deny"), "x → h1:8055 ✘, x → h1:32010 ✘");
-    assert!(connections.iter_mut().all(packets::carries_data), "S90: open connections continue");
+    check(
+        "Deny overrides the profile",
+        &before_translation("deny", 20, "action: Deny"),
+        "x → h1:8055 ✘, x → h1:32010 ✘",
+    );
+    assert!(connections.iter_mut().all(packets::carries_data), "open connections continue");
 
     // eth0 has an endpoint of its own, but pre-DNAT policy applies only to the wildcard.
     node.delete("gnp", "deny");
     let wildcard = object("HostEndpoint", "name: rest, labels: {ep: rest}", "node: h1, interfaceName: \"*\"");
     check(
-        "Q3",
+        "the wildcard also covers eth0",
         &[wildcard, before_translation("deny", 20, "action: Deny").replace("ep == 'h1'", "ep == 'rest'")]
             .concat(),
         "x → h1:8055 ✘, x → w1:8055 ✘, w1b → w1:8055 ✘, x → h1:22 ✔",

@@ -15,18 +15,18 @@ fn forwarded_traffic_needs_apply_on_forward() {
         hosts.check(case, expected);
     };
     check(
-        "S37",
+        "endpoints without policy",
         &[endpoint("eth0", "h1", ""), endpoint("eth1", "r1", "")].concat(),
         "p0 → p1:8055 ✔, p1 → p0:8055 ✔, p0 → r1:8055 ✘, p1 → r1:8055 ✘, p0 → p1/6:8055 ✔, p0 → r1/6:8055 ✘",
     );
     check(
-        "S38",
+        "a policy without applyOnForward",
         &object("GlobalNetworkPolicy", "name: p", "ingress: [{action: Deny}], egress: [{action: Deny}]"),
         "p0 → p1:8055 ✔, p0 → p1 ping ✔, r1 → p1:8055 ✘, p0 → r1:22 ✔, p0 → p1/6 ping ✔",
     );
     let tcp = "protocol: TCP, destination: {ports: [8055]}";
     check(
-        "S39, S88",
+        "applyOnForward allows one port",
         &policy("p", &format!("applyOnForward: true, ingress: [{{action: Allow, {tcp}}}]")),
         "p0 → p1:8055 ✔, p0 → p1:8056 ✘, p0 → r1:8055 ✔, p0 → r1:8056 ✘, p1 → r1:8055 ✘, p1 → p0:8056 ✔, \
          p0 → p1 ping ✘, p0 → p1/6:8055 ✔, p0 → p1/6:8056 ✘, p1 → p0/6:8056 ✔",
@@ -34,15 +34,15 @@ fn forwarded_traffic_needs_apply_on_forward() {
     hosts.check("failsafe ports are ports of the host itself", "p0 → p1:22 ✘, p0 → r1:22 ✔, p0 → p1/6:22 ✘");
     let mut open = packets::open(&testbed.p0.namespace, testbed.p1.ipv4.into(), 8055).expect("connect");
     check(
-        "S39 without the allowed port",
+        "applyOnForward denies all",
         &policy("p", "applyOnForward: true, ingress: [{action: Deny}]"),
         "p0 → p1:8055 ✘, p1 → p0:8055 ✔, p0 → p1/6:8055 ✘",
     );
-    assert!(packets::carries_data(&mut open), "S75, forwarded: an open connection continues");
+    assert!(packets::carries_data(&mut open), "a forwarded connection that is open continues");
 
     let deny = format!("applyOnForward: true, egress: [{{action: Deny, {tcp}}}, {{action: Allow}}]");
     check(
-        "S40",
+        "egress policy of the output interface",
         &policy("p", &deny).replace("ep == 'h1'", "ep == 'r1'"),
         "p0 → p1:8055 ✘, p0 → p1:8056 ✔, r1 → p1:8055 ✘, r1 → p1:8056 ✔, r1 → p0:8056 ✘, p1 → p0:8055 ✔, \
          p0 → p1/6:8055 ✘, p0 → p1/6:8056 ✔",
@@ -57,9 +57,9 @@ fn forwarded_traffic_needs_apply_on_forward() {
         );
     }
     let reject = object("FelixConfiguration", "name: default", "nftablesFilterDenyAction: Reject");
-    check("Q17, before NAT and connection tracking", &reject, "p0 → p1:8055 ✘, p0 → p1:8056 ✔");
+    check("Reject, before NAT and connection tracking", &reject, "p0 → p1:8055 ✘, p0 → p1:8056 ✔");
     check(
-        "Q17, forwarded",
+        "Reject, forwarded",
         &policy("p", &format!("applyOnForward: true, ingress: [{{action: Deny, {tcp}}}, {{action: Allow}}]")),
         "p0 → p1:8055 ✘, p0 → p1:8056 ✔, p0 → p1/6:8055 ✘, p0 → r1:8055 ✘, p0 → r1:8056 ✔",
     );
@@ -82,7 +82,7 @@ fn forwarded_traffic_needs_apply_on_forward() {
 
     testbed.node.delete("hep", "r-eth1");
     check(
-        "S8",
+        "a wildcard beside a named endpoint",
         &object(
             "HostEndpoint",
             "name: rest, labels: {ep: rest}",
@@ -91,7 +91,7 @@ fn forwarded_traffic_needs_apply_on_forward() {
         "p0 → r1:8055 ✘, p1 → r1:8055 ✔, p0 → p1:8055 ✔",
     );
     check(
-        "S8, forwarded",
+        "a wildcard beside a named endpoint, forwarded",
         &policy("p", "applyOnForward: true, ingress: [{action: Deny}]").replace("ep == 'h1'", "ep == 'rest'"),
         "p1 → p0:8055 ✘, p0 → p1:8055 ✔, p1 → p0/6:8055 ✘, p0 → p1/6:8055 ✔",
     );
@@ -177,15 +177,21 @@ fn translated_destinations_are_filtered_on_the_output_interface() {
     );
     assert_eq!(output, "");
     testbed.node.apply(&[endpoint("eth0", "h1", ""), endpoint("eth1", "r1", "")].concat());
-    hosts.check("Q1, bare", "r1 → p0:32010 ✘, r1 → p1:32010 ✘, r1 → p0:32020 ✘, p0 → r1:32010 ✘");
-    hosts.check("Q1, forwarded", "p0 → r1:32020 ✔");
+    hosts.check(
+        "endpoints without policy",
+        "r1 → p0:32010 ✘, r1 → p1:32010 ✘, r1 → p0:32020 ✘, p0 → r1:32010 ✘",
+    );
+    hosts.check("forwarded after the translation", "p0 → r1:32020 ✔");
     // Another table can overwrite the packet mark between two chains. The host must stay closed.
     let output = testbed.r1.namespace.shell(
         "nft add chain ip foreign marks '{ type filter hook output priority 0; }'
          nft add rule ip foreign marks meta mark set 1",
     );
     assert_eq!(output, "");
-    hosts.check("Q1, mark overwritten", "r1 → p0:32010 ✘, r1 → p1:32010 ✘, r1 → p0:32020 ✘, p0 → r1:32020 ✔");
+    hosts.check(
+        "the mark is overwritten",
+        "r1 → p0:32010 ✘, r1 → p1:32010 ✘, r1 → p0:32020 ✘, p0 → r1:32020 ✔",
+    );
 
     let allow = |port: u16| {
         let rule = format!("{{action: Allow, protocol: TCP, destination: {{ports: [{port}]}}}}");
@@ -194,19 +200,19 @@ fn translated_destinations_are_filtered_on_the_output_interface() {
     testbed.node.apply(&allow(8055));
     let before = packets_of(&testbed, "egress 0 gnp/p");
     // r1 → p1:32010 leaves through eth0 after the translation, so the endpoint of eth0 applies.
-    hosts.check("Q1, the port translated to", "r1 → p1:32010 ✔, r1 → p0:32020 ✘, p0 → r1:32010 ✔");
-    assert_eq!(packets_of(&testbed, "egress 0 gnp/p") - before, 1, "Q1: one connection is checked once");
+    hosts.check("the port after the translation", "r1 → p1:32010 ✔, r1 → p0:32020 ✘, p0 → r1:32010 ✔");
+    assert_eq!(packets_of(&testbed, "egress 0 gnp/p") - before, 1, "one connection is checked once");
     testbed.node.apply(&allow(32010));
-    hosts.check("Q1, the port before", "r1 → p1:32010 ✘, r1 → p0:32010 ✘, p0 → r1:32010 ✘");
+    hosts.check("the port before the translation", "r1 → p1:32010 ✘, r1 → p0:32010 ✘, p0 → r1:32010 ✘");
 
     testbed.node.apply(&allow(8055).replace("ep == 'h1'", "ep == 'r1'"));
-    hosts.check("Q1, out of the other interface", "r1 → p0:32020 ✔, r1 → p1:32010 ✘");
+    hosts.check("out of the other interface", "r1 → p0:32020 ✔, r1 → p1:32010 ✘");
     testbed.node.delete("gnp", "p");
     testbed.node.delete("hep", "r-eth0");
-    hosts.check("Q1, one interface filtered", "r1 → p1:32010 ✔, r1 → p0:32020 ✘, p0 → r1:32010 ✔");
+    hosts.check("one interface filtered", "r1 → p1:32010 ✔, r1 → p0:32020 ✘, p0 → r1:32010 ✔");
 
     testbed.node.apply(&object("FelixConfiguration", "name: default", "nftablesFilterDenyAction: Reject"));
-    hosts.check("Q17", "r1 → p1:32010 ✔, r1 → p0:32020 ✘, r1 → p1:8055 ✘, p1 → r1:22 ✔");
+    hosts.check("Reject", "r1 → p1:32010 ✔, r1 → p0:32020 ✘, r1 → p1:8055 ✘, p1 → r1:22 ✔");
 }
 
 /// The packet counter of the rule with this comment.

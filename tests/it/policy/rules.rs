@@ -1,6 +1,6 @@
 //! The matches of rules: labels, networks, sets, ports, protocols and ICMP types, and their negations.
 //!
-//! A failure prints the name of its case, such as S63. The policy `p` is replaced for each case.
+//! A failure prints the name of its case. The policy `p` is replaced for each case.
 
 use std::net::SocketAddr;
 
@@ -32,47 +32,47 @@ fn rules_match_addresses_ports_and_protocols() {
         hosts.check(case, expected);
     };
     check(
-        "S63",
+        "a range of ports",
         "{action: Allow, protocol: TCP, destination: {ports: [\"8000:8100\"]}}",
         "x → h1:8000 ✔, x → h1:8100 ✔, x → h1:7999 ✘, x → h1:8101 ✘, x → h1/6:8100 ✔, x → h1/6:8101 ✘",
     );
     check(
-        "S64",
+        "a protocol by number",
         "{action: Allow, protocol: 6, destination: {ports: [8055]}}",
         "x → h1:8055 ✔, x → h1:8055/udp ✘",
     );
     check(
-        "S66",
+        "an ICMP type",
         "{action: Allow, ipVersion: 4, protocol: ICMP, icmp: {type: 8}}",
         "x → h1 ping ✔, x → h1:8055 ✘, x → h1/6 ping ✘",
     );
     check(
-        "S67",
+        "a source network and a port",
         "{action: Allow, protocol: TCP, source: {nets: [172.17.0.9/32]}, destination: {ports: [8055]}}",
         "x → h1:8055 ✔, x → h1:8056 ✘, h2 → h1:8055 ✘, x → h1/6:8055 ✘",
     );
     check(
-        "S68",
+        "a denied network",
         "{action: Deny, source: {nets: [172.17.0.9/32]}}, {action: Allow}",
         "x → h1:8055 ✘, h2 → h1:8055 ✔, x → h1/6:8055 ✔",
     );
     check(
-        "S94",
+        "UDP",
         "{action: Allow, protocol: UDP, destination: {ports: [8055]}}",
         "x → h1:8055/udp ✔, x → h1:8055 ✘, x → h1/6:8055/udp ✔",
     );
     check(
-        "S65",
+        "nets and notNets",
         "{action: Allow, source: {nets: [172.17.0.0/24], notNets: [172.17.0.9/32]}}",
         "h2 → h1:8055 ✔, x → h1:8055 ✘, h2 → h1/6:8055 ✘",
     );
     check(
-        "S95",
+        "notProtocol",
         "{action: Allow, notProtocol: TCP}",
         "x → h1:8055 ✘, x → h1:8055/udp ✔, x → h1 ping ✔, x → h1/6 ping ✔",
     );
     check(
-        "S97",
+        "ports and notPorts",
         "{action: Allow, protocol: TCP, destination: {ports: [\"8055:8060\"], notPorts: [8057]}}",
         "x → h1:8055 ✔, x → h1:8057 ✘, x → h1:8060 ✔, x → h1:8061 ✘, x → h1/6:8060 ✔, x → h1/6:8057 ✘",
     );
@@ -84,12 +84,12 @@ fn rules_match_addresses_ports_and_protocols() {
         "x → h1 ping ✘, x → h1/6 ping ✔",
     );
     check(
-        "Q15",
+        "notICMP with a code",
         "{action: Allow, protocol: ICMP, notICMP: {type: 8, code: 1}}",
         "x → h1 ping ✔, x → h1:8055 ✘, x → h1/6 ping ✘",
     );
     check(
-        "Q15 for IPv6",
+        "notICMP with a code for IPv6",
         "{action: Deny, protocol: ICMPv6, notICMP: {type: 128, code: 1}}, {action: Allow}",
         "x → h1/6 ping ✘, x → h1 ping ✔, x → h1/6:8055 ✔",
     );
@@ -115,10 +115,10 @@ fn rules_match_addresses_ports_and_protocols() {
     ));
     hosts.check("egress", "h1 → x:8055 ✘, h1 → x:8056 ✔, h1 → h2:8055 ✔, h1 → x/6:8055 ✔, x → h1:8055 ✘");
 
-    check("S96", "{action: Allow, protocol: TCP, source: {ports: [1000]}}", "x → h1:8055 ✘");
+    check("a source port", "{action: Allow, protocol: TCP, source: {ports: [1000]}}", "x → h1:8055 ✘");
     let from = |port: u16| testbed.x.namespace.inside(|| connects_from(port, (testbed.h1.ipv4, 8055).into()));
-    assert!(from(1000), "S96: from port 1000");
-    assert!(!from(1001), "S96: from another port");
+    assert!(from(1000), "a source port: from port 1000");
+    assert!(!from(1001), "a source port: from another port");
 }
 
 /// Whether a TCP connection from this source port succeeds.
@@ -145,25 +145,37 @@ fn selectors_match_endpoints_and_sets() {
         object("GlobalNetworkSet", &metadata, &format!("nets: [{nets}]"))
     };
     check(
-        "S58",
+        "a selected endpoint",
         &source("selector: \"role == 'client'\""),
         "h2 → h1:8055 ✔, h2 → h1/6:8055 ✔, x → h1:8055 ✘",
     );
-    check("S59", &set("narrow", "client", "172.17.0.9/32"), "x → h1:8055 ✔, x → h1/6:8055 ✘, h2 → h1:8055 ✔");
-    check("S59 for IPv6", &set("narrow", "client", "172.17.0.9/32, \"fd17::/64\""), "x → h1/6:8055 ✔");
-    check("S62", &set("narrow", "other", "172.17.0.9/32"), "x → h1:8055 ✘, h2 → h1:8055 ✔");
     check(
-        "S58 without addresses",
+        "a selected set",
+        &set("narrow", "client", "172.17.0.9/32"),
+        "x → h1:8055 ✔, x → h1/6:8055 ✘, h2 → h1:8055 ✔",
+    );
+    check(
+        "a selected set for IPv6",
+        &set("narrow", "client", "172.17.0.9/32, \"fd17::/64\""),
+        "x → h1/6:8055 ✔",
+    );
+    check(
+        "the set loses its label",
+        &set("narrow", "other", "172.17.0.9/32"),
+        "x → h1:8055 ✘, h2 → h1:8055 ✔",
+    );
+    check(
+        "a selected endpoint without addresses",
         &CLIENT.replace("  expectedIPs: [172.17.0.3, \"fd17::3\"]\n", ""),
         "h2 → h1:8055 ✘, h2 → h1/6:8055 ✘",
     );
 
     let sets = [set("wide", "client", "172.17.0.0/24"), set("narrow", "client", "172.17.0.9/32")].concat();
-    check("S61", &sets, "x → h1:8055 ✔, h2 → h1:8055 ✔");
+    check("overlapping sets", &sets, "x → h1:8055 ✔, h2 → h1:8055 ✔");
     testbed.node.delete("globalnetworkset", "wide");
-    hosts.check("S61, after the larger set was deleted", "x → h1:8055 ✔, h2 → h1:8055 ✘");
+    hosts.check("overlapping sets, after the larger set was deleted", "x → h1:8055 ✔, h2 → h1:8055 ✘");
     check(
-        "S93",
+        "a set with 0.0.0.0/0",
         &set("narrow", "client", "0.0.0.0/0"),
         "x → h1:8055 ✔, h2 → h1:8055 ✔, x → h1/6:8055 ✘, h2 → h1/6:8055 ✘",
     );
@@ -175,7 +187,7 @@ fn selectors_match_endpoints_and_sets() {
     testbed.node.delete("globalnetworkset", "narrow");
 
     check(
-        "S92",
+        "notSelector",
         &[CLIENT, &source("notSelector: \"role == 'client'\"")].concat(),
         "x → h1:8055 ✔, h2 → h1:8055 ✘, x → h1/6:8055 ✔, h2 → h1/6:8055 ✘",
     );

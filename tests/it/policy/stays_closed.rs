@@ -28,7 +28,7 @@ fn host_stays_closed_while_the_node_restarts() {
         node.wait_enforced();
     });
     assert!(sent > 30, "only {sent} datagrams were sent, too few for this test");
-    assert_eq!(answered, 0, "S78: of {sent} datagrams");
+    assert_eq!(answered, 0, "answers during the restarts: of {sent} datagrams");
     node.stop();
     assert!(!testbed.reaches(8055) && testbed.reaches(22), "the policy stays without the node");
     node.run();

@@ -1,5 +1,4 @@
-//! The order of tiers, policies and profiles, and the effect of actions. A failure prints the name of its case, such as
-//! S17.
+//! The order of tiers, policies and profiles, and the effect of actions. A failure prints the name of its case.
 
 use std::fs;
 use std::net::IpAddr;
@@ -22,8 +21,8 @@ fn tiers_and_their_policies_are_evaluated_in_order() {
     };
     let first = |order: u32| policy("a", &format!("order: {order}, ingress: [{DENY_8055}]"));
     let allow = policy("b", "order: 20, ingress: [{action: Allow}]");
-    check("S17", &[first(10), allow], "x → h1:8055 ✘, x → h1:8056 ✔");
-    check("S17, exchanged", &[first(30)], "x → h1:8055 ✔");
+    check("the lower order comes first", &[first(10), allow], "x → h1:8055 ✘, x → h1:8056 ✔");
+    check("the lower order comes first, exchanged", &[first(30)], "x → h1:8055 ✔");
     testbed.node.delete("gnp", "a");
 
     let tier =
@@ -31,21 +30,29 @@ fn tiers_and_their_policies_are_evaluated_in_order() {
     let security = |rules: &str| policy("s", &format!("tier: security, ingress: [{rules}]"));
     let https = "{action: Allow, protocol: TCP, destination: {ports: [443]}}";
     let denied = "x → h1:443 ✔, x → h1:8055 ✘";
-    check("S19", &[tier("Deny"), security(https)], denied);
-    check("S20", &[security(&format!("{https}, {{action: Pass}}"))], "x → h1:443 ✔, x → h1:8055 ✔");
-    check("S19 again", &[security(https)], denied);
-    check("S21", &[tier("Pass")], "x → h1:443 ✔, x → h1:8055 ✔");
+    check("the tier denies by default", &[tier("Deny"), security(https)], denied);
     check(
-        "S26",
+        "a rule passes to the next tier",
+        &[security(&format!("{https}, {{action: Pass}}"))],
+        "x → h1:443 ✔, x → h1:8055 ✔",
+    );
+    check("the tier denies by default again", &[security(https)], denied);
+    check("the tier passes by default", &[tier("Pass")], "x → h1:443 ✔, x → h1:8055 ✔");
+    check(
+        "Deny before Pass",
         &[tier("Deny"), security(&format!("{DENY_8055}, {{action: Pass}}"))],
         "x → h1:8055 ✘, x → h1:8056 ✔",
     );
     testbed.node.delete("gnp", "s");
     let staged = "selector: all(), tier: security, ingress: [{action: Deny}], egress: [{action: Deny}]";
-    check("S22", &[object("StagedGlobalNetworkPolicy", "name: s", staged)], "x → h1:8055 ✔, x → h1:443 ✔");
+    check(
+        "a tier with only a staged policy",
+        &[object("StagedGlobalNetworkPolicy", "name: s", staged)],
+        "x → h1:8055 ✔, x → h1:443 ✔",
+    );
     let pass = "{action: Pass, protocol: TCP, destination: {ports: [8055]}}";
     check(
-        "S83",
+        "Pass skips the rest of the tier",
         &[
             policy("a", &format!("tier: security, order: 1, ingress: [{pass}]")),
             policy("c", "tier: security, order: 2, ingress: [{action: Deny}]"),
@@ -73,9 +80,9 @@ fn profiles_are_evaluated_after_policies() {
         testbed.node.apply(manifest);
         hosts.check(case, expected);
     };
-    check("S80", &endpoint("out"), "h1 → x:8055 ✔, x → h1:8055 ✘");
+    check("a profile with only egress rules", &endpoint("out"), "h1 → x:8055 ✔, x → h1:8055 ✘");
     check(
-        "S81",
+        "profiles apply in their order",
         &endpoint("no-8055, projectcalico-default-allow"),
         "x → h1:8055 ✘, x → h1:8056 ✔, h1 → x:8055 ✔",
     );
@@ -96,7 +103,7 @@ fn profiles_are_evaluated_after_policies() {
         &[endpoint("labels"), allow].concat(),
         "x → h1:8055 ✔, x → h1:8056 ✘",
     );
-    check("S76", &endpoint("out"), "x → h1:8055 ✘");
+    check("the profile with the labels is removed", &endpoint("out"), "x → h1:8055 ✘");
     check(
         "rules of other directions are ignored",
         &[ALLOWING, &policy("p", "types: [Egress], ingress: [{action: Deny}], egress: [{action: Allow}]")]
@@ -104,8 +111,12 @@ fn profiles_are_evaluated_after_policies() {
         "x → h1:8055 ✔, h1 → x:8055 ✔",
     );
     let mut open = packets::open(&testbed.x.namespace, IpAddr::V4(testbed.h1.ipv4), 8055).expect("connect");
-    check("S75", &policy("p", "ingress: [{action: Deny}]"), "x → h1:8055 ✘, h1 → x:8055 ✔");
-    assert!(packets::carries_data(&mut open), "S75: the open connection continues");
+    check(
+        "new connections are denied",
+        &policy("p", "ingress: [{action: Deny}]"),
+        "x → h1:8055 ✘, h1 → x:8055 ✔",
+    );
+    assert!(packets::carries_data(&mut open), "the open connection continues");
 }
 
 #[test]
@@ -117,9 +128,13 @@ fn failsafe_ports_can_be_changed_and_disabled() {
         testbed.node.apply(&object("FelixConfiguration", "name: default", &spec));
         hosts.check(case, expected);
     };
-    check("S34", "{protocol: TCP, port: 8055}", "x → h1:8055 ✔, x → h1:22 ✘, x → h1:8055/udp ✘");
+    check(
+        "another failsafe port",
+        "{protocol: TCP, port: 8055}",
+        "x → h1:8055 ✔, x → h1:22 ✘, x → h1:8055/udp ✘",
+    );
     check("one network", "{protocol: TCP, port: 8055, net: 172.17.0.3/32}", "x → h1:8055 ✘, h2 → h1:8055 ✔");
-    check("S35", "", "x → h1:22 ✘, h2 → h1:8055 ✘");
+    check("no failsafe ports", "", "x → h1:22 ✘, h2 → h1:8055 ✘");
     let api = packets::open(&testbed.x.namespace, IpAddr::V4(testbed.h1.ipv4), 6443);
     assert!(api.is_ok(), "the port of the API stays open");
 }
@@ -137,9 +152,9 @@ fn log_action_logs_and_continues() {
             "ingress: [{action: Log, protocol: TCP, destination: {ports: [8055]}}, {action: Allow, protocol: TCP, destination: {ports: [8055]}}]"
         ),
     ));
-    TestHosts::of(&testbed).check("S24", "x → h1:8055 ✔, x → h1:8056 ✘");
+    TestHosts::of(&testbed).check("Log, then Allow", "x → h1:8055 ✔, x → h1:8056 ✘");
     let line = format!("fw{}-default-gnp-web: ", std::process::id());
-    eventually_true("S27: the line in the kernel's log", || {
+    eventually_true("the line in the kernel's log", || {
         let output = Command::new("dmesg").output().expect("read the kernel's log");
         String::from_utf8_lossy(&output.stdout).contains(&line)
     });

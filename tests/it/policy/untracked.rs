@@ -1,5 +1,4 @@
-//! Policy before connection tracking (`doNotTrack`), on two hosts of one cluster. A failure prints the name of its case,
-//! such as S47.
+//! Policy before connection tracking (`doNotTrack`), on two hosts of one cluster. A failure prints the name of its case.
 
 use std::net::IpAddr;
 
@@ -64,18 +63,18 @@ fn untracked_policy_applies_before_connection_tracking() {
     let first = untracked("h1", &both("h2"));
 
     check(
-        "S47",
+        "both directions are allowed",
         &[endpoint("h1", 2, ""), endpoint("h2", 3, ""), first.clone(), untracked("h2", &both("h1"))].concat(),
         "h1 → h2:8055 ✔, h2 → h1:8055 ✔, x → h1:8055 ✘, h1 → h2/6:8055 ✔, h2 → h1/6:8055 ✔, x → h1:22 ✔",
     );
-    assert_eq!(tracked(h1, 8055) + &tracked(h2, 8055), "", "S47: no connection is tracked");
+    assert_eq!(tracked(h1, 8055) + &tracked(h2, 8055), "", "no connection is tracked");
     check(
-        "S48",
+        "only ingress is allowed",
         &untracked("h1", &format!("types: [Ingress, Egress], {}", from("h2"))),
         "h1 → h2:8055 ✘, h2 → h1:8055 ✘, h1 → h2:2379 ✔, h2 → h1:2379 ✔, h2 → h1/6:8055 ✘, h2 → h1/6:2379 ✔",
     );
     check(
-        "S49",
+        "ingress is denied",
         &untracked("h1", &format!("ingress: [{{action: Deny}}], {}", to("h2"))),
         "h1 → h2:8055 ✘, h2 → h1:8055 ✘, h2 → h1/6:8055 ✘, h1 → h2:2379 ✔, x → h1:22 ✔",
     );
@@ -90,7 +89,7 @@ fn untracked_policy_applies_before_connection_tracking() {
     assert!(packets::carries_data(&mut open));
     let drop = "ingress: [{action: Deny, source: {selector: \"list == 'drop'\"}}]";
     check(
-        "S50",
+        "a denied set",
         &[
             object("GlobalNetworkSet", "name: drop, labels: {list: drop}", "nets: [172.17.0.9/32]"),
             untracked("h1", drop),

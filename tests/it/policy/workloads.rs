@@ -1,4 +1,4 @@
-//! Policy for workloads, and between workloads and their host. A failure prints the name of its case, such as S28. The
+//! Policy for workloads, and between workloads and their host. A failure prints the name of its case. The
 //! policies `p` are replaced for each case.
 
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
@@ -51,7 +51,7 @@ fn workloads_have_their_own_policy() {
         "w1 → x:8055 ✘, x → w1:8055 ✘, w1 → h1:22 ✘, h1 → w1:8055 ✔, x → w1b:8055 ✔, x → h1:8055 ✔",
     );
     check(
-        "S15",
+        "workloads without profiles",
         &endpoints(""),
         "w1 → x:8055 ✘, x → w1:8055 ✘, h1 → w1:8055 ✔, w1 → w1b:8055 ✘, x → w1/6:8055 ✘, h1 → w1/6:8055 ✔",
     );
@@ -68,32 +68,32 @@ fn workloads_have_their_own_policy() {
 
     let from_w2 = "ingress: [{action: Allow, source: {selector: \"name == 'w2'\"}}]";
     check(
-        "S28",
+        "only ingress rules",
         &on_w1(from_w2),
         "w2 → w1:8055 ✔, w1b → w1:8055 ✘, w1 → w1b:8055 ✔, w2 → w1/6:8055 ✔, w1b → w1/6:8055 ✘",
     );
     check(
-        "S29",
+        "the type Egress without rules",
         &on_w1(&format!("{from_w2}, types: [Ingress, Egress]")),
         "w2 → w1:8055 ✔, w1b → w1:8055 ✘, w1 → w1b:8055 ✘, w1 → x:8055 ✘, w1 → x:53/udp ✘",
     );
     check(
-        "S30",
+        "egress rules without the type Egress",
         &on_w1(&format!("{from_w2}, egress: [{{action: Deny}}], types: [Ingress]")),
         "w1 → w1b:8055 ✔, w1b → w1:8055 ✘",
     );
     check(
-        "S31",
+        "only egress rules",
         &on_w1("egress: [{action: Allow, destination: {selector: \"name == 'w2'\"}}]"),
         "w1 → w2:8055 ✔, w1 → w1b:8055 ✘, w1b → w1:8055 ✔, w1 → w2/6:8055 ✔, w1 → w1b/6:8055 ✘",
     );
     check(
-        "S32, S54",
+        "empty ingress rules admit only the own host",
         &on_w1("ingress: []"),
         "x → w1:8055 ✘, w1b → w1:8055 ✘, w2 → w1:8055 ✘, h1 → w1:8055 ✔, w1 → x:8055 ✔, w1 → w2:8055 ✔",
     );
     check(
-        "S87",
+        "workloads have no failsafe ports",
         &on_w1("ingress: [{action: Deny}], egress: [{action: Deny}]"),
         "x → w1:22 ✘, w1 → x:53/udp ✘, x → w1/6:22 ✘, h1 → w1:22 ✔, x → w1b:8055 ✔",
     );
@@ -105,7 +105,7 @@ fn workloads_have_their_own_policy() {
         "x → w1:8055 ✔, w1 → w1b:8055 ✔",
     );
     check(
-        "S60",
+        "a NetworkPolicy selects no host endpoint",
         &format!(
             "{ALLOWING}{}",
             object("NetworkPolicy", "name: p, namespace: default", "ingress: [{action: Deny}]")
@@ -116,7 +116,7 @@ fn workloads_have_their_own_policy() {
     node.delete("hep", "h1-eth0");
     let deny = "selector: all(), ingress: [{action: Deny}], egress: [{action: Deny}]";
     check(
-        "S1",
+        "a global policy, and a host without an endpoint",
         &object("GlobalNetworkPolicy", "name: p", deny),
         "x → h1:8055 ✔, h1 → x:8055 ✔, w1 → w1b:8055 ✘, x → w1:8055 ✘, w1 → x/6:8055 ✘",
     );
@@ -197,61 +197,76 @@ fn policy_of_the_host_and_of_its_workloads_are_separate() {
         check_with(&workloads, &hosts, case, manifest, expected);
     };
     hosts.check(
-        "S51",
+        "a workload cannot reach its host by default",
         "w1 → h1:8055 ✘, w1 → h1:22 ✘, h1 → w1:8055 ✔, w1 → h2:8055 ✔, w1 → h1/6:8055 ✘, h1 → w1/6:8055 ✔, w1 → h2/6:8055 ✔",
     );
     check(
-        "S2",
+        "a host endpoint without policy",
         BARE,
         "x → h1:8055 ✘, h1 → x:8055 ✘, x → h1:22 ✔, w1 → w2:8055 ✔, x → w1:8055 ✔, x → w1/6:8055 ✔",
     );
     node.delete("hep", "h1-eth0");
     check(
-        "S9",
+        "a host endpoint on a workload's interface",
         &object("HostEndpoint", "name: cali, labels: {ep: h1}", "node: h1, interfaceName: cali1"),
         "w1 → x:8055 ✔, x → w1:8055 ✔, h1 → w1:8055 ✔",
     );
     node.delete("hep", "cali");
-    check("S3", &wildcard(""), "x → h1:8055 ✘, h1 → x:8055 ✘, x → h1:22 ✔, w1 → w2:8055 ✔, x → w1:8055 ✔");
-    hosts.check("S57", "h1 → w1:8055 ✔, h1 → w2:8055 ✘, w1 → w2:8055 ✔, h1 → h2:8055 ✘, h1 → w1/6:8055 ✔");
     check(
-        "S41",
+        "a wildcard without policy",
+        &wildcard(""),
+        "x → h1:8055 ✘, h1 → x:8055 ✘, x → h1:22 ✔, w1 → w2:8055 ✔, x → w1:8055 ✔",
+    );
+    hosts.check(
+        "from the host, with a wildcard",
+        "h1 → w1:8055 ✔, h1 → w2:8055 ✘, w1 → w2:8055 ✔, h1 → h2:8055 ✘, h1 → w1/6:8055 ✔",
+    );
+    check(
+        "applyOnForward on the wildcard",
         &policy("p", "applyOnForward: true, ingress: [{action: Deny}], egress: [{action: Allow}]"),
         "x → w1:8055 ✘, w1 → x:8055 ✘, w1 → w1b:8055 ✘, h1 → w1:8055 ✔, h1 → x:8055 ✔, x → w1/6:8055 ✘, w1 → x/6:8055 ✘",
     );
-    check("S56", &policy("p", "ingress: [{action: Allow}]"), "w1 → h1:8055 ✘, x → h1:8055 ✔");
     check(
-        "S56 with pre-DNAT policy",
+        "host policy does not admit workloads",
+        &policy("p", "ingress: [{action: Allow}]"),
+        "w1 → h1:8055 ✘, x → h1:8055 ✔",
+    );
+    check(
+        "host policy does not admit workloads with pre-DNAT policy",
         &policy("p", "preDNAT: true, applyOnForward: true, ingress: [{action: Allow}]"),
         "w1 → h1:8055 ✘, w1 → h1/6:8055 ✘, x → h1:8055 ✔, w1 → w1b:8055 ✔",
     );
     check(
-        "S55",
+        "host policy and the action Accept",
         &[felix("defaultEndpointToHostAction: Accept"), policy("p", "ingress: [{action: Deny}]")].concat(),
         "w1 → h1:8055 ✔, w1 → h1/6:8055 ✔, x → h1:8055 ✘",
     );
     check(
-        "S55 with pre-DNAT policy",
+        "host policy and the action Accept with pre-DNAT policy",
         &policy("p", "preDNAT: true, applyOnForward: true, ingress: [{action: Deny}]"),
         "w1 → h1:8055 ✘, w1 → w1b:8055 ✘, w1 → x:8055 ✘, h1 → w1:8055 ✔, w1 → h1/6:8055 ✘",
     );
     node.delete("gnp", "p");
     node.delete("hep", "h1-all");
-    hosts.check("S52", "w1 → h1:8055 ✔, w1 → h1/6:8055 ✔");
+    hosts.check("the action Accept", "w1 → h1:8055 ✔, w1 → h1/6:8055 ✔");
     check(
-        "S53",
+        "the workload's egress policy denies its host",
         &on_w1("egress: [{action: Deny, destination: {nets: [172.17.0.2/32]}}, {action: Allow}]"),
         "w1 → h1:8055 ✘, w1 → h2:8055 ✔, w1 → h1/6:8055 ✔",
     );
     node.delete("np", "p");
-    check("S52 with Return", &felix("defaultEndpointToHostAction: Return"), "w1 → h1:8055 ✔, x → h1:8055 ✔");
+    check(
+        "the action Return",
+        &felix("defaultEndpointToHostAction: Return"),
+        "w1 → h1:8055 ✔, x → h1:8055 ✔",
+    );
     let output = workloads.testbed.h1.namespace.shell(
         "nft add table inet foreign
          nft add chain inet foreign in '{ type filter hook input priority 10; policy drop; }'
          nft add rule inet foreign in iifname eth0 accept",
     );
     assert_eq!(output, "");
-    hosts.check("S52 with Return, on a host whose own rules deny", "w1 → h1:8055 ✘, x → h1:8055 ✔");
+    hosts.check("the action Return, on a host whose own rules deny", "w1 → h1:8055 ✘, x → h1:8055 ✔");
 }
 
 #[test]
@@ -259,9 +274,13 @@ fn workloads_send_only_from_their_addresses_and_without_tunnels() {
     let workloads = Workloads::with_endpoints();
     let (testbed, hosts) = (&workloads.testbed, workloads.hosts());
     let _listeners = [&testbed.x, &workloads.w1].map(|host| Listeners::new(&host.namespace, &[4789]));
-    hosts.check("S91", "w1 → x:4789/udp ✘, x → w1:4789/udp ✔, w1 → x/6:4789/udp ✘, w1 → x:4789 ✔");
+    hosts.check(
+        "VXLAN from a workload",
+        "w1 → x:4789/udp ✘, x → w1:4789/udp ✔, w1 → x/6:4789/udp ✘, w1 → x:4789 ✔",
+    );
     testbed.node.apply(&felix("allowVXLANPacketsFromWorkloads: true"));
-    hosts.check("S91, allowed", "w1 → x:4789/udp ✔, x → w1:4789/udp ✔, w1 → x/6:4789/udp ✔");
+    hosts
+        .check("VXLAN from a workload, allowed", "w1 → x:4789/udp ✔, x → w1:4789/udp ✔, w1 → x/6:4789/udp ✔");
 
     let spoofed = Ipv4Addr::new(10, 65, 0, 99);
     workloads.w1.namespace.ip(&["addr", "add", &format!("{spoofed}/32"), "dev", "lo"]);
@@ -288,7 +307,8 @@ fn host_without_forwarding_reaches_its_workloads() {
     for host in [&workloads.testbed.h1, &workloads.testbed.h2] {
         assert_eq!(host.namespace.shell("echo 0 >/proc/sys/net/ipv4/ip_forward"), "");
     }
-    workloads
-        .hosts()
-        .check("S89", "h1 → h2:8055 ✔, h2 → h1:8055 ✔, h1 → w1:8055 ✔, w1 → w2:8055 ✘, h1 → w2:8055 ✘");
+    workloads.hosts().check(
+        "no forwarding",
+        "h1 → h2:8055 ✔, h2 → h1:8055 ✔, h1 → w1:8055 ✔, w1 → w2:8055 ✘, h1 → w2:8055 ✘",
+    );
 }
