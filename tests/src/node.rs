@@ -161,7 +161,7 @@ impl Node {
     /// If it does not run.
     pub fn kill(&mut self) {
         let mut process = self.process.take().expect("a running node");
-        crate::bench::process::kill_tree(&mut process);
+        crate::process::kill_tree(&mut process);
     }
 
     /// Stops the process with SIGTERM, and waits for its end.
@@ -394,10 +394,20 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         if let Some(mut process) = self.process.take() {
-            crate::bench::process::kill_tree(&mut process);
+            crate::process::kill_tree(&mut process);
         }
         if std::thread::panicking() {
             eprintln!("---- log of node {} ----\n{}", self.name, self.log());
         }
     }
+}
+
+/// Starts a node that must fail, and returns its log.
+pub fn assert_start_fails(node: &mut Node) -> String {
+    let before = node.log().len();
+    node.spawn();
+    let status = node.wait();
+    let output = node.log().split_off(before);
+    assert_eq!(status.code(), Some(1), "the node must fail to start: {output}");
+    output
 }

@@ -1,0 +1,102 @@
+//! API clients for the benchmark. They create small network sets, with the administrator's certificate.
+
+use std::net::SocketAddr;
+
+use appliance_tests::h2::{Connection, Credentials, credentials};
+use appliance_tests::node::Node;
+use bytes::Bytes;
+use http::{Request, Response, StatusCode};
+use http_body_util::Full;
+use hyper::body::Incoming;
+
+use crate::disk::RECORD_BYTES;
+use crate::load::Target;
+
+/// Clients of the API.
+pub struct ApiClients {
+    connections: Vec<Connection>,
+    size: usize,
+}
+
+const SETS: &str = "https://localhost:6443/apis/projectcalico.org/v3/globalnetworksets";
+
+impl ApiClients {
+    /// Opens connections to the local node with its admin kubeconfig.
+    ///
+    /// # Panics
+    /// If there is no kubeconfig, or the node refuses the connection.
+    pub async fn open(node: &Node, connections: usize) -> ApiClients {
+        let address = SocketAddr::from(([127, 0, 0, 1], 6443));
+        ApiClients::open_at(&credentials(node), &[address], connections, RECORD_BYTES).await
+    }
+
+    /// Opens connections to these members in turn. New records have `size` bytes.
+    ///
+    /// # Panics
+    /// If a member refuses the connection.
+    pub async fn open_at(
+        credentials: &Credentials,
+        addresses: &[SocketAddr],
+        connections: usize,
+        size: usize,
+    ) -> ApiClients {
+        let mut opened = Vec::new();
+        for number in 0..connections {
+            opened
+                .push(Connection::open(addresses[number % addresses.len()], "localhost", credentials).await);
+        }
+        ApiClients { connections: opened, size }
+    }
+
+    /// Writes a record, and returns its revision.
+    pub async fn write_at(&self, number: u64) -> Option<u64> {
+        let answer = self.connections[0].send(create(number, self.size)).await?;
+        let object: serde_json::Value = serde_json::from_slice(answer.body()).ok()?;
+        object["metadata"]["resourceVersion"].as_str()?.parse().ok()
+    }
+
+    /// Whether a node answers a read from its own state.
+    pub async fn answers(connection: &Connection) -> bool {
+        let request = Request::get(format!("{SETS}/set-000000000?resourceVersion=0"));
+        let answer = connection.send(request.body(Full::default()).expect("a request")).await;
+        answer.is_some_and(|answer| answer.status() == StatusCode::OK)
+    }
+
+    /// Starts a watch after a revision.
+    pub async fn watch(&self, client: usize, after: u64) -> Option<Response<Incoming>> {
+        let request = Request::get(format!("{SETS}?watch=1&resourceVersion={after}"));
+        let request = request.body(Full::default()).expect("a request");
+        self.connections[client % self.connections.len()].stream(request).await
+    }
+}
+
+impl Target for ApiClients {
+    async fn write(&self, client: usize, number: u64) -> bool {
+        let answer = self.connections[client % self.connections.len()].send(create(number, self.size)).await;
+        answer.is_some_and(|answer| answer.status() == StatusCode::CREATED)
+    }
+
+    async fn read(&self, client: usize, number: u64) -> bool {
+        let request = Request::get(format!("{SETS}/set-{number:09}"));
+        let request = request.body(Full::default()).expect("a request");
+        let answer = self.connections[client % self.connections.len()].send(request).await;
+        answer.is_some_and(|answer| answer.status() == StatusCode::OK)
+    }
+}
+
+fn create(number: u64, size: usize) -> Request<Full<Bytes>> {
+    let request = Request::post(SETS).header("content-type", "application/json");
+    request.body(Full::new(Bytes::from(set(number, size)))).expect("a request")
+}
+
+/// A network set whose JSON has `size` bytes, like the values in etcd.
+fn set(number: u64, size: usize) -> String {
+    let text = |note: &str| {
+        format!(
+            "{{\"apiVersion\":\"projectcalico.org/v3\",\"kind\":\"GlobalNetworkSet\",\"metadata\":{{\"name\":\"set-{number:09}\",\
+             \"annotations\":{{\"note\":\"{note}\"}}}},\"spec\":{{\"nets\":[\"10.1.2.0/24\"]}}}}"
+        )
+    };
+    let bare = text("").len();
+    text(&"x".repeat(size.saturating_sub(bare)))
+}

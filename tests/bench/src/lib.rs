@@ -1,0 +1,17 @@
+//! Tools for `make bench`: load, clients, and an etcd cluster for comparison.
+//!
+//! All results are ratios between two measurements of the same run, in alternating rounds, because absolute numbers of
+//! a shared machine are not comparable.
+
+pub mod appliance_clients;
+pub mod appliance_cluster;
+pub mod cluster;
+pub mod disk;
+pub mod etcd_clients;
+pub mod etcd_cluster;
+pub mod failover;
+pub mod fleet;
+pub mod light_replicas;
+pub mod load;
+pub mod targets;
+pub mod watching;
