@@ -10,6 +10,7 @@ use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, FromArgMatches, Parser, Subcommand};
 
+use crate::config::flags::RunArgs;
 use crate::config::settings::{self, SETTINGS, Setting};
 use crate::disarm::args::{ArmArgs, DisarmArgs};
 
@@ -42,15 +43,6 @@ pub(crate) enum Command {
     Version,
 }
 
-/// The arguments of `run`.
-#[derive(Debug)]
-pub(crate) struct RunArgs {
-    /// The configuration file named on the command line.
-    pub(crate) config: Option<String>,
-    /// Setting name → value, for each flag on the command line.
-    pub(crate) flags: BTreeMap<&'static str, String>,
-}
-
 impl Args {
     /// Parses the arguments of the process.
     ///
@@ -79,57 +71,6 @@ fn as_ctl(mut line: Vec<OsString>) -> Vec<OsString> {
 
 fn is_ctl_alias(line: &[OsString]) -> bool {
     line.first().and_then(|name| Path::new(name).file_name()) == Some(CTL_ALIAS.as_ref())
-}
-
-impl clap::Args for RunArgs {
-    fn augment_args(command: clap::Command) -> clap::Command {
-        let config = Arg::new("config")
-            .long("config")
-            .value_name("PATH")
-            .env("APPLIANCE_CONFIG")
-            .hide_env_values(true)
-            .help(format!("Configuration file [default: {}]", settings::CONFIG_FILE));
-        command.arg(config).args(SETTINGS.iter().map(flag)).after_help(
-            "Every flag is also an environment variable (--data-dir: APPLIANCE_DATA_DIR) and a key of the \
-             configuration file (data-dir); the flag wins over the variable, the variable over the file.",
-        )
-    }
-
-    fn augment_args_for_update(command: clap::Command) -> clap::Command {
-        Self::augment_args(command)
-    }
-}
-
-impl FromArgMatches for RunArgs {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<RunArgs, clap::Error> {
-        let given = |setting: &Setting| {
-            matches.get_one::<String>(setting.name).map(|value| (setting.name, value.clone()))
-        };
-        Ok(RunArgs {
-            config: matches.get_one::<String>("config").cloned(),
-            flags: SETTINGS.iter().filter_map(given).collect(),
-        })
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        *self = RunArgs::from_arg_matches(matches)?;
-        Ok(())
-    }
-}
-
-fn flag(setting: &Setting) -> Arg {
-    let help = match setting.default.filter(|_| setting.placeholder.is_some()) {
-        Some(default) => format!("{} [default: {default}]", setting.help),
-        None => setting.help.to_owned(),
-    };
-    let arg = Arg::new(setting.name).long(setting.name).help(help).hide(setting.hidden);
-    match setting.placeholder {
-        Some(placeholder) => arg.value_name(placeholder),
-        // `--no-enforce=false` overrides a configuration file that contains `true`.
-        None => {
-            arg.value_name("true|false").num_args(0..=1).require_equals(true).default_missing_value("true")
-        }
-    }
 }
 
 #[cfg(test)]

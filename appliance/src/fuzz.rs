@@ -11,9 +11,8 @@ use appliance_cluster::access::token::{BearerToken, JoinToken};
 use appliance_cluster::address::Host;
 use appliance_cluster::records::MemberId;
 use appliance_resources::rule::overlap::Comparer;
-use appliance_resources::validate::no_effect;
 use appliance_resources::{
-    AnyResource, ResourceKey, Selector, Unknown, manifest, parse_duration, parse_net, text, yaml,
+    AnyResource, ResourceKey, Selector, Unknown, manifest, no_effect, parse_duration, parse_net, text, yaml,
 };
 use appliance_server::harness::{Harness, endpoint, policy};
 use appliance_server::response::body::ApiBody;

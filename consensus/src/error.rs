@@ -2,8 +2,6 @@
 
 use std::path::PathBuf;
 
-use crate::log::wal::WalError;
-
 /// Why a proposed command has no outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
@@ -185,4 +183,44 @@ impl From<WalError> for StopReason {
     fn from(error: WalError) -> StopReason {
         StopReason::Failed(error.to_string())
     }
+}
+
+/// An error of the log's disk.
+#[derive(Debug, thiserror::Error)]
+pub enum WalError {
+    /// The log is damaged or missing, or it exists in place of a new one.
+    #[error("cannot open the log in {}: {reason}", .dir.display())]
+    Open {
+        /// The log's directory.
+        dir: PathBuf,
+        /// The cause.
+        reason: String,
+    },
+    /// The operating system has refused a call, for example because the disk is full. The log may be valid.
+    #[error("cannot use the log in {}: {reason}", .dir.display())]
+    System {
+        /// The log's directory.
+        dir: PathBuf,
+        /// The cause.
+        reason: String,
+    },
+    /// Existing entries are damaged.
+    #[error(
+        "cannot read the log in {}: {reason}; put the log directory back as it was, or restore the data directory from a \
+         backup", .dir.display()
+    )]
+    Read {
+        /// The log's directory.
+        dir: PathBuf,
+        /// The cause.
+        reason: String,
+    },
+    /// Entries could not be made durable.
+    #[error("cannot write the log in {}: {reason}", .dir.display())]
+    Write {
+        /// The log's directory.
+        dir: PathBuf,
+        /// The cause.
+        reason: String,
+    },
 }

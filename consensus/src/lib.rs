@@ -68,7 +68,9 @@ use std::thread;
 pub use config::{COMMAND_BYTES_MAX, Config, GROUP_SIZE};
 pub use driver::{handle::Raft, input::QueueFull};
 pub use error::{ChangeError, ProposeError, ReadError, StartError, StopReason};
-pub use log::{LogFiles, wal::WalError};
+pub use log::LogFiles;
+
+pub use self::error::WalError;
 pub use message::{MemberChange, NodeReport, Origin, Outgoing, Sender, SnapshotBody, StatusReport};
 pub use state_machine::{Export, StateMachine};
 pub use status::{PeerStatus, Roles, Status};

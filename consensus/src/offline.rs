@@ -4,23 +4,17 @@
 //! which of them were acknowledged, and to lose an acknowledged write would be worse. [`create_log`] creates the log of a
 //! new cluster with one member for an existing state. A lock on the log prevents both while the member runs.
 
-use std::{
-    ops::RangeInclusive,
-    panic::{AssertUnwindSafe, catch_unwind},
-};
+use std::ops::RangeInclusive;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use raft::eraftpb::{EntryType, SnapshotMetadata};
 
-use crate::{
-    config::Config,
-    error::StartError,
-    log::{
-        self, BOOTSTRAP_INDEX, Log,
-        wal::{Record, Wal, WalError},
-    },
-    panics,
-    state_machine::StateMachine,
-};
+use crate::config::Config;
+use crate::error::{StartError, WalError};
+use crate::log::wal::{Record, Wal};
+use crate::log::{self, BOOTSTRAP_INDEX, Log};
+use crate::panics;
+use crate::state_machine::StateMachine;
 
 /// The result of [`replay`].
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,15 +8,11 @@
 
 use serde_json::{Map, Value};
 
-use crate::{
-    field_error::{Cause, FieldError, FieldErrors, ValueError},
-    meta::{
-        kind::Kind,
-        resource::AnyResource,
-        unknown_fields::{UnknownField, UnknownFields},
-    },
-    schema::{self, Spelling},
-};
+use crate::field_error::{Cause, FieldError, FieldErrors, ValueError};
+use crate::meta::kind::Kind;
+use crate::meta::resource::AnyResource;
+use crate::schema::unknown_fields::{UnknownField, UnknownFields};
+use crate::schema::{self, Spelling};
 
 /// What to do with fields that the kind does not have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

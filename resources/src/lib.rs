@@ -33,12 +33,16 @@ pub mod decode;
 mod duration;
 pub mod field_error;
 pub mod kinds;
+pub mod labels;
 pub mod live_trace;
+pub mod managed_fields;
 pub mod manifest;
 pub mod meta;
 pub mod nat;
+pub mod no_effect;
 pub mod node_configuration;
 mod number;
+pub mod object_meta;
 mod openapi;
 pub mod origin;
 pub mod packet;
@@ -53,53 +57,47 @@ pub mod text;
 pub mod validate;
 pub mod yaml;
 
-pub use crate::{
-    decode::{DecodeError, Unknown},
-    duration::parse_duration,
-    field_error::{Cause, FieldError, FieldErrors, FieldWarning},
-    kinds::{
-        cluster_information::{ClusterInformation, ClusterInformationSpec},
-        definition::{Cell, Column, KindInfo, Shown, Writers},
-        disarm::{Disarm, DisarmSpec},
-        felix_configuration::{FelixConfiguration, FelixConfigurationSpec, ProtoPort},
-        global_network_policy::GlobalNetworkPolicy,
-        global_network_set::{GlobalNetworkSet, GlobalNetworkSetSpec},
-        host_endpoint::{EndpointPort, HostEndpoint, HostEndpointSpec},
-        network_set::NetworkSet,
-        node::{Node, NodeAddress, NodeBgp, NodeSpec, NodeStatus, OrchRef},
-        node_report::{
-            DriftReport, EndpointReport, EndpointState, EnforcementState, NodeReport, NodeReportStatus,
-            Refusal, SettingReport, StagedReport, TrialReport, TrialState, UncoveredInterface,
-        },
-        policy_spec::{PolicySpec, PolicyType},
-        policy_test::{OnFailure, PolicyTest, PolicyTestCase, PolicyTestEnd, PolicyTestSpec},
-        profile::{Profile, ProfileSpec},
-        revision::{ChangeOperation, ObjectChange, Revision, RevisionSpec},
-        safety_settings::{SafetySettings, SafetySettingsSpec},
-        tier::{Tier, TierAction, TierSpec},
-        trial::{Trial, TrialDecision, TrialDeletion, TrialPhase, TrialSpec, TrialStatus},
-        workload_endpoint::{IpNat, WorkloadEndpoint, WorkloadEndpointPort, WorkloadEndpointSpec},
-    },
-    meta::{
-        api_status::{Reason, Status, StatusCause, StatusDetails},
-        key::ResourceKey,
-        kind::Kind,
-        labels::{self, Labels},
-        managed_fields::ManagedFields,
-        object_meta::{OBJECT_BYTES_MAX, ObjectMeta, OwnerReference},
-        resource::AnyResource,
-        unknown_fields::UnknownFields,
-    },
-    openapi::{definition, field_definition},
-    patch::PatchError,
-    reported_addresses::{
-        InterfaceAddresses, REPORTED_ADDRESSES_MAX, ReportedAddresses, is_visible_to_others,
-    },
-    rule::{
-        Action, EntityRule, Icmp, Rule, RuleMetadata, ServiceAccountMatch, ServiceMatch,
-        cidr::{parse_cidr, parse_net},
-        port::Port,
-        protocol::{Protocol, ProtocolName},
-    },
-    selector::{Restriction, Selector, SelectorError},
+pub use self::labels::Labels;
+pub use self::managed_fields::ManagedFields;
+pub use self::object_meta::{OBJECT_BYTES_MAX, ObjectMeta, OwnerReference};
+pub use self::schema::unknown_fields::UnknownFields;
+pub use crate::decode::{DecodeError, Unknown};
+pub use crate::duration::parse_duration;
+pub use crate::field_error::{Cause, FieldError, FieldErrors, FieldWarning};
+pub use crate::kinds::cluster_information::{ClusterInformation, ClusterInformationSpec};
+pub use crate::kinds::definition::{Cell, Column, KindInfo, Shown, Writers};
+pub use crate::kinds::disarm::{Disarm, DisarmSpec};
+pub use crate::kinds::felix_configuration::{FelixConfiguration, FelixConfigurationSpec, ProtoPort};
+pub use crate::kinds::global_network_policy::GlobalNetworkPolicy;
+pub use crate::kinds::global_network_set::{GlobalNetworkSet, GlobalNetworkSetSpec};
+pub use crate::kinds::host_endpoint::{EndpointPort, HostEndpoint, HostEndpointSpec};
+pub use crate::kinds::network_set::NetworkSet;
+pub use crate::kinds::node::{Node, NodeAddress, NodeBgp, NodeSpec, NodeStatus, OrchRef};
+pub use crate::kinds::node_report::{
+    DriftReport, EndpointReport, EndpointState, EnforcementState, NodeReport, NodeReportStatus, Refusal,
+    SettingReport, StagedReport, TrialReport, TrialState, UncoveredInterface,
 };
+pub use crate::kinds::policy_spec::{PolicySpec, PolicyType};
+pub use crate::kinds::policy_test::{OnFailure, PolicyTest, PolicyTestCase, PolicyTestEnd, PolicyTestSpec};
+pub use crate::kinds::profile::{Profile, ProfileSpec};
+pub use crate::kinds::revision::{ChangeOperation, ObjectChange, Revision, RevisionSpec};
+pub use crate::kinds::safety_settings::{SafetySettings, SafetySettingsSpec};
+pub use crate::kinds::tier::{Tier, TierAction, TierSpec};
+pub use crate::kinds::trial::{Trial, TrialDecision, TrialDeletion, TrialPhase, TrialSpec, TrialStatus};
+pub use crate::kinds::workload_endpoint::{
+    IpNat, WorkloadEndpoint, WorkloadEndpointPort, WorkloadEndpointSpec,
+};
+pub use crate::meta::api_status::{Reason, Status, StatusCause, StatusDetails};
+pub use crate::meta::key::ResourceKey;
+pub use crate::meta::kind::Kind;
+pub use crate::meta::resource::AnyResource;
+pub use crate::openapi::{definition, field_definition};
+pub use crate::patch::PatchError;
+pub use crate::reported_addresses::{
+    InterfaceAddresses, REPORTED_ADDRESSES_MAX, ReportedAddresses, is_visible_to_others,
+};
+pub use crate::rule::cidr::{parse_cidr, parse_net};
+pub use crate::rule::port::Port;
+pub use crate::rule::protocol::{Protocol, ProtocolName};
+pub use crate::rule::{Action, EntityRule, Icmp, Rule, RuleMetadata, ServiceAccountMatch, ServiceMatch};
+pub use crate::selector::{Restriction, Selector, SelectorError};

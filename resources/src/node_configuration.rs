@@ -3,15 +3,16 @@
 //! Each setting comes from the most specific object that has it: first `node.NAME`, then the oldest object whose
 //! `nodeSelector` selects the node, then `default`. A setting that no object has gets its default value.
 
-use std::{collections::BTreeMap, str::FromStr};
+use std::collections::BTreeMap;
+use std::str::FromStr;
 
 use serde_json::{Map, Value};
 
-use crate::{
-    kinds::felix_configuration::{DEFAULT_NAME, FelixConfiguration, FelixConfigurationSpec, NODE_PREFIX},
-    meta::labels::Labels,
-    selector::Selector,
+use crate::kinds::felix_configuration::{
+    DEFAULT_NAME, FelixConfiguration, FelixConfigurationSpec, NODE_PREFIX,
 };
+use crate::labels::Labels;
+use crate::selector::Selector;
 
 /// The merged configuration of a node.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -110,26 +110,20 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{
-        apply::{
-            command::{Command, Compare, Edit, Op},
-            expired_requests::ExpiredRequests,
-            outcome::{Outcome, Reply},
-            requests::Requests,
-        },
-        author::{Author, RequestId},
-        database::chunk::BlobReader,
-        delta::{Delta, LARGE_VALUE_BYTES},
-        key::Key,
-        mvcc::{
-            entry::{Entry, FirstEntry, Location, Mutation, RevisionHead, revision_rows},
-            history_hash::HistoryHash,
-            state::State,
-        },
-        record::Record,
-        revision::Revision,
-        snapshot_file::format::{Frame, FrameReader, SnapshotHead},
-    };
+    use crate::apply::command::{Command, Compare, Edit, Op};
+    use crate::apply::expired_requests::ExpiredRequests;
+    use crate::apply::outcome::{Outcome, Reply};
+    use crate::apply::requests::Requests;
+    use crate::author::{Author, RequestId};
+    use crate::database::chunk::BlobReader;
+    use crate::delta::{Delta, LARGE_VALUE_BYTES};
+    use crate::history_hash::HistoryHash;
+    use crate::key::Key;
+    use crate::mvcc::entry::{Entry, FirstEntry, Location, Mutation, RevisionHead, revision_rows};
+    use crate::mvcc::state::State;
+    use crate::record::Record;
+    use crate::revision::Revision;
+    use crate::snapshot_file::format::{Frame, FrameReader, SnapshotHead};
 
     fn author() -> Author {
         let (name, source, reason) = ("alice".to_owned(), "unix:0".to_owned(), "why".to_owned());

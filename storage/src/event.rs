@@ -4,7 +4,11 @@
 
 use std::sync::Arc;
 
-use crate::{author::Author, key::Key, mvcc::history_hash::HistoryHash, record::Record, revision::Revision};
+use crate::author::Author;
+use crate::history_hash::HistoryHash;
+use crate::key::Key;
+use crate::record::Record;
+use crate::revision::Revision;
 
 /// The change of one key in one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -35,6 +35,7 @@ mod database;
 mod delta;
 mod error;
 mod event;
+pub(crate) mod history_hash;
 mod key;
 mod mvcc;
 mod options;
@@ -46,7 +47,9 @@ mod snapshot_file;
 mod startup;
 mod store;
 mod watch;
+pub(crate) mod watch_cache;
 
+pub use self::history_hash::{HistoryHash, RevisionHash};
 pub use apply::{
     batch::REPLIES_BYTES_MAX,
     command::{Command, Compare, Edit, Op},
@@ -61,7 +64,6 @@ pub use delta::{DELTAS_MAX, Delta, LARGE_VALUE_BYTES, Rebuild};
 pub use error::{Fatal, OpenError, SnapshotError};
 pub use event::{Event, KeyChange, Outline, PastChange};
 pub use key::{KEY_BYTES_MAX, Key};
-pub use mvcc::history_hash::{HistoryHash, RevisionHash};
 pub use options::{ClusterId, HistoryBounds, StoreOptions};
 pub use reader::{Reader, Stopped};
 pub use record::Record;

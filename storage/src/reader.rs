@@ -3,26 +3,24 @@
 //! A reader sees the state between two batches. It holds the lock only while it reads the index. Values that are not in
 //! memory are read from sled afterwards, while a pin protects them from being purged.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use crate::{
-    author::Author,
-    compaction::{pins::Pin, retention},
-    database::db::Db,
-    error::Fatal,
-    event::{Change, Outline, PastChange},
-    key::Key,
-    mvcc::{
-        history::{find_version, read_change, read_current, read_outline},
-        history_hash::{HistoryHash, RevisionHash},
-        index::IndexEntry,
-    },
-    record::Record,
-    revision::Revision,
-    shared::Shared,
-    snapshot_file::write::Snapshot,
-    watch::watcher::{Compacted, WatchClosed, Watcher},
-};
+use crate::author::Author;
+use crate::compaction::pins::Pin;
+use crate::compaction::retention;
+use crate::database::db::Db;
+use crate::error::Fatal;
+use crate::event::{Change, Outline, PastChange};
+use crate::history_hash::{HistoryHash, RevisionHash};
+use crate::key::Key;
+use crate::mvcc::history::{find_version, read_change, read_current, read_outline};
+use crate::mvcc::index::IndexEntry;
+use crate::record::Record;
+use crate::revision::Revision;
+use crate::shared::Shared;
+use crate::snapshot_file::write::Snapshot;
+use crate::watch::watcher::{Compacted, WatchClosed, Watcher};
 
 /// The read side of a store.
 #[derive(Clone, Debug)]

@@ -2,19 +2,21 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use crate::{
-    compaction::{
-        pins::{Pin, Pins},
-        sizes::HistorySizes,
-    },
-    database::{db::Db, layout::Row},
-    error::Fatal,
-    mvcc::{entry::FirstEntry, history::read_first_entry, index::Index, state::State},
-    options::{ClusterId, HistoryBounds, StoreOptions},
-    revision::Revision,
-    snapshot_file::{exports::Exports, format::SnapshotHead, write::Snapshot},
-    watch::cache::WatchCache,
-};
+use crate::compaction::pins::{Pin, Pins};
+use crate::database::db::Db;
+use crate::database::layout::Row;
+use crate::error::Fatal;
+use crate::mvcc::entry::FirstEntry;
+use crate::mvcc::history::read_first_entry;
+use crate::mvcc::index::Index;
+use crate::mvcc::sizes::HistorySizes;
+use crate::mvcc::state::State;
+use crate::options::{ClusterId, HistoryBounds, StoreOptions};
+use crate::revision::Revision;
+use crate::snapshot_file::exports::Exports;
+use crate::snapshot_file::format::SnapshotHead;
+use crate::snapshot_file::write::Snapshot;
+use crate::watch_cache::WatchCache;
 
 /// The current state. The owner changes it under one lock, so that readers never see half of a batch.
 #[derive(Debug)]

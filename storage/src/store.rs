@@ -2,29 +2,30 @@
 //!
 //! After a [`Fatal`], every later call returns the same failure.
 
-use std::{
-    io::Read,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use crate::{
-    apply::{batch::Batch, command::Command, outcome::Outcome, requests::Requests},
-    compaction::purge_queue::PurgeQueue,
-    database::directory::Directory,
-    error::{Fatal, OpenError, SnapshotError},
-    mvcc::{chains::Chains, history::purge_rows, state::State, verify::CheckedHistory},
-    options::{ClusterId, StoreOptions},
-    reader::Reader,
-    shared::{Core, Shared},
-    snapshot_file::{inspect, write::Snapshot},
-    startup::{
-        build::build,
-        load::Loaded,
-        open::{self, Opened, Repair},
-    },
-    watch::cache::{Progress, WatchCache},
-};
+use crate::apply::batch::Batch;
+use crate::apply::command::Command;
+use crate::apply::outcome::Outcome;
+use crate::apply::requests::Requests;
+use crate::compaction::purge_queue::PurgeQueue;
+use crate::database::directory::Directory;
+use crate::error::{Fatal, OpenError, SnapshotError};
+use crate::mvcc::chains::Chains;
+use crate::mvcc::history::purge_rows;
+use crate::mvcc::state::State;
+use crate::mvcc::verify::CheckedHistory;
+use crate::options::{ClusterId, StoreOptions};
+use crate::reader::Reader;
+use crate::shared::{Core, Shared};
+use crate::snapshot_file::inspect;
+use crate::snapshot_file::write::Snapshot;
+use crate::startup::build::build;
+use crate::startup::load::Loaded;
+use crate::startup::open::{self, Opened, Repair};
+use crate::watch_cache::{Progress, WatchCache};
 
 /// Maximum number of superseded entries that `purge` deletes in one call.
 const PURGE_IDLE_MAX: usize = 256;

@@ -44,22 +44,24 @@ pub fn appliance() -> PathBuf {
 /// If it is missing.
 pub fn tool(name: &str) -> PathBuf {
     let path = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../target/tools")).join(name);
-    assert!(path.exists(), "{} is missing: run `make setup-test`", path.display());
+    assert!(path.exists(), "{} is missing: run `make setup-test-all`", path.display());
     path
 }
 
-/// The `appliance` binary of the previous version, which `tests/setup test` builds.
+/// The commits of the releases, one for each format of the stored data. `tests/setup test-all` builds them.
+pub const RELEASES: [&str; 2] = ["2cb8d40", "f7524d2"];
+
+/// The `appliance` binary of a release.
 ///
 /// # Panics
 /// If it is missing.
-pub fn previous_appliance() -> PathBuf {
-    let binary = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../target/tools/previous/appliance"));
-    assert!(
-        binary.is_file(),
-        "{} is not built: run `tests/setup test`, which needs the repository with its history",
-        binary.display()
-    );
-    binary
+pub fn released(commit: &str) -> PathBuf {
+    tool(&format!("releases/{commit}/appliance"))
+}
+
+/// The first release, which has no feature levels and no replicas.
+pub fn first_release() -> PathBuf {
+    released(RELEASES[0])
 }
 
 fn runs(program: &str) -> bool {

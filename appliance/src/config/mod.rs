@@ -4,6 +4,7 @@
 //! [`settings`] chooses the value of each setting, and [`resolve`] parses and validates the values.
 
 mod file;
+pub(crate) mod flags;
 pub(crate) mod settings;
 pub(crate) mod sources;
 

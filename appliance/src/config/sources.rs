@@ -5,7 +5,7 @@ use std::path::Path;
 
 use appliance_cluster::data_dir::files::{self, FileError, cannot};
 
-use crate::args::RunArgs;
+use crate::config::flags::RunArgs;
 use crate::config::settings::{CONFIG_FILE, ENVIRONMENT_PREFIX, Layers};
 use crate::config::{self, Config, ConfigError};
 

@@ -13,7 +13,7 @@ use appliance_dataplane::report::format_time;
 use appliance_resources::DisarmSpec;
 use time::OffsetDateTime;
 
-use crate::args::RunArgs;
+use crate::config::flags::RunArgs;
 use crate::config::settings::SETTINGS;
 use crate::config::sources;
 

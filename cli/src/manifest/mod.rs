@@ -11,8 +11,7 @@ use std::sync::Arc;
 
 use appliance_resources::manifest::{self, Document};
 use appliance_resources::rule::overlap::Comparer;
-use appliance_resources::validate::no_effect;
-use appliance_resources::{AnyResource, FieldWarning, ResourceKey};
+use appliance_resources::{AnyResource, FieldWarning, ResourceKey, no_effect};
 use serde_json::Value;
 
 pub(crate) use self::files::read_files;

@@ -1,31 +1,21 @@
 //! Tests with damaged log files. A log may lose only an incomplete last write, which was never acknowledged. With any
 //! other damage it must not open.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    sync::LazyLock,
-};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use proptest::prelude::*;
-use raft::{
-    GetEntriesContext, Storage,
-    eraftpb::{Entry, HardState},
-};
+use raft::eraftpb::{Entry, HardState};
+use raft::{GetEntriesContext, Storage};
 use tempfile::TempDir;
 
-use crate::{
-    config::Config,
-    error::StartError,
-    log::{
-        Log,
-        wal::{Wal, WalError},
-    },
-    sim::{
-        disk::{Disk, Image},
-        rng::Rng,
-    },
-};
+use crate::config::Config;
+use crate::error::{StartError, WalError};
+use crate::log::Log;
+use crate::log::wal::Wal;
+use crate::sim::disk::{Disk, Image};
+use crate::sim::rng::Rng;
 
 /// Small files, so that a few hundred entries fill several.
 const FILE_BYTES: u64 = 32 * 1_024;

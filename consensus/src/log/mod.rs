@@ -9,17 +9,15 @@ mod damage_tests;
 mod opening;
 pub(crate) mod wal;
 
-use std::{cell::Cell, fmt::Display};
+use std::cell::Cell;
+use std::fmt::Display;
 
-use raft::{
-    GetEntriesContext, RaftState, Storage, StorageError,
-    eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata},
-};
+use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
+use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
-use crate::log::{
-    cache::Cache,
-    wal::{Record, Wal, WalError},
-};
+use crate::error::WalError;
+use crate::log::cache::Cache;
+use crate::log::wal::{Record, Wal};
 
 pub use opening::LogFiles;
 pub(crate) use opening::bootstrap;

@@ -7,14 +7,10 @@ use std::cell::Cell;
 use raft::eraftpb::{HardState, SnapshotMetadata};
 
 use super::{BOOTSTRAP_INDEX, Log, position};
-use crate::{
-    config::Config,
-    error::StartError,
-    log::{
-        cache::Cache,
-        wal::{Record, Wal, WalError},
-    },
-};
+use crate::config::Config;
+use crate::error::{StartError, WalError};
+use crate::log::cache::Cache;
+use crate::log::wal::{Record, Wal};
 
 /// The open files of a log. To open them takes time, because raft-engine reads all of them, so it can run in parallel
 /// with the start of the state machine.

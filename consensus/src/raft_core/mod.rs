@@ -15,30 +15,24 @@ pub(crate) mod replicas;
 pub(crate) mod snapshots;
 mod status_report;
 
-use crate::{
-    config::Config,
-    error::{ChangeError, ProposeError, ReadError, StartError},
-    log::{Log, LogFiles, wal::WalError},
-    membership::{
-        Membership,
-        peer_tracker::PeerActivity,
-        requests::{self, answer},
-    },
-    message::{
-        GroupStatus, Incoming, IncomingPayload, LeaderRequest, Outgoing, Payload, ProposalId, Refusal, Sender,
-    },
-    raft_core::{
-        checkpoints::Checkpoints,
-        divergence::Divergence,
-        proposals::Proposals,
-        reads::Reads,
-        replicas::{ReplicaReads, UpdateWaiter},
-        snapshots::Snapshots,
-    },
-    raft_node::RaftNode,
-    state_machine::{Export, StateMachine},
-    status::{PeerStatus, Status},
+use crate::config::Config;
+use crate::error::{ChangeError, ProposeError, ReadError, StartError, WalError};
+use crate::log::{Log, LogFiles};
+use crate::membership::Membership;
+use crate::membership::peer_tracker::PeerActivity;
+use crate::membership::requests::{self, answer};
+use crate::message::{
+    GroupStatus, Incoming, IncomingPayload, LeaderRequest, Outgoing, Payload, ProposalId, Refusal, Sender,
 };
+use crate::raft_core::checkpoints::Checkpoints;
+use crate::raft_core::divergence::Divergence;
+use crate::raft_core::proposals::Proposals;
+use crate::raft_core::reads::Reads;
+use crate::raft_core::replicas::{ReplicaReads, UpdateWaiter};
+use crate::raft_core::snapshots::Snapshots;
+use crate::raft_node::RaftNode;
+use crate::state_machine::{Export, StateMachine};
+use crate::status::{PeerStatus, Status};
 
 /// One member.
 ///

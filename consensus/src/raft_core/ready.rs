@@ -15,19 +15,15 @@
 //! * Swap 4 and 7 and a client gets an answer that is on no disk.
 //! * Swap 7 and 8 and a joint configuration never ends.
 
-use raft::{
-    INVALID_ID, Ready,
-    eraftpb::{Entry, EntryType, Message, MessageType},
-};
+use raft::eraftpb::{Entry, EntryType, Message, MessageType};
+use raft::{INVALID_ID, Ready};
 
-use crate::{
-    log::wal::WalError,
-    message::{Outgoing, Payload, ProposalId},
-    panics::stop_member,
-    raft_core::{RaftCore, snapshots},
-    raft_node::append_merge,
-    state_machine::StateMachine,
-};
+use crate::error::WalError;
+use crate::message::{Outgoing, Payload, ProposalId};
+use crate::panics::stop_member;
+use crate::raft_core::{RaftCore, snapshots};
+use crate::raft_node::append_merge;
+use crate::state_machine::StateMachine;
 
 impl<M: StateMachine> RaftCore<M> {
     pub(super) fn handle_ready(&mut self) -> Result<(), WalError> {

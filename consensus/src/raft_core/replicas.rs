@@ -6,19 +6,17 @@
 //! The raft messages for replicas name no sender and no receiver: raft needs no answer to them, and the same entries go to
 //! many replicas.
 
-use raft::{
-    GetEntriesContext, Storage as _,
-    eraftpb::{Entry, Message, MessageType},
-};
-use tokio::sync::oneshot::{self, error::TryRecvError};
+use raft::eraftpb::{Entry, Message, MessageType};
+use raft::{GetEntriesContext, Storage as _};
+use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::{
-    error::ReadError,
-    log::{has_member, wal::WalError},
-    message::{DataVersion, GroupStatus, Outgoing, Payload, ReplicaUpdate},
-    raft_core::{RaftCore, reads::READS_MAX},
-    state_machine::StateMachine,
-};
+use crate::error::{ReadError, WalError};
+use crate::log::has_member;
+use crate::message::{DataVersion, GroupStatus, Outgoing, Payload, ReplicaUpdate};
+use crate::raft_core::RaftCore;
+use crate::raft_core::reads::READS_MAX;
+use crate::state_machine::StateMachine;
 
 /// Limit for the entries in one update, unless a single entry is larger. A slow link then transfers other messages
 /// between two updates.

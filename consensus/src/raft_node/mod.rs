@@ -16,19 +16,15 @@ pub(crate) mod logger;
 mod message_filter;
 
 use protobuf::Message as _;
-use raft::{
-    INVALID_ID, LightReady, Progress, ProgressState, RawNode, Ready, SnapshotStatus, StateRole,
-    eraftpb::{ConfChangeType, ConfChangeV2, Entry, Message, MessageType},
-};
+use raft::eraftpb::{ConfChangeType, ConfChangeV2, Entry, Message, MessageType};
+use raft::{INVALID_ID, LightReady, Progress, ProgressState, RawNode, Ready, SnapshotStatus, StateRole};
 
-use crate::{
-    config::Config,
-    error::StartError,
-    log::{Log, has_member, wal::WalError},
-    message::{LeaderTerm, ProposalId, Refusal},
-    raft_node::message_filter::Rejected,
-    status::Status,
-};
+use crate::config::Config;
+use crate::error::{StartError, WalError};
+use crate::log::{Log, has_member};
+use crate::message::{LeaderTerm, ProposalId, Refusal};
+use crate::raft_node::message_filter::Rejected;
+use crate::status::Status;
 
 /// The effect of a committed change of the members.
 pub(crate) struct AppliedChange {

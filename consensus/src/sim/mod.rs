@@ -44,8 +44,11 @@ use schedule::{InjectedBug, Schedule};
 use simulation::Simulation;
 use statistics::Statistics;
 
-/// Schedules in one test run.
-const SEEDS: u64 = 2_000;
+/// Schedules in one test run, unless `SIM_SEEDS` is set.
+const SEEDS: u64 = 100;
+
+/// So many schedules must reach each situation that the statistics count. `make test-all` runs them.
+const LONG_RUN: u64 = 2_000;
 
 /// Schedules within which an injected bug must be found.
 const BUG_SEEDS: u64 = 300;
@@ -179,7 +182,7 @@ fn no_schedule_breaks_a_guarantee() {
     let (elapsed, count) = (started.elapsed(), seeds.len());
     println!("{count} schedules in {elapsed:?}, {:.1} per second", count as f64 / elapsed.as_secs_f64());
     println!("{statistics:?}");
-    if count as u64 >= SEEDS {
+    if count as u64 >= LONG_RUN {
         statistics.assert_enough();
     }
 }

@@ -41,6 +41,7 @@ mod reports;
 mod serve_replica;
 mod shared;
 mod snapshot;
+pub(crate) mod snapshot_job;
 mod supervisor;
 #[cfg(test)]
 mod tests;

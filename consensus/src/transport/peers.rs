@@ -3,32 +3,22 @@
 //! Raft's thread calls [`Peers::send`] and must not wait, so each lock is held for a short change only. If a queue is
 //! full, messages are dropped. Raft repeats its own messages, and the sender of a lost request gets an error at once.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
 
-use tokio::{
-    sync::{Notify, watch},
-    time::Instant,
-};
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
-use super::{
-    connection_status::{OutboundState, PeerConnections},
-    options::Removed,
-    process::{Admission, Contact, Process},
-    queue::{PushResult, Queue},
-    snapshot::job::{SnapshotJob, SnapshotReports},
-    wire::{
-        hello::{Hello, Purpose},
-        payload,
-    },
-};
-use crate::{
-    driver::handle::Raft,
-    message::{Incoming, IncomingPayload, Outgoing, Payload, ProposalId, Refusal},
-    panics::lock,
-};
+use super::connection_status::{OutboundState, PeerConnections};
+use super::options::Removed;
+use super::process::{Admission, Contact, Process};
+use super::queue::{PushResult, Queue};
+use super::snapshot_job::{SnapshotJob, SnapshotReports};
+use super::wire::hello::{Hello, Purpose};
+use super::wire::payload;
+use crate::driver::handle::Raft;
+use crate::message::{Incoming, IncomingPayload, Outgoing, Payload, ProposalId, Refusal};
+use crate::panics::lock;
 
 /// Upper limit for the other members and the replicas that follow this member: every host of a large cluster.
 const PEERS_MAX: usize = 16_384;

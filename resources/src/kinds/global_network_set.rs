@@ -1,14 +1,10 @@
 //! GlobalNetworkSet: addresses that selectors find by the labels of the set.
 
-use super::{
-    Definition,
-    definition::{Cell, KindInfo, NAME, Writers, wide},
-    kind,
-};
-use crate::{
-    schema::object,
-    validate::{Checker, is_net, metadata::refuse_namespace_label},
-};
+use super::definition::{Cell, KindInfo, NAME, Writers, wide};
+use super::{Definition, kind};
+use crate::kinds::metadata::refuse_namespace_label;
+use crate::schema::object;
+use crate::validate::{Checker, is_net};
 
 kind! {
     /// A set of addresses with labels. A selector in a rule stands for the addresses of all sets and endpoints that it selects.

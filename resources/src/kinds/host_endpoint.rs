@@ -1,15 +1,11 @@
 //! HostEndpoint: one interface of a host, or all interfaces, to which policy applies.
 
-use super::{
-    Definition,
-    definition::{Cell, KindInfo, NAME, Writers, always, wide},
-    kind,
-};
-use crate::{
-    rule::protocol::Protocol,
-    schema::object,
-    validate::{Checker, check_port, is_address, metadata::refuse_namespace_label, name},
-};
+use super::definition::{Cell, KindInfo, NAME, Writers, always, wide};
+use super::{Definition, kind};
+use crate::kinds::metadata::refuse_namespace_label;
+use crate::rule::protocol::Protocol;
+use crate::schema::object;
+use crate::validate::{Checker, check_port, is_address, name};
 
 /// The interface name for all interfaces of the host without an endpoint of their own.
 pub const ANY_INTERFACE: &str = "*";

@@ -26,6 +26,7 @@ pub mod ipam_block;
 pub mod ipam_configuration;
 pub mod ipam_handle;
 pub mod kube_controllers_configuration;
+pub(crate) mod metadata;
 pub mod network_policy;
 pub mod network_set;
 pub mod node;
@@ -96,7 +97,7 @@ macro_rules! kind {
         #[serde(default)]
         pub struct $name {
             /// The metadata.
-            pub metadata: crate::meta::object_meta::ObjectMeta,
+            pub metadata: crate::object_meta::ObjectMeta,
             $($(#[doc = $doc])+ pub $field: $type,)+
         }
 
@@ -106,7 +107,7 @@ macro_rules! kind {
                 declared: &[
                     crate::schema::Field::new::<String>("apiVersion", " The API group and its version."),
                     crate::schema::Field::new::<String>("kind", " The kind of the object."),
-                    crate::schema::Field::new::<crate::meta::object_meta::ObjectMeta>(
+                    crate::schema::Field::new::<crate::object_meta::ObjectMeta>(
                         "metadata",
                         " The name, the labels and other data that all kinds have.",
                     ),

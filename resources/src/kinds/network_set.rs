@@ -1,12 +1,10 @@
 //! NetworkSet: addresses with labels in a namespace.
 
-use super::{
-    Definition,
-    definition::{Cell, KindInfo, NAME, Writers, wide},
-    global_network_set::GlobalNetworkSetSpec,
-    kind,
-};
-use crate::validate::{Checker, is_net, metadata::refuse_namespace_label};
+use super::definition::{Cell, KindInfo, NAME, Writers, wide};
+use super::global_network_set::GlobalNetworkSetSpec;
+use super::{Definition, kind};
+use crate::kinds::metadata::refuse_namespace_label;
+use crate::validate::{Checker, is_net};
 
 kind! {
     /// A set of addresses with labels in a namespace. A selector in a rule stands for the addresses of all sets and endpoints that

@@ -3,17 +3,13 @@
 use serde::{Deserialize, Serialize};
 
 use super::definition::{AGE, Cell, Column, NAME, always, wide};
-use crate::{
-    field_error::{Cause, quoted_list},
-    meta::{labels, object_meta::ObjectMeta},
-    number,
-    rule::Rule,
-    schema::{FieldType, Shape, object},
-    validate::{
-        Checker, ONLY_IN_RULES, name,
-        rule::{check_rules, refuse_unenforced},
-    },
-};
+use crate::field_error::{Cause, quoted_list};
+use crate::object_meta::ObjectMeta;
+use crate::rule::Rule;
+use crate::schema::{FieldType, Shape, object};
+use crate::validate::rule::{check_rules, refuse_unenforced};
+use crate::validate::{Checker, ONLY_IN_RULES, name};
+use crate::{labels, number};
 
 /// The tier of a policy without `tier`.
 pub const DEFAULT_TIER: &str = "default";

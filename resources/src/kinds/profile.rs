@@ -1,21 +1,13 @@
 //! Profile: rules and labels for the endpoints that name it. Its rules apply if no policy decides.
 
-use super::{
-    Definition,
-    definition::{Cell, KindInfo, NAME, Writers, wide},
-    kind,
-};
-use crate::{
-    meta::labels::Labels,
-    rule::Rule,
-    schema::object,
-    validate::{
-        Checker,
-        metadata::check_labels,
-        name,
-        rule::{check_rules, refuse_hyphen_ranges, refuse_unenforced},
-    },
-};
+use super::definition::{Cell, KindInfo, NAME, Writers, wide};
+use super::{Definition, kind};
+use crate::labels::Labels;
+use crate::rule::Rule;
+use crate::schema::object;
+use crate::validate::metadata::check_labels;
+use crate::validate::rule::{check_rules, refuse_hyphen_ranges, refuse_unenforced};
+use crate::validate::{Checker, name};
 
 /// The profile that allows everything. It always exists, and cannot be changed.
 pub const DEFAULT_ALLOW_PROFILE: &str = "projectcalico-default-allow";

@@ -6,17 +6,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::{
-    Definition,
-    definition::{AGE, APPLIANCE, Cell, KindInfo, NAME, Writers, always, wide},
-    kind,
-};
-use crate::{
-    duration::parse_duration,
-    meta::object_meta::OBJECT_BYTES_MAX,
-    schema::{FieldType, Shape, object},
-    validate::Checker,
-};
+use super::definition::{AGE, APPLIANCE, Cell, KindInfo, NAME, Writers, always, wide};
+use super::{Definition, kind};
+use crate::duration::parse_duration;
+use crate::object_meta::OBJECT_BYTES_MAX;
+use crate::schema::{FieldType, Shape, object};
+use crate::validate::Checker;
 
 /// Maximum number of objects in a trial.
 pub const OBJECTS_MAX: usize = 300;

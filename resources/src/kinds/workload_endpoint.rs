@@ -1,20 +1,17 @@
 //! WorkloadEndpoint: an interface of a container or a virtual machine.
 
-use std::{net::IpAddr, str::FromStr};
+use std::net::IpAddr;
+use std::str::FromStr;
 
 use serde_json::{Map, Value};
 
-use super::{
-    Definition,
-    definition::{Cell, KindInfo, Writers, always, on_request, wide},
-    kind,
-};
-use crate::{
-    meta::labels,
-    rule::{cidr::parse_net, protocol::Protocol},
-    schema::object,
-    validate::{Checker, NameRule, check_port, is_address, is_host_net, is_net, name},
-};
+use super::definition::{Cell, KindInfo, Writers, always, on_request, wide};
+use super::{Definition, kind};
+use crate::labels;
+use crate::rule::cidr::parse_net;
+use crate::rule::protocol::Protocol;
+use crate::schema::object;
+use crate::validate::{Checker, NameRule, check_port, is_address, is_host_net, is_net, name};
 
 kind! {
     /// An interface of a workload: of a container or a virtual machine. Policy applies to its packets on the host where it runs.

@@ -3,13 +3,14 @@
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
-use crate::{
-    field_error::FieldErrors,
-    kinds::{self, Definition, for_each_kind, policy_spec::PolicySpec},
-    meta::{key::ResourceKey, kind::Kind, object_meta::ObjectMeta},
-    schema::Fields,
-    validate::{Checker, metadata},
-};
+use crate::field_error::FieldErrors;
+use crate::kinds::policy_spec::PolicySpec;
+use crate::kinds::{self, Definition, for_each_kind, metadata};
+use crate::meta::key::ResourceKey;
+use crate::meta::kind::Kind;
+use crate::object_meta::ObjectMeta;
+use crate::schema::Fields;
+use crate::validate::Checker;
 
 /// Generates the enum and all functions with one match arm for each kind.
 macro_rules! any_resource {

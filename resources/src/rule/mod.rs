@@ -7,11 +7,10 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::{
-    meta::labels::Labels,
-    rule::{port::Port, protocol::Protocol},
-    schema::{FieldType, Missing, Shape, object},
-};
+use crate::labels::Labels;
+use crate::rule::port::Port;
+use crate::rule::protocol::Protocol;
+use crate::schema::{FieldType, Missing, Shape, object};
 
 pub mod cidr;
 pub mod overlap;

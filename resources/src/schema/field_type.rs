@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 
 use super::Shape;
-use crate::meta::labels::Labels;
+use crate::labels::Labels;
 
 /// A type that a field of an object can have.
 pub(crate) trait FieldType {

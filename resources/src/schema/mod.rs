@@ -7,19 +7,19 @@
 //! the object so that serde accepts it: it removes unknown fields and nulls, corrects the case of field names if the caller
 //! allows it, and replaces wrong values by placeholders.
 
+pub(crate) mod field_path;
 mod field_type;
 mod text_check;
+pub mod unknown_fields;
 
 use serde_json::{Map, Value};
 
+use self::unknown_fields::UnknownField;
 pub(crate) use self::{
     field_type::{FieldType, Missing, is_omitted, object},
     text_check::is_correct_text,
 };
-use crate::{
-    field_error::{Cause, FieldErrors, ValueError, quoted_list},
-    meta::unknown_fields::UnknownField,
-};
+use crate::field_error::{Cause, FieldErrors, ValueError, quoted_list};
 
 /// The type of a value.
 pub(crate) enum Shape {

@@ -34,7 +34,7 @@ pub use self::{
     expr::{Condition, Expr},
     restriction::Restriction,
 };
-use crate::meta::labels::Labels;
+use crate::labels::Labels;
 
 /// A parsed selector.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

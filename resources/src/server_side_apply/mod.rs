@@ -10,12 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use crate::meta::{
-    field_path::{FieldPath, FieldTree, Leaves, leaves, remove, set},
-    kind::Kind,
-    managed_fields::ManagedFields,
-    resource::AnyResource,
-};
+use crate::managed_fields::ManagedFields;
+use crate::meta::kind::Kind;
+use crate::meta::resource::AnyResource;
+use crate::schema::field_path::{FieldPath, FieldTree, Leaves, leaves, remove, set};
 
 /// The owner of the fields that an object had before the first apply, as in Kubernetes.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";

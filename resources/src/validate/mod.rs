@@ -5,7 +5,6 @@
 
 pub(crate) mod metadata;
 pub mod name;
-pub mod no_effect;
 pub(crate) mod rule;
 
 use std::{collections::BTreeSet, net::IpAddr, str::FromStr};

@@ -3,17 +3,14 @@
 use ipnet::IpNet;
 use serde_json::json;
 
-use super::{Checker, ONLY_IN_RULES, metadata::check_annotations};
-use crate::{
-    field_error::Cause,
-    rule::{
-        Action, EntityRule, Icmp, Rule,
-        cidr::{parse_cidr, parse_net},
-        port::Port,
-        protocol::Protocol,
-    },
-    selector::Expr,
-};
+use super::{Checker, ONLY_IN_RULES};
+use crate::field_error::Cause;
+use crate::rule::cidr::{parse_cidr, parse_net};
+use crate::rule::port::Port;
+use crate::rule::protocol::Protocol;
+use crate::rule::{Action, EntityRule, Icmp, Rule};
+use crate::selector::Expr;
+use crate::validate::metadata::check_annotations;
 
 /// Maximum number of rules in one direction.
 const RULES_MAX: usize = 1_024;

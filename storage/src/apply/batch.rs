@@ -4,32 +4,30 @@
 //! configuration, and all maps are ordered. So the same log produces the same store on every member. A batch reads the
 //! store but does not write to it; `Store::apply` commits the result.
 
-use std::{collections::BTreeMap, ops::Bound, sync::Arc};
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
 
-use crate::{
-    apply::{
-        command::{Command, Compare, Edit, Op},
-        outcome::{Outcome, Reply},
-        requests::Requests,
-    },
-    author::Author,
-    codec::{self, Kind},
-    database::{db::Db, identity, layout::Row},
-    delta::{Delta, LARGE_VALUE_BYTES},
-    error::Fatal,
-    event::{Change, Event},
-    key::Key,
-    mvcc::{
-        chains::{Chains, Footprint, saturated},
-        entry::{Entry, Location, Mutation, RevisionHead, Superseded, revision_rows},
-        history::{read_current, read_first_entry},
-        history_hash::HistoryHash,
-        index::Index,
-        state::{Counters, State},
-    },
-    record::Record,
-    revision::Revision,
-};
+use crate::apply::command::{Command, Compare, Edit, Op};
+use crate::apply::outcome::{Outcome, Reply};
+use crate::apply::requests::Requests;
+use crate::author::Author;
+use crate::codec::{self, Kind};
+use crate::database::db::Db;
+use crate::database::identity;
+use crate::database::layout::Row;
+use crate::delta::{Delta, LARGE_VALUE_BYTES};
+use crate::error::Fatal;
+use crate::event::{Change, Event};
+use crate::history_hash::HistoryHash;
+use crate::key::Key;
+use crate::mvcc::chains::{Chains, Footprint, saturated};
+use crate::mvcc::entry::{Entry, Location, Mutation, RevisionHead, Superseded, revision_rows};
+use crate::mvcc::history::{read_current, read_first_entry};
+use crate::mvcc::index::Index;
+use crate::mvcc::state::{Counters, State};
+use crate::record::Record;
+use crate::revision::Revision;
 
 /// Maximum size of the replies to a [`Command::Txn`], because the outcome is stored.
 pub const REPLIES_BYTES_MAX: usize = 3 * 1024 * 1024;

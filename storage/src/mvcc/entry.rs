@@ -8,16 +8,12 @@ use std::fmt;
 
 use bincode::{BorrowDecode, Decode, Encode};
 
-use crate::{
-    author::Author,
-    codec::{self, Kind},
-    database::{
-        chunk,
-        layout::{Row, Tree},
-    },
-    mvcc::history_hash::HistoryHash,
-    revision::Revision,
-};
+use crate::author::Author;
+use crate::codec::{self, Kind};
+use crate::database::chunk;
+use crate::database::layout::{Row, Tree};
+use crate::history_hash::HistoryHash;
+use crate::revision::Revision;
 
 /// The size of an entry's counters, and of the key and the header of its row.
 const ENTRY_BYTES: usize = 80;

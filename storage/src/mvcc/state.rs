@@ -6,19 +6,13 @@
 use bincode::{Decode, Encode};
 use sha2::{Digest, Sha256};
 
-use crate::{
-    codec::{self, Kind},
-    database::{
-        chunk,
-        layout::{Row, STATE_KEY, Tree},
-    },
-    key::Key,
-    mvcc::{
-        entry::Location,
-        history_hash::{HistoryHash, RevisionHash},
-    },
-    revision::Revision,
-};
+use crate::codec::{self, Kind};
+use crate::database::chunk;
+use crate::database::layout::{Row, STATE_KEY, Tree};
+use crate::history_hash::{HistoryHash, RevisionHash};
+use crate::key::Key;
+use crate::mvcc::entry::Location;
+use crate::revision::Revision;
 
 /// The state after a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]

@@ -9,18 +9,14 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use crate::{
-    compaction::sizes::HistorySizes,
-    key::Key,
-    mvcc::{
-        chains::{Chains, Footprint, saturated},
-        entry::{Entry, FirstEntryView, Location, Mutation, RevisionHead, Superseded},
-        history_hash::{HistoryHash, RevisionHasher},
-        index::Index,
-        state::{Counters, Fingerprint, RecordHash, State},
-    },
-    revision::Revision,
-};
+use crate::history_hash::{HistoryHash, RevisionHasher};
+use crate::key::Key;
+use crate::mvcc::chains::{Chains, Footprint, saturated};
+use crate::mvcc::entry::{Entry, FirstEntryView, Location, Mutation, RevisionHead, Superseded};
+use crate::mvcc::index::Index;
+use crate::mvcc::sizes::HistorySizes;
+use crate::mvcc::state::{Counters, Fingerprint, RecordHash, State};
+use crate::revision::Revision;
 
 /// A position between two revisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

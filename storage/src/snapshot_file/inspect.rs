@@ -4,20 +4,19 @@
 //! revision, and the fingerprint of the current records. A file that passes can be restored. The keys are kept in
 //! memory, but not the values.
 
-use std::{fs::File, io::BufReader, path::Path};
+use std::fs::File;
+use std::io::BufReader;
+use std::path::Path;
 
-use crate::{
-    apply::requests::Requests,
-    database::{chunk::BlobReader, layout::Tree},
-    error::SnapshotError,
-    mvcc::{
-        history_hash::HistoryHash,
-        verify::{CheckedHistory, HistoryCheck, Position, RangeCheck},
-    },
-    options::ClusterId,
-    revision::Revision,
-    snapshot_file::format::{Frame, FrameReader, SnapshotHead},
-};
+use crate::apply::requests::Requests;
+use crate::database::chunk::BlobReader;
+use crate::database::layout::Tree;
+use crate::error::SnapshotError;
+use crate::history_hash::HistoryHash;
+use crate::mvcc::verify::{CheckedHistory, HistoryCheck, Position, RangeCheck};
+use crate::options::ClusterId;
+use crate::revision::Revision;
+use crate::snapshot_file::format::{Frame, FrameReader, SnapshotHead};
 
 /// Size of the read buffer.
 const READ_BYTES: usize = 256 * 1024;

@@ -3,28 +3,21 @@
 //! Taking a snapshot is cheap. It can be written on any thread while the store continues, because entries of the
 //! history never change, and a pin protects those of the snapshot from being purged.
 
-use std::{
-    io::Write,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use crate::{
-    compaction::pins::Pin,
-    database::{
-        chunk,
-        db::Db,
-        durable_file::write_atomically,
-        layout::{REQUESTS_KEY, Tree},
-    },
-    error::{Fatal, SnapshotError},
-    mvcc::{entry::Location, history_hash::RevisionHash},
-    snapshot_file::{
-        exports::Exports,
-        format::{FrameWriter, SnapshotHead},
-        inspect,
-    },
-};
+use crate::compaction::pins::Pin;
+use crate::database::chunk;
+use crate::database::db::Db;
+use crate::database::durable_file::write_atomically;
+use crate::database::layout::{REQUESTS_KEY, Tree};
+use crate::error::{Fatal, SnapshotError};
+use crate::history_hash::RevisionHash;
+use crate::mvcc::entry::Location;
+use crate::snapshot_file::exports::Exports;
+use crate::snapshot_file::format::{FrameWriter, SnapshotHead};
+use crate::snapshot_file::inspect;
 
 /// The whole state after a log entry. While the snapshot exists, its rows remain on disk, so drop it soon.
 #[derive(Debug)]

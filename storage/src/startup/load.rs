@@ -190,20 +190,17 @@ fn is_empty(db: &Db) -> Result<bool, Fatal> {
 
 #[cfg(test)]
 mod tests {
-    use std::{fs::File, sync::Arc};
+    use std::fs::File;
+    use std::sync::Arc;
 
     use super::*;
-    use crate::{
-        author::Author,
-        database::layout::Row,
-        key::Key,
-        mvcc::{
-            entry::{Entry, FirstEntry, Location, Mutation, RevisionHead, revision_rows},
-            history_hash::HistoryHash,
-            state::Counters,
-        },
-        revision::Revision,
-    };
+    use crate::author::Author;
+    use crate::database::layout::Row;
+    use crate::history_hash::HistoryHash;
+    use crate::key::Key;
+    use crate::mvcc::entry::{Entry, FirstEntry, Location, Mutation, RevisionHead, revision_rows};
+    use crate::mvcc::state::Counters;
+    use crate::revision::Revision;
 
     const REVISIONS: u64 = 3_000;
 

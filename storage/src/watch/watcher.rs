@@ -4,20 +4,19 @@
 //! is closed if it lags by more than `watch_lag_revisions`. The client can then resume after the last delivered
 //! revision.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use crate::{
-    error::Fatal,
-    event::{Change, Event},
-    key::Key,
-    mvcc::history::read_change,
-    record::Record,
-    revision::Revision,
-    shared::Shared,
-    watch::cache::{EventsAfter, Progress},
-};
+use crate::error::Fatal;
+use crate::event::{Change, Event};
+use crate::key::Key;
+use crate::mvcc::history::read_change;
+use crate::record::Record;
+use crate::revision::Revision;
+use crate::shared::Shared;
+use crate::watch_cache::{EventsAfter, Progress};
 
 /// Revisions in one read from disk. It takes some milliseconds; then other tasks can run.
 const DISK_PAGE_REVISIONS: u64 = 128;

@@ -11,6 +11,7 @@ use appliance_tests::ctl::{CommandOutput, program, run};
 use appliance_tests::eventually::eventually;
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
+use appliance_tests::prerequisites::tool;
 use appliance_tests::rng::seed;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -210,7 +211,7 @@ fn kubectl_accepts_the_kubeconfig_of_a_role() {
             [&["kubeconfig", "--role", "viewer", "--user", "vera", "--force", "-o", file], more].concat();
         let _ = test.node.ctl(&words).success();
         let kubectl = |arguments: &[&str]| {
-            let mut command = test.host.namespace.command("kubectl");
+            let mut command = test.host.namespace.command(&tool("usr/bin/kubectl").display().to_string());
             command
                 .arg("--kubeconfig")
                 .arg(&path)

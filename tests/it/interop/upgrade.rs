@@ -1,4 +1,4 @@
-//! Rolling upgrades: the real previous version first, then the new one on the same data directories.
+//! Rolling upgrades: a real release first, then the new one on the same data directories.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use appliance_tests::enforcement::{CLOSED, answers_during, endpoints, outside_ho
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::netns::Host;
 use appliance_tests::packets::{self, Listeners};
-use appliance_tests::prerequisites::{appliance, previous_appliance};
+use appliance_tests::prerequisites::{RELEASES, appliance, first_release, released};
 use appliance_tests::replicas::{GROUP, has_seal_key, wait_group, with_role};
 use appliance_tests::rng::seed;
 use appliance_tests::stop_on_drop::StopOnDrop;
@@ -40,9 +40,9 @@ fn network_set(name: &str) -> String {
     )
 }
 
-/// Three members of the previous version that enforce policy on their hosts.
-fn previous_cluster() -> Cluster {
-    let binary = Some(previous_appliance());
+/// Three members of an old version that enforce policy on their hosts.
+fn cluster_of(binary: &Path) -> Cluster {
+    let binary = Some(binary.to_owned());
     Cluster::form_with(3, Options { seed: seed(), enforce: true, binary, ..Options::default() })
 }
 
@@ -87,8 +87,13 @@ fn write_until(stop: &AtomicBool, apis: &[Api]) -> BTreeSet<String> {
 
 #[test]
 fn rolling_upgrade_keeps_data_and_policy() {
-    let (old, new) = (previous_appliance(), appliance());
-    let mut cluster = previous_cluster();
+    thread::scope(|scope| RELEASES.into_iter().for_each(|commit| drop(scope.spawn(|| upgrade_from(commit)))));
+}
+
+fn upgrade_from(commit: &str) {
+    let (old, new) = (released(commit), appliance());
+    let mut cluster = cluster_of(&old);
+    let old_level = feature_level(&cluster, 0).unwrap_or(0);
     let (outsider, hosts, _listeners) = outside_host(&cluster);
     let _toggled: Vec<Listeners> =
         cluster.hosts.iter().map(|host| Listeners::new(&host.namespace, &[TOGGLED])).collect();
@@ -123,7 +128,9 @@ fn rolling_upgrade_keeps_data_and_policy() {
                     }
                 }
                 if upgraded < 2 {
-                    assert_eq!(feature_level(&cluster, upgraded), Some(0), "older members are left");
+                    assert_eq!(feature_level(&cluster, upgraded), Some(old_level), "older members are left");
+                }
+                if upgraded < 2 && old_level == 0 {
                     check_impact_names_old_members(&cluster);
                 }
             }
@@ -133,7 +140,11 @@ fn rolling_upgrade_keeps_data_and_policy() {
     });
     assert!(sent > 300, "only {sent} datagrams were sent, too few for this test");
     assert_eq!(answered, 0, "of {sent} datagrams");
-    let _ = cluster.eventually("the level to rise", || feature_level(&cluster, 0), |level| *level >= Some(1));
+    let _ = cluster.eventually(
+        "the level to rise",
+        || feature_level(&cluster, 0),
+        |level| *level > Some(old_level),
+    );
     cluster.wait_same_history();
     let list = apis[1].ask("GET", NETWORK_SETS, None).expect("a list").body;
     let items = list["items"].as_array().expect("items");
@@ -142,7 +153,7 @@ fn rolling_upgrade_keeps_data_and_policy() {
     assert!(expected.len() > 50 && lost.is_empty(), "{lost:?} of {}", expected.len());
 }
 
-/// A member of the previous version cannot list its connections, so it must not count as unaffected.
+/// A member of the first release cannot list its connections, so it must not count as unaffected.
 fn check_impact_names_old_members(cluster: &Cluster) {
     let impact = cluster.nodes[0].ctl_with(&["diff", "--impact", "--strict", "-f", "-"], &toggle("Allow"));
     let named = "h3 was not asked, because some members have an old version";
@@ -158,10 +169,10 @@ fn identity(cluster: &Cluster, number: usize) -> (Value, String) {
 
 #[test]
 fn surplus_learners_become_replicas_after_an_upgrade() {
-    let mut cluster = previous_cluster();
+    let mut cluster = cluster_of(&first_release());
     for _ in 0..GROUP - 1 {
         let new = cluster.add_host();
-        cluster.nodes[new].set_binary(&previous_appliance());
+        cluster.nodes[new].set_binary(&first_release());
         cluster.begin_join(new, 0);
     }
     let all: Vec<usize> = cluster.others(&[]);
@@ -195,7 +206,7 @@ fn surplus_learners_become_replicas_after_an_upgrade() {
 
 #[test]
 fn outdated_host_keeps_its_last_ruleset() {
-    let mut cluster = previous_cluster();
+    let mut cluster = cluster_of(&first_release());
     let (outsider, hosts, _listeners) = outside_host(&cluster);
     close(&cluster, &outsider, &hosts);
     for number in [0, 1] {

@@ -3,13 +3,13 @@
 use appliance_tests::clocks::{TEN_YEARS, clock_environment, set_clock_offset};
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::ctl::run;
-use appliance_tests::prerequisites::{appliance, previous_appliance, tool};
+use appliance_tests::prerequisites::{appliance, first_release, tool};
 use appliance_tests::rng::seed;
 
 #[test]
 fn cluster_that_was_formed_with_a_wrong_clock_works_after_the_clock_is_set() {
     // The previous version took the dates of the CA from the clock.
-    for (offset, binary) in [(-5 * TEN_YEARS, None), (TEN_YEARS, Some(previous_appliance()))] {
+    for (offset, binary) in [(-5 * TEN_YEARS, None), (TEN_YEARS, Some(first_release()))] {
         let directory = tempfile::tempdir().expect("a directory");
         let offset_file = directory.path().join("clock");
         let mut cluster = Cluster::prepare(2, Options { seed: seed(), ..Options::default() });

@@ -41,26 +41,22 @@ impl Crate {
         Crate { files: texts.into_iter().map(|(module, text)| (module, Source::parse(&text))).collect() }
     }
 
-    /// Cycles between files, each as the shortest way around. A module and the modules below it may use each other.
+    /// Cycles between the files and folders in one folder, each as the shortest way around. A module and the modules below it may
+    /// use each other.
     pub(crate) fn cycles(&self) -> Vec<String> {
-        let imports: BTreeMap<&Module, BTreeSet<&Module>> =
-            self.files.keys().map(|module| (module, self.imports(module))).collect();
-        let mut reported = BTreeSet::new();
-        let mut cycles = Vec::new();
-        for start in self.files.keys() {
-            let Some(cycle) = shortest_cycle(start, &imports) else { continue };
-            if reported.insert(cycle.iter().copied().collect::<BTreeSet<_>>()) {
-                cycles.push(cycle.iter().map(|module| module.join("::")).collect::<Vec<_>>().join(" -> "));
+        let mut imports: BTreeMap<&[String], BTreeSet<&[String]>> = BTreeMap::new();
+        for (module, source) in &self.files {
+            for imported in source.paths.iter().filter_map(|path| self.resolve(module, path)) {
+                if let Some(depth) = module.iter().zip(imported).position(|(one, other)| one != other) {
+                    imports.entry(&module[..=depth]).or_default().insert(&imported[..=depth]);
+                }
             }
         }
+        let mut reported = BTreeSet::new();
+        let cycles = imports.keys().filter_map(|start| shortest_cycle(start, &imports));
         cycles
-    }
-
-    fn imports(&self, module: &Module) -> BTreeSet<&Module> {
-        let paths = self.files[module].paths.iter();
-        paths
-            .filter_map(|path| self.resolve(module, path))
-            .filter(|imported| !module.starts_with(imported))
+            .filter(|cycle| reported.insert(cycle.iter().copied().collect::<BTreeSet<_>>()))
+            .map(|cycle| cycle.iter().map(|module| module.join("::")).collect::<Vec<_>>().join(" -> "))
             .collect()
     }
 
@@ -167,6 +163,7 @@ fn without_comments(text: &str) -> String {
 
 /// Modules in files of their own that this file declares for tests only.
 fn test_modules(module: &Module, text: &str) -> Vec<Module> {
+    let text = text.replace("any(test, feature = \"testing\")", "test");
     let declarations = text.split("#[cfg(test)]").skip(1);
     let names = declarations.filter_map(|after| {
         let (declaration, _) = after.trim_start().split_once(';')?;
@@ -178,13 +175,13 @@ fn test_modules(module: &Module, text: &str) -> Vec<Module> {
 
 /// The shortest way from a module over its imports back to itself.
 fn shortest_cycle<'a>(
-    start: &'a Module,
-    imports: &BTreeMap<&'a Module, BTreeSet<&'a Module>>,
-) -> Option<Vec<&'a Module>> {
-    let mut previous: BTreeMap<&Module, &'a Module> = BTreeMap::new();
+    start: &'a [String],
+    imports: &BTreeMap<&'a [String], BTreeSet<&'a [String]>>,
+) -> Option<Vec<&'a [String]>> {
+    let mut previous: BTreeMap<&[String], &'a [String]> = BTreeMap::new();
     let mut queue = VecDeque::from([start]);
     while let Some(module) = queue.pop_front() {
-        for &imported in &imports[module] {
+        for &imported in imports.get(module).into_iter().flatten() {
             if imported == start {
                 let mut cycle = vec![start, module];
                 while cycle.last() != Some(&start) {

@@ -1,6 +1,7 @@
 //! Questions that a member asks every node, and their answers.
 
 pub mod ask_nodes;
+pub mod trace_session;
 
 use appliance_consensus::transport::NodeQuestion;
 use appliance_resources::NodeReportStatus;

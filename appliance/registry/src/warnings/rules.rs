@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use appliance_dataplane::policy::desired::Failsafe;
 use appliance_dataplane::policy::{Settings, endpoint_selector};
 use appliance_resources::rule::overlap::{Comparer, Conditions};
-use appliance_resources::validate::no_effect;
 use appliance_resources::{
-    Action, AnyResource, EntityRule, Kind, PolicyType, Port, Protocol, ResourceKey, Rule,
+    Action, AnyResource, EntityRule, Kind, PolicyType, Port, Protocol, ResourceKey, Rule, no_effect,
 };
 
 use super::endpoints::HostSettings;

@@ -135,7 +135,10 @@ async fn node_gets_no_member_list() {
     let reply = node.get("/cluster/status").await;
     assert_eq!(
         (reply.code, reply.value()),
-        (200, json!({"cluster": harness.cluster.cluster_id, "quorum": true}))
+        (
+            200,
+            json!({"cluster": harness.cluster.cluster_id, "quorum": true, "leader": ["0000000000000001", ["10.0.0.1:2380"]]})
+        )
     );
     assert!(harness.get("/cluster/status").await.value()["members"].is_array());
 }

@@ -7,19 +7,19 @@ mod files;
 mod headers;
 mod tail;
 
-use std::{
-    fmt::Display,
-    fs::{self, File},
-    io::ErrorKind,
-    panic::{AssertUnwindSafe, catch_unwind},
-    path::{Path, PathBuf},
-};
+use std::fmt::Display;
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
 
 use protobuf::Message;
 use raft::eraftpb::Entry;
 use raft_engine::{Command, Engine, LogBatch, MessageExt, ReadableSize, RecoveryMode};
 
-use crate::{log::wal::files::WalFiles, panics};
+use crate::error::WalError;
+use crate::log::wal::files::WalFiles;
+use crate::panics;
 
 /// raft-engine can store the logs of many raft groups in one directory. This is the id of the only group.
 const GROUP: u64 = 1;
@@ -52,46 +52,6 @@ impl Record {
             Record::Restoring => b"r",
         }
     }
-}
-
-/// An error of the log's disk.
-#[derive(Debug, thiserror::Error)]
-pub enum WalError {
-    /// The log is damaged or missing, or it exists in place of a new one.
-    #[error("cannot open the log in {}: {reason}", .dir.display())]
-    Open {
-        /// The log's directory.
-        dir: PathBuf,
-        /// The cause.
-        reason: String,
-    },
-    /// The operating system has refused a call, for example because the disk is full. The log may be valid.
-    #[error("cannot use the log in {}: {reason}", .dir.display())]
-    System {
-        /// The log's directory.
-        dir: PathBuf,
-        /// The cause.
-        reason: String,
-    },
-    /// Existing entries are damaged.
-    #[error(
-        "cannot read the log in {}: {reason}; put the log directory back as it was, or restore the data directory from a \
-         backup", .dir.display()
-    )]
-    Read {
-        /// The log's directory.
-        dir: PathBuf,
-        /// The cause.
-        reason: String,
-    },
-    /// Entries could not be made durable.
-    #[error("cannot write the log in {}: {reason}", .dir.display())]
-    Write {
-        /// The log's directory.
-        dir: PathBuf,
-        /// The cause.
-        reason: String,
-    },
 }
 
 /// The log on disk. Changes are staged first, and `commit` writes all of them or none.

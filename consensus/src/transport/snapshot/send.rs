@@ -3,34 +3,27 @@
 //! A thread reads the state into a few chunks, so that the memory does not depend on the size of the state. Each wait
 //! has a time limit, but the whole transfer has none: a large state on a slow link takes as long as it needs.
 
-use std::{io::Write, sync::Arc, thread, time::Duration};
+use std::io::Write;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
 
 use raft::eraftpb::Message;
-use tokio::{
-    sync::{mpsc, oneshot},
-    time::{interval, sleep, timeout},
-};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{interval, sleep, timeout};
 
-use super::{
-    chunks::{BodyChecksum, CHUNK_BYTES_MAX, CHUNKS_QUEUED_MAX, ChunkWriter},
-    job::SnapshotJob,
-};
-use crate::{
-    message::{Payload, SnapshotBody},
-    transport::{
-        backoff::{Backoff, random_fraction},
-        connect::{ConnectError, connect},
-        connection::{Connection, ConnectionError, FrameReader, FrameWriter},
-        peers::Peer,
-        shared::Shared,
-        wire::{
-            frame::{self, Kind},
-            hello::{HELLO_BYTES_MAX, Purpose},
-            payload,
-            rejection::Rejection,
-        },
-    },
-};
+use super::chunks::{BodyChecksum, CHUNK_BYTES_MAX, CHUNKS_QUEUED_MAX, ChunkWriter};
+use crate::message::{Payload, SnapshotBody};
+use crate::transport::backoff::{Backoff, random_fraction};
+use crate::transport::connect::{ConnectError, connect};
+use crate::transport::connection::{Connection, ConnectionError, FrameReader, FrameWriter};
+use crate::transport::peers::Peer;
+use crate::transport::shared::Shared;
+use crate::transport::snapshot_job::SnapshotJob;
+use crate::transport::wire::frame::{self, Kind};
+use crate::transport::wire::hello::{HELLO_BYTES_MAX, Purpose};
+use crate::transport::wire::payload;
+use crate::transport::wire::rejection::Rejection;
 
 /// Time limit for reading the next chunk of the state.
 const READ_CHUNK_TIMEOUT: Duration = Duration::from_secs(60);

@@ -7,7 +7,7 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use appliance_analysis::evaluator::{self, Evaluator};
+use appliance_analysis::evaluator::Evaluator;
 use appliance_dataplane::nft::Expr;
 use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::packet::{Packet, Path};

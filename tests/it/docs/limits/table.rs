@@ -51,9 +51,9 @@ pub(super) const SECTIONS: &[(&str, &[Limit])] = &[
 
 #[rustfmt::skip]
 const OBJECTS: &[Limit] = &[
-    limit("size of an object", "resources/src/meta/object_meta.rs OBJECT_BYTES_MAX", Bytes, "divide it into several objects")
+    limit("size of an object", "resources/src/object_meta.rs OBJECT_BYTES_MAX", Bytes, "divide it into several objects")
         .past(|bytes| apply(&[], &large_policy("p", bytes))),
-    limit("annotations of an object or a rule", "resources/src/validate/metadata.rs ANNOTATIONS_BYTES_MAX", Bytes, "shorten them, or use kubectl apply with --server-side")
+    limit("annotations of an object or a rule", "resources/src/meta/validation.rs ANNOTATIONS_BYTES_MAX", Bytes, "shorten them, or use kubectl apply with --server-side")
         .past(|bytes| rule(json!({"metadata": {"annotations": {"a": "x".repeat(bytes)}}}))),
     limit("finalizers, and owners", "appliance/registry/src/write/incoming.rs REFERENCES_MAX", Count, "remove some")
         .past(|count| Input::Api("POST", POLICIES, JSON, json!({"metadata": {"name": "p", "finalizers": vec!["a.b/c"; count]}}))),
@@ -118,7 +118,7 @@ const CALCULATIONS: &[Limit] = &[
     limit("open connections that a host checks for an impact", "dataplane/src/connections/mod.rs CONNECTIONS_MAX", Count, "the impact says that it is incomplete"),
     limit("objects in a trial", "resources/src/kinds/trial.rs OBJECTS_MAX", Count, "try them one after the other")
         .past(|count| trial((0..count).map(|number| policy(&format!("p{number}"), json!({}))).collect())),
-    limit("size of the objects in a trial", "resources/src/meta/object_meta.rs OBJECT_BYTES_MAX", Bytes, "try them one after the other")
+    limit("size of the objects in a trial", "resources/src/object_meta.rs OBJECT_BYTES_MAX", Bytes, "try them one after the other")
         .past(|bytes| trial(vec![large_policy("a", bytes / 2), large_policy("b", bytes / 2)])),
     limit("duration of a trial", "resources/src/kinds/trial.rs DURATION_MAX", Seconds, "choose a shorter one"),
     limit("duration of a live trace", "resources/src/live_trace.rs DURATION_MAX", Seconds, "choose a shorter one"),

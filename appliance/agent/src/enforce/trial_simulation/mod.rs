@@ -4,7 +4,7 @@
 //! translator, trial events and control loop on tokio's paused clock. The [`cluster`] and the kernel of the [`host`] are simulated,
 //! and the [`checker`] sees each transaction.
 //!
-//! `SIM_SEED=7 cargo test -p appliance trial_simulation` repeats one schedule, and `SIM_SEEDS=100000` runs more of them. The seed
+//! `SIM_SEED=7 cargo test -p appliance-agent trial_simulation` repeats one schedule, and `SIM_SEEDS=100000` runs more of them. The seed
 //! does not determine which of several ready branches `tokio::select!` takes, so a failure can need several runs.
 
 mod checker;
@@ -15,7 +15,8 @@ mod schedule;
 
 use std::panic::catch_unwind;
 
-const SCHEDULES: u64 = 10_000;
+/// `make test-all` runs 10,000.
+const SCHEDULES: u64 = 500;
 
 #[test]
 fn no_host_enforces_an_unconfirmed_trial_for_too_long() {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_agent::live_trace::session::{self, Host};
+use appliance_agent::questions::trace_session::{self, Host};
 use appliance_analysis::tracer::{Places, Question};
 use appliance_cluster::access::role::Role;
 use appliance_cluster::records::feature_level::{self, REPLICAS};
@@ -59,9 +59,9 @@ pub(super) async fn trace(
         .map(|(source, destination)| Flow { source, destination, protocol, icmp_type })
         .collect();
     tracing::info!("{user:?} traces the packets from {:?} to {:?} on {nodes:?}", spec.from, spec.to);
-    let mut hosts = session::run(api.cluster(), nodes, flows, duration).await;
+    let mut hosts = trace_session::run(api.cluster(), nodes, flows, duration).await;
     add_changes(api, &mut hosts).await?;
-    Ok(match session::verdict(&hosts) {
+    Ok(match trace_session::verdict(&hosts) {
         Some(verdict) => json!({"verdict": verdict, "hosts": hosts}),
         None => json!({"hosts": hosts}),
     })

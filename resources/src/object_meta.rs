@@ -2,10 +2,10 @@
 //!
 //! The API sets `uid`, `resourceVersion`, `generation` and `creationTimestamp` before a write.
 
-use crate::{
-    meta::{labels::Labels, managed_fields::ManagedFields, unknown_fields::UnknownFields},
-    schema::object,
-};
+use crate::labels::Labels;
+use crate::managed_fields::ManagedFields;
+use crate::schema::object;
+use crate::schema::unknown_fields::UnknownFields;
 
 /// Maximum size of an object as it is stored: compact JSON, with defaults and metadata.
 pub const OBJECT_BYTES_MAX: usize = 4 * 1024 * 1024;

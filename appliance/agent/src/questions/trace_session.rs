@@ -9,7 +9,7 @@ use appliance_resources::rule::verdict::Verdict;
 use serde::Serialize;
 use tokio::time::{Instant, sleep_until};
 
-use super::local::TraceRequest;
+use crate::live_trace::local::TraceRequest;
 use crate::questions::Question;
 use crate::questions::ask_nodes::AskNodes;
 

@@ -1,6 +1,7 @@
 //! The owners of the fields of an object. [`crate::server_side_apply`] calculates them.
 
-use crate::{meta::field_path::FieldTree, schema::object};
+use crate::schema::field_path::FieldTree;
+use crate::schema::object;
 
 object! {
     /// The fields that a program has set.
