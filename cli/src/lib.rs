@@ -77,7 +77,6 @@ mod tests;
 
 pub use args::Args;
 pub use completion::complete;
-pub use config::{NewCredentials, write_kubeconfig};
 pub use environment::ssh_connection;
 pub use offline::{Offline, RestoreArgs, TriedModule};
 

@@ -16,7 +16,6 @@ use crate::args::ConnectionFlags;
 
 pub(crate) use calicoctl_cfg::ConfigFileError;
 pub(crate) use kubeconfig::KubeconfigError;
-pub use kubeconfig::{NewCredentials, write_kubeconfig};
 
 /// The default socket of a node.
 pub(crate) const DEFAULT_SOCKET: &str = "/run/appliance/appliance.sock";

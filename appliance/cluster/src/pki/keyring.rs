@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use appliance_cli::{NewCredentials, write_kubeconfig};
 use appliance_consensus::transport::PeerTls;
+use appliance_protocol::kubeconfig::{NewCredentials, write_kubeconfig};
 use appliance_storage::{Author, Compare};
 use rustls::ServerConfig;
 use time::OffsetDateTime;

@@ -2,12 +2,12 @@
 
 use std::io::Write;
 
+use appliance_protocol::kubeconfig::{NewCredentials, write_kubeconfig};
 use serde_json::{Value, json};
 
 use super::args::{Kubeconfig, Role};
 use super::atomic_file::AtomicFile;
 use super::cluster_error;
-use crate::config::{NewCredentials, write_kubeconfig};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::array;

@@ -1,0 +1,3 @@
+//! What nodes and `appliance ctl` must agree on.
+
+pub mod kubeconfig;
