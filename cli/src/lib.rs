@@ -67,6 +67,7 @@ mod output;
 mod past;
 mod progress;
 mod refusal;
+mod response;
 mod ssh_ports;
 mod suggestion;
 mod usage;

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use appliance_resources::{Kind, ResourceKey};
+use appliance_protocol::OpenEnum;
+use appliance_protocol::status::MemberStatus;
+use appliance_resources::{EnforcementState, Kind, ResourceKey};
 use serde_json::Value;
 
-use crate::cluster_status::MemberStatus;
 use crate::object;
 
 /// An object that a node does not enforce as written.
@@ -86,7 +87,7 @@ pub(crate) fn unreported_endpoints(
         let unreported = NotEnforced::without_member(id, endpoint);
         match members.iter().find(|member| member.name == unreported.node) {
             None => Some(unreported),
-            Some(member) if member.enforcement.as_deref() == Some("Disabled") => {
+            Some(member) if member.enforcement == Some(OpenEnum::Known(EnforcementState::Disabled)) => {
                 Some(NotEnforced { reason: "the node runs with --no-enforce".to_string(), ..unreported })
             }
             Some(_) => None,

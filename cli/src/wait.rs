@@ -4,17 +4,17 @@
 
 use std::time::{Duration, Instant};
 
+use appliance_protocol::path;
 use appliance_resources::{Kind, ResourceKey};
 use serde_json::Value;
 
 use crate::api_path::{collection_of, collection_path, object_path, with_query};
 use crate::args::WriteFlags;
 use crate::client::Client;
-use crate::cluster_status::ClusterStatus;
 use crate::error::ClientError;
 use crate::exit::CommandError;
 use crate::node_reports::{NotEnforced, has_endpoint, not_enforced};
-use crate::object;
+use crate::{cluster_status, object};
 
 /// Nodes report at most once per second, so a shorter interval gains nothing.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -45,7 +45,7 @@ pub(crate) async fn until_enforced(
         client.progress().begin(format_args!("waiting until all nodes enforce revision {revision}"));
     loop {
         // The list of Nodes would be wrong here, because it still contains removed members.
-        let status = ClusterStatus::read(&client.get("/cluster/status").await?)?;
+        let status = cluster_status::read(&client.get(path::STATUS).await?)?;
         let members = status.members.iter().map(|member| member.name.as_str());
         let reports = client.get(&collection_path(Kind::NodeReport, None)).await?;
         let reports = object::items(&reports);

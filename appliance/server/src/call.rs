@@ -4,7 +4,9 @@
 //! a table agree.
 
 use appliance_cluster::access::caller::{Caller, Identity};
-use appliance_cluster::peers::member_client::FORWARDED;
+use appliance_protocol::header::{
+    FORWARDED, REASON_HEADER, REQUEST_HEADER, SESSION_HEADER, SKIP_TESTS_HEADER, SSH_PORTS_HEADER,
+};
 use appliance_registry::error::ApiError;
 use appliance_registry::options::WriteOptions;
 use appliance_registry::write::incoming::Decoded;
@@ -25,20 +27,7 @@ use crate::response::accept;
 use crate::response::body::DrainLimit;
 use crate::response::representation::Renderer;
 
-/// The reason for a write. It is stored with the revision.
-const REASON_HEADER: HeaderName = HeaderName::from_static("appliance-reason");
-
-/// The reason for a write without the PolicyTests. It is stored with the revision.
-const SKIP_TESTS_HEADER: HeaderName = HeaderName::from_static("appliance-skip-tests");
-
-/// The request id of a write. Requests with the same id have one effect.
-const REQUEST_HEADER: HeaderName = HeaderName::from_static("appliance-request");
-
-/// The value of `SSH_CONNECTION` in the shell of the operator.
-const SESSION_HEADER: HeaderName = HeaderName::from_static("appliance-session");
-
-/// The ports of the SSH server on this host, with commas between them. The node may not look into other processes, but `ctl` may.
-const SSH_PORTS_HEADER: HeaderName = HeaderName::from_static("appliance-ssh-ports");
+/// Further ports in [`SSH_PORTS_HEADER`] are ignored.
 const SSH_PORTS_MAX: usize = 8;
 
 /// Length of a request id, in hexadecimal digits.

@@ -7,10 +7,11 @@ use std::io;
 use std::sync::Arc;
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
-use appliance_cluster::peers::member_client::{self, FORWARDED, RequestError, Server};
+use appliance_cluster::peers::member_client::{self, RequestError, Server};
 use appliance_cluster::pki::authority::COMMON_SERVER_NAME;
 use appliance_cluster::records::record_store::RecordStoreError;
 use appliance_cluster::records::{self, MemberId, MemberRecord};
+use appliance_protocol::header::FORWARDED;
 use appliance_registry::error::unavailable;
 use futures_util::StreamExt as _;
 use http::header::{ACCEPT, CONTENT_TYPE, HOST, HeaderValue};

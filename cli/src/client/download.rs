@@ -6,6 +6,7 @@
 use std::io::Write;
 use std::time::Duration;
 
+use appliance_protocol::header::REVISION_HEADER;
 use hyper::body::Incoming;
 use sha2::{Digest, Sha256};
 
@@ -17,9 +18,6 @@ use crate::progress::Activity;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Length of the hash at the end.
 const HASH_BYTES: usize = 32;
-/// Response header with the revision of the snapshot.
-const REVISION_HEADER: &str = "appliance-revision";
-
 /// A complete download.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Downloaded {

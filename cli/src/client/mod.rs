@@ -17,6 +17,9 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use appliance_protocol::header::{
+    REASON_HEADER, REQUEST_HEADER, SESSION_HEADER, SKIP_TESTS_HEADER, SSH_PORTS_HEADER,
+};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
@@ -38,19 +41,6 @@ use transport::Transport;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Upper limit for one response, to protect the memory. Lists are much smaller.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// Request header for `--reason`.
-const REASON_HEADER: &str = "appliance-reason";
-/// Request header for `--skip-tests`.
-const SKIP_TESTS_HEADER: &str = "appliance-skip-tests";
-/// Response header with the version of the node.
-const VERSION_HEADER: &str = "appliance-version";
-/// Request header for the request id of a write.
-const REQUEST_HEADER: &str = "appliance-request";
-/// Request header for the SSH session of the operator. A node needs it if the confirmation of a trial comes from its own host.
-const SESSION_HEADER: &str = "appliance-session";
-/// Request header for the ports of the SSH server on the host of the node.
-const SSH_PORTS_HEADER: &str = "appliance-ssh-ports";
-
 type Body = Full<Bytes>;
 
 /// A client of one node or cluster. Requests share one connection, which is opened when it is needed.

@@ -1,9 +1,8 @@
 //! The `Warning` headers of a response (RFC 7234, section 5.5), as Kubernetes uses them.
 
+use appliance_protocol::header::VERSION_HEADER;
 use http::HeaderMap;
 use http::header::WARNING;
-
-use super::VERSION_HEADER;
 
 /// The texts of the `Warning` headers. The text of `299 - "unknown field \"spec.x\""` is `unknown field "spec.x"`.
 pub(super) fn of(headers: &HeaderMap) -> impl Iterator<Item = String> + '_ {
@@ -42,7 +41,7 @@ mod tests {
     #[test]
     fn only_another_release_is_a_mismatch() {
         let check = |version: &str| {
-            let headers = [(VERSION_HEADER.parse().unwrap(), version.parse().unwrap())];
+            let headers = [(VERSION_HEADER, version.parse().unwrap())];
             version_mismatch(&HeaderMap::from_iter(headers))
         };
         assert_eq!(check(concat!(env!("CARGO_PKG_VERSION"), "-dev")), None);

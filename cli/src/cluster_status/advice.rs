@@ -1,8 +1,11 @@
 //! Advice for the operator that follows from the status of a cluster.
 
+use appliance_protocol::OpenEnum;
+use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
+use appliance_resources::EnforcementState::{Disabled, Enforcing};
 use time::OffsetDateTime;
 
-use super::{ClusterStatus, MemberStatus};
+use super::certificate_left;
 use crate::duration;
 
 /// Certificates are renewed long before this, so a shorter remaining time is a problem.
@@ -10,234 +13,233 @@ const CERTIFICATE_DAYS_MIN: i64 = 14;
 /// A higher lag, in log entries, is more than a short load peak.
 const LAG_MAX: u64 = 1_000;
 
-impl ClusterStatus {
-    /// Advice for the operator, the most urgent first. Empty for a healthy cluster.
-    pub(crate) fn advice(&self, now: OffsetDateTime) -> Vec<String> {
-        let mut advice = Vec::new();
-        if self.is_removed() {
-            return vec![format!(
-                "{name} was removed from the cluster, so it does not know the current status; ask another member. To join \
-                 again: run `appliance ctl token create` on a member. On this host, stop the node, move everything except \
-                 dataplane/ (its last policy) out of the data directory, and run the printed command.",
-                name = self.answering_name()
-            )];
-        }
-        if self.quorum {
-            advice.extend(self.missing().map(MemberStatus::advice_missing));
-        } else if self.is_uninformed() {
-            advice.push(self.advice_on_replica());
-        } else {
-            advice.extend(self.advice_quorum());
-        }
-        for member in self.members.iter().filter(|member| member.role != "removed") {
-            advice.extend(member.advice(now));
-        }
-        if self.quorum {
-            advice.extend(self.advice_few_voters());
-            advice.extend(self.advice_feature_level());
-        }
-        advice
+/// Advice for the operator, the most urgent first. Empty for a healthy cluster.
+pub(crate) fn advice(status: &ClusterStatus, now: OffsetDateTime) -> Vec<String> {
+    let mut advice = Vec::new();
+    if status.is_removed() {
+        return vec![format!(
+            "{name} was removed from the cluster, so it does not know the current status; ask another member. To join \
+             again: run `appliance ctl token create` on a member. On this host, stop the node, move everything except \
+             dataplane/ (its last policy) out of the data directory, and run the printed command.",
+            name = status.answering_name()
+        )];
     }
-
-    /// Advice for a cluster with several members but only one or two voters.
-    fn advice_few_voters(&self) -> Option<String> {
-        let learner =
-            self.members.iter().find(|member| member.role == "learner" && self.is_reachable(member));
-        match (self.voters().count(), learner) {
-            (1, Some(learner)) => Some(format!(
-                "There is only one voter. If it fails, writes stop and recent changes can be lost. Add a voter: appliance \
-                 ctl member promote {}",
-                learner.name
-            )),
-            (2, Some(learner)) => Some(format!(
-                "There are only two voters. If one fails, writes stop. Add a voter: appliance ctl member promote {}",
-                learner.name
-            )),
-            (2, None) => Some(
-                "There are only two voters. If one fails, writes stop. Add a third host: appliance ctl token create"
-                    .to_string(),
-            ),
-            _ => None,
-        }
+    if status.quorum {
+        advice.extend(status.missing().map(advice_missing));
+    } else if status.is_uninformed() {
+        advice.push(advice_on_replica(status));
+    } else {
+        advice.extend(advice_quorum(status));
     }
-
-    /// The names of the members that keep the cluster below the level that other members support.
-    pub(crate) fn members_below_highest_level(&self) -> Vec<&str> {
-        let level = |member: &MemberStatus| member.feature_level.unwrap_or(0);
-        let highest =
-            self.members.iter().map(level).max().filter(|highest| Some(*highest) > self.feature_level);
-        let below = self.members.iter().filter(|member| Some(level(member)) < highest);
-        below.map(|member| member.name.as_str()).collect()
+    for member in status.members.iter().filter(|member| member.role != MemberRole::Removed) {
+        advice.extend(advice_member(member, now));
     }
-
-    fn advice_feature_level(&self) -> Option<String> {
-        let below = self.members_below_highest_level().join(", ");
-        (!below.is_empty()).then(|| {
-            format!(
-                "Upgrade {below}: until then the cluster stays at feature level {} and refuses objects that need more. If these \
-                 hosts are switched off: appliance ctl cluster raise-feature-level",
-                self.feature_level.unwrap_or(0)
-            )
-        })
+    if status.quorum {
+        advice.extend(advice_few_voters(status));
+        advice.extend(advice_feature_level(status));
     }
+    advice
+}
 
-    fn advice_on_replica(&self) -> String {
-        let group = self.members.iter().filter(|member| ["voter", "learner"].contains(&member.role.as_str()));
-        let names: Vec<&str> = group.map(|member| member.name.as_str()).collect();
-        format!(
-            "NO QUORUM: {} is a replica and reaches no leader, so it does not know which hosts run. Run `appliance ctl cluster \
-             status` on a voter or learner: {}. All hosts keep enforcing their policy, and `appliance ctl get --stale` still works.",
-            self.answering_name(),
-            names.join(", ")
-        )
-    }
-
-    fn advice_quorum(&self) -> Vec<String> {
-        let (reachable, all, needed) = (self.reachable_voters(), self.voters().count(), self.quorum_size());
-        let summary = format!(
-            "NO QUORUM: {reachable} of {all} voters are reachable from here, {needed} are needed. Writes are not possible. \
-             All hosts keep enforcing their policy, and `appliance ctl get --stale` still works."
-        );
-        if reachable >= needed {
-            return vec![
-                summary,
-                "There may be an election: check again in a few seconds. If the quorum does not return, the members cannot \
-                 connect to each other: check port 2380 between the hosts, in both directions."
-                    .to_string(),
-            ];
-        }
-        let lost: Vec<String> = self
-            .missing()
-            .filter(|member| member.role == "voter")
-            .map(MemberStatus::describe_location)
-            .collect();
-        vec![
-            summary,
-            format!(
-                "Start {} of these hosts (`systemctl start appliance`), or repair the network to them: {}.",
-                needed - reachable,
-                lost.join(", ")
-            ),
-            "If they run, follow the alarms about copies and clocks. If they have new addresses, start this node with \
-             --join ADDRESS:6443."
+/// Advice for a cluster with several members but only one or two voters.
+fn advice_few_voters(status: &ClusterStatus) -> Option<String> {
+    let learner = status
+        .members
+        .iter()
+        .find(|member| member.role == MemberRole::Learner && status.is_reachable(member));
+    match (status.voters().count(), learner) {
+        (1, Some(learner)) => Some(format!(
+            "There is only one voter. If it fails, writes stop and recent changes can be lost. Add a voter: appliance \
+             ctl member promote {}",
+            learner.name
+        )),
+        (2, Some(learner)) => Some(format!(
+            "There are only two voters. If one fails, writes stop. Add a voter: appliance ctl member promote {}",
+            learner.name
+        )),
+        (2, None) => Some(
+            "There are only two voters. If one fails, writes stop. Add a third host: appliance ctl token create"
                 .to_string(),
-            match all {
-                // One member of two has no quorum, so it cannot give the other a new copy of the data.
-                2 => "Only if the host is lost permanently, or its log says that its data is unusable, run on this host: \
-                      appliance ctl recover",
-                _ => "Only if they are lost permanently, run on a reachable host: appliance ctl recover",
-            }
-            .to_string(),
-        ]
+        ),
+        _ => None,
     }
 }
 
-impl MemberStatus {
-    fn describe_location(&self) -> String {
-        let address = self.peer.first().map(|address| format!("{address}, ")).unwrap_or_default();
-        format!("{} ({address}{})", self.name, self.contact())
-    }
+/// The names of the members that keep the cluster below the level that other members support.
+pub(crate) fn members_below_highest_level(status: &ClusterStatus) -> Vec<&str> {
+    let level = |member: &MemberStatus| member.feature_level.unwrap_or(0);
+    let highest =
+        status.members.iter().map(level).max().filter(|highest| Some(*highest) > status.feature_level);
+    let below = status.members.iter().filter(|member| Some(level(member)) < highest);
+    below.map(|member| member.name.as_str()).collect()
+}
 
-    fn contact(&self) -> String {
-        match self.last_contact_ms {
-            Some(milliseconds) => format!("last contact {} ago", duration::humanize(milliseconds)),
-            None => "no contact since this node started".to_string(),
-        }
-    }
-
-    fn advice_missing(&self) -> String {
+fn advice_feature_level(status: &ClusterStatus) -> Option<String> {
+    let below = members_below_highest_level(status).join(", ");
+    (!below.is_empty()).then(|| {
         format!(
-            "{} is not reachable ({}{}): start it. If it is lost permanently: appliance ctl member remove {}, then add \
-             another host.",
-            self.name,
-            self.contact(),
-            self.failure.as_ref().map(|failure| format!("; {failure}")).unwrap_or_default(),
-            self.name
+            "Upgrade {below}: until then the cluster stays at feature level {} and refuses objects that need more. If these \
+             hosts are switched off: appliance ctl cluster raise-feature-level",
+            status.feature_level.unwrap_or(0)
         )
-    }
+    })
+}
 
-    /// Whether the operator gets advice about this member.
-    pub(crate) fn has_problem(&self, now: OffsetDateTime) -> bool {
-        !self.advice(now).is_empty()
-    }
+fn advice_on_replica(status: &ClusterStatus) -> String {
+    let group = status.members.iter().filter(|member| member.is_in_group());
+    let names: Vec<&str> = group.map(|member| member.name.as_str()).collect();
+    format!(
+        "NO QUORUM: {} is a replica and reaches no leader, so it does not know which hosts run. Run `appliance ctl cluster \
+         status` on a voter or learner: {}. All hosts keep enforcing their policy, and `appliance ctl get --stale` still works.",
+        status.answering_name(),
+        names.join(", ")
+    )
+}
 
-    fn advice(&self, now: OffsetDateTime) -> Vec<String> {
-        let name = &self.name;
-        let mut advice = Vec::new();
-        if self.diverged {
-            advice.push(format!(
-                "The data of {name} differs from the leader's, so it serves no requests. It fetches a new copy automatically \
-                 as soon as there is a quorum without it; its log shows the progress."
-            ));
+fn advice_quorum(status: &ClusterStatus) -> Vec<String> {
+    let (reachable, all, needed) = (status.reachable_voters(), status.voters().count(), status.quorum_size());
+    let summary = format!(
+        "NO QUORUM: {reachable} of {all} voters are reachable from here, {needed} are needed. Writes are not possible. \
+         All hosts keep enforcing their policy, and `appliance ctl get --stale` still works."
+    );
+    if reachable >= needed {
+        return vec![
+            summary,
+            "There may be an election: check again in a few seconds. If the quorum does not return, the members cannot \
+             connect to each other: check port 2380 between the hosts, in both directions."
+                .to_string(),
+        ];
+    }
+    let lost: Vec<String> =
+        status.missing().filter(|member| member.role == MemberRole::Voter).map(describe_location).collect();
+    vec![
+        summary,
+        format!(
+            "Start {} of these hosts (`systemctl start appliance`), or repair the network to them: {}.",
+            needed - reachable,
+            lost.join(", ")
+        ),
+        "If they run, follow the alarms about copies and clocks. If they have new addresses, start this node with \
+         --join ADDRESS:6443."
+            .to_string(),
+        match all {
+            // One member of two has no quorum, so it cannot give the other a new copy of the data.
+            2 => "Only if the host is lost permanently, or its log says that its data is unusable, run on this host: \
+                  appliance ctl recover",
+            _ => "Only if they are lost permanently, run on a reachable host: appliance ctl recover",
         }
-        match self.enforcement.as_deref() {
-            Some(state) if !matches!(state, "Enforcing" | "Disabled" | "") => advice.push(format!(
+        .to_string(),
+    ]
+}
+
+fn describe_location(member: &MemberStatus) -> String {
+    let address = member.peer.first().map(|address| format!("{address}, ")).unwrap_or_default();
+    format!("{} ({address}{})", member.name, contact(member))
+}
+
+fn contact(member: &MemberStatus) -> String {
+    match member.last_contact_ms {
+        Some(milliseconds) => format!("last contact {} ago", duration::humanize(milliseconds)),
+        None => "no contact since this node started".to_string(),
+    }
+}
+
+fn advice_missing(member: &MemberStatus) -> String {
+    format!(
+        "{} is not reachable ({}{}): start it. If it is lost permanently: appliance ctl member remove {}, then add \
+         another host.",
+        member.name,
+        contact(member),
+        member.failure.as_ref().map(|failure| format!("; {failure}")).unwrap_or_default(),
+        member.name
+    )
+}
+
+/// Whether the operator gets advice about this member.
+pub(crate) fn has_problem(member: &MemberStatus, now: OffsetDateTime) -> bool {
+    !advice_member(member, now).is_empty()
+}
+
+fn advice_member(member: &MemberStatus, now: OffsetDateTime) -> Vec<String> {
+    let name = &member.name;
+    let mut advice = Vec::new();
+    if member.diverged {
+        advice.push(format!(
+            "The data of {name} differs from the leader's, so it serves no requests. It fetches a new copy automatically \
+             as soon as there is a quorum without it; its log shows the progress."
+        ));
+    }
+    match &member.enforcement {
+        Some(state) if *state != Enforcing && *state != Disabled && *state != OpenEnum::default() => advice
+            .push(format!(
                 "{name} reports {state}. For the reason: appliance ctl get nodereport {name} -o yaml"
             )),
-            _ => {}
-        }
-        match self.certificate_left(now).map(|left| left.whole_days()) {
-            Some(days) if days < 0 => advice.push(format!(
-                "The certificate of {name} has expired by the clock of this host, which shows {}. If that is right, other members reject \
-                 {name}: set its clock, and check its log.",
-                now.date()
-            )),
-            Some(days) if days < CERTIFICATE_DAYS_MIN => advice.push(format!(
-                "The certificate of {name} expires in {days} days and was not renewed automatically: check its log."
-            )),
-            _ => {}
-        }
-        if self.lag.is_some_and(|lag| lag > LAG_MAX) && self.reachable {
-            advice.push(format!(
-                "{name} lags by {} log entries. If this does not decrease, its disk or its network is too slow.",
-                self.lag.unwrap_or(0)
-            ));
-        }
-        advice
+        _ => {}
     }
+    match certificate_left(member, now).map(|left| left.whole_days()) {
+        Some(days) if days < 0 => advice.push(format!(
+            "The certificate of {name} has expired by the clock of this host, which shows {}. If that is right, other members reject \
+             {name}: set its clock, and check its log.",
+            now.date()
+        )),
+        Some(days) if days < CERTIFICATE_DAYS_MIN => advice.push(format!(
+            "The certificate of {name} expires in {days} days and was not renewed automatically: check its log."
+        )),
+        _ => {}
+    }
+    if member.lag.is_some_and(|lag| lag > LAG_MAX) && member.reachable {
+        advice.push(format!(
+            "{name} lags by {} log entries. If this does not decrease, its disk or its network is too slow.",
+            member.lag.unwrap_or(0)
+        ));
+    }
+    advice
 }
 
 #[cfg(test)]
 mod tests {
+    use appliance_protocol::OpenEnum::{Known, Unknown};
+    use appliance_protocol::status::MemberRole::{self, Learner, Voter};
+
     use super::super::tests::{NOW, status};
 
     #[test]
     fn healthy_cluster_has_no_advice() {
         let status = status(true, &[("a", false, 5, 5), ("b", true, 5, 5), ("c", true, 5, 5)]);
-        assert_eq!(status.advice(NOW), [] as [String; 0]);
+        assert_eq!(super::advice(&status, NOW), [] as [String; 0]);
     }
 
     #[test]
     fn replica_without_a_leader_names_the_members_to_ask() {
         let mut status = status(false, &[("a", false, 5, 5), ("b", false, 5, 5), ("c", false, 5, 5)]);
-        status.members[0].role = "replica".to_string();
-        let advice = status.advice(NOW).join("; ");
+        status.members[0].role = Known(MemberRole::Replica);
+        let advice = super::advice(&status, NOW).join("; ");
         assert!(advice.contains("a is a replica") && advice.contains("learner: b, c."), "{advice}");
         assert!(!advice.contains("systemctl start"), "it does not know whether they run: {advice}");
     }
 
     #[test]
     fn advice_for_few_voters_is_to_promote_or_to_add_a_host() {
-        let advice = |roles: &[&str]| {
+        let advice = |roles: &[MemberRole]| {
             let mut status = status(true, &[("a", false, 5, 5), ("b", true, 5, 5), ("c", true, 5, 5)]);
             status.members.truncate(roles.len());
             for (member, role) in status.members.iter_mut().zip(roles) {
-                member.role = (*role).to_string();
+                member.role = Known(*role);
             }
-            status.advice(NOW).join("; ")
+            super::advice(&status, NOW).join("; ")
         };
-        let one = advice(&["voter", "learner", "learner"]);
+        let one = advice(&[Voter, Learner, Learner]);
         assert!(one.starts_with("There is only one voter.") && one.ends_with("member promote b"), "{one}");
-        assert!(advice(&["voter", "voter", "learner"]).ends_with("member promote c"));
-        assert!(advice(&["voter", "voter"]).ends_with("token create"));
-        assert_eq!(advice(&["voter"]), "");
+        assert!(advice(&[Voter, Voter, Learner]).ends_with("member promote c"));
+        assert!(advice(&[Voter, Voter]).ends_with("token create"));
+        assert_eq!(advice(&[Voter]), "");
     }
 
     #[test]
     fn unreachable_member_is_named_with_the_reason() {
         let mut status = status(true, &[("a", false, 5, 5), ("b", true, 5, 5), ("c", false, 5, 5)]);
         status.members[2].failure = Some("at c:2380: timed out".to_string());
-        let advice = status.advice(NOW).join("; ");
+        let advice = super::advice(&status, NOW).join("; ");
         assert!(
             advice.starts_with("c is not reachable (last contact 5m ago; at c:2380: timed out): start it."),
             "{advice}"
@@ -247,7 +249,7 @@ mod tests {
     #[test]
     fn lost_quorum_names_the_hosts_to_start() {
         let status = status(false, &[("a", false, 5, 5), ("b", false, 5, 5), ("c", false, 5, 5)]);
-        let advice = status.advice(NOW);
+        let advice = super::advice(&status, NOW);
         assert!(
             advice[0].starts_with("NO QUORUM: 1 of 3 voters are reachable from here, 2 are needed."),
             "{advice:?}"
@@ -263,7 +265,7 @@ mod tests {
     #[test]
     fn one_of_two_voters_recovers_if_the_data_of_the_other_is_unusable() {
         let status = status(false, &[("a", false, 5, 5), ("b", false, 5, 5)]);
-        let advice = status.advice(NOW);
+        let advice = super::advice(&status, NOW);
         assert!(advice[3].contains("its log says that its data is unusable"), "{advice:?}");
         assert!(advice[3].ends_with("appliance ctl recover"), "{advice:?}");
     }
@@ -271,15 +273,15 @@ mod tests {
     #[test]
     fn removed_node_gives_no_advice_about_others() {
         let mut status = status(false, &[("a", false, 5, 5), ("b", false, 5, 5)]);
-        status.members[0].role = "removed".to_string();
-        let advice = status.advice(NOW);
+        status.members[0].role = Known(MemberRole::Removed);
+        let advice = super::advice(&status, NOW);
         assert!(advice.len() == 1 && advice[0].starts_with("a was removed from the cluster"), "{advice:?}");
     }
 
     #[test]
     fn enough_voters_without_quorum_suggest_an_election() {
         let status = status(false, &[("a", false, 5, 5), ("b", true, 5, 5), ("c", false, 5, 5)]);
-        assert!(status.advice(NOW)[1].starts_with("There may be an election"));
+        assert!(super::advice(&status, NOW)[1].starts_with("There may be an election"));
     }
 
     #[test]
@@ -288,8 +290,8 @@ mod tests {
         status.members[0].certificate_expires = Some("2026-01-05T12:00:00Z".to_string());
         status.members[1].diverged = true;
         status.members[2].lag = Some(5_000);
-        status.members[2].enforcement = Some("Failing".to_string());
-        let advice = status.advice(NOW);
+        status.members[2].enforcement = Some(Unknown("Failing".to_string()));
+        let advice = super::advice(&status, NOW);
         for (line, expected) in advice.iter().zip([
             "expires in 4 days",
             "automatically",

@@ -1,10 +1,12 @@
 //! The text of `cluster status`: a summary, a table of members, and advice.
 
+use appliance_protocol::status::{ClusterStatus, History, MemberRole, MemberStatus};
 use time::OffsetDateTime;
 
 use super::printable;
 use super::table::Table;
-use crate::cluster_status::{ClusterStatus, History, MemberStatus};
+use crate::cluster_status::advice::{advice, has_problem};
+use crate::cluster_status::certificate_left;
 use crate::duration;
 
 /// More replicas without a problem are only counted.
@@ -15,7 +17,7 @@ pub(crate) fn status(status: &ClusterStatus, refused: &[String], now: OffsetDate
     let mut text = summary(status);
     text.push('\n');
     text.push_str(&members_with_summary(status, now, wide).render());
-    let advice = status.advice(now);
+    let advice = advice(status, now);
     let sections = [("Alarms", &status.alarms[..]), ("Not enforced", refused), ("What to do", &advice)];
     for (title, lines) in [("Notes", &status.notes[..])].into_iter().chain(sections) {
         if !lines.is_empty() {
@@ -67,7 +69,7 @@ fn history(history: &History) -> String {
 /// One row for each member. A cluster can have thousands of replicas, so those without a problem share one row.
 fn members_with_summary(status: &ClusterStatus, now: OffsetDateTime, wide: bool) -> Table {
     let is_healthy = |member: &&MemberStatus| {
-        member.role == "replica" && status.is_reachable(member) && !member.has_problem(now)
+        member.role == MemberRole::Replica && status.is_reachable(member) && !has_problem(member, now)
     };
     let healthy = status.members.iter().filter(is_healthy).count();
     if healthy <= REPLICAS_LISTED_MAX {
@@ -102,21 +104,21 @@ pub(crate) fn members(status: &ClusterStatus, now: OffsetDateTime, wide: bool) -
 
 fn row(status: &ClusterStatus, member: &MemberStatus, now: OffsetDateTime, wide: bool) -> Vec<String> {
     let number = |number: Option<u64>| number.map(|number| number.to_string()).unwrap_or_default();
-    let role = if member.leader { "leader" } else { member.role.as_str() };
-    let state = match (member.diverged, member.enforcement.as_deref()) {
-        (true, _) => "DIVERGED",
-        (false, state) => state.unwrap_or_default(),
+    let role = if member.leader { "leader".to_string() } else { member.role.to_string() };
+    let state = match (member.diverged, &member.enforcement) {
+        (true, _) => "DIVERGED".to_string(),
+        (false, state) => state.as_ref().map(ToString::to_string).unwrap_or_default(),
     };
     let mut row = vec![
         member.name.clone(),
-        role.to_string(),
+        role,
         contact(status, member),
         number(member.applied),
         number(member.lag),
         number(member.enforced_revision),
-        state.to_string(),
+        state,
         member.reported_ms.map(|age| format!("{} ago", duration::humanize(age))).unwrap_or_default(),
-        member.certificate_left(now).map(remaining).unwrap_or_default(),
+        certificate_left(member, now).map(remaining).unwrap_or_default(),
     ];
     if wide {
         row.extend([member.id.clone(), number(member.last), number(member.term), number(member.revision)]);
@@ -152,9 +154,9 @@ mod tests {
     fn member(number: usize, role: &str, enforcement: &str) -> MemberStatus {
         MemberStatus {
             name: format!("h{number}"),
-            role: role.to_string(),
+            role: serde_json::from_value(role.into()).unwrap(),
             reachable: true,
-            enforcement: Some(enforcement.to_string()),
+            enforcement: serde_json::from_value(enforcement.into()).unwrap(),
             ..MemberStatus::default()
         }
     }

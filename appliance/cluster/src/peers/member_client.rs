@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_consensus::transport::{member_cluster, member_uri};
+use appliance_protocol::header::FORWARDED;
 use bytes::Bytes;
 use http::Method;
-use http::header::{CONTENT_TYPE, HOST, HeaderName};
+use http::header::{CONTENT_TYPE, HOST};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
 use rustls::{CertificateError, ClientConfig};
@@ -42,9 +43,6 @@ const REASON_CHARS_MAX: usize = 1_000;
 /// certificate.
 const CLOSED_WITHOUT_RESPONSE: &str = "it closed the connection without a response; is this its API port (--api-listen, 6443 \
                                        unless set), and not the one for peers?";
-
-/// Marks a request that a member has forwarded. Two nodes that each take the other one for the right one would forward it for ever.
-pub const FORWARDED: HeaderName = HeaderName::from_static("appliance-forwarded");
 
 /// A member to ask.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use appliance_consensus::transport::{OutboundState, PeerConnections};
 use appliance_consensus::{Status, StatusReport};
+use appliance_protocol::OpenEnum::Known;
+use appliance_protocol::status::{Autopilot, ClusterStatus, MemberRole, MemberStatus};
 use appliance_resources::EnforcementState;
 use serde::{Deserialize, Serialize};
-use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 use crate::peers::own_addresses::only_loopback;
 use crate::records::{MemberId, MemberRecord};
@@ -23,29 +25,6 @@ pub fn reachable_within(tick: Duration) -> Duration {
 
 /// Alarms of other nodes that are listed.
 const ALARMS_MAX: usize = 20;
-
-/// The response for users.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ClusterStatus {
-    cluster: String,
-    /// Whether writes are possible now, as far as this member knows.
-    quorum: bool,
-    leader: Option<MemberId>,
-    term: u64,
-    revision: u64,
-    /// What all members can enforce.
-    feature_level: u32,
-    /// The member that answers.
-    node: MemberId,
-    members: Vec<MemberStatus>,
-    autopilot: Autopilot,
-    /// Problems that no other field shows.
-    alarms: Vec<String>,
-    /// What an operator should know, and may have intended.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    notes: Vec<String>,
-}
 
 /// The response for nodes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -60,70 +39,12 @@ pub struct QuorumStatus {
     pub leader: Option<(MemberId, Vec<String>)>,
 }
 
-impl ClusterStatus {
-    /// The members that are reachable from this one, with this one.
-    pub fn reachable(&self) -> BTreeSet<MemberId> {
-        self.members.iter().filter(|member| member.reachable).map(|member| member.id).collect()
+impl QuorumStatus {
+    pub fn new(status: ClusterStatus, recovered_from: Option<String>) -> QuorumStatus {
+        let leader = status.members.into_iter().find(|member| member.leader);
+        let leader = leader.and_then(|leader| Some((leader.id.parse().ok()?, leader.peer)));
+        QuorumStatus { cluster: status.cluster, quorum: status.quorum, recovered_from, leader }
     }
-
-    pub fn quorum_status(&self, recovered_from: Option<String>) -> QuorumStatus {
-        let leader =
-            self.members.iter().find(|member| member.leader).map(|leader| (leader.id, leader.peer.clone()));
-        QuorumStatus { cluster: self.cluster.clone(), quorum: self.quorum, recovered_from, leader }
-    }
-}
-
-/// What the cluster does by itself.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Autopilot {
-    replace_after_seconds: Option<u64>,
-}
-
-/// The role of a member in Raft.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum MemberRole {
-    Voter,
-    Learner,
-    /// It is not in the Raft group, and follows a member of it.
-    Replica,
-    /// The cluster has removed it. Only the member itself reports this.
-    Removed,
-}
-
-/// One member.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct MemberStatus {
-    pub(crate) id: MemberId,
-    pub(crate) name: String,
-    pub(crate) role: MemberRole,
-    leader: bool,
-    peer: Vec<String>,
-    api: Vec<String>,
-    version: String,
-    /// The site of its host, or empty.
-    site: String,
-    /// What it can enforce.
-    feature_level: u32,
-    reachable: bool,
-    /// Why the last connection to it failed.
-    failure: Option<String>,
-    last_contact_ms: Option<u64>,
-    applied: Option<u64>,
-    last: Option<u64>,
-    last_term: Option<u64>,
-    term: Option<u64>,
-    lag: Option<u64>,
-    revision: Option<u64>,
-    enforced_revision: Option<u64>,
-    enforcement: Option<EnforcementState>,
-    /// The time since its last report about the enforcement. A node reports changes only.
-    reported_ms: Option<u64>,
-    diverged: bool,
-    #[serde(with = "time::serde::rfc3339::option")]
-    certificate_expires: Option<OffsetDateTime>,
 }
 
 /// The data that the status is calculated from.
@@ -183,15 +104,16 @@ impl StatusInputs<'_> {
         ClusterStatus {
             cluster: self.cluster.to_owned(),
             quorum,
-            leader: self.raft.leader.filter(|_| !self.removed).map(MemberId),
-            term: self.raft.term,
-            revision: self.revision,
-            feature_level: self.feature_level,
-            node: self.own,
+            leader: self.raft.leader.filter(|_| !self.removed).map(|id| MemberId(id).to_string()),
+            term: Some(self.raft.term),
+            revision: Some(self.revision),
+            feature_level: Some(self.feature_level),
+            node: self.own.to_string(),
             members,
             autopilot: Autopilot { replace_after_seconds: self.replace_after.map(|after| after.as_secs()) },
             alarms,
             notes: Vec::from_iter(self.missing_voters()),
+            history: None,
         }
     }
 
@@ -244,7 +166,7 @@ impl StatusInputs<'_> {
             // No member connects to a replica.
             return None;
         }
-        let connection = self.connections.get(&id.0)?;
+        let connection = self.connections.get(&id.parse::<MemberId>().ok()?.0)?;
         match (&connection.outbound, connection.inbound) {
             // The member runs, because it has a connection to this one. So its address is probably wrong.
             (
@@ -268,7 +190,8 @@ impl StatusInputs<'_> {
     /// An alarm about the members that answer, but do not report the current policy. Other states have their own advice.
     fn behind(&self, members: &[MemberStatus]) -> Option<String> {
         let behind = members.iter().filter(|member| {
-            let enforces = member.enforcement.is_none_or(|state| state == EnforcementState::Enforcing);
+            let enforces =
+                member.enforcement.as_ref().is_none_or(|state| *state == EnforcementState::Enforcing);
             member.reachable && enforces && member.enforced_revision.unwrap_or(0) < self.policy_revision
         });
         let names: Vec<&str> = behind.map(|member| member.name.as_str()).take(ALARMS_MAX).collect();
@@ -309,15 +232,15 @@ impl StatusInputs<'_> {
         let newest = self.raft.commit.max(self.raft.applied);
         let addresses = |of: fn(&MemberRecord) -> Vec<String>| record.map(of).unwrap_or_default();
         MemberStatus {
-            id,
+            id: id.to_string(),
             name: record.map(|record| record.name.clone()).unwrap_or_default(),
-            role: self.role(id),
+            role: Known(self.role(id)),
             leader: self.raft.leader == Some(id.0) && !self.removed,
             peer: addresses(|record| record.peer.clone()),
             api: addresses(|record| record.api.clone()),
-            version: record.map(|record| record.version.clone()).unwrap_or_default(),
+            version: Some(record.map(|record| record.version.clone()).unwrap_or_default()),
             site: record.map(|record| record.site.clone()).unwrap_or_default(),
-            feature_level: record.map_or(0, MemberRecord::supported_level),
+            feature_level: Some(record.map_or(0, MemberRecord::supported_level)),
             reachable: is_connected || since_contact.is_some_and(|time| time <= reachable_within(self.tick)),
             failure: self
                 .connections
@@ -332,10 +255,10 @@ impl StatusInputs<'_> {
             lag: report.map(|report| newest.saturating_sub(report.applied)),
             revision: report.map(|report| report.revision),
             enforced_revision: host.map(|host| host.revision),
-            enforcement: host.map(|host| host.state),
+            enforcement: host.map(|host| Known(host.state)),
             reported_ms: host.map(|host| host.age_ms),
             diverged: report.is_some_and(|report| report.diverged),
-            certificate_expires: record.and_then(|record| record.certificate_expires),
+            certificate_expires: record.and_then(|record| record.certificate_expires?.format(&Rfc3339).ok()),
         }
     }
 
@@ -461,20 +384,22 @@ mod tests {
     #[test]
     fn status_lists_every_member() {
         let status = status(&raft(), false);
-        assert!(status.quorum && status.leader == Some(MemberId(1)));
+        assert!(status.quorum && status.leader == Some(MemberId(1).to_string()));
         let lines: Vec<_> = status
             .members
             .iter()
-            .map(|member| (member.id.0, member.role, member.reachable, member.last_contact_ms, member.lag))
+            .map(|member| {
+                (&member.id[15..], member.role.clone(), member.reachable, member.last_contact_ms, member.lag)
+            })
             .collect();
         assert_eq!(
             lines,
             [
-                (4, MemberRole::Learner, false, None, None),
-                (1, MemberRole::Voter, true, Some(0), Some(0)),
-                (2, MemberRole::Voter, true, Some(400), Some(10)),
-                (3, MemberRole::Voter, false, Some(10_000), Some(10)),
-                (5, MemberRole::Replica, false, None, None),
+                ("4", Known(MemberRole::Learner), false, None, None),
+                ("1", Known(MemberRole::Voter), true, Some(0), Some(0)),
+                ("2", Known(MemberRole::Voter), true, Some(400), Some(10)),
+                ("3", Known(MemberRole::Voter), false, Some(10_000), Some(10)),
+                ("5", Known(MemberRole::Replica), false, None, None),
             ]
         );
         let b = &status.members[2];
@@ -530,7 +455,7 @@ mod tests {
             "a removed member reports no connections"
         );
         assert_eq!(
-            removed.members.iter().find(|member| member.id.0 == 1).expect("own").role,
+            removed.members.iter().find(|member| member.name == "a").expect("own").role,
             MemberRole::Removed
         );
     }

@@ -10,14 +10,13 @@ use appliance_cluster::pki::certificate::Certificate;
 use appliance_cluster::pki::issuer::IssuerError;
 use appliance_cluster::records::record_store::{self, TxnResult, Versioned};
 use appliance_cluster::records::{self, CaPhase, CaRecord, MemberRecord};
+use appliance_protocol::OpenEnum;
+use appliance_protocol::ca::{CaCertificate, CaStatus, Rotate};
 use appliance_registry::error::{ApiError, unavailable};
 use bytes::Bytes;
 use http::StatusCode;
-use serde::Deserialize;
-use serde_json::{Value, json};
-use time::format_description::well_known::Rfc3339;
 
-use crate::admin::decode;
+use crate::admin::{decode, rfc3339};
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::response;
@@ -25,34 +24,27 @@ use crate::response;
 /// The leader may change the record at the same time.
 const ATTEMPTS: usize = 5;
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-struct Request {
-    finish: bool,
-    force: bool,
-}
-
 pub(crate) async fn get(api: &Api) -> Answer {
     let cluster = api.cluster();
     let record = record(cluster).await?;
-    Ok(response::json(StatusCode::OK, &to_json(&record.value, &cluster.records.members_local()?)))
+    Ok(response::json(StatusCode::OK, &status(&record.value, &cluster.records.members_local()?)))
 }
 
 pub(crate) async fn rotate(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
-    let request: Request = decode(body)?;
+    let request: Rotate = decode(body)?;
     let cluster = api.cluster();
     for _ in 0..ATTEMPTS {
         let current = record(cluster).await?;
         let members = cluster.records.members_local()?;
         let next = step(cluster, call, &request, &current.value, &members)?;
         if next == current.value {
-            return Ok(response::json(StatusCode::OK, &to_json(&next, &members)));
+            return Ok(response::json(StatusCode::OK, &status(&next, &members)));
         }
         let put = record_store::put(current.key.clone(), &next)?;
         let committed = cluster.records.txn(call.author()?, vec![current.unchanged()], vec![put]).await?;
         if let TxnResult::Committed(_) = committed {
             tracing::info!("rotation of the CA: now {:?}, requested by {}", next.phase, call.caller.name());
-            return Ok(response::json(StatusCode::OK, &to_json(&next, &members)));
+            return Ok(response::json(StatusCode::OK, &status(&next, &members)));
         }
     }
     Err(unavailable("the leader continues the rotation at the same time; try again").into())
@@ -62,7 +54,7 @@ pub(crate) async fn rotate(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
 fn step(
     cluster: &ClusterHandle,
     call: &Call<'_>,
-    request: &Request,
+    request: &Rotate,
     record: &CaRecord,
     members: &[MemberRecord],
 ) -> Result<CaRecord, ApiError> {
@@ -81,27 +73,23 @@ async fn record(cluster: &ClusterHandle) -> Result<Versioned<CaRecord>, ApiError
     record.ok_or_else(|| IssuerError::NoAuthority.into())
 }
 
-/// Contains the certificates, which are public, but not the keys.
-fn to_json(record: &CaRecord, members: &[MemberRecord]) -> Value {
+fn status(record: &CaRecord, members: &[MemberRecord]) -> CaStatus {
     let certificate = |certificate: &str, state: &str| {
         let read = Certificate::from_pem(certificate).ok();
-        json!({
-            "sha256": read.as_ref().map(|read| read.fingerprint.clone()),
-            "notAfter": read.map(|read| read.not_after.format(&Rfc3339).unwrap_or_default()),
-            "state": state,
-        })
+        let (sha256, not_after) = read.map(|read| (read.fingerprint, rfc3339(read.not_after))).unzip();
+        CaCertificate { sha256, not_after, state: state.to_owned() }
     };
-    let certificates: Vec<Value> = std::iter::once(certificate(&record.current.certificate, "current"))
+    let certificates = std::iter::once(certificate(&record.current.certificate, "current"))
         .chain(record.next.iter().map(|key| certificate(&key.certificate, "next")))
         .chain(record.previous.iter().map(|key| certificate(&key.certificate, "previous")))
         .collect();
-    json!({
-        "generation": record.generation,
-        "phase": record.phase,
-        "certificates": certificates,
-        "waitingFor": ca_rotation::waiting_for(record, members),
-        "message": message(record),
-    })
+    CaStatus {
+        generation: record.generation,
+        phase: OpenEnum::Known(record.phase).to_string(),
+        certificates,
+        waiting_for: ca_rotation::waiting_for(record, members),
+        message: message(record).to_owned(),
+    }
 }
 
 /// The state of the rotation, and what the administrator must do next.

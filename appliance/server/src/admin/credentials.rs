@@ -8,17 +8,17 @@ use appliance_cluster::access::token::{BearerToken, client_role};
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::records::record_store::Versioned;
 use appliance_cluster::records::{self, CredentialRecord, MemberRecord, Other, whole_seconds};
+use appliance_protocol::credentials::{
+    CredentialInfo, CredentialKind, CredentialRequest, IssuedCredential, Secret,
+};
 use appliance_registry::error::{ApiError, unavailable};
 use appliance_resources::{Reason, Status};
 use appliance_storage::Op;
 use bytes::Bytes;
 use http::StatusCode;
-use serde::Deserialize;
-use serde_json::{Value, json};
-use time::format_description::well_known::Rfc3339;
 use time::{Duration, OffsetDateTime};
 
-use crate::admin::{create_record, decode, lifetime};
+use crate::admin::{create_record, decode, lifetime, rfc3339};
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::response;
@@ -36,39 +36,17 @@ const DELETED_MAX: usize = 64;
 /// Length limit of a common name in a certificate.
 const USER_BYTES_MAX: usize = 64;
 
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
-enum Kind {
-    #[default]
-    Certificate,
-    Token,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Request {
-    user: Option<String>,
-    role: String,
-    ttl_seconds: Option<u64>,
-    #[serde(default)]
-    kind: Kind,
-    csr: Option<String>,
-}
+/// A new secret, the certificates of the trusted CAs, and when the secret expires.
+type Issued = (Secret, String, OffsetDateTime);
 
 /// A bearer token without its hash.
-pub(crate) fn to_json(credential: &CredentialRecord) -> Value {
-    json!({
-        "id": credential.id,
-        "user": credential.user,
-        "role": credential.role,
-        "created": credential.created.format(&Rfc3339).unwrap_or_default(),
-        "expires": credential.expires.format(&Rfc3339).unwrap_or_default(),
-        "createdBy": credential.created_by,
-    })
+pub(crate) fn info(credential: CredentialRecord) -> CredentialInfo {
+    let CredentialRecord { id, user, role, created, expires, created_by, .. } = credential;
+    CredentialInfo { id, user, role, created: rfc3339(created), expires: rfc3339(expires), created_by }
 }
 
 pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
-    let request: Request = decode(body)?;
+    let request: CredentialRequest = decode(body)?;
     let role = client_role(&request.role).ok_or_else(|| {
         let message = format!("role: {:?} is not one of admin, operator, viewer", request.role);
         ApiError::from(Status::bad_request(message))
@@ -78,16 +56,17 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let lifetime = lifetime(request.ttl_seconds, TTL_DEFAULT, TTL_MAX)?;
     // Everything that can fail comes before the write, because only this response contains the credential.
     let servers = servers(api.cluster())?;
-    let mut response = match request.kind {
-        Kind::Certificate => certificate(api, call, &user, &role, lifetime, request.csr.as_deref()).await?,
-        Kind::Token if request.csr.is_some() => {
+    let (secret, ca, expires) = match request.kind {
+        CredentialKind::Certificate => {
+            certificate(api, call, &user, &role, lifetime, request.csr.as_deref()).await?
+        }
+        CredentialKind::Token if request.csr.is_some() => {
             return Err(Status::bad_request("csr: not allowed for a bearer token").into());
         }
-        Kind::Token => token(api, call, user.clone(), request.role.clone(), lifetime).await?,
+        CredentialKind::Token => token(api, call, user.clone(), request.role.clone(), lifetime).await?,
     };
-    response["user"] = user.into();
-    response["role"] = request.role.into();
-    response["servers"] = servers.into();
+    let (secret, expires) = (Some(secret), rfc3339(expires));
+    let response = IssuedCredential { secret, ca, expires, user, role: request.role, servers };
     Ok(response::json(StatusCode::CREATED, &response))
 }
 
@@ -119,7 +98,7 @@ async fn certificate(
     role: &Role,
     lifetime: Duration,
     request: Option<&str>,
-) -> Result<Value, ApiError> {
+) -> Result<Issued, ApiError> {
     let issued = api.cluster().issuer().issue_client(user, role, lifetime, request, call.now).await?;
     tracing::info!(
         "{} at {} has created a certificate for user {user} in group {}, valid until {}",
@@ -128,12 +107,11 @@ async fn certificate(
         role.group(),
         issued.expires
     );
-    Ok(json!({
-        "certificate": issued.certificate,
-        "key": issued.key,
-        "ca": issued.bundle,
-        "expires": issued.expires.format(&Rfc3339).unwrap_or_default(),
-    }))
+    Ok((
+        Secret::Certificate { certificate: issued.certificate, key: issued.key },
+        issued.bundle,
+        issued.expires,
+    ))
 }
 
 async fn token(
@@ -142,7 +120,7 @@ async fn token(
     user: String,
     role: String,
     lifetime: Duration,
-) -> Result<Value, ApiError> {
+) -> Result<Issued, ApiError> {
     let cluster = api.cluster();
     let existing = cluster.records.list::<CredentialRecord>(records::CREDENTIALS).await?;
     let then = delete_expired(&existing, call.now);
@@ -165,12 +143,8 @@ async fn token(
         other: Other::new(),
     };
     create_record(api, call, records::credential_key(&token.id), &record, then).await?;
-    Ok(json!({
-        "id": record.id,
-        "token": token.to_string(),
-        "ca": cluster.keyring.keys().borrow().bundle.concat(),
-        "expires": record.expires.format(&Rfc3339).unwrap_or_default(),
-    }))
+    let ca = cluster.keyring.keys().borrow().bundle.concat();
+    Ok((Secret::Token { id: record.id, token: token.to_string() }, ca, record.expires))
 }
 
 /// Deletes tokens that expired more than a day ago. This happens only when a token is created, because a clock that

@@ -1,12 +1,15 @@
 //! `POST /cluster/feature-level`: raises the feature level without the members that do not answer.
 
+use std::collections::BTreeSet;
+
 use appliance_cluster::members::raise_feature_level::{self, Raised};
+use appliance_cluster::records::MemberId;
+use appliance_protocol::members::LevelRaised;
 use appliance_registry::error::ApiError;
 use appliance_resources::Reason;
 use bytes::Bytes;
 use http::StatusCode;
 use serde::Deserialize;
-use serde_json::json;
 
 use super::{decode, status};
 use crate::api::{Answer, Api};
@@ -20,7 +23,8 @@ struct Raise {}
 
 pub(crate) async fn raise(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let Raise {} = decode(body)?;
-    let reachable = status::status(api).await?.reachable();
+    let reachable = status::status(api).await?.members.into_iter().filter(|member| member.reachable);
+    let reachable: BTreeSet<MemberId> = reachable.filter_map(|member| member.id.parse().ok()).collect();
     let is_reachable = |id| reachable.contains(&id);
     match raise_feature_level::raise_without_unreachable(api.cluster(), &call.author()?, is_reachable).await?
     {
@@ -33,7 +37,7 @@ pub(crate) async fn raise(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
                 ));
             }
             tracing::warn!("{message}, by {}", call.caller.name());
-            let answer = json!({"message": message, "featureLevel": level, "without": without});
+            let answer = LevelRaised { message, feature_level: level, without };
             Ok(response::json(StatusCode::OK, &answer))
         }
         Raised::HeldBack { level, by } => {

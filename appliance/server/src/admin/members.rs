@@ -2,31 +2,14 @@
 
 use appliance_cluster::members::membership::{self, MemberRef};
 use appliance_cluster::records::MemberId;
+use appliance_protocol::members::{Demotion, MemberChanged, MemberName, Transfer, Transferred};
 use bytes::Bytes;
 use http::StatusCode;
-use serde::Deserialize;
-use serde_json::json;
 
 use crate::admin::decode;
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::response;
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Transfer {
-    /// The id or name of the new leader; `None` if any voter can become the leader.
-    #[serde(default)]
-    to: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Demotion {
-    /// Remove the member from the Raft group, so that it is a replica.
-    #[serde(default)]
-    replica: bool,
-}
 
 pub(crate) async fn promote(api: &Api, call: &Call<'_>, member: &str) -> Answer {
     let member = membership::find(api.cluster(), member).await?;
@@ -60,8 +43,8 @@ fn success(call: &Call<'_>, member: &MemberRef, change: &str) -> Answer {
     let name = if member.name.is_empty() { "without a name" } else { &member.name };
     let message = format!("member {} ({name}) {change}", member.id);
     tracing::info!("requested by {}: {message}", call.caller.name());
-    let member = json!({"id": member.id, "name": member.name});
-    Ok(response::json(StatusCode::OK, &json!({"message": message, "member": member})))
+    let member = MemberName { id: member.id.to_string(), name: member.name.clone() };
+    Ok(response::json(StatusCode::OK, &MemberChanged { message, member }))
 }
 
 pub(crate) async fn transfer(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
@@ -77,5 +60,5 @@ pub(crate) async fn transfer(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     let name =
         membership::find_local(api.cluster(), &id).map_or_else(|_| String::new(), |member| member.name);
     tracing::info!("{} transferred the leadership to member {id} ({name})", call.caller.name());
-    Ok(response::json(StatusCode::OK, &json!({"leader": {"id": id, "name": name}})))
+    Ok(response::json(StatusCode::OK, &Transferred { leader: MemberName { id, name } }))
 }

@@ -16,12 +16,17 @@ pub(crate) mod questions;
 pub(crate) mod recovery;
 pub(crate) mod snapshot_download;
 pub(crate) mod status;
+fn rfc3339(time: OffsetDateTime) -> String {
+    time.format(&Rfc3339).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests;
 pub(crate) mod tokens;
 
 use appliance_cluster::records::record_store::{self, TxnResult};
 use appliance_cluster::records::{self, reported_addresses};
+use appliance_protocol::credentials::List;
 use appliance_registry::error::{ApiError, unavailable};
 use appliance_resources::{Reason, Status};
 use appliance_storage::{Compare, Key, Op};
@@ -29,7 +34,8 @@ use bytes::Bytes;
 use http::StatusCode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 use self::lifetime::lifetime;
 use crate::api::{Answer, Api};
@@ -57,14 +63,14 @@ pub(crate) async fn respond<B: RequestBody>(
         if *target == ClusterTarget::Questions { questions::REQUEST_BYTES_MAX } else { REQUEST_BYTES_MAX };
     let body = body::read_up_to(body, limit).await?;
     match target {
-        ClusterTarget::ListTokens => list_records(api, records::TOKENS, tokens::to_json).await,
+        ClusterTarget::ListTokens => list_records(api, records::TOKENS, tokens::info).await,
         ClusterTarget::CreateToken => tokens::create(api, call, &body).await,
         ClusterTarget::RevokeToken(id) => {
             revoke(api, call, records::token_key(id), &format!("token {id}")).await
         }
         ClusterTarget::Authority => ca::get(api).await,
         ClusterTarget::RotateAuthority => ca::rotate(api, call, &body).await,
-        ClusterTarget::ListCredentials => list_records(api, records::CREDENTIALS, credentials::to_json).await,
+        ClusterTarget::ListCredentials => list_records(api, records::CREDENTIALS, credentials::info).await,
         ClusterTarget::CreateCredential => credentials::create(api, call, &body).await,
         ClusterTarget::RevokeCredential(id) => {
             revoke(api, call, records::credential_key(id), &format!("credential {id}")).await
@@ -90,10 +96,14 @@ pub(crate) async fn respond<B: RequestBody>(
 }
 
 /// Lists all records below `prefix`.
-async fn list_records<T: DeserializeOwned>(api: &Api, prefix: &str, to_json: fn(&T) -> Value) -> Answer {
+async fn list_records<T: DeserializeOwned, I: Serialize>(
+    api: &Api,
+    prefix: &str,
+    info: fn(T) -> I,
+) -> Answer {
     let records = api.cluster().records.list::<T>(prefix).await?;
-    let items: Vec<Value> = records.iter().map(|record| to_json(&record.value)).collect();
-    Ok(response::json(StatusCode::OK, &json!({ "items": items })))
+    let items = records.into_iter().map(|record| info(record.value)).collect();
+    Ok(response::json(StatusCode::OK, &List { items }))
 }
 
 /// Creates a record whose key contains a random id. `then` are other writes of the same transaction.

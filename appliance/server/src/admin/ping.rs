@@ -5,34 +5,21 @@ use std::time::{Duration, Instant};
 use appliance_agent::questions::Question;
 use appliance_agent::questions::ask_nodes::AskNodes;
 use appliance_cluster::records::feature_level::{self, REPLICAS};
+use appliance_protocol::members::{Ping, PingResult};
+use appliance_protocol::path;
 use appliance_registry::error::{ApiError, unavailable};
 use appliance_resources::Reason;
 use bytes::Bytes;
 use http::StatusCode;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::decode;
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::response;
 
-/// The path of the request.
-const PATH: &str = "/cluster/ping";
-
 /// The longest time limit.
 pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(60);
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Ping {
-    #[serde(default = "default_timeout")]
-    timeout_ms: u64,
-}
-
-fn default_timeout() -> u64 {
-    5_000
-}
 
 pub(crate) async fn ping(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let request: Ping = decode(body)?;
@@ -47,16 +34,17 @@ pub(crate) async fn ping(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
             return Err(unavailable("this node is not in the Raft group any more").into());
         }
         // Only a member of the Raft group has connections to the others. It needs the whole time limit if a node does not answer.
-        let answer: Value = cluster.ask_group(&cluster.client_tls(), PATH, body, time_limit * 2).await?;
+        let answer: Value =
+            cluster.ask_group(&cluster.client_tls(), path::PING, body, time_limit * 2).await?;
         return Ok(response::json(StatusCode::OK, &answer));
     }
     let nodes = cluster.records.members_local()?.into_iter().map(|member| member.name).collect();
     let (ask, start) = (AskNodes { question: Question::Ping, nodes, time_limit }, Instant::now());
     let answers = ask.send_directly(cluster).await?;
-    let answer = json!({
-        "answered": answers.len(),
-        "missing": ask.nodes.iter().filter(|node| !answers.contains_key(*node)).collect::<Vec<_>>(),
-        "milliseconds": u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX),
-    });
+    let answer = PingResult {
+        answered: answers.len(),
+        missing: ask.nodes.iter().filter(|node| !answers.contains_key(*node)).cloned().collect(),
+        milliseconds: u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX),
+    };
     Ok(response::json(StatusCode::OK, &answer))
 }

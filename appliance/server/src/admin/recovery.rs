@@ -8,28 +8,16 @@ use appliance_cluster::recovery::{quorum_probe, recover, reseed};
 use appliance_cluster::status::cluster_status::reachable_within;
 use appliance_consensus::Status as RaftStatus;
 use appliance_consensus::transport::OutboundState;
+use appliance_protocol::members::{Message, Recovery};
 use appliance_registry::error::ApiError;
 use appliance_resources::{Reason, Status};
 use bytes::Bytes;
 use http::StatusCode;
-use serde::Deserialize;
-use serde_json::json;
 
 use crate::admin::decode;
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::response;
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Recover {
-    /// The id of the cluster. It protects against a request to the wrong host.
-    #[serde(default)]
-    cluster: String,
-    /// Recover although enough voters for a quorum answer.
-    #[serde(default)]
-    force: bool,
-}
 
 fn conflict(message: impl Into<String>) -> ApiError {
     ApiError::new(409, Some(Reason::Conflict), message)
@@ -38,7 +26,7 @@ fn conflict(message: impl Into<String>) -> ApiError {
 /// Makes a new cluster of this member alone, with its data.
 pub(crate) async fn recover(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let cluster = api.cluster();
-    let request: Recover = decode(body)?;
+    let request: Recovery = decode(body)?;
     if request.cluster != cluster.cluster_id {
         return Err(conflict(format!(
             "the request must contain the id of the cluster: this member belongs to cluster {}, not to {:?}",
@@ -156,7 +144,7 @@ fn check_others_have_majority(
 }
 
 fn accepted(message: &str) -> Answer {
-    Ok(response::json(StatusCode::ACCEPTED, &json!({"message": message})))
+    Ok(response::json(StatusCode::ACCEPTED, &Message { message: message.to_owned() }))
 }
 
 #[cfg(test)]

@@ -6,12 +6,13 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
+use appliance_protocol::header::{CLUSTER_HEADER, REVISION_HEADER};
 use appliance_registry::error::ApiError;
 use appliance_registry::options::Freshness;
 use appliance_resources::Status;
 use appliance_storage::Snapshot;
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
+use http::header::{CONTENT_TYPE, HeaderValue};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 
@@ -31,12 +32,6 @@ const CHUNKS_MAX: usize = 4;
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 const RETRY_SECONDS: u32 = 5;
-
-/// The revision of the snapshot.
-const REVISION_HEADER: HeaderName = HeaderName::from_static("appliance-revision");
-
-/// The id of the cluster.
-const CLUSTER_HEADER: HeaderName = HeaderName::from_static("appliance-cluster");
 
 /// Sends the latest state. With `resourceVersion=0`, sends the state of this member, which needs no quorum.
 pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {

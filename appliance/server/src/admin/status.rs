@@ -11,25 +11,24 @@ use appliance_cluster::peers::member_client;
 use appliance_cluster::peers::peers_file::{self, MemberAddresses};
 use appliance_cluster::records::feature_level::{self, REPLICAS};
 use appliance_cluster::records::{MemberId, author};
-use appliance_cluster::status::cluster_status::{ClusterStatus, StatusInputs};
+use appliance_cluster::status::cluster_status::{QuorumStatus, StatusInputs};
 use appliance_cluster::status::node_reports::HostStatus;
 use appliance_consensus::transport::OutboundState;
+use appliance_protocol::path;
+use appliance_protocol::status::{ClusterStatus, History};
 use appliance_registry::error::{ApiError, unavailable};
 use appliance_registry::history::Usage;
 use appliance_registry::stored::POLICY_PREFIX;
 use appliance_resources::{Kind, NodeReport, NodeReportStatus, ResourceKey};
 use appliance_storage::{Key, Outline, Reader, Revision};
 use http::{Method, StatusCode};
-use serde::Serialize;
 use tokio::time::timeout;
 
+use super::rfc3339;
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::leader_proxy::leader_servers;
 use crate::response::json;
-
-/// The path of [`received_hosts`].
-const HOSTS_PATH: &str = "/cluster/hosts";
 
 /// Time limit for the answer of the leader. The status must also work while the network does not.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -43,23 +42,19 @@ const REVISIONS_MAX: usize = 1_000;
 /// What each node has reported last.
 type Hosts = BTreeMap<MemberId, HostStatus>;
 
-/// The response for users.
-#[derive(Serialize)]
-struct Response {
-    #[serde(flatten)]
-    status: ClusterStatus,
-    history: Usage,
-}
-
 pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
     let status = status(api).await?;
     match call.caller.role() {
         Some(Role::Node(_)) => {
-            Ok(json(StatusCode::OK, &status.quorum_status(api.cluster().recovered_from.clone())))
+            Ok(json(StatusCode::OK, &QuorumStatus::new(status, api.cluster().recovered_from.clone())))
         }
         _ => {
-            let history = api.registry.history().usage()?;
-            Ok(json(StatusCode::OK, &Response { status, history }))
+            let Usage { bytes, limit_bytes, oldest_revision, oldest_time, complete_revision } =
+                api.registry.history().usage()?;
+            let oldest_time = oldest_time.map(rfc3339);
+            let history =
+                Some(History { bytes, limit_bytes, oldest_revision, oldest_time, complete_revision });
+            Ok(json(StatusCode::OK, &ClusterStatus { history, ..status }))
         }
     }
 }
@@ -134,7 +129,7 @@ async fn hosts(api: &Api) -> Result<Hosts, ApiError> {
     }
     for server in leader_servers(cluster)? {
         let answer =
-            member_client::request(&server, cluster.client_tls(), Method::GET, HOSTS_PATH, Vec::new());
+            member_client::request(&server, cluster.client_tls(), Method::GET, path::HOSTS, Vec::new());
         if let Ok(Ok(hosts)) = timeout(LEADER_TIMEOUT, answer).await {
             return Ok(hosts);
         }

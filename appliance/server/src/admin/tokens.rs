@@ -6,16 +6,14 @@ use appliance_cluster::access::token::JoinToken;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::peers::own_addresses::reachable_host;
 use appliance_cluster::records::{self, Other, TokenRecord, whole_seconds};
+use appliance_protocol::credentials::{IssuedToken, TokenInfo, TokenRequest};
 use appliance_registry::error::ApiError;
 use appliance_resources::{Reason, Status};
 use bytes::Bytes;
 use http::StatusCode;
-use serde::Deserialize;
-use serde_json::{Value, json};
 use time::Duration;
-use time::format_description::well_known::Rfc3339;
 
-use crate::admin::{create_record, decode, lifetime};
+use crate::admin::{create_record, decode, lifetime, rfc3339};
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::response::{self, warn};
@@ -32,31 +30,15 @@ const DESCRIPTION_BYTES_MAX: usize = 256;
 /// The only role that a token can have.
 const ROLE: &str = "node";
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-struct Request {
-    ttl_seconds: Option<u64>,
-    uses: Option<u32>,
-    role: Option<String>,
-    description: String,
-}
-
 /// A token without its hash.
-pub(crate) fn to_json(token: &TokenRecord) -> Value {
-    json!({
-        "id": token.id,
-        "role": token.role,
-        "created": token.created.format(&Rfc3339).unwrap_or_default(),
-        "expires": token.expires.format(&Rfc3339).unwrap_or_default(),
-        "usesLeft": token.uses_left,
-        "usedBy": token.used_by,
-        "createdBy": token.created_by,
-        "description": token.description,
-    })
+pub(crate) fn info(token: TokenRecord) -> TokenInfo {
+    let TokenRecord { id, role, uses_left, used_by, created_by, description, .. } = token;
+    let (created, expires) = (rfc3339(token.created), rfc3339(token.expires));
+    TokenInfo { id, role, created, expires, uses_left, used_by, created_by, description }
 }
 
 pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
-    let request: Request = decode(body)?;
+    let request: TokenRequest = decode(body)?;
     let lifetime = lifetime(request.ttl_seconds, TTL_DEFAULT, TTL_MAX)?;
     check(&request)?;
     let cluster = api.cluster();
@@ -85,9 +67,8 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         other: Other::new(),
     };
     create_record(api, call, records::token_key(&token.id), &record, Vec::new()).await?;
-    let mut response = to_json(&record);
-    response["token"] = token.to_string().into();
-    response["join"] = format!("appliance run --join {address} --token {token}").into();
+    let join = format!("appliance run --join {address} --token {token}");
+    let response = IssuedToken { info: info(record), token: token.to_string(), join };
     let warning = reachable_host(&address).is_none().then(|| {
         format!(
             "other hosts cannot connect to {address}, the only known address of this cluster: restart this node with \
@@ -97,14 +78,16 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     Ok(warn(response::json(StatusCode::CREATED, &response), warning.as_slice()))
 }
 
-fn check(request: &Request) -> Result<(), ApiError> {
+fn check(request: &TokenRequest) -> Result<(), ApiError> {
     let invalid = |message: String| Err(Status::bad_request(message).into());
     match request {
-        Request { role: Some(role), .. } if role != ROLE => {
+        TokenRequest { role: Some(role), .. } if role != ROLE => {
             invalid(format!("role: {role:?} is not supported; use {ROLE:?}"))
         }
-        Request { uses: Some(0), .. } => invalid("uses: must be at least 1, or null for no limit".to_owned()),
-        Request { description, .. } if description.len() > DESCRIPTION_BYTES_MAX => {
+        TokenRequest { uses: Some(0), .. } => {
+            invalid("uses: must be at least 1, or null for no limit".to_owned())
+        }
+        TokenRequest { description, .. } if description.len() > DESCRIPTION_BYTES_MAX => {
             invalid(format!("description: is longer than {DESCRIPTION_BYTES_MAX} bytes"))
         }
         _ => Ok(()),

@@ -1,18 +1,21 @@
 //! `ca`: shows the certificate authority of the cluster, and replaces it in two steps.
 
-use serde_json::{Value, json};
+use appliance_protocol::ca::{CaCertificate, CaStatus, Rotate};
+use appliance_protocol::path;
 
 use super::args::{Ca, CaRotate};
-use super::{cluster_error, confirm, object_table, render};
+use super::{confirm, get, post, render};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::object::{self, text};
+use crate::output::table::Table;
+use crate::response::decode;
 
 pub(crate) async fn run(verb: Ca, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match verb {
         Ca::Status(format) => {
-            let answer = env.client()?.get("/cluster/ca").await.map_err(cluster_error)?;
-            env.console.out(&render(format.output, &answer, |_| describe(&answer)));
+            let answer = get(&env.client()?, path::CA).await?;
+            let status = decode(&answer)?;
+            env.console.out(&render(format.output, &answer, |_| describe(&status)));
             Ok(ExitStatus::Success)
         }
         Ca::Rotate(args) => rotate(&args, env).await,
@@ -22,19 +25,15 @@ pub(crate) async fn run(verb: Ca, env: &mut Environment) -> Result<ExitStatus, C
 async fn rotate(args: &CaRotate, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     if args.finish || args.force {
-        let now = client.get("/cluster/ca").await.map_err(cluster_error)?;
-        let question = question(args, &waiting(&now))?;
+        let now = get(&client, path::CA).await?;
+        let question = question(args, &decode::<CaStatus>(&now)?.waiting_for.join(", "))?;
         confirm(env, args.yes, &question)?;
     }
-    let wanted = json!({"finish": args.finish, "force": args.force});
-    let answer = client.create("/cluster/ca/rotate", &wanted).await.map_err(cluster_error)?;
-    env.console.out(&render(args.format.output, &answer, |_| describe(&answer)));
+    let wanted = Rotate { finish: args.finish, force: args.force };
+    let answer = post(&client, path::CA_ROTATE, &wanted).await?;
+    let status = decode(&answer)?;
+    env.console.out(&render(args.format.output, &answer, |_| describe(&status)));
     Ok(ExitStatus::Success)
-}
-
-/// The members that are not ready.
-fn waiting(answer: &Value) -> String {
-    text(answer, "/waitingFor").replace(',', ", ")
 }
 
 /// The question that the operator must confirm. It is an error if members are not ready, unless `--force` is given.
@@ -63,22 +62,20 @@ fn question(args: &CaRotate, waiting: &str) -> Result<String, String> {
 }
 
 /// The certificates, the progress of a rotation, and the next step.
-fn describe(answer: &Value) -> String {
-    let certificates = object::array(answer, "/certificates");
-    let columns = [("SHA256", "/sha256"), ("STATE", "/state"), ("EXPIRES", "/notAfter")];
-    let mut table = object_table(certificates, &columns);
-    for row in &mut table.rows {
-        row[0] = row[0].chars().take(FINGERPRINT_CHARS).collect();
-    }
-    let waiting = waiting(answer);
-    let next = match (answer["message"].as_str(), answer["phase"].as_str()) {
-        _ if !waiting.is_empty() => format!("Waiting for: {waiting}"),
-        (Some(message), _) if !message.is_empty() => message.to_string(),
-        (_, Some("stable")) => "There is no rotation in progress.".to_string(),
+fn describe(status: &CaStatus) -> String {
+    let CaStatus { generation, phase, certificates, waiting_for, message } = status;
+    let row = |CaCertificate { sha256, not_after, state }| {
+        let fingerprint = sha256.unwrap_or_default().chars().take(FINGERPRINT_CHARS).collect();
+        vec![fingerprint, state, not_after.unwrap_or_default()]
+    };
+    let table = Table::new(&["SHA256", "STATE", "EXPIRES"], certificates.iter().cloned().map(row).collect());
+    let next = match phase.as_str() {
+        _ if !waiting_for.is_empty() => format!("Waiting for: {}", waiting_for.join(", ")),
+        _ if !message.is_empty() => message.clone(),
+        "stable" => "There is no rotation in progress.".to_string(),
         _ => "The rotation continues automatically.".to_string(),
     };
-    let unfinished = certificates.iter().any(|certificate| certificate["state"] == "previous");
-    let (generation, phase) = (text(answer, "/generation"), text(answer, "/phase"));
+    let unfinished = certificates.iter().any(|certificate| certificate.state == "previous");
     let phase = match (phase.as_str(), unfinished) {
         // The node reports "stable" although the operator must still finish the rotation.
         ("stable", true) => "waiting for --finish",

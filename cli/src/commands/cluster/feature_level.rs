@@ -1,9 +1,11 @@
 //! `cluster raise-feature-level`: raises the feature level without the old members that are switched off.
 
+use appliance_protocol::path;
 use serde_json::json;
 
 use super::args::RaiseFeatureLevel;
-use super::{cluster_error, cluster_status, confirm, print_message};
+use super::{cluster_status, confirm, post, print_message};
+use crate::cluster_status::advice::members_below_highest_level;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 
@@ -13,7 +15,7 @@ pub(crate) async fn run(args: &RaiseFeatureLevel, env: &mut Environment) -> Resu
     let Some(level) = status.feature_level else {
         return Err("this node runs a version without feature levels: use another node with --server".into());
     };
-    let older = status.members_below_highest_level().join(", ");
+    let older = members_below_highest_level(&status).join(", ");
     if older.is_empty() {
         env.console.out(&format!(
             "Nothing to do: the feature level is {level}, and no member keeps it from rising.\n"
@@ -25,7 +27,7 @@ pub(crate) async fn run(args: &RaiseFeatureLevel, env: &mut Environment) -> Resu
          until it is upgraded. The level cannot be lowered again."
     );
     confirm(env, args.yes, &question)?;
-    let answer = client.create("/cluster/feature-level", &json!({})).await.map_err(cluster_error)?;
+    let answer = post(&client, path::FEATURE_LEVEL, &json!({})).await?;
     print_message(env, &answer, "The feature level is raised.");
     Ok(ExitStatus::Success)
 }

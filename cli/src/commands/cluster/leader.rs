@@ -1,18 +1,18 @@
 //! `leader transfer`: transfers leadership to another voter.
 
-use serde_json::json;
+use appliance_protocol::members::{Transfer, Transferred};
+use appliance_protocol::path;
 
 use super::args::Leader;
-use super::cluster_error;
+use super::post;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::object::text;
+use crate::response::decode;
 
 pub(crate) async fn run(verb: Leader, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let Leader::Transfer { member } = verb;
-    let answer =
-        env.client()?.create("/cluster/leader", &json!({"to": member})).await.map_err(cluster_error)?;
-    let leader = &answer["leader"];
-    env.console.out(&format!("{} ({}) is the leader.\n", text(leader, "/name"), text(leader, "/id")));
+    let answer = post(&env.client()?, path::LEADER, &Transfer { to: member }).await?;
+    let Transferred { leader } = decode(&answer)?;
+    env.console.out(&format!("{} ({}) is the leader.\n", leader.name, leader.id));
     Ok(ExitStatus::Success)
 }

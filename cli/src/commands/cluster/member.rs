@@ -1,10 +1,12 @@
 //! `member`: lists, promotes, demotes and removes members.
 
+use appliance_protocol::members::Demotion;
+use appliance_protocol::path;
 use serde_json::{Value, json};
 
 use super::args::Member;
-use super::{cluster_error, cluster_path, cluster_status, confirm, print_message, render};
-use crate::cluster_status::ClusterStatus;
+use super::{cluster_error, cluster_path, cluster_status, confirm, get, post, print_message, render};
+use crate::cluster_status::read;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::cluster_status::members;
@@ -12,19 +14,17 @@ use crate::output::cluster_status::members;
 pub(crate) async fn run(verb: Member, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match verb {
         Member::List(format) => {
-            let answer = env.client()?.get("/cluster/status").await.map_err(cluster_error)?;
+            let answer = get(&env.client()?, path::STATUS).await?;
             let list = json!({"items": answer["members"]});
-            let (status, now) = (ClusterStatus::read(&answer)?, env.now);
+            let (status, now) = (read(&answer)?, env.now);
             let text = render(format.output, &list, |wide| members(&status, now, wide).render());
             env.console.out(&text);
             Ok(ExitStatus::Success)
         }
         Member::Promote(args) => change(&args.member, "promote", json!({}), "is a voter", env).await,
-        Member::Demote { member, replica: false } => {
-            change(&member, "demote", json!({}), "is a learner", env).await
-        }
-        Member::Demote { member, replica: true } => {
-            change(&member, "demote", json!({"replica": true}), "is a replica", env).await
+        Member::Demote { member, replica } => {
+            let becomes = if replica { "is a replica" } else { "is a learner" };
+            change(&member, "demote", json!(Demotion { replica }), becomes, env).await
         }
         Member::Remove { member, yes } => remove(&member, yes, env).await,
     }
@@ -37,8 +37,8 @@ async fn change(
     becomes: &str,
     env: &mut Environment,
 ) -> Result<ExitStatus, CommandError> {
-    let path = cluster_path("members", member, verb);
-    let answer = env.client()?.create(&path, &request).await.map_err(cluster_error)?;
+    let path = cluster_path(path::MEMBERS, member, verb);
+    let answer = post(&env.client()?, &path, &request).await?;
     print_message(env, &answer, &format!("{member} {becomes}."));
     Ok(ExitStatus::Success)
 }
@@ -55,7 +55,7 @@ async fn remove(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStat
         member.name, member.id
     );
     confirm(env, yes, &question)?;
-    let path = cluster_path("members", &member.id, "");
+    let path = cluster_path(path::MEMBERS, &member.id, "");
     let answer = client.delete(&path, &json!({})).await.map_err(cluster_error)?;
     print_message(env, &answer, &format!("{} ({}) is removed.", member.name, member.id));
     env.console.out(&format!(

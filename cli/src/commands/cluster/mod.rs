@@ -18,29 +18,40 @@ pub(super) mod token;
 
 pub(super) use crate::args::cluster as args;
 
+use appliance_protocol::members::Message;
+use appliance_protocol::path;
+use appliance_protocol::status::ClusterStatus;
 use appliance_resources::yaml;
+use args::OutputFormat;
+use serde::Serialize;
 use serde_json::Value;
 
 use crate::api_path::encode_segment;
 use crate::client::Client;
-use crate::cluster_status::ClusterStatus;
+use crate::cluster_status::read;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::CommandError;
-use crate::object::text;
 use crate::output::json;
-use crate::output::table::Table;
-use args::OutputFormat;
+use crate::response::decode;
 
 /// The status of the cluster from the connected member.
 async fn cluster_status(client: &Client) -> Result<ClusterStatus, CommandError> {
-    Ok(ClusterStatus::read(&client.get("/cluster/status").await.map_err(cluster_error)?)?)
+    Ok(read(&get(client, path::STATUS).await?)?)
+}
+
+async fn get(client: &Client, path: &str) -> Result<Value, CommandError> {
+    client.get(path).await.map_err(cluster_error)
+}
+
+async fn post(client: &Client, path: &str, request: &impl Serialize) -> Result<Value, CommandError> {
+    client.create(path, &serde_json::json!(request)).await.map_err(cluster_error)
 }
 
 /// The API path of a named object, such as `/cluster/members/node2/promote`.
 fn cluster_path(collection: &str, name: &str, verb: &str) -> String {
     let slash = if verb.is_empty() { "" } else { "/" };
-    format!("/cluster/{collection}/{}{slash}{verb}", encode_segment(name))
+    format!("{collection}/{}{slash}{verb}", encode_segment(name))
 }
 
 /// Prints a response in the chosen format. `text` produces the table; its argument is true for the wide one.
@@ -53,20 +64,10 @@ fn render(output: OutputFormat, answer: &Value, text: impl FnOnce(bool) -> Strin
     }
 }
 
-/// A table of objects. Each column has a heading and the path of a field.
-fn object_table(objects: &[Value], columns: &[(&str, &str)]) -> Table {
-    let row = |object: &Value| columns.iter().map(|(_, path)| text(object, path)).collect();
-    let headings: Vec<&str> = columns.iter().map(|(heading, _)| *heading).collect();
-    Table::new(&headings, objects.iter().map(row).collect())
-}
-
 /// Prints the message of a response, or `otherwise` if it has none.
 fn print_message(env: &mut Environment, answer: &Value, otherwise: &str) {
-    let message = match answer.get("message").and_then(Value::as_str) {
-        Some(message) if !message.is_empty() => message,
-        _ => otherwise,
-    };
-    env.console.out(&format!("{message}\n"));
+    let Message { message } = decode(answer).unwrap_or_default();
+    env.console.out(&format!("{}\n", if message.is_empty() { otherwise } else { &message }));
 }
 
 /// Asks for confirmation. Without a terminal, `--yes` is required.

@@ -1,23 +1,22 @@
 //! `cluster ping`: asks every host to answer, and names those that do not.
 
-use serde_json::json;
+use appliance_protocol::members::{Ping, PingResult};
+use appliance_protocol::path;
 
-use super::args::Ping;
-use super::cluster_error;
+use super::{args, post};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::object::array;
+use crate::response::decode;
 
-pub(crate) async fn run(args: &Ping, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let request = json!({"timeoutMs": u64::try_from(args.timeout.as_millis()).unwrap_or(u64::MAX)});
-    let answer = env.client()?.create("/cluster/ping", &request).await.map_err(cluster_error)?;
-    let missing: Vec<&str> = array(&answer, "/missing").iter().filter_map(|name| name.as_str()).collect();
-    let answered = answer["answered"].as_u64().unwrap_or(0);
+pub(crate) async fn run(args: &args::Ping, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let request = Ping { timeout_ms: u64::try_from(args.timeout.as_millis()).unwrap_or(u64::MAX) };
+    let answer = post(&env.client()?, path::PING, &request).await?;
+    let PingResult { answered, missing, milliseconds } = decode(&answer)?;
     if missing.is_empty() {
-        env.console.out(&format!("All {answered} hosts answered within {} ms.\n", answer["milliseconds"]));
+        env.console.out(&format!("All {answered} hosts answered within {milliseconds} ms.\n"));
         return Ok(ExitStatus::Success);
     }
-    let all = answered + missing.len() as u64;
+    let all = answered + missing.len();
     env.console.out(&format!("{answered} of {all} hosts answered. No answer from {}.\n", missing.join(", ")));
     Ok(ExitStatus::Failure)
 }

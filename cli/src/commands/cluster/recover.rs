@@ -5,16 +5,19 @@
 
 use std::time::{Duration, Instant};
 
-use serde_json::json;
+use appliance_protocol::credentials::{IssuedToken, TokenRequest};
+use appliance_protocol::members::Recovery;
+use appliance_protocol::path;
+use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
 
 use super::args::Recover;
-use super::{cluster_error, cluster_status};
+use super::{cluster_status, post};
 use crate::client::Client;
-use crate::cluster_status::{ClusterStatus, MemberStatus, RecoveryCandidate};
+use crate::cluster_status::{RecoveryCandidate, read, recovery_candidate};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::object::text;
 use crate::output::table::Table;
+use crate::response::decode;
 
 /// Time limit for the restart of the node. A large store takes longer.
 const WAIT_MAX: Duration = Duration::from_secs(120);
@@ -40,12 +43,8 @@ pub(crate) async fn run(args: &Recover, env: &mut Environment) -> Result<ExitSta
     check_for_election(args, &status)?;
     check_for_newer_data(args, &status, &name)?;
     confirm(args, &status, env)?;
-    // Older nodes do not know the field `force`.
-    let wanted = match args.force {
-        true => json!({"cluster": status.cluster, "force": true}),
-        false => json!({"cluster": status.cluster}),
-    };
-    client.create("/cluster/recover", &wanted).await.map_err(cluster_error)?;
+    let wanted = Recovery { cluster: status.cluster.clone(), force: args.force };
+    post(&client, path::RECOVER, &wanted).await?;
     env.console.err(&format!("{name} restarts as the only member …\n"));
     let revision = wait_until_recovered(&client).await?;
     env.console
@@ -67,7 +66,7 @@ fn describe_losses(status: &ClusterStatus, here: &str) -> String {
         };
         vec![
             member.name.clone(),
-            member.role.clone(),
+            member.role.to_string(),
             state.to_string(),
             number(member.applied),
             number(member.last),
@@ -76,10 +75,10 @@ fn describe_losses(status: &ClusterStatus, here: &str) -> String {
         ]
     };
     let headings = ["NAME", "ROLE", "STATE", "APPLIED", "LAST", "LAST TERM", "REVISION"];
-    let has_row = |member: &&MemberStatus| is_in_group(member) || status.is_answering(member);
+    let has_row = |member: &&MemberStatus| member.is_in_group() || status.is_answering(member);
     let rows = status.members.iter().filter(has_row).map(row).collect();
     let lost: Vec<&str> =
-        status.missing().filter(|member| is_in_group(member)).map(|member| member.name.as_str()).collect();
+        status.missing().filter(|member| member.is_in_group()).map(|member| member.name.as_str()).collect();
     let lost = if lost.is_empty() { "the unreachable members".to_string() } else { lost.join(", ") };
     // One member of two has no quorum, so it cannot give the other a new copy of the data.
     let exception = match status.voters().count() {
@@ -87,7 +86,7 @@ fn describe_losses(status: &ClusterStatus, here: &str) -> String {
         _ => String::new(),
     };
     let on_replica = match status.answering_member() {
-        Some(member) if !is_in_group(member) => format!(
+        Some(member) if !member.is_in_group() => format!(
             "{here} is a replica, and has no key of the certificate authority. If one of the members above still runs, recover there. \
              A recovery here creates a new authority: all kubeconfigs become invalid, and each host must join again with a token.\n"
         ),
@@ -104,11 +103,6 @@ fn describe_losses(status: &ClusterStatus, here: &str) -> String {
         status.quorum_size(),
         Table::new(&headings, rows).render(),
     )
-}
-
-/// Whether a member is a voter or a learner.
-fn is_in_group(member: &MemberStatus) -> bool {
-    ["voter", "learner"].contains(&member.role.as_str())
 }
 
 /// Refuses if enough voters for a quorum are reachable, because there may only be an election.
@@ -131,7 +125,7 @@ fn check_for_newer_data(args: &Recover, status: &ClusterStatus, here: &str) -> R
         return Ok(());
     }
     let command = "run `appliance ctl recover` there, or use --force here and lose the newer data";
-    match status.recovery_candidate() {
+    match recovery_candidate(status) {
         Some(RecoveryCandidate::One(name)) if name != here => {
             Err(format!("{name} has newer data than {here}: {command}").into())
         }
@@ -175,14 +169,14 @@ fn confirm(args: &Recover, status: &ClusterStatus, env: &mut Environment) -> Res
 }
 
 /// Waits until the node has a quorum. Returns its revision.
-async fn wait_until_recovered(client: &Client) -> Result<String, CommandError> {
+async fn wait_until_recovered(client: &Client) -> Result<u64, CommandError> {
     let started = Instant::now();
     let mut last = String::new();
     while started.elapsed() < WAIT_MAX {
         tokio::time::sleep(POLL_INTERVAL).await;
-        match client.get("/cluster/status").await {
-            Ok(answer) => match ClusterStatus::read(&answer) {
-                Ok(status) if status.quorum => return Ok(text(&answer, "/revision")),
+        match client.get(path::STATUS).await {
+            Ok(answer) => match read(&answer) {
+                Ok(status) if status.quorum => return Ok(status.revision.unwrap_or(0)),
                 Ok(_) => last = "it has no quorum yet".to_string(),
                 Err(error) => last = error,
             },
@@ -204,19 +198,23 @@ async fn join_commands(client: &Client, before: &ClusterStatus) -> Result<String
     let others: Vec<&str> = before
         .members
         .iter()
-        .filter(|member| !before.is_answering(member) && member.role != "removed")
+        .filter(|member| !before.is_answering(member) && member.role != MemberRole::Removed)
         .map(|member| member.name.as_str())
         .collect();
     if others.is_empty() {
         return Ok(String::new());
     }
-    let wanted =
-        json!({"ttlSeconds": TOKEN_SECONDS, "uses": null, "role": "node", "description": "after recovery"});
-    let token = client.create("/cluster/tokens", &wanted).await.map_err(cluster_error)?;
+    let wanted = TokenRequest {
+        ttl_seconds: Some(TOKEN_SECONDS),
+        uses: None,
+        role: Some("node".to_string()),
+        description: "after recovery".to_string(),
+    };
+    let token = post(client, path::TOKENS, &wanted).await?;
     let names = others.join(", ");
-    let join = text(&token, "/join");
+    let IssuedToken { join, .. } = decode(&token)?;
     let advice = match before.answering_member() {
-        Some(member) if !is_in_group(member) => {
+        Some(member) if !member.is_in_group() => {
             format!(
                 "The other hosts ({names}) do not know the new certificate authority. Run this on each of them:"
             )

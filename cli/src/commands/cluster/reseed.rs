@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
+use appliance_protocol::path;
 use serde_json::json;
 
-use super::{cluster_error, cluster_status, confirm, print_message};
+use super::{cluster_status, confirm, post, print_message};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 
@@ -22,7 +23,7 @@ pub(crate) async fn run(
         "{name} will move its data aside and fetch a new copy from its peers. It keeps enforcing its last policy meanwhile."
     );
     confirm(env, yes, &question)?;
-    let answer = client.create("/cluster/reseed", &json!({})).await.map_err(cluster_error)?;
+    let answer = post(&client, path::RESEED, &json!({})).await?;
     let done = format!("{name} fetches a new copy; `appliance ctl cluster status` shows the progress.");
     print_message(env, &answer, &done);
     Ok(ExitStatus::Success)

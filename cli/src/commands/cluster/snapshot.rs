@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use appliance_protocol::path;
 use serde_json::Value;
 
 use super::args::{Snapshot, SnapshotRestore, SnapshotSave, SnapshotStatus};
@@ -23,7 +24,7 @@ pub(crate) async fn run(verb: Snapshot, env: &mut Environment) -> Result<ExitSta
 }
 
 async fn save(args: &SnapshotSave, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let path = with_query("/cluster/snapshot", &[("resourceVersion", args.stale.then_some("0"))]);
+    let path = with_query(path::SNAPSHOT, &[("resourceVersion", args.stale.then_some("0"))]);
     let client = env.client()?;
     if args.file == Path::new("-") {
         let saved = client.download(&path, &mut std::io::stdout().lock()).await.map_err(save_error)?;

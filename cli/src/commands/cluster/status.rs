@@ -3,6 +3,8 @@
 //! If several servers are known, a member with a quorum is preferred, because a disconnected or removed member has old
 //! information.
 
+use appliance_protocol::path;
+use appliance_protocol::status::ClusterStatus;
 use appliance_resources::Kind;
 use serde_json::Value;
 
@@ -10,7 +12,7 @@ use super::args::{OutputFlag, OutputFormat};
 use super::{cluster_error, render};
 use crate::api_path::{collection_path, with_query};
 use crate::client::Client;
-use crate::cluster_status::ClusterStatus;
+use crate::cluster_status::read;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
@@ -77,7 +79,7 @@ fn limited(mut lines: Vec<String>) -> Vec<String> {
 async fn best_status(client: &Client) -> Result<(Value, ClusterStatus, Vec<String>), CommandError> {
     let mut without_quorum: Vec<(Value, ClusterStatus)> = Vec::new();
     for _ in 0..client.servers() {
-        let answer = match client.get_without_retry("/cluster/status").await {
+        let answer = match client.get_without_retry(path::STATUS).await {
             Ok(answer) => answer,
             // The usual message for 503 would refer to this command.
             Err(ClientError::Api(api)) if without_quorum.is_empty() && api.code == 503 => {
@@ -86,7 +88,7 @@ async fn best_status(client: &Client) -> Result<(Value, ClusterStatus, Vec<Strin
             Err(error) if without_quorum.is_empty() => return Err(cluster_error(error)),
             Err(_) => break,
         };
-        let status = ClusterStatus::read(&answer)?;
+        let status = read(&answer)?;
         if status.quorum {
             let names = without_quorum.iter().map(|(_, status)| status.answering_name()).collect();
             return Ok((answer, status, names));

@@ -1,65 +1,62 @@
 //! `token`: creates, lists and revokes join tokens.
 
-use serde_json::{Value, json};
+use appliance_protocol::credentials::{IssuedToken, List, TokenInfo, TokenRequest};
+use appliance_protocol::path;
+use serde_json::json;
 
 use super::args::{Token, TokenCreate};
-use super::{cluster_error, cluster_path, object_table, print_message, render};
+use super::{cluster_error, cluster_path, get, post, print_message, render};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::object::{self, text};
+use crate::output::table::Table;
+use crate::response::decode;
 
 pub(crate) async fn run(verb: Token, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match verb {
         Token::Create(args) => create(&args, env).await,
         Token::List(format) => {
-            let answer = env.client()?.get("/cluster/tokens").await.map_err(cluster_error)?;
-            env.console.out(&render(format.output, &answer, |_| table(object::items(&answer).to_vec())));
+            let answer = get(&env.client()?, path::TOKENS).await?;
+            let List { items } = decode(&answer)?;
+            env.console.out(&render(format.output, &answer, |_| table(items)));
             Ok(ExitStatus::Success)
         }
         Token::Revoke { id } => {
             let client = env.client()?;
-            let answer =
-                client.delete(&cluster_path("tokens", &id, ""), &json!({})).await.map_err(cluster_error)?;
+            let answer = client
+                .delete(&cluster_path(path::TOKENS, &id, ""), &json!({}))
+                .await
+                .map_err(cluster_error)?;
             print_message(env, &answer, &format!("Token {id} is revoked."));
             Ok(ExitStatus::Success)
         }
     }
 }
 
-fn table(mut tokens: Vec<Value>) -> String {
-    for token in tokens.iter_mut().filter(|token| token["usesLeft"].is_null()) {
-        token["usesLeft"] = json!("any");
-    }
-    let columns = [
-        ("ID", "/id"),
-        ("EXPIRES", "/expires"),
-        ("USES LEFT", "/usesLeft"),
-        ("USED BY", "/usedBy"),
-        ("CREATED BY", "/createdBy"),
-        ("DESCRIPTION", "/description"),
-    ];
-    object_table(&tokens, &columns).render()
+fn table(tokens: Vec<TokenInfo>) -> String {
+    let row = |token: TokenInfo| {
+        let uses = token.uses_left.map_or_else(|| "any".to_string(), |uses| uses.to_string());
+        vec![token.id, token.expires, uses, token.used_by.join(","), token.created_by, token.description]
+    };
+    let headings = ["ID", "EXPIRES", "USES LEFT", "USED BY", "CREATED BY", "DESCRIPTION"];
+    Table::new(&headings, tokens.into_iter().map(row).collect()).render()
 }
 
 async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let wanted = json!({
-        "ttlSeconds": args.ttl.as_secs(),
-        "uses": args.uses,
-        "role": "node",
-        "description": args.description.as_deref().unwrap_or_default(),
-    });
-    let answer = env.client()?.create("/cluster/tokens", &wanted).await.map_err(cluster_error)?;
+    let wanted = TokenRequest {
+        ttl_seconds: Some(args.ttl.as_secs()),
+        uses: args.uses,
+        role: Some("node".to_string()),
+        description: args.description.clone().unwrap_or_default(),
+    };
+    let answer = post(&env.client()?, path::TOKENS, &wanted).await?;
+    let IssuedToken { info, join, .. } = decode(&answer)?;
     let text = render(args.format.output, &answer, |_| {
         let uses = match args.uses {
             None => "any number of hosts".to_string(),
             Some(1) => "one host".to_string(),
             Some(uses) => format!("{uses} hosts"),
         };
-        format!(
-            "# Valid for {uses} until {}. Run this on the new host:\n{}\n",
-            text(&answer, "/expires"),
-            text(&answer, "/join")
-        )
+        format!("# Valid for {uses} until {}. Run this on the new host:\n{join}\n", info.expires)
     });
     env.console.out(&text);
     Ok(ExitStatus::Success)

@@ -1,5 +1,6 @@
 //! The addresses that selectors in rules find for a HostEndpoint, and where they come from.
 
+use appliance_protocol::path;
 use appliance_resources::ReportedAddresses;
 use serde_json::Value;
 
@@ -7,14 +8,11 @@ use super::{Reader, line};
 use crate::error::ClientError;
 use crate::object::{array, text};
 
-/// The path of the addresses that hosts report.
-const PATH: &str = "/cluster/addresses";
-
 /// The line about the addresses of an endpoint.
 pub(super) async fn describe(reader: &Reader, endpoint: &Value) -> Result<String, ClientError> {
     let expected: Vec<&str> = array(endpoint, "/spec/expectedIPs").iter().filter_map(Value::as_str).collect();
     let found = if expected.is_empty() {
-        match reader.client.get(PATH).await {
+        match reader.client.get(path::ADDRESSES).await {
             Ok(answer) => reported(endpoint, &serde_json::from_value(answer).unwrap_or_default()),
             Err(ClientError::Api(error)) if error.code == 404 => {
                 "unknown, because the node that answers has an older version".to_string()

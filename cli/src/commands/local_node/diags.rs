@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use appliance_protocol::path;
 use appliance_resources::{Kind, yaml};
 use time::macros::format_description;
 
@@ -71,7 +72,7 @@ pub(super) async fn run(log_dir: &Path, env: &mut Environment) -> Result<ExitSta
 async fn save_cluster(content: &Path, env: &mut Environment) -> Result<(), CommandError> {
     let client = env.client()?;
     let reports = with_query(&collection_path(Kind::NodeReport, None), &[("resourceVersion", Some("0"))]);
-    for (name, path) in [("cluster_status", "/cluster/status"), ("node_reports", &reports)] {
+    for (name, path) in [("cluster_status", path::STATUS), ("node_reports", &reports)] {
         let text = yaml::write(&client.get(path).await?);
         fs::write(content.join(name), text).map_err(|error| format!("cannot write {name}: {error}"))?;
     }

@@ -1,10 +1,12 @@
 //! `node status`: whether the node runs, its connections to other members, and its endpoints.
 
+use appliance_protocol::path;
+use appliance_protocol::status::MemberStatus;
 use appliance_resources::{Kind, ResourceKey};
 use serde_json::Value;
 
 use crate::api_path::object_path;
-use crate::cluster_status::{ClusterStatus, MemberStatus};
+use crate::cluster_status;
 use crate::duration::humanize;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -14,8 +16,8 @@ use crate::output::table::Table;
 
 pub(super) async fn run(env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
-    let status = match client.get("/cluster/status").await {
-        Ok(status) => ClusterStatus::read(&status)?,
+    let status = match client.get(path::STATUS).await {
+        Ok(status) => cluster_status::read(&status)?,
         Err(error) => return Err(format!("Calico process is not running.\n{error}").into()),
     };
     // Scripts look for the first line, which is that of calicoctl.
@@ -39,7 +41,7 @@ fn peer(member: &MemberStatus) -> Vec<String> {
     vec![
         member.peer.join(", "),
         member.name.clone(),
-        member.role.clone(),
+        member.role.to_string(),
         if member.reachable { "up" } else { "down" }.to_string(),
         since.unwrap_or_default(),
         member.lag.map(|lag| lag.to_string()).unwrap_or_default(),

@@ -3,12 +3,14 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use appliance_protocol::path;
+use appliance_protocol::status::MemberRole;
 use appliance_resources::Kind;
 use serde_json::Value;
 
 use crate::api_path::collection_path;
 use crate::client::Client;
-use crate::cluster_status::ClusterStatus;
+use crate::cluster_status;
 use crate::exit::CommandError;
 use crate::object::{self, text};
 
@@ -57,9 +59,9 @@ pub(super) async fn wait(client: &Client, trial: &Value) -> Result<Nodes, Comman
 
 /// Reads the reports of all nodes.
 pub(super) async fn read(client: &Client, trial: &Value) -> Result<Nodes, CommandError> {
-    let status = ClusterStatus::read(&client.get("/cluster/status").await?)?;
+    let status = cluster_status::read(&client.get(path::STATUS).await?)?;
     let reports = client.get(&collection_path(Kind::NodeReport, None)).await?;
-    let members = status.members.iter().filter(|member| member.role != "removed");
+    let members = status.members.iter().filter(|member| member.role != MemberRole::Removed);
     Ok(of(members.map(|member| member.name.as_str()), object::items(&reports), trial))
 }
 

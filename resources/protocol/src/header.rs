@@ -1,0 +1,22 @@
+//! The HTTP headers that this API adds to those of Kubernetes.
+
+use http::HeaderName;
+
+/// The reason for a write. It is stored with the revision.
+pub const REASON_HEADER: HeaderName = HeaderName::from_static("appliance-reason");
+/// The reason for a write without the PolicyTests. It is stored with the revision.
+pub const SKIP_TESTS_HEADER: HeaderName = HeaderName::from_static("appliance-skip-tests");
+/// The request id of a write. Requests with the same id have one effect.
+pub const REQUEST_HEADER: HeaderName = HeaderName::from_static("appliance-request");
+/// The value of `SSH_CONNECTION` in the shell of the operator.
+pub const SESSION_HEADER: HeaderName = HeaderName::from_static("appliance-session");
+/// The ports of the host's SSH server, separated by commas. The node may not look into other processes; `ctl` may.
+pub const SSH_PORTS_HEADER: HeaderName = HeaderName::from_static("appliance-ssh-ports");
+/// Marks a request that a member has forwarded, so that two members cannot forward it to each other for ever.
+pub const FORWARDED: HeaderName = HeaderName::from_static("appliance-forwarded");
+/// In a response: the version of the node.
+pub const VERSION_HEADER: HeaderName = HeaderName::from_static("appliance-version");
+/// In a response: the revision of the snapshot.
+pub const REVISION_HEADER: HeaderName = HeaderName::from_static("appliance-revision");
+/// In a response: the cluster id of the snapshot.
+pub const CLUSTER_HEADER: HeaderName = HeaderName::from_static("appliance-cluster");

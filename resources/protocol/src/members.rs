@@ -1,0 +1,105 @@
+//! Commands for members: roles, leadership, ping, feature level and recovery.
+
+use serde::{Deserialize, Serialize};
+
+/// The response to a command that has no other result.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Message {
+    /// What has happened, for the operator.
+    pub message: String,
+}
+
+/// The identity of a member.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct MemberName {
+    /// 16 hexadecimal digits.
+    pub id: String,
+    /// Empty for a member without a record.
+    pub name: String,
+}
+
+/// The request to demote a member.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Demotion {
+    /// Remove the member from the Raft group, so that it is a replica.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub replica: bool,
+}
+
+/// The response to a promotion, demotion or removal.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct MemberChanged {
+    /// What has happened, for the operator.
+    pub message: String,
+    /// The changed member.
+    pub member: MemberName,
+}
+
+/// The request to transfer the leadership.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Transfer {
+    /// The id or name of the new leader; `None` for any voter.
+    pub to: Option<String>,
+}
+
+/// The response to a [`Transfer`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Transferred {
+    /// The new leader.
+    pub leader: MemberName,
+}
+
+/// The request for a response from every node.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Ping {
+    /// How long the nodes have.
+    pub timeout_ms: u64,
+}
+
+impl Default for Ping {
+    fn default() -> Ping {
+        Ping { timeout_ms: 5_000 }
+    }
+}
+
+/// The response to a [`Ping`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PingResult {
+    /// The number of nodes that responded.
+    pub answered: usize,
+    /// The names of the others.
+    pub missing: Vec<String>,
+    /// How long the ping took.
+    pub milliseconds: u64,
+}
+
+/// The response after the feature level has risen.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct LevelRaised {
+    /// What has happened, for the operator.
+    pub message: String,
+    /// The new level.
+    pub feature_level: u32,
+    /// The members that do not support it.
+    pub without: Vec<String>,
+}
+
+/// The request to make a new cluster of one member.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Recovery {
+    /// The id of the cluster. It protects against a request to the wrong host.
+    pub cluster: String,
+    /// Recover although enough voters for a quorum respond. Older nodes do not know this field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+}

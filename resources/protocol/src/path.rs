@@ -1,0 +1,30 @@
+//! The paths of the admin API.
+
+/// `GET`: the cluster as one member sees it.
+pub const STATUS: &str = "/cluster/status";
+/// `GET`: what each node has reported last, for other nodes.
+pub const HOSTS: &str = "/cluster/hosts";
+/// `GET`: the addresses that hosts report for their interfaces.
+pub const ADDRESSES: &str = "/cluster/addresses";
+/// `GET` and `POST`: join tokens. `DELETE` on `/ID` revokes one.
+pub const TOKENS: &str = "/cluster/tokens";
+/// `GET` and `POST`: credentials of clients. `DELETE` on `/ID` revokes a bearer token.
+pub const CREDENTIALS: &str = "/cluster/credentials";
+/// `GET`: the state of the certificate authority.
+pub const CA: &str = "/cluster/ca";
+/// `POST`: takes a step in the rotation of the certificate authority.
+pub const CA_ROTATE: &str = "/cluster/ca/rotate";
+/// `DELETE` on `/MEMBER`; `POST` on `/MEMBER/promote` and `/MEMBER/demote`.
+pub const MEMBERS: &str = "/cluster/members";
+/// `POST`: transfers the leadership.
+pub const LEADER: &str = "/cluster/leader";
+/// `POST`: raises the feature level without the unreachable members.
+pub const FEATURE_LEVEL: &str = "/cluster/feature-level";
+/// `POST`: asks every node to respond.
+pub const PING: &str = "/cluster/ping";
+/// `GET`: a snapshot of the store.
+pub const SNAPSHOT: &str = "/cluster/snapshot";
+/// `POST`: makes a new cluster of one member.
+pub const RECOVER: &str = "/cluster/recover";
+/// `POST`: replaces the data of a member by a copy from the others.
+pub const RESEED: &str = "/cluster/reseed";
