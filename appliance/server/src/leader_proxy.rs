@@ -2,10 +2,9 @@
 //!
 //! The client was authorised here. The leader sees the certificate of this node.
 
-use std::error::Error as _;
-use std::io;
 use std::sync::Arc;
 
+use appliance_client::{Body, tls_error};
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::peers::member_client::{self, RequestError, Server};
 use appliance_cluster::pki::authority::COMMON_SERVER_NAME;
@@ -15,8 +14,7 @@ use appliance_protocol::header::FORWARDED;
 use appliance_registry::error::unavailable;
 use futures_util::StreamExt as _;
 use http::header::{ACCEPT, CONTENT_TYPE, HOST, HeaderValue};
-use http_body_util::{BodyDataStream, Empty};
-use hyper_util::rt::TokioIo;
+use http_body_util::BodyDataStream;
 use rustls::AlertDescription;
 
 use crate::api::{Answer, Api};
@@ -63,13 +61,8 @@ async fn send(
     tls: Arc<rustls::ClientConfig>,
     call: &Call<'_>,
 ) -> Result<http::Response<hyper::body::Incoming>, RequestError> {
-    let stream = TokioIo::new(member_client::connect(leader, tls).await?);
-    let unavailable = |reason: String| RequestError::Unavailable { target: leader.address.clone(), reason };
-    let handshake = hyper::client::conn::http1::handshake(stream).await;
-    let (mut sender, connection) = handshake.map_err(|error| unavailable(error.to_string()))?;
-    // It ends when the response was read or dropped.
-    tokio::spawn(connection);
-    let mut request = http::Request::new(Empty::<bytes::Bytes>::new());
+    let mut sender = member_client::open(leader, tls).await?;
+    let mut request = http::Request::new(Body::default());
     *request.uri_mut() = call.uri().clone();
     request.headers_mut().insert(HOST, HeaderValue::from_static(COMMON_SERVER_NAME));
     request.headers_mut().insert(FORWARDED, HeaderValue::from_static("true"));
@@ -77,13 +70,13 @@ async fn send(
         request.headers_mut().insert(ACCEPT, accept);
     }
     let response = sender.send_request(request).await;
-    response.map_err(|error| unavailable(reason(&error)))
+    response
+        .map_err(|error| RequestError::Unavailable { target: leader.address.clone(), reason: reason(&error) })
 }
 
 /// With TLS 1.3, a client learns only with the response that its certificate was rejected.
 fn reason(error: &hyper::Error) -> String {
-    let io = error.source().and_then(|source| source.downcast_ref::<io::Error>());
-    match io.and_then(|io| io.get_ref()?.downcast_ref()) {
+    match tls_error(error) {
         Some(rustls::Error::AlertReceived(AlertDescription::CertificateExpired)) => {
             "by its clock, the certificate of this node has expired; check the clock of that host".to_owned()
         }

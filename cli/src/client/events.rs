@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use appliance_client::Sender;
 use bytes::BytesMut;
 use hyper::body::Incoming;
-use hyper::client::conn::http1::SendRequest;
 use serde_json::Value;
 
-use super::{Body, next_data};
+use super::next_data;
 use crate::error::ClientError;
 
 /// Upper limit for one event. Older versions could store objects of 16 MiB.
@@ -21,11 +21,11 @@ pub(crate) struct EventStream {
     body: Incoming,
     buffer: BytesMut,
     /// Dropping the sender would close the connection.
-    _sender: SendRequest<Body>,
+    _sender: Sender,
 }
 
 impl EventStream {
-    pub(super) fn new(body: Incoming, sender: SendRequest<Body>) -> EventStream {
+    pub(super) fn new(body: Incoming, sender: Sender) -> EventStream {
         EventStream { body, buffer: BytesMut::new(), _sender: sender }
     }
 

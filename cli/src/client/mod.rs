@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use appliance_client::{Body, Sender};
 use appliance_protocol::header::{
     REASON_HEADER, REQUEST_HEADER, SESSION_HEADER, SKIP_TESTS_HEADER, SSH_PORTS_HEADER,
 };
@@ -24,7 +25,6 @@ use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper::client::conn::http1::SendRequest;
 use serde_json::Value;
 use tokio::sync::Mutex;
 
@@ -41,8 +41,6 @@ use transport::Transport;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Upper limit for one response, to protect the memory. Lists are much smaller.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
-type Body = Full<Bytes>;
-
 /// A client of one node or cluster. Requests share one connection, which is opened when it is needed.
 pub(crate) struct Client {
     transport: Transport,
@@ -56,7 +54,7 @@ pub(crate) struct Client {
     progress: Progress,
     /// The number of the server that is asked next.
     server: AtomicUsize,
-    idle: Mutex<Option<SendRequest<Body>>>,
+    idle: Mutex<Option<Sender>>,
 }
 
 /// What the requests of a command have in common.
@@ -196,7 +194,7 @@ impl Client {
     }
 
     /// Opens a long response on a new connection, from the first server that is available.
-    async fn open(&self, path: &str) -> Result<(Response<Incoming>, SendRequest<Body>), ClientError> {
+    async fn open(&self, path: &str) -> Result<(Response<Incoming>, Sender), ClientError> {
         let get = OutgoingRequest { method: Method::GET, path, body: None, id: None };
         let mut last_error = ClientError::InvalidResponse("no server was asked".to_string());
         for _ in 0..self.transport.servers() {
@@ -296,7 +294,7 @@ impl Client {
     }
 
     /// Connects to the first reachable server, starting with the current one.
-    async fn connect(&self) -> Result<SendRequest<Body>, ClientError> {
+    async fn connect(&self) -> Result<Sender, ClientError> {
         let first = self.server.load(Ordering::Relaxed);
         let mut best_error = None;
         for server in (first..).take(self.transport.servers()) {
@@ -352,7 +350,7 @@ impl Client {
     /// Sends one request and waits for the head of the response.
     async fn exchange(
         &self,
-        sender: &mut SendRequest<Body>,
+        sender: &mut Sender,
         outgoing: &OutgoingRequest<'_>,
     ) -> Result<Response<Incoming>, ClientError> {
         let request = self.build(outgoing)?;

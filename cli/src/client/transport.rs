@@ -6,16 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper_util::rt::TokioIo;
+use appliance_client::{ConnectError, Sender};
 use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
-use tokio_rustls::TlsConnector;
+use tokio::net::UnixStream;
 use tokio_rustls::rustls::{self, CertificateError, ClientConfig, RootCertStore};
 
-use super::Body;
 use crate::config::{Connection, Credentials, Endpoint, Remote};
 use crate::error::ClientError;
 
@@ -69,7 +66,7 @@ impl Transport {
     }
 
     /// Opens an HTTP/1.1 connection to a server.
-    pub(super) async fn connect(&self, server: usize) -> Result<SendRequest<Body>, ClientError> {
+    pub(super) async fn connect(&self, server: usize) -> Result<Sender, ClientError> {
         match self {
             Transport::Socket(path) => {
                 let stream = UnixStream::connect(path).await.map_err(|error| socket_error(path, error))?;
@@ -108,33 +105,30 @@ async fn connect_tls(
     endpoint: &Endpoint,
     config: &Arc<ClientConfig>,
     timeout: Duration,
-) -> Result<SendRequest<Body>, ClientError> {
+) -> Result<Sender, ClientError> {
     let address = address(endpoint);
-    let refused = |source| ClientError::Connect { address: address.clone(), source };
-    let late = || io::Error::new(io::ErrorKind::TimedOut, "no answer");
-    let stream = tokio::time::timeout(timeout, TcpStream::connect((endpoint.host.as_str(), endpoint.port)));
-    let stream = stream.await.unwrap_or_else(|_| Err(late())).map_err(refused)?;
-    let name = remote.server_name.clone().unwrap_or_else(|| endpoint.host.clone());
-    let failed = |reason: String| ClientError::Tls { address: address.clone(), reason };
-    let server = ServerName::try_from(name).map_err(|error| failed(error.to_string()))?;
-    let session = TlsConnector::from(config.clone()).connect(server, stream);
-    match tokio::time::timeout(timeout, session).await {
-        Ok(Ok(stream)) => handshake(stream, &address).await,
-        Ok(Err(error)) => Err(failed(tls_reason(&error).unwrap_or_else(|| error.to_string()))),
-        Err(_) => Err(refused(late())),
+    let name = remote.server_name.as_ref().unwrap_or(&endpoint.host);
+    let server = (endpoint.host.as_str(), endpoint.port);
+    match appliance_client::connect(server, name, config.clone(), timeout).await {
+        Ok(stream) => handshake(stream, &address).await,
+        Err(ConnectError::Tcp(source)) => Err(ClientError::Connect { address, source }),
+        Err(ConnectError::TimedOut) => Err(ClientError::Connect {
+            address,
+            source: io::Error::new(io::ErrorKind::TimedOut, "no answer"),
+        }),
+        Err(ConnectError::Tls(error)) => {
+            Err(ClientError::Tls { address, reason: tls_reason(&error).unwrap_or_else(|| error.to_string()) })
+        }
     }
 }
 
-async fn handshake<S>(stream: S, address: &str) -> Result<SendRequest<Body>, ClientError>
+async fn handshake<S>(stream: S, address: &str) -> Result<Sender, ClientError>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| {
-        ClientError::Connect { address: address.to_string(), source: io::Error::other(error) }
-    })?;
-    // The task ends with the sender. Its error is also returned to the waiting request.
-    tokio::spawn(async move { connection.await.ok() });
-    Ok(sender)
+    let failed =
+        |error| ClientError::Connect { address: address.to_string(), source: io::Error::other(error) };
+    appliance_client::handshake(stream).await.map_err(failed)
 }
 
 /// Verifies servers with the CA of the cluster, and presents the client certificate if there is one.
@@ -171,16 +165,7 @@ fn tls_config(remote: &Remote) -> Result<ClientConfig, ClientError> {
 
 /// The reason of a TLS error, with advice. `None` if the cause is not TLS.
 pub(super) fn tls_reason(error: &(dyn Error + 'static)) -> Option<String> {
-    let mut next = Some(error);
-    while let Some(error) = next {
-        let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-        let found = error.downcast_ref::<rustls::Error>();
-        if let Some(tls) = found.or_else(|| inner.and_then(|inner| inner.downcast_ref::<rustls::Error>())) {
-            return Some(explain(tls));
-        }
-        next = error.source();
-    }
-    None
+    appliance_client::tls_error(error).map(explain)
 }
 
 fn explain(error: &rustls::Error) -> String {

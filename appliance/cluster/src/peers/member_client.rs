@@ -7,22 +7,19 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use appliance_client::{ConnectError, Sender, TlsStream, tls_error};
 use appliance_consensus::transport::{member_cluster, member_uri};
 use appliance_protocol::header::FORWARDED;
 use bytes::Bytes;
 use http::Method;
 use http::header::{CONTENT_TYPE, HOST};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper_util::rt::TokioIo;
+use rustls::Error::InvalidCertificate;
 use rustls::{CertificateError, ClientConfig};
-use rustls_pki_types::{ServerName, UnixTime};
+use rustls_pki_types::UnixTime;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use time::OffsetDateTime;
-use tokio::net::TcpStream;
-use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 
 use crate::clock;
 use crate::pki::authority::COMMON_SERVER_NAME;
@@ -155,11 +152,7 @@ async fn send<T: DeserializeOwned>(
     let target = server.address.as_str();
     let invalid = |reason: String| RequestError::InvalidResponse { target: target.to_owned(), reason };
     let unavailable = |reason: String| RequestError::Unavailable { target: target.to_owned(), reason };
-    let stream = TokioIo::new(connect(server, tls).await?);
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream)
-        .await
-        .map_err(|error| unavailable(error.to_string()))?;
-    let connection = tokio::spawn(connection);
+    let mut sender = open(server, tls).await?;
     let request = request
         .header(HOST, COMMON_SERVER_NAME)
         .header(CONTENT_TYPE, "application/json")
@@ -171,7 +164,6 @@ async fn send<T: DeserializeOwned>(
     })?;
     let status = response.status();
     let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
-    connection.abort();
     let body = body.map_err(|error| invalid(error.to_string()))?.to_bytes();
     if status.is_success() {
         return serde_json::from_slice(&body).map_err(|error| invalid(error.to_string()));
@@ -183,40 +175,44 @@ async fn send<T: DeserializeOwned>(
     }
 }
 
-/// Connects to the API of a member.
-pub async fn connect(server: &Server, tls: Arc<ClientConfig>) -> Result<TlsStream<TcpStream>, RequestError> {
-    let target = server.address.as_str();
-    let failed = |source: io::Error| RequestError::Connect { target: target.to_owned(), source };
-    let timed_out = |_| failed(io::ErrorKind::TimedOut.into());
-    let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await.map_err(timed_out)?;
+/// Opens an HTTP connection to the API of a member.
+pub async fn open(server: &Server, tls: Arc<ClientConfig>) -> Result<Sender, RequestError> {
+    let sender = appliance_client::handshake(connect(server, tls).await?).await;
+    sender.map_err(|error| RequestError::Unavailable {
+        target: server.address.clone(),
+        reason: error.to_string(),
+    })
+}
+
+/// Connects to the API of a member, and checks its identity.
+pub async fn connect(server: &Server, tls: Arc<ClientConfig>) -> Result<TlsStream, RequestError> {
+    let target = server.address.clone();
     // The certificate of every member has this name, whatever its address.
-    let name = ServerName::try_from(COMMON_SERVER_NAME).map_err(|error| failed(io::Error::other(error)))?;
-    let handshake = TlsConnector::from(tls).connect(name, stream.map_err(failed)?);
-    let handshake = timeout(CONNECT_TIMEOUT, handshake).await.map_err(timed_out)?;
-    let stream = handshake.map_err(|error| match certificate_problem(&error) {
-        Some(CertificateError::UnknownIssuer) => RequestError::OtherAuthority { target: target.to_owned() },
-        Some(problem) => RequestError::Untrusted { target: target.to_owned(), reason: describe(&problem) },
-        None => failed(error),
-    })?;
-    match server.identity.accepts(&uri_of(&stream)) {
-        true => Ok(stream),
-        false => Err(RequestError::OtherMember { target: target.to_owned() }),
-    }
+    let stream = appliance_client::connect(&server.address, COMMON_SERVER_NAME, tls, CONNECT_TIMEOUT).await;
+    Err(match stream {
+        Ok(stream) if server.identity.accepts(&uri_of(&stream)) => return Ok(stream),
+        Ok(_) => RequestError::OtherMember { target },
+        Err(ConnectError::Tcp(source)) => RequestError::Connect { target, source },
+        Err(ConnectError::TimedOut) => {
+            RequestError::Connect { target, source: io::ErrorKind::TimedOut.into() }
+        }
+        Err(ConnectError::Tls(source)) => match tls_error(&source) {
+            Some(InvalidCertificate(CertificateError::UnknownIssuer)) => {
+                RequestError::OtherAuthority { target }
+            }
+            Some(InvalidCertificate(problem)) => {
+                RequestError::Untrusted { target, reason: describe(problem) }
+            }
+            _ => RequestError::Connect { target, source },
+        },
+    })
 }
 
 /// The URI in the certificate of the member; empty if it has none.
-pub(crate) fn uri_of(stream: &TlsStream<TcpStream>) -> String {
+pub(crate) fn uri_of(stream: &TlsStream) -> String {
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let certificate = certificate.and_then(|der| Certificate::from_der(der).ok());
     certificate.and_then(|certificate| certificate.uris.into_iter().next()).unwrap_or_default()
-}
-
-/// Why the member's certificate was rejected; `None` if the handshake failed for another reason.
-fn certificate_problem(error: &io::Error) -> Option<CertificateError> {
-    match error.get_ref()?.downcast_ref()? {
-        rustls::Error::InvalidCertificate(problem) => Some(problem.clone()),
-        _ => None,
-    }
 }
 
 fn describe(problem: &CertificateError) -> String {
