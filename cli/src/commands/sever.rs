@@ -15,7 +15,7 @@ pub(super) async fn run(args: &Sever, env: &mut Environment) -> Result<ExitStatu
     let answer =
         client.create(&with_query(PATH, &[("dryRun", args.dry_run.then_some("All"))]), &json!({})).await?;
     let title = if args.dry_run { "Open connections that the policy denies" } else { "Ended connections" };
-    env.console.out(&impact::connections(title, "YOU, not ended", &answer["status"]));
+    env.console.out(&impact::connections(title, "YOU, not ended", &answer["status"])?);
     match impact::is_complete(&answer["status"]) {
         true => Ok(ExitStatus::Success),
         false => Err("some nodes have no complete result".into()),

@@ -27,8 +27,8 @@ pub(super) async fn run(args: &Trace, env: &mut Environment) -> Result<ExitStatu
     let answer = client.create(PATH, &request).await.map_err(|error| explain(&error))?;
     let status = &answer["status"];
     env.console.out(&match args.output {
-        TraceFormat::Text if args.live => live_trace::render(status),
-        TraceFormat::Text => trace::render(status),
+        TraceFormat::Text if args.live => live_trace::render(status)?,
+        TraceFormat::Text => trace::render(status)?,
         TraceFormat::Json => json_text::render(status),
         TraceFormat::Yaml => yaml::write(status),
     });

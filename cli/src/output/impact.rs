@@ -11,15 +11,46 @@ use serde_json::Value;
 
 use super::{printable, test_report};
 use crate::error::ClientError;
-use crate::object::{array, text};
+use crate::object::array;
+use crate::response::decode;
 
 /// Endpoints that a line about verdicts names. The others are counted.
 const NAMED_MAX: usize = 4;
 
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Connections {
+    nodes: Vec<NodeConnections>,
+    unknown: Vec<UnknownNode>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct NodeConnections {
+    node: String,
+    count: u64,
+    examples: Vec<Example>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Example {
+    from: String,
+    to: String,
+    count: u64,
+    yours: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct UnknownNode {
+    node: String,
+    reason: String,
+}
+
 pub(crate) fn render(status: &Value) -> Result<String, ClientError> {
-    let invalid = |error: serde_json::Error| ClientError::InvalidResponse(error.to_string());
-    let rules = RuleImpact::deserialize(&status["rules"]).map_err(invalid)?;
-    let tests = Vec::<CaseReport>::deserialize(&status["tests"]).map_err(invalid)?;
+    let (rules, tests): (RuleImpact, Vec<CaseReport>) =
+        (decode(&status["rules"])?, decode(&status["tests"])?);
     let mut lines = vec![format!("Endpoints with other verdicts: {}", names(&rules.endpoints, usize::MAX))];
     for changes in rules.verdicts.chunk_by(|one, next| one.verdict == next.verdict) {
         let verdict = if changes[0].verdict == Verdict::Deny { "Denied" } else { "Allowed" };
@@ -32,34 +63,31 @@ pub(crate) fn render(status: &Value) -> Result<String, ClientError> {
             names(&rules.incomplete, usize::MAX)
         ));
     }
-    let connections = connections("Open connections that cannot reconnect", "YOU", status);
+    let connections = connections("Open connections that cannot reconnect", "YOU", status)?;
     let failures = tests.iter().map(|case| format!("  {}", test_report::failure(case)));
     let summary = format!("Test cases that the change breaks: {}\n", tests.len());
     Ok([joined(&lines), connections, summary].into_iter().chain(failures).collect())
 }
 
 /// The denied connections of each node, and the nodes without an answer. `yours` marks the sessions of the operator.
-pub(crate) fn connections(title: &str, yours: &str, status: &Value) -> String {
-    let (nodes, unknown) = (array(status, "/connections/nodes"), array(status, "/connections/unknown"));
-    let count = |item: &Value| item["count"].as_u64().unwrap_or_default();
+pub(crate) fn connections(title: &str, yours: &str, status: &Value) -> Result<String, ClientError> {
+    let Connections { nodes, unknown } = decode::<Option<_>>(&status["connections"])?.unwrap_or_default();
     let at_least = if unknown.is_empty() { "" } else { "at least " };
-    let mut lines = vec![format!("{title}: {at_least}{}", nodes.iter().map(count).sum::<u64>())];
-    for node in nodes {
-        let (name, examples) = (text(node, "/node"), array(node, "/examples"));
-        for example in examples {
-            let (from, to) = (text(example, "/from"), text(example, "/to"));
-            let mark = if example["yours"] == true { format!(" ({yours})") } else { String::new() };
-            lines.push(format!("  {name}: {} from {from} to {to}{mark}", count(example)));
+    let mut lines = vec![format!("{title}: {at_least}{}", nodes.iter().map(|node| node.count).sum::<u64>())];
+    for NodeConnections { node: name, count, examples } in nodes {
+        for Example { from, to, count, yours: is_yours } in &examples {
+            let mark = if *is_yours { format!(" ({yours})") } else { String::new() };
+            lines.push(format!("  {name}: {count} from {from} to {to}{mark}"));
         }
-        match count(node).saturating_sub(examples.iter().map(count).sum()) {
+        match count.saturating_sub(examples.iter().map(|example| example.count).sum()) {
             0 => {}
             others => {
                 lines.push(format!("  {name}: {others}{}", if examples.is_empty() { "" } else { " others" }))
             }
         }
     }
-    lines.extend(unknown.iter().map(|node| format!("  {} {}", text(node, "/node"), text(node, "/reason"))));
-    joined(&lines)
+    lines.extend(unknown.iter().map(|UnknownNode { node, reason }| format!("  {node} {reason}")));
+    Ok(joined(&lines))
 }
 
 /// Whether the answer has all connections and verdicts.

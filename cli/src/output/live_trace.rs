@@ -1,62 +1,84 @@
 //! The answer of `trace --live` as text: the verdict, and for each host the packets with the rules that they met.
 
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::printable;
-use super::trace::{aligned, full_name, step};
-use crate::object::{array, text};
+use super::trace::{Step, aligned, full_name, step};
+use crate::error::ClientError;
+use crate::response::decode;
 
-pub(crate) fn render(status: &Value) -> String {
-    let hosts = array(status, "/hosts");
-    let has_packets = hosts.iter().any(|host| !array(host, "/packets").is_empty());
-    let title = status["verdict"].as_str().unwrap_or(if has_packets {
-        "No single answer"
-    } else {
-        "No packet was traced"
-    });
-    let lines = std::iter::once(title.to_owned()).chain(hosts.iter().flat_map(host));
-    lines.map(|line| printable(line.trim_end()) + "\n").collect()
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct LiveTrace {
+    verdict: Option<String>,
+    hosts: Vec<Host>,
 }
 
-fn host(host: &Value) -> Vec<String> {
-    let node = text(host, "/node");
-    let mut lines: Vec<String> =
-        array(host, "/packets").iter().flat_map(|found| packet(&node, found)).collect();
-    match host["error"].as_str() {
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Host {
+    node: String,
+    error: Option<String>,
+    packets: Vec<Packet>,
+    established: u64,
+    incomplete: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Packet {
+    count: u64,
+    from: Option<String>,
+    to: Option<String>,
+    dnat: Option<String>,
+    interface: Option<String>,
+    out_interface: Option<String>,
+    revision: u64,
+    trial: bool,
+    verdict: Option<String>,
+    steps: Vec<Step>,
+}
+
+pub(crate) fn render(status: &Value) -> Result<String, ClientError> {
+    let LiveTrace { verdict, hosts } = decode(status)?;
+    let has_packets = hosts.iter().any(|host| !host.packets.is_empty());
+    let otherwise = if has_packets { "No single answer" } else { "No packet was traced" };
+    let lines = std::iter::once(verdict.unwrap_or(otherwise.to_owned())).chain(hosts.iter().flat_map(host));
+    Ok(lines.map(|line| printable(line.trim_end()) + "\n").collect())
+}
+
+fn host(host: &Host) -> Vec<String> {
+    let node = &host.node;
+    let mut lines: Vec<String> = host.packets.iter().flat_map(|found| packet(node, found)).collect();
+    match &host.error {
         Some(error) => lines.push(format!("{node}: {error}")),
         None if lines.is_empty() => lines.push(format!("{node}: no packet of a new connection")),
         None => {}
     }
-    if host["established"] != 0 {
-        lines.push(format!("{node}: {} of established connections", packets(&host["established"])));
+    if host.established != 0 {
+        lines.push(format!("{node}: {} of established connections", packets(host.established)));
     }
-    if host["incomplete"] == true {
+    if host.incomplete {
         lines.push(format!("{node}: some packets are missing, because a buffer was full"));
     }
     lines
 }
 
-fn packet(node: &str, packet: &Value) -> Vec<String> {
+fn packet(node: &str, packet: &Packet) -> Vec<String> {
+    let Packet { from, to, dnat, interface, out_interface, revision, verdict, steps, .. } = packet;
     let parts = [
-        (" from", "from"),
-        (" to", "to"),
-        (", translated to", "dnat"),
-        (", in", "interface"),
-        (", out", "outInterface"),
+        (" from", from),
+        (" to", to),
+        (", translated to", dnat),
+        (", in", interface),
+        (", out", out_interface),
     ];
-    let way = parts
-        .map(|(words, field)| {
-            packet[field].as_str().map(|value| format!("{words} {value}")).unwrap_or_default()
-        })
-        .concat();
-    let verdict = packet["verdict"].as_str();
-    let trial = if packet["trial"] == true { " with the trial" } else { "" };
-    let (count, revision) = (packets(&packet["count"]), &packet["revision"]);
-    let mut lines = vec![format!(
-        "{node}: {count}{way}: {} at revision {revision}{trial}",
-        verdict.unwrap_or("no verdict")
-    )];
-    let steps = array(packet, "/steps");
+    let way: String =
+        parts.iter().filter_map(|(words, value)| Some(format!("{words} {}", value.as_ref()?))).collect();
+    let trial = if packet.trial { " with the trial" } else { "" };
+    let (count, result) = (packets(packet.count), verdict.as_deref().unwrap_or("no verdict"));
+    let mut lines = vec![format!("{node}: {count}{way}: {result} at revision {revision}{trial}")];
     for steps in steps.chunk_by(|one, next| place(one) == place(next)) {
         lines.extend(steps.first().map(place));
         lines
@@ -74,26 +96,25 @@ fn packet(node: &str, packet: &Value) -> Vec<String> {
 }
 
 /// The stage with its endpoint, or another table.
-fn place(step: &Value) -> String {
-    let (stage, endpoint) = (text(step, "/stage"), &step["endpoint"]);
-    match step["table"].as_str() {
-        Some(table) => format!("  table {table}"),
-        None if endpoint.is_object() => {
-            format!("  stage {stage}, {} {}", text(endpoint, "/kind"), full_name(endpoint))
+fn place(step: &Step) -> String {
+    match (&step.table, &step.endpoint) {
+        (Some(table), _) => format!("  table {table}"),
+        (None, Some(endpoint)) => {
+            format!("  stage {}, {} {}", step.stage, endpoint.kind, full_name(endpoint))
         }
-        None => format!("  stage {stage}"),
+        (None, None) => format!("  stage {}", step.stage),
     }
 }
 
-fn row(found: &Value) -> [String; 3] {
+fn row(found: &Step) -> [String; 3] {
     let [label, action, detail] = step(found);
-    match (found["trial"] == true, found["revision"].is_number()) {
+    match (found.trial, found.revision) {
         (true, _) => [label, action, "on trial".to_owned()],
-        (false, true) => [label, action, detail],
-        (false, false) => [label, action, text(found, "/message")],
+        (false, Some(_)) => [label, action, detail],
+        (false, None) => [label, action, found.message.clone()],
     }
 }
 
-fn packets(count: &Value) -> String {
+fn packets(count: u64) -> String {
     if count == 1 { "1 packet".to_owned() } else { format!("{count} packets") }
 }

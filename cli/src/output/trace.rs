@@ -1,111 +1,158 @@
 //! The answer of `trace` as text: the verdict, and for each endpoint what was considered and what decided.
+//!
+//! The types read the response of any version, so verdicts, actions and stages are text here, unlike in the tracer.
 
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::printable;
-use crate::object::{array, text};
-
-/// The flags that choose one of several ways, and the fields that have their values.
-const CHOICES: [(&str, &str); 4] =
-    [("--from", "from"), ("--to", "to"), ("--interface", "interface"), ("--out-interface", "outInterface")];
+use crate::error::ClientError;
+use crate::response::decode;
 
 /// Blanks between columns.
 const GAP: usize = 2;
 
-pub(crate) fn render(status: &Value) -> String {
-    let revision = &status["revision"];
-    let mut lines = match status["verdict"].as_str() {
-        Some(verdict) => vec![format!("{verdict} at revision {revision}")],
-        None => choices(revision, array(status, "/choices")),
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Trace {
+    revision: u64,
+    verdict: Option<String>,
+    halves: Vec<Half>,
+    notes: Vec<String>,
+    choices: Vec<Choice>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Choice {
+    from: Option<String>,
+    to: Option<String>,
+    interface: Option<String>,
+    out_interface: Option<String>,
+    verdict: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Half {
+    node: String,
+    endpoint: Option<Reference>,
+    interface: String,
+    direction: String,
+    reply: bool,
+    steps: Vec<Step>,
+}
+
+/// A policy or a check. Only a live trace has `table`, `endpoint` and `trial`.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Step {
+    pub(super) stage: String,
+    pub(super) table: Option<String>,
+    pub(super) endpoint: Option<Reference>,
+    pub(super) trial: bool,
+    pub(super) message: String,
+    pub(super) revision: Option<u64>,
+    tier: Option<String>,
+    policy: Option<Reference>,
+    check: String,
+    rule: Option<u64>,
+    action: Option<String>,
+    author: String,
+    time: String,
+    reason: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Reference {
+    pub(super) kind: String,
+    namespace: Option<String>,
+    name: String,
+}
+
+pub(crate) fn render(status: &Value) -> Result<String, ClientError> {
+    let trace: Trace = decode(status)?;
+    let mut lines = match &trace.verdict {
+        Some(verdict) => vec![format!("{verdict} at revision {}", trace.revision)],
+        None => choices(trace.revision, &trace.choices),
     };
-    for half in array(status, "/halves") {
-        lines.extend(endpoint(half));
-    }
-    lines
-        .extend(array(status, "/notes").iter().filter_map(Value::as_str).map(|note| format!("Note: {note}")));
-    lines.iter().map(|line| printable(line.trim_end()) + "\n").collect()
+    lines.extend(trace.halves.iter().flat_map(endpoint));
+    lines.extend(trace.notes.iter().map(|note| format!("Note: {note}")));
+    Ok(lines.iter().map(|line| printable(line.trim_end()) + "\n").collect())
 }
 
 /// The flags for each way, without those that are the same for all.
-fn choices(revision: &Value, choices: &[Value]) -> Vec<String> {
-    let differs = |field: &str| choices.iter().any(|choice| choice[field] != choices[0][field]);
-    let flags: Vec<_> = CHOICES.into_iter().filter(|(_, field)| differs(field)).collect();
-    let row = |choice: &Value| {
-        let given = flags.iter().filter_map(|(flag, field)| match choice[*field].as_str()? {
-            "*" => Some(format!("{flag} '*'")),
-            value => Some(format!("{flag} {value}")),
-        });
-        [given.collect::<Vec<_>>().join(" "), text(choice, "/verdict")]
+fn choices(revision: u64, choices: &[Choice]) -> Vec<String> {
+    let row = |choice: &Choice| {
+        let differs = |flag: &_| choices.iter().any(|other| !flags(other).contains(flag));
+        let given =
+            flags(choice).into_iter().filter(differs).filter_map(|(flag, value)| match value.as_deref()? {
+                "*" => Some(format!("{flag} '*'")),
+                value => Some(format!("{flag} {value}")),
+            });
+        [given.collect::<Vec<_>>().join(" "), choice.verdict.clone()]
     };
     let rows: Vec<_> = choices.iter().map(row).collect();
     let title = format!("No single answer at revision {revision}. Choose one of these:");
     std::iter::once(title).chain(aligned(&rows)).collect()
 }
 
+/// The flags that choose one of several ways, with their values.
+fn flags(choice: &Choice) -> [(&'static str, Option<String>); 4] {
+    let Choice { from, to, interface, out_interface, .. } = choice;
+    [("--from", from), ("--to", to), ("--interface", interface), ("--out-interface", out_interface)]
+        .map(|(flag, value)| (flag, value.clone()))
+}
+
 /// An endpoint with one line for each policy.
-fn endpoint(half: &Value) -> Vec<String> {
-    let name = |pointer: &str| text(half, pointer);
-    let endpoint = match half["endpoint"].is_object() {
-        true => format!(", {} {}", name("/endpoint/kind"), full_name(&half["endpoint"])),
-        false => String::new(),
-    };
-    let packet = if half["reply"] == true { " of the answer" } else { "" };
-    let direction = name("/direction").to_lowercase();
-    let title = format!("{} {} {direction}{packet}{endpoint}", name("/node"), name("/interface"));
-    let steps = array(half, "/steps");
-    let stages = steps.chunk_by(|one, next| one["stage"] == next["stage"]);
+fn endpoint(half: &Half) -> Vec<String> {
+    let endpoint = half.endpoint.as_ref().map(|found| format!(", {} {}", found.kind, full_name(found)));
+    let packet = if half.reply { " of the answer" } else { "" };
+    let (direction, endpoint) = (half.direction.to_lowercase(), endpoint.unwrap_or_default());
+    let title = format!("{} {} {direction}{packet}{endpoint}", half.node, half.interface);
+    let stages = half.steps.chunk_by(|one, next| one.stage == next.stage);
     let is_long = stages.clone().count() > 1;
     let rows: Vec<_> = stages
         .flat_map(|steps| {
-            let stage = is_long
-                .then(|| [format!("stage {}", text(&steps[0], "/stage")), String::new(), String::new()]);
+            let stage = is_long.then(|| [format!("stage {}", steps[0].stage), String::new(), String::new()]);
             stage.into_iter().chain(steps.iter().map(step))
         })
         .collect();
     std::iter::once(title).chain(aligned(&rows)).collect()
 }
 
-pub(super) fn step(step: &Value) -> [String; 3] {
-    let action = step["action"].as_str().unwrap_or("no match").to_string();
-    let message = text(step, "/message");
-    let detail = match (step["rule"].is_number(), step["revision"].as_u64()) {
-        (true, Some(_)) => change(step),
-        (true, None) => "not stored".to_string(),
-        (false, _) => message,
+pub(super) fn step(step: &Step) -> [String; 3] {
+    let detail = match (step.rule, step.revision) {
+        (Some(_), Some(revision)) => change(revision, step),
+        (Some(_), None) => "not stored".to_string(),
+        (None, _) => step.message.clone(),
     };
-    [label(step), action, detail]
+    [label(step), step.action.as_deref().unwrap_or("no match").to_string(), detail]
 }
 
 /// What was considered: `default/web rule 2`, `profile web` or `failsafe`.
-fn label(step: &Value) -> String {
-    let tier = step["tier"].as_str();
-    let rule = step["rule"].as_u64().map(|rule| format!(" rule {rule}")).unwrap_or_default();
-    match (tier, step["policy"].is_object()) {
-        (Some(tier), true) => format!("{tier}/{}{rule}", full_name(&step["policy"])),
-        (None, true) => {
-            format!("{} {}{rule}", text(step, "/policy/kind"), full_name(&step["policy"]))
-        }
-        (Some(tier), false) => format!("{} {tier}", text(step, "/check")),
-        (None, false) => text(step, "/check"),
+fn label(step: &Step) -> String {
+    let rule = step.rule.map(|rule| format!(" rule {rule}")).unwrap_or_default();
+    match (&step.tier, &step.policy) {
+        (Some(tier), Some(policy)) => format!("{tier}/{}{rule}", full_name(policy)),
+        (None, Some(policy)) => format!("{} {}{rule}", policy.kind, full_name(policy)),
+        (Some(tier), None) => format!("{} {tier}", step.check),
+        (None, None) => step.check.clone(),
     }
 }
 
 /// `revision 4702, ana, 2026-12-01: ticket 88`.
-fn change(step: &Value) -> String {
-    if step["author"] == "" {
-        return format!("revision {} or earlier", step["revision"]);
+fn change(revision: u64, Step { author, time, reason, .. }: &Step) -> String {
+    if author.is_empty() {
+        return format!("revision {revision} or earlier");
     }
-    let date: String = text(step, "/time").chars().take_while(|letter| *letter != 'T').collect();
-    let reason = match text(step, "/reason") {
-        reason if reason.is_empty() => reason,
-        reason => format!(": {reason}"),
-    };
-    format!("revision {}, {}, {date}{reason}", step["revision"], text(step, "/author"))
+    let date = time.split('T').next().unwrap_or_default();
+    format!("revision {revision}, {author}, {date}{}{reason}", if reason.is_empty() { "" } else { ": " })
 }
 
-pub(super) fn full_name(object: &Value) -> String {
-    let namespace = object["namespace"].as_str().map(|namespace| format!("{namespace}/"));
-    namespace.unwrap_or_default() + &text(object, "/name")
+pub(super) fn full_name(object: &Reference) -> String {
+    object.namespace.as_ref().map(|namespace| format!("{namespace}/")).unwrap_or_default() + &object.name
 }
 
 /// Indented lines with columns.
@@ -143,7 +190,7 @@ host1 eth0 ingress, HostEndpoint host1-eth0
   default/allow-ssh   no match  differs in protocol
   default/web rule 2  Deny      revision 4702, ana, 2026-12-01: ticket 88
 ";
-        assert_eq!(render(&status), expected);
+        assert_eq!(render(&status).unwrap(), expected);
     }
 
     #[test]
@@ -156,6 +203,6 @@ No single answer at revision 5. Choose one of these:
   --interface '*'   Allow
   --interface eth0  Deny
 ";
-        assert_eq!(render(&status), expected);
+        assert_eq!(render(&status).unwrap(), expected);
     }
 }
