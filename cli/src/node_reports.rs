@@ -1,14 +1,80 @@
-//! What the nodes report in their NodeReports about the objects that they do not enforce.
+//! What the nodes report in their NodeReports, in particular about the objects that they do not enforce.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use appliance_protocol::OpenEnum;
 use appliance_protocol::status::MemberStatus;
-use appliance_resources::{EnforcementState, Kind, ResourceKey};
+use appliance_resources::{
+    EndpointState, EnforcementState, Kind, ResourceKey, TrialState, UncoveredInterface,
+};
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::object;
+
+/// The status of a NodeReport. Unlike `NodeReportStatus`, it accepts the states of newer nodes.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Report {
+    #[serde(skip)]
+    pub(crate) node: String,
+    pub(crate) revision: Option<u64>,
+    pub(crate) state: OpenEnum<EnforcementState>,
+    pub(crate) disconnected: Option<String>,
+    pub(crate) message: String,
+    pub(crate) endpoints: Vec<Entry>,
+    pub(crate) uncovered: Vec<UncoveredInterface>,
+    pub(crate) refusals: Vec<Entry>,
+    pub(crate) staged: Vec<Entry>,
+    pub(crate) trial: Option<TrialReport>,
+}
+
+/// What a node reports about an endpoint, a refused object or a staged policy.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Entry {
+    pub(crate) kind: String,
+    pub(crate) name: String,
+    pub(crate) namespace: String,
+    pub(crate) interfaces: Vec<String>,
+    pub(crate) state: OpenEnum<EndpointState>,
+    pub(crate) reason: String,
+    pub(crate) ingress_policies: Vec<String>,
+    pub(crate) egress_policies: Vec<String>,
+    pub(crate) profiles: Vec<String>,
+    pub(crate) packets: Option<u64>,
+}
+
+/// What a node reports about a trial.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct TrialReport {
+    pub(crate) name: String,
+    pub(crate) state: OpenEnum<TrialState>,
+    pub(crate) reason: String,
+    pub(crate) connections: u64,
+}
+
+impl Report {
+    /// Reads a NodeReport. An unreadable status has no state, so the node does not count as enforcing.
+    pub(crate) fn read(report: &Value) -> Report {
+        let status = Report::deserialize(&report["status"]).unwrap_or_default();
+        Report { node: object::name(report).to_string(), ..status }
+    }
+
+    pub(crate) fn read_list(list: &Value) -> Vec<Report> {
+        object::items(list).iter().map(Report::read).collect()
+    }
+}
+
+impl Entry {
+    /// The object, in calicoctl's notation.
+    pub(crate) fn id(&self) -> String {
+        let slash = if self.namespace.is_empty() { "" } else { "/" };
+        format!("{}({}{slash}{})", self.kind, self.namespace, self.name)
+    }
+}
 
 /// An object that a node does not enforce as written.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,14 +128,14 @@ pub(crate) fn lines(found: &[NotEnforced]) -> Vec<String> {
 }
 
 /// The endpoints in the state `error`, and the objects that a node refused. Each object is listed once for each node.
-pub(crate) fn not_enforced(reports: &[Value]) -> Vec<NotEnforced> {
+pub(crate) fn not_enforced(reports: &[Report]) -> Vec<NotEnforced> {
     let mut found = Vec::new();
     for report in reports {
-        let failed = endpoints(report).iter().filter(|endpoint| endpoint["state"] == "error");
-        found.extend(failed.chain(object::array(report, "/status/refusals")).map(|entry| NotEnforced {
-            object: id(entry),
-            node: object::name(report).to_string(),
-            reason: entry["reason"].as_str().unwrap_or_default().to_string(),
+        let failed = report.endpoints.iter().filter(|endpoint| endpoint.state == EndpointState::Error);
+        found.extend(failed.chain(&report.refusals).map(|entry| NotEnforced {
+            object: entry.id(),
+            node: report.node.clone(),
+            reason: entry.reason.clone(),
         }));
     }
     found.sort();
@@ -96,22 +162,11 @@ pub(crate) fn unreported_endpoints(
 }
 
 /// The sentence about the open interfaces of a protected host, if it has any.
-pub(crate) fn uncovered(report: &Value) -> Option<String> {
-    let describe = |interface: &Value| {
-        format!(
-            "{} ({})",
-            object::text(interface, "/name"),
-            object::text(interface, "/addresses").replace(',', ", ")
-        )
-    };
-    let open: Vec<String> = object::array(report, "/status/uncovered").iter().map(describe).collect();
-    (!open.is_empty()).then(|| {
-        format!(
-            "{} accepts all traffic on {}: no endpoint applies there",
-            object::name(report),
-            open.join(", ")
-        )
-    })
+pub(crate) fn uncovered(report: &Report) -> Option<String> {
+    let describe = |open: &UncoveredInterface| format!("{} ({})", open.name, open.addresses.join(", "));
+    let open = report.uncovered.iter().map(describe).collect::<Vec<_>>().join(", ");
+    (!open.is_empty())
+        .then(|| format!("{} accepts all traffic on {open}: no endpoint applies there", report.node))
 }
 
 fn node_of(endpoint: &Value) -> &str {
@@ -120,27 +175,15 @@ fn node_of(endpoint: &Value) -> &str {
 
 /// Whether a node does not enforce everything, or is not connected.
 pub(crate) fn has_problem(report: &Value) -> bool {
-    report["status"]["state"] != "Enforcing"
-        || report["status"].get("disconnected").is_some()
-        || !not_enforced(std::slice::from_ref(report)).is_empty()
+    let report = Report::read(report);
+    report.state != EnforcementState::Enforcing
+        || report.disconnected.is_some()
+        || !not_enforced(&[report]).is_empty()
 }
 
 /// Whether a node reports this endpoint as its own.
-pub(crate) fn has_endpoint(reports: &[Value], object: &str) -> bool {
-    reports.iter().flat_map(endpoints).any(|endpoint| id(endpoint) == object)
-}
-
-fn endpoints(report: &Value) -> &[Value] {
-    object::array(report, "/status/endpoints")
-}
-
-/// The object that an entry of a report is about, in calicoctl's notation.
-pub(crate) fn id(entry: &Value) -> String {
-    let text = |field: &str| entry[field].as_str().unwrap_or_default();
-    match text("namespace") {
-        "" => format!("{}({})", text("kind"), text("name")),
-        namespace => format!("{}({namespace}/{})", text("kind"), text("name")),
-    }
+pub(crate) fn has_endpoint(reports: &[Report], object: &str) -> bool {
+    reports.iter().flat_map(|report| &report.endpoints).any(|endpoint| endpoint.id() == object)
 }
 
 #[cfg(test)]
@@ -172,7 +215,8 @@ mod tests {
             "refusals": [
                 {"kind": "HostEndpoint", "name": "c", "reason": "refused"},
                 {"kind": "Profile", "name": "p", "reason": "it does not exist"}]}});
-        let lines: Vec<String> = not_enforced(&[report]).iter().map(NotEnforced::to_string).collect();
+        let lines: Vec<String> =
+            not_enforced(&[Report::read(&report)]).iter().map(NotEnforced::to_string).collect();
         assert_eq!(
             lines,
             [

@@ -4,16 +4,17 @@
 
 use std::time::{Duration, Instant};
 
+use appliance_protocol::OpenEnum::Known;
 use appliance_protocol::path;
+use appliance_resources::EnforcementState::{Disabled, Disarmed, Enforcing};
 use appliance_resources::{Kind, ResourceKey};
-use serde_json::Value;
 
 use crate::api_path::{collection_of, collection_path, object_path, with_query};
 use crate::args::WriteFlags;
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::exit::CommandError;
-use crate::node_reports::{NotEnforced, has_endpoint, not_enforced};
+use crate::node_reports::{NotEnforced, Report, has_endpoint, not_enforced};
 use crate::{cluster_status, object};
 
 /// Nodes report at most once per second, so a shorter interval gains nothing.
@@ -48,7 +49,7 @@ pub(crate) async fn until_enforced(
         let status = cluster_status::read(&client.get(path::STATUS).await?)?;
         let members = status.members.iter().map(|member| member.name.as_str());
         let reports = client.get(&collection_path(Kind::NodeReport, None)).await?;
-        let reports = object::items(&reports);
+        let reports = &Report::read_list(&reports);
         match progress(members, reports, revision) {
             Progress::Enforced => return check_written(client, written, reports).await,
             Progress::Blocked(members) => {
@@ -74,7 +75,7 @@ pub(crate) async fn until_enforced(
 async fn check_written(
     client: &Client,
     written: &[ResourceKey],
-    reports: &[Value],
+    reports: &[Report],
 ) -> Result<(), CommandError> {
     let not_enforced = not_enforced(reports);
     let mut problems = Vec::new();
@@ -118,18 +119,20 @@ pub(crate) async fn deletion_revision(
     Err(ClientError::ConnectionLost("the watch ended before the deletion event".to_string()))
 }
 
-fn progress<'a>(members: impl Iterator<Item = &'a str>, reports: &[Value], revision: u64) -> Progress {
+fn progress<'a>(members: impl Iterator<Item = &'a str>, reports: &[Report], revision: u64) -> Progress {
     let (mut waiting, mut blocked) = (Vec::new(), Vec::new());
     for name in members {
-        let status =
-            reports.iter().find(|report| object::name(report) == name).map(|report| &report["status"]);
-        let state = status.and_then(|status| status["state"].as_str()).unwrap_or("no report");
-        let reached = status.and_then(|status| status["revision"].as_u64()).unwrap_or(0);
-        match state {
-            "Disabled" | "Disarmed" => blocked.push(format!("{name} ({state})")),
-            "Enforcing" if reached >= revision => {}
-            _ if status.is_some_and(|status| status.get("disconnected").is_some()) => {
-                waiting.push(format!("{name} (not connected, at revision {reached})"));
+        let report = reports.iter().find(|report| report.node == name);
+        let state = report.map(|report| report.state.to_string()).filter(|state| !state.is_empty());
+        let state = state.as_deref().unwrap_or("no report");
+        let reached = report.and_then(|report| report.revision).unwrap_or(0);
+        match report {
+            Some(Report { state: Known(Disabled | Disarmed), .. }) => {
+                blocked.push(format!("{name} ({state})"))
+            }
+            Some(Report { state: Known(Enforcing), .. }) if reached >= revision => {}
+            Some(Report { disconnected: Some(_), .. }) => {
+                waiting.push(format!("{name} (not connected, at revision {reached})"))
             }
             _ => waiting.push(format!("{name} ({state} at revision {reached})")),
         }
@@ -147,21 +150,21 @@ mod tests {
 
     use super::*;
 
-    fn report(name: &str, state: &str, revision: u64) -> Value {
-        json!({"metadata": {"name": name}, "status": {"state": state, "revision": revision}})
+    fn report(name: &str, state: &str, revision: u64) -> Report {
+        Report::read(&json!({"metadata": {"name": name}, "status": {"state": state, "revision": revision}}))
     }
 
     #[test]
     fn every_member_must_enforce_the_revision() {
-        let check = |reports: &[Value], revision| progress(["a", "b"].into_iter(), reports, revision);
+        let check = |reports: &[Report], revision| progress(["a", "b"].into_iter(), reports, revision);
         let both = [report("a", "Enforcing", 9), report("b", "Enforcing", 12)];
         assert_eq!(check(&both, 9), Progress::Enforced);
         let behind = vec!["a (Enforcing at revision 9)".to_string()];
         assert_eq!(check(&both, 10), Progress::Waiting(behind));
         let mut lost = report("a", "Enforcing", 9);
-        lost["status"]["disconnected"] = json!("2026-01-01T00:00:00Z");
+        lost.disconnected = Some("2026-01-01T00:00:00Z".to_string());
         let waiting = Progress::Waiting(vec!["a (not connected, at revision 9)".to_string()]);
-        assert_eq!(check(&[lost, both[1].clone()], 10), waiting);
+        assert_eq!(check(&[lost, report("b", "Enforcing", 12)], 10), waiting);
         let silent = vec!["b (no report at revision 0)".to_string()];
         assert_eq!(check(&both[..1], 9), Progress::Waiting(silent));
         let disarmed = [report("a", "Disarmed", 9), report("b", "Enforcing", 1)];

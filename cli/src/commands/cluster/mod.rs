@@ -22,10 +22,10 @@ use appliance_protocol::members::Message;
 use appliance_protocol::path;
 use appliance_protocol::status::ClusterStatus;
 use appliance_resources::yaml;
-use args::OutputFormat;
 use serde::Serialize;
 use serde_json::Value;
 
+use self::args::OutputFormat;
 use crate::api_path::encode_segment;
 use crate::client::Client;
 use crate::cluster_status::read;

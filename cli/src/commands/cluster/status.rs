@@ -16,7 +16,7 @@ use crate::cluster_status::read;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
-use crate::node_reports::{self, not_enforced, unreported_endpoints};
+use crate::node_reports::{self, Report, not_enforced, unreported_endpoints};
 use crate::object;
 use crate::output::cluster_status;
 
@@ -52,16 +52,14 @@ async fn refused_objects(client: &Client, status: &mut ClusterStatus) -> Vec<Str
         client.get_without_retry(&path).await
     };
     let (reports, endpoints) = match (list(Kind::NodeReport).await, list(Kind::HostEndpoint).await) {
-        (Ok(reports), Ok(endpoints)) => (reports, endpoints),
+        (Ok(reports), Ok(endpoints)) => (Report::read_list(&reports), endpoints),
         (Err(error), _) | (_, Err(error)) => {
             return vec![format!("cannot read which objects are not enforced: {error}")];
         }
     };
-    let mut refused = not_enforced(object::items(&reports));
+    let mut refused = not_enforced(&reports);
     refused.extend(unreported_endpoints(object::items(&endpoints), &status.members));
-    status
-        .notes
-        .extend(limited(object::items(&reports).iter().filter_map(node_reports::uncovered).collect()));
+    status.notes.extend(limited(reports.iter().filter_map(node_reports::uncovered).collect()));
     limited(node_reports::lines(&refused))
 }
 

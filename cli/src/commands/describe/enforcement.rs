@@ -1,17 +1,19 @@
 //! What the NodeReports say about one object.
 
-use appliance_resources::{Kind, ResourceKey};
+use appliance_protocol::OpenEnum::Known;
+use appliance_resources::EnforcementState::Enforcing;
+use appliance_resources::{EndpointState, Kind, ResourceKey};
 use serde_json::Value;
 
 use super::relations::{self, Objects, id};
 use super::{block, line};
-use crate::node_reports::{self, NotEnforced};
-use crate::object::{self, array, text};
+use crate::node_reports::{self, Entry, NotEnforced, Report};
+use crate::object::{self, text};
 use crate::output::table::Table;
 
 /// The reports of all nodes.
 pub(super) struct Reports {
-    reports: Vec<Value>,
+    reports: Vec<Report>,
     refused: Vec<NotEnforced>,
 }
 
@@ -25,7 +27,7 @@ struct Enforcement {
 
 impl Reports {
     pub(super) fn new(list: &Value) -> Reports {
-        let reports = object::items(list).to_vec();
+        let reports = Report::read_list(list);
         let refused = node_reports::not_enforced(&reports);
         Reports { reports, refused }
     }
@@ -41,10 +43,10 @@ impl Reports {
         let mut lines = line("Enforced", &[state]);
         lines += &self.uncovered(&node);
         let Some(reported) = self.entry(&node, &target.to_string()) else { return lines };
-        lines += &line("Interfaces", &[text(reported, "/interfaces").replace(',', ", ")]);
-        let directions = [("ingress", "/ingressPolicies"), ("egress", "/egressPolicies")];
-        let rows = directions.into_iter().flat_map(|(direction, pointer)| {
-            array(reported, pointer).iter().filter_map(Value::as_str).map(move |policy| {
+        lines += &line("Interfaces", &[reported.interfaces.join(", ")]);
+        let directions = [("ingress", &reported.ingress_policies), ("egress", &reported.egress_policies)];
+        let rows = directions.into_iter().flat_map(|(direction, names)| {
+            names.iter().map(move |policy| {
                 let (tier, name) = policy.split_once('/').unwrap_or(("", policy));
                 [direction, tier, name, relations::traffic(policies, name)].map(str::to_string).to_vec()
             })
@@ -56,22 +58,23 @@ impl Reports {
                 block("Policies", &Table::new(&["DIRECTION", "TIER", "POLICY", "TRAFFIC"], rows).render())
             }
         };
-        lines + &line("Profiles", &[text(reported, "/profiles").replace(',', ", ")])
+        lines + &line("Profiles", &[reported.profiles.join(", ")])
     }
 
     /// The line about the open interfaces of a protected host. Empty if it has none.
     pub(super) fn uncovered(&self, node: &str) -> String {
-        let report = self.reports.iter().find(|report| object::name(report) == node);
-        report.and_then(node_reports::uncovered).map(|text| line("Uncovered", &[text])).unwrap_or_default()
+        self.report(node)
+            .and_then(node_reports::uncovered)
+            .map(|text| line("Uncovered", &[text]))
+            .unwrap_or_default()
     }
 
     /// What a staged policy would have denied on each node.
     pub(super) fn staged(&self, policy: &ResourceKey) -> Vec<Vec<String>> {
         let policy = policy.to_string();
-        let row = |report: &Value| {
-            let entries = array(report, "/status/staged").iter();
-            let entry = entries.into_iter().find(|entry| node_reports::id(entry) == policy)?;
-            Some(vec![object::name(report).to_string(), text(entry, "/packets")])
+        let row = |report: &Report| {
+            let entry = report.staged.iter().find(|entry| entry.id() == policy)?;
+            Some(vec![report.node.clone(), entry.packets.map(|count| count.to_string()).unwrap_or_default()])
         };
         self.reports.iter().filter_map(row).collect()
     }
@@ -131,30 +134,33 @@ impl Reports {
     /// Whether the node of an endpoint enforces it, at a revision that contains `newest`.
     fn enforcement(&self, kind: Kind, endpoint: &Value, newest: &Value) -> Enforcement {
         let node = text(endpoint, "/spec/node");
-        let Some(report) = self.reports.iter().find(|report| object::name(report) == node) else {
+        let Some(report) = self.report(&node) else {
             let reason = format!("no node with the name {node} has sent a report");
             return Enforcement { result: Err(reason), revision: String::new() };
         };
-        let status = &report["status"];
         let number = |object: &Value| object::version(object).parse::<u64>().unwrap_or(0);
-        let (enforced, needed) =
-            (status["revision"].as_u64().unwrap_or(0), number(endpoint).max(number(newest)));
-        let result = match (text(report, "/status/state").as_str(), self.entry(&node, &id(kind, endpoint))) {
-            ("Enforcing", _) if enforced < needed => {
+        let (enforced, needed) = (report.revision.unwrap_or(0), number(endpoint).max(number(newest)));
+        let result = match (&report.state, self.entry(&node, &id(kind, endpoint))) {
+            (Known(Enforcing), _) if enforced < needed => {
                 Err(format!("the node is at revision {enforced}, the change at {needed}"))
             }
-            ("Enforcing", Some(entry)) if entry["state"] == "error" => Err(text(entry, "/reason")),
-            ("Enforcing", Some(_)) => Ok(()),
-            ("Enforcing", None) => Err("the node does not report this endpoint".to_string()),
-            (state, _) => Err([state, &text(report, "/status/message")].join(" ").trim().to_string()),
+            (Known(Enforcing), Some(entry)) if entry.state == EndpointState::Error => {
+                Err(entry.reason.clone())
+            }
+            (Known(Enforcing), Some(_)) => Ok(()),
+            (Known(Enforcing), None) => Err("the node does not report this endpoint".to_string()),
+            (state, _) => Err(format!("{state} {}", report.message).trim().to_string()),
         };
         Enforcement { result, revision: enforced.to_string() }
     }
 
     /// What a node reports about an endpoint.
-    fn entry(&self, node: &str, endpoint: &str) -> Option<&Value> {
-        let report = self.reports.iter().find(|report| object::name(report) == node)?;
-        array(report, "/status/endpoints").iter().find(|entry| node_reports::id(entry) == endpoint)
+    fn entry(&self, node: &str, endpoint: &str) -> Option<&Entry> {
+        self.report(node)?.endpoints.iter().find(|entry| entry.id() == endpoint)
+    }
+
+    fn report(&self, node: &str) -> Option<&Report> {
+        self.reports.iter().find(|report| report.node == node)
     }
 }
 
@@ -169,15 +175,13 @@ impl Enforcement {
 }
 
 /// Whether a reported endpoint has the policy, as `TIER/POLICY`, or the profile.
-fn applies(reported: &Value, policy: &Value) -> bool {
+fn applies(reported: &Entry, policy: &Value) -> bool {
     let name = object::name(policy);
     let tier = match text(policy, "/spec/tier") {
         tier if tier.is_empty() => "default".to_string(),
         tier => tier,
     };
     let names = [format!("{tier}/{name}"), format!("{tier}/{}/{name}", text(policy, "/metadata/namespace"))];
-    let listed =
-        ["/ingressPolicies", "/egressPolicies"].into_iter().flat_map(|pointer| array(reported, pointer));
-    listed.filter_map(Value::as_str).any(|policy| names.iter().any(|name| name == policy))
-        || array(reported, "/profiles").iter().any(|profile| profile == name)
+    reported.ingress_policies.iter().chain(&reported.egress_policies).any(|policy| names.contains(policy))
+        || reported.profiles.iter().any(|profile| profile == name)
 }

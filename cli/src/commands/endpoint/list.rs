@@ -12,6 +12,7 @@ use serde_json::Value;
 use crate::api_path::collection_path;
 use crate::client::Client;
 use crate::error::ClientError;
+use crate::node_reports::Report;
 use crate::object::{self, text};
 
 /// Filters by exact values. `None` matches everything.
@@ -111,12 +112,8 @@ fn workload_endpoint(object: &Value, states: &States) -> Endpoint {
 
 /// Collects the states of all endpoints from the NodeReports.
 fn states(reports: &[Value]) -> States {
-    let endpoints = reports.iter().flat_map(|report| object::array(report, "/status/endpoints"));
-    let entry = |endpoint: &Value| {
-        let key = (text(endpoint, "/kind"), text(endpoint, "/namespace"), text(endpoint, "/name"));
-        (key, text(endpoint, "/state"))
-    };
-    endpoints.map(entry).collect()
+    let entries = reports.iter().flat_map(|report| Report::read(report).endpoints);
+    entries.map(|entry| ((entry.kind, entry.namespace, entry.name), entry.state.to_string())).collect()
 }
 
 /// The reported state in the words of the Python calicoctl. Without a report, a HostEndpoint is `unknown`. A

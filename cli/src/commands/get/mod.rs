@@ -234,7 +234,7 @@ pub(super) fn add_default_order(kind: Kind, object: &mut Value) {
 /// sorted.
 pub(super) fn sort(list: &mut Value, kind: Kind, by: Option<&str>) {
     if let (Kind::NodeReport, None, Some(Value::Array(reports))) = (kind, by, list.get_mut("items")) {
-        return reports.sort_by_key(|report| !has_problem(report));
+        return reports.sort_by_cached_key(|report| !has_problem(report));
     }
     let path = by.or((kind == Kind::Tier).then_some(".spec.order"));
     let (Some(path), Some(Value::Array(items))) = (path, list.get_mut("items")) else { return };

@@ -3,14 +3,13 @@
 use appliance_protocol::path;
 use appliance_protocol::status::MemberStatus;
 use appliance_resources::{Kind, ResourceKey};
-use serde_json::Value;
 
 use crate::api_path::object_path;
 use crate::cluster_status;
 use crate::duration::humanize;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::object::{array, text};
+use crate::node_reports::{Entry, Report};
 use crate::output::boxed_table;
 use crate::output::table::Table;
 
@@ -27,11 +26,11 @@ pub(super) async fn run(env: &mut Environment) -> Result<ExitStatus, CommandErro
     env.console
         .out(&table(&["PEER ADDRESS", "NAME", "ROLE", "STATE", "SINCE", "LAG"], peers.map(peer).collect()));
     let own = ResourceKey::global(Kind::NodeReport, status.answering_name());
-    let report = client.get(&object_path(&own)).await?;
-    let state = [text(&report, "/status/state"), text(&report, "/status/message")].join(" ");
-    let revision = text(&report, "/status/revision");
+    let report = Report::read(&client.get(&object_path(&own)).await?);
+    let state = format!("{} {}", report.state, report.message);
+    let revision = report.revision.map(|revision| revision.to_string()).unwrap_or_default();
     env.console.out(&format!("\nEndpoints at revision {revision}: {}\n", state.trim_end()));
-    let endpoints = array(&report, "/status/endpoints").iter().map(endpoint).collect();
+    let endpoints = report.endpoints.into_iter().map(endpoint).collect();
     env.console.out(&table(&["NAME", "INTERFACES", "STATE", "INFO"], endpoints));
     Ok(ExitStatus::Success)
 }
@@ -48,8 +47,8 @@ fn peer(member: &MemberStatus) -> Vec<String> {
     ]
 }
 
-fn endpoint(endpoint: &Value) -> Vec<String> {
-    ["/name", "/interfaces", "/state", "/reason"].map(|pointer| text(endpoint, pointer)).to_vec()
+fn endpoint(endpoint: Entry) -> Vec<String> {
+    vec![endpoint.name, endpoint.interfaces.join(","), endpoint.state.to_string(), endpoint.reason]
 }
 
 fn table(headings: &[&str], rows: Vec<Vec<String>>) -> String {

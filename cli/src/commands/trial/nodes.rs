@@ -3,16 +3,17 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use appliance_protocol::OpenEnum::Known;
 use appliance_protocol::path;
 use appliance_protocol::status::MemberRole;
-use appliance_resources::Kind;
+use appliance_resources::{EnforcementState, Kind, TrialState};
 use serde_json::Value;
 
 use crate::api_path::collection_path;
 use crate::client::Client;
-use crate::cluster_status;
 use crate::exit::CommandError;
-use crate::object::{self, text};
+use crate::node_reports::Report;
+use crate::{cluster_status, object};
 
 /// How long the nodes have to begin. Most need less than a second.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -62,43 +63,46 @@ pub(super) async fn read(client: &Client, trial: &Value) -> Result<Nodes, Comman
     let status = cluster_status::read(&client.get(path::STATUS).await?)?;
     let reports = client.get(&collection_path(Kind::NodeReport, None)).await?;
     let members = status.members.iter().filter(|member| member.role != MemberRole::Removed);
-    Ok(of(members.map(|member| member.name.as_str()), object::items(&reports), trial))
+    Ok(of(members.map(|member| member.name.as_str()), &Report::read_list(&reports), trial))
 }
 
 /// The connections that an ended trial has left, as in `2 on host1, 5 on host2`. `None` if no node reports any in time.
 pub(super) async fn connections(client: &Client, trial: &str) -> Option<String> {
     let path = collection_path(Kind::NodeReport, None);
     let reports = tokio::time::timeout(BEGIN_TIMEOUT, client.get(&path)).await.ok()?.ok()?;
-    let of_trial =
-        object::items(&reports).iter().filter(|report| text(report, "/status/trial/name") == trial);
-    let counts = of_trial.filter_map(|report| {
-        let count = report["status"]["trial"]["connections"].as_u64().filter(|count| *count > 0)?;
-        Some(format!("{count} on {}", object::name(report)))
+    let counts = Report::read_list(&reports).into_iter().filter_map(|report| {
+        let found = report.trial.filter(|found| found.name == trial && found.connections > 0)?;
+        Some(format!("{} on {}", found.connections, report.node))
     });
     Some(counts.collect::<Vec<_>>().join(", ")).filter(|counts| !counts.is_empty())
 }
 
-fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[Value], trial: &Value) -> Nodes {
+fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[Report], trial: &Value) -> Nodes {
     let (created, trial) = (object::version(trial).parse().unwrap_or(u64::MAX), object::name(trial));
     let mut nodes = Nodes::default();
     for name in members {
         nodes.total += 1;
         // The last report of a node without a connection may be old.
-        let is_current = |report: &&Value| report["status"].get("disconnected").is_none();
-        let report = reports.iter().find(|report| object::name(report) == name).filter(is_current);
-        let of_trial = report.filter(|report| text(report, "/status/trial/name") == trial);
-        let state = of_trial.map(|report| text(report, "/status/trial/state")).unwrap_or_default();
-        let reason = of_trial.map(|report| text(report, "/status/trial/reason")).unwrap_or_default();
-        match (state.as_str(), report.map(|report| text(report, "/status/state")).as_deref()) {
-            ("Refused", _) => nodes.refused.push(format!("{name} refused it: {reason}")),
-            (_, Some("Disarmed")) => nodes.refused.push(format!("{name} enforces no policy (Disarmed)")),
-            (_, Some("Disabled")) => nodes.disabled.push(name.to_string()),
-            ("InForce", _) => {
+        let report =
+            reports.iter().find(|report| report.node == name).filter(|report| report.disconnected.is_none());
+        let of_trial = report.and_then(|report| report.trial.as_ref()).filter(|found| found.name == trial);
+        let reason = of_trial.map_or("", |found| &found.reason);
+        match (of_trial.map(|found| &found.state), report.map(|report| &report.state)) {
+            (Some(Known(TrialState::Refused)), _) => {
+                nodes.refused.push(format!("{name} refused it: {reason}"))
+            }
+            (_, Some(Known(EnforcementState::Disarmed))) => {
+                nodes.refused.push(format!("{name} enforces no policy (Disarmed)"))
+            }
+            (_, Some(Known(EnforcementState::Disabled))) => nodes.disabled.push(name.to_string()),
+            (Some(Known(TrialState::InForce)), _) => {
                 nodes.in_force += 1;
                 nodes.refused.extend((!reason.is_empty()).then(|| format!("{name} cannot enforce {reason}")));
             }
-            ("Returned", _) => nodes.refused.push(format!("its time is over on {name}")),
-            _ if report.is_some_and(|report| report["status"]["revision"].as_u64() >= Some(created)) => {
+            (Some(Known(TrialState::Returned)), _) => {
+                nodes.refused.push(format!("its time is over on {name}"))
+            }
+            _ if report.is_some_and(|report| report.revision >= Some(created)) => {
                 nodes.skipped.push(name.to_string());
             }
             _ => nodes.silent.push(name.to_string()),
@@ -158,7 +162,8 @@ mod tests {
             report("c", refused),
             disabled,
             lost,
-        ];
+        ]
+        .map(|report| Report::read(&report));
         let check = |members: &[&str], expected: &str| {
             assert_eq!(of(members.iter().copied(), &reports, &trial).to_string(), expected);
         };
