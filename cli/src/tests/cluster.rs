@@ -113,6 +113,8 @@ What to do:
 their policy, and `appliance ctl get --stale` still works.
   - Start 1 of these hosts (`systemctl start appliance`), or repair the network to them: n2 (n2:2380, last contact \
 5m ago), n3 (n3:2380, last contact 5m ago).
+  - If they run, follow the alarms about copies and clocks. If they have new addresses, start this node with \
+--join ADDRESS:6443.
   - Only if they are lost permanently, run on a reachable host: appliance ctl recover
 ";
     assert_eq!((result.status, stripped(&result.out).as_str()), (1, expected));
