@@ -67,6 +67,7 @@ mod output;
 mod past;
 mod progress;
 mod refusal;
+mod response;
 mod ssh_ports;
 mod suggestion;
 mod usage;
@@ -77,7 +78,6 @@ mod tests;
 
 pub use args::Args;
 pub use completion::complete;
-pub use config::{NewCredentials, write_kubeconfig};
 pub use environment::ssh_connection;
 pub use offline::{Offline, RestoreArgs, TriedModule};
 

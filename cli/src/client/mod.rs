@@ -17,11 +17,14 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use appliance_client::{Body, Sender};
+use appliance_protocol::header::{
+    REASON_HEADER, REQUEST_HEADER, SESSION_HEADER, SKIP_TESTS_HEADER, SSH_PORTS_HEADER,
+};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper::client::conn::http1::SendRequest;
 use serde_json::Value;
 use tokio::sync::Mutex;
 
@@ -38,21 +41,6 @@ use transport::Transport;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Upper limit for one response, to protect the memory. Lists are much smaller.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// Request header for `--reason`.
-const REASON_HEADER: &str = "appliance-reason";
-/// Request header for `--skip-tests`.
-const SKIP_TESTS_HEADER: &str = "appliance-skip-tests";
-/// Response header with the version of the node.
-const VERSION_HEADER: &str = "appliance-version";
-/// Request header for the request id of a write.
-const REQUEST_HEADER: &str = "appliance-request";
-/// Request header for the SSH session of the operator. A node needs it if the confirmation of a trial comes from its own host.
-const SESSION_HEADER: &str = "appliance-session";
-/// Request header for the ports of the SSH server on the host of the node.
-const SSH_PORTS_HEADER: &str = "appliance-ssh-ports";
-
-type Body = Full<Bytes>;
-
 /// A client of one node or cluster. Requests share one connection, which is opened when it is needed.
 pub(crate) struct Client {
     transport: Transport,
@@ -66,7 +54,7 @@ pub(crate) struct Client {
     progress: Progress,
     /// The number of the server that is asked next.
     server: AtomicUsize,
-    idle: Mutex<Option<SendRequest<Body>>>,
+    idle: Mutex<Option<Sender>>,
 }
 
 /// What the requests of a command have in common.
@@ -206,7 +194,7 @@ impl Client {
     }
 
     /// Opens a long response on a new connection, from the first server that is available.
-    async fn open(&self, path: &str) -> Result<(Response<Incoming>, SendRequest<Body>), ClientError> {
+    async fn open(&self, path: &str) -> Result<(Response<Incoming>, Sender), ClientError> {
         let get = OutgoingRequest { method: Method::GET, path, body: None, id: None };
         let mut last_error = ClientError::InvalidResponse("no server was asked".to_string());
         for _ in 0..self.transport.servers() {
@@ -306,7 +294,7 @@ impl Client {
     }
 
     /// Connects to the first reachable server, starting with the current one.
-    async fn connect(&self) -> Result<SendRequest<Body>, ClientError> {
+    async fn connect(&self) -> Result<Sender, ClientError> {
         let first = self.server.load(Ordering::Relaxed);
         let mut best_error = None;
         for server in (first..).take(self.transport.servers()) {
@@ -362,7 +350,7 @@ impl Client {
     /// Sends one request and waits for the head of the response.
     async fn exchange(
         &self,
-        sender: &mut SendRequest<Body>,
+        sender: &mut Sender,
         outgoing: &OutgoingRequest<'_>,
     ) -> Result<Response<Incoming>, ClientError> {
         let request = self.build(outgoing)?;

@@ -3,6 +3,8 @@
 //! If several servers are known, a member with a quorum is preferred, because a disconnected or removed member has old
 //! information.
 
+use appliance_protocol::path;
+use appliance_protocol::status::ClusterStatus;
 use appliance_resources::Kind;
 use serde_json::Value;
 
@@ -10,11 +12,11 @@ use super::args::{OutputFlag, OutputFormat};
 use super::{cluster_error, render};
 use crate::api_path::{collection_path, with_query};
 use crate::client::Client;
-use crate::cluster_status::ClusterStatus;
+use crate::cluster_status::read;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
-use crate::node_reports::{self, not_enforced, unreported_endpoints};
+use crate::node_reports::{self, Report, not_enforced, unreported_endpoints};
 use crate::object;
 use crate::output::cluster_status;
 
@@ -50,16 +52,14 @@ async fn refused_objects(client: &Client, status: &mut ClusterStatus) -> Vec<Str
         client.get_without_retry(&path).await
     };
     let (reports, endpoints) = match (list(Kind::NodeReport).await, list(Kind::HostEndpoint).await) {
-        (Ok(reports), Ok(endpoints)) => (reports, endpoints),
+        (Ok(reports), Ok(endpoints)) => (Report::read_list(&reports), endpoints),
         (Err(error), _) | (_, Err(error)) => {
             return vec![format!("cannot read which objects are not enforced: {error}")];
         }
     };
-    let mut refused = not_enforced(object::items(&reports));
+    let mut refused = not_enforced(&reports);
     refused.extend(unreported_endpoints(object::items(&endpoints), &status.members));
-    status
-        .notes
-        .extend(limited(object::items(&reports).iter().filter_map(node_reports::uncovered).collect()));
+    status.notes.extend(limited(reports.iter().filter_map(node_reports::uncovered).collect()));
     limited(node_reports::lines(&refused))
 }
 
@@ -77,7 +77,7 @@ fn limited(mut lines: Vec<String>) -> Vec<String> {
 async fn best_status(client: &Client) -> Result<(Value, ClusterStatus, Vec<String>), CommandError> {
     let mut without_quorum: Vec<(Value, ClusterStatus)> = Vec::new();
     for _ in 0..client.servers() {
-        let answer = match client.get_without_retry("/cluster/status").await {
+        let answer = match client.get_without_retry(path::STATUS).await {
             Ok(answer) => answer,
             // The usual message for 503 would refer to this command.
             Err(ClientError::Api(api)) if without_quorum.is_empty() && api.code == 503 => {
@@ -86,7 +86,7 @@ async fn best_status(client: &Client) -> Result<(Value, ClusterStatus, Vec<Strin
             Err(error) if without_quorum.is_empty() => return Err(cluster_error(error)),
             Err(_) => break,
         };
-        let status = ClusterStatus::read(&answer)?;
+        let status = read(&answer)?;
         if status.quorum {
             let names = without_quorum.iter().map(|(_, status)| status.answering_name()).collect();
             return Ok((answer, status, names));
