@@ -3,15 +3,13 @@
 //! The flags of `run` are generated from the table in `config::settings`, which also defines their environment
 //! variables and their keys in the configuration file.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::{Arg, ArgMatches, FromArgMatches, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 
 use crate::config::flags::RunArgs;
-use crate::config::settings::{self, SETTINGS, Setting};
 use crate::disarm::args::{ArmArgs, DisarmArgs};
 
 /// The name under which the binary behaves as `appliance ctl`.

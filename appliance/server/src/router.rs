@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use appliance_cluster::VERSION;
 use appliance_cluster::access::caller::{Caller, Identity};
+use appliance_protocol::header::VERSION_HEADER;
 use appliance_registry::error::ApiError;
 use appliance_registry::write::admission;
 use appliance_resources::{Kind, Status};
@@ -29,9 +30,6 @@ use crate::{admin, health, leader_proxy};
 
 /// The node that answered.
 const NODE_HEADER: HeaderName = HeaderName::from_static("appliance-node");
-
-/// Its version.
-const VERSION_HEADER: HeaderName = HeaderName::from_static("appliance-version");
 
 impl Api {
     /// Answers one request. Calls `authenticated` as soon as the client has proved who it is.

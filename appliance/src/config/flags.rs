@@ -1,11 +1,10 @@
 //! The arguments of `run`: one flag for each setting.
 
-use crate::config::settings::{self, SETTINGS, Setting};
-use clap::{Arg, ArgMatches, FromArgMatches, Parser, Subcommand};
 use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::path::Path;
-use std::process::ExitCode;
+
+use clap::{Arg, ArgMatches, FromArgMatches};
+
+use crate::config::settings::{self, SETTINGS, Setting};
 
 /// The arguments of `run`.
 #[derive(Debug)]

@@ -3,14 +3,16 @@
 //! New members are written into the declaration of their set or map, also if it exists already: for an `add element`
 //! command, nft would first list every interval set on the host.
 
+use appliance_resources::stage::HookPoint;
+use nftables::schema::{Chain, FlushObject, NfCmd, NfListObject, Table};
+use nftables::types::{NfChainPolicy, NfChainType, NfFamily, NfHook};
 use serde_json::{Value, json};
 
-use crate::nft::fingerprint;
 use crate::nft::rule_text::escape_interface;
 use crate::nft::ruleset::{Element, Hook, SetKind};
-use crate::nft::script::{hook_point, set_flags, set_types};
-use crate::nft::statement;
+use crate::nft::script::{set_flags, set_types};
 use crate::nft::transaction::Operation;
+use crate::nft::{fingerprint, statement};
 
 /// The document for one transaction.
 pub fn document(table: &str, transaction: &[Operation]) -> String {
@@ -24,8 +26,8 @@ fn commands(table: &str, operation: &Operation) -> Vec<Value> {
     let object = |name: &str| json!({ "family": "inet", "table": table, "name": name });
     let delete = |kind: &str, name: &str| vec![json!({ "delete": { kind: object(name) } })];
     match operation {
-        Operation::AddTable => vec![json!({ "add": { "table": { "family": "inet", "name": table } } })],
-        Operation::DeleteTable => vec![json!({ "delete": { "table": { "family": "inet", "name": table } } })],
+        Operation::AddTable => vec![json!(NfCmd::Add(whole_table(table)))],
+        Operation::DeleteTable => vec![json!(NfCmd::Delete(whole_table(table)))],
         Operation::AddSet { name, set } => {
             vec![add_set(object(name), set.kind, set.timed, members(set.kind, set.elements.iter()))]
         }
@@ -60,17 +62,14 @@ fn commands(table: &str, operation: &Operation) -> Vec<Value> {
             vec![delete_elements(object(map), vec![escape_interface(interface).into()])]
         }
         Operation::AddChain { name, hook } => {
-            let mut chain = object(name);
-            if let Some(Hook { point, priority }) = hook {
-                chain["type"] = "filter".into();
-                chain["hook"] = hook_point(*point).into();
-                chain["prio"] = (*priority).into();
-                chain["policy"] = "accept".into();
-            }
-            vec![json!({ "add": { "chain": chain } })]
+            vec![json!(NfCmd::Add(NfListObject::Chain(chain(table, name, hook.as_ref()))))]
         }
-        Operation::FlushChain { name } => vec![json!({ "flush": { "chain": object(name) } })],
-        Operation::DeleteChain { name } => delete("chain", name),
+        Operation::FlushChain { name } => {
+            vec![json!(NfCmd::Flush(FlushObject::Chain(chain(table, name, None))))]
+        }
+        Operation::DeleteChain { name } => {
+            vec![json!(NfCmd::Delete(NfListObject::Chain(chain(table, name, None))))]
+        }
         Operation::AddRule { chain, rule } => {
             let exprs: Vec<Value> = rule.exprs.iter().map(statement::to_json).collect();
             let comment = fingerprint::comment(rule);
@@ -79,6 +78,24 @@ fn commands(table: &str, operation: &Operation) -> Vec<Value> {
         }
         Operation::DeleteForeignObject { kind, name } => delete(kind, name),
     }
+}
+
+fn whole_table(name: &str) -> NfListObject<'_> {
+    NfListObject::Table(Table { family: NfFamily::INet, name: name.into(), handle: None })
+}
+
+fn chain<'a>(table: &'a str, name: &'a str, hook: Option<&Hook>) -> Chain<'a> {
+    let chain = Chain { family: NfFamily::INet, table: table.into(), name: name.into(), ..Chain::default() };
+    let Some(Hook { point, priority }) = hook else { return chain };
+    let hook = match point {
+        HookPoint::Prerouting => NfHook::Prerouting,
+        HookPoint::Input => NfHook::Input,
+        HookPoint::Forward => NfHook::Forward,
+        HookPoint::Output => NfHook::Output,
+        HookPoint::Postrouting => NfHook::Postrouting,
+    };
+    let (_type, policy) = (Some(NfChainType::Filter), Some(NfChainPolicy::Accept));
+    Chain { _type, hook: Some(hook), prio: Some(*priority), policy, ..chain }
 }
 
 /// Declares a set. Its members are added to those that it has.

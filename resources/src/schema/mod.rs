@@ -10,7 +10,7 @@
 pub(crate) mod field_path;
 mod field_type;
 mod text_check;
-pub mod unknown_fields;
+pub(crate) mod unknown_fields;
 
 use serde_json::{Map, Value};
 

@@ -1,6 +1,5 @@
 //! Rules for the source tree that the compiler does not check: headers, dependencies and import cycles.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 

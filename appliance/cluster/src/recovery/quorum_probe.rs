@@ -7,6 +7,7 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
+use appliance_protocol::path;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use http::Method;
@@ -23,9 +24,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Upper limit for the addresses that are asked.
 const ADDRESSES_MAX: usize = 256;
-
-/// The path of the request. A node receives only the [`QuorumStatus`].
-const PATH: &str = "/cluster/status";
 
 /// Returns the name and address of a member that reports a quorum of this node's cluster, or `None` if no member does
 /// so in time.
@@ -59,7 +57,8 @@ async fn find(
         let server = Server { address: address.clone(), identity: server_identity };
         let tls = tls.clone();
         async move {
-            let status = member_client::request::<QuorumStatus>(&server, tls, Method::GET, PATH, Vec::new());
+            let status =
+                member_client::request::<QuorumStatus>(&server, tls, Method::GET, path::STATUS, Vec::new());
             let status = status.await.inspect_err(|error| {
                 tracing::info!("cannot read the cluster status of {name}: {error}");
             });
