@@ -20,7 +20,7 @@ help:
 	@echo 'make build     build the fully optimised binary, target/release/appliance'
 	@echo 'make quick     unit tests and golden files of what has changed; needs no root'
 	@echo 'make test      also kernel and end-to-end tests with real packets'
-	@echo 'make test-all  also the Go, Python and Rust clients, upgrades from each release, fuzzing, long simulations'
+	@echo 'make test-all  also the Go, Python and Rust clients, upgrades from each release, fuzzing, long tests and simulations'
 	@echo 'make test-random     make test with new seeds'
 	@echo 'make test-platforms  the packet tests with nft 1.1, and on kernel 6.1 in a virtual machine'
 	@echo 'make demo      show allowed traffic before and after a policy, between two network namespaces'
@@ -44,12 +44,12 @@ quick:
 test: export FUZZ_SEEDS = $(CURDIR)/target/fuzz/seeds
 test: setup-test
 	@mkdir -p $(FUZZ_SEEDS)
-	@SUDO='$(ROOT)' tests/schedule all
+	@SUDO='$(ROOT)' tests/schedule test
 
 test-all: test test-rest
 
 test-rest: setup-test-all
-	cargo build $(PACKAGES) --bins --tests
+	@SUDO='$(ROOT)' tests/schedule long
 	cargo test $(PACKAGES) $(RUNNER) --test it -- --test-threads 4 interop::
 	SIM_SEEDS=2000 cargo test $(PACKAGES) --lib -- no_schedule_breaks_a_guarantee
 	SIM_SEEDS=10000 cargo test $(PACKAGES) --lib -- trial_simulation

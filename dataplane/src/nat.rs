@@ -54,7 +54,5 @@ impl NatReader {
 }
 
 fn has_nat_table(path: &str) -> bool {
-    #[expect(clippy::disallowed_methods, reason = "only this file of the kernel shows the tables")]
-    let tables = std::fs::read_to_string(path);
-    tables.is_ok_and(|tables| tables.lines().any(|table| table == "nat"))
+    std::fs::read_to_string(path).is_ok_and(|tables| tables.lines().any(|table| table == "nat"))
 }

@@ -4,6 +4,7 @@ use serde_json::json;
 
 use crate::api::Api;
 use crate::cluster::Cluster;
+use crate::eventually::eventually;
 use crate::sets::SETS;
 
 /// The setting that keeps a host out of the Raft group.
@@ -48,11 +49,12 @@ pub fn wait_group(cluster: &Cluster, size: usize) {
     let _ = cluster.eventually("the group to have its size", group, |counts| *counts == (size, replicas));
 }
 
-/// Writes a set through one host.
+/// Writes a set through one host. During an election the host responds with 503, and has written nothing.
 pub fn write(cluster: &Cluster, at: usize, set: &str) {
     let object =
         json!({"apiVersion": "projectcalico.org/v3", "kind": "GlobalNetworkSet", "metadata": {"name": set}});
-    let answer = Api::new(cluster.nodes[at].socket()).ask("POST", SETS, Some(&object)).expect("an answer");
+    let ask = || Api::new(cluster.nodes[at].socket()).ask("POST", SETS, Some(&object)).expect("an answer");
+    let answer = eventually("a leader", ask, |answer| answer.status != 503);
     assert_eq!(answer.status, 201, "{answer:?}");
 }
 

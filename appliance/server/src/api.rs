@@ -44,7 +44,7 @@ pub struct ApiOptions {
     pub shutdown: CancellationToken,
 }
 
-/// The API of one node. Its method `respond` is in [`router`].
+/// The API of one node. Its method `respond` is in [`crate::router`].
 pub struct Api {
     pub registry: Registry,
     pub options: ApiOptions,

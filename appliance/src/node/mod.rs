@@ -1,7 +1,7 @@
 //! The process of a node: start-up, shutdown and restart.
 //!
 //! [`startup`] starts all parts in order, and [`running_node`] stops them in the reverse order. The other files serve the
-//! process itself, such as signals, logging and metrics.
+//! process itself, such as signals and logging.
 
 #[cfg(target_env = "gnu")]
 mod allocator;

@@ -34,6 +34,7 @@ enum Damage {
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn damaged_database_is_repaired_from_snapshot_and_log() {
     let mut rng = Rng::new("damaged state");
     let mut repaired = 0;

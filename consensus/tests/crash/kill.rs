@@ -31,6 +31,7 @@ const WRITES_MIN: usize = 25;
 const VERIFY_EVERY: u64 = 3;
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn killed_member_loses_no_acknowledged_write() {
     let mut rng = Rng::new("kill");
     let members: Vec<_> = (0..MEMBERS)

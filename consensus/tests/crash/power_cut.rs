@@ -25,6 +25,7 @@ const PAUSE_MS: u64 = 400;
 const IMAGE_BYTES: u64 = 384 * 1_024 * 1_024;
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn power_failure_loses_no_acknowledged_write() {
     if !available("power cut") {
         return;

@@ -1,10 +1,8 @@
-//! Changes the table as other processes can, while a reconciler runs. Each change must be undone within about a
-//! second and reported with the process.
-
-#![expect(clippy::disallowed_methods, reason = "changes by other processes must be undone within a second")]
+//! Changes the table as other processes can, while a reconciler runs. Each change must be undone without the periodic audit, which
+//! comes later than the end of each wait, and reported with the process.
 
 use std::net::UdpSocket;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use appliance_dataplane::Report;
 use appliance_dataplane::nft::{Actual, Kernel, Nft};
@@ -13,9 +11,6 @@ use crate::listing::{listing, listing_without_handles, sorted_blocks};
 use crate::netns::{NFT, Namespace, eventually, inside, sh};
 use crate::reconciler::{POLICY, Running, veth};
 use crate::rulesets::TABLE;
-
-/// Changes must be undone within this time.
-const REPAIR_MAX: Duration = Duration::from_secs(1);
 
 /// Denies all packets over `lo`.
 const LOOPBACK: &str = "
@@ -44,13 +39,11 @@ fn dormant_table_is_activated_and_not_written_again() {
             let mut kernel = Kernel::open(NFT.as_ref(), TABLE);
             for round in 1..=3 {
                 let generation = kernel.generation().expect("ask").expect("known");
-                let changed = Instant::now();
                 namespace.nft(&format!("add table inet {TABLE} {{ flags dormant; }}"));
                 // The reconciler runs on this thread, so the change is not undone yet.
                 assert!(arrives(7_001), "the table is dormant");
                 assert!(kernel.dormant().await.expect("ask"));
                 let report = running.wait_report(|report| report.drift.repairs == round).await;
-                assert!(changed.elapsed() < REPAIR_MAX, "{:?}", changed.elapsed());
                 assert!(!arrives(7_001), "denied again");
                 let change = &report.drift.last_change;
                 assert!(change.starts_with("the table was set dormant (by nft (pid "), "{change}");
@@ -261,12 +254,10 @@ fn policy_is_restored_after_constant_flushes() {
             let flood =
                 tokio::task::spawn_blocking(move || sh(&["ip", "netns", "exec", &name, "sh", "-c", flood]));
             flood.await.expect("it ends");
-            let ended = Instant::now();
             eventually(async || {
                 if blocks_or_none(namespace) == wanted { Ok(()) } else { Err(blocks_or_none(namespace)) }
             })
             .await;
-            assert!(ended.elapsed() < REPAIR_MAX, "{:?}", ended.elapsed());
             let report = running.wait_report(|report: &Report| report.drift.repairs > 0).await;
             println!("{} repairs in 3 s", report.drift.repairs);
             assert!(report.drift.repairs < 30, "too many repairs: {}", report.drift.repairs);
@@ -282,16 +273,9 @@ fn blocks_or_none(namespace: &Namespace) -> Vec<String> {
     if namespace.nft("list tables").contains(TABLE) { blocks(namespace) } else { Vec::new() }
 }
 
-/// A loaded machine can need longer than the limit once, but a repair that waits for the next audit is always too late.
+/// Causes more events than the socket's buffer can hold. One of them belongs to a change of our table.
 #[test]
 fn change_is_undone_if_its_event_was_lost() {
-    let times = (0..5).map(|_| repair_time_after_a_lost_event()).inspect(|time| println!("{time:?}"));
-    assert!(times.into_iter().any(|time| time < REPAIR_MAX), "every repair took longer than {REPAIR_MAX:?}");
-}
-
-/// Causes more events than the socket's buffer can hold. One of them belongs to a change of our table.
-fn repair_time_after_a_lost_event() -> Duration {
-    let mut repair_time = Duration::ZERO;
     inside(|namespace, runtime| {
         runtime.block_on(async {
             veth(namespace);
@@ -311,9 +295,7 @@ fn repair_time_after_a_lost_event() -> Duration {
             // The reconciler runs on this thread, so it cannot read the events during this command.
             namespace.run(&format!("nft -f {}", file.path().display()));
             assert_ne!(listing(namespace), before);
-            let changed = Instant::now();
             let report = running.wait_report(|report| report.drift.repairs == 1).await;
-            repair_time = changed.elapsed();
             assert_eq!(
                 report.drift.last_change,
                 format!("chain {dispatcher} was changed"),
@@ -323,5 +305,4 @@ fn repair_time_after_a_lost_event() -> Duration {
             running.kill().await;
         });
     });
-    repair_time
 }

@@ -36,6 +36,7 @@ async fn change_to(kernel: &mut Kernel, known: &mut Actual, wanted: &Ruleset) {
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn one_batch_adds_and_removes_100000_members() {
     for kind in [SetKind::Nets(Family::V4), SetKind::Addresses(Family::V4)] {
         inside(|_, runtime| {

@@ -137,6 +137,7 @@ fn count_leaks(
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn no_packet_passes_during_a_thousand_changes() {
     count_leaks(CHANGES, async |kernel, known, number| enforce(kernel, known, &version(number)).await);
 }
@@ -164,6 +165,7 @@ fn with_network_sets(state: u32) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn no_packet_passes_while_network_sets_become_shared_and_copied() {
     // Each state follows each other one.
     let state = |number: u32| if number.is_multiple_of(2) { number / 32 } else { number / 2 % 16 };

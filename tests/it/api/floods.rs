@@ -167,6 +167,7 @@ fn tcp_connections_without_tls_do_not_block_other_addresses() {
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn idle_watches_need_little_memory() {
     let lan = Lan::new();
     let host = lan.host(2);

@@ -140,6 +140,7 @@ fn hosts_behind_nat_follow_as_replicas_also_with_the_same_address() {
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn voter_to_which_the_leader_cannot_connect_is_a_replica_until_it_can() {
     let mut cluster = Cluster::form(3, seed());
     cluster.make_leader(0);

@@ -76,6 +76,7 @@ fn write(cluster: &Cluster, at: usize, set: &str) {
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn lost_voter_is_replaced_by_a_learner() {
     let arguments =
         vec!["--replace-lost-voters-after".to_owned(), format!("{}s", LOST_VOTER_TIMEOUT.as_secs())];

@@ -39,34 +39,42 @@ fn healthy_cluster_passes_every_check() {
     recorded_with(None, 3).assert_valid();
 }
 
-/// Loads until one has a stale read that the search can detect. If the read overlaps with the write that it misses, some order
-/// of both explains it.
-const STALE_READ_LOADS_MAX: usize = 5;
+/// On a busy machine, a load can be too small to show the fault. And if a read overlaps with the write that it misses, some order of
+/// both explains it.
+const LOADS_MAX: usize = 5;
+
+/// The findings of the first load in which the fault is detected.
+fn detected(fault: &str, nodes: usize, is_detected: impl Fn(&Findings) -> bool) -> Findings {
+    let mut loads = (0..LOADS_MAX).map(|_| findings_with(fault, nodes));
+    loads.find(is_detected).unwrap_or_else(|| panic!("{fault} was not detected"))
+}
+
+fn is_unexplained(findings: &Findings) -> bool {
+    findings.by_search.as_ref().is_some_and(|found| found.starts_with("no order explains"))
+}
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn checks_detect_a_stale_read() {
-    let mut loads = (0..STALE_READ_LOADS_MAX).map(|_| findings_with("stale-read", 3));
-    let unexplained = |findings: &Findings| {
-        findings.by_search.as_ref().is_some_and(|found| found.starts_with("no order explains"))
-    };
-    let findings = loads.find(unexplained).expect("a stale read that no order explains");
+    let findings = detected("stale-read", 3, is_unexplained);
     assert!(findings.by_revision.iter().any(|violation| violation.kind == ViolationKind::Stale));
     assert_eq!(findings.by_watches, []);
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn checks_detect_a_lost_write() {
-    let findings = findings_with("lost-write", 1);
+    let findings = detected("lost-write", 1, is_unexplained);
     assert!(findings.by_revision.iter().any(|violation| violation.kind == ViolationKind::LostWrite));
-    assert!(findings.by_search.is_some_and(|found| found.starts_with("no order explains")));
     assert_eq!(findings.by_watches, []);
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn checks_detect_a_skipped_watch_event() {
-    let findings = findings_with("skipped-event", 3);
-    assert!(findings.by_watches.iter().any(|error| error.kind == WatchErrorKind::Skipped));
-    assert_eq!(findings.by_search, None, "reads and writes are correct");
+    let has_gap =
+        |findings: &Findings| findings.by_watches.iter().any(|error| error.kind == WatchErrorKind::Skipped);
+    assert_eq!(detected("skipped-event", 3, has_gap).by_search, None, "reads and writes are correct");
 }
 
 #[test]

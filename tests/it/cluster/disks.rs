@@ -61,6 +61,7 @@ fn fill_disk(number: usize) {
 const SYNC_DELAY: Duration = Duration::from_secs(5);
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn slow_disk_of_a_leader_causes_an_election_and_loses_nothing() {
     let seed = seed();
     let cluster = Cluster::form(3, seed);
@@ -193,6 +194,7 @@ fn damage_follower(cluster: &mut Cluster, damage: Damage, rng: &mut Rng) {
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn member_with_damaged_files_is_repaired() {
     let seed = seed();
     let arguments = ["--checkpoint-entries", "100", "--retained-entries", "20"].map(str::to_owned).to_vec();

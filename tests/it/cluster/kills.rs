@@ -46,6 +46,7 @@ fn repeated_kills_lose_no_acknowledged_write() {
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn five_nodes_tolerate_two_failures() {
     let seed = seed();
     let mut cluster = Cluster::form(5, seed);

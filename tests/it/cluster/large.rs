@@ -138,6 +138,7 @@ fn fill_disk(cluster: &mut Cluster, disk: &Tmpfs) {
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn large_cluster_works_after_each_failure() {
     let (mut cluster, disk) = form();
     separate_minority(&cluster);

@@ -29,6 +29,7 @@ fn add_replica(cluster: &mut Cluster) -> usize {
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn largest_object_is_written_through_a_replica_and_reaches_a_new_one() {
     let arguments = ["--checkpoint-entries", "3", "--retained-entries", "1"].map(str::to_owned).to_vec();
     let mut cluster = Cluster::form_with(1, Options { seed: seed(), arguments, ..Options::default() });
@@ -61,6 +62,7 @@ fn largest_object_is_written_through_a_replica_and_reaches_a_new_one() {
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn history_stays_within_its_limit_and_keeps_small_changes() {
     let testbed = Testbed::with(&["--no-enforce"]);
     let ctl = |command: String| testbed.node.ctl(&command.split(' ').collect::<Vec<_>>());

@@ -83,6 +83,7 @@ fn three_nodes_survive_random_failures() {
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn five_nodes_survive_random_failures() {
     run(5);
 }

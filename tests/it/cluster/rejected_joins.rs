@@ -150,16 +150,18 @@ impl JoinTest {
 
     fn reject_wrong_clocks(&self) {
         let offset_file = self.clocks.path().join("joiner");
-        // With one member, only an impossible date shows which clock is wrong.
-        let (unknown, known) = ("set the wrong one", "set the clock of h3, which is wrong");
-        for (offset, advice) in [(ONE_HOUR, unknown), (-ONE_HOUR, unknown), (-50 * 365 * 86_400, known)] {
+        for offset in [ONE_HOUR, -ONE_HOUR, -50 * 365 * 86_400] {
             set_clock_offset(&offset_file, offset);
             let mut joiner = self.joiner("h3", &self.cluster.token(0, &[]));
             for (variable, value) in clock_environment(&offset_file) {
                 joiner.set_environment(variable, &value);
             }
             let rejected = start_rejected(&self.cluster.nodes[0], joiner);
-            rejected.assert_same_reason("unknown", self.outsider.ipv4, &["the clock of h3 shows", advice]);
+            rejected.assert_same_reason(
+                "unknown",
+                self.outsider.ipv4,
+                &["the clock of h3 shows", "set the clock of h3, which is wrong"],
+            );
         }
     }
 

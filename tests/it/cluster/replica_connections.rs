@@ -50,6 +50,7 @@ fn replace_voter(cluster: &mut Cluster, old: usize, new: usize) {
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn replica_finds_the_cluster_after_all_members_of_the_raft_group_were_replaced() {
     let mut cluster = Cluster::form_with(3, Options { seed: seed(), enforce: true, ..Options::default() });
     let replicas = add_replicas(&mut cluster, 4);
@@ -148,6 +149,7 @@ fn count_policies(api: &Api) -> u32 {
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn replica_on_a_slow_link_follows_a_normal_rate_of_changes() {
     let mut cluster = Cluster::form_with(3, Options { seed: seed(), enforce: true, ..Options::default() });
     let replica = add_replicas(&mut cluster, 1)[0];

@@ -22,6 +22,7 @@ fn ping(cluster: &Cluster, at: usize) -> String {
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn hosts_beyond_the_group_are_replicas_and_replace_lost_members() {
     let arguments = ["--replace-lost-voters-after", "3s"].map(str::to_owned).to_vec();
     let mut cluster = Cluster::form_with(3, Options { seed: seed(), arguments, ..Options::default() });

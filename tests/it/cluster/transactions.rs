@@ -9,6 +9,7 @@ use appliance_tests::rng::seed;
 const OBJECTS: usize = 10_000;
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn ten_thousand_objects_reach_all_members_in_one_revision() {
     let mut cluster = Cluster::form(3, seed());
     let leader = cluster.wait_leader(&[0, 1, 2]);

@@ -62,6 +62,7 @@ fn long_and_overlapping_lists_are_enforced() {
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn many_rules_and_policies_are_enforced() {
     let denials: Vec<String> = (0..999)
         .map(|number| format!("{{action: Deny, protocol: TCP, source: {{nets: [10.{}.{}.0/24]}}, destination: {{ports: [8055]}}}}", number / 250, number % 250))
@@ -96,6 +97,7 @@ fn many_rules_and_policies_are_enforced() {
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn many_selectors_share_a_large_set_under_a_memory_limit() {
     let block_list = |last: &str| {
         let others = (0..50_000).map(|number| format!("11.{}.{}.0/25", number / 256, number % 256));

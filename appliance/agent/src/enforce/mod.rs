@@ -2,7 +2,7 @@
 //!
 //! [`syncer`] passes the records of the store to the dataplane, which programs nftables; [`translator`] decodes them.
 //! [`status_writer`] writes the result to this node's NodeReport. [`enforcer`] starts and stops them.
-//! [`address_reporter`] tells the other hosts the addresses of this one.
+//! [`address_reporter`] tells the other hosts the addresses of this one, and [`nat_reporter`] its DNAT rules.
 
 pub mod address_reporter;
 pub mod enforcer;

@@ -1,6 +1,6 @@
 //! The roles of callers.
 
-/// What a user may do. [`appliance_server::auth::permissions`] has the details.
+/// What a user may do. The permissions of the server have the details.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Role {
     /// May do everything.

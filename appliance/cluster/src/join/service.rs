@@ -10,12 +10,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use appliance_consensus::transport::{Incident, TransportStatus};
 use appliance_consensus::{GROUP_SIZE, MemberChange, PeerStatus, Status};
 use appliance_storage::Author;
 use time::OffsetDateTime;
 use tokio::sync::{Mutex, Semaphore};
 
 use crate::access::caller::Caller;
+use crate::clock;
 use crate::data_dir::node_identity;
 use crate::join::attempt::JoinAttempt;
 use crate::join::protocol::{JoinRequest, JoinResponse};
@@ -52,6 +54,8 @@ pub struct JoinService {
     keyring: Arc<Keyring>,
     /// The length of one tick of Raft.
     tick: Duration,
+    node_name: String,
+    transport: TransportStatus,
     running: Semaphore,
     /// Taken while a node is added. Concurrent joins would change the same token, and could make the Raft group too large.
     writing: Mutex<()>,
@@ -60,10 +64,21 @@ pub struct JoinService {
 
 impl JoinService {
     pub fn new(cluster: &ClusterHandle) -> JoinService {
-        let ClusterHandle { cluster_id, recovered_from, keyring, tick, .. } = cluster.clone();
+        let ClusterHandle { cluster_id, recovered_from, keyring, tick, node_name, transport, .. } =
+            cluster.clone();
         let running = Semaphore::new(JOINS_MAX);
         let (writing, refusal_log) = (Mutex::default(), LogLimit::default());
-        JoinService { cluster_id, recovered_from, keyring, tick, running, writing, refusal_log }
+        JoinService {
+            cluster_id,
+            recovered_from,
+            keyring,
+            tick,
+            node_name,
+            transport,
+            running,
+            writing,
+            refusal_log,
+        }
     }
 
     /// Adds the node that sent the request. A refusal is logged and returned.
@@ -75,7 +90,7 @@ impl JoinService {
         now: OffsetDateTime,
     ) -> Result<JoinResponse, JoinRefusal> {
         let Ok(_permit) = self.running.try_acquire() else { return Err(JoinRefusal::TooManyJoins) };
-        let (name, result) = match JoinRequest::parse(body, now) {
+        let (name, mut result) = match JoinRequest::parse(body, now) {
             Ok(request) => {
                 let clusters = [Some(&self.cluster_id), self.recovered_from.as_ref()];
                 let attempt =
@@ -84,7 +99,8 @@ impl JoinService {
             }
             Err(refusal) => ("unknown".to_owned(), Err(refusal)),
         };
-        if let Err(refusal) = &result {
+        if let Err(refusal) = &mut result {
+            self.find_cause(refusal, caller);
             if self.refusal_log.allows() {
                 tracing::warn!("node {name} at {} may not join: {refusal}", caller.address);
             } else {
@@ -92,6 +108,23 @@ impl JoinService {
             }
         }
         result
+    }
+
+    /// Names the wrong clock in a refusal, and reports a copied disk.
+    fn find_cause(&self, refusal: &mut JoinRefusal, caller: &Caller) {
+        match refusal {
+            JoinRefusal::Copy { old } => {
+                self.transport
+                    .add_incident(Incident::Copy { member: old.0, address: caller.address.clone() });
+            }
+            JoinRefusal::Clock { node, theirs, ours, wrong } => {
+                let peers = self.transport.connections().into_values();
+                let others: Vec<_> = peers.filter_map(|peer| peer.clock_ms).map(clock::from_ms).collect();
+                *wrong =
+                    clock::wrong_one([(node, *theirs), (&self.node_name, *ours)], &others).map(str::to_owned);
+            }
+            _ => {}
+        }
     }
 
     async fn add(&self, attempt: JoinAttempt<'_>) -> Result<JoinResponse, JoinRefusal> {

@@ -4,7 +4,7 @@
 //! [`ca_rotation`] replaces the CA.
 //!
 //! The [`node_keys`] of this node are on disk ([`key_files`]) and in memory ([`keyring`]). TLS uses those in memory.
-//! [`renewal`] decides when to renew them, and [`renewal_task`] does it while the node runs.
+//! [`renewal`] decides when to renew them.
 
 pub mod authority;
 pub(crate) mod ca_record;

@@ -48,13 +48,13 @@ pub const NAT: &str = "/appliance/v1/nat/";
 /// [`CaRecord`]
 pub(crate) const CA: &str = "/appliance/v1/ca";
 
-/// [`OpenTrial`](appliance_registry::open_trial::OpenTrial), while there is one.
+/// The open trial of the registry, while there is one.
 pub const OPEN_TRIAL: &str = "/appliance/v1/open-trial";
 
 /// Changes with each write of policy while there are PolicyTests.
 pub const TEST_GUARD: &str = "/appliance/v1/test-guard";
 
-/// The prefix of old changes of policy; see [`appliance_registry::history`].
+/// The prefix of old changes of policy, for the history of the registry.
 pub const ARCHIVE: &str = "/appliance/v1/archive/";
 
 /// Created by the upgrade that gave the history a limit in bytes. Older revisions do not count for the default limit.

@@ -2,8 +2,7 @@
 //!
 //! Traces, PolicyTests and the impact of a change all begin here. [`prepared`] reads the policy, and [`cache`] keeps it between
 //! requests. [`changes`] reads a change from a request or a write, and [`test_runs`] finds the tests that it breaks.
-//! [`set_budget`] refuses a change whose network sets and selectors need too much memory. [`published_ports`] reports the tests
-//! that the DNAT rules of a host break.
+//! [`set_budget`] refuses a change whose network sets and selectors need too much memory.
 
 pub mod cache;
 pub mod changes;

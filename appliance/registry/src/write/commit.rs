@@ -104,9 +104,10 @@ impl<'a> Commit<'a> {
         Ok(current.is_some_and(|current| current.create_revision == read.create_revision))
     }
 
-    /// Whether an error can come from the effect of an earlier request with the same id.
+    /// Whether an error can come from the effect of an earlier request with the same id. To ask uses up a part of the id, so
+    /// an error that clients retry does not count.
     pub(super) fn may_be_repeated(&self, error: &ApiError) -> bool {
-        !self.has_failed && self.dependents == 0 && !error.is_unavailable()
+        !self.has_failed && self.dependents == 0 && !error.is_temporary()
     }
 
     /// Adds to an error what the steps have done.

@@ -50,6 +50,7 @@ impl Write<'_> {
                 DeletionStep::Wait => (plan, Deleted::Waiting(object)),
                 DeletionStep::Mark(value) => {
                     plan.compare = [vec![unchanged(&object)], cascade.guard].concat();
+                    plan.deleted_later = cascade.dependents.into_iter().map(|record| record.key).collect();
                     plan.ops.push(Op::Put { key: object.key.clone(), value: value.clone() });
                     (plan, Deleted::Waiting(Record { value: value.into(), ..object }))
                 }

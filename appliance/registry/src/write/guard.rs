@@ -134,9 +134,11 @@ impl<'a> Guard<'a> {
         if self.client.is_none() || !matches!(plan.purpose, Purpose::Object | Purpose::Transaction) {
             return Ok(());
         }
-        let mut objects = plan.all_ops().filter_map(|op| ResourceKey::parse(op.key().as_str()?));
-        let needs_trial =
-            |key: &ResourceKey| Kind::POLICY.contains(&key.kind) && key.kind.enforced_kind().is_none();
+        let keys = plan.all_ops().map(Op::key).chain(&plan.deleted_later);
+        let mut objects = keys.filter_map(|key| ResourceKey::parse(key.as_str()?));
+        let is_staged =
+            |kind: Kind| kind.enforced_kind().is_some() || kind == Kind::StagedKubernetesNetworkPolicy;
+        let needs_trial = |key: &ResourceKey| Kind::POLICY.contains(&key.kind) && !is_staged(key.kind);
         let Some(changed) = objects.find(needs_trial) else { return Ok(()) };
         let settings =
             match self.registry.current(&ResourceKey::global(Kind::SafetySettings, SAFETY_SETTINGS)) {
@@ -192,7 +194,8 @@ impl<'a> Guard<'a> {
         self.registry.reader().has_any(&tests) || ops.any(|op| op.key().starts_with(&tests))
     }
 
-    /// Only the first command of a write has the condition, so that the tests cannot stop it halfway.
+    /// Only the first command of a write has the condition, so that the tests cannot stop it halfway. A write of another
+    /// member between two commands is tested with the state at that time.
     fn add_condition(&self, plan: &mut Plan, has_tests: bool) {
         let key = Key::from(TEST_GUARD);
         let first = plan.steps.first_mut().map_or(&mut plan.compare, |step| &mut step.compare);

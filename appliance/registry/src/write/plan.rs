@@ -20,6 +20,8 @@ pub(super) struct Plan {
     pub(super) ops: Vec<Op>,
     /// Commands before it, for a deletion that does not fit into one.
     pub(super) steps: Vec<Step>,
+    /// The dependents of an object that is only marked. They are deleted with its last finalizer.
+    pub(super) deleted_later: Vec<Key>,
     pub(super) purpose: Purpose,
     /// The objects of a transaction, and their state after it.
     pub(super) changed: BTreeMap<Key, After>,

@@ -39,8 +39,10 @@ impl Write<'_> {
         let trial = opened(trial, &self.author)?;
         let object = ResourceKey::global(Kind::Trial, &trial.metadata.name);
         let key = Key::from(object.path());
-        // The tests of a trial have no condition, so they need the current policy.
-        self.registry.wait_until_fresh(Freshness::Latest).await?;
+        // The tests of a trial have no condition, so they need the current policy. A dry run always has it.
+        if !options.dry_run {
+            self.registry.wait_until_fresh(Freshness::Latest).await?;
+        }
         let plan = || self.plan_start(&trial, changes, absent, options);
         Ok(match self.run(Some(&object), options.dry_run, plan).await? {
             Outcome::Unstored { planned, .. } => {

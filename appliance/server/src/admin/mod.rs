@@ -1,6 +1,6 @@
 //! The administration API below `/cluster/`: members, tokens, certificates, snapshots and recovery.
 //!
-//! [`route`] parses the path and checks the role of the client. This file calls the handler.
+//! [`cluster_route`] parses the path and checks the role of the client. This file calls the handler.
 
 pub(crate) mod ca;
 pub(crate) mod credentials;

@@ -1,4 +1,4 @@
-//! The metrics of the node. `api::health` serves them at `/metrics` in Prometheus' text format.
+//! The metrics of the node. [`crate::health`] serves them at `/metrics` in Prometheus' text format.
 //!
 //! Requests and connections are counted here. All other values are in [`NodeGauges`].
 

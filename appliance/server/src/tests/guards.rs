@@ -227,3 +227,16 @@ async fn change_cause_is_the_reason_of_each_way() {
     apply(&api, &[caused("x", "one"), caused("y", "two"), caused("z", "one"), caused("b", "ticket 1")]).await;
     assert_eq!(reason(), "one; two");
 }
+
+#[tokio::test]
+async fn request_that_an_open_trial_has_delayed_can_still_be_repeated() {
+    let api = Harness::start_upgraded().await;
+    apply(&api, &[policy("p", 10, "Allow")]).await;
+    let trial = object("Trial", "t", json!({"duration": "10m", "put": [policy("p", 11, "Allow")]}));
+    assert_eq!(api.post("/apis/appliance/v1/trials", trial).await.code, 201);
+    let headers = [("appliance-request", "00112233445566778899aabbccddeeff")];
+    let delete = async || api.send("DELETE", "globalnetworkpolicies/p", &headers, "").await.code;
+    assert_eq!(delete().await, 429);
+    assert_eq!(api.delete("/apis/appliance/v1/trials/t", Value::Null).await.code, 200);
+    assert_eq!([delete().await, delete().await], [200, 200]);
+}

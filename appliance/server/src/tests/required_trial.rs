@@ -37,6 +37,7 @@ async fn last_finalizer_of_a_node_does_not_delete_its_endpoints_without_a_trial(
     assert_eq!(api.post("nodes", json!({"metadata": metadata})).await.code, 201);
     let settings = json!({"metadata": {"name": "default"}, "spec": {"requireTrial": true}});
     assert_eq!(api.post(SETTINGS, settings).await.code, 201);
+    assert_eq!(api.delete("nodes/n9", Value::Null).await.code, 403, "the mark cannot be undone");
     let node = json!({"apiVersion": "projectcalico.org/v3", "kind": "Node", "metadata": {"name": "n9"}});
     let operations =
         json!([{"operation": "apply", "object": of_node}, {"operation": "delete", "object": node}]);
@@ -73,6 +74,9 @@ async fn direct_changes_are_refused_if_a_trial_is_required() {
     let dry_run = api.post("globalnetworkpolicies?dryRun=All", policy("new", "default")).await;
     assert_eq!(dry_run.code, 201, "{}", dry_run.summary());
     let staged = api.post("stagedglobalnetworkpolicies", policy("staged", "default")).await;
+    assert_eq!(staged.code, 201, "{}", staged.summary());
+    let staged = json!({"metadata": {"name": "staged"}, "spec": {}});
+    let staged = api.post("namespaces/n/stagedkubernetesnetworkpolicies", staged).await;
     assert_eq!(staged.code, 201, "{}", staged.summary());
     for accepted in writes(&api.as_role("deploy-bot", Role::Operator)).await {
         assert!(accepted.code < 300, "{}", accepted.summary());

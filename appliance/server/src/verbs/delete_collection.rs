@@ -33,6 +33,7 @@ pub(crate) async fn delete_collection(api: &Api, call: &Call<'_>, scope: &Scope,
         match remove(api, call, &key, &options).await {
             Ok(Deleted::Removed(object) | Deleted::Waiting(object)) => deleted.push(object),
             Err(error) if error.is_not_found() => {}
+            Err(error) if options.dry_run => return Err(error),
             Err(error) => return Err(after_deleting(deleted.len(), error)),
         }
     }

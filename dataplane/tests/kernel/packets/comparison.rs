@@ -57,6 +57,7 @@ fn corrected_differences_do_not_return() {
 }
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn evaluator_agrees_with_the_kernel() {
     #[expect(clippy::disallowed_methods, reason = "selects a longer run")]
     let given = std::env::var("APPLIANCE_COMPARE").ok().and_then(|text| text.parse().ok());

@@ -21,6 +21,7 @@ const POLICIES: u64 = 100;
 type Match = (String, Option<Object>, Object, usize, Action);
 
 #[test]
+#[ignore = "long: make test-all runs it"]
 fn live_trace_names_the_rules_of_the_evaluator() {
     inside(|namespace, _| {
         let (mut host, first, mut compared) = (TestHost::new(namespace, 0), seed(), 0);

@@ -53,7 +53,7 @@ pub(super) const SECTIONS: &[(&str, &[Limit])] = &[
 const OBJECTS: &[Limit] = &[
     limit("size of an object", "resources/src/object_meta.rs OBJECT_BYTES_MAX", Bytes, "divide it into several objects")
         .past(|bytes| apply(&[], &large_policy("p", bytes))),
-    limit("annotations of an object or a rule", "resources/src/meta/validation.rs ANNOTATIONS_BYTES_MAX", Bytes, "shorten them, or use kubectl apply with --server-side")
+    limit("annotations of an object or a rule", "resources/src/validate/metadata.rs ANNOTATIONS_BYTES_MAX", Bytes, "shorten them, or use kubectl apply with --server-side")
         .past(|bytes| rule(json!({"metadata": {"annotations": {"a": "x".repeat(bytes)}}}))),
     limit("finalizers, and owners", "appliance/registry/src/write/incoming.rs REFERENCES_MAX", Count, "remove some")
         .past(|count| Input::Api("POST", POLICIES, JSON, json!({"metadata": {"name": "p", "finalizers": vec!["a.b/c"; count]}}))),
