@@ -141,7 +141,7 @@ fn connection(input: &[u8]) {
 fn value(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     appliance_cli::fuzz::read_argument(&text);
-    let _ = (parse_duration(&text), config::parse_member_address(&text));
+    let _ = (parse_duration(&text), appliance_cluster::address::parse_member_address(&text));
     let _ = (text.parse::<JoinToken>(), text.parse::<BearerToken>(), text.parse::<MemberId>());
     if let Some(net) = parse_net(&text) {
         assert_eq!(parse_net(&net.to_string()), Some(net));

@@ -32,6 +32,8 @@ pub struct Interface {
     pub port_of: Option<String>,
     /// For a macvlan and the like: the interface from which it takes packets. A VLAN is an interface of its own.
     pub on_top_of: Option<String>,
+    /// Whether it is the device of a VRF.
+    pub is_vrf: bool,
     /// The number in the kernel. It stays when the name changes, until the next boot.
     pub index: Option<u32>,
     /// The hardware address, if it identifies the interface.
@@ -234,6 +236,7 @@ fn link(payload: &[u8]) -> Option<(u32, Link)> {
     let interface = Interface {
         up: flags & IFF_UP != 0 && matches!(state, OPERSTATE_UNKNOWN | OPERSTATE_UP),
         index: Some(index),
+        is_vrf: is_one_of(INFO_KIND, &["vrf"]),
         hardware: hardware.filter(|_| !is_one_of(INFO_KIND, &WITHOUT_OWN_ADDRESS)).and_then(ethernet_address),
         alternative_names: properties
             .filter(|(kind, _)| *kind == ALTERNATIVE_NAME)

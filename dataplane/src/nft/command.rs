@@ -133,12 +133,15 @@ impl NftCommand {
 
 /// nft reads the sets of all tables before it adds a rule, so no command avoids those of a newer version.
 fn crash_reason() -> String {
-    let tables = Netlink::open().and_then(|netlink| netlink.tables_with_described_sets()).unwrap_or_default();
+    let mut tables =
+        Netlink::open().and_then(|netlink| netlink.tables_with_described_sets()).unwrap_or_default();
+    // Older versions describe concatenated keys too, which our table has.
+    tables.remove("inet appliance");
     match tables.is_empty() {
         true => "it crashed (SIGSEGV)".to_owned(),
         false => format!(
             "it crashed (SIGSEGV), as older versions do on a set that nft 1.1.2 or newer has written, for example in a container; see \
-             table {}. Install nft 1.1.2 or newer, or name it with --nft, or delete that table",
+             table {}. Install nft 1.1.2 or newer, or name it with --nft, or delete the table of the newer version",
             Vec::from_iter(tables).join(", ")
         ),
     }

@@ -40,6 +40,9 @@ pub struct Structure {
     pub interfaces: BTreeMap<String, ResourceKey>,
     /// The HostEndpoint `*`, which applies to all other interfaces.
     pub any_interface: Option<ResourceKey>,
+    /// The VRFs that have the endpoint of a port, or `*`. A packet leaves through the VRF untracked, so a reply would look like a new
+    /// connection. It is filtered afterwards, when it leaves through the port.
+    pub vrfs: BTreeSet<String>,
     /// Whether the cluster has workload endpoints. Then workload interfaces without an endpoint are closed.
     pub has_workloads: bool,
     /// The policies and existing profiles of those endpoints.

@@ -33,6 +33,8 @@ pub(crate) struct LocalEndpoints {
     pub(crate) interfaces: BTreeMap<String, ResourceKey>,
     /// The endpoint for all other interfaces.
     pub(crate) any_interface: Option<ResourceKey>,
+    /// See [`Structure::vrfs`](super::desired::Structure::vrfs).
+    pub(crate) vrfs: BTreeSet<String>,
     /// Every endpoint of this node.
     pub(crate) states: BTreeMap<ResourceKey, LocalState>,
     /// The interfaces with an address and without an endpoint, if the host has endpoints.
@@ -163,8 +165,14 @@ impl Resolver<'_> {
         }
         let any = matches.iter().find(|(_, wanted)| matches!(wanted, InterfaceMatch::Any));
         found.any_interface = any.map(|(key, _)| (*key).clone());
+        let vrfs = self
+            .interfaces
+            .iter()
+            .filter(|(name, interface)| interface.is_vrf && !found.interfaces.contains_key(*name));
+        found.vrfs = vrfs.map(|(name, _)| name.clone()).collect();
         if found.any_interface.is_none() {
             self.add_upper_interfaces(&mut found);
+            found.vrfs.retain(|name| found.interfaces.contains_key(name));
         }
         found.interfaces.extend(self.workloads(matches));
         found

@@ -67,6 +67,7 @@ impl NodePolicyInputs<'_> {
         node_policy.structure.has_workloads = self.inputs.count(Kind::WorkloadEndpoint) > 0;
         node_policy.structure.settings = settings;
         node_policy.structure.interfaces = local_endpoints.interfaces;
+        node_policy.structure.vrfs = local_endpoints.vrfs;
         node_policy.structure.any_interface = local_endpoints.any_interface;
         node_policy
     }

@@ -166,6 +166,22 @@ fn invalid_object_closes_the_endpoints_that_depend_on_it() {
 }
 
 #[test]
+fn vrf_is_filtered_on_the_way_in_and_its_port_on_the_way_out() {
+    let mut interfaces = links(&[("eth0", "172.17.0.2")]);
+    interfaces.entry("eth0".to_owned()).or_default().port_of = Some("red".to_owned());
+    interfaces.entry("red".to_owned()).or_default().is_vrf = true;
+    let mut calculator = in_sync(vec![set(ENDPOINT)]);
+    calculator.on_interfaces(&interfaces);
+    let ruleset = render(&calculator.flush().expect("a result"), &RenderOptions::default());
+    let script = crate::nft::script::ruleset(&ruleset);
+    for element in
+        [r#""red" : goto hep/h1-eth0/input"#, r#""red" : accept"#, r#""eth0" : goto hep/h1-eth0/output"#]
+    {
+        assert!(script.contains(element), "{element}: {script}");
+    }
+}
+
+#[test]
 fn invalid_set_of_a_staged_policy_closes_nothing() {
     let staged = "kind: StagedGlobalNetworkPolicy\nmetadata: {name: p}\n\
                   spec: {ingress: [{action: Deny, source: {selector: has(blocked)}}]}";

@@ -141,8 +141,12 @@ fn accepted_earlier(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
 
 /// The interfaces that have an endpoint with a chain in this stage.
 fn endpoints(table: &Table<'_>, stage: Stage) -> VerdictMap {
+    let is_host_egress =
+        stage.info().endpoint == EndpointKind::Host && stage.info().interface == InterfaceSide::Leaving;
+    let vrfs = table.structure.vrfs.iter().filter(|_| is_host_egress);
     let interfaces = table.structure.interfaces.iter();
     interfaces
+        .filter(|(interface, _)| !is_host_egress || !table.structure.vrfs.contains(*interface))
         .filter(|(_, key)| endpoint_stages::exists(table, stage, key))
         .map(|(interface, key)| {
             let chain = names::endpoint(stage, key);
@@ -150,6 +154,7 @@ fn endpoints(table: &Table<'_>, stage: Stage) -> VerdictMap {
             let decides = endpoint_stages::decides(table, stage, key);
             (interface.clone(), if decides { Verdict::Goto(chain) } else { Verdict::Jump(chain) })
         })
+        .chain(vrfs.map(|vrf| (vrf.clone(), Verdict::Accept)))
         .collect()
 }
 
