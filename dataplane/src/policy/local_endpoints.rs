@@ -155,8 +155,11 @@ impl Resolver<'_> {
         }
         for (key, mut binding) in bound {
             let protected = self.interfaces.iter().filter(|(name, interface)| {
-                // An endpoint that was made for a port must not close the whole bridge.
-                let sees_packets = interface.port_of.is_none() || binding.has(name, Some(interface));
+                // An endpoint that was made for a port must not close the whole bridge. A port of a VRF keeps its addresses,
+                // so its endpoint is meant for them.
+                let is_vrf = |upper| self.interfaces.get(upper).is_some_and(|upper| upper.is_vrf);
+                let sees_packets =
+                    interface.port_of.as_ref().is_none_or(is_vrf) || binding.has(name, Some(interface));
                 sees_packets && found.interfaces.get(*name) == Some(key)
             });
             let protected: Vec<_> = protected.collect();

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use appliance_tests::eventually::eventually;
 use appliance_tests::netns::Namespace;
 use appliance_tests::testbed::{BARE, Testbed, object, policy};
 
@@ -11,9 +12,13 @@ fn arrives(from: &Namespace, source: u16, to: &Namespace, destination: SocketAdd
     let any = |port| {
         SocketAddr::new(if destination.is_ipv4() { [0_u8; 4].into() } else { [0_u8; 16].into() }, port)
     };
-    let receiver = to.inside(|| UdpSocket::bind(any(destination.port()))).unwrap();
+    // A process that another test starts holds the last socket of this port for a moment.
+    let bind = |namespace: &Namespace, port| {
+        eventually("a free port", || namespace.inside(|| UdpSocket::bind(any(port))), Result::is_ok).unwrap()
+    };
+    let receiver = bind(to, destination.port());
     receiver.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
-    let sender = from.inside(|| UdpSocket::bind(any(source))).unwrap();
+    let sender = bind(from, source);
     sender.send_to(b"x", destination).is_ok() && receiver.recv(&mut [0]).is_ok()
 }
 

@@ -100,17 +100,14 @@ impl LoginHost {
         Some(policy.evaluator_with(&self.name, interfaces, protected).verdict(&packet))
     }
 
-    /// The other names of an interface, and those of the devices below it. Their endpoints protect it too.
+    /// The other names of an interface, and those of the devices below a macvlan and the like. Their endpoints protect it too.
     fn related<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         let mut found = vec![name];
         let mut next = 0;
         while let Some(upper) = found.get(next).copied() {
             next += 1;
             let Some(interface) = self.interfaces.get(upper) else { continue };
-            let ports = self.interfaces.iter().filter(|(_, port)| port.port_of.as_deref() == Some(upper));
-            for other in
-                ports.map(|(port, _)| port).chain(&interface.on_top_of).chain(&interface.alternative_names)
-            {
+            for other in interface.on_top_of.iter().chain(&interface.alternative_names) {
                 if !found.contains(&other.as_str()) {
                     found.push(other);
                 }
@@ -129,10 +126,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_endpoint_of_a_port_closes_ssh_at_the_address_of_its_bond() {
-        let bond = Interface { addresses: ["10.0.0.1".parse().unwrap()].into(), ..Interface::default() };
-        let port = Interface { port_of: Some("bond0".to_owned()), ..Interface::default() };
-        let interfaces = [("bond0", bond), ("eth0", port), ("eth1", Interface::default())];
+    fn new_endpoint_closes_ssh_at_the_address_of_a_macvlan_above_it() {
+        let (addresses, on_top_of) = (["10.0.0.1".parse().unwrap()].into(), Some("eth0".to_owned()));
+        let macvlan = Interface { addresses, on_top_of, ..Interface::default() };
+        let interfaces = [("mv0", macvlan), ("eth0", Interface::default()), ("eth1", Interface::default())];
         let interfaces = interfaces.map(|(name, interface)| (name.to_owned(), interface)).into();
         let host = LoginHost { name: "h1".to_owned(), interfaces, report: NodeReportStatus::default() };
         let stored = Tracer::new(Vec::new(), &ReportedAddresses::default(), Vec::new());
