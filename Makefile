@@ -17,7 +17,6 @@ export PROPTEST_RNG_SEED ?= 1
 
 help:
 	@echo 'make run       build, and start one node on this host (data in $(RUN_DIR))'
-	@echo 'make build     build the fully optimised binary, target/release/appliance'
 	@echo 'make quick     unit tests and golden files of what has changed; needs no root'
 	@echo 'make test      also kernel and end-to-end tests with real packets'
 	@echo 'make test-all  also the Go, Python and Rust clients, upgrades from each release, fuzzing, long tests and simulations'
@@ -35,7 +34,7 @@ run: setup
 	@sh tests/run $(RUN_DIR) target/local/appliance $(ROOT)
 
 build: setup
-	cargo build --release
+	cargo build --workspace
 
 quick:
 	@tests/schedule quick
