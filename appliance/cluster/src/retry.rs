@@ -4,11 +4,6 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-/// A random number from 0 to 1, for pauses that many nodes begin at the same time.
-pub(crate) fn random_fraction() -> f64 {
-    f64::from(getrandom::u32().unwrap_or(0)) / f64::from(u32::MAX)
-}
-
 /// How long, and how often, an operation is repeated.
 pub struct Retry {
     /// No attempt starts after this time.

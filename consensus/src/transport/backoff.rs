@@ -29,8 +29,8 @@ impl Backoff {
     }
 }
 
-/// A random number from 0 to 1; the middle one if the system has none.
-pub(crate) fn random_fraction() -> f64 {
+/// A random number from 0 to 1, for pauses that many nodes begin at the same time. The middle one if the system has none.
+pub fn random_fraction() -> f64 {
     f64::from(getrandom::u32().unwrap_or(u32::MAX / 2)) / f64::from(u32::MAX)
 }
 

@@ -51,6 +51,7 @@ use std::sync::Arc;
 
 use tokio::{net::TcpListener, sync::watch};
 
+pub use backoff::random_fraction;
 pub use certificate::{SERVER_NAME, member_cluster, member_uri};
 pub use connection_status::{OutboundState, PeerConnections};
 pub use incidents::Incident;

@@ -5,10 +5,11 @@
 
 use std::time::Duration;
 
+use appliance_consensus::transport::random_fraction;
 use appliance_consensus::{ChangeError, MemberChange, ProposeError, Raft};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::retry::{Retry, random_fraction};
+use crate::retry::Retry;
 
 /// How long a command is repeated without a leader: several elections with the default timers.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);

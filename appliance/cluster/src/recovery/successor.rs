@@ -6,12 +6,12 @@
 
 use std::time::Duration;
 
+use appliance_consensus::transport::random_fraction;
 use tokio::time::{sleep, timeout};
 
 use crate::data_dir::node_identity::NodeIdentity;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::recovery::{quorum_probe, reseed};
-use crate::retry::random_fraction;
 
 /// An election is much faster. A recovery takes longer.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
