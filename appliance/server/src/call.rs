@@ -21,7 +21,7 @@ use http::request::Parts;
 use time::OffsetDateTime;
 
 use crate::auth::permissions;
-use crate::request::options::{apply_options, write_options};
+use crate::request::options::write_options;
 use crate::request::{Scope, Verb, decode};
 use crate::response::accept;
 use crate::response::body::DrainLimit;
@@ -178,11 +178,6 @@ impl<'a> Call<'a> {
             program.unwrap_or_default().clone_into(&mut read.manager);
         }
         Ok(read)
-    }
-
-    /// The options of a server-side apply.
-    pub(crate) fn apply_options(&self) -> Result<WriteOptions, ApiError> {
-        Ok(apply_options(self.query)?)
     }
 
     /// Decodes the body. An empty one is `None`.

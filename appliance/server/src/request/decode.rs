@@ -11,14 +11,6 @@ use appliance_resources::{Status, text};
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
-#[derive(Debug, PartialEq, thiserror::Error)]
-pub(crate) enum DecodeError {
-    #[error("the body of the request was in an unknown format - accepted media types include: {0}")]
-    MediaType(&'static str),
-    #[error("couldn't read the body: {0}")]
-    Malformed(String),
-}
-
 /// Media types of a resource.
 const RESOURCE_TYPES: &str = "application/json, application/yaml";
 
@@ -29,32 +21,35 @@ pub(crate) fn media_type(header: Option<&str>) -> &str {
 }
 
 /// Reads a resource or an options object.
-pub(crate) fn body(content_type: Option<&str>, bytes: &[u8]) -> Result<Decoded, DecodeError> {
+pub(crate) fn body(content_type: Option<&str>, bytes: &[u8]) -> Result<Decoded, ApiError> {
     match media_type(content_type) {
         "application/json" => json(bytes),
         "application/yaml" | "application/x-yaml" | "text/yaml" => yaml(bytes),
-        _ => Err(DecodeError::MediaType(RESOURCE_TYPES)),
+        _ => Err(Status::unsupported_media_type(RESOURCE_TYPES).into()),
     }
 }
 
 /// Reads one JSON document.
-pub(crate) fn json(bytes: &[u8]) -> Result<Decoded, DecodeError> {
+pub(crate) fn json(bytes: &[u8]) -> Result<Decoded, ApiError> {
     let mut findings = Findings::default();
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
     let seed = Tracked { path: &Path::Root, findings: &mut findings };
     let value = seed
         .deserialize(&mut deserializer)
         .and_then(|value| deserializer.end().map(|()| value))
-        .map_err(|error| DecodeError::Malformed(error.to_string()))?;
+        .map_err(malformed)?;
     Ok(Decoded { value, duplicates: findings.duplicates })
 }
 
 /// Reads one YAML document. Duplicate keys, unknown tags and aliases that multiply are refused.
-pub(crate) fn yaml(bytes: &[u8]) -> Result<Decoded, DecodeError> {
-    let malformed = |error: &dyn fmt::Display| DecodeError::Malformed(error.to_string());
-    let text = text::decode(bytes).map_err(|error| malformed(&YamlError::from(error)))?;
-    let value = yaml::to_value(&text).map_err(|error| malformed(&error))?;
+pub(crate) fn yaml(bytes: &[u8]) -> Result<Decoded, ApiError> {
+    let text = text::decode(bytes).map_err(|error| malformed(YamlError::from(error)))?;
+    let value = yaml::to_value(&text).map_err(malformed)?;
     Ok(Decoded { value, duplicates: Vec::new() })
+}
+
+fn malformed(error: impl fmt::Display) -> ApiError {
+    Status::bad_request(format!("couldn't read the body: {error}")).into()
 }
 
 /// Upper limit for reported duplicates.
@@ -167,15 +162,6 @@ impl<'de> Visitor<'de> for Tracked<'_> {
     }
 }
 
-impl From<DecodeError> for ApiError {
-    fn from(error: DecodeError) -> ApiError {
-        match error {
-            DecodeError::MediaType(accepted) => Status::unsupported_media_type(accepted).into(),
-            DecodeError::Malformed(_) => Status::bad_request(error.to_string()).into(),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -217,10 +203,16 @@ mod tests {
             ("application/yaml", b"a: [1"),
             ("application/yaml", b"a: 1\na: 2"),
         ] {
-            assert!(matches!(body(Some(content_type), bytes), Err(DecodeError::Malformed(_))), "{bytes:?}");
+            assert!(
+                matches!(body(Some(content_type), bytes), Err(error) if error.status().code == 400),
+                "{bytes:?}"
+            );
         }
         for content_type in ["application/vnd.kubernetes.protobuf", "text/plain", "application/cbor"] {
-            assert_eq!(body(Some(content_type), b"{}"), Err(DecodeError::MediaType(RESOURCE_TYPES)));
+            assert_eq!(
+                body(Some(content_type), b"{}"),
+                Err(Status::unsupported_media_type(RESOURCE_TYPES).into())
+            );
         }
     }
 
@@ -256,7 +248,7 @@ mod tests {
     #[test]
     fn nesting_depth_is_limited() {
         let deep = "[".repeat(100_000);
-        assert!(matches!(json(deep.as_bytes()), Err(DecodeError::Malformed(_))));
-        assert!(matches!(yaml(deep.as_bytes()), Err(DecodeError::Malformed(_))));
+        assert!(matches!(json(deep.as_bytes()), Err(error) if error.status().code == 400));
+        assert!(matches!(yaml(deep.as_bytes()), Err(error) if error.status().code == 400));
     }
 }

@@ -17,17 +17,9 @@ use time::format_description::well_known::Rfc3339;
 use super::continue_token::ContinueToken;
 use super::is_true;
 
-#[derive(Debug, PartialEq)]
-pub(crate) enum OptionsError {
-    /// 400 with this message.
-    Unreadable(String),
-    /// 422 that names the options, the field and the reason.
-    Invalid { options: &'static str, field: &'static str, rule: Rule, detail: String },
-}
-
 /// The rule that an option broke, as Kubernetes names it in the causes of a 422.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Rule {
+#[derive(Clone, Copy)]
+enum Rule {
     Forbidden,
     NotSupported,
     Invalid,
@@ -87,42 +79,40 @@ impl<'q> Query<'q> {
         self.values(name).next().map(|value| is_true(&value))
     }
 
-    fn selection(self, kind: Kind) -> Result<Selection, OptionsError> {
+    fn selection(self, kind: Kind) -> Result<Selection, ApiError> {
         let labels = self.get("labelSelector").unwrap_or_default();
         let fields = self.get("fieldSelector").unwrap_or_default();
-        Selection::parse(kind, &labels, &fields).map_err(OptionsError::Unreadable)
+        Selection::parse(kind, &labels, &fields).map_err(unreadable)
     }
 
-    fn version(self) -> Result<Option<u64>, OptionsError> {
+    fn version(self) -> Result<Option<u64>, ApiError> {
         self.get("resourceVersion")
             .map(|text| text.parse().map_err(|_| unreadable_version(&text)))
             .transpose()
     }
 
-    fn integer(self, name: &str) -> Result<Option<i64>, OptionsError> {
+    fn integer(self, name: &str) -> Result<Option<i64>, ApiError> {
         let parse = |text: Cow<'_, str>| {
-            text.parse().map_err(|_| {
-                OptionsError::Unreadable(format!("{name}: Invalid value: {text:?}: must be an integer"))
-            })
+            text.parse()
+                .map_err(|_| unreadable(format!("{name}: Invalid value: {text:?}: must be an integer")))
         };
         self.get(name).map(parse).transpose()
     }
 
     /// The token of the next page, which contains its own version.
-    fn next(self, version: Option<u64>) -> Result<Option<ContinueToken>, OptionsError> {
+    fn next(self, version: Option<u64>) -> Result<Option<ContinueToken>, ApiError> {
         let Some(text) = self.get("continue") else { return Ok(None) };
-        let unreadable = |message: &str| OptionsError::Unreadable(message.to_owned());
         if version.is_some_and(|version| version > 0) {
             return Err(unreadable("specifying resource version is not allowed when using continue"));
         }
         let token = ContinueToken::parse(&text);
-        let invalid =
+        let message =
             "continue key is not valid: use the one of the last page, or start a new list without it";
-        token.map(Some).ok_or_else(|| unreadable(invalid))
+        token.map(Some).ok_or_else(|| unreadable(message))
     }
 
     /// Whether the version must match exactly. Refuses combinations that Kubernetes refuses.
-    fn exact(self, version: Option<u64>) -> Result<bool, OptionsError> {
+    fn exact(self, version: Option<u64>) -> Result<bool, ApiError> {
         let forbidden = |detail: &str| Err(list_invalid("resourceVersionMatch", Rule::Forbidden, detail));
         let Some(matching) = self.get("resourceVersionMatch") else { return Ok(false) };
         match (&*matching, version) {
@@ -141,15 +131,12 @@ impl<'q> Query<'q> {
         }
     }
 
-    fn dry_run(self, options: &'static str) -> Result<bool, OptionsError> {
+    fn dry_run(self, options: &'static str) -> Result<bool, ApiError> {
         dry_run(self.values("dryRun"), options)
     }
 }
 
-fn dry_run<T: AsRef<str>>(
-    values: impl Iterator<Item = T>,
-    options: &'static str,
-) -> Result<bool, OptionsError> {
+fn dry_run<T: AsRef<str>>(values: impl Iterator<Item = T>, options: &'static str) -> Result<bool, ApiError> {
     let mut dry_run = false;
     for value in values {
         let value = value.as_ref();
@@ -158,19 +145,19 @@ fn dry_run<T: AsRef<str>>(
         }
         if value != "All" {
             let detail = format!("{value:?}: supported values: \"All\"");
-            return Err(OptionsError::Invalid { options, field: "dryRun", rule: Rule::NotSupported, detail });
+            return Err(invalid(options, "dryRun", Rule::NotSupported, &detail));
         }
         dry_run = true;
     }
     Ok(dry_run)
 }
 
-pub(crate) fn get_options(query: &str) -> Result<Freshness, OptionsError> {
+pub(crate) fn get_options(query: &str) -> Result<Freshness, ApiError> {
     Ok(freshness(Query(query).version()?, false))
 }
 
 /// The options of a list or a delete collection.
-pub(crate) fn list_options(kind: Kind, query: &str) -> Result<ListOptions, OptionsError> {
+pub(crate) fn list_options(kind: Kind, query: &str) -> Result<ListOptions, ApiError> {
     let query = Query(query);
     if query.flag("sendInitialEvents").is_some() {
         let detail = "sendInitialEvents is forbidden for list";
@@ -193,7 +180,7 @@ pub(crate) fn list_options(kind: Kind, query: &str) -> Result<ListOptions, Optio
     })
 }
 
-pub(crate) fn watch_options(kind: Kind, query: &str) -> Result<WatchOptions, OptionsError> {
+pub(crate) fn watch_options(kind: Kind, query: &str) -> Result<WatchOptions, ApiError> {
     let query = Query(query);
     let version = query.version()?;
     let seconds = query.integer("timeoutSeconds")?.and_then(|seconds| u64::try_from(seconds).ok());
@@ -204,7 +191,7 @@ pub(crate) fn watch_options(kind: Kind, query: &str) -> Result<WatchOptions, Opt
     Ok(WatchOptions { selection: query.selection(kind)?, start, bookmarks, timeout })
 }
 
-fn watch_start(query: Query<'_>, version: Option<u64>) -> Result<WatchStart, OptionsError> {
+fn watch_start(query: Query<'_>, version: Option<u64>) -> Result<WatchStart, ApiError> {
     let matching = query.get("resourceVersionMatch");
     match (query.flag("sendInitialEvents"), matching.as_deref()) {
         (None, None) => Ok(match version {
@@ -243,29 +230,25 @@ fn freshness(version: Option<u64>, exact: bool) -> Freshness {
 const FIELD_MANAGER_MAX_CHARS: usize = 128;
 
 /// The options of a server-side apply.
-pub(crate) fn apply_options(query: &str) -> Result<WriteOptions, OptionsError> {
+pub(crate) fn apply_options(query: &str) -> Result<WriteOptions, ApiError> {
     let options = "PatchOptions";
     let read = read_write_options(options, query)?;
     if read.manager.is_empty() {
-        let (field, rule, detail) =
-            ("fieldManager", Rule::Required, "is required for apply patch".to_owned());
-        return Err(OptionsError::Invalid { options, field, rule, detail });
+        return Err(invalid(options, "fieldManager", Rule::Required, "is required for apply patch"));
     }
     Ok(read)
 }
 
 /// The options of a create, replace or patch. `options` is their name in Kubernetes.
-pub(crate) fn write_options(options: &'static str, query: &str) -> Result<WriteOptions, OptionsError> {
+pub(crate) fn write_options(options: &'static str, query: &str) -> Result<WriteOptions, ApiError> {
     if options == "PatchOptions" && Query(query).flag("force").is_some() {
-        let detail = "may not be specified for non-apply patch".to_owned();
-        return Err(OptionsError::Invalid { options, field: "force", rule: Rule::Forbidden, detail });
+        return Err(invalid(options, "force", Rule::Forbidden, "may not be specified for non-apply patch"));
     }
     read_write_options(options, query)
 }
 
-fn read_write_options(options: &'static str, query: &str) -> Result<WriteOptions, OptionsError> {
+fn read_write_options(options: &'static str, query: &str) -> Result<WriteOptions, ApiError> {
     let query = Query(query);
-    let invalid = |field, rule, detail| Err(OptionsError::Invalid { options, field, rule, detail });
     let field_validation = match query.get("fieldValidation").as_deref() {
         None => FieldValidation::default(),
         Some("Ignore") => FieldValidation::Ignore,
@@ -273,13 +256,13 @@ fn read_write_options(options: &'static str, query: &str) -> Result<WriteOptions
         Some("Strict") => FieldValidation::Strict,
         Some(other) => {
             let detail = format!("{other:?}: supported values: \"Ignore\", \"Strict\", \"Warn\"");
-            return invalid("fieldValidation", Rule::NotSupported, detail);
+            return Err(invalid(options, "fieldValidation", Rule::NotSupported, &detail));
         }
     };
     let manager = query.get("fieldManager").unwrap_or_default();
     if manager.chars().count() > FIELD_MANAGER_MAX_CHARS || manager.chars().any(char::is_control) {
         let detail = format!("{manager:?}: may not be more than 128 printable characters");
-        return invalid("fieldManager", Rule::Invalid, detail);
+        return Err(invalid(options, "fieldManager", Rule::Invalid, &detail));
     }
     let force = query.flag("force") == Some(true);
     Ok(WriteOptions {
@@ -309,12 +292,12 @@ struct Preconditions {
 pub(crate) fn delete_options(
     query: &str,
     body: Option<serde_json::Value>,
-) -> Result<DeleteOptions, OptionsError> {
+) -> Result<DeleteOptions, ApiError> {
     const OPTIONS: &str = "DeleteOptions";
     let body: DeleteBody = match body {
         None | Some(serde_json::Value::Null) => DeleteBody::default(),
         Some(body) => serde_json::from_value(body)
-            .map_err(|error| OptionsError::Unreadable(format!("the body is not DeleteOptions: {error}")))?,
+            .map_err(|error| unreadable(format!("the body is not DeleteOptions: {error}")))?,
     };
     let from_body = dry_run(body.dry_run.iter().flatten(), OPTIONS)?;
     let from_query = Query(query).dry_run(OPTIONS)?;
@@ -327,32 +310,25 @@ pub(crate) fn delete_options(
     Ok(DeleteOptions { dry_run: from_body || from_query, uid, resource_version })
 }
 
-fn list_invalid(field: &'static str, rule: Rule, detail: &str) -> OptionsError {
-    OptionsError::Invalid { options: "ListOptions", field, rule, detail: detail.to_owned() }
+fn list_invalid(field: &'static str, rule: Rule, detail: &str) -> ApiError {
+    invalid("ListOptions", field, rule, detail)
 }
 
-fn unsupported_match(value: &str) -> OptionsError {
+fn unsupported_match(value: &str) -> ApiError {
     let detail = format!("{value:?}: supported values: \"Exact\", \"NotOlderThan\", \"\"");
     list_invalid("resourceVersionMatch", Rule::NotSupported, &detail)
 }
 
-fn unreadable_version(text: &str) -> OptionsError {
-    OptionsError::Unreadable(format!("resourceVersion: Invalid value: {text:?}: must be a decimal number"))
+fn unreadable_version(text: &str) -> ApiError {
+    unreadable(format!("resourceVersion: Invalid value: {text:?}: must be a decimal number"))
 }
 
-impl From<OptionsError> for ApiError {
-    fn from(error: OptionsError) -> ApiError {
-        match error {
-            OptionsError::Unreadable(message) => Status::bad_request(message).into(),
-            OptionsError::Invalid { options, field, rule, detail } => {
-                invalid_options(options, field, rule, &detail).into()
-            }
-        }
-    }
+fn unreadable(message: impl Into<String>) -> ApiError {
+    Status::bad_request(message.into()).into()
 }
 
 /// Options are not a resource, but their errors have the same form.
-fn invalid_options(options: &str, field: &str, rule: Rule, detail: &str) -> Status {
+fn invalid(options: &str, field: &str, rule: Rule, detail: &str) -> ApiError {
     let (cause, message) = match rule {
         Rule::Forbidden => ("FieldValueForbidden", format!("Forbidden: {detail}")),
         Rule::NotSupported => ("FieldValueNotSupported", format!("Unsupported value: {detail}")),
@@ -372,6 +348,7 @@ fn invalid_options(options: &str, field: &str, rule: Rule, detail: &str) -> Stat
         }),
         ..Status::default()
     }
+    .into()
 }
 
 #[cfg(test)]
@@ -380,10 +357,12 @@ mod tests {
 
     use super::*;
 
-    fn refused<T: std::fmt::Debug>(result: Result<T, OptionsError>) -> String {
-        match result.expect_err("refused") {
-            OptionsError::Unreadable(message) => format!("400 {message}"),
-            OptionsError::Invalid { field, detail, .. } => format!("422 {field}: {detail}"),
+    /// The code and the message. For an invalid option: the code, the field, and the cause without the name of its rule.
+    fn refused<T: std::fmt::Debug>(result: Result<T, ApiError>) -> String {
+        let Status { code, message, details, .. } = result.expect_err("refused").status().clone();
+        match details.and_then(|mut details| details.causes.pop()) {
+            None => format!("{code} {message}"),
+            Some(cause) => format!("{code} {}: {}", cause.field, cause.message.split_once(": ").unwrap().1),
         }
     }
 
@@ -507,7 +486,7 @@ mod tests {
 
     #[test]
     fn option_errors_have_the_form_of_resource_errors() {
-        let status = invalid_options("ListOptions", "sendInitialEvents", Rule::Forbidden, "not here");
+        let status = list_invalid("sendInitialEvents", Rule::Forbidden, "not here").status().clone();
         assert_eq!(
             status.message,
             "ListOptions.meta.k8s.io \"\" is invalid: sendInitialEvents: Forbidden: not here"

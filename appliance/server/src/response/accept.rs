@@ -70,12 +70,8 @@ impl Representation {
 }
 
 /// No media type that the client accepts is supported.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct NotAcceptable;
-
-impl NotAcceptable {
-    /// The supported media types, for the message.
-    pub(crate) const OFFERED: &'static str = "application/json, application/yaml";
+pub(crate) fn not_acceptable() -> ApiError {
+    Status::not_acceptable("application/json, application/yaml").into()
 }
 
 /// The version of the aggregated discovery document that a client prefers to the plain one.
@@ -137,14 +133,14 @@ fn alternatives(header: &str) -> Vec<Alternative<'_>> {
 }
 
 /// The representation of an object or a list. Without a header it is plain JSON.
-pub(crate) fn representation(accept: Option<&str>, query: &str) -> Result<Representation, NotAcceptable> {
+pub(crate) fn representation(accept: Option<&str>, query: &str) -> Result<Representation, ApiError> {
     let header = accept.map(str::trim).filter(|header| !header.is_empty());
     let Some(header) = header else { return Ok(Representation::PLAIN) };
     let include = include_object(query);
     alternatives(header)
         .iter()
         .find_map(|a| Some(Representation { shape: a.shape(include)?, format: a.format()? }))
-        .ok_or(NotAcceptable)
+        .ok_or_else(not_acceptable)
 }
 
 fn include_object(query: &str) -> IncludeObject {
@@ -170,12 +166,6 @@ pub(crate) fn discovery(accept: Option<&str>) -> Option<Aggregated> {
         _ => None,
     };
     alternatives(accept.unwrap_or("")).iter().find_map(wanted).flatten()
-}
-
-impl From<NotAcceptable> for ApiError {
-    fn from(_: NotAcceptable) -> ApiError {
-        Status::not_acceptable(NotAcceptable::OFFERED).into()
-    }
 }
 
 #[cfg(test)]
@@ -236,7 +226,7 @@ mod tests {
     #[test]
     fn unsupported_media_types_are_refused() {
         for accept in ["text/html", "application/vnd.kubernetes.protobuf", "application/json;q=0"] {
-            assert_eq!(representation(Some(accept), ""), Err(NotAcceptable), "{accept}");
+            assert_eq!(representation(Some(accept), ""), Err(not_acceptable()), "{accept}");
         }
     }
 

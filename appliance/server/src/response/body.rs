@@ -83,36 +83,33 @@ impl Body for ApiBody {
     }
 }
 
-#[derive(Debug, PartialEq, thiserror::Error)]
-pub(crate) enum ReadBodyError {
-    /// `size` is the announced length, if there is one.
-    #[error("the body is larger than {limit} bytes")]
-    TooLarge { size: Option<u64>, limit: usize },
-    #[error("the body ended early: {0}")]
-    Broken(String),
-    #[error("the body did not arrive within {} seconds", BODY_TIMEOUT.as_secs())]
-    TooSlow,
-}
-
 /// Reads a whole body. If its announced length is too large, nothing is read.
-pub(crate) async fn read<B: RequestBody>(body: B) -> Result<Bytes, ReadBodyError> {
+pub(crate) async fn read<B: RequestBody>(body: B) -> Result<Bytes, ApiError> {
     read_up_to(body, BODY_BYTES_MAX).await
 }
 
 /// Like [`read`], with another limit.
-pub(crate) async fn read_up_to<B: RequestBody>(body: B, limit: usize) -> Result<Bytes, ReadBodyError> {
+pub(crate) async fn read_up_to<B: RequestBody>(body: B, limit: usize) -> Result<Bytes, ApiError> {
     if body.size_hint().lower() > limit as u64 {
-        return Err(ReadBodyError::TooLarge { size: Some(body.size_hint().lower()), limit });
+        return Err(too_large(Some(body.size_hint().lower()), limit));
     }
     let whole = Limited::new(body, limit).collect();
     match tokio::time::timeout(BODY_TIMEOUT, whole).await {
         Ok(Ok(collected)) => Ok(collected.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            Err(ReadBodyError::TooLarge { size: None, limit })
+        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large(None, limit)),
+        Ok(Err(error)) => Err(Status::bad_request(format!("the body ended early: {error}")).into()),
+        Err(_) => {
+            let seconds = BODY_TIMEOUT.as_secs();
+            Err(Status::bad_request(format!("the body did not arrive within {seconds} seconds")).into())
         }
-        Ok(Err(error)) => Err(ReadBodyError::Broken(error.to_string())),
-        Err(_) => Err(ReadBodyError::TooSlow),
     }
+}
+
+/// `size` is the announced length, if there is one.
+fn too_large(size: Option<u64>, limit: usize) -> ApiError {
+    let size = size.map_or_else(|| "more".to_owned(), |size| size.to_string());
+    let advice = format!("send fewer or smaller objects, each of at most {OBJECT_BYTES_MAX} bytes");
+    Status::too_large(format!("limit is {limit} bytes, the request has {size}; {advice}")).into()
 }
 
 /// Reads and discards the rest of a body.
@@ -134,22 +131,6 @@ pub(crate) async fn discard<B: RequestBody>(body: B, limit: DrainLimit) {
     let _ = tokio::time::timeout(limit.timeout, drain).await;
 }
 
-impl From<ReadBodyError> for ApiError {
-    fn from(error: ReadBodyError) -> ApiError {
-        match error {
-            ReadBodyError::TooLarge { size, limit } => {
-                let size = size.map_or_else(|| "more".to_owned(), |size| size.to_string());
-                let advice =
-                    format!("send fewer or smaller objects, each of at most {OBJECT_BYTES_MAX} bytes");
-                Status::too_large(format!("limit is {limit} bytes, the request has {size}; {advice}")).into()
-            }
-            ReadBodyError::Broken(_) | ReadBodyError::TooSlow => {
-                Status::bad_request(error.to_string()).into()
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
@@ -167,7 +148,7 @@ mod tests {
         over.push(b'x');
         assert_eq!(
             read(Full::from(over)).await,
-            Err(ReadBodyError::TooLarge { size: Some(BODY_BYTES_MAX as u64 + 1), limit: BODY_BYTES_MAX })
+            Err(too_large(Some(BODY_BYTES_MAX as u64 + 1), BODY_BYTES_MAX))
         );
     }
 
@@ -175,7 +156,7 @@ mod tests {
     async fn body_of_unknown_length_has_the_same_limit() {
         let chunk = || Ok::<_, Infallible>(Frame::data(Bytes::from(vec![b'x'; 1024 * 1024])));
         let endless = StreamBody::new(futures_util::stream::repeat_with(chunk));
-        assert_eq!(read(endless).await, Err(ReadBodyError::TooLarge { size: None, limit: BODY_BYTES_MAX }));
+        assert_eq!(read(endless).await, Err(too_large(None, BODY_BYTES_MAX)));
     }
 
     /// The clock of the test jumps to the next timer.
@@ -185,7 +166,10 @@ mod tests {
             tokio::time::sleep(Duration::from_secs(1)).await;
             Some((Ok::<_, Infallible>(Frame::data(Bytes::from_static(b" "))), ()))
         });
-        assert_eq!(read(StreamBody::new(slow)).await, Err(ReadBodyError::TooSlow));
+        assert_eq!(
+            read(StreamBody::new(slow)).await,
+            Err(Status::bad_request("the body did not arrive within 30 seconds").into())
+        );
     }
 
     #[tokio::test]

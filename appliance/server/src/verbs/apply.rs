@@ -15,13 +15,14 @@ use serde_json::Value;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
+use crate::request::options::apply_options;
 use crate::request::{Scope, Verb, decode};
 
 /// The media type of the patch. JSON is also YAML.
 pub(crate) const MEDIA_TYPE: &str = "application/apply-patch+yaml";
 
 pub(crate) async fn apply(api: &Api, call: &Call<'_>, scope: &Scope, body: &Bytes) -> Answer {
-    let options = call.apply_options()?;
+    let options = apply_options(call.query)?;
     let renderer = call.renderer()?;
     let key = scope.key();
     let author = call.author_with_request_id()?;
