@@ -53,3 +53,15 @@ impl TestRegistry {
         Write::by_node(&self.registry, author).put(resource).await.expect("is written");
     }
 }
+
+/// An object whose name is also its label `role`.
+pub fn with_role(kind: &str, name: &str, spec: &Value) -> Value {
+    let metadata = json!({"name": name, "labels": {"role": name}});
+    json!({"apiVersion": "projectcalico.org/v3", "kind": kind, "metadata": metadata, "spec": spec})
+}
+
+/// The selector of each rule matches all sets but one.
+pub fn costly_policy(kind: &str, rules: usize) -> Value {
+    let rule = |number| json!({"action": "Deny", "source": {"selector": format!("role != 's{number}'")}});
+    with_role(kind, "p", &json!({"ingress": Vec::from_iter((0..rules).map(rule))}))
+}

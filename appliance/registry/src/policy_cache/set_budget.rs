@@ -149,20 +149,9 @@ fn prefix(kind: &Kind) -> Key {
 #[cfg(test)]
 mod tests {
     use appliance_resources::{GlobalNetworkSet, Unknown};
-    use serde_json::{Value, json};
 
     use super::*;
-
-    fn object(kind: &str, name: &str, spec: &Value) -> Value {
-        let metadata = json!({"name": name, "labels": {"role": name}});
-        json!({"apiVersion": "projectcalico.org/v3", "kind": kind, "metadata": metadata, "spec": spec})
-    }
-
-    /// The selector of each rule matches all sets but one.
-    fn policy(kind: &str, rules: usize) -> Value {
-        let rule = |number| json!({"action": "Deny", "source": {"selector": format!("role != 's{number}'")}});
-        object(kind, "p", &json!({"ingress": Vec::from_iter((0..rules).map(rule))}))
-    }
+    use crate::testing::costly_policy;
 
     fn set(name: usize, networks: usize) -> Arc<SetUse> {
         let mut set = GlobalNetworkSet::default();
@@ -186,7 +175,8 @@ mod tests {
     fn selectors_beyond_the_limit_are_refused_unless_they_get_cheaper() {
         let state = |rules| {
             let policy =
-                AnyResource::from_value(policy("GlobalNetworkPolicy", rules), Unknown::Refuse).unwrap();
+                AnyResource::from_value(costly_policy("GlobalNetworkPolicy", rules), Unknown::Refuse)
+                    .unwrap();
             Vec::from_iter((0..200).map(|name| set(name, 100)).chain([Arc::new(SetUse::of(&policy))]))
         };
         // Each of the 200 sets costs one lookup and one match for all rules but one.
