@@ -44,8 +44,8 @@ fn main() -> ExitCode {
     }
 }
 
-fn exit_code<E: std::error::Error>(result: Result<(), E>) -> ExitCode {
-    result.map_or_else(|error| fail(&error), |()| ExitCode::SUCCESS)
+fn exit_code(result: Result<(), Box<dyn std::error::Error>>) -> ExitCode {
+    result.map_or_else(|error| fail(error.as_ref()), |()| ExitCode::SUCCESS)
 }
 
 fn fail(error: &dyn std::error::Error) -> ExitCode {

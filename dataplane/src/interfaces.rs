@@ -15,7 +15,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::watch;
 use tracing::warn;
 
-use crate::nft::netlink::wire::{Message, NLM_F_DUMP, attribute, attributes, text};
+use crate::nft::netlink::wire::{Message, NLM_F_DUMP, attribute, attributes, ip_address, text};
 use crate::nft::netlink::{Socket, async_socket, socket};
 
 /// All interfaces of the network namespace, by name.
@@ -259,13 +259,7 @@ fn ethernet_address(bytes: &[u8]) -> Option<String> {
 fn address(payload: &[u8]) -> Option<(u32, IpAddr)> {
     let index = u32::from_ne_bytes(payload.get(4..8)?.try_into().ok()?);
     let find = |kind| attribute(payload.get(ADDRESS_BYTES..)?, kind);
-    let octets = find(LOCAL).or_else(|| find(ADDRESS))?;
-    let address = match octets.len() {
-        4 => IpAddr::from(<[u8; 4]>::try_from(octets).ok()?),
-        16 => IpAddr::from(<[u8; 16]>::try_from(octets).ok()?),
-        _ => return None,
-    };
-    Some((index, address))
+    Some((index, ip_address(find(LOCAL).or_else(|| find(ADDRESS))?)?))
 }
 
 #[cfg(test)]

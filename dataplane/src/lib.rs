@@ -39,6 +39,7 @@ pub mod saved_ruleset;
 pub mod trial;
 
 pub use nft::features::{Feature, kernel_features};
+pub use nft::ruleset::TABLE;
 pub use nft::{NftVersion, ProbeError, probe};
 pub use policy::Update;
 pub use reconciler::{Input, Options, StartError};

@@ -6,12 +6,13 @@
 pub(crate) mod args;
 mod record;
 
+use std::error::Error;
 use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin, stdout};
 use std::time::Duration;
 
 use appliance_cluster::host;
-use appliance_dataplane::Options;
-use appliance_dataplane::disarm::{DisarmError, Firewall};
+use appliance_dataplane::TABLE;
+use appliance_dataplane::disarm::Firewall;
 use appliance_dataplane::report::format_time;
 use appliance_resources::DisarmSpec;
 use time::OffsetDateTime;
@@ -21,18 +22,8 @@ use crate::disarm::args::{ArmArgs, DisarmArgs};
 /// Upper limit for the length of the answer to the question.
 const ANSWER_BYTES_MAX: u64 = 1_024;
 
-/// Why a command changed nothing.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum CommandError {
-    #[error("only root can do this; run the command with sudo")]
-    NotRoot,
-    #[error("there is no terminal to ask for the host name; in scripts, add --yes-open HOSTNAME")]
-    NoTerminal,
-    #[error("this host is not \"{0}\"; nothing was changed. Use the name that `hostname` prints")]
-    OtherHost(String),
-    #[error(transparent)]
-    Firewall(#[from] DisarmError),
-}
+/// Why a command changed nothing. It is only printed.
+type CommandError = Box<dyn Error>;
 
 /// Opens this host. Everything that can fail because of the disk is done afterwards.
 pub(crate) fn disarm(args: DisarmArgs) -> Result<(), CommandError> {
@@ -42,7 +33,9 @@ pub(crate) fn disarm(args: DisarmArgs) -> Result<(), CommandError> {
         None => ask_for_name(args.duration)?,
     };
     if name != host::name() {
-        return Err(CommandError::OtherHost(name));
+        let message =
+            format!("this host is not \"{name}\"; nothing was changed. Use the name that `hostname` prints");
+        return Err(message.into());
     }
     firewall.disarm(args.duration)?;
     let ends = format_time(OffsetDateTime::now_utc() + args.duration);
@@ -65,15 +58,17 @@ pub(crate) fn arm(args: ArmArgs) -> Result<(), CommandError> {
 
 fn open_firewall() -> Result<Firewall, CommandError> {
     if !rustix::process::geteuid().is_root() {
-        return Err(CommandError::NotRoot);
+        return Err("only root can do this; run the command with sudo".into());
     }
-    Ok(Firewall::open(&Options::new("").table)?)
+    Ok(Firewall::open(TABLE)?)
 }
 
 /// The question does not show the name, so that the operator notices a terminal of another host.
 fn ask_for_name(duration: Duration) -> Result<String, CommandError> {
     if !stdin().is_terminal() {
-        return Err(CommandError::NoTerminal);
+        return Err(
+            "there is no terminal to ask for the host name; in scripts, add --yes-open HOSTNAME".into()
+        );
     }
     let minutes = duration.as_secs().div_ceil(60);
     let _ = write!(

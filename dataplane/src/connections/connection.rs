@@ -2,10 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use appliance_resources::packet::{IcmpMessage, Message};
+use appliance_resources::packet::{IcmpMessage, Message, TCP};
 use rustix::net::AddressFamily;
-
-pub(super) const TCP: u8 = 6;
 
 /// A connection of this host, or one that it forwards. Protocols without ports have the port 0.
 #[derive(Clone, Debug, PartialEq, Eq)]

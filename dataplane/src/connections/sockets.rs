@@ -3,9 +3,10 @@
 use std::io;
 use std::net::SocketAddr;
 
+use appliance_resources::packet::TCP;
 use rustix::net::netlink::SOCK_DIAG;
 
-use super::connection::{TCP, encode};
+use super::connection::encode;
 use crate::nft::netlink::Socket;
 use crate::nft::netlink::wire::{Message, NLM_F_ACK, Writer};
 

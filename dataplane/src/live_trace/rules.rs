@@ -8,6 +8,7 @@
 //! packet belongs to an established connection, and that it has passed all tables.
 
 use appliance_resources::live_trace::Flow;
+use appliance_resources::packet::TCP;
 
 use crate::nft::{
     Actual, Chain, CtState, Expr, Family, Hook, HookPoint, Op, Per, PortRange, RateLimit, Rule, Ruleset, Set,
@@ -34,7 +35,6 @@ const TRACKED: i32 = -199;
 const LAST: i32 = i32::MAX - 1;
 
 const RATE: RateLimit = RateLimit { rate: 20, per: Per::Second, burst: 5 };
-const TCP: u8 = 6;
 
 /// Adds the chains that trace these packets while the set has members.
 pub fn add_rules(ruleset: &mut Ruleset, flows: &[Flow]) {

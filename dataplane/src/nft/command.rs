@@ -13,6 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::nft::NftError;
 use crate::nft::netlink::Netlink;
+use crate::nft::ruleset::TABLE;
 
 /// Loading 50,000 rules takes 3 seconds, and listing them while another process writes takes 9.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
@@ -136,7 +137,7 @@ fn crash_reason() -> String {
     let mut tables =
         Netlink::open().and_then(|netlink| netlink.tables_with_described_sets()).unwrap_or_default();
     // Older versions describe concatenated keys too, which our table has.
-    tables.remove("inet appliance");
+    tables.remove(&format!("inet {TABLE}"));
     match tables.is_empty() {
         true => "it crashed (SIGSEGV)".to_owned(),
         false => format!(

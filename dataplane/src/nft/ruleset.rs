@@ -11,6 +11,9 @@ use std::collections::BTreeMap;
 
 use ipnet::IpNet;
 
+/// The name of our table, in the family `inet`.
+pub const TABLE: &str = "appliance";
+
 /// The bit in the status of a severed connection: `IPS_FIXED_TIMEOUT`.
 pub(crate) const SEVERED: u32 = 0x400;
 

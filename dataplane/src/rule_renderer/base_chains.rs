@@ -10,6 +10,7 @@
 //! mark nor a source address of this host. One of the two is enough to filter a packet: another program may have
 //! overwritten the mark, and a local process may send from a foreign address.
 
+use appliance_resources::packet::TCP;
 use appliance_resources::stage::{AnyInterface, AtTheEnd, EndpointKind, InterfaceSide, Stage};
 use appliance_resources::{Kind, ResourceKey};
 
@@ -20,8 +21,6 @@ use crate::rule_renderer::{Table, endpoint_chains, endpoint_stages, names};
 
 /// The difference between the priorities before and after other firewalls.
 const APPEND: i32 = 10;
-
-const TCP: u8 = 6;
 
 /// The chain for packets with a destination changed by NAT.
 const TRANSLATED: &str = "translated";

@@ -7,6 +7,7 @@
 //! and returns; the rest of the tier is evaluated only if the bit is not set. Tiers without a Pass rule need no bit. A
 //! jump to the next tier is not possible, because all endpoints share the policy chains.
 
+use appliance_resources::packet::UDP;
 use appliance_resources::stage::{AtTheEnd, EndpointKind, Failsafes, OnAllow, PolicyClass, Stage, StageInfo};
 use appliance_resources::{ResourceKey, TierAction};
 use ipnet::IpNet;
@@ -19,7 +20,6 @@ use crate::rule_renderer::policy_chains::{self, RuleChain};
 use crate::rule_renderer::rule_matches::addresses;
 use crate::rule_renderer::{Table, failsafe_chains, names, staged_chains};
 
-const UDP: u8 = 17;
 const IP_IN_IP: u8 = 4;
 /// Link-local addresses and the unspecified one, which IPv6 needs before an interface has another address.
 const UNCHECKED_SOURCES: [&str; 2] = ["fe80::/10", "::/128"];

@@ -8,14 +8,12 @@ use std::collections::BTreeSet;
 
 use appliance_resources::PolicyType;
 use appliance_resources::always_open::{DHCP, Dhcp, NEIGHBOUR_DISCOVERY};
+use appliance_resources::packet::{TCP, UDP};
 use appliance_resources::stage::{Failsafes, Stage, StageInfo};
 
 use crate::nft::{Chain, Element, Elements, Expr, Family, Op, PortRange, Rule, Set, SetKind, Side};
 use crate::policy::desired::Failsafe;
 use crate::rule_renderer::{Table, endpoint_stages};
-
-const TCP: u8 = 6;
-const UDP: u8 = 17;
 
 /// The name of the failsafe chain that the endpoint chains of a stage jump to.
 pub(crate) fn chain(stage: &StageInfo) -> &'static str {

@@ -39,6 +39,7 @@ use std::collections::BTreeSet;
 use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::stage::OnDeny;
 
+use crate::nft::ruleset::TABLE;
 use crate::nft::{Chain, Expr, Ruleset, Set};
 use crate::policy::desired::{Desired, Structure};
 use crate::rule_renderer::policy_chains::RuleChain;
@@ -59,7 +60,7 @@ pub struct RenderOptions {
 impl Default for RenderOptions {
     fn default() -> RenderOptions {
         let always_open = AlwaysOpen::for_node(BTreeSet::new(), BTreeSet::new());
-        RenderOptions { table: "appliance".to_owned(), prefix: String::new(), always_open }
+        RenderOptions { table: TABLE.to_owned(), prefix: String::new(), always_open }
     }
 }
 

@@ -6,15 +6,13 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::tracer::{Peer, Question, Tracer};
 use appliance_dataplane::interfaces::Interfaces;
-use appliance_resources::packet::{Message, Packet, Path};
+use appliance_resources::packet::{Message, Packet, Path, TCP};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{NodeReportStatus, is_visible_to_others};
 use serde::Serialize;
 
 use super::local::protected_interfaces;
 use crate::trials::tcp_connections::TcpConnection;
-
-const TCP: u8 = 6;
 
 /// Any port of a client.
 const CLIENT_PORT: u16 = 40_000;

@@ -16,17 +16,18 @@ use appliance_cluster::status::node_reports::NodeReports;
 use appliance_dataplane::nft::NftError;
 use appliance_dataplane::saved_ruleset::{self, Restored};
 use appliance_dataplane::{
-    Options, ProbeError, StartError, filtered_endpoints, kernel_features, probe, reconciler,
+    Options, ProbeError, StartError, TABLE, filtered_endpoints, kernel_features, probe, reconciler,
 };
 use appliance_registry::registry::Registry;
 use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::{EnforcementState, NodeReportStatus};
+use appliance_storage::Fatal;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::enforce::status_writer::StatusWriter;
-use crate::enforce::syncer::{SyncError, Syncer};
+use crate::enforce::syncer::Syncer;
 use crate::enforce::translator::Refusals;
 use crate::live_trace::local::LocalTracer;
 use crate::trials::in_force::{self, TrialInForce};
@@ -45,19 +46,19 @@ pub enum EnforcerError {
     #[error("cannot enforce policy on this host: {0}; or run only the store and the API with --no-enforce")]
     Kernel(String),
     #[error(
-        "this host already enforces policy in table inet {table} (host endpoints {endpoints}), and a new cluster without these \
+        "this host already enforces policy in table inet {TABLE} (host endpoints {endpoints}), and a new cluster without these \
          endpoints would open it. If the data volume is not mounted, mount it. To join the cluster that wrote the policy, \
          start with --join and --token, as \"appliance ctl token create\" prints them. To restore a backup, run \"appliance \
-         ctl snapshot restore\". To start without the policy, remove {saved} and run \"nft delete table inet {table}\". Or \
+         ctl snapshot restore\". To start without the policy, remove {saved} and run \"nft delete table inet {TABLE}\". Or \
          run only the store and the API with --no-enforce", saved = .saved.display()
     )]
-    AlreadyEnforcing { table: String, endpoints: String, saved: PathBuf },
+    AlreadyEnforcing { endpoints: String, saved: PathBuf },
     #[error("cannot find out whether this host already enforces policy: {0}")]
     ReadKernel(NftError),
     #[error("cannot start enforcement: {0}; the kernel keeps its policy")]
     Start(#[from] StartError),
-    #[error("cannot read policy from the store: {0}; the kernel keeps its policy")]
-    Sync(#[from] SyncError),
+    #[error("cannot read policy from the store: the store failed: {0}; the kernel keeps its policy")]
+    Sync(#[from] Fatal),
     #[error("{part} ended unexpectedly: {reason}; the kernel keeps its policy")]
     Ended { part: &'static str, reason: String },
 }
@@ -121,7 +122,7 @@ enum Tasks {
     On {
         /// Dropping it stops the reconciler.
         running: DropGuard,
-        syncer: JoinHandle<Result<(), SyncError>>,
+        syncer: JoinHandle<Result<(), Fatal>>,
         reconciler: JoinHandle<Result<(), StartError>>,
     },
 }
@@ -152,9 +153,8 @@ impl Enforcer {
         if !settings.enforce {
             return false;
         }
-        let table = Options::new("").table;
         let restored =
-            saved_ruleset::restore(settings.nft, &settings.data_dir.join(layout::DATAPLANE), &table).await;
+            saved_ruleset::restore(settings.nft, &settings.data_dir.join(layout::DATAPLANE), TABLE).await;
         match &restored {
             Ok(Restored::NotNeeded) => {
                 tracing::info!("the kernel has our policy; it stays in force until the store is read")
@@ -179,9 +179,8 @@ impl Enforcer {
         if !settings.enforce {
             return Ok(());
         }
-        let table = Options::new("").table;
         let filtered =
-            filtered_endpoints::in_kernel(settings.nft, &table).await.map_err(EnforcerError::ReadKernel)?;
+            filtered_endpoints::in_kernel(settings.nft, TABLE).await.map_err(EnforcerError::ReadKernel)?;
         if filtered.is_empty() {
             return Ok(());
         }
@@ -191,7 +190,7 @@ impl Enforcer {
             endpoints.push(format!("{more} more"));
         }
         let saved = settings.data_dir.join(layout::DATAPLANE);
-        Err(EnforcerError::AlreadyEnforcing { table, endpoints: endpoints.join(", "), saved })
+        Err(EnforcerError::AlreadyEnforcing { endpoints: endpoints.join(", "), saved })
     }
 
     /// Keeps the last ruleset in force and undoes changes by others, until the returned value is released or dropped.

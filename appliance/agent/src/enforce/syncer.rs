@@ -38,13 +38,6 @@ enum State {
     Watching { watcher: Watcher },
 }
 
-/// Why the syncer ended. The kernel keeps its policy.
-#[derive(Debug, thiserror::Error)]
-pub enum SyncError {
-    #[error("the store failed: {0}")]
-    Store(#[from] Fatal),
-}
-
 /// Passes the policy from the store to the dataplane.
 pub(crate) struct Syncer {
     raft: Raft,
@@ -74,7 +67,7 @@ impl Syncer {
     }
 
     /// Runs until the store or the dataplane stops.
-    pub(crate) async fn run(mut self) -> Result<(), SyncError> {
+    pub(crate) async fn run(mut self) -> Result<(), Fatal> {
         if self.wait_until_current().await.is_err() {
             return Ok(());
         }
@@ -141,7 +134,7 @@ impl Syncer {
     }
 
     /// Sends the list as one message, so that the dataplane never sees a part of it.
-    async fn list(&mut self) -> Result<Option<State>, SyncError> {
+    async fn list(&mut self) -> Result<Option<State>, Fatal> {
         let (revision, mut records) = self.reader.list(&Key::from(POLICY_PREFIX))?;
         // These can be newer than `revision`. Then the watch repeats their last changes.
         records.extend(self.reader.list(&Key::from(ADDRESSES))?.1);
@@ -153,7 +146,7 @@ impl Syncer {
         Ok(listed.then_some(State::Listed { revision }))
     }
 
-    async fn watch(&mut self, mut watcher: Watcher) -> Result<Option<State>, SyncError> {
+    async fn watch(&mut self, mut watcher: Watcher) -> Result<Option<State>, Fatal> {
         let events = tokio::select! {
             events = watcher.next() => events,
             trial = self.trials.next_start() => {
@@ -179,7 +172,7 @@ impl Syncer {
     }
 
     /// Sends a message, and waits while the queue is full. Returns false if the dataplane has stopped.
-    async fn pass_on(&mut self, input: Input) -> Result<bool, SyncError> {
+    async fn pass_on(&mut self, input: Input) -> Result<bool, Fatal> {
         // The level is raised before the first object that needs it is written, so it is known here.
         let level = feature_level::of_cluster(&self.reader)?;
         if level > feature_level::supported() {
@@ -227,12 +220,12 @@ fn allows_enforcement(revision: Revision, last_enforced: Option<u64>) -> bool {
 }
 
 /// The state after a watch was closed. `None` if the store has stopped.
-fn state_after(closed: WatchClosed) -> Result<Option<State>, SyncError> {
+fn state_after(closed: WatchClosed) -> Result<Option<State>, Fatal> {
     match closed {
         WatchClosed::TooSlow { delivered } => Ok(Some(State::Listed { revision: delivered })),
         WatchClosed::Compacted { .. } => Ok(Some(State::Empty)),
         WatchClosed::Shutdown { .. } => Ok(None),
-        WatchClosed::Fatal(fatal) => Err(fatal.into()),
+        WatchClosed::Fatal(fatal) => Err(fatal),
     }
 }
 

@@ -12,7 +12,9 @@ use tokio::io::unix::AsyncFd;
 
 use crate::nft::netlink::elements::{INET, SUBSYSTEM};
 use crate::nft::netlink::wire::{Message, be32, messages, text};
-use crate::nft::netlink::{DORMANT, RECEIVE_BYTES, async_socket, from_kernel, socket, table_flags};
+use crate::nft::netlink::{
+    DORMANT, GENERATION_ID, RECEIVE_BYTES, async_socket, from_kernel, socket, table_flags,
+};
 
 /// `NFNLGRP_NFTABLES`, as a bit.
 const GROUP: u32 = 1 << (7 - 1);
@@ -28,7 +30,6 @@ const TABLE: u16 = 1;
 const NAME: u16 = 2;
 const SET_NAME: u16 = 2;
 const CHAIN_NAME: u16 = 3;
-const GENERATION_ID: u16 = 1;
 const GENERATION_PID: u16 = 2;
 const GENERATION_PROCESS: u16 = 3;
 const NEW_GENERATION: u8 = 15;

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 
+use crate::nft::netlink::other_tables::RULE_EXPRESSIONS;
 use crate::nft::netlink::wire::{Message, attribute, attributes, be64, text};
 use crate::nft::netlink::{GET_RULE, NEW_RULE, Netlink, RULE_CHAIN, RULE_HANDLE, name_table};
 
-const RULE_EXPRESSIONS: u16 = 4;
 const EXPRESSION_NAME: u16 = 1;
 const EXPRESSION_DATA: u16 = 2;
 

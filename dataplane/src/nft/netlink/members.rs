@@ -10,7 +10,7 @@ use crate::nft::netlink::elements::{
     NEW_ELEMENTS, SUBSYSTEM,
 };
 use crate::nft::netlink::other_tables::GET_SETS;
-use crate::nft::netlink::wire::{Message, NLM_F_DUMP, Writer, attribute, attributes, be32, text};
+use crate::nft::netlink::wire::{Message, NLM_F_DUMP, Writer, attribute, attributes, be32, ip_address, text};
 use crate::nft::netlink::{Netlink, name_table};
 use crate::nft::ruleset::{Element, Elements};
 
@@ -82,9 +82,7 @@ fn flags(element: &[u8]) -> u32 {
 
 fn edge(element: &[u8]) -> Option<Edge> {
     let key = attribute(attribute(element, ELEMENT_KEY)?, DATA_VALUE)?;
-    let address =
-        <[u8; 4]>::try_from(key).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(key).map(IpAddr::from));
-    Some((address.ok()?, flags(element) != INTERVAL_END))
+    Some((ip_address(key)?, flags(element) != INTERVAL_END))
 }
 
 /// A member that includes the last address of its family has no end, and nft adds an end before the first member.

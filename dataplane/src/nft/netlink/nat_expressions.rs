@@ -9,7 +9,7 @@ use appliance_resources::nat::{NatCondition, NatTarget};
 use ipnet::{IpNet, IpSubnets, Ipv4Subnets, Ipv6Subnets};
 use rustix::net::{AddressFamily, SocketType, netdevice, socket};
 
-use crate::nft::netlink::wire::{attribute, attributes, be32, text};
+use crate::nft::netlink::wire::{attribute, attributes, be32, ip_address, text};
 
 /// Values from the first to the last, in network byte order.
 pub(super) type Range = (Vec<u8>, Vec<u8>);
@@ -233,7 +233,7 @@ impl RuleReader<'_> {
                 constant(first).filter(|value| constant(last.unwrap_or(first)) == Some(value)).map(Some)
             }
         };
-        let (address, port) = (single(addresses)?.and_then(address), single(ports)?.and_then(port));
+        let (address, port) = (single(addresses)?.and_then(ip_address), single(ports)?.and_then(port));
         Some(NatTarget { address, port, interface: None })
     }
 }
@@ -300,7 +300,7 @@ fn xt_target(info: &[u8], has_address: bool, is_ipv6: bool) -> Option<NatTarget>
     };
     let (addresses, flags) = (flags + 4, u32::from_ne_bytes(*info.get(flags..)?.first_chunk()?));
     let address = match has_address && flags & 1 != 0 {
-        true => address(pair(addresses, width, if is_ipv6 { 16 } else { 4 })?),
+        true => ip_address(pair(addresses, width, if is_ipv6 { 16 } else { 4 })?),
         false => None,
     };
     let port = if flags & 2 != 0 { port(pair(ports, 2, 2)?) } else { None };
@@ -313,8 +313,8 @@ fn nets((first, last): &Range, mask: &[u8], bytes: usize) -> Option<Vec<IpNet>> 
     let free = |at: usize| if at < first.len() { !byte(mask, at) } else { 0xff };
     let is_prefix = (0..bytes).map(free).is_sorted()
         && (0..bytes).all(|at| free(at).trailing_ones() == free(at).count_ones());
-    let low = address(&(0..bytes).map(|at| byte(first, at)).collect::<Vec<_>>())?;
-    let high = address(&(0..bytes).map(|at| byte(last, at) | free(at)).collect::<Vec<_>>())?;
+    let low = ip_address(&(0..bytes).map(|at| byte(first, at)).collect::<Vec<_>>())?;
+    let high = ip_address(&(0..bytes).map(|at| byte(last, at) | free(at)).collect::<Vec<_>>())?;
     let nets: IpSubnets = match (low, high) {
         _ if !is_prefix || first.len() > bytes => return None,
         (IpAddr::V4(low), IpAddr::V4(high)) => Ipv4Subnets::new(low, high, 0).into(),
@@ -335,13 +335,6 @@ fn interface(value: &[u8]) -> String {
 fn name_of(interface: u32) -> Option<String> {
     let socket = socket(AddressFamily::UNIX, SocketType::DGRAM, None).ok()?;
     netdevice::index_to_name(&socket, interface).ok()
-}
-
-fn address(bytes: &[u8]) -> Option<IpAddr> {
-    <[u8; 4]>::try_from(bytes)
-        .map(IpAddr::from)
-        .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
-        .ok()
 }
 
 fn port(bytes: &[u8]) -> Option<u16> {

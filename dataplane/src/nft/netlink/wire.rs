@@ -1,5 +1,7 @@
 //! Reads and writes netlink messages. An invalid length ends the input and never causes a panic.
 
+use std::net::IpAddr;
+
 /// Netlink aligns everything to four bytes.
 const ALIGN: usize = 4;
 /// `struct nlmsghdr`.
@@ -172,6 +174,12 @@ pub(crate) fn attribute(bytes: &[u8], wanted: u16) -> Option<&[u8]> {
 /// The value of a text attribute without its final zero.
 pub(crate) fn text(value: &[u8]) -> String {
     String::from_utf8_lossy(value.strip_suffix(&[0]).unwrap_or(value)).into_owned()
+}
+
+/// An IPv4 or IPv6 address, by the length of the value.
+pub(crate) fn ip_address(value: &[u8]) -> Option<IpAddr> {
+    let ipv4 = <[u8; 4]>::try_from(value).map(IpAddr::from);
+    ipv4.or_else(|_| <[u8; 16]>::try_from(value).map(IpAddr::from)).ok()
 }
 
 /// A 32-bit number in network byte order.
