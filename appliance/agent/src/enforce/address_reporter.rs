@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::records;
 use appliance_cluster::records::record_store::{self, RecordStoreError, TxnResult};
 use appliance_cluster::records::reported_addresses::{self, AddressRecord};
-use appliance_cluster::records::{self, author};
 use appliance_dataplane::interfaces::{self, Interfaces, Monitor};
 use appliance_dataplane::policy::{NodeSettings, effective_settings};
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
@@ -17,7 +17,7 @@ use appliance_resources::{
     EndpointReport, EnforcementState, FelixConfiguration, HostEndpoint, InterfaceAddresses, Kind, Node,
     NodeReportStatus, ResourceKey,
 };
-use appliance_storage::{Compare, Fatal, Key, Op, Reader};
+use appliance_storage::{Fatal, Key, Op, Reader};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
@@ -107,9 +107,7 @@ async fn report(
     // This node may not have received the newest endpoints yet.
     cluster.records.catch_up().await?;
     let Some(change) = change(cluster, &wanted)? else { return Ok(()) };
-    // A removed member has no record, and must not report.
-    let compare = vec![Compare::Exists { key: records::member_key(cluster.member) }];
-    match cluster.records.txn(author::node(&cluster.node_name, REASON), compare, vec![change]).await? {
+    match cluster.write_report(REASON, change).await? {
         TxnResult::Committed(_) => Ok(()),
         TxnResult::Conflict => Err(RecordStoreError::Removed),
     }
@@ -192,6 +190,7 @@ fn objects<T: DeserializeOwned>(reader: &Reader, kind: Kind) -> Result<Vec<T>, F
 mod tests {
     use appliance_cluster::members::membership::{self, MemberRef};
     use appliance_cluster::records::MemberRecord;
+    use appliance_cluster::records::author;
     use appliance_dataplane::interfaces::Interface;
     use appliance_registry::testing::TestRegistry;
     use appliance_storage::Revision;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::records::record_store::{self, RecordStoreError};
-use appliance_cluster::records::{self, NatRecord, author};
+use appliance_cluster::records::{self, NatRecord};
 use appliance_dataplane::nat::NatReader;
 use appliance_registry::stored;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
@@ -15,7 +15,7 @@ use appliance_resources::nat::NatRule;
 use appliance_resources::{
     AnyResource, EndpointReport, EnforcementState, Kind, NodeReportStatus, ResourceKey,
 };
-use appliance_storage::{Compare, Key, Op, Reader};
+use appliance_storage::{Key, Op, Reader};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -100,7 +100,5 @@ async fn report(cluster: &ClusterHandle, record: NatRecord) -> Result<bool, Reco
         return Ok(false);
     }
     let change = if record.rules.is_empty() { Op::Delete { key } } else { record_store::put(key, &record)? };
-    // A removed member has no record, and must not report.
-    let compare = vec![Compare::Exists { key: records::member_key(cluster.member) }];
-    cluster.records.txn(author::node(&cluster.node_name, REASON), compare, vec![change]).await.map(|_| true)
+    cluster.write_report(REASON, change).await.map(|_| true)
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_consensus::transport::TransportStatus;
+use appliance_storage::{Compare, Op};
 use rustls::ClientConfig;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
@@ -13,8 +14,8 @@ use crate::data_dir::node_identity::cluster_number;
 use crate::peers::member_client::{self, Identity, RequestError, Server};
 use crate::pki::issuer::Issuer;
 use crate::pki::keyring::Keyring;
-use crate::records::record_store::{RecordStore, RecordStoreError};
-use crate::records::{self, MemberId, MemberRecord};
+use crate::records::record_store::{RecordStore, RecordStoreError, TxnResult};
+use crate::records::{self, MemberId, MemberRecord, author};
 use crate::restart::Restart;
 use crate::status::alarms::Alarms;
 use crate::status::node_reports::NodeReports;
@@ -99,6 +100,13 @@ impl ClusterHandle {
             }
         }
         Err(last)
+    }
+
+    /// Writes or deletes a record in which this host reports about itself. A removed member must not report: it has no member
+    /// record, so its write is a conflict.
+    pub async fn write_report(&self, reason: &str, change: Op) -> Result<TxnResult, RecordStoreError> {
+        let is_member = Compare::Exists { key: records::member_key(self.member) };
+        self.records.txn(author::node(&self.node_name, reason), vec![is_member], vec![change]).await
     }
 
     /// `host:port` of the API of this member, and then of every voter and learner.
