@@ -170,7 +170,7 @@ pub(crate) async fn check_join(
 }
 
 async fn is_other_cluster(data_dir: &Path, identity: &NodeIdentity, target: &JoinTarget) -> bool {
-    let keys = KeyFiles::open(data_dir).ok().and_then(|files| files.load().ok()?);
+    let keys = KeyFiles::try_load(data_dir);
     let Some(tls) = keys.and_then(|keys| tls::peer_tls(&keys).ok()) else { return false };
     matches!(
         timeout(JOIN_CHECK_TIMEOUT, search::ask(target, identity, tls.client)).await,

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Method;
+use http::Request;
 use rustls::ClientConfig;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
@@ -402,7 +402,7 @@ async fn send(
     time_limit: Duration,
 ) -> Result<JoinResponse, RequestError> {
     let body = serde_json::to_vec(request).unwrap_or_default();
-    let response = member_client::request(server, tls, Method::POST, PATH, body);
+    let response = member_client::send(server, tls, Request::post(PATH), body);
     let no_answer = |_| Err(RequestError::no_answer(&server.address));
     tokio::time::timeout(time_limit, response).await.unwrap_or_else(no_answer)
 }

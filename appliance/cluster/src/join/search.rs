@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_protocol::path;
-use http::Method;
 use rustls::ClientConfig;
 use tokio::time::timeout;
 
@@ -90,7 +89,7 @@ fn add_address(cluster: &ClusterHandle, id: MemberId, target: &JoinTarget, peer_
 async fn add_leader(cluster: &ClusterHandle, identity: &NodeIdentity, target: &JoinTarget) {
     let server =
         Server { address: target.to_string(), identity: Identity::MemberOf(identity.cluster_number()) };
-    let status = member_client::request(&server, cluster.client_tls(), Method::GET, path::STATUS, Vec::new());
+    let status = member_client::get(&server, cluster.client_tls(), path::STATUS);
     if let Ok(Ok(QuorumStatus { leader: Some((id, addresses)), .. })) = timeout(STATUS_TIMEOUT, status).await
         && let Some(address) = addresses.into_iter().next().filter(|_| id != cluster.member)
     {

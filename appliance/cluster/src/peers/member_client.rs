@@ -11,7 +11,7 @@ use appliance_client::{ConnectError, Sender, TlsStream, tls_error};
 use appliance_consensus::transport::{member_cluster, member_uri};
 use appliance_protocol::header::FORWARDED;
 use bytes::Bytes;
-use http::Method;
+use http::Request;
 use http::header::{CONTENT_TYPE, HOST};
 use http_body_util::{BodyExt, Full, Limited};
 use rustls::Error::InvalidCertificate;
@@ -121,29 +121,27 @@ impl RequestError {
     }
 }
 
-/// Sends a request and decodes the JSON of a successful response.
-pub async fn request<T: DeserializeOwned>(
+/// Sends a GET request.
+pub async fn get<T: DeserializeOwned>(
     server: &Server,
     tls: Arc<ClientConfig>,
-    method: Method,
     path: &str,
-    body: Vec<u8>,
 ) -> Result<T, RequestError> {
-    send(server, tls, http::Request::builder().method(method).uri(path), body).await
+    send(server, tls, Request::get(path), Vec::new()).await
 }
 
-/// Forwards the request of another node in the same way.
+/// Sends a POST request that the member must not forward again.
 pub(crate) async fn forward<T: DeserializeOwned>(
     server: &Server,
     tls: Arc<ClientConfig>,
     path: &str,
     body: Vec<u8>,
 ) -> Result<T, RequestError> {
-    let request = http::Request::builder().method(Method::POST).uri(path).header(FORWARDED, "true");
-    send(server, tls, request, body).await
+    send(server, tls, Request::post(path).header(FORWARDED, "true"), body).await
 }
 
-async fn send<T: DeserializeOwned>(
+/// Sends a request and decodes the JSON of a successful response.
+pub(crate) async fn send<T: DeserializeOwned>(
     server: &Server,
     tls: Arc<ClientConfig>,
     request: http::request::Builder,

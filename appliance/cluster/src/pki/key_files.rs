@@ -47,6 +47,11 @@ impl KeyFiles {
         Ok(KeyFiles { directory })
     }
 
+    /// The node's keys, for a caller that can continue without them. `None` if they are missing or unreadable.
+    pub fn try_load(data_dir: &Path) -> Option<NodeKeys> {
+        KeyFiles::open(data_dir).ok()?.load().ok()?
+    }
+
     pub fn path(&self, name: &str) -> PathBuf {
         self.directory.join(name)
     }

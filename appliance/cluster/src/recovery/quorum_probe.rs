@@ -10,7 +10,6 @@ use std::time::Duration;
 use appliance_protocol::path;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use http::Method;
 
 use crate::data_dir::node_identity::{NodeIdentity, cluster_number};
 use crate::peers::member_client::{self, Identity, Server};
@@ -47,8 +46,7 @@ async fn find(
     server_identity: fn(u128) -> Identity,
     is_wanted: impl Fn(&QuorumStatus) -> bool,
 ) -> Option<String> {
-    let keys = KeyFiles::open(data_dir).ok()?.load().ok()??;
-    let tls = tls::peer_tls(&keys).ok()?.client;
+    let tls = tls::peer_tls(&KeyFiles::try_load(data_dir)?).ok()?.client;
     let others = peers_file::load_others(data_dir, identity);
     let addresses = others.iter().flat_map(|peer| peer.api.iter().map(|address| (&peer.name, address)));
     let is_wanted = &is_wanted;
@@ -57,8 +55,7 @@ async fn find(
         let server = Server { address: address.clone(), identity: server_identity };
         let tls = tls.clone();
         async move {
-            let status =
-                member_client::request::<QuorumStatus>(&server, tls, Method::GET, path::STATUS, Vec::new());
+            let status = member_client::get::<QuorumStatus>(&server, tls, path::STATUS);
             let status = status.await.inspect_err(|error| {
                 tracing::info!("cannot read the cluster status of {name}: {error}");
             });

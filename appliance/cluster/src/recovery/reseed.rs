@@ -41,8 +41,8 @@ pub enum ReseedError {
 }
 
 /// Asks the next start to replace the data. `reason` is for the log.
-pub fn request(data_dir: &Path, reason: &str) -> Result<(), ReseedError> {
-    Ok(files::write(&data_dir.join(layout::RESEED_REQUEST), format!("{reason}\n").as_bytes())?)
+pub fn request(data_dir: &Path, reason: &str) -> Result<(), FileError> {
+    files::write(&data_dir.join(layout::RESEED_REQUEST), format!("{reason}\n").as_bytes())
 }
 
 /// The reason of the request, if there is one.
@@ -125,8 +125,7 @@ pub fn request_while_stopped(path: &Path) -> Result<Value, OperatorError> {
         return Err(REMOVED.into());
     }
     let name = &identity.node_name;
-    let has_keys =
-        KeyFiles::open(data_dir.path()).and_then(|files| files.load()).is_ok_and(|keys| keys.is_some());
+    let has_keys = KeyFiles::try_load(data_dir.path()).is_some();
     let has_peers = !peers_file::load_others(data_dir.path(), &identity).is_empty();
     if !has_keys || !has_peers {
         let missing = if has_peers { "readable certificate" } else { "address of another member" };

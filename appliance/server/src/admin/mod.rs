@@ -16,10 +16,6 @@ pub(crate) mod questions;
 pub(crate) mod recovery;
 pub(crate) mod snapshot_download;
 pub(crate) mod status;
-fn rfc3339(time: OffsetDateTime) -> String {
-    time.format(&Rfc3339).unwrap_or_default()
-}
-
 #[cfg(test)]
 mod tests;
 pub(crate) mod tokens;
@@ -132,6 +128,10 @@ async fn revoke(api: &Api, call: &Call<'_>, key: Key, name: &str) -> Answer {
         }
         TxnResult::Conflict => Err(ApiError::new(404, Some(Reason::NotFound), format!("there is no {name}"))),
     }
+}
+
+fn rfc3339(time: OffsetDateTime) -> String {
+    time.format(&Rfc3339).unwrap_or_default()
 }
 
 /// Decodes a request. An empty body means the defaults.

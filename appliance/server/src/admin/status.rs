@@ -21,7 +21,7 @@ use appliance_registry::history::Usage;
 use appliance_registry::stored::POLICY_PREFIX;
 use appliance_resources::{Kind, NodeReport, NodeReportStatus, ResourceKey};
 use appliance_storage::{Key, Outline, Reader, Revision};
-use http::{Method, StatusCode};
+use http::StatusCode;
 use tokio::time::timeout;
 
 use super::rfc3339;
@@ -128,8 +128,7 @@ async fn hosts(api: &Api) -> Result<Hosts, ApiError> {
         return Ok(received_hosts(cluster));
     }
     for server in leader_servers(cluster)? {
-        let answer =
-            member_client::request(&server, cluster.client_tls(), Method::GET, path::HOSTS, Vec::new());
+        let answer = member_client::get(&server, cluster.client_tls(), path::HOSTS);
         if let Ok(Ok(hosts)) = timeout(LEADER_TIMEOUT, answer).await {
             return Ok(hosts);
         }

@@ -57,8 +57,7 @@ impl UnavailableResponder<'_> {
 
     /// TLS with the last keys of this member.
     fn tls(&self) -> Option<Arc<ServerConfig>> {
-        let keys = KeyFiles::open(self.data_dir).ok()?.load().ok()??;
-        tls::api_config(&keys).ok()
+        tls::api_config(&KeyFiles::try_load(self.data_dir)?).ok()
     }
 }
 
