@@ -52,24 +52,17 @@ pub(crate) struct Config {
     /// The member to join, or `None` to form a cluster.
     pub(crate) join: Option<JoinTarget>,
     pub(crate) token: Option<TokenText>,
-    /// How long a voter may be unreachable before a learner replaces it. `None`: never replace.
-    pub(crate) replace_lost_voters_after: Option<Duration>,
+    pub(crate) raft: RaftSettings,
     /// Whether this node never enters the Raft group.
     pub(crate) replica_only: bool,
     /// The site of this host, or empty.
     pub(crate) site: String,
     /// The keepalive interval while this node is a replica.
     pub(crate) replica_keepalive: Duration,
-    /// The interval of the leader's heartbeats. An election starts after ten missed ones.
-    pub(crate) heartbeat_interval: Duration,
     /// When this node writes snapshot files. `None`: never.
     pub(crate) snapshots: Option<Schedule>,
     /// Whether to make a new cluster from the data of this node.
     pub(crate) force_new_cluster: bool,
-    /// Log entries between two checkpoints of the store. `None`: the default.
-    pub(crate) checkpoint_entries: Option<u64>,
-    /// Log entries to keep before a checkpoint. `None`: the default.
-    pub(crate) retained_entries: Option<u64>,
     /// The configured name of the node, with its source.
     pub(crate) node_name: Option<(String, Source)>,
     /// Whether to enforce policy on this host.
@@ -95,15 +88,6 @@ impl Config {
             return vec![Host::Address(listen)];
         }
         self.advertise.clone()
-    }
-
-    pub(crate) fn raft(&self) -> RaftSettings {
-        RaftSettings {
-            heartbeat_interval: self.heartbeat_interval,
-            replace_lost_voters_after: self.replace_lost_voters_after,
-            checkpoint_entries: self.checkpoint_entries,
-            retained_entries: self.retained_entries,
-        }
     }
 
     pub(crate) fn enforcer(&self) -> EnforcerSettings<'_> {
@@ -147,19 +131,21 @@ pub(crate) fn resolve(layers: &Layers) -> Result<Config, ConfigError> {
         advertise: values.optional("advertise-address", parse_advertise)?.unwrap_or_default(),
         join: values.optional("join", parse_member_address)?,
         token: values.optional("token", |text| Ok(TokenText(text.to_owned())))?,
-        replace_lost_voters_after: values.parse("replace-lost-voters-after", parse_time_or_off)?,
         replica_only: values.parse("replica-only", parse_switch)?,
         site: values.optional("site", parse_node_name)?.unwrap_or_default(),
         replica_keepalive: values.parse("replica-keepalive", parse_keepalive)?,
-        heartbeat_interval: values.parse("heartbeat-interval", parse_heartbeat)?,
+        raft: RaftSettings {
+            replace_lost_voters_after: values.parse("replace-lost-voters-after", parse_time_or_off)?,
+            heartbeat_interval: values.parse("heartbeat-interval", parse_heartbeat)?,
+            checkpoint_entries: values.optional("checkpoint-entries", number(1..=u64::MAX))?,
+            retained_entries: values.optional("retained-entries", number(0..=u64::MAX))?,
+        },
         snapshots: {
             let interval = values.parse("snapshot-interval", parse_time_or_off)?;
             let keep = values.parse("snapshot-keep", number(1..=SNAPSHOTS_KEPT_MAX))?;
             interval.map(|interval| Schedule { interval, keep })
         },
         force_new_cluster: values.parse("force-new-cluster", parse_switch)?,
-        checkpoint_entries: values.optional("checkpoint-entries", number(1..=u64::MAX))?,
-        retained_entries: values.optional("retained-entries", number(0..=u64::MAX))?,
         node_name: values
             .optional("node-name", |text| parse_own_name(text, &values.0["node-name"].source))?
             .map(|name| (name, values.0["node-name"].source.clone())),
@@ -421,10 +407,10 @@ mod tests {
     #[test]
     fn times_have_units_or_are_off() {
         let config = with(&[("heartbeat-interval", "1s250ms")]).expect("valid");
-        assert_eq!(config.heartbeat_interval, Duration::from_millis(1_250));
-        assert_eq!(config.replace_lost_voters_after, Some(Duration::from_secs(600)));
+        assert_eq!(config.raft.heartbeat_interval, Duration::from_millis(1_250));
+        assert_eq!(config.raft.replace_lost_voters_after, Some(Duration::from_secs(600)));
         let off = with(&[("replace-lost-voters-after", "off")]).expect("valid");
-        assert_eq!(off.replace_lost_voters_after, None);
+        assert_eq!(off.raft.replace_lost_voters_after, None);
     }
 
     #[test]
@@ -440,7 +426,9 @@ mod tests {
         let config =
             from_file("snapshot-interval: off\nreplace-lost-voters-after: Off\nno-enforce: y\nsite: no\n")
                 .expect("valid");
-        assert!(config.snapshots.is_none() && config.replace_lost_voters_after.is_none() && !config.enforce);
+        assert!(
+            config.snapshots.is_none() && config.raft.replace_lost_voters_after.is_none() && !config.enforce
+        );
         assert_eq!(config.site, "no");
         let error = from_file("site: a\nworker-threads: 0\n").expect_err("refused").to_string();
         assert_eq!(error, "--worker-threads: \"0\" (from c.yaml:2): must be a number from 1 to 64");

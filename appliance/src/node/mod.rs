@@ -1,7 +1,7 @@
 //! The process of a node: start-up, shutdown and restart.
 //!
-//! [`startup`] starts all parts in order, and [`running_node`] stops them in the reverse order. The other files serve the
-//! process itself, such as signals and logging.
+//! [`startup`] starts all parts in order, and [`running_node`] stops them in the reverse order. [`tasks`] lists the
+//! background tasks. The other files serve the process itself, such as signals and logging.
 
 #[cfg(target_env = "gnu")]
 mod allocator;
@@ -12,3 +12,4 @@ pub(crate) mod signals;
 pub(crate) mod start_mode;
 pub(crate) mod startup;
 pub(crate) mod systemd;
+mod tasks;

@@ -134,29 +134,22 @@ impl ApiServers {
     ) -> ApiServers {
         let shutdown = CancellationToken::new();
         let load = Arc::new(Load::default());
-        let metrics = Metrics::new(
-            COMMIT,
-            Some(NodeGauges {
-                raft: registry.raft().clone(),
-                reader: registry.reader().clone(),
-                history: registry.history().clone(),
-                data_dir: cluster.data_dir.clone(),
-                report: enforcer.report(),
-                load: load.clone(),
-                tick: cluster.tick,
-                start: SystemTime::now(),
-            }),
-        );
-        let (node_name, tls) = (cluster.node_name.clone(), cluster.keyring.api_tls());
-        let trial = enforcer.trial.clone();
+        let gauges = NodeGauges {
+            cluster: cluster.clone(),
+            history: registry.history().clone(),
+            report: enforcer.report(),
+            load: load.clone(),
+            start: SystemTime::now(),
+        };
+        let tls = cluster.keyring.api_tls();
         let options = ApiOptions {
-            node_name,
+            node_name: cluster.node_name.clone(),
             report: enforcer.report(),
             commit: COMMIT,
             cluster,
-            metrics,
+            metrics: Metrics::new(COMMIT, Some(gauges)),
             load,
-            trial,
+            trial: enforcer.trial.clone(),
             shutdown: shutdown.clone(),
         };
         let api = Responder::Api(Api::new(registry.clone(), options));

@@ -12,37 +12,29 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use appliance_agent::connections::after_repair;
 use appliance_agent::connections::local::LocalConnections;
-use appliance_agent::disarm_reporter::DisarmReporter;
 use appliance_agent::enforce::enforcer::{Enforcer, EnforcerContext};
-use appliance_agent::enforce::{address_reporter, nat_reporter};
 use appliance_agent::live_trace::local::LocalTracer;
 use appliance_agent::questions;
 use appliance_cluster::address::Host;
 use appliance_cluster::data_dir::node_identity::{self, NodeIdentity};
 use appliance_cluster::data_dir::{DataDir, hardware, layout};
 use appliance_cluster::join::client::JoiningNode;
-use appliance_cluster::join::search;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
-use appliance_cluster::members::lost_nodes;
 use appliance_cluster::peers::own_addresses::OwnAddresses;
 use appliance_cluster::peers::peers_file;
 use appliance_cluster::pki::keyring::{Keyring, KeyringError, KeyringOptions};
 use appliance_cluster::pki::node_keys::NodeSubject;
 use appliance_cluster::records::record_store::{self, RecordStore};
 use appliance_cluster::records::{self, author};
-use appliance_cluster::recovery::{periodic_snapshots, recover, reseed, successor};
+use appliance_cluster::recovery::{recover, reseed};
 use appliance_cluster::restart::Restart;
 use appliance_cluster::running::member::{Member, MemberError, MemberOptions, OpenMember};
 use appliance_cluster::running::own_record;
 use appliance_cluster::status::alarms::Alarms;
 use appliance_cluster::status::node_reports::NodeReports;
 use appliance_cluster::{VERSION, host};
-use appliance_registry::history::{History, compaction};
-use appliance_registry::published_ports;
 use appliance_registry::registry::Registry;
-use appliance_registry::write::trial_expiry;
 use appliance_resources::AnyResource;
 use appliance_server::listen::bind::{self, ListenError};
 use appliance_server::listen::tls_listener::TlsListener;
@@ -52,13 +44,12 @@ use appliance_storage::Reader;
 use time::OffsetDateTime;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
 use crate::config::Config;
 use crate::node::running_node::{ApiServers, BoxError, Ending, RunningNode};
 use crate::node::signals::Signals;
 use crate::node::start_mode::{self, StartMode};
-use crate::node::{default_objects, logging, systemd};
+use crate::node::{default_objects, logging, systemd, tasks};
 use crate::version;
 
 /// Between two attempts to create the default objects.
@@ -170,35 +161,10 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         node_identity::save(data_dir.path(), &identity)?;
     }
     member.start_tasks(&cluster);
-    tasks.extend(start_store_tasks(&config, &data_dir, &cluster, registry.history()));
+    tasks.extend(tasks::of_store(&config, &cluster, &registry));
     if !identity.removed {
-        tasks.push(tokio::spawn(successor::run(cluster.clone(), identity.clone())));
-        if let Some(target) = config.join.clone() {
-            tasks.push(tokio::spawn(search::run(
-                cluster.clone(),
-                identity.clone(),
-                target,
-                addresses.peer_port,
-            )));
-        }
-        tasks.push(tokio::spawn(address_reporter::run(
-            cluster.clone(),
-            config.report_addresses,
-            enforcer.report(),
-        )));
-        tasks.push(tokio::spawn(nat_reporter::run(cluster.clone(), enforcer.report())));
-        tasks.push(tokio::spawn(published_ports::run(registry.clone(), cluster.alarms.clone())));
-        tasks.push(tokio::spawn(after_repair::run(connections, cluster.alarms.clone(), was_open)));
-        tasks.push(tokio::spawn(lost_nodes::run(cluster.clone())));
-        tasks.push(tokio::spawn(trial_expiry::run(registry.clone(), identity.node_name.clone())));
-        tasks.push(tokio::spawn(registry.clone().prepare_for_writes()));
-        let reporter = DisarmReporter {
-            registry: registry.clone(),
-            node_name: identity.node_name.clone(),
-            records: data_dir.join(layout::DATAPLANE).join(layout::DISARMS),
-            report: enforcer.report(),
-        };
-        tasks.push(tokio::spawn(reporter.run()));
+        tasks.extend(tasks::of_member(&config, &cluster, &identity, addresses.peer_port));
+        tasks.extend(tasks::of_policy(&config, &cluster, connections, was_open));
     }
 
     let listening = format!("{} and https://{}", socket.path().display(), network.address());
@@ -295,7 +261,7 @@ async fn start_member(
     addresses: &OwnAddresses,
     listener: TcpListener,
 ) -> Result<(Member, ClusterHandle), BoxError> {
-    let open = OpenMember::open(&config.raft(), data_dir, identity).await?;
+    let open = OpenMember::open(&config.raft, data_dir, identity).await?;
     let keyring = Arc::new(open_keyring(data_dir, identity, addresses, &open.reader())?);
     let reports = NodeReports::new(&config.run_dir, identity.member_id);
     let options = MemberOptions {
@@ -328,26 +294,6 @@ fn request_reseed(
     tracing::error!("a new copy is fetched from the other members, because of this error: {error}");
     reseed::request(data_dir.path(), &error.to_string())?;
     Ok(None)
-}
-
-/// Starts the compaction of the store, and the periodic snapshots.
-fn start_store_tasks(
-    config: &Config,
-    data_dir: &DataDir,
-    cluster: &ClusterHandle,
-    history: &History,
-) -> Vec<JoinHandle<()>> {
-    let compaction = compaction::run(cluster.records.clone(), history.clone(), cluster.node_name.clone());
-    let mut tasks = vec![tokio::spawn(compaction)];
-    if let Some(schedule) = config.snapshots {
-        let directory = data_dir.path().to_owned();
-        tasks.push(tokio::spawn(periodic_snapshots::run(
-            directory,
-            cluster.records.reader().clone(),
-            schedule,
-        )));
-    }
-    tasks
 }
 
 fn log_settings(config: &Config) {
@@ -401,8 +347,8 @@ fn cluster_handle(
         member: identity.member_id,
         node_name: identity.node_name.clone(),
         restart: Restart::default(),
-        tick: config.heartbeat_interval,
-        replace_after: config.replace_lost_voters_after,
+        tick: config.raft.heartbeat_interval,
+        replace_after: config.raft.replace_lost_voters_after,
         replica_only: config.replica_only,
         site: config.site.clone(),
         hardware: host::hardware_addresses().pop_first().unwrap_or_default(),

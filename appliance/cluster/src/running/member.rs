@@ -43,13 +43,15 @@ const QUEUE_FULL_PAUSE: Duration = Duration::from_millis(100);
 const QUESTIONS_WAITING_MAX: usize = 64;
 
 /// The settings of Raft that an operator can change.
+#[derive(Clone, Debug)]
 pub struct RaftSettings {
+    /// The interval of the leader's heartbeats. An election starts after ten missed ones.
     pub heartbeat_interval: Duration,
-    /// `None`: never.
+    /// How long a voter may be unreachable before a learner replaces it. `None`: never replace.
     pub replace_lost_voters_after: Option<Duration>,
-    /// `None`: the default.
+    /// Log entries between two checkpoints of the store. `None`: the default.
     pub checkpoint_entries: Option<u64>,
-    /// `None`: the default.
+    /// Log entries to keep before a checkpoint. `None`: the default.
     pub retained_entries: Option<u64>,
 }
 
@@ -163,26 +165,15 @@ pub struct Member {
 
 impl Member {
     pub async fn start(open: OpenMember, options: MemberOptions<'_>) -> Result<Member, MemberError> {
-        let MemberOptions {
-            data_dir,
-            identity,
-            addresses,
-            site,
-            join,
-            has_moved,
-            keyring,
-            replica_keepalive,
-            reports,
-            listener,
-        } = options;
+        let MemberOptions { data_dir, identity, reports, .. } = options;
         let OpenMember { store, log, raft: raft_config } = open;
         let reader = store.reader();
         let local = LocalMember {
             id: identity.member_id,
             cluster: identity.cluster_id.clone(),
-            addresses,
-            site,
-            join,
+            addresses: options.addresses,
+            site: options.site,
+            join: options.join,
             data_dir: data_dir.path().to_owned(),
         };
         let directory = PeerDirectory::start(local.clone(), reader.clone());
@@ -196,13 +187,13 @@ impl Member {
                     member: identity.member_id.0,
                     cluster: identity.cluster_number(),
                     incarnation: MemberId::random().0,
-                    has_moved,
+                    has_moved: options.has_moved,
                     learned: directory.published.learned.clone(),
                     advertise: local.addresses.peer(),
                     incoming_dir: local.data_dir.join(layout::INCOMING),
-                    tls: keyring.peer_tls(),
+                    tls: options.keyring.peer_tls(),
                     oldest_protocol: directory.published.oldest_protocol.subscribe(),
-                    replica_keepalive,
+                    replica_keepalive: options.replica_keepalive,
                     same_site: directory.published.same_site.subscribe(),
                     report: reports.sent(),
                     reports: received,
@@ -221,7 +212,7 @@ impl Member {
         let transport = transport.map(|transport| {
             transport.serve(
                 raft.clone(),
-                listener,
+                options.listener,
                 directory.published.addresses.subscribe(),
                 directory.published.removed.subscribe(),
             )

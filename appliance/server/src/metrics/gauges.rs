@@ -1,15 +1,14 @@
 //! The values that `/metrics` reads from Raft, the store, enforcement and the process.
 
 use std::fmt;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::status::disk_space::DiskSpace;
-use appliance_consensus::{PeerStatus, Raft, Status};
+use appliance_consensus::{PeerStatus, Status};
 use appliance_registry::history::History;
 use appliance_resources::{EndpointState, EnforcementState, NodeReportStatus};
-use appliance_storage::Reader;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -20,14 +19,10 @@ use crate::load::Load;
 
 /// Reads all values each time that a client asks for the metrics.
 pub struct NodeGauges {
-    pub raft: Raft,
-    pub reader: Reader,
+    pub cluster: ClusterHandle,
     pub history: History,
-    pub data_dir: PathBuf,
     pub report: watch::Receiver<NodeReportStatus>,
     pub load: Arc<Load>,
-    /// The length of one tick of Raft.
-    pub tick: Duration,
     pub start: SystemTime,
 }
 
@@ -42,7 +37,7 @@ impl fmt::Debug for NodeGauges {
 
 impl Collector for NodeGauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let (status, report) = (self.raft.status(), self.report.borrow().clone());
+        let (status, report) = (self.cluster.records.raft().status(), self.report.borrow().clone());
         let gauges =
             [raft(&status), self.node(), self.history(), self.disk(), enforcement(&report), process()]
                 .concat();
@@ -52,19 +47,20 @@ impl Collector for NodeGauges {
         let help = "Changes by other programs to our table that were undone";
         let drift = encoder.encode_descriptor("drift_repairs", help, None, MetricType::Counter)?;
         ConstCounter::new(number(report.drift.repairs)).encode(drift)?;
-        encode_peers(&mut encoder, &status, self.tick)
+        encode_peers(&mut encoder, &status, self.cluster.tick)
     }
 }
 
 impl NodeGauges {
     fn node(&self) -> Vec<Gauge> {
+        let reader = self.cluster.records.reader();
         let start = self.start.duration_since(UNIX_EPOCH).unwrap_or_default();
         vec![
-            ("store_revision", "The newest revision of the store", number(self.reader.revision().0)),
+            ("store_revision", "The newest revision of the store", number(reader.revision().0)),
             (
                 "store_compacted_revision",
                 "The history before this revision is compacted",
-                number(self.reader.compacted().0),
+                number(reader.compacted().0),
             ),
             ("api_requests_under_way", "Requests not yet answered", number(self.load.requests())),
             ("api_watches", "Open watches", number(self.load.watches())),
@@ -100,7 +96,9 @@ impl NodeGauges {
     }
 
     fn disk(&self) -> Vec<Gauge> {
-        let Some(DiskSpace { free, needed }) = DiskSpace::of(&self.data_dir, &self.reader) else {
+        let Some(DiskSpace { free, needed }) =
+            DiskSpace::of(&self.cluster.data_dir, self.cluster.records.reader())
+        else {
             return Vec::new();
         };
         vec![
