@@ -14,3 +14,5 @@ pub(crate) mod revisions;
 pub(crate) mod transaction;
 pub(crate) mod trials;
 pub(crate) mod watch;
+#[cfg(test)]
+mod watch_tests;

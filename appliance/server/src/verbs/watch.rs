@@ -369,7 +369,3 @@ fn error(status: &Status) -> Vec<u8> {
     // A status has only strings and numbers, which JSON can always represent.
     line("ERROR", &serde_json::to_vec(status).unwrap_or_default())
 }
-
-#[cfg(test)]
-#[path = "watch_tests.rs"]
-mod tests;
