@@ -1,10 +1,13 @@
 //! A trace of real packets: what a host is asked, and what it has recorded.
+//!
+//! `V` is the type of a verdict, and `A` that of an action. A client reads both as text, because a newer node can have more values.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::origin::Reference as Object;
 use crate::origin::{Change, Origin};
 use crate::packet::{IcmpMessage, Message};
 use crate::rule::verdict::Verdict;
@@ -64,9 +67,9 @@ impl Flow {
 /// What one host has seen.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Recording {
+pub struct Recording<V: Default = Verdict, A: Default = Action> {
     /// The packets of new connections. Equal ones are listed once.
-    pub packets: Vec<Packet>,
+    pub packets: Vec<Packet<V, A>>,
     /// The number of packets that are not listed because their connection was established.
     pub established: u64,
     /// Whether traced packets are missing because a buffer was full.
@@ -76,7 +79,7 @@ pub struct Recording {
 /// The way of a packet through one host.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Packet {
+pub struct Packet<V = Verdict, A: Default = Action> {
     /// How many packets took this way.
     pub count: u64,
     /// The address of the client.
@@ -98,15 +101,15 @@ pub struct Packet {
     pub trial: bool,
     /// `None` if no rule dropped the packet, but it did not reach the last hook.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub verdict: Option<Verdict>,
+    pub verdict: Option<V>,
     /// What the packet met, in this order.
-    pub steps: Vec<Step>,
+    pub steps: Vec<Step<A>>,
 }
 
 /// A policy, a check, or a verdict of another table. The fields of a step in a calculated trace have the same meaning here.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Step {
+pub struct Step<A = Action> {
     /// The stage, in our table.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stage: Option<String>,
@@ -133,7 +136,7 @@ pub struct Step {
     pub rule: Option<usize>,
     /// What happened to the packet. `None` if nothing matched.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub action: Option<Action>,
+    pub action: Option<A>,
     /// An explanation, or the comment of a rule in another table.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
@@ -150,20 +153,5 @@ impl Step {
         let stage = Stage::ALL.into_iter().find(|stage| self.stage.as_deref() == Some(stage.info().name))?;
         let rule = (stage.info().direction(), self.rule?.checked_sub(1)?);
         Some(Origin { key: ResourceKey { kind, namespace, name }, rule: Some(rule) })
-    }
-}
-
-/// An object by its kind and name. A host with a newer version can name a kind that this one does not know.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Object {
-    kind: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    namespace: Option<String>,
-    name: String,
-}
-
-impl From<&ResourceKey> for Object {
-    fn from(key: &ResourceKey) -> Object {
-        Object { kind: key.kind.name().to_owned(), namespace: key.namespace.clone(), name: key.name.clone() }
     }
 }

@@ -1,10 +1,11 @@
 //! The answer of `trace --live` as text: the verdict, and for each host the packets with the rules that they met.
 
+use appliance_resources::live_trace::{Packet, Recording};
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::printable;
-use super::trace::{Step, aligned, full_name, step};
+use super::trace::{Step, aligned, full_name, stage, step};
 use crate::error::ClientError;
 use crate::response::decode;
 
@@ -20,59 +21,42 @@ struct LiveTrace {
 struct Host {
     node: String,
     error: Option<String>,
-    packets: Vec<Packet>,
-    established: u64,
-    incomplete: bool,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Packet {
-    count: u64,
-    from: Option<String>,
-    to: Option<String>,
-    dnat: Option<String>,
-    interface: Option<String>,
-    out_interface: Option<String>,
-    revision: u64,
-    trial: bool,
-    verdict: Option<String>,
-    steps: Vec<Step>,
+    #[serde(flatten)]
+    recording: Recording<String, String>,
 }
 
 pub(crate) fn render(status: &Value) -> Result<String, ClientError> {
     let LiveTrace { verdict, hosts } = decode(status)?;
-    let has_packets = hosts.iter().any(|host| !host.packets.is_empty());
+    let has_packets = hosts.iter().any(|host| !host.recording.packets.is_empty());
     let otherwise = if has_packets { "No single answer" } else { "No packet was traced" };
     let lines = std::iter::once(verdict.unwrap_or(otherwise.to_owned())).chain(hosts.iter().flat_map(host));
     Ok(lines.map(|line| printable(line.trim_end()) + "\n").collect())
 }
 
-fn host(host: &Host) -> Vec<String> {
-    let node = &host.node;
-    let mut lines: Vec<String> = host.packets.iter().flat_map(|found| packet(node, found)).collect();
-    match &host.error {
+fn host(Host { node, error, recording }: &Host) -> Vec<String> {
+    let mut lines: Vec<String> = recording.packets.iter().flat_map(|found| packet(node, found)).collect();
+    match error {
         Some(error) => lines.push(format!("{node}: {error}")),
         None if lines.is_empty() => lines.push(format!("{node}: no packet of a new connection")),
         None => {}
     }
-    if host.established != 0 {
-        lines.push(format!("{node}: {} of established connections", packets(host.established)));
+    if recording.established != 0 {
+        lines.push(format!("{node}: {} of established connections", packets(recording.established)));
     }
-    if host.incomplete {
+    if recording.incomplete {
         lines.push(format!("{node}: some packets are missing, because a buffer was full"));
     }
     lines
 }
 
-fn packet(node: &str, packet: &Packet) -> Vec<String> {
+fn packet(node: &str, packet: &Packet<String, String>) -> Vec<String> {
     let Packet { from, to, dnat, interface, out_interface, revision, verdict, steps, .. } = packet;
     let parts = [
-        (" from", from),
-        (" to", to),
-        (", translated to", dnat),
-        (", in", interface),
-        (", out", out_interface),
+        (" from", Some(from)),
+        (" to", Some(to)),
+        (", translated to", dnat.as_ref()),
+        (", in", interface.as_ref()),
+        (", out", out_interface.as_ref()),
     ];
     let way: String =
         parts.iter().filter_map(|(words, value)| Some(format!("{words} {}", value.as_ref()?))).collect();
@@ -99,16 +83,14 @@ fn packet(node: &str, packet: &Packet) -> Vec<String> {
 fn place(step: &Step) -> String {
     match (&step.table, &step.endpoint) {
         (Some(table), _) => format!("  table {table}"),
-        (None, Some(endpoint)) => {
-            format!("  stage {}, {} {}", step.stage, endpoint.kind, full_name(endpoint))
-        }
-        (None, None) => format!("  stage {}", step.stage),
+        (None, Some(endpoint)) => format!("  {}, {} {}", stage(step), endpoint.kind, full_name(endpoint)),
+        (None, None) => format!("  {}", stage(step)),
     }
 }
 
 fn row(found: &Step) -> [String; 3] {
     let [label, action, detail] = step(found);
-    match (found.trial, found.revision) {
+    match (found.trial, &found.change) {
         (true, _) => [label, action, "on trial".to_owned()],
         (false, Some(_)) => [label, action, detail],
         (false, None) => [label, action, found.message.clone()],

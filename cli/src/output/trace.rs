@@ -1,8 +1,8 @@
 //! The answer of `trace` as text: the verdict, and for each endpoint what was considered and what decided.
-//!
-//! The types read the response of any version, so verdicts, actions and stages are text here, unlike in the tracer.
 
-use serde::Deserialize;
+use appliance_analysis::tracer::{self, TraceStatus};
+use appliance_resources::live_trace;
+use appliance_resources::origin::{Change, Reference};
 use serde_json::Value;
 
 use super::printable;
@@ -12,70 +12,18 @@ use crate::response::decode;
 /// Blanks between columns.
 const GAP: usize = 2;
 
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Trace {
-    revision: u64,
-    verdict: Option<String>,
-    halves: Vec<Half>,
-    notes: Vec<String>,
-    choices: Vec<Choice>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Choice {
-    from: Option<String>,
-    to: Option<String>,
-    interface: Option<String>,
-    out_interface: Option<String>,
-    verdict: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Half {
-    node: String,
-    endpoint: Option<Reference>,
-    interface: String,
-    direction: String,
-    reply: bool,
-    steps: Vec<Step>,
-}
-
-/// A policy or a check. Only a live trace has `table`, `endpoint` and `trial`.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct Step {
-    pub(super) stage: String,
-    pub(super) table: Option<String>,
-    pub(super) endpoint: Option<Reference>,
-    pub(super) trial: bool,
-    pub(super) message: String,
-    pub(super) revision: Option<u64>,
-    tier: Option<String>,
-    policy: Option<Reference>,
-    check: String,
-    rule: Option<u64>,
-    action: Option<String>,
-    author: String,
-    time: String,
-    reason: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct Reference {
-    pub(super) kind: String,
-    namespace: Option<String>,
-    name: String,
-}
+// The response can be that of any version, so verdicts, directions and actions are text here.
+type Answer = tracer::Answer<String, String, Step>;
+type Half = tracer::Half<String, String, Step>;
+type Choice = tracer::Choice<String>;
+/// A step of a live trace has all fields of a calculated one.
+pub(super) type Step = live_trace::Step<String>;
 
 pub(crate) fn render(status: &Value) -> Result<String, ClientError> {
-    let trace: Trace = decode(status)?;
+    let TraceStatus::<Answer> { revision, answer: trace } = decode(status)?;
     let mut lines = match &trace.verdict {
-        Some(verdict) => vec![format!("{verdict} at revision {}", trace.revision)],
-        None => choices(trace.revision, &trace.choices),
+        Some(verdict) => vec![format!("{verdict} at revision {revision}")],
+        None => choices(revision, &trace.choices),
     };
     lines.extend(trace.halves.iter().flat_map(endpoint));
     lines.extend(trace.notes.iter().map(|note| format!("Note: {note}")));
@@ -85,12 +33,11 @@ pub(crate) fn render(status: &Value) -> Result<String, ClientError> {
 /// The flags for each way, without those that are the same for all.
 fn choices(revision: u64, choices: &[Choice]) -> Vec<String> {
     let row = |choice: &Choice| {
-        let differs = |flag: &_| choices.iter().any(|other| !flags(other).contains(flag));
-        let given =
-            flags(choice).into_iter().filter(differs).filter_map(|(flag, value)| match value.as_deref()? {
-                "*" => Some(format!("{flag} '*'")),
-                value => Some(format!("{flag} {value}")),
-            });
+        let differs = |flag: &(&str, Option<&str>)| choices.iter().any(|other| !flags(other).contains(flag));
+        let given = flags(choice).into_iter().filter(differs).filter_map(|(flag, value)| match value? {
+            "*" => Some(format!("{flag} '*'")),
+            value => Some(format!("{flag} {value}")),
+        });
         [given.collect::<Vec<_>>().join(" "), choice.verdict.clone()]
     };
     let rows: Vec<_> = choices.iter().map(row).collect();
@@ -99,10 +46,13 @@ fn choices(revision: u64, choices: &[Choice]) -> Vec<String> {
 }
 
 /// The flags that choose one of several ways, with their values.
-fn flags(choice: &Choice) -> [(&'static str, Option<String>); 4] {
-    let Choice { from, to, interface, out_interface, .. } = choice;
-    [("--from", from), ("--to", to), ("--interface", interface), ("--out-interface", out_interface)]
-        .map(|(flag, value)| (flag, value.clone()))
+fn flags(choice: &Choice) -> [(&'static str, Option<&str>); 4] {
+    [
+        ("--from", Some(&choice.from)),
+        ("--to", Some(&choice.to)),
+        ("--interface", choice.interface.as_deref()),
+        ("--out-interface", choice.out_interface.as_deref()),
+    ]
 }
 
 /// An endpoint with one line for each policy.
@@ -115,16 +65,20 @@ fn endpoint(half: &Half) -> Vec<String> {
     let is_long = stages.clone().count() > 1;
     let rows: Vec<_> = stages
         .flat_map(|steps| {
-            let stage = is_long.then(|| [format!("stage {}", steps[0].stage), String::new(), String::new()]);
-            stage.into_iter().chain(steps.iter().map(step))
+            let heading = is_long.then(|| [stage(&steps[0]), String::new(), String::new()]);
+            heading.into_iter().chain(steps.iter().map(step))
         })
         .collect();
     std::iter::once(title).chain(aligned(&rows)).collect()
 }
 
+pub(super) fn stage(step: &Step) -> String {
+    format!("stage {}", step.stage.as_deref().unwrap_or_default())
+}
+
 pub(super) fn step(step: &Step) -> [String; 3] {
-    let detail = match (step.rule, step.revision) {
-        (Some(_), Some(revision)) => change(revision, step),
+    let detail = match (step.rule, &step.change) {
+        (Some(_), Some(last)) => change(last),
         (Some(_), None) => "not stored".to_string(),
         (None, _) => step.message.clone(),
     };
@@ -134,16 +88,17 @@ pub(super) fn step(step: &Step) -> [String; 3] {
 /// What was considered: `default/web rule 2`, `profile web` or `failsafe`.
 fn label(step: &Step) -> String {
     let rule = step.rule.map(|rule| format!(" rule {rule}")).unwrap_or_default();
+    let check = step.check.as_deref().unwrap_or_default();
     match (&step.tier, &step.policy) {
         (Some(tier), Some(policy)) => format!("{tier}/{}{rule}", full_name(policy)),
         (None, Some(policy)) => format!("{} {}{rule}", policy.kind, full_name(policy)),
-        (Some(tier), None) => format!("{} {tier}", step.check),
-        (None, None) => step.check.clone(),
+        (Some(tier), None) => format!("{check} {tier}"),
+        (None, None) => check.to_owned(),
     }
 }
 
 /// `revision 4702, ana, 2026-12-01: ticket 88`.
-fn change(revision: u64, Step { author, time, reason, .. }: &Step) -> String {
+fn change(Change { revision, author, time, reason }: &Change) -> String {
     if author.is_empty() {
         return format!("revision {revision} or earlier");
     }

@@ -160,9 +160,10 @@ impl PolicySpec {
 }
 
 /// A direction of a policy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum PolicyType {
     /// Packets to the endpoint.
+    #[default]
     Ingress,
     /// Packets from the endpoint.
     Egress,

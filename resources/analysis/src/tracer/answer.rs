@@ -1,33 +1,47 @@
 //! The answer to a question, in the form that the API and the command line show.
+//!
+//! `V` is the type of a verdict, `D` that of a direction, and `S` that of a step. A client reads the enums as text, because a newer
+//! node can have more values.
 
-use appliance_resources::origin::{Change, Origin};
+use appliance_resources::origin::{Change, Origin, Reference};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::stage::Failsafes;
 use appliance_resources::{Action, PolicyType, ResourceKey};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::evaluator::{self, Reason, RuleResult, StageTrace};
 
+/// The status of a Trace.
+#[derive(Serialize, Deserialize)]
+pub struct TraceStatus<A = Answer> {
+    /// The revision of the policy.
+    #[serde(default)]
+    pub revision: u64,
+    /// The result at this revision.
+    #[serde(flatten)]
+    pub answer: A,
+}
+
 /// Whether a connection is allowed, and why.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Answer {
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Answer<V: Default = Verdict, D: Default = PolicyType, S: Default = Step> {
     /// `None` if the ways that the packet can take have different verdicts. Then `choices` lists them.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub verdict: Option<Verdict>,
+    pub verdict: Option<V>,
     /// The endpoints on the way of the packet, in its order. One that denies is enough to deny the connection.
-    pub halves: Vec<Half>,
+    pub halves: Vec<Half<V, D, S>>,
     /// What the operator should know about the answer.
     pub notes: Vec<String>,
     /// What the question can say more precisely, with the verdict for each choice.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub choices: Vec<Choice>,
+    pub choices: Vec<Choice<V>>,
 }
 
 /// What one endpoint does with the packet.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Half {
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Half<V = Verdict, D = PolicyType, S = Step> {
     /// The host.
     pub node: String,
     /// The endpoint. `None` if an interface of workloads has no valid one.
@@ -36,14 +50,14 @@ pub struct Half {
     /// The interface. `*` stands for one without an endpoint of its own.
     pub interface: String,
     /// Whether the ingress or the egress rules apply.
-    pub direction: PolicyType,
+    pub direction: D,
     /// Whether this is the answer of the server. It is shown only if it is denied.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reply: bool,
     /// What the endpoint does with the packet.
-    pub verdict: Verdict,
+    pub verdict: V,
     /// What was considered, in this order. The last step decided.
-    pub steps: Vec<Step>,
+    pub steps: Vec<S>,
 }
 
 /// A policy, or something else that can decide.
@@ -78,22 +92,10 @@ pub struct Step {
     pub origin: Option<Origin>,
 }
 
-/// An object by its kind and name.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Reference {
-    /// The kind.
-    pub kind: &'static str,
-    /// The namespace.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub namespace: Option<String>,
-    /// The name.
-    pub name: String,
-}
-
 /// A more precise question, and its verdict.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Choice {
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Choice<V = Verdict> {
     /// The client, as `from` of a question.
     pub from: String,
     /// The server, as `to` of a question.
@@ -105,17 +107,11 @@ pub struct Choice {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub out_interface: Option<String>,
     /// The verdict for this choice.
-    pub verdict: Verdict,
+    pub verdict: V,
 }
 
 /// The conditions that a message names. The others are omitted.
 const CONDITIONS_MAX: usize = 4;
-
-impl From<&ResourceKey> for Reference {
-    fn from(key: &ResourceKey) -> Reference {
-        Reference { kind: key.kind.name(), namespace: key.namespace.clone(), name: key.name.clone() }
-    }
-}
 
 /// What was considered in one stage, and what decided.
 pub(super) fn steps(trace: &StageTrace<'_>) -> Vec<Step> {

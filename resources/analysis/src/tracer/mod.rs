@@ -28,12 +28,13 @@ use appliance_resources::nat::NatRule;
 
 pub(crate) use self::comparison::{AtAddress, Comparison};
 pub use self::{
-    answer::{Answer, Choice, Half, Reference, Step},
+    answer::{Answer, Choice, Half, Step, TraceStatus},
     places::Places,
     question::{Peer, Question, QuestionError},
     topology::Member,
 };
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::origin::Reference;
 use appliance_resources::packet::Path;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::stage::InterfaceSide;

@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_analysis::tracer::{Answer as TraceAnswer, Question, QuestionError};
+use appliance_analysis::tracer::{Question, QuestionError, TraceStatus};
 use appliance_registry::error::ApiError;
 use appliance_registry::history::History;
 use appliance_registry::options::Freshness;
@@ -72,13 +72,6 @@ struct Spec {
     /// The state with the open trial.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     trial: bool,
-}
-
-#[derive(Serialize)]
-struct TraceStatus {
-    revision: u64,
-    #[serde(flatten)]
-    answer: TraceAnswer,
 }
 
 pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
