@@ -3,13 +3,13 @@
 use std::io;
 use std::path::PathBuf;
 
-use appliance_resources::{Kind, ResourceKey, StatusCause};
+use appliance_resources::{Kind, Reason, ResourceKey, Status, StatusCause, StatusDetails};
 use serde_json::Value;
 
 use crate::invalid_field::InvalidField;
-use crate::object::{array, text};
 use crate::origin::UPDATE_CONFLICT;
 use crate::refusal::{NO_INNER_ERROR, NOT_FOUND, Refusal};
+use crate::response;
 
 /// Why a request has no result.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +47,7 @@ pub(crate) enum ClientError {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ApiError {
     pub(crate) code: u16,
-    pub(crate) reason: String,
+    pub(crate) reason: Option<Reason>,
     pub(crate) message: String,
     /// The kind for `Invalid` errors, otherwise its plural (`hostendpoints`).
     pub(crate) kind: String,
@@ -66,24 +66,23 @@ pub(crate) const NO_QUORUM_FOR_CHANGES: &str = "the cluster has no quorum, so no
 impl ApiError {
     /// Reads a `Status`. Any other body gives an error with the HTTP code alone.
     pub(crate) fn from_status(code: u16, status: &Value) -> ApiError {
-        let message = match text(status, "/message") {
-            message if message.is_empty() => format!("the node answered {code} without a reason"),
-            message => message,
-        };
-        let causes = array(status, "/details/causes");
+        let Status { mut message, reason, details, .. } = response::status(status);
+        let StatusDetails { kind, name, causes, .. } = details.unwrap_or_default();
+        if message.is_empty() {
+            message = format!("the node answered {code} without a reason");
+        }
+        let fields = causes.iter().filter(|cause| cause.reason != StatusCause::TEST_FAILED);
         ApiError {
             code,
-            reason: text(status, "/reason"),
+            reason,
             message,
-            kind: text(status, "/details/kind"),
-            name: text(status, "/details/name"),
-            invalid_fields: causes
-                .iter()
-                .filter(|cause| cause["reason"] != StatusCause::TEST_FAILED)
-                .map(InvalidField::from_cause)
+            kind,
+            name,
+            invalid_fields: fields
+                .map(|cause| InvalidField::from_cause(&cause.field, &cause.message))
                 .collect(),
-            no_quorum: causes.iter().any(|cause| cause["reason"] == StatusCause::NO_QUORUM),
-            tests_running: causes.iter().any(|cause| cause["reason"] == StatusCause::TESTS_RUNNING),
+            no_quorum: causes.iter().any(|cause| cause.reason == StatusCause::NO_QUORUM),
+            tests_running: causes.iter().any(|cause| cause.reason == StatusCause::TESTS_RUNNING),
         }
     }
 }
@@ -95,11 +94,11 @@ impl ClientError {
     }
 
     pub(crate) fn is_already_exists(&self) -> bool {
-        matches!(self, ClientError::Api(api) if api.code == 409 && api.reason == "AlreadyExists")
+        matches!(self, ClientError::Api(api) if api.code == 409 && api.reason == Some(Reason::AlreadyExists))
     }
 
     pub(crate) fn is_conflict(&self) -> bool {
-        matches!(self, ClientError::Api(api) if api.code == 409 && api.reason != "AlreadyExists")
+        matches!(self, ClientError::Api(api) if api.code == 409 && api.reason != Some(Reason::AlreadyExists))
     }
 
     pub(crate) fn is_expired(&self) -> bool {
@@ -130,7 +129,7 @@ pub(crate) fn refusal(operation: &str, target: &ResourceKey, error: &ClientError
     let ClientError::Api(api) = error else { return error.to_string().into() };
     let cause = match api.code {
         404 => format!("{NOT_FOUND}{}{NO_INNER_ERROR}", missing_object(api, target)),
-        409 if api.reason == "AlreadyExists" => already_exists(target),
+        409 if api.reason == Some(Reason::AlreadyExists) => already_exists(target),
         409 => format!("{UPDATE_CONFLICT}{target}"),
         401 => {
             format!("connection is unauthorized: {}; the node does not accept these credentials", api.message)
@@ -268,6 +267,8 @@ mod tests {
             json!({"message": "Timeout: leader moved"}),
             "the outcome is unknown: Timeout: leader moved; the change may or may not have been made, check with `get` before you try again",
         );
+        check(502, json!({"status": 502, "message": "no upstream"}), "no upstream");
+        check(409, json!({"reason": "Newer", "message": "x"}), "update conflict: HostEndpoint(endpoint1)");
         check(500, json!(null), "the node answered 500 without a reason");
     }
 

@@ -33,10 +33,9 @@ const REPEATED: &str = "value already present";
 
 impl InvalidField {
     /// Reads an entry of `details.causes` in a `Status`, with a message such as `Invalid value: "x": too long`.
-    pub(crate) fn from_cause(cause: &Value) -> InvalidField {
-        let text = |name: &str| cause.get(name).and_then(Value::as_str).unwrap_or_default();
-        let (value, reason) = split_message(text("message"));
-        InvalidField { path: text("field").to_string(), value, reason: reason.to_string() }
+    pub(crate) fn from_cause(field: &str, message: &str) -> InvalidField {
+        let (value, reason) = split_message(message);
+        InvalidField { path: field.to_string(), value, reason: reason.to_string() }
     }
 
     fn describe(&self) -> String {
@@ -117,12 +116,10 @@ fn capitalised(word: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     fn check(field: &str, message: &str, expected: &str) {
-        let field = InvalidField::from_cause(&json!({"field": field, "message": message}));
+        let field = InvalidField::from_cause(field, message);
         assert_eq!(describe(&[field]), expected);
     }
 

@@ -1,6 +1,6 @@
 //! The past of the data: the revision that a text means, and the objects at a revision.
 
-use appliance_resources::{Kind, ResourceKey};
+use appliance_resources::{Kind, ResourceKey, Revision};
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -12,6 +12,7 @@ use crate::environment::Environment;
 use crate::error::{ApiError, ClientError, cause};
 use crate::exit::CommandError;
 use crate::object::{self, text};
+use crate::response::decode;
 
 /// Revisions in one request.
 const PAGE_REVISIONS: &str = "250";
@@ -29,9 +30,8 @@ pub(crate) async fn find_revision(
     let time = parse_time(wanted, env.now)?;
     let until = time.format(&Rfc3339).map_err(|error| format!("{wanted}: {error}"))?;
     let list = list_revisions(client, &[("limit", Some("1")), ("until", Some(&until))]).await?;
-    let found = object::items(&list).first();
-    let found =
-        found.and_then(|revision| Some((object::name(revision).parse().ok()?, text(revision, "/spec/time"))));
+    let found: Option<Revision> = object::items(&list).first().map(decode).transpose()?;
+    let found = found.and_then(|revision| Some((revision.metadata.name.parse().ok()?, revision.spec.time)));
     // An older member ignores the parameter.
     let found = found.filter(|(_, made)| parse_time(made, env.now).is_ok_and(|made| made <= time));
     let (number, made) = found.ok_or_else(|| format!("the history has no change until {until}"))?;
@@ -95,13 +95,6 @@ impl Revisions<'_> {
 async fn list_revisions(client: &Client, query: &[(&str, Option<&str>)]) -> Result<Value, CommandError> {
     let list = client.get(&with_query(&collection_path(Kind::Revision, None), query)).await;
     list.map_err(|error| CommandError(cause("list", &ResourceKey::global(Kind::Revision, ""), &error)))
-}
-
-/// Whether a change in a revision is that of an object.
-pub(crate) fn is_change_of(change: &Value, target: &ResourceKey) -> bool {
-    text(change, "/kind") == target.kind.name()
-        && text(change, "/name") == target.name
-        && text(change, "/namespace") == target.namespace.as_deref().unwrap_or_default()
 }
 
 /// The list of a kind at a revision. `parameters` selects objects.

@@ -1,6 +1,6 @@
 //! `blame`: shows for each line of an object which change wrote it, with its author and reason.
 
-use appliance_resources::{ResourceKey, yaml};
+use appliance_resources::{ChangeOperation, Kind, ObjectChange, ResourceKey, Revision, RevisionSpec, yaml};
 use serde_json::Value;
 use similar::{DiffOp, TextDiff};
 
@@ -10,9 +10,10 @@ use crate::commands::history::parse_subject;
 use crate::environment::Environment;
 use crate::error::cause;
 use crate::exit::{CommandError, ExitStatus};
-use crate::object::{self, array, text};
+use crate::object;
 use crate::output::table::Table;
-use crate::past::{self, Revisions, Subject};
+use crate::past::{Revisions, Subject};
+use crate::response::decode;
 
 /// Earlier versions that are compared. Lines that are older have no author.
 const VERSIONS_MAX: usize = 200;
@@ -20,7 +21,7 @@ const VERSIONS_MAX: usize = 200;
 /// A version of the object, and the revision that wrote it. The first version can be older than the history.
 struct Version {
     object: Value,
-    revision: Option<Value>,
+    revision: Option<Revision>,
 }
 
 pub(super) async fn run(args: &Blame, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -37,19 +38,20 @@ pub(super) async fn run(args: &Blame, env: &mut Environment) -> Result<ExitStatu
         && !older.is_null()
         && let Some(revision) = revisions.next().await?
     {
-        let key = ResourceKey::global(appliance_resources::Kind::Revision, object::name(&revision));
-        let whole = client.get(&object_path(&key)).await.map_err(failed)?;
-        let changes = array(&whole, "/spec/changes");
-        let Some(change) = changes.iter().find(|change| past::is_change_of(change, &target)) else {
+        let key = ResourceKey::global(Kind::Revision, object::name(&revision));
+        let mut whole: Revision = decode(&client.get(&object_path(&key)).await.map_err(failed)?)?;
+        let changes = std::mem::take(&mut whole.spec.changes);
+        let Some(change) = changes.into_iter().find(|change| is_change_of(change, &target)) else {
             continue;
         };
+        let (before, after) = (Value::from(change.before), Value::from(change.after));
         // The history does not keep all versions of large objects.
-        let follows = if versions.is_empty() { !change["after"].is_null() } else { change["after"] == older };
-        if !follows || change["before"].is_null() && change["operation"] != "Created" {
+        let follows = if versions.is_empty() { !after.is_null() } else { after == older };
+        if !follows || before.is_null() && change.operation != ChangeOperation::Created {
             break;
         }
-        versions.push(Version { object: change["after"].clone(), revision: Some(revision) });
-        older = change["before"].clone();
+        versions.push(Version { object: after, revision: Some(whole) });
+        older = before;
     }
     if !older.is_null() {
         versions.push(Version { object: older, revision: None });
@@ -57,6 +59,10 @@ pub(super) async fn run(args: &Blame, env: &mut Environment) -> Result<ExitStatu
     versions.reverse();
     env.console.out(&table(&versions).render());
     Ok(ExitStatus::Success)
+}
+
+fn is_change_of(change: &ObjectChange, target: &ResourceKey) -> bool {
+    change.kind == target.kind.name() && change.name == target.name && change.namespace == target.namespace
 }
 
 /// The lines of the last version, with the revision that wrote each of them.
@@ -80,11 +86,9 @@ fn table(versions: &[Version]) -> Table {
         before = after;
     }
     let row = |(line, version): (&str, &&Version)| {
-        let of = |pointer: &str| {
-            version.revision.iter().map(|revision| text(revision, pointer)).collect::<String>()
-        };
-        let revision = version.revision.as_ref().map_or("older", |revision| object::name(revision));
-        vec![revision.to_owned(), of("/spec/time"), of("/spec/author"), of("/spec/reason"), line.to_owned()]
+        let name = version.revision.as_ref().map_or("older", |revision| &revision.metadata.name);
+        let RevisionSpec { time, author, reason, .. } = version.revision.clone().unwrap_or_default().spec;
+        vec![name.to_owned(), time, author, reason, line.to_owned()]
     };
     let rows = before.lines().zip(&writers).map(row).collect();
     Table::new(&["REVISION", "TIME", "AUTHOR", "REASON", "LINE"], rows)
@@ -100,7 +104,7 @@ mod tests {
     fn each_line_has_the_revision_that_wrote_it() {
         let version = |revision: &str, ports: &[u16]| Version {
             object: json!({"spec": {"order": 1, "ports": ports}}),
-            revision: Some(json!({"metadata": {"name": revision}, "spec": {"author": "ana"}})),
+            revision: decode(&json!({"metadata": {"name": revision}, "spec": {"author": "ana"}})).ok(),
         };
         let versions = [version("7", &[80]), version("9", &[443, 80]), version("12", &[443, 80, 22])];
         let text = table(&versions).render();

@@ -134,9 +134,7 @@ mod tests {
     #[test]
     fn causes_are_grouped_by_object() {
         let change = |name: &str| Change::new("apply", ResourceKey::global(Kind::Tier, name), Value::Null);
-        let cause = |field: &str, message: &str| {
-            InvalidField::from_cause(&json!({"field": field, "message": message}))
-        };
+        let cause = InvalidField::from_cause;
         let error = ApiError {
             invalid_fields: vec![
                 cause("operations[0].object.spec.a", "Invalid value: 1: too small"),

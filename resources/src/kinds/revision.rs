@@ -106,11 +106,12 @@ impl std::fmt::Display for ObjectChange {
 pub enum ChangeOperation {
     /// The object is new.
     Created,
-    /// The object has another content.
-    #[default]
-    Updated,
     /// The object does not exist any more.
     Deleted,
+    /// The object has another content. A client also reads an operation of a newer node as this one.
+    #[default]
+    #[serde(other)]
+    Updated,
 }
 
 impl FieldType for ChangeOperation {

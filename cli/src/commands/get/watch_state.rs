@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use appliance_resources::Status;
 use serde_json::Value;
 
-use crate::object;
+use crate::{object, response};
 
 /// Namespace and name.
 type Key = (String, String);
@@ -149,8 +150,7 @@ impl Watch {
 }
 
 fn ended(status: &Value) -> Outcome {
-    let code = status.get("code").and_then(Value::as_u64).unwrap_or_default();
-    let message = status.get("message").and_then(Value::as_str).unwrap_or_default().to_string();
+    let Status { code, message, .. } = response::status(status);
     Outcome::Ended(if code == 410 { StreamEnd::Expired } else { StreamEnd::Closed }, message)
 }
 

@@ -1,19 +1,22 @@
 //! Changes on trial: `--confirm` of the commands that write, and `trial status`, `confirm` and `abort`.
 //!
 //! [`start`] checks the change, and starts the trial. [`decision`] asks the operator. [`probe`] decides without a question. [`nodes`]
-//! finds out which nodes enforce the change. [`running`] has the requests about a trial.
+//! finds out which nodes enforce the change. [`running`] has the requests about a trial, and [`state`] reads the responses.
 
 mod decision;
 mod nodes;
 mod probe;
 mod running;
 pub(super) mod start;
+mod state;
 
-use appliance_resources::Kind;
+use appliance_protocol::OpenEnum::Known;
 use appliance_resources::kinds::trial::AT_CONSOLE;
-use serde_json::{Value, json};
+use appliance_resources::{Kind, TrialPhase, TrialStatus};
+use serde_json::json;
 
 use self::running::{Ended, RunningTrial};
+use self::state::State;
 use crate::api_path::{collection_path, with_query};
 use crate::args::trial::{Trial, TrialName};
 use crate::client::Client;
@@ -71,42 +74,41 @@ fn is_ssh_session(client: &Client) -> bool {
 }
 
 /// The named trial, or the open one.
-async fn find_for_decision(client: &Client, args: &TrialName) -> Result<Value, CommandError> {
+async fn find_for_decision(client: &Client, args: &TrialName) -> Result<State, CommandError> {
     let trial = find(client, args).await?;
-    let phase = text(&trial, "/status/phase");
-    if args.name.is_some() || phase == "Open" {
+    let State { name, phase, .. } = &trial;
+    if args.name.is_some() || *phase == TrialPhase::Open {
         return Ok(trial);
     }
-    let advice = match phase.as_str() {
-        "Confirmed" => "`appliance ctl rollback` restores an earlier policy",
+    let advice = match phase {
+        Known(TrialPhase::Confirmed) => "`appliance ctl rollback` restores an earlier policy",
         _ => "repeat its command to try the change again",
     };
-    Err(format!("no trial is open: {} has ended ({phase}); {advice}", object::name(&trial)).into())
+    Err(format!("no trial is open: {name} has ended ({phase}); {advice}").into())
 }
 
 /// The trial of the operator may have ended, and another user may have started the open one.
-async fn check_own(client: &Client, trial: &Value) -> Result<(), CommandError> {
+async fn check_own(client: &Client, trial: &State) -> Result<(), CommandError> {
     let user = text(&client.create(WHO_AM_I, &json!({})).await?, "/status/userInfo/username");
-    let (name, started_by) = (object::name(trial), text(trial, "/status/startedBy"));
-    if user == started_by {
+    let (name, started_by) = (&trial.name, &trial.status.started_by);
+    if user == *started_by {
         return Ok(());
     }
     Err(format!("the open trial is that of {started_by}; to keep that change, run `appliance ctl trial confirm {name}`").into())
 }
 
 /// The named trial, or the newest one. An open trial is always the newest.
-async fn find(client: &Client, args: &TrialName) -> Result<Value, CommandError> {
+async fn find(client: &Client, args: &TrialName) -> Result<State, CommandError> {
     // The copy of the node is enough, also without a quorum.
     let path = with_query(&collection_path(Kind::Trial, None), &[("resourceVersion", Some("0"))]);
     let list = client.get(&path).await?;
-    let trials = object::items(&list).iter();
+    let mut trials = object::items(&list).iter().map(State::read);
     match &args.name {
-        Some(name) => trials.clone().find(|trial| object::name(trial) == name).cloned().ok_or_else(|| {
+        Some(name) => trials.find(|trial| trial.name == *name).ok_or_else(|| {
             format!("there is no trial '{name}'; `appliance ctl get trials` lists them").into()
         }),
         None => trials
-            .max_by_key(|trial| (text(trial, "/status/phase") == "Open", text(trial, "/status/startedAt")))
-            .cloned()
+            .max_by_key(|trial| (trial.phase == TrialPhase::Open, trial.status.started_at.clone()))
             .ok_or_else(|| "there is no trial".into()),
     }
 }
@@ -114,24 +116,18 @@ async fn find(client: &Client, args: &TrialName) -> Result<Value, CommandError> 
 async fn status(args: &TrialName, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let trial = find(&client, args).await?;
-    let name = object::name(&trial);
-    let status = |field: &str| text(&trial, &format!("/status/{field}"));
-    let started = format!("started by {} at {}", status("startedBy"), status("startedAt"));
-    let line = match status("phase").as_str() {
-        "Open" => {
-            let nodes = nodes::read(&client, &trial).await?;
-            format!("{}, {started} for {}", nodes, text(&trial, "/spec/duration"))
-        }
-        phase => {
-            let by = Some(status("endedBy")).filter(|by| !by.is_empty()).map(|by| format!(" by {by}"));
-            let reason = Some(status("reason")).filter(|reason| !reason.is_empty());
-            let reason = reason.map(|reason| format!(": {reason}"));
-            let (by, reason) = (by.unwrap_or_default(), reason.unwrap_or_default());
-            format!("{phase}{by} at {}{reason}, {started}", status("endedAt"))
-        }
+    let State { name, phase, spec, status, .. } = &trial;
+    let TrialStatus { started_by, started_at, ended_by, ended_at, reason, .. } = status;
+    let started = format!("started by {started_by} at {started_at}");
+    let line = if *phase == TrialPhase::Open {
+        format!("{}, {started} for {}", nodes::read(&client, &trial).await?, spec.duration)
+    } else {
+        let by = if ended_by.is_empty() { "" } else { " by " };
+        let colon = if reason.is_empty() { "" } else { ": " };
+        format!("{phase}{by}{ended_by} at {ended_at}{colon}{reason}, {started}")
     };
     env.console.out(&format!("Trial {name}: {}, {line}\n", count(&trial)));
-    if matches!(status("phase").as_str(), "Aborted" | "Expired")
+    if matches!(phase, Known(TrialPhase::Aborted | TrialPhase::Expired))
         && let Some(counts) = nodes::connections(&client, name).await
     {
         env.console.out(&format!(
@@ -142,8 +138,8 @@ async fn status(args: &TrialName, env: &mut Environment) -> Result<ExitStatus, C
 }
 
 /// `1 object` or `3 objects`.
-fn count(trial: &Value) -> String {
-    let count = object::array(trial, "/spec/put").len() + object::array(trial, "/spec/delete").len();
+fn count(trial: &State) -> String {
+    let count = trial.spec.put.len() + trial.spec.delete.len();
     format!("{count} object{}", if count == 1 { "" } else { "s" })
 }
 

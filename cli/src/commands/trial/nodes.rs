@@ -7,13 +7,13 @@ use appliance_protocol::OpenEnum::Known;
 use appliance_protocol::path;
 use appliance_protocol::status::MemberRole;
 use appliance_resources::{EnforcementState, Kind, TrialState};
-use serde_json::Value;
 
+use super::state::State;
 use crate::api_path::collection_path;
 use crate::client::Client;
+use crate::cluster_status;
 use crate::exit::CommandError;
 use crate::node_reports::Report;
-use crate::{cluster_status, object};
 
 /// How long the nodes have to begin. Most need less than a second.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,7 +39,7 @@ pub(super) struct Nodes {
 }
 
 /// Waits until all nodes have answered, but not longer than [`BEGIN_TIMEOUT`]. Fails if no member answers in this time.
-pub(super) async fn wait(client: &Client, trial: &Value) -> Result<Nodes, CommandError> {
+pub(super) async fn wait(client: &Client, trial: &State) -> Result<Nodes, CommandError> {
     let started = Instant::now();
     let activity = client.progress().begin("");
     loop {
@@ -48,7 +48,7 @@ pub(super) async fn wait(client: &Client, trial: &Value) -> Result<Nodes, Comman
             Ok(Ok(nodes)) if (nodes.silent.is_empty() && nodes.skipped.is_empty()) || is_late => {
                 return Ok(nodes);
             }
-            Ok(Ok(nodes)) => activity.update(format_args!("trial {}: {nodes}", object::name(trial))),
+            Ok(Ok(nodes)) => activity.update(format_args!("trial {}: {nodes}", trial.name)),
             Ok(Err(error)) if is_late => return Err(error),
             Err(_) if is_late => return Err("no member answers".into()),
             // The change may have ended this connection.
@@ -59,7 +59,7 @@ pub(super) async fn wait(client: &Client, trial: &Value) -> Result<Nodes, Comman
 }
 
 /// Reads the reports of all nodes.
-pub(super) async fn read(client: &Client, trial: &Value) -> Result<Nodes, CommandError> {
+pub(super) async fn read(client: &Client, trial: &State) -> Result<Nodes, CommandError> {
     let status = cluster_status::read(&client.get(path::STATUS).await?)?;
     let reports = client.get(&collection_path(Kind::NodeReport, None)).await?;
     let members = status.members.iter().filter(|member| member.role != MemberRole::Removed);
@@ -77,8 +77,8 @@ pub(super) async fn connections(client: &Client, trial: &str) -> Option<String> 
     Some(counts.collect::<Vec<_>>().join(", ")).filter(|counts| !counts.is_empty())
 }
 
-fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[Report], trial: &Value) -> Nodes {
-    let (created, trial) = (object::version(trial).parse().unwrap_or(u64::MAX), object::name(trial));
+fn of<'a>(members: impl Iterator<Item = &'a str>, reports: &[Report], trial: &State) -> Nodes {
+    let (created, trial) = (trial.revision.parse().unwrap_or(u64::MAX), trial.name.as_str());
     let mut nodes = Nodes::default();
     for name in members {
         nodes.total += 1;
@@ -141,7 +141,7 @@ impl fmt::Display for Nodes {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -154,7 +154,7 @@ mod tests {
         let mut lost = report("x", in_force("t"));
         lost["status"]["disconnected"] = json!("2026-01-01T00:00:00Z");
         let restarted = json!({"metadata": {"name": "r"}, "status": {"state": "Enforcing", "revision": 7}});
-        let trial = json!({"metadata": {"name": "t", "resourceVersion": "7"}});
+        let trial = State::read(&json!({"metadata": {"name": "t", "resourceVersion": "7"}}));
         let reports = [
             restarted,
             report("a", in_force("t")),

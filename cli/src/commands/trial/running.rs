@@ -2,15 +2,16 @@
 
 use std::time::{Duration, Instant};
 
+use appliance_protocol::OpenEnum::Known;
 use appliance_resources::kinds::trial::RETURN_DELAY;
-use appliance_resources::{Kind, ResourceKey, parse_duration};
+use appliance_resources::{Kind, ResourceKey, TrialDecision, TrialPhase, TrialSpec};
 use serde_json::{Value, json};
 
+use super::state::State;
 use crate::api_path::{object_path, with_query};
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::exit::CommandError;
-use crate::object::{self, text};
 
 /// Time limit for a decision. A node checks its connections to the others before it answers.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(20);
@@ -43,10 +44,9 @@ pub(super) struct RunningTrial<'a> {
 
 impl<'a> RunningTrial<'a> {
     /// A trial that a node returned. It has started now or earlier.
-    pub(super) fn new(client: &'a Client, trial: &Value) -> RunningTrial<'a> {
-        let duration = parse_duration(&text(trial, "/spec/duration")).unwrap_or_default();
-        let name = object::name(trial).to_string();
-        RunningTrial { client, name, end: Instant::now() + duration + RETURN_DELAY }
+    pub(super) fn new(client: &'a Client, trial: &State) -> RunningTrial<'a> {
+        let end = Instant::now() + trial.spec.duration() + RETURN_DELAY;
+        RunningTrial { client, name: trial.name.clone(), end }
     }
 
     pub(super) fn name(&self) -> &str {
@@ -60,22 +60,23 @@ impl<'a> RunningTrial<'a> {
 
     /// Confirms the trial. A refusal is an error, and the trial goes on.
     pub(super) async fn confirm(&self) -> Result<Ended, CommandError> {
-        self.decide(json!({"decision": "Confirm"})).await
+        self.decide(TrialDecision::Confirm, false).await
     }
 
     /// Confirms the trial, also if some hosts do not enforce it.
     pub(super) async fn force(&self) -> Result<Ended, CommandError> {
-        self.decide(json!({"decision": "Confirm", "force": true})).await
+        self.decide(TrialDecision::Confirm, true).await
     }
 
     pub(super) async fn abort(&self) -> Result<Ended, CommandError> {
-        self.decide(json!({"decision": "Abort"})).await
+        self.decide(TrialDecision::Abort, false).await
     }
 
-    async fn decide(&self, spec: Value) -> Result<Ended, CommandError> {
+    async fn decide(&self, decision: TrialDecision, force: bool) -> Result<Ended, CommandError> {
+        let spec = TrialSpec { decision: Some(decision), force, ..TrialSpec::default() };
         self.client.disconnect().await;
         let (path, patch) = (self.path(), json!({"spec": spec}));
-        let confirms = spec["decision"] == "Confirm";
+        let confirms = decision == TrialDecision::Confirm;
         let answer = match confirms {
             // The refusal of a second member would hide that the first request may still take effect.
             true => tokio::time::timeout(DECISION_TIMEOUT, self.client.merge_once(&path, &patch)).await,
@@ -126,10 +127,10 @@ impl<'a> RunningTrial<'a> {
 
 /// `None` while the trial is open.
 fn ended(trial: &Value) -> Option<Ended> {
-    let revision = object::version(trial).to_string();
-    match text(trial, "/status/phase").as_str() {
-        "Open" => None,
-        "Confirmed" => Some(Ended::Confirmed { revision }),
+    let State { revision, phase, .. } = State::read(trial);
+    match phase {
+        Known(TrialPhase::Open) => None,
+        Known(TrialPhase::Confirmed) => Some(Ended::Confirmed { revision }),
         _ => Some(Ended::NotConfirmed { revision }),
     }
 }

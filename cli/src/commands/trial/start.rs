@@ -5,9 +5,11 @@
 use std::time::Duration;
 
 use appliance_resources::Kind;
+use appliance_resources::origin::Reference;
 use serde_json::{Value, json};
 
 use super::running::{Ended, RunningTrial, is_outcome_unknown, refusal};
+use super::state::State;
 use super::{client, count, decision, is_ssh_session, nodes, probe, report};
 use crate::api_path::{collection_path, with_query};
 use crate::args::trial::TrialFlags;
@@ -55,7 +57,7 @@ pub(crate) async fn run_with(
             ));
             return Ok(ExitStatus::NoAnswer);
         }
-        created => created.map_err(refusal)?,
+        created => State::read(&created.map_err(refusal)?),
     };
     let trial = RunningTrial::new(&client, &created);
     let Ok(nodes) = nodes::wait(&client, &created).await else {
@@ -144,10 +146,7 @@ fn trial(duration: Duration, changes: &[&Change]) -> Value {
     let (deletions, puts): (Vec<&Change>, Vec<&Change>) =
         changes.iter().copied().partition(|change| change.operation == "delete");
     let put: Vec<&Value> = puts.iter().map(|change| &change.object).collect();
-    let delete = deletions.iter().map(|change| {
-        let target = &change.target;
-        json!({"kind": target.kind.name(), "namespace": target.namespace, "name": target.name})
-    });
+    let delete = deletions.iter().map(|change| Reference::from(&change.target));
     json!({"apiVersion": Kind::Trial.api_version(), "kind": Kind::Trial.name(), "metadata": {"generateName": "t-"},
         "spec": {"duration": format!("{}s", duration.as_secs()), "put": put, "delete": delete.collect::<Vec<_>>()}})
 }

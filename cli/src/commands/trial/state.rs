@@ -1,0 +1,48 @@
+//! A trial as a node returns it.
+
+use appliance_protocol::OpenEnum;
+use appliance_resources::{Trial, TrialPhase, TrialSpec, TrialStatus};
+use serde_json::Value;
+
+use crate::object;
+use crate::response::decode;
+
+/// Unlike [`Trial`], it accepts the phases and decisions of newer nodes.
+pub(super) struct State {
+    pub(super) name: String,
+    /// The revision of its last change.
+    pub(super) revision: String,
+    pub(super) phase: OpenEnum<TrialPhase>,
+    /// Without the decision.
+    pub(super) spec: TrialSpec,
+    /// Without the phase.
+    pub(super) status: TrialStatus,
+}
+
+impl State {
+    /// An unreadable spec or status is empty: the operator must still be able to end the trial.
+    pub(super) fn read(trial: &Value) -> State {
+        let mut rest = trial.clone();
+        let mut take = |pointer| rest.pointer_mut(pointer).map(Value::take).unwrap_or_default();
+        take("/spec/decision");
+        let phase = decode(&take("/status/phase")).unwrap_or_default();
+        let Trial { spec, status, .. } = decode(&rest).unwrap_or_default();
+        let (name, revision) = (object::name(trial).to_owned(), object::version(trial).to_owned());
+        State { name, revision, phase, spec, status }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn trial_of_a_newer_node_is_read() {
+        let trial = State::read(&json!({"spec": {"duration": "60s", "decision": "Pause", "new": 1},
+            "status": {"phase": "Paused", "startedBy": "ana"}}));
+        assert_eq!(trial.phase.to_string(), "Paused");
+        assert_eq!((trial.spec.duration.as_str(), trial.status.started_by.as_str()), ("60s", "ana"));
+    }
+}
