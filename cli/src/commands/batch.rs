@@ -10,7 +10,7 @@ use crate::args::{DryRun, Input, WriteFlags};
 use crate::client::Client;
 use crate::commands::held_warnings::HeldWarnings;
 use crate::commands::login_check;
-use crate::commands::transaction::{self, Change, TransactionError};
+use crate::commands::transaction::{self, Change};
 use crate::commands::trial::start;
 use crate::commands::writer::{
     WriteError, Writer, Written, check_before_transaction, check_create, check_offline,
@@ -141,13 +141,7 @@ impl<'a> Batch<'a> {
         changes: &[Change],
     ) -> Result<ExitStatus, CommandError> {
         login_check::warn(env, client, changes.iter().cloned()).await;
-        let results = match transaction::commit(client, changes, self.flags.dry_run.is_some()).await {
-            Ok(results) => results,
-            Err(TransactionError::Request(error)) => return Err(error.into()),
-            Err(TransactionError::Refused(refused)) => {
-                return Err(CommandError(transaction::refusal("changed", &refused, changes)));
-            }
-        };
+        let results = transaction::commit(client, changes, self.flags.dry_run.is_some()).await?;
         for (change, written) in changes.iter().zip(results) {
             self.add(env, &change.target, None, Ok(written))?;
         }

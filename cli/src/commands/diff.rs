@@ -21,6 +21,7 @@ use crate::object;
 use crate::output::impact;
 use crate::past;
 use crate::refusal::NOT_FOUND;
+use crate::response::decode;
 
 /// After this time, the difference is still correct but may be longer than necessary.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
@@ -116,8 +117,9 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
     if args.impact {
         let objects: Vec<&Value> = manifests.iter().map(|manifest| &manifest.object).collect();
         let answer = client.create(IMPACTS, &json!({"spec": {"objects": objects}})).await?;
-        env.console.out(&impact::render(&answer["status"])?);
-        if args.strict && !impact::is_complete(&answer["status"]) {
+        let status = decode(&answer["status"])?;
+        env.console.out(&impact::render(&status));
+        if args.strict && !impact::is_complete(&status) {
             return Err("the impact is not completely known".into());
         }
     }

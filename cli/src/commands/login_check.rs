@@ -1,14 +1,24 @@
 //! Warns before a write that closes SSH. A warning in the response to the write could come too late.
 
 use appliance_analysis::tracer::KINDS;
+use appliance_resources::origin::Reference;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::commands::transaction::Change;
 use crate::environment::Environment;
-use crate::object::{array, text};
+use crate::response::decode;
 
 pub(super) const IMPACTS: &str = "/apis/appliance/v1/impacts";
+
+/// A new SSH connection that the change denies.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Login {
+    from: Option<String>,
+    to: String,
+}
 
 /// Prints the warning. The write itself reports all errors, and a node of an older version cannot answer.
 pub(super) async fn warn(env: &mut Environment, client: &Client, changes: impl IntoIterator<Item = Change>) {
@@ -22,13 +32,13 @@ pub(super) async fn warn(env: &mut Environment, client: &Client, changes: impl I
         return;
     }
     let objects: Vec<Value> = written.into_iter().map(|change| change.object).collect();
-    let delete = deleted.iter().map(|Change { target, .. }| json!({"kind": target.kind.name(), "namespace": target.namespace, "name": target.name}));
+    let delete = deleted.iter().map(|change| Reference::from(&change.target));
     let spec = json!({"spec": {"objects": objects, "delete": delete.collect::<Vec<_>>(), "sshOnly": true}});
     let answer = client.create(IMPACTS, &spec).await.unwrap_or_default();
-    let closed = array(&answer, "/status/closedLogins");
+    let closed: Vec<Login> = decode(&answer["status"]["closedLogins"]).unwrap_or_default();
     let Some(first) = closed.first() else { return };
-    let servers: Vec<String> = closed.iter().map(|login| text(login, "/to")).collect();
-    let client = first["from"].as_str().map(|from| format!(" for your address {from}")).unwrap_or_default();
+    let servers: Vec<&str> = closed.iter().map(|login| login.to.as_str()).collect();
+    let client = first.from.as_ref().map(|from| format!(" for your address {from}")).unwrap_or_default();
     env.console.err(&format!(
         "Warning: this change closes SSH at {}{client}, so it can lock you out. Allow the port in a policy or add it to \
          failsafeInboundHostPorts. With --confirm 60s, a change ends by itself unless you can log in again\n",

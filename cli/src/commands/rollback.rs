@@ -17,7 +17,7 @@ use crate::args::trial::TrialFlags;
 use crate::client::Client;
 use crate::commands::kind;
 use crate::commands::login_check;
-use crate::commands::transaction::{self, Change, TransactionError};
+use crate::commands::transaction::{self, Change};
 use crate::commands::trial::start;
 use crate::environment::Environment;
 use crate::error::cause;
@@ -54,18 +54,13 @@ pub(super) async fn run(args: &Rollback, env: &mut Environment) -> Result<ExitSt
     }
     let client = env.client()?;
     login_check::warn(env, &client, changes.iter().cloned()).await;
-    match transaction::commit(&client, &changes, args.dry_run).await {
-        Ok(_) if args.dry_run => Ok(ExitStatus::Success),
-        Ok(written) => {
-            let new = written.first().map(|written| written.revision).unwrap_or_default();
-            env.console.out(&format!("Restored revision {revision} as revision {new}.\n"));
-            Ok(ExitStatus::Success)
-        }
-        Err(TransactionError::Refused(refused)) => {
-            Err(transaction::refusal("restored", &refused, &changes).into())
-        }
-        Err(TransactionError::Request(error)) => Err(error.into()),
+    let describe = |why| format!("nothing was restored, because {why}");
+    let written = transaction::commit_or(&client, &changes, args.dry_run, describe).await?;
+    if !args.dry_run {
+        let new = written.first().map(|written| written.revision).unwrap_or_default();
+        env.console.out(&format!("Restored revision {revision} as revision {new}.\n"));
     }
+    Ok(ExitStatus::Success)
 }
 
 /// A trial cannot show this danger, because each login works on an open host.

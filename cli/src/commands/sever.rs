@@ -7,6 +7,7 @@ use crate::args::Sever;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::impact;
+use crate::response::decode;
 
 const PATH: &str = "/apis/appliance/v1/severs";
 
@@ -14,9 +15,10 @@ pub(super) async fn run(args: &Sever, env: &mut Environment) -> Result<ExitStatu
     let client = env.client()?;
     let answer =
         client.create(&with_query(PATH, &[("dryRun", args.dry_run.then_some("All"))]), &json!({})).await?;
+    let status = decode(&answer["status"])?;
     let title = if args.dry_run { "Open connections that the policy denies" } else { "Ended connections" };
-    env.console.out(&impact::connections(title, "YOU, not ended", &answer["status"])?);
-    match impact::is_complete(&answer["status"]) {
+    env.console.out(&impact::connections(title, "YOU, not ended", &status));
+    match impact::is_complete(&status) {
         true => Ok(ExitStatus::Success),
         false => Err("some nodes have no complete result".into()),
     }

@@ -5,16 +5,15 @@ use std::collections::BTreeMap;
 use appliance_analysis::policy_tests::{self, CaseReport};
 use appliance_analysis::tracer::Tracer;
 use appliance_resources::ReportedAddresses;
-use serde::Deserialize;
 use serde_json::json;
 
 use crate::args::{Test, TestFormat};
 use crate::commands::writer::check_offline;
 use crate::environment::Environment;
-use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest::{self, Manifest};
 use crate::output::test_report;
+use crate::response::decode;
 
 const PATH: &str = "/apis/appliance/v1/testruns";
 
@@ -28,8 +27,7 @@ pub(super) async fn run(args: &Test, env: &mut Environment) -> Result<ExitStatus
         (cases, "the input")
     } else {
         let answer = env.client()?.create(PATH, &json!({})).await?;
-        let cases = Vec::deserialize(&answer["status"]["cases"]);
-        (cases.map_err(|error| ClientError::InvalidResponse(error.to_string()))?, "the cluster")
+        (decode(&answer["status"]["cases"])?, "the cluster")
     };
     if cases.is_empty() {
         return Err(format!(

@@ -1,5 +1,7 @@
 //! Sends many changes in one request. The node makes all of them in one revision, or none.
 
+use appliance_protocol::OpenEnum::Known;
+use appliance_protocol::queries::{OperationResult, Outcome};
 use appliance_resources::ResourceKey;
 use serde_json::{Value, json};
 
@@ -7,12 +9,14 @@ use crate::api_path::with_query;
 use crate::client::Client;
 use crate::commands::writer::Written;
 use crate::error::{ApiError, ClientError};
+use crate::exit::CommandError;
 use crate::invalid_field::InvalidField;
 use crate::manifest::Manifest;
-use crate::object::{self, array, text};
+use crate::object;
 use crate::origin::Origin;
 use crate::output::summary::Effect;
 use crate::refusal::Refusal;
+use crate::response::decode;
 
 const PATH: &str = "/apis/appliance/v1/transactions";
 
@@ -42,20 +46,22 @@ impl Change {
     }
 }
 
-/// Why nothing was changed.
-pub(crate) enum TransactionError {
-    /// The changes with these positions were refused, each for this reason.
-    Refused(Vec<(usize, Refusal)>),
-    /// The request failed as a whole.
-    Request(ClientError),
-}
-
 /// Makes all changes. Returns the effect on each object.
 pub(crate) async fn commit(
     client: &Client,
     changes: &[Change],
     dry_run: bool,
-) -> Result<Vec<Written>, TransactionError> {
+) -> Result<Vec<Written>, CommandError> {
+    commit_or(client, changes, dry_run, |why| format!("nothing was changed, because {why}")).await
+}
+
+/// The same with another message about refused changes. `describe` gets the reason: `2 of 5 resources were refused: …`.
+pub(crate) async fn commit_or(
+    client: &Client,
+    changes: &[Change],
+    dry_run: bool,
+    describe: impl FnOnce(String) -> String,
+) -> Result<Vec<Written>, CommandError> {
     let operations: Vec<Value> = changes
         .iter()
         .map(|change| json!({"operation": change.operation, "object": change.object}))
@@ -64,18 +70,19 @@ pub(crate) async fn commit(
     match client.create(&path, &json!({ "operations": operations })).await {
         Ok(answer) => {
             let revision = if dry_run { 0 } else { object::version(&answer).parse().unwrap_or(0) };
-            Ok(array(&answer, "/results").iter().map(|result| written(result, revision)).collect())
+            let results: Option<Vec<OperationResult>> = decode(&answer["results"])?;
+            Ok(results.iter().flatten().map(|result| written(result, revision)).collect())
         }
         Err(ClientError::Api(error)) => match refused(changes, &error) {
-            refused if refused.is_empty() => Err(TransactionError::Request(ClientError::Api(error))),
-            refused => Err(TransactionError::Refused(refused)),
+            refused if refused.is_empty() => Err(ClientError::Api(error).into()),
+            refused => Err(describe(refusal(&refused, changes)).into()),
         },
-        Err(error) => Err(TransactionError::Request(error)),
+        Err(error) => Err(error.into()),
     }
 }
 
-/// The message about refused changes: `nothing was changed, because …`.
-pub(crate) fn refusal(done: &str, refused: &[(usize, Refusal)], changes: &[Change]) -> String {
+/// Lists the changes with these positions, each with its reason.
+fn refusal(refused: &[(usize, Refusal)], changes: &[Change]) -> String {
     let line = |(index, refusal): &(usize, Refusal)| match &changes[*index] {
         Change { origin: Some(origin), .. } => format!("\n  {}", origin.lines(refusal)),
         Change { target, .. } => format!("\n  {target}: {}", refusal.own_wording()),
@@ -83,14 +90,14 @@ pub(crate) fn refusal(done: &str, refused: &[(usize, Refusal)], changes: &[Chang
     let lines: String = refused.iter().map(line).collect();
     let more = if refused.len() >= LISTED_MAX { " or more" } else { "" };
     let (count, total) = (refused.len(), changes.len());
-    format!("nothing was {done}, because {count}{more} of {total} resources were refused:{lines}")
+    format!("{count}{more} of {total} resources were refused:{lines}")
 }
 
-fn written(result: &Value, revision: u64) -> Written {
-    let effect = match text(result, "/result").as_str() {
-        "created" => Effect::Created,
-        "unchanged" => Effect::Unchanged,
-        "deleted" | "deleting" => Effect::Deleted,
+fn written(result: &OperationResult, revision: u64) -> Written {
+    let effect = match result.result {
+        Known(Outcome::Created) => Effect::Created,
+        Known(Outcome::Unchanged) => Effect::Unchanged,
+        Known(Outcome::Deleted | Outcome::Deleting) => Effect::Deleted,
         _ => Effect::Configured,
     };
     Written { effect, revision }

@@ -4,24 +4,23 @@ use std::collections::BTreeSet;
 
 use appliance_analysis::impact::{RuleImpact, Traffic, VerdictChange};
 use appliance_analysis::policy_tests::CaseReport;
+use appliance_protocol::queries::{Connections, UnknownNode};
 use appliance_resources::PolicyType;
 use appliance_resources::rule::verdict::Verdict;
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::{printable, test_report};
-use crate::error::ClientError;
-use crate::object::array;
-use crate::response::decode;
 
 /// Endpoints that a line about verdicts names. The others are counted.
 const NAMED_MAX: usize = 4;
 
+/// The status of an Impact, or of a Sever, which has only connections.
 #[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Connections {
-    nodes: Vec<NodeConnections>,
-    unknown: Vec<UnknownNode>,
+#[serde(default)]
+pub(crate) struct Impact {
+    rules: RuleImpact,
+    connections: Connections<NodeConnections>,
+    tests: Vec<CaseReport>,
 }
 
 #[derive(Default, Deserialize)]
@@ -41,16 +40,8 @@ struct Example {
     yours: bool,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct UnknownNode {
-    node: String,
-    reason: String,
-}
-
-pub(crate) fn render(status: &Value) -> Result<String, ClientError> {
-    let (rules, tests): (RuleImpact, Vec<CaseReport>) =
-        (decode(&status["rules"])?, decode(&status["tests"])?);
+pub(crate) fn render(impact: &Impact) -> String {
+    let Impact { rules, tests, .. } = impact;
     let mut lines = vec![format!("Endpoints with other verdicts: {}", names(&rules.endpoints, usize::MAX))];
     for changes in rules.verdicts.chunk_by(|one, next| one.verdict == next.verdict) {
         let verdict = if changes[0].verdict == Verdict::Deny { "Denied" } else { "Allowed" };
@@ -63,19 +54,19 @@ pub(crate) fn render(status: &Value) -> Result<String, ClientError> {
             names(&rules.incomplete, usize::MAX)
         ));
     }
-    let connections = connections("Open connections that cannot reconnect", "YOU", status)?;
+    let connections = connections("Open connections that cannot reconnect", "YOU", impact);
     let failures = tests.iter().map(|case| format!("  {}", test_report::failure(case)));
     let summary = format!("Test cases that the change breaks: {}\n", tests.len());
-    Ok([joined(&lines), connections, summary].into_iter().chain(failures).collect())
+    [joined(&lines), connections, summary].into_iter().chain(failures).collect()
 }
 
 /// The denied connections of each node, and the nodes without an answer. `yours` marks the sessions of the operator.
-pub(crate) fn connections(title: &str, yours: &str, status: &Value) -> Result<String, ClientError> {
-    let Connections { nodes, unknown } = decode::<Option<_>>(&status["connections"])?.unwrap_or_default();
+pub(crate) fn connections(title: &str, yours: &str, impact: &Impact) -> String {
+    let Connections { nodes, unknown, .. } = &impact.connections;
     let at_least = if unknown.is_empty() { "" } else { "at least " };
     let mut lines = vec![format!("{title}: {at_least}{}", nodes.iter().map(|node| node.count).sum::<u64>())];
     for NodeConnections { node: name, count, examples } in nodes {
-        for Example { from, to, count, yours: is_yours } in &examples {
+        for Example { from, to, count, yours: is_yours } in examples {
             let mark = if *is_yours { format!(" ({yours})") } else { String::new() };
             lines.push(format!("  {name}: {count} from {from} to {to}{mark}"));
         }
@@ -87,12 +78,12 @@ pub(crate) fn connections(title: &str, yours: &str, status: &Value) -> Result<St
         }
     }
     lines.extend(unknown.iter().map(|UnknownNode { node, reason }| format!("  {node} {reason}")));
-    Ok(joined(&lines))
+    joined(&lines)
 }
 
 /// Whether the answer has all connections and verdicts.
-pub(crate) fn is_complete(status: &Value) -> bool {
-    array(status, "/connections/unknown").is_empty() && array(status, "/rules/incomplete").is_empty()
+pub(crate) fn is_complete(impact: &Impact) -> bool {
+    impact.connections.unknown.is_empty() && impact.rules.incomplete.is_empty()
 }
 
 /// `web1-eth0 ingress: tcp port 443 from 10.0.0.0/8`.

@@ -1,4 +1,5 @@
 //! The admin API below `/cluster/`, as nodes and `appliance ctl` share it: paths, headers and JSON bodies.
+//! [`queries`] has responses below `/apis/appliance/`.
 //!
 //! Both sides can have different versions. In a response, a missing field has a default, and an unknown field or enum
 //! value is no error. A node refuses a request with an unknown field, so a client omits a new field unless it is set.
@@ -11,6 +12,7 @@ pub mod kubeconfig;
 pub mod members;
 mod open_enum;
 pub mod path;
+pub mod queries;
 pub mod status;
 
 pub use open_enum::OpenEnum;

@@ -14,6 +14,7 @@ use appliance_analysis::impact::RuleImpact;
 use appliance_analysis::policy_tests::Check;
 use appliance_cluster::host;
 use appliance_cluster::records::feature_level::{self, REPLICAS};
+use appliance_protocol::queries::{Connections, UnknownNode};
 use appliance_registry::error::ApiError;
 use appliance_registry::options::Freshness;
 use appliance_registry::policy_cache::changes;
@@ -38,28 +39,11 @@ struct ImpactSpec {
     ssh_only: bool,
 }
 
-/// The denied connections of all nodes.
 #[derive(Default, Serialize)]
-struct ClusterConnections {
-    /// The number of nodes with a complete answer.
-    answered: usize,
-    /// The nodes with denied connections, first those with a session of the caller.
-    nodes: Vec<NodeConnections>,
-    /// The nodes without a complete answer.
-    unknown: Vec<UnknownNode>,
-}
-
-#[derive(Serialize)]
 struct NodeConnections {
     node: String,
     #[serde(flatten)]
     found: Found,
-}
-
-#[derive(Serialize)]
-struct UnknownNode {
-    node: String,
-    reason: String,
 }
 
 /// Only a caller who may change policy sees the addresses of connections, and can end them.
@@ -138,7 +122,7 @@ async fn ask_nodes(
     call: &Call<'_>,
     revision: u64,
     purpose: Purpose,
-) -> Result<ClusterConnections, ApiError> {
+) -> Result<Connections<NodeConnections>, ApiError> {
     let (cluster, time_limit) = (api.cluster(), purpose.time_limit());
     let nodes: BTreeSet<String> =
         cluster.records.members_local()?.into_iter().map(|member| member.name).collect();
@@ -154,7 +138,7 @@ async fn ask_nodes(
         let answer = answers.as_ref()?.get(node).cloned();
         answer.unwrap_or_else(|| Err(format!("did not answer within {}s", time_limit.as_secs())))
     };
-    let mut all = ClusterConnections::default();
+    let mut all = Connections::<NodeConnections>::default();
     for node in nodes {
         let mut found =
             reply(&node).unwrap_or_else(|reason| Found { problem: Some(reason), ..Found::default() });

@@ -13,6 +13,8 @@
 
 use std::collections::BTreeSet;
 
+use appliance_protocol::OpenEnum;
+use appliance_protocol::queries::{OperationResult, Outcome};
 use appliance_registry::error::ApiError;
 use appliance_registry::options::{DeleteOptions, FieldValidation, WriteOptions};
 use appliance_registry::warnings;
@@ -92,16 +94,16 @@ fn place(index: usize) -> String {
     format!("operations[{index}].object")
 }
 
-fn result(change: &Change, effect: Effect) -> Value {
+fn result(change: &Change, effect: Effect) -> OperationResult {
     let effect = match effect {
-        Effect::Created => "created",
-        Effect::Configured => "configured",
-        Effect::Unchanged => "unchanged",
-        Effect::Deleted => "deleted",
-        Effect::Deleting => "deleting",
+        Effect::Created => Outcome::Created,
+        Effect::Configured => Outcome::Configured,
+        Effect::Unchanged => Outcome::Unchanged,
+        Effect::Deleted => Outcome::Deleted,
+        Effect::Deleting => Outcome::Deleting,
     };
-    let key = &change.key;
-    json!({"kind": key.kind.name(), "namespace": key.namespace, "name": key.name, "result": effect})
+    let ResourceKey { kind, namespace, name } = change.key.clone();
+    OperationResult { kind: kind.name().to_owned(), namespace, name, result: OpenEnum::Known(effect) }
 }
 
 /// One answer for all refused operations. Its code is that of the first one.

@@ -14,7 +14,7 @@ use super::{client, count, decision, is_ssh_session, nodes, probe, report};
 use crate::api_path::{collection_path, with_query};
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
-use crate::commands::transaction::{self, Change, TransactionError};
+use crate::commands::transaction::{self, Change};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::summary::Effect;
@@ -124,22 +124,18 @@ fn check_decision(env: &Environment, client: &Client, flags: &TrialFlags) -> Res
 
 /// Lets the node check all changes, and returns those for the trial. The list is empty if no change has an effect.
 async fn to_try<'a>(client: &Client, changes: &'a [Change]) -> Result<Vec<&'a Change>, CommandError> {
-    match transaction::commit(client, changes, true).await {
-        Ok(results) if results.iter().all(|written| written.effect == Effect::Unchanged) => Ok(Vec::new()),
-        Ok(results) => {
-            // A trial can contain only policy, so unchanged objects of other kinds are left out.
-            let is_unchanged =
-                |index: usize| results.get(index).is_some_and(|written| written.effect == Effect::Unchanged);
-            let needed = changes.iter().enumerate().filter(|(index, change)| {
-                Kind::POLICY.contains(&change.target.kind) || !is_unchanged(*index)
-            });
-            Ok(needed.map(|(_, change)| change).collect())
-        }
-        Err(TransactionError::Request(error)) => Err(error.into()),
-        Err(TransactionError::Refused(refused)) => {
-            Err(CommandError(transaction::refusal("changed", &refused, changes)))
-        }
+    let results = transaction::commit(client, changes, true).await?;
+    if results.iter().all(|written| written.effect == Effect::Unchanged) {
+        return Ok(Vec::new());
     }
+    // A trial can contain only policy, so unchanged objects of other kinds are left out.
+    let is_unchanged =
+        |index: usize| results.get(index).is_some_and(|written| written.effect == Effect::Unchanged);
+    let needed = changes
+        .iter()
+        .enumerate()
+        .filter(|(index, change)| Kind::POLICY.contains(&change.target.kind) || !is_unchanged(*index));
+    Ok(needed.map(|(_, change)| change).collect())
 }
 
 fn trial(duration: Duration, changes: &[&Change]) -> Value {

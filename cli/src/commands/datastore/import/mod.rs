@@ -14,7 +14,7 @@ use crate::api_path::collection_path;
 use crate::args::Import;
 use crate::client::Client;
 use crate::commands::login_check;
-use crate::commands::transaction::{self, Change, TransactionError};
+use crate::commands::transaction::{self, Change};
 use crate::commands::writer::Written;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -32,14 +32,10 @@ pub(super) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStat
     // The summary names these kinds.
     env.console.warnings().ignore(Kind::ALL.iter().filter_map(|kind| kind.note()));
     login_check::warn(env, &client, changes.iter().cloned()).await;
-    let written = match transaction::commit(&client, &changes, args.dry_run).await {
-        Ok(written) => written,
-        Err(TransactionError::Request(error)) => return Err(error.into()),
-        Err(TransactionError::Refused(refused)) => {
-            let refusal = transaction::refusal("imported", &refused, &changes);
-            return Err(format!("{refusal}\nChange or remove them in the file, and import it again").into());
-        }
+    let describe = |why| {
+        format!("nothing was imported, because {why}\nChange or remove them in the file, and import it again")
     };
+    let written = transaction::commit_or(&client, &changes, args.dry_run, describe).await?;
     let suffix = if args.dry_run { " (server dry run)" } else { "" };
     env.console.out(&format!("Successfully imported {} resource(s){suffix}\n", changes.len()));
     env.console.out(&replaced(&changes, &written));
