@@ -12,6 +12,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::object;
+use crate::output::first_names;
 
 /// The status of a NodeReport. Unlike `NodeReportStatus`, it accepts the states of newer nodes.
 #[derive(Default, Deserialize)]
@@ -117,12 +118,7 @@ pub(crate) fn lines(found: &[NotEnforced]) -> Vec<String> {
         nodes.entry((object, reason)).or_default().push(node);
     }
     let line = |((object, reason), nodes): ((&str, &str), Vec<&str>)| {
-        let named = nodes.iter().take(NODES_MAX).copied().collect::<Vec<_>>().join(", ");
-        let more = match nodes.len().saturating_sub(NODES_MAX) {
-            0 => String::new(),
-            more => format!(" and {more} more"),
-        };
-        format!("{object} on {named}{more}: {reason}")
+        format!("{object} on {}: {reason}", first_names(nodes, NODES_MAX))
     };
     nodes.into_iter().map(line).collect()
 }

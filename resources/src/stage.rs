@@ -333,12 +333,6 @@ impl StageInfo {
     pub fn is_before_translation(&self) -> bool {
         matches!(self.policies, PolicyClass::Untracked | PolicyClass::PreDnat)
     }
-
-    /// Whether tunnel packets are dropped before any policy: those to the VXLAN port, and IPIP. Otherwise a workload could
-    /// send packets into the network of the cluster with any source address.
-    pub fn drops_tunnels(&self) -> bool {
-        self.endpoint == EndpointKind::Workload && !self.is_ingress()
-    }
 }
 
 impl OnAllow {

@@ -9,7 +9,7 @@ use appliance_resources::PolicyType;
 use appliance_resources::rule::verdict::Verdict;
 use serde::Deserialize;
 
-use super::{printable, test_report};
+use super::{first_names, printable, test_report};
 
 /// Endpoints that a line about verdicts names. The others are counted.
 const NAMED_MAX: usize = 4;
@@ -128,12 +128,7 @@ fn values(list: &[String]) -> String {
 }
 
 fn names(all: &BTreeSet<String>, limit: usize) -> String {
-    let named = all.iter().take(limit).map(String::as_str).collect::<Vec<_>>().join(", ");
-    match all.len().saturating_sub(limit) {
-        _ if all.is_empty() => "none".to_owned(),
-        0 => named,
-        others => format!("{named} and {others} more"),
-    }
+    if all.is_empty() { "none".to_owned() } else { first_names(all, limit) }
 }
 
 fn joined(lines: &[String]) -> String {

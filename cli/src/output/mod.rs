@@ -68,6 +68,16 @@ pub(crate) fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
+/// Names the first `limit` items, and counts the others: `a, b, c and 2 more`.
+pub(crate) fn first_names(names: impl IntoIterator<Item = impl AsRef<str>>, limit: usize) -> String {
+    let mut names = names.into_iter();
+    let named: Vec<String> = names.by_ref().take(limit).map(|name| name.as_ref().to_owned()).collect();
+    match names.count() {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -14,6 +14,7 @@ use crate::client::Client;
 use crate::cluster_status;
 use crate::exit::CommandError;
 use crate::node_reports::Report;
+use crate::output::first_names;
 
 /// How long the nodes have to begin. Most need less than a second.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -118,12 +119,8 @@ impl fmt::Display for Nodes {
         for refused in self.refused.iter().take(NAMED_MAX) {
             write!(formatter, "; {refused}")?;
         }
-        let more = |count: usize| match count.saturating_sub(NAMED_MAX) {
-            0 => String::new(),
-            more => format!(" and {more} more"),
-        };
         if self.refused.len() > NAMED_MAX {
-            write!(formatter, ";{} cannot enforce it", more(self.refused.len()))?;
+            write!(formatter, "; and {} more cannot enforce it", self.refused.len() - NAMED_MAX)?;
         }
         for (nodes, state) in [
             (&self.disabled, "cannot enforce any policy (Disabled)"),
@@ -131,8 +128,7 @@ impl fmt::Display for Nodes {
             (&self.silent, "did not answer"),
         ] {
             if !nodes.is_empty() {
-                let named = nodes[..nodes.len().min(NAMED_MAX)].join(", ");
-                write!(formatter, "; {named}{} {state}", more(nodes.len()))?;
+                write!(formatter, "; {} {state}", first_names(nodes, NAMED_MAX))?;
             }
         }
         Ok(())

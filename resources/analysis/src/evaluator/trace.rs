@@ -168,13 +168,6 @@ impl<'a> Evaluation<'a> {
     }
 }
 
-impl<'a> StageTrace<'a> {
-    /// The rule that decided, if a rule did.
-    pub fn deciding_rule(&self) -> Option<&Step<'a>> {
-        self.steps.last().filter(|_| self.reason == Reason::Rule)
-    }
-}
-
 /// The field of the rule, for example `source.notNets`.
 impl fmt::Display for Condition {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

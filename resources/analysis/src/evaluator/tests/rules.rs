@@ -38,7 +38,8 @@ fn last_stage_with_a_reason_has_decided() {
     let decided_by = |text: &str| {
         let evaluation = evaluator.evaluate(&packet(text));
         let last = evaluation.decided_by()?;
-        Some((last.stage.info().name, last.deciding_rule()?.policy.name.clone()))
+        let rule = last.steps.last().filter(|_| last.reason == crate::evaluator::Reason::Rule)?;
+        Some((last.stage.info().name, rule.policy.name.clone()))
     };
     let forwarded = decided_by("eth0 > eth1: 6 10.0.0.9:1000 > 10.0.1.9:443");
     assert_eq!(forwarded, Some(("forward-ingress", "p".to_owned())));
