@@ -10,7 +10,7 @@ use super::{
     definition::{APPLIANCE, Cell, KindInfo, NAME, always, wide},
     kind,
 };
-use crate::schema::{FieldType, Missing, Shape, object};
+use crate::schema::{FieldType, Missing, Shape, object, string_enum};
 
 kind! {
     /// What a host enforces now. It has the name of the host, which alone writes it.
@@ -174,46 +174,38 @@ object! {
     }
 }
 
-/// The state of the enforcement.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum EnforcementState {
-    /// The node has not received all objects yet. The last ruleset remains in force.
-    #[default]
-    WaitingForSync,
-    /// The reported revision is enforced.
-    Enforcing,
-    /// The kernel refused the last change. The ruleset before it remains in force.
-    Failed,
-    /// The node was started without enforcement.
-    Disabled,
-    /// An operator has opened the host for a limited time with `appliance disarm`.
-    Disarmed,
-}
+string_enum! {
+    /// The state of the enforcement.
+    #[derive(Default)]
+    pub enum EnforcementState {
+        /// The node has not received all objects yet. The last ruleset remains in force.
+        #[default]
+        WaitingForSync,
+        /// The reported revision is enforced.
+        Enforcing,
+        /// The kernel refused the last change. The ruleset before it remains in force.
+        Failed,
+        /// The node was started without enforcement.
+        Disabled,
+        /// An operator has opened the host for a limited time with `appliance disarm`.
+        Disarmed,
+    } or Default
 
-impl FieldType for EnforcementState {
-    const SHAPE: Shape = Shape::Enum(&["WaitingForSync", "Enforcing", "Failed", "Disabled", "Disarmed"]);
-    const MISSING: Missing = Missing::Default;
-}
-
-/// The state of a trial on one host.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum TrialState {
-    /// The host enforces the change.
-    InForce,
-    /// The time ended without a decision. The host enforces the stored policy.
-    Returned,
-    /// The kernel refused the change, or a setting in it cannot be tried. The host enforces the stored policy.
-    Refused,
-    /// The change is in the stored policy now.
-    Confirmed,
-    /// The trial was ended early. The host enforces the stored policy.
-    #[default]
-    Ended,
-}
-
-impl FieldType for TrialState {
-    const SHAPE: Shape = Shape::Enum(&["InForce", "Returned", "Refused", "Confirmed", "Ended"]);
-    const MISSING: Missing = Missing::Error;
+    /// The state of a trial on one host.
+    #[derive(Default)]
+    pub enum TrialState {
+        /// The host enforces the change.
+        InForce,
+        /// The time ended without a decision. The host enforces the stored policy.
+        Returned,
+        /// The kernel refused the change, or a setting in it cannot be tried. The host enforces the stored policy.
+        Refused,
+        /// The change is in the stored policy now.
+        Confirmed,
+        /// The trial was ended early. The host enforces the stored policy.
+        #[default]
+        Ended,
+    } or Error
 }
 
 /// The state of an endpoint.

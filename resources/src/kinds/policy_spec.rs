@@ -1,12 +1,10 @@
 //! The endpoints to which a policy applies, and its rules. All kinds of policies use these fields; each kind leaves out some.
 
-use serde::{Deserialize, Serialize};
-
 use super::definition::{AGE, Cell, Column, NAME, always, wide};
 use crate::field_error::{Cause, quoted_list};
 use crate::object_meta::ObjectMeta;
 use crate::rule::Rule;
-use crate::schema::{FieldType, Shape, object};
+use crate::schema::{Shape, object, string_enum};
 use crate::validate::rule::{check_rules, refuse_unenforced};
 use crate::validate::{Checker, ONLY_IN_RULES, name};
 use crate::{labels, number};
@@ -159,25 +157,19 @@ impl PolicySpec {
     }
 }
 
-/// A direction of a policy.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum PolicyType {
-    /// Packets to the endpoint.
-    #[default]
-    Ingress,
-    /// Packets from the endpoint.
-    Egress,
+string_enum! {
+    /// A direction of a policy.
+    #[derive(Default, PartialOrd, Ord, Hash)]
+    pub enum PolicyType {
+        /// Packets to the endpoint.
+        #[default]
+        Ingress,
+        /// Packets from the endpoint.
+        Egress,
+    }
 }
 
 impl PolicyType {
-    /// The names of all directions in manifests.
-    pub const NAMES: &'static [&'static str] = &["Ingress", "Egress"];
-
-    /// The name in manifests.
-    pub fn as_str(self) -> &'static str {
-        PolicyType::NAMES[self as usize]
-    }
-
     /// The path of the rules for this direction in a policy or a profile.
     pub fn rules_path(self) -> &'static str {
         match self {
@@ -185,8 +177,4 @@ impl PolicyType {
             PolicyType::Egress => "spec.egress",
         }
     }
-}
-
-impl FieldType for PolicyType {
-    const SHAPE: Shape = Shape::Enum(PolicyType::NAMES);
 }

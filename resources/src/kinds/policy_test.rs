@@ -1,8 +1,6 @@
 //! PolicyTest: connections that policy must allow or deny. A change of policy that breaks such a test is refused. This kind is not
 //! from Calico.
 
-use serde::{Deserialize, Serialize};
-
 use super::{
     Definition,
     definition::{AGE, APPLIANCE, Cell, KindInfo, NAME, Writers, always},
@@ -10,7 +8,7 @@ use super::{
 };
 use crate::{
     rule::{protocol::ProtocolName, verdict::Verdict},
-    schema::{FieldType, Missing, Shape, object},
+    schema::{FieldType, Missing, Shape, object, string_enum},
     validate::{Checker, is_net, name},
 };
 
@@ -128,19 +126,16 @@ object! {
     }
 }
 
-/// What happens to a change of policy that breaks a test.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum OnFailure {
-    /// The change is refused.
-    #[default]
-    Refuse,
-    /// The change is stored, and the answer has a warning.
-    Warn,
-}
-
-impl FieldType for OnFailure {
-    const SHAPE: Shape = Shape::Enum(&["Refuse", "Warn"]);
-    const MISSING: Missing = Missing::Default;
+string_enum! {
+    /// What happens to a change of policy that breaks a test.
+    #[derive(Default)]
+    pub enum OnFailure {
+        /// The change is refused.
+        #[default]
+        Refuse,
+        /// The change is stored, and the answer has a warning.
+        Warn,
+    } or Default
 }
 
 impl FieldType for Verdict {

@@ -1,6 +1,5 @@
 //! Tier: a group of policies, and the action for packets that match none of their rules.
 
-use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::{
@@ -10,7 +9,7 @@ use super::{
 };
 use crate::{
     number,
-    schema::{FieldType, Shape, object},
+    schema::{object, string_enum},
     validate::{Checker, name},
 };
 
@@ -97,25 +96,13 @@ pub fn built_in_values(name: &str) -> Option<(f64, TierAction)> {
     }
 }
 
-/// The action at the end of a tier, for packets to which one of its policies applies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum TierAction {
-    /// Drops the packet.
-    Deny,
-    /// Continues with the next tier.
-    Pass,
-}
-
-impl TierAction {
-    /// The names of all actions in manifests.
-    pub const NAMES: &'static [&'static str] = &["Deny", "Pass"];
-
-    /// The name in manifests.
-    pub fn as_str(self) -> &'static str {
-        TierAction::NAMES[self as usize]
+string_enum! {
+    /// The action at the end of a tier, for packets to which one of its policies applies.
+    #[derive(PartialOrd, Ord, Hash)]
+    pub enum TierAction {
+        /// Drops the packet.
+        Deny,
+        /// Continues with the next tier.
+        Pass,
     }
-}
-
-impl FieldType for TierAction {
-    const SHAPE: Shape = Shape::Enum(TierAction::NAMES);
 }

@@ -3,14 +3,13 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::definition::{AGE, APPLIANCE, Cell, KindInfo, NAME, Writers, always, wide};
 use super::{Definition, kind};
 use crate::duration::parse_duration;
 use crate::object_meta::OBJECT_BYTES_MAX;
-use crate::schema::{FieldType, Shape, object};
+use crate::schema::{object, string_enum};
 use crate::validate::Checker;
 
 /// Maximum number of objects in a trial.
@@ -176,34 +175,26 @@ impl TrialSpec {
     }
 }
 
-/// The decision about a trial.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum TrialDecision {
-    /// The objects are written.
-    Confirm,
-    /// The stored policy is in force again.
-    Abort,
-}
+string_enum! {
+    /// The decision about a trial.
+    pub enum TrialDecision {
+        /// The objects are written.
+        Confirm,
+        /// The stored policy is in force again.
+        Abort,
+    }
 
-impl FieldType for TrialDecision {
-    const SHAPE: Shape = Shape::Enum(&["Confirm", "Abort"]);
-}
-
-/// The state of a trial in the store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum TrialPhase {
-    /// The hosts enforce the change.
-    Open,
-    /// The objects are in the store.
-    Confirmed,
-    /// A user has ended the trial.
-    Aborted,
-    /// There was no decision in time.
-    Expired,
-}
-
-impl FieldType for TrialPhase {
-    const SHAPE: Shape = Shape::Enum(&["Open", "Confirmed", "Aborted", "Expired"]);
+    /// The state of a trial in the store.
+    pub enum TrialPhase {
+        /// The hosts enforce the change.
+        Open,
+        /// The objects are in the store.
+        Confirmed,
+        /// A user has ended the trial.
+        Aborted,
+        /// There was no decision in time.
+        Expired,
+    }
 }
 
 #[cfg(test)]

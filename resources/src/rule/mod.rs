@@ -4,13 +4,12 @@
 //! and [`cidr`] are the values in rules. Ranges and selectors are kept as the operator wrote them. Validation checks
 //! them, and the enforcer parses them again.
 
-use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::labels::Labels;
 use crate::rule::port::Port;
 use crate::rule::protocol::Protocol;
-use crate::schema::{FieldType, Missing, Shape, object};
+use crate::schema::{Shape, object, string_enum};
 
 pub mod cidr;
 pub mod overlap;
@@ -18,39 +17,26 @@ pub mod port;
 pub mod protocol;
 pub mod verdict;
 
-/// What a rule does with a matching packet.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Action {
-    /// Accepts the packet for this endpoint and direction.
-    Allow,
-    /// Drops the packet.
-    #[default]
-    Deny,
-    /// Writes a line to the kernel log, and continues with the next rule.
-    Log,
-    /// Skips the rest of the tier or of the profile.
-    Pass,
-}
-
-impl Action {
-    /// The names of all actions in manifests.
-    pub const NAMES: &'static [&'static str] = &["Allow", "Deny", "Log", "Pass"];
-
-    /// The name in manifests.
-    pub fn as_str(self) -> &'static str {
-        Action::NAMES[self as usize]
-    }
+string_enum! {
+    /// What a rule does with a matching packet.
+    #[derive(Default, PartialOrd, Ord, Hash)]
+    pub enum Action {
+        /// Accepts the packet for this endpoint and direction.
+        Allow,
+        /// Drops the packet.
+        #[default]
+        Deny,
+        /// Writes a line to the kernel log, and continues with the next rule.
+        Log,
+        /// Skips the rest of the tier or of the profile.
+        Pass,
+    } or Error
 }
 
 impl std::fmt::Display for Action {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str(self.as_str())
     }
-}
-
-impl FieldType for Action {
-    const SHAPE: Shape = Shape::Enum(Action::NAMES);
-    const MISSING: Missing = Missing::Error;
 }
 
 object! {

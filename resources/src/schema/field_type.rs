@@ -115,3 +115,29 @@ macro_rules! object {
 }
 
 pub(crate) use object;
+
+/// Declares enums whose variants are strings in JSON, with their schema. `or` names the [`Missing`] of a field, if it is not `Empty`.
+macro_rules! string_enum {
+    ($(
+        $(#[$($about:tt)+])+
+        pub enum $name:ident { $($(#[$($attribute:tt)+])+ $variant:ident),+ $(,)? } $(or $missing:ident)?
+    )+) => {$(
+        $(#[$($about)+])+
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+        pub enum $name { $($(#[$($attribute)+])+ $variant),+ }
+
+        impl $name {
+            /// The name in manifests.
+            pub fn as_str(self) -> &'static str {
+                match self { $($name::$variant => stringify!($variant)),+ }
+            }
+        }
+
+        impl crate::schema::FieldType for $name {
+            const SHAPE: crate::schema::Shape = crate::schema::Shape::Enum(&[$(stringify!($variant)),+]);
+            $(const MISSING: crate::schema::Missing = crate::schema::Missing::$missing;)?
+        }
+    )+};
+}
+
+pub(crate) use string_enum;

@@ -16,7 +16,7 @@ use serde_json::{Map, Value};
 
 use self::unknown_fields::UnknownField;
 pub(crate) use self::{
-    field_type::{FieldType, Missing, is_omitted, object},
+    field_type::{FieldType, Missing, is_omitted, object, string_enum},
     text_check::is_correct_text,
 };
 use crate::field_error::{Cause, FieldErrors, ValueError, quoted_list};
