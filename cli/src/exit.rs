@@ -1,6 +1,5 @@
 //! How a command ends: with an exit status, or with an error.
 
-use crate::config::ConfigError;
 use crate::error::ClientError;
 
 /// The result of a command that has printed its output. `lib.rs` turns it into the exit code.
@@ -28,12 +27,6 @@ pub(crate) struct CommandError(pub(crate) String);
 
 impl From<ClientError> for CommandError {
     fn from(error: ClientError) -> CommandError {
-        CommandError(error.to_string())
-    }
-}
-
-impl From<ConfigError> for CommandError {
-    fn from(error: ConfigError) -> CommandError {
         CommandError(error.to_string())
     }
 }

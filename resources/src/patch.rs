@@ -19,28 +19,15 @@ pub enum PatchError {
     /// The patch is not a list of operations.
     #[error("not a JSON patch: {0}")]
     Malformed(String),
-    /// The patch has too many operations.
-    #[error("the patch has {count} operations, the limit is {OPERATIONS_MAX}; send several patches")]
-    TooLong {
-        /// The number of operations.
-        count: usize,
-    },
-    /// The document would become too large or too deep.
-    #[error("operation {operation} would make the document too large or too deep")]
-    TooLarge {
-        /// The number of the operation, from 0.
-        operation: usize,
-    },
+    /// The patch has this number of operations, which is too many.
+    #[error("the patch has {0} operations, the limit is {OPERATIONS_MAX}; send several patches")]
+    TooLong(usize),
+    /// The operation with this number, from 0, would make the document too large or too deep.
+    #[error("operation {0} would make the document too large or too deep")]
+    TooLarge(usize),
     /// An operation failed, because its path does not exist or its test is false.
-    #[error("operation {operation} at {path:?}: {reason}")]
-    Failed {
-        /// The number of the operation, from 0.
-        operation: usize,
-        /// The path of the operation.
-        path: String,
-        /// The reason.
-        reason: String,
-    },
+    #[error("{0}")]
+    Failed(String),
 }
 
 /// Applies a merge patch: objects are merged, `null` deletes a member, and other values replace it.
@@ -66,7 +53,7 @@ pub fn merge(document: &mut Value, patch: &Value) {
 /// Applies all operations of a JSON patch, or none.
 pub fn json(document: &mut Value, patch: &Value) -> Result<(), PatchError> {
     if let Some(count) = patch.as_array().map(Vec::len).filter(|count| *count > OPERATIONS_MAX) {
-        return Err(PatchError::TooLong { count });
+        return Err(PatchError::TooLong(count));
     }
     let patch: Patch =
         serde_json::from_value(patch.clone()).map_err(|error| PatchError::Malformed(error.to_string()))?;
@@ -75,14 +62,11 @@ pub fn json(document: &mut Value, patch: &Value) -> Result<(), PatchError> {
     for (index, operation) in patch.0.iter().enumerate() {
         moved += moved_bytes(&changed, operation);
         if moved > MOVED_BYTES_MAX || depth_after(&changed, operation) > DEPTH_MAX {
-            return Err(PatchError::TooLarge { operation: index });
+            return Err(PatchError::TooLarge(index));
         }
         json_patch::patch(&mut changed, std::slice::from_ref(operation)).map_err(|error| {
-            PatchError::Failed {
-                operation: index,
-                path: operation.path().to_string(),
-                reason: error.kind.to_string(),
-            }
+            let path = operation.path().as_str();
+            PatchError::Failed(format!("operation {index} at {path:?}: {}", error.kind))
         })?;
     }
     *document = changed;
@@ -172,10 +156,7 @@ mod tests {
     fn patch_with_too_many_operations_is_refused() {
         let patch = |count: usize| Value::Array(vec![json!({"op": "test", "path": "/a", "value": 1}); count]);
         assert_eq!(json(&mut json!({"a": 1}), &patch(OPERATIONS_MAX)), Ok(()));
-        assert_eq!(
-            json(&mut json!({"a": 1}), &patch(OPERATIONS_MAX + 1)),
-            Err(PatchError::TooLong { count: 10_001 })
-        );
+        assert_eq!(json(&mut json!({"a": 1}), &patch(OPERATIONS_MAX + 1)), Err(PatchError::TooLong(10_001)));
     }
 
     #[test]

@@ -9,18 +9,7 @@ use appliance_resources::yaml;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::{ConfigError, Credentials, ReadFile, Remote, endpoints, read_text_file};
-
-/// What is wrong with a connection file.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ConfigFileError {
-    #[error("failed to parse config as YAML/JSON: {0}")]
-    Syntax(String),
-    #[error("invalid config file: unknown APIVersion '{0}'")]
-    ApiVersion(String),
-    #[error("invalid config file: expected kind 'CalicoAPIConfig', got '{0}'")]
-    Kind(String),
-}
+use super::{Credentials, ReadFile, Remote, endpoints, read_text_file};
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -55,15 +44,17 @@ pub(crate) struct ConfigFile {
 }
 
 /// Parses the text of the file at `path`.
-pub(crate) fn parse(path: &Path, text: &[u8]) -> Result<ConfigFile, ConfigError> {
-    let at = |line, source| ConfigError::ConfigFile { path: path.to_path_buf(), line, source };
+pub(crate) fn parse(path: &Path, text: &[u8]) -> Result<ConfigFile, String> {
+    let at = |line, why| format!("syntax error in {}: {why} (line {line})", path.display());
     let (document, node) = yaml::deserialize::<Document>(text)
-        .map_err(|error| at(error.line, ConfigFileError::Syntax(error.message)))?;
+        .map_err(|error| at(error.line, format!("failed to parse config as YAML/JSON: {}", error.message)))?;
     if document.api_version != "projectcalico.org/v3" {
-        return Err(at(node.line_of("apiVersion"), ConfigFileError::ApiVersion(document.api_version)));
+        let why = format!("invalid config file: unknown APIVersion '{}'", document.api_version);
+        return Err(at(node.line_of("apiVersion"), why));
     }
     if document.kind != "CalicoAPIConfig" {
-        return Err(at(node.line_of("kind"), ConfigFileError::Kind(document.kind)));
+        let why = format!("invalid config file: expected kind 'CalicoAPIConfig', got '{}'", document.kind);
+        return Err(at(node.line_of("kind"), why));
     }
     Ok(ConfigFile { path: path.to_path_buf(), spec: document.spec.unwrap_or_default() })
 }
@@ -78,10 +69,10 @@ impl ConfigFile {
     }
 
     /// The cluster that `apiEndpoints` names.
-    pub(crate) fn remote(&self, read: ReadFile) -> Result<Option<Remote>, ConfigError> {
+    pub(crate) fn remote(&self, read: ReadFile) -> Result<Option<Remote>, String> {
         let Some(list) = &self.spec.api_endpoints else { return Ok(None) };
-        let ca = self.spec.api_ca_cert_file.as_deref();
-        let ca = ca.ok_or_else(|| ConfigError::MissingCaFile(self.path.clone()))?;
+        let (path, ca) = (self.path.display(), self.spec.api_ca_cert_file.as_deref());
+        let ca = ca.ok_or_else(|| format!("{path}: apiEndpoints needs apiCACertFile"))?;
         let credentials = match (&self.spec.api_token, &self.spec.api_cert_file, &self.spec.api_key_file) {
             (Some(token), _, _) => Credentials::Token(token.clone()),
             (None, Some(chain), Some(key)) => Credentials::Certificate {
@@ -89,7 +80,7 @@ impl ConfigFile {
                 key: read_text_file(key, read)?,
             },
             (None, None, None) => Credentials::None,
-            _ => return Err(ConfigError::IncompleteCertificate(self.path.clone())),
+            _ => return Err(format!("{path}: apiCertFile and apiKeyFile are needed together")),
         };
         let ca = read_text_file(ca, read)?;
         Ok(Some(Remote { endpoints: endpoints(list)?, ca, server_name: None, credentials }))

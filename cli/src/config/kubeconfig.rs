@@ -10,26 +10,7 @@ use base64::Engine;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{ConfigError, Credentials, ReadFile, Remote, endpoints, read_file, read_text_file};
-
-/// What is wrong with a kubeconfig.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum KubeconfigError {
-    #[error("not a kubeconfig: {0}")]
-    Syntax(String),
-    #[error("no current-context is set")]
-    NoContext,
-    #[error("no {0} named '{1}'")]
-    Missing(&'static str, String),
-    #[error("the cluster has no certificate-authority, so the server cannot be verified")]
-    NoAuthority,
-    #[error("{0} is not supported")]
-    Unsupported(&'static str),
-    #[error("{0} is not base64")]
-    Base64(&'static str),
-    #[error(transparent)]
-    Server(Box<ConfigError>),
-}
+use super::{Credentials, ReadFile, Remote, endpoints, read_file, read_text_file};
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -86,20 +67,21 @@ struct User {
 }
 
 /// Reads the cluster of the current context. Relative paths start at the folder of the kubeconfig.
-pub(crate) fn read(path: &Path, read: ReadFile) -> Result<Remote, ConfigError> {
-    let at_line = |line, source| ConfigError::Kubeconfig { path: path.to_path_buf(), line, source };
+pub(crate) fn read(path: &Path, read: ReadFile) -> Result<Remote, String> {
+    let at_line = |line, why| format!("{}: {why} (line {line})", path.display());
     let (file, node) = yaml::deserialize::<Kubeconfig>(&read_file(path, read)?)
-        .map_err(|error| at_line(error.line, KubeconfigError::Syntax(error.message)))?;
-    let at = |parent: &str, field: &str, source| at_line(node.line_of(&format!("{parent}.{field}")), source);
+        .map_err(|error| at_line(error.line, format!("not a kubeconfig: {}", error.message)))?;
+    let at = |parent: &str, field: &str, why| at_line(node.line_of(&format!("{parent}.{field}")), why);
     let name = file.current_context.filter(|name| !name.is_empty());
-    let context =
-        name.ok_or(KubeconfigError::NoContext).and_then(|name| find(file.contexts, "context", name));
+    let context = name
+        .ok_or("no current-context is set".to_owned())
+        .and_then(|name| find(file.contexts, "context", name));
     let (context, in_context) = context.map_err(|error| at("", "current-context", error))?;
     let (cluster, in_cluster) =
         find(file.clusters, "cluster", context.cluster).map_err(|error| at(&in_context, "cluster", error))?;
     let (user, in_user) =
         find(file.users, "user", context.user).map_err(|error| at(&in_context, "user", error))?;
-    let unsupported = |parent: &str, field| at(parent, field, KubeconfigError::Unsupported(field));
+    let unsupported = |parent: &str, field| at(parent, field, format!("{field} is not supported"));
     if cluster.insecure_skip_tls_verify {
         return Err(unsupported(&in_cluster, "insecure-skip-tls-verify"));
     }
@@ -107,11 +89,9 @@ pub(crate) fn read(path: &Path, read: ReadFile) -> Result<Remote, ConfigError> {
         return Err(unsupported(&in_user, "exec"));
     }
     let folder = path.parent().unwrap_or(Path::new("."));
-    let pem = |data: &Option<String>, file: &Option<PathBuf>, parent: &str, name: &'static str| match (
-        data, file,
-    ) {
+    let pem = |data: &Option<String>, file: &Option<PathBuf>, parent: &str, name: &str| match (data, file) {
         (Some(data), _) => {
-            decode(data).ok_or_else(|| at(parent, name, KubeconfigError::Base64(name))).map(Some)
+            decode(data).ok_or_else(|| at(parent, name, format!("{name} is not base64"))).map(Some)
         }
         (None, Some(file)) => read_text_file(&folder.join(file), read).map(Some),
         (None, None) => Ok(None),
@@ -122,7 +102,13 @@ pub(crate) fn read(path: &Path, read: ReadFile) -> Result<Remote, ConfigError> {
         &in_cluster,
         "certificate-authority-data",
     )?
-    .ok_or_else(|| at(&in_cluster, "", KubeconfigError::NoAuthority))?;
+    .ok_or_else(|| {
+        at(
+            &in_cluster,
+            "",
+            "the cluster has no certificate-authority, so the server cannot be verified".into(),
+        )
+    })?;
     let chain =
         pem(&user.client_certificate_data, &user.client_certificate, &in_user, "client-certificate-data")?;
     let key = pem(&user.client_key_data, &user.client_key, &in_user, "client-key-data")?;
@@ -135,13 +121,12 @@ pub(crate) fn read(path: &Path, read: ReadFile) -> Result<Remote, ConfigError> {
         }
         _ => Credentials::None,
     };
-    let endpoints = all_endpoints(&cluster)
-        .map_err(|error| at(&in_cluster, "server", KubeconfigError::Server(error.into())))?;
+    let endpoints = all_endpoints(&cluster).map_err(|error| at(&in_cluster, "server", error))?;
     Ok(Remote { endpoints, ca, server_name: cluster.tls_server_name, credentials })
 }
 
 /// The server, then the other servers from the extension.
-fn all_endpoints(cluster: &Cluster) -> Result<Vec<super::Endpoint>, ConfigError> {
+fn all_endpoints(cluster: &Cluster) -> Result<Vec<super::Endpoint>, String> {
     let mut all = endpoints(&cluster.server)?;
     let ours = cluster.extensions.iter().filter(|named| named.name == EXTENSION);
     let servers = ours.filter_map(|named| named.value.get("servers")?.as_array()).flatten();
@@ -156,9 +141,9 @@ fn all_endpoints(cluster: &Cluster) -> Result<Vec<super::Endpoint>, ConfigError>
 }
 
 /// The entry with this name, and its path in the file.
-fn find<T>(list: Vec<Named<T>>, kind: &'static str, name: String) -> Result<(T, String), KubeconfigError> {
+fn find<T>(list: Vec<Named<T>>, kind: &str, name: String) -> Result<(T, String), String> {
     let found = list.into_iter().enumerate().find(|(_, entry)| entry.name == name);
-    let (index, entry) = found.ok_or(KubeconfigError::Missing(kind, name))?;
+    let (index, entry) = found.ok_or_else(|| format!("no {kind} named '{name}'"))?;
     Ok((entry.value, format!("{kind}s[{index}].{kind}")))
 }
 

@@ -14,9 +14,6 @@ use appliance_resources::text;
 
 use crate::args::ConnectionFlags;
 
-pub(crate) use calicoctl_cfg::ConfigFileError;
-pub(crate) use kubeconfig::KubeconfigError;
-
 /// The default socket of a node.
 pub(crate) const DEFAULT_SOCKET: &str = "/run/appliance/appliance.sock";
 /// The default connection file of calicoctl.
@@ -91,35 +88,6 @@ pub(crate) struct Resolved {
     pub(crate) warnings: Vec<String>,
 }
 
-/// Why no connection can be chosen.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ConfigError {
-    #[error("--socket cannot be combined with --kubeconfig or --server")]
-    ConflictingFlags,
-    #[error(
-        "APPLIANCE_SOCKET cannot be combined with APPLIANCE_KUBECONFIG or APPLIANCE_SERVER; unset one, or use a flag"
-    )]
-    ConflictingVariables,
-    #[error("Error reading config file: {}", .0.display())]
-    Unreadable(PathBuf),
-    #[error("{}: {source}", path.display())]
-    Read { path: PathBuf, source: io::Error },
-    #[error("syntax error in {}: {source} (line {line})", path.display())]
-    ConfigFile { path: PathBuf, line: usize, source: ConfigFileError },
-    #[error("{}: {source} (line {line})", path.display())]
-    Kubeconfig { path: PathBuf, line: usize, source: KubeconfigError },
-    #[error("invalid server address '{url}': {reason}; an example is https://node1:6443")]
-    Url { url: String, reason: &'static str },
-    #[error(
-        "--server needs the CA of the cluster and credentials: add --kubeconfig PATH (a node writes one at its first start)"
-    )]
-    MissingCa,
-    #[error("{}: apiEndpoints needs apiCACertFile", .0.display())]
-    MissingCaFile(PathBuf),
-    #[error("{}: apiCertFile and apiKeyFile are needed together", .0.display())]
-    IncompleteCertificate(PathBuf),
-}
-
 /// Reads a file. Tests pass in files from memory.
 pub(crate) type ReadFile<'a> = &'a dyn Fn(&Path) -> io::Result<Vec<u8>>;
 
@@ -128,14 +96,14 @@ pub(crate) fn resolve(
     flags: &ConnectionFlags,
     environment: &EnvironmentVariables,
     read: ReadFile,
-) -> Result<Resolved, ConfigError> {
+) -> Result<Resolved, String> {
     let file = calicoctl_file(flags.config.as_deref(), read)?;
     let warnings: Vec<String> = file.iter().filter_map(calicoctl_cfg::ConfigFile::warning).collect();
     let found = |connection| Ok(Resolved { connection, warnings });
 
     let remote_flags = flags.server.is_some() || flags.kubeconfig.is_some();
     if flags.socket.is_some() && remote_flags {
-        return Err(ConfigError::ConflictingFlags);
+        return Err("--socket cannot be combined with --kubeconfig or --server".into());
     }
     if let Some(socket) = &flags.socket {
         return found(Connection::Socket(socket.clone()));
@@ -155,7 +123,7 @@ pub(crate) fn resolve(
     }
     let environment_remote = environment.server.is_some() || environment_kubeconfig.is_some();
     if environment.socket.is_some() && environment_remote {
-        return Err(ConfigError::ConflictingVariables);
+        return Err("APPLIANCE_SOCKET cannot be combined with APPLIANCE_KUBECONFIG or APPLIANCE_SERVER; unset one, or use a flag".into());
     }
     if let Some(socket) = &environment.socket {
         return found(Connection::Socket(PathBuf::from(socket)));
@@ -175,12 +143,12 @@ pub(crate) fn resolve(
 fn remote_connection(
     server: Option<&str>,
     kubeconfig: Option<&Path>,
-    file: impl FnOnce() -> Result<Option<Remote>, ConfigError>,
+    file: impl FnOnce() -> Result<Option<Remote>, String>,
     read: ReadFile,
-) -> Result<Connection, ConfigError> {
+) -> Result<Connection, String> {
     let base = match kubeconfig {
         Some(path) => kubeconfig::read(path, read)?,
-        None => file()?.ok_or(ConfigError::MissingCa)?,
+        None => file()?.ok_or("--server needs the CA of the cluster and credentials: add --kubeconfig PATH (a node writes one at its first start)")?,
     };
     match server {
         Some(server) => Ok(Connection::Tls(Remote { endpoints: endpoints(server)?, ..base })),
@@ -192,23 +160,23 @@ fn remote_connection(
 fn calicoctl_file(
     explicit: Option<&Path>,
     read: ReadFile,
-) -> Result<Option<calicoctl_cfg::ConfigFile>, ConfigError> {
+) -> Result<Option<calicoctl_cfg::ConfigFile>, String> {
     let path = explicit.unwrap_or(Path::new(DEFAULT_CONFIG));
     let text = match (read(path), explicit) {
         (Ok(text), _) => text,
-        (Err(_), Some(_)) => return Err(ConfigError::Unreadable(path.to_path_buf())),
+        (Err(_), Some(_)) => return Err(format!("Error reading config file: {}", path.display())),
         (Err(_), None) => return Ok(None),
     };
     calicoctl_cfg::parse(path, &text).map(Some)
 }
 
 /// Parses a comma-separated list of `https://host[:port]`.
-fn endpoints(list: &str) -> Result<Vec<Endpoint>, ConfigError> {
+fn endpoints(list: &str) -> Result<Vec<Endpoint>, String> {
     list.split(',').map(|url| endpoint(url.trim())).collect()
 }
 
-fn endpoint(url: &str) -> Result<Endpoint, ConfigError> {
-    let bad = |reason| ConfigError::Url { url: url.to_string(), reason };
+fn endpoint(url: &str) -> Result<Endpoint, String> {
+    let bad = |reason| format!("invalid server address '{url}': {reason}; an example is https://node1:6443");
     let uri: http::Uri = url.parse().map_err(|_| bad("it is not a URL"))?;
     match uri.scheme_str() {
         Some("https") => {}
@@ -226,12 +194,12 @@ fn endpoint(url: &str) -> Result<Endpoint, ConfigError> {
 }
 
 /// Reads a file that another file names.
-fn read_file(path: &Path, read: ReadFile) -> Result<Vec<u8>, ConfigError> {
-    read(path).map_err(|source| ConfigError::Read { path: path.to_path_buf(), source })
+fn read_file(path: &Path, read: ReadFile) -> Result<Vec<u8>, String> {
+    read(path).map_err(|error| format!("{}: {error}", path.display()))
 }
 
 /// Reads a certificate, a key or a token, in the encoding in which it was saved.
-fn read_text_file(path: &Path, read: ReadFile) -> Result<Vec<u8>, ConfigError> {
+fn read_text_file(path: &Path, read: ReadFile) -> Result<Vec<u8>, String> {
     let bytes = read_file(path, read)?;
     Ok(text::decode(&bytes).map_or(bytes, String::into_bytes))
 }

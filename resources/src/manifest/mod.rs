@@ -68,19 +68,25 @@ pub struct ManifestError {
 }
 
 /// The errors that a manifest can have. `ctl` has its own texts for some of them.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum Problem {
     /// The text is no YAML, or has duplicate keys.
+    #[error("{0}")]
     Syntax(String),
     /// The document is too large.
+    #[error("the document has {0} bytes, the limit is {DOCUMENT_BYTES_MAX}; split it")]
     TooLarge(usize),
     /// The document is neither an object nor a list of objects.
+    #[error("expected an object with apiVersion and kind, or a list of them")]
     NotAnObject,
     /// The object has no kind.
+    #[error("kind is missing")]
     KindMissing,
     /// The object has this kind, but no version.
+    #[error("apiVersion is missing; {}", hint("", .0))]
     VersionMissing(String),
     /// The kind or its version is unknown.
+    #[error("unknown resource type ({kind}) and/or version ({api_version}); {}", hint(.api_version, .kind))]
     UnknownKind {
         /// The `apiVersion` of the object.
         api_version: String,
@@ -88,10 +94,13 @@ pub enum Problem {
         kind: String,
     },
     /// The object has an unknown field with this path.
+    #[error("field in document is not recognized or is in the wrong location: {0}")]
     UnknownField(String),
     /// A field has an invalid value.
+    #[error("{0}")]
     Field(FieldError),
     /// There are more errors than are reported.
+    #[error("there are more errors, which are not shown")]
     MoreErrors,
 }
 
@@ -106,34 +115,6 @@ impl fmt::Display for ManifestError {
 }
 
 impl std::error::Error for ManifestError {}
-
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Problem::Syntax(message) => f.write_str(message),
-            Problem::TooLarge(bytes) => {
-                write!(f, "the document has {bytes} bytes, the limit is {DOCUMENT_BYTES_MAX}; split it")
-            }
-            Problem::NotAnObject => {
-                f.write_str("expected an object with apiVersion and kind, or a list of them")
-            }
-            Problem::KindMissing => f.write_str("kind is missing"),
-            Problem::VersionMissing(kind) => write!(f, "apiVersion is missing; {}", hint("", kind)),
-            Problem::UnknownKind { api_version, kind } => {
-                write!(
-                    f,
-                    "unknown resource type ({kind}) and/or version ({api_version}); {}",
-                    hint(api_version, kind)
-                )
-            }
-            Problem::UnknownField(path) => {
-                write!(f, "field in document is not recognized or is in the wrong location: {path}")
-            }
-            Problem::Field(error) => error.fmt(f),
-            Problem::MoreErrors => f.write_str("there are more errors, which are not shown"),
-        }
-    }
-}
 
 /// Suggests a correction for an unknown kind or version.
 pub fn hint(api_version: &str, kind: &str) -> String {

@@ -109,23 +109,14 @@ fn is_profile_name(name: &str) -> bool {
 /// The message if no endpoint matches, or several. It is different for each verb.
 fn no_single_match(filter: &Filter, change: Change, none: bool) -> Answer {
     let id = filter.endpoint.as_deref().unwrap_or_default();
+    let not_found = wrapped_text::render("Endpoint could not be found.");
     let text = match (none, change) {
         (true, Change::Append) => {
             let unknown = wrapped_text::render(&format!("Endpoint {id} is unknown to Calico."));
             format!("Failed to append profiles to endpoint.\n\n{unknown}")
         }
-        (true, Change::Remove) => {
-            format!(
-                "Failed to remove profiles from endpoint.\n\n{}",
-                wrapped_text::render("Endpoint could not be found.")
-            )
-        }
-        (true, Change::Set) => {
-            format!(
-                "Failed to set profiles for endpoint.\n\n{}",
-                wrapped_text::render("Endpoint could not be found.")
-            )
-        }
+        (true, Change::Remove) => format!("Failed to remove profiles from endpoint.\n\n{not_found}"),
+        (true, Change::Set) => format!("Failed to set profiles for endpoint.\n\n{not_found}"),
         (false, Change::Remove) => SEVERAL_MATCHES.replace("  ", " ") + "\n",
         (false, _) => wrapped_text::render(SEVERAL_MATCHES),
     };
