@@ -182,6 +182,12 @@ pub(crate) fn text(object: &Value, pointer: &str) -> String {
     }
 }
 
+/// The entries of a map of strings, such as labels, as `key=value`.
+pub(crate) fn pairs(object: &Value, pointer: &str) -> Vec<String> {
+    let entries = object.pointer(pointer).and_then(Value::as_object).into_iter().flatten();
+    entries.map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default())).collect()
+}
+
 /// The items of a list object.
 pub(crate) fn items(list: &Value) -> &[Value] {
     array(list, "/items")

@@ -87,8 +87,7 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
     }
     // A broken test must not hide the difference.
     env.skip_tests = Some("diff".to_owned());
-    let mut client = env.client()?;
-    client.set_session((env.ssh_connection)());
+    let client = env.client()?;
     let mut status = ExitStatus::Success;
     for manifest in &manifests {
         match difference(&client, manifest, &manifests).await {
@@ -117,9 +116,9 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
     if args.impact {
         let objects: Vec<&Value> = manifests.iter().map(|manifest| &manifest.object).collect();
         let answer = client.create(IMPACTS, &json!({"spec": {"objects": objects}})).await?;
-        let status = decode(&answer["status"])?;
-        env.console.out(&impact::render(&status));
-        if args.strict && !impact::is_complete(&status) {
+        let impact = decode(&answer["status"])?;
+        env.console.out(&impact::render(&impact));
+        if args.strict && !impact::is_complete(&impact) {
             return Err("the impact is not completely known".into());
         }
     }

@@ -9,7 +9,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::go_float::go_float;
 use crate::duration::humanize;
-use crate::object::{array, text};
+use crate::object::{self, array, text};
 
 /// Longer lists are cut, as in calicoctl.
 const LIST_CHARACTERS_MAX: usize = 80;
@@ -84,9 +84,7 @@ fn truncated(cell: String) -> String {
 }
 
 fn pairs(object: &Value, pointer: &str) -> String {
-    let Some(labels) = object.pointer(pointer).and_then(Value::as_object) else { return String::new() };
-    let mut pairs: Vec<String> =
-        labels.iter().map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default())).collect();
+    let mut pairs = object::pairs(object, pointer);
     pairs.sort();
     pairs.join(",")
 }

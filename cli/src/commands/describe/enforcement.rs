@@ -79,23 +79,8 @@ impl Reports {
         self.reports.iter().filter_map(row).collect()
     }
 
-    /// One row for each endpoint that a policy or profile selects.
+    /// One row for each endpoint that a policy or profile selects, with its node. `newest` is the policy, or an object that it uses.
     pub(super) fn endpoints(
-        &self,
-        kind: Kind,
-        object: &Value,
-        selected: &[(Kind, &Value)],
-    ) -> Vec<Vec<String>> {
-        let row = |(endpoint_kind, endpoint): &(Kind, &Value)| {
-            let enforcement = self.policy(kind, object, *endpoint_kind, endpoint, object);
-            let place = [id(*endpoint_kind, endpoint), text(endpoint, "/spec/node")];
-            place.into_iter().chain(enforcement.cells()).collect()
-        };
-        selected.iter().map(row).collect()
-    }
-
-    /// One row for each endpoint of a policy, with its node. `newest` is an object that the policy uses.
-    pub(super) fn hosts(
         &self,
         kind: Kind,
         policy: &Value,
@@ -104,7 +89,8 @@ impl Reports {
     ) -> Vec<Vec<String>> {
         let row = |(endpoint_kind, endpoint): &(Kind, &Value)| {
             let enforcement = self.policy(kind, policy, *endpoint_kind, endpoint, newest);
-            std::iter::once(text(endpoint, "/spec/node")).chain(enforcement.cells()).collect()
+            let place = [id(*endpoint_kind, endpoint), text(endpoint, "/spec/node")];
+            place.into_iter().chain(enforcement.cells()).collect()
         };
         selected.iter().map(row).collect()
     }

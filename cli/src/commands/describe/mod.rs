@@ -18,7 +18,7 @@ use crate::commands::{kind, kind_and_names};
 use crate::environment::Environment;
 use crate::error::{ClientError, own_cause};
 use crate::exit::{CommandError, ExitStatus};
-use crate::object::{self, NamespaceFlags, text};
+use crate::object::{self, NamespaceFlags, pairs, text};
 use crate::output::table::Table;
 use enforcement::Reports;
 use relations::Objects;
@@ -114,31 +114,27 @@ async fn describe(reader: &Reader, target: &ResourceKey) -> Result<String, Clien
         text += &table("Used by", &["POLICY", "RULES"], users.iter().map(|user| user.row()).collect());
         let hosts = users.iter().flat_map(|user| {
             let selected = relations::selected(&endpoints, &profiles, user.kind, user.policy);
-            reports.hosts(user.kind, user.policy, &object, &selected)
+            reports.endpoints(user.kind, user.policy, &object, &selected)
         });
-        let mut hosts: Vec<_> = hosts.collect();
+        // This table has no column for the endpoint.
+        let mut hosts: Vec<_> = hosts.map(|mut row| row.split_off(1)).collect();
         hosts.sort();
         hosts.dedup_by(|a, b| a[0] == b[0]);
         return Ok(text + &table("Enforced by", &["NODE", "ENFORCED", "REVISION", "REASON"], hosts));
     }
     let selected = relations::selected(&endpoints, &profiles, kind, &object);
-    let rows = reports.endpoints(kind, &object, &selected);
+    let rows = reports.endpoints(kind, &object, &object, &selected);
     Ok(text + &table("Selects", &["ENDPOINT", "NODE", "ENFORCED", "REVISION", "REASON"], rows))
 }
 
 /// What every object has: its metadata and its fields.
 fn general(kind: Kind, object: &Value) -> String {
-    let metadata = &object["metadata"];
-    let pairs = |name: &str| {
-        let pairs = metadata[name].as_object().into_iter().flatten();
-        pairs.map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default())).collect::<Vec<_>>()
-    };
     let mut lines = line("Name", &[object::name(object).to_string()]);
     lines += &line("Namespace", &[text(object, "/metadata/namespace")]);
     lines += &line("Kind", &[kind.name().to_string()]);
     lines += &line("Note", &[kind.note().unwrap_or_default()]);
-    lines += &line("Labels", &pairs("labels"));
-    lines += &line("Annotations", &pairs("annotations"));
+    lines += &line("Labels", &pairs(object, "/metadata/labels"));
+    lines += &line("Annotations", &pairs(object, "/metadata/annotations"));
     lines += &line("Created", &[text(object, "/metadata/creationTimestamp")]);
     lines += &line("Revision", &[object::version(object).to_string()]);
     for (name, title) in [("spec", "Spec"), ("status", "Status")] {

@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use appliance_resources::{Kind, ResourceKey};
+use appliance_protocol::OpenEnum::{self, Known};
+use appliance_resources::{EndpointState, Kind, ResourceKey};
 use serde_json::Value;
 
 use crate::api_path::collection_path;
@@ -38,8 +39,8 @@ pub(super) struct Endpoint {
     pub(super) state: String,
 }
 
-/// The reported state by kind, namespace and name.
-type States = BTreeMap<(String, String, String), String>;
+/// The reported state of each endpoint, by its key in calicoctl's notation.
+type States = BTreeMap<String, OpenEnum<EndpointState>>;
 
 /// The endpoints that match the filter, in the order of the table.
 pub(super) async fn list(client: &Client, filter: &Filter) -> Result<Vec<Endpoint>, ClientError> {
@@ -72,11 +73,7 @@ impl Filter {
 fn host_endpoint(object: &Value, states: &States) -> Endpoint {
     let node = text(object, "/spec/node");
     Endpoint {
-        target: ResourceKey {
-            kind: Kind::HostEndpoint,
-            namespace: None,
-            name: object::name(object).to_string(),
-        },
+        target: object::key(Kind::HostEndpoint, object),
         workload: node.clone(),
         host: node,
         orchestrator: "host".to_string(),
@@ -92,13 +89,8 @@ fn workload_endpoint(object: &Value, states: &States) -> Endpoint {
     let first_of = |pointers: &[&str]| {
         pointers.iter().map(|pointer| text(object, pointer)).find(|text| !text.is_empty()).unwrap_or_default()
     };
-    let namespace = text(object, "/metadata/namespace");
     Endpoint {
-        target: ResourceKey {
-            kind: Kind::WorkloadEndpoint,
-            namespace: Some(namespace),
-            name: object::name(object).to_string(),
-        },
+        target: object::key(Kind::WorkloadEndpoint, object),
         host: text(object, "/spec/node"),
         orchestrator: text(object, "/spec/orchestrator"),
         workload: first_of(&["/spec/workload", "/spec/pod"]),
@@ -113,17 +105,16 @@ fn workload_endpoint(object: &Value, states: &States) -> Endpoint {
 /// Collects the states of all endpoints from the NodeReports.
 fn states(reports: &[Value]) -> States {
     let entries = reports.iter().flat_map(|report| Report::read(report).endpoints);
-    entries.map(|entry| ((entry.kind, entry.namespace, entry.name), entry.state.to_string())).collect()
+    entries.map(|entry| (entry.id(), entry.state)).collect()
 }
 
 /// The reported state in the words of the Python calicoctl. Without a report, a HostEndpoint is `unknown`. A
 /// WorkloadEndpoint is `active`, because the Python calicoctl showed the state of the orchestrator.
 fn state(kind: Kind, object: &Value, states: &States) -> String {
-    let key = (kind.name().to_string(), text(object, "/metadata/namespace"), text(object, "/metadata/name"));
-    let word = match states.get(&key).map(String::as_str) {
-        Some("up") => "active",
-        Some("down") => "inactive",
-        Some("error") => "error",
+    let word = match states.get(&object::key(kind, object).to_string()) {
+        Some(Known(EndpointState::Up)) => "active",
+        Some(Known(EndpointState::Down)) => "inactive",
+        Some(Known(EndpointState::Error)) => "error",
         _ if kind == Kind::WorkloadEndpoint => "active",
         _ => "unknown",
     };

@@ -185,14 +185,11 @@ fn field_path(path: &str) -> &str {
 async fn fetch(client: &Client, args: &Get, query: &Query, at: Option<u64>) -> Result<Value, ClientError> {
     let stale = args.stale.then_some("0");
     let mut result = match query {
-        Query::One(target) if let Some(revision) = at => {
-            let mut object = past::object_at(client, target, revision).await?;
-            add_default_order(target.kind, &mut object);
-            object
-        }
         Query::One(target) => {
-            let path = with_query(&object_path(target), &[("resourceVersion", stale)]);
-            let mut object = client.get(&path).await?;
+            let mut object = match at {
+                Some(revision) => past::object_at(client, target, revision).await?,
+                None => client.get(&with_query(&object_path(target), &[("resourceVersion", stale)])).await?,
+            };
             add_default_order(target.kind, &mut object);
             object
         }
