@@ -7,10 +7,9 @@
 //!
 //! After a crash at any step, the node sends the same request again to any member, and the join continues.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_consensus::transport::{Incident, TransportStatus};
+use appliance_consensus::transport::Incident;
 use appliance_consensus::{GROUP_SIZE, MemberChange, PeerStatus, Status};
 use appliance_storage::Author;
 use time::OffsetDateTime;
@@ -27,8 +26,7 @@ use crate::log_limit::LogLimit;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::peers::peers_file::MemberAddresses;
 use crate::pki::certificate::Certificate;
-use crate::pki::issuer::{IssuedNode, Issuer, NodeRequests};
-use crate::pki::keyring::Keyring;
+use crate::pki::issuer::{IssuedNode, NodeRequests};
 use crate::pki::node_keys::NodeSubject;
 use crate::pki::renewal::{NODE_LIFETIME, REPLICA_LIFETIME};
 use crate::records::record_store::{RecordStore, RecordStoreError, TxnResult};
@@ -48,14 +46,7 @@ const COPY_WAIT_AT_ADDRESS: Duration = Duration::from_secs(5);
 
 /// Adds nodes to the cluster.
 pub struct JoinService {
-    cluster_id: String,
-    /// The cluster from whose data a recovery has made this one. Its nodes may join with their certificates.
-    recovered_from: Option<String>,
-    keyring: Arc<Keyring>,
-    /// The length of one tick of Raft.
-    tick: Duration,
-    node_name: String,
-    transport: TransportStatus,
+    cluster: ClusterHandle,
     running: Semaphore,
     /// Taken while a node is added. Concurrent joins would change the same token, and could make the Raft group too large.
     writing: Mutex<()>,
@@ -64,35 +55,22 @@ pub struct JoinService {
 
 impl JoinService {
     pub fn new(cluster: &ClusterHandle) -> JoinService {
-        let ClusterHandle { cluster_id, recovered_from, keyring, tick, node_name, transport, .. } =
-            cluster.clone();
-        let running = Semaphore::new(JOINS_MAX);
-        let (writing, refusal_log) = (Mutex::default(), LogLimit::default());
-        JoinService {
-            cluster_id,
-            recovered_from,
-            keyring,
-            tick,
-            node_name,
-            transport,
-            running,
-            writing,
-            refusal_log,
-        }
+        let (running, writing) = (Semaphore::new(JOINS_MAX), Mutex::default());
+        JoinService { cluster: cluster.clone(), running, writing, refusal_log: LogLimit::default() }
     }
 
     /// Adds the node that sent the request. A refusal is logged and returned.
     pub async fn join(
         &self,
-        records: &RecordStore,
         caller: &Caller,
         body: &[u8],
         now: OffsetDateTime,
     ) -> Result<JoinResponse, JoinRefusal> {
+        let records = &self.cluster.records;
         let Ok(_permit) = self.running.try_acquire() else { return Err(JoinRefusal::TooManyJoins) };
         let (name, mut result) = match JoinRequest::parse(body, now) {
             Ok(request) => {
-                let clusters = [Some(&self.cluster_id), self.recovered_from.as_ref()];
+                let clusters = [Some(&self.cluster.cluster_id), self.cluster.recovered_from.as_ref()];
                 let attempt =
                     JoinAttempt { records, caller, clusters, request: &request, now, is_reachable: false };
                 (request.name.clone(), self.add(attempt).await)
@@ -114,14 +92,15 @@ impl JoinService {
     fn find_cause(&self, refusal: &mut JoinRefusal, caller: &Caller) {
         match refusal {
             JoinRefusal::Copy { old } => {
-                self.transport
+                self.cluster
+                    .transport
                     .add_incident(Incident::Copy { member: old.0, address: caller.address.clone() });
             }
             JoinRefusal::Clock { node, theirs, ours, wrong } => {
-                let peers = self.transport.connections().into_values();
+                let peers = self.cluster.transport.connections().into_values();
                 let others: Vec<_> = peers.filter_map(|peer| peer.clock_ms).map(clock::from_ms).collect();
-                *wrong =
-                    clock::wrong_one([(node, *theirs), (&self.node_name, *ours)], &others).map(str::to_owned);
+                *wrong = clock::wrong_one([(node, *theirs), (&self.cluster.node_name, *ours)], &others)
+                    .map(str::to_owned);
             }
             _ => {}
         }
@@ -170,13 +149,13 @@ impl JoinService {
             tracing::info!("node {name} at {address} has joined as {role} {}", request.member);
         }
         Ok(JoinResponse {
-            cluster: self.cluster_id.clone(),
-            recovered_from: self.recovered_from.clone(),
+            cluster: self.cluster.cluster_id.clone(),
+            recovered_from: self.cluster.recovered_from.clone(),
             ca_bundle: issued.bundle,
             certificate: issued.certificate,
             api_certificate: issued.api,
             admin_certificate: issued.admin,
-            seal_key: self.keyring.seal().filter(|_| enters_raft).map(|seal| seal.to_base64()),
+            seal_key: self.cluster.keyring.seal().filter(|_| enters_raft).map(|seal| seal.to_base64()),
             members: members.iter().map(MemberAddresses::from).collect(),
         })
     }
@@ -191,7 +170,9 @@ impl JoinService {
         // After a power failure, the copy may start before the real host was ever heard.
         let silent = |peer: &PeerStatus| peer.last_contact_ticks.min(peer.silent_ticks);
         match records.raft().status().peers.get(&old.0) {
-            Some(peer) if self.tick.saturating_mul(silent(peer)) < wait => Err(JoinRefusal::Copy { old }),
+            Some(peer) if self.cluster.tick.saturating_mul(silent(peer)) < wait => {
+                Err(JoinRefusal::Copy { old })
+            }
             _ => Ok(()),
         }
     }
@@ -203,9 +184,9 @@ impl JoinService {
         enters_raft: bool,
     ) -> Result<IssuedNode, JoinRefusal> {
         let JoinAttempt { records, caller, request, now, .. } = attempt;
-        let cluster = node_identity::cluster_number(&self.cluster_id).unwrap_or_default();
+        let cluster = node_identity::cluster_number(&self.cluster.cluster_id).unwrap_or_default();
         let subject = NodeSubject::new(cluster, request.member.0, &request.name, &request.hosts()?);
-        let issuer = Issuer::new(records.clone(), self.keyring.clone());
+        let issuer = self.cluster.issuer();
         let requests = NodeRequests { node: &request.csr, admin: request.admin_csr.as_deref() };
         let lifetime = if enters_raft { NODE_LIFETIME } else { REPLICA_LIFETIME };
         for _ in 0..ATTEMPTS {

@@ -17,6 +17,6 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &[u8]) -> Answer {
         }
         return Ok(json(StatusCode::OK, &forward(cluster, body).await?));
     }
-    let joined = api.join_service.join(&cluster.records, call.caller, body, call.now).await;
+    let joined = api.join_service.join(call.caller, body, call.now).await;
     Ok(json(StatusCode::OK, &joined?))
 }

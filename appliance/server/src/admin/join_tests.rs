@@ -191,7 +191,7 @@ async fn removed_member_cannot_rejoin_with_its_certificate() {
     let join_service = &api.api.join_service;
     let body = replacement.replacement_of("00000000000000ff").to_string();
     let now = time::OffsetDateTime::now_utc();
-    let refusal = join_service.join(&api.cluster.records, member.caller(), body.as_bytes(), now).await;
+    let refusal = join_service.join(member.caller(), body.as_bytes(), now).await;
     let refusal = refusal.map(|_| ()).expect_err("refused").to_string();
     assert!(refusal.contains("has removed member"), "{refusal}");
     assert_eq!(members(&api), []);
