@@ -1,6 +1,6 @@
 //! The command line: `run`, `ctl …`, `disarm`, `arm`, `version`.
 //!
-//! The flags of `run` are generated from the table in `config::settings`, which also defines their environment
+//! The flags of `run` are generated from the table in `config::table`, which also defines their environment
 //! variables and their keys in the configuration file.
 
 use std::ffi::OsString;

@@ -23,7 +23,7 @@ use serde_json::json;
 use tokio::runtime::Runtime;
 
 use crate::config;
-use crate::config::settings::Layers;
+use crate::config::layers::Layers;
 
 /// A request for a future revision waits some seconds. This client does not.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(50);

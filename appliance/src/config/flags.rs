@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use clap::{Arg, ArgMatches, FromArgMatches};
 
-use crate::config::settings::{self, SETTINGS, Setting};
+use crate::config::layers;
+use crate::config::setting::Setting;
+use crate::config::table::SETTINGS;
 
 /// The arguments of `run`.
 #[derive(Debug)]
@@ -22,7 +24,7 @@ impl clap::Args for RunArgs {
             .value_name("PATH")
             .env("APPLIANCE_CONFIG")
             .hide_env_values(true)
-            .help(format!("Configuration file [default: {}]", settings::CONFIG_FILE));
+            .help(format!("Configuration file [default: {}]", layers::CONFIG_FILE));
         command.arg(config).args(SETTINGS.iter().map(flag)).after_help(
             "Every flag is also an environment variable (--data-dir: APPLIANCE_DATA_DIR) and a key of the \
              configuration file (data-dir); the flag wins over the variable, the variable over the file.",

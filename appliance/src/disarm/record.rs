@@ -14,8 +14,8 @@ use appliance_resources::DisarmSpec;
 use time::OffsetDateTime;
 
 use crate::config::flags::RunArgs;
-use crate::config::settings::SETTINGS;
 use crate::config::sources;
+use crate::config::table::SETTINGS;
 
 /// The kernel refuses longer lines.
 const KERNEL_LINE_BYTES_MAX: usize = 900;

@@ -21,7 +21,7 @@ use appliance_cluster::records::MemberId;
 use appliance_cluster::recovery::reseed::{self, ReseedError};
 use tokio::time::timeout;
 
-use crate::config::settings::Source;
+use crate::config::setting::Source;
 use crate::config::{Config, misread_name};
 
 /// The start does not wait longer for the host that `--join` names. All hosts may start at the same time.
@@ -83,7 +83,7 @@ impl StartMode {
     pub(crate) fn choose(config: &Config, data_dir: &DataDir) -> Result<StartMode, StartModeError> {
         let stored = node_identity::load(data_dir.path())?;
         let inputs = Inputs {
-            node_name: config.node_name.clone(),
+            node_name: config.sourced_name(),
             join: config.join.clone(),
             has_token: config.token.is_some(),
             replica_only: config.replica_only,
@@ -93,7 +93,7 @@ impl StartMode {
         let (mode, source) = decide(stored, inputs)?;
         let name = mode.node_name();
         tracing::info!("node name is {name} (from {source})");
-        if let Some((typed, file)) = config.node_name.as_ref().filter(|(typed, _)| typed != name) {
+        if let Some((typed, file)) = config.sourced_name().filter(|(typed, _)| typed != name) {
             tracing::warn!(
                 "node-name is {typed} in {file}, but an earlier version has read it as {name}; the node keeps the name {name}, \
                  which its endpoints need in spec.node; write node-name: \"{name}\" to end this warning"

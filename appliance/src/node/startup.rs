@@ -261,14 +261,14 @@ async fn start_member(
     addresses: &OwnAddresses,
     listener: TcpListener,
 ) -> Result<(Member, ClusterHandle), BoxError> {
-    let open = OpenMember::open(&config.raft, data_dir, identity).await?;
+    let open = OpenMember::open(&config.raft(), data_dir, identity).await?;
     let keyring = Arc::new(open_keyring(data_dir, identity, addresses, &open.reader())?);
     let reports = NodeReports::new(&config.run_dir, identity.member_id);
     let options = MemberOptions {
         data_dir,
         identity,
         addresses: addresses.clone(),
-        site: config.site.clone(),
+        site: config.site.clone().unwrap_or_default(),
         join: config.join.as_ref().map(ToString::to_string),
         has_moved: hardware::has_moved(data_dir.path(), identity.member_id, &host::hardware_addresses()),
         keyring: &keyring,
@@ -298,9 +298,7 @@ fn request_reseed(
 
 fn log_settings(config: &Config) {
     tracing::info!("appliance {} ({}, {}) on {}", VERSION, version::COMMIT, version::TARGET, host::kernel());
-    for setting in &config.logged_settings {
-        tracing::info!("setting {} is {} (from {})", setting.name, setting.value, setting.source);
-    }
+    config.describe().for_each(|line| tracing::info!("{line}"));
     for variable in &config.unknown_variables {
         tracing::warn!("environment variable {variable} is not a setting and is ignored");
     }
@@ -347,10 +345,10 @@ fn cluster_handle(
         member: identity.member_id,
         node_name: identity.node_name.clone(),
         restart: Restart::default(),
-        tick: config.raft.heartbeat_interval,
-        replace_after: config.raft.replace_lost_voters_after,
+        tick: config.heartbeat_interval,
+        replace_after: config.replace_lost_voters_after,
         replica_only: config.replica_only,
-        site: config.site.clone(),
+        site: config.site.clone().unwrap_or_default(),
         hardware: host::hardware_addresses().pop_first().unwrap_or_default(),
         removed: identity.removed,
         data_dir: data_dir.path().to_owned(),

@@ -26,7 +26,8 @@ pub(super) fn of_store(config: &Config, cluster: &ClusterHandle, registry: &Regi
     let ClusterHandle { records, node_name, data_dir, .. } = cluster;
     let mut tasks =
         vec![spawn(compaction::run(records.clone(), registry.history().clone(), node_name.clone()))];
-    if let Some(schedule) = config.snapshots {
+    if let Some(interval) = config.snapshot_interval {
+        let schedule = periodic_snapshots::Schedule { interval, keep: config.snapshot_keep };
         tasks.push(spawn(periodic_snapshots::run(data_dir.clone(), records.reader().clone(), schedule)));
     }
     tasks
@@ -64,7 +65,7 @@ pub(super) fn of_policy(
         report: report.clone(),
     };
     vec![
-        spawn(address_reporter::run(cluster.clone(), config.report_addresses, report.clone())),
+        spawn(address_reporter::run(cluster.clone(), !config.no_report_addresses, report.clone())),
         spawn(nat_reporter::run(cluster.clone(), report)),
         spawn(published_ports::run(registry.clone(), cluster.alarms.clone())),
         spawn(after_repair::run(connections, cluster.alarms.clone(), was_open)),

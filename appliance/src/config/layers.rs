@@ -1,15 +1,13 @@
-//! The table of all settings of `appliance run`, and the choice of the source for each value.
+//! Chooses the source of each setting. The priority is: flag, variable, file, default.
 //!
 //! The flag (`--data-dir`), the environment variable (`APPLIANCE_DATA_DIR`) and the key in the configuration file
-//! (`data-dir`) are derived from the name of the setting. The priority is: flag, variable, file, default. Values are
-//! text here; `config` parses them.
+//! (`data-dir`) are derived from the name of the setting.
 
 use std::collections::BTreeMap;
-use std::fmt;
-
-use appliance_resources::yaml::YamlError;
 
 use crate::config::file::{self, Entry, ValueType};
+use crate::config::setting::{Setting, Source, SourcedValue};
+use crate::config::table::SETTINGS;
 
 /// Prefix of our environment variables.
 pub(crate) const ENVIRONMENT_PREFIX: &str = "APPLIANCE_";
@@ -22,172 +20,6 @@ pub(crate) const CONFIG_FILE: &str = "/etc/appliance/config.yaml";
 const OTHER_VARIABLES: &[&str] =
     &["APPLIANCE_CONFIG", "APPLIANCE_SOCKET", "APPLIANCE_KUBECONFIG", "APPLIANCE_SERVER"];
 
-/// A setting.
-#[derive(Debug)]
-pub(crate) struct Setting {
-    /// The flag without its dashes. This is also the key in the configuration file.
-    pub(crate) name: &'static str,
-    /// The name of the value in the help text. A setting without a placeholder is a switch.
-    pub(crate) placeholder: Option<&'static str>,
-    /// The default value. `None` if the node chooses the value, or needs none.
-    pub(crate) default: Option<&'static str>,
-    /// The help text, one line.
-    pub(crate) help: &'static str,
-    /// Whether the value must not be logged.
-    pub(crate) secret: bool,
-    /// Whether the help text omits the setting, because it is only for tests and support.
-    pub(crate) hidden: bool,
-}
-
-const fn setting(
-    name: &'static str,
-    placeholder: &'static str,
-    default: Option<&'static str>,
-    help: &'static str,
-) -> Setting {
-    Setting { name, placeholder: Some(placeholder), default, help, secret: false, hidden: false }
-}
-
-const fn switch(name: &'static str, help: &'static str) -> Setting {
-    Setting { placeholder: None, ..setting(name, "", Some("false"), help) }
-}
-
-/// All settings, in the order of the help text and of the lines logged at start.
-pub(crate) const SETTINGS: &[Setting] = &[
-    setting(
-        "data-dir",
-        "DIR",
-        Some("/var/lib/appliance"),
-        "Directory for the store, keys, identity and the last enforced ruleset; created with mode 0700",
-    ),
-    setting(
-        "run-dir",
-        "DIR",
-        Some("/run/appliance"),
-        "Directory for appliance.sock, the API on a Unix socket that only root can use",
-    ),
-    setting("api-listen", "ADDRESS:PORT", Some("[::]:6443"), "Address on which the API listens with TLS"),
-    setting(
-        "peer-listen",
-        "ADDRESS:PORT",
-        Some("[::]:2380"),
-        "Address on which other members connect; policy never closes it",
-    ),
-    setting(
-        "advertise-address",
-        "ADDRESS[,…]",
-        None,
-        "Addresses or names of this node for other hosts [default: the address of the default route's interface]",
-    ),
-    setting("join", "HOST:PORT", None, "Join the cluster of this member [default: form a new cluster]"),
-    Setting {
-        secret: true,
-        ..setting("token", "TOKEN", None, "The join token printed by `appliance ctl token create`")
-    },
-    setting(
-        "node-name",
-        "NAME",
-        None,
-        "Must be equal to spec.node of this node's endpoints [default: the host name in lower case]",
-    ),
-    switch("no-enforce", "Run only the store and the API; do not change the firewall of this host"),
-    switch(
-        "no-report-addresses",
-        "Do not tell the other hosts the addresses of this one; selectors in rules then find only the expectedIPs of its \
-         endpoints",
-    ),
-    setting(
-        "replace-lost-voters-after",
-        "TIME|off",
-        Some("10m"),
-        "Replace a voter by a learner after it has been unreachable for this time",
-    ),
-    switch(
-        "replica-only",
-        "This host never votes and never replaces a lost voter: for devices with little memory or a slow or metered link",
-    ),
-    setting(
-        "site",
-        "NAME",
-        None,
-        "The site of this host, for example a building; while it is a replica, it prefers to follow a member in the same site",
-    ),
-    setting(
-        "replica-keepalive",
-        "TIME",
-        Some("8s"),
-        "While this host is a replica, an idle connection to its member sends a packet in this interval; a lost connection \
-         is noticed after about three times as long",
-    ),
-    setting(
-        "heartbeat-interval",
-        "TIME",
-        Some("100ms"),
-        "Interval of the leader's heartbeats; an election starts after ten missed heartbeats; increase it for slow \
-         links",
-    ),
-    setting(
-        "snapshot-interval",
-        "TIME|off",
-        Some("12h"),
-        "How often this node saves a snapshot in DIR/snapshots, if the state has changed",
-    ),
-    setting("snapshot-keep", "COUNT", Some("3"), "Number of snapshots to keep, 1 to 1000"),
-    switch(
-        "force-new-cluster",
-        "Make a new cluster from the data of this node, if the quorum is lost for good. Takes effect once, and is \
-         refused while another member reports a quorum",
-    ),
-    Setting {
-        hidden: true,
-        ..setting("checkpoint-entries", "COUNT", None, "Log entries between two checkpoints of the store")
-    },
-    Setting {
-        hidden: true,
-        ..setting("retained-entries", "COUNT", None, "Log entries to keep before a checkpoint")
-    },
-    setting("nft", "PATH", Some("nft"), "The nft program, looked up in PATH"),
-    setting(
-        "log-level",
-        "LEVEL",
-        Some("info"),
-        "error, warn, info, debug or trace; also for one module, as in info,appliance_dataplane=debug",
-    ),
-    setting("worker-threads", "COUNT", Some("2"), "Threads that serve requests, 1 to 64"),
-];
-
-/// The source of a value.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
-    Flag,
-    /// The name of the environment variable.
-    Environment(String),
-    /// The path of the configuration file.
-    File(String),
-    Default,
-}
-
-impl fmt::Display for Source {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Source::Flag => f.write_str("the command line"),
-            Source::Environment(variable) => write!(f, "the environment variable {variable}"),
-            Source::File(path) => f.write_str(path),
-            Source::Default => f.write_str("the default"),
-        }
-    }
-}
-
-/// A value with its source.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SourcedValue {
-    /// The text. `None` if the setting is not set and has no default.
-    pub(crate) value: Option<String>,
-    pub(crate) source: Source,
-    /// The line in the configuration file.
-    pub(crate) line: Option<usize>,
-}
-
 /// The sources of settings, highest priority first.
 #[derive(Debug, Default)]
 pub(crate) struct Layers {
@@ -199,19 +31,11 @@ pub(crate) struct Layers {
     pub(crate) file: Option<(String, Vec<u8>)>,
 }
 
-/// Why a configuration file is invalid.
-#[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[error("{path}:{}: {}", error.line, error.message)]
-pub(crate) struct ConfigFileError {
-    path: String,
-    error: YamlError,
-}
-
 /// Returns each setting with the value of the source that has the highest priority.
-pub(crate) fn merge(layers: &Layers) -> Result<BTreeMap<&'static str, SourcedValue>, ConfigFileError> {
+pub(crate) fn merge(layers: &Layers) -> Result<BTreeMap<&'static str, SourcedValue>, String> {
     let file = match &layers.file {
         Some((path, bytes)) => {
-            file::read(bytes, type_of).map_err(|error| ConfigFileError { path: path.clone(), error })?
+            file::read(bytes, type_of).map_err(|error| format!("{path}:{}: {}", error.line, error.message))?
         }
         None => BTreeMap::new(),
     };
