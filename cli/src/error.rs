@@ -4,12 +4,13 @@ use std::io;
 use std::path::PathBuf;
 
 use appliance_resources::{Kind, Reason, ResourceKey, Status, StatusCause, StatusDetails};
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::invalid_field::InvalidField;
+use crate::object;
 use crate::origin::UPDATE_CONFLICT;
 use crate::refusal::{NO_INNER_ERROR, NOT_FOUND, Refusal};
-use crate::response;
 
 /// Why a request has no result.
 #[derive(Debug, thiserror::Error)]
@@ -66,7 +67,7 @@ pub(crate) const NO_QUORUM_FOR_CHANGES: &str = "the cluster has no quorum, so no
 impl ApiError {
     /// Reads a `Status`. Any other body gives an error with the HTTP code alone.
     pub(crate) fn from_status(code: u16, status: &Value) -> ApiError {
-        let Status { mut message, reason, details, .. } = response::status(status);
+        let Status { mut message, reason, details, .. } = read_status(status);
         let StatusDetails { kind, name, causes, .. } = details.unwrap_or_default();
         if message.is_empty() {
             message = format!("the node answered {code} without a reason");
@@ -117,6 +118,12 @@ impl ClientError {
             _ => false,
         }
     }
+}
+
+/// Reads the body of an error. Of another format, such as that of a proxy, only the message is kept.
+pub(crate) fn read_status(body: &Value) -> Status {
+    Status::deserialize(body)
+        .unwrap_or_else(|_| Status { message: object::text(body, "/message"), ..Status::default() })
 }
 
 /// The cause of an error about `target`, in calicoctl's wording if it has one.

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use appliance_resources::Status;
 use serde_json::Value;
 
-use crate::{object, response};
+use crate::error::read_status;
+use crate::object;
 
 /// Namespace and name.
 type Key = (String, String);
@@ -150,7 +151,7 @@ impl Watch {
 }
 
 fn ended(status: &Value) -> Outcome {
-    let Status { code, message, .. } = response::status(status);
+    let Status { code, message, .. } = read_status(status);
     Outcome::Ended(if code == 410 { StreamEnd::Expired } else { StreamEnd::Closed }, message)
 }
 
