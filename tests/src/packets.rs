@@ -183,8 +183,8 @@ pub fn answers_during(from: &Host, to: IpAddr, f: impl FnOnce()) -> (usize, usiz
                 }
             });
         });
+        let _stop = crate::stop_on_drop::StopOnDrop(&stop);
         f();
-        stop.store(true, Ordering::Relaxed);
     });
     (sent.into_inner(), answered.into_inner())
 }
