@@ -72,7 +72,7 @@ fn table(versions: &[Version]) -> Table {
     let mut writers: Vec<&Version> = Vec::new();
     for version in versions {
         let after = lines(version);
-        let diff = TextDiff::from_lines(&before, &after);
+        let diff = TextDiff::from_lines(before.as_str(), after.as_str());
         let mut next = Vec::new();
         for op in diff.ops() {
             match *op {
