@@ -1,4 +1,4 @@
-//! The command line: `run`, `ctl …`, `disarm`, `arm`, `version`.
+//! The command line: `run`, `ctl …`, `disarm`, `arm`, `install`, `reset`, `version`.
 //!
 //! The flags of `run` are generated from the table in `config::table`, which also defines their environment
 //! variables and their keys in the configuration file.
@@ -11,6 +11,8 @@ use clap::{Parser, Subcommand};
 
 use crate::config::flags::RunArgs;
 use crate::disarm::args::{ArmArgs, DisarmArgs};
+use crate::setup::install::InstallArgs;
+use crate::setup::reset::ResetArgs;
 
 /// The name under which the binary behaves as `appliance ctl`.
 const CTL_ALIAS: &str = "calicoctl";
@@ -37,6 +39,10 @@ pub(crate) enum Command {
     Disarm(DisarmArgs),
     /// Close this host again after `disarm`
     Arm(ArmArgs),
+    /// Install this program with its systemd units, manual and configuration file, and start the node
+    Install(InstallArgs),
+    /// Delete the data of this node, for another join or for a disk image; the host keeps its last policy
+    Reset(ResetArgs),
     /// Print version, commit, target, and the versions of the kernel and nft
     Version,
 }

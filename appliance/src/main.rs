@@ -13,6 +13,7 @@ mod disarm;
 mod fuzz;
 mod node;
 mod offline;
+mod setup;
 mod version;
 
 use std::io::{Write, stderr, stdout};
@@ -37,6 +38,10 @@ fn main() -> ExitCode {
         Command::Ctl(ctl) => appliance_cli::run(*ctl, version::COMMIT, offline::FUNCTIONS),
         Command::Disarm(args) => exit_code(disarm::disarm(args)),
         Command::Arm(args) => exit_code(disarm::arm(args)),
+        Command::Install(args) => {
+            exit_code(setup::install::run(args, <Args as clap::CommandFactory>::command()))
+        }
+        Command::Reset(args) => exit_code(setup::reset::run(args)),
         // Standard output may be closed, for example by `head`.
         Command::Version => match writeln!(stdout(), "{}", version::report("nft".as_ref())) {
             Ok(()) | Err(_) => ExitCode::SUCCESS,

@@ -1,13 +1,21 @@
 //! The subcommands of `appliance ctl` that work on files or on the kernel, without a running node.
 
+use std::error::Error;
 use std::path::Path;
 
 use appliance_cli::{Offline, RestoreArgs, TriedModule};
+use appliance_cluster::data_dir::DataDir;
+use appliance_cluster::join::switch;
+use appliance_cluster::peers::own_addresses::OwnAddresses;
 use appliance_cluster::recovery::{reseed, restore};
 use appliance_dataplane::{Feature, kernel_features, probe};
+use appliance_protocol::members::Switch;
+
+use crate::config::sources;
 
 pub(crate) const FUNCTIONS: Offline = Offline {
     try_modules,
+    join: |data_dir, request| join(data_dir, request).map_err(|error| error.to_string()),
     inspect: |file| restore::inspect(file).map_err(|error| error.to_string()),
     restore: |RestoreArgs { file, data_dir, node_name, revision_jump }| {
         let options = restore::Options { file, data_dir, node_name, revision_jump };
@@ -15,6 +23,32 @@ pub(crate) const FUNCTIONS: Offline = Offline {
     },
     reseed: |data_dir| reseed::request_while_stopped(data_dir).map_err(|error| error.to_string()),
 };
+
+/// Joins a cluster with the data directory of a node that does not run.
+fn join(data_dir: Option<String>, request: &Switch) -> Result<String, Box<dyn Error>> {
+    let config = sources::load_for_command(data_dir)?;
+    let data_dir = DataDir::open(&config.data_dir)?;
+    switch::finish(&data_dir)?;
+    if !data_dir.member_files()?.is_empty() {
+        return Err(format!(
+            "the node does not run, and has data in {}: start it (systemctl start appliance), or delete that data with \
+             \"appliance reset\". Then repeat this command",
+            data_dir.path().display()
+        )
+        .into());
+    }
+    let addresses = OwnAddresses::choose(
+        config.own_hosts(),
+        Vec::new(),
+        config.api_listen.port(),
+        config.peer_listen.port(),
+    );
+    let settings = config.join_settings(addresses);
+    let join = settings.join(data_dir.path(), &request.address, &request.token, request.node_name.as_deref());
+    let identity = tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(join)?;
+    switch::finish(&data_dir)?;
+    Ok(identity.node_name)
+}
 
 /// Tries the kernel modules with the nft in `PATH`, for `node checksystem`.
 fn try_modules() -> Result<Vec<TriedModule>, String> {

@@ -43,12 +43,12 @@ pub fn complete(appliance: fn() -> Command) {
     CompleteEnv::with_factory(command).var(VARIABLE).complete();
 }
 
-/// The script for both names of the binary. `None` if the shell is not supported.
-pub(crate) fn script(shell: &str) -> Option<String> {
+/// The script for these names of the binary. `None` if the shell is not supported.
+pub fn script(shell: &str, names: &[&str]) -> Option<String> {
     let shells = Shells::builtins();
     let completer = shells.completer(shell)?;
     let mut script = Vec::new();
-    for name in ["appliance", "calicoctl"] {
+    for name in names {
         completer.write_registration(VARIABLE, name, name, name, &mut script).ok()?;
     }
     String::from_utf8(script).ok()
@@ -138,9 +138,9 @@ mod tests {
     #[test]
     fn scripts_complete_both_names() {
         for shell in ["bash", "zsh", "fish"] {
-            let script = script(shell).unwrap();
+            let script = script(shell, &["appliance", "calicoctl"]).unwrap();
             assert!(script.contains(VARIABLE) && script.contains("calicoctl"), "{script}");
         }
-        assert_eq!(script("tcsh"), None);
+        assert_eq!(script("tcsh", &["appliance", "calicoctl"]), None);
     }
 }

@@ -6,11 +6,14 @@
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::Path;
 
-use rustix::termios::{QueueSelector, tcflush};
+use appliance_resources::text;
+use rustix::termios::{
+    LocalModes, OptionalActions, QueueSelector, SpecialCodeIndex, tcflush, tcgetattr, tcsetattr,
+};
 
 use crate::args::{Args, Command, ConnectionFlags};
 use crate::client::{Client, ClientOptions};
-use crate::config::{self, EnvironmentVariables};
+use crate::config::{self, Connection, EnvironmentVariables};
 use crate::console::Console;
 use crate::exit::CommandError;
 use crate::offline::Offline;
@@ -18,6 +21,11 @@ use crate::ssh_ports;
 
 /// Upper limit for a typed answer.
 pub(crate) const LINE_BYTES_MAX: u64 = 1_024;
+
+/// Upper limit for a text with a secret.
+const SECRET_BYTES_MAX: u64 = 64 * 1_024;
+
+const CTRL_C: u8 = 3;
 
 /// The variable in which SSH puts the addresses and ports of its connection.
 const SSH_CONNECTION: &str = "SSH_CONNECTION";
@@ -130,6 +138,31 @@ impl Environment {
         Ok(line.trim().to_string())
     }
 
+    /// Reads all of standard input. On a terminal, asks for one line, which is not shown.
+    pub(crate) fn read_secret(&mut self, prompt: &str) -> Result<String, CommandError> {
+        if !self.interactive {
+            let mut bytes = Vec::new();
+            let read = (&mut self.stdin).take(SECRET_BYTES_MAX).read_to_end(&mut bytes);
+            read.map_err(|error| format!("cannot read standard input: {error}"))?;
+            return Ok(text::decode(&bytes).map_err(|error| format!("standard input: {error}"))?);
+        }
+        let failed = |error| format!("cannot set up the terminal: {error}");
+        let normal = tcgetattr(io::stdin()).map_err(failed)?;
+        let mut hidden = normal.clone();
+        // Ctrl-C ends the line instead of the process, which would leave the terminal without its echo.
+        hidden.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
+        hidden.special_codes[SpecialCodeIndex::VEOL] = CTRL_C;
+        tcsetattr(io::stdin(), OptionalActions::Now, &hidden).map_err(failed)?;
+        self.console.err(prompt);
+        let typed = self.stdin.fill_buf().map(<[u8]>::to_vec).unwrap_or_default();
+        tcsetattr(io::stdin(), OptionalActions::Flush, &normal).map_err(failed)?;
+        self.console.err("\n");
+        match typed.contains(&CTRL_C) {
+            true => Err("nothing was changed".into()),
+            false => Ok(String::from_utf8_lossy(&typed).into_owned()),
+        }
+    }
+
     /// The client for the node that flags, environment variables and files name. Warnings about the configuration go to
     /// standard error.
     pub(crate) fn client(&mut self) -> Result<Client, CommandError> {
@@ -138,13 +171,18 @@ impl Environment {
         for warning in &resolved.warnings {
             self.console.warn(warning);
         }
+        self.client_of(&resolved.connection)
+    }
+
+    /// The client for this connection.
+    pub(crate) fn client_of(&mut self, connection: &Connection) -> Result<Client, CommandError> {
         let options = ClientOptions {
             reason: self.reason.clone(),
             skip_tests: self.skip_tests.clone(),
             changes: self.changes,
             checks_version: self.checks_version,
         };
-        let mut client = Client::new(&resolved.connection, options, &self.console)?;
+        let mut client = Client::new(connection, options, &self.console)?;
         client.set_session((self.ssh_connection)());
         if self.changes && client.is_local() {
             client.set_ssh_ports(&ssh_ports::find(client.session()));

@@ -77,7 +77,7 @@ mod wait;
 mod tests;
 
 pub use args::Args;
-pub use completion::complete;
+pub use completion::{complete, script as completion_script};
 pub use environment::ssh_connection;
 pub use offline::{Offline, RestoreArgs, TriedModule};
 

@@ -6,7 +6,7 @@ use std::fmt;
 use appliance_protocol::OpenEnum;
 use appliance_protocol::status::MemberStatus;
 use appliance_resources::{
-    EndpointState, EnforcementState, Kind, ResourceKey, TrialState, UncoveredInterface,
+    DriftReport, EndpointState, EnforcementState, Kind, ResourceKey, TrialState, UncoveredInterface,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -29,6 +29,7 @@ pub(crate) struct Report {
     pub(crate) refusals: Vec<Entry>,
     pub(crate) staged: Vec<Entry>,
     pub(crate) trial: Option<TrialReport>,
+    pub(crate) drift: DriftReport,
 }
 
 /// What a node reports about an endpoint, a refused object or a staged policy.
@@ -62,6 +63,13 @@ impl Report {
     pub(crate) fn read(report: &Value) -> Report {
         let status = Report::deserialize(&report["status"]).unwrap_or_default();
         Report { node: object::name(report).to_string(), ..status }
+    }
+
+    /// Whether the node enforces the policy, but no HostEndpoint applies to an interface of its host.
+    pub(crate) fn is_unprotected(&self) -> bool {
+        let protects =
+            |endpoint: &Entry| endpoint.kind == Kind::HostEndpoint.name() && !endpoint.interfaces.is_empty();
+        self.state == EnforcementState::Enforcing && !self.endpoints.iter().any(protects)
     }
 
     pub(crate) fn read_list(list: &Value) -> Vec<Report> {

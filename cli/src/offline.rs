@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
+use appliance_protocol::members::Switch;
 use serde_json::Value;
 
 /// The functions. Each returns JSON to print, or an error message.
@@ -15,6 +16,9 @@ pub struct Offline {
     pub restore: fn(RestoreArgs) -> Result<Value, String>,
     /// Writes a reseed request into the data directory of a stopped node: `{node, message}`.
     pub reseed: fn(&Path) -> Result<Value, String>,
+    /// Joins a cluster with a data directory that has no member; `None` for that of the settings. Returns the node name. It must
+    /// be called outside of a runtime.
+    pub join: fn(Option<String>, &Switch) -> Result<String, String>,
     /// Tries the kernel modules that the rules use. The error says why nft does not work.
     pub try_modules: fn() -> Result<Vec<TriedModule>, String>,
 }

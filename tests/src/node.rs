@@ -229,6 +229,13 @@ impl Node {
         ctl::run(&mut command, input)
     }
 
+    /// Runs `ctl` in the network of this host, for a command that also connects to other hosts.
+    #[must_use]
+    pub fn ctl_on_host(&self, arguments: &[&str]) -> CommandOutput {
+        let mut command = self.namespace.command(&self.binary.display().to_string());
+        ctl::run(command.arg("ctl").arg("--socket").arg(self.socket()).args(arguments), "")
+    }
+
     /// Applies manifests, and waits until this node enforces them.
     ///
     /// # Panics

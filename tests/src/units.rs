@@ -28,7 +28,6 @@ pub fn boot(host: &Namespace, data_dir: &Path) -> bool {
     let [start] = &start[..] else { panic!("one ExecStart: {start:?}") };
     let script = start.strip_prefix("/bin/sh -c '").and_then(|script| script.strip_suffix('\''));
     let script = script.expect("a shell and its script").replace("$$", "$");
-    assert!(script.contains(DATA_DIR) && !script.contains('%'), "{script}");
-    let script = script.replace(DATA_DIR, &data_dir.display().to_string());
-    run(host.command("/bin/sh").args(["-c", &script]), "").code == 0
+    assert!(!script.contains(DATA_DIR) && !script.contains('%'), "{script}");
+    run(host.command("/bin/sh").args(["-c", &script]).env("APPLIANCE_DATA_DIR", data_dir), "").code == 0
 }

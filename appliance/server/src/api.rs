@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use appliance_agent::trials::in_force::TrialInForce;
 use appliance_cluster::join::service::JoinService;
+use appliance_cluster::join::switch::JoinSettings;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::members::lost_nodes;
 use appliance_cluster::records::feature_level;
@@ -11,9 +12,10 @@ use appliance_registry::error::ApiError;
 use appliance_registry::registry::Registry;
 use appliance_registry::warnings;
 use appliance_registry::write::{Write, Written};
-use appliance_resources::{Kind, NodeReportStatus, ResourceKey, Status};
+use appliance_resources::{AnyResource, Kind, NodeReportStatus, ResourceKey, Status};
 use appliance_storage::{Author, Op};
 use http::StatusCode;
+use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::call::Call;
@@ -34,6 +36,10 @@ pub struct ApiOptions {
     pub commit: &'static str,
     /// For the requests below `/cluster/`.
     pub cluster: ClusterHandle,
+    /// For a join of this node to another cluster.
+    pub join: JoinSettings,
+    /// The objects of a new cluster, which such a join may delete.
+    pub default_objects: Vec<AnyResource>,
     pub metrics: Arc<Metrics>,
     pub load: Arc<Load>,
     /// The trial that this host enforces.
@@ -49,11 +55,18 @@ pub struct Api {
     pub registry: Registry,
     pub options: ApiOptions,
     pub(crate) join_service: JoinService,
+    /// Locked while this node joins another cluster.
+    pub(crate) has_switched: Mutex<bool>,
 }
 
 impl Api {
     pub fn new(registry: Registry, options: ApiOptions) -> Arc<Api> {
-        Arc::new(Api { registry, join_service: JoinService::new(&options.cluster), options })
+        Arc::new(Api {
+            registry,
+            join_service: JoinService::new(&options.cluster),
+            has_switched: Mutex::default(),
+            options,
+        })
     }
 
     /// A write of the client of a request.

@@ -9,7 +9,9 @@ use std::time::Instant;
 use appliance_agent::trials::in_force::TrialInForce;
 use appliance_cluster::access::caller::{Caller, Identity, Proof};
 use appliance_cluster::access::role::Role;
+use appliance_cluster::join::switch::JoinSettings;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::peers::own_addresses::OwnAddresses;
 use appliance_cluster::testing::TestMember;
 use appliance_consensus::Raft;
 use appliance_registry::registry::Registry;
@@ -122,6 +124,13 @@ impl Harness {
         let options = ApiOptions {
             node_name: "n1".to_owned(),
             cluster: cluster.clone(),
+            join: JoinSettings {
+                addresses: OwnAddresses::new(Vec::new(), 6443, 2380),
+                node_name: None,
+                join: None,
+                replica_only: false,
+            },
+            default_objects: Vec::new(),
             commit: "test",
             metrics: Metrics::new("test", None),
             load: load.clone(),

@@ -11,8 +11,9 @@ use http::StatusCode;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
+use crate::metrics::to_prometheus_text;
 use crate::request::Probe;
-use crate::response::typed;
+use crate::response::{accept, typed};
 
 /// Time limit for the leader to confirm its leadership.
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(1);
@@ -83,12 +84,16 @@ fn report(probe: &str, checks: &[Check], verbose: bool) -> (StatusCode, String) 
 }
 
 /// The metrics of this node.
-pub(crate) fn metrics(api: &Api) -> Answer {
+pub(crate) fn metrics(api: &Api, call: &Call<'_>) -> Answer {
     const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+    const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
     let text = api.options.metrics.encode().map_err(|error| {
         ApiError::from(appliance_resources::Status::internal(format!("cannot encode the metrics: {error}")))
     })?;
-    Ok(typed(StatusCode::OK, OPEN_METRICS, text.into_bytes()))
+    Ok(match accept::prefers_prometheus_text(call.accept()) {
+        true => typed(StatusCode::OK, PROMETHEUS_TEXT, to_prometheus_text(&text).into_bytes()),
+        false => typed(StatusCode::OK, OPEN_METRICS, text.into_bytes()),
+    })
 }
 
 #[cfg(test)]

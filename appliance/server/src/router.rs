@@ -88,7 +88,7 @@ impl Api {
         call.refuse_impersonation()?;
         match target.map_err(|error| ApiError::from(*error))? {
             Target::Probe(probe) => health::probe(self, *probe, call).await,
-            Target::Metrics => health::metrics(self),
+            Target::Metrics => health::metrics(self, call),
             Target::Version => discovery::version(self.options.commit),
             Target::CoreVersions => discovery::core_versions(call),
             Target::CoreResources => discovery::core_resources(),

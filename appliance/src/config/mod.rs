@@ -13,6 +13,8 @@ mod values;
 
 use appliance_agent::enforce::enforcer::EnforcerSettings;
 use appliance_cluster::address::{Host, parse_node_name};
+use appliance_cluster::join::switch::JoinSettings;
+use appliance_cluster::peers::own_addresses::OwnAddresses;
 use appliance_cluster::running::member::RaftSettings;
 
 pub(crate) use self::file::misread_name;
@@ -64,6 +66,15 @@ impl Config {
 
     pub(crate) fn enforcer(&self) -> EnforcerSettings<'_> {
         EnforcerSettings { enforce: !self.no_enforce, nft: &self.nft, data_dir: &self.data_dir }
+    }
+
+    pub(crate) fn join_settings(&self, addresses: OwnAddresses) -> JoinSettings {
+        JoinSettings {
+            addresses,
+            node_name: self.node_name.clone(),
+            join: self.join.clone(),
+            replica_only: self.replica_only,
+        }
     }
 
     /// One line for each setting, for the log.

@@ -16,12 +16,27 @@ pub(crate) fn load(args: RunArgs) -> Result<Config, String> {
         Some((name, value.to_string_lossy().into_owned()))
     };
     let environment = std::env::vars_os().filter_map(with_our_prefix).collect();
-    let path = args.config.as_deref().unwrap_or(CONFIG_FILE);
+    config::resolve(&Layers { flags: args.flags, environment, file: read_file(args.config.as_deref())? })
+}
+
+/// Reads the named file, or the default one if it exists.
+fn read_file(named: Option<&str>) -> Result<Option<(String, Vec<u8>)>, String> {
+    let path = named.unwrap_or(CONFIG_FILE);
     let unreadable = |error: FileError| format!("{error}; set the configuration file with --config");
     let bytes = files::read(Path::new(path)).map_err(unreadable)?;
-    if bytes.is_none() && args.config.is_some() {
+    if bytes.is_none() && named.is_some() {
         return Err(unreadable(cannot("read", Path::new(path))(io::ErrorKind::NotFound.into())));
     }
-    let file = bytes.map(|bytes| (path.to_owned(), bytes));
-    config::resolve(&Layers { flags: args.flags, environment, file })
+    Ok(bytes.map(|bytes| (path.to_owned(), bytes)))
+}
+
+/// The configuration of the systemd unit, which does not have the variables of this shell.
+pub(crate) fn load_for_service() -> Result<Config, String> {
+    config::resolve(&Layers { file: read_file(None)?, ..Layers::default() })
+}
+
+/// The configuration as `appliance run` finds it, for other commands. `data_dir` is their flag.
+pub(crate) fn load_for_command(data_dir: Option<String>) -> Result<Config, String> {
+    let config = std::env::var("APPLIANCE_CONFIG").ok().filter(|path| !path.is_empty());
+    load(RunArgs { config, flags: data_dir.map(|value| ("data-dir", value)).into_iter().collect() })
 }

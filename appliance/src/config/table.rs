@@ -35,6 +35,9 @@ macro_rules! settings {
     };
 }
 
+/// The default data directory, which the systemd units name too.
+pub(crate) const DATA_DIR: &str = "/var/lib/appliance";
+
 /// More threads would only wait for the Raft thread.
 const WORKER_THREADS_MAX: usize = 64;
 
@@ -42,7 +45,7 @@ const SNAPSHOTS_KEPT_MAX: usize = 1_000;
 
 settings! {
     /// Directory for the store, keys, identity and the last enforced ruleset; created with mode 0700
-    "data-dir", value("DIR", "/var/lib/appliance") => data_dir: PathBuf = required(parse_path);
+    "data-dir", value("DIR", DATA_DIR) => data_dir: PathBuf = required(parse_path);
     /// Directory for appliance.sock, the API on a Unix socket that only root can use
     "run-dir", value("DIR", "/run/appliance") => run_dir: PathBuf = required(parse_path);
     /// Address on which the API listens with TLS

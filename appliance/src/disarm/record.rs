@@ -13,9 +13,8 @@ use appliance_dataplane::report::format_time;
 use appliance_resources::DisarmSpec;
 use time::OffsetDateTime;
 
-use crate::config::flags::RunArgs;
 use crate::config::sources;
-use crate::config::table::SETTINGS;
+use crate::config::table::DATA_DIR;
 
 /// The kernel refuses longer lines.
 const KERNEL_LINE_BYTES_MAX: usize = 900;
@@ -59,11 +58,8 @@ fn append(data_dir: Option<String>, line: &str) -> Result<(), String> {
 
 /// The data directory as `appliance run` finds it. An invalid configuration must not prevent the record.
 fn data_dir_of_node(flag: Option<String>) -> PathBuf {
-    let default = || SETTINGS.iter().find(|setting| setting.name == "data-dir")?.default.map(str::to_owned);
-    let fallback = flag.clone().or_else(default).unwrap_or_default();
-    let flags = flag.map(|value| ("data-dir", value)).into_iter().collect();
-    let config = sources::load(RunArgs { config: None, flags });
-    config.map_or_else(|_| fallback.into(), |config| config.data_dir)
+    let fallback = flag.clone().unwrap_or_else(|| DATA_DIR.to_owned());
+    sources::load_for_command(flag).map_or_else(|_| fallback.into(), |config| config.data_dir)
 }
 
 fn write_to_kernel_log(line: &str) -> io::Result<()> {

@@ -7,11 +7,13 @@ use std::time::{Duration, SystemTime};
 use appliance_agent::enforce::enforcer::{Enforcer, EnforcerError};
 use appliance_cluster::data_dir::DataDir;
 use appliance_cluster::data_dir::node_identity::{self, NodeIdentity};
+use appliance_cluster::join::switch::JoinSettings;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::recovery::reseed;
 use appliance_cluster::running::member::Member;
 use appliance_consensus::StopReason;
 use appliance_registry::registry::Registry;
+use appliance_resources::AnyResource;
 use appliance_server::api::{Api, ApiOptions};
 use appliance_server::listen::connection::Responder;
 use appliance_server::listen::tls_listener::TlsListener;
@@ -131,6 +133,8 @@ impl ApiServers {
         registry: &Registry,
         cluster: ClusterHandle,
         enforcer: &Enforcer,
+        join: JoinSettings,
+        default_objects: Vec<AnyResource>,
     ) -> ApiServers {
         let shutdown = CancellationToken::new();
         let load = Arc::new(Load::default());
@@ -146,6 +150,8 @@ impl ApiServers {
             node_name: cluster.node_name.clone(),
             report: enforcer.report(),
             commit: COMMIT,
+            join,
+            default_objects,
             cluster,
             metrics: Metrics::new(COMMIT, Some(gauges)),
             load,

@@ -18,8 +18,9 @@ use appliance_agent::live_trace::local::LocalTracer;
 use appliance_agent::questions;
 use appliance_cluster::address::Host;
 use appliance_cluster::data_dir::node_identity::{self, NodeIdentity};
-use appliance_cluster::data_dir::{DataDir, hardware, layout};
+use appliance_cluster::data_dir::{DataDir, hardware};
 use appliance_cluster::join::client::JoiningNode;
+use appliance_cluster::join::switch;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::peers::own_addresses::OwnAddresses;
 use appliance_cluster::peers::peers_file;
@@ -80,6 +81,7 @@ pub(crate) fn run(config: Config) -> Result<Ending, BoxError> {
 
 async fn start_and_run(config: Config) -> Result<Ending, BoxError> {
     let mut signals = Signals::listen().map_err(|error| format!("cannot listen for signals: {error}"))?;
+    tokio::spawn(systemd::feed_watchdog());
     let started = tokio::select! {
         started = start(config) => started?,
         signal = signals.next() => {
@@ -109,10 +111,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     let mut identity = enter_mode(mode, &config, &data_dir, &listeners, &addresses).await?;
     if identity.removed {
         tracing::warn!(
-            "the cluster has removed this host. To join again, move everything except {}/ (the last policy) out of {}, \
-             and start the node with --join and --token",
-            layout::DATAPLANE,
-            data_dir.path().display()
+            "the cluster has removed this host; it keeps its last policy. To join again: appliance ctl join"
         );
     }
 
@@ -151,9 +150,9 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         }));
     if identity.has_log || identity.joined.is_some() {
         // An existing cluster may have no leader now, and the start does not wait for one.
-        tasks.push(tokio::spawn(retry_default_objects(cluster.clone(), registry.clone(), objects)));
+        tasks.push(tokio::spawn(retry_default_objects(cluster.clone(), registry.clone(), objects.clone())));
     } else {
-        create_default_objects(&cluster, &registry, objects).await?;
+        create_default_objects(&cluster, &registry, objects.clone()).await?;
         own_record::write_first(&cluster, &addresses).await;
     }
     if !identity.has_log {
@@ -168,7 +167,15 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     }
 
     let listening = format!("{} and https://{}", socket.path().display(), network.address());
-    let servers = ApiServers::start(socket, network, &registry, cluster.clone(), &enforcer);
+    let servers = ApiServers::start(
+        socket,
+        network,
+        &registry,
+        cluster.clone(),
+        &enforcer,
+        config.join_settings(addresses),
+        objects,
+    );
     systemd::notify(systemd::READY);
     tracing::info!(
         "node {} serves on {listening}, {:.0?} after its start",
@@ -181,6 +188,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
 /// Locks the data directory, and decides how the node starts.
 async fn open_data_dir(config: &Config) -> Result<(DataDir, StartMode), BoxError> {
     let data_dir = DataDir::open(&config.data_dir)?;
+    switch::finish(&data_dir)?;
     recover::at_start(data_dir.path(), config.force_new_cluster).await?;
     let checked = async {
         let mode = StartMode::choose(config, &data_dir)?;

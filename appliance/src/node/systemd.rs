@@ -1,9 +1,9 @@
-//! Reports to systemd that the node is ready or stopping (`sd_notify(3)`). Without systemd nothing happens.
+//! Reports to systemd that the node is ready, alive or stopping (`sd_notify(3)`). Without systemd nothing happens.
 
-use std::env;
-use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::time::Duration;
+use std::{env, io};
 
 /// The node serves requests.
 pub(crate) const READY: &str = "READY=1";
@@ -16,6 +16,17 @@ pub(crate) fn notify(state: &str) {
     let Some(socket) = env::var("NOTIFY_SOCKET").ok().filter(|socket| !socket.is_empty()) else { return };
     if let Err(error) = send(&socket, state) {
         tracing::warn!("cannot send {state} to systemd: {error}");
+    }
+}
+
+/// Tells systemd that the runtime still runs its tasks. Otherwise systemd restarts the node after `WatchdogSec`. Raft is not
+/// checked: it waits for the disk, and a restart would not make that faster.
+pub(crate) async fn feed_watchdog() {
+    let limit =
+        env::var("WATCHDOG_USEC").ok().and_then(|micros| micros.parse().ok()).map(Duration::from_micros);
+    while let Some(limit) = limit.filter(|limit| !limit.is_zero()) {
+        notify("WATCHDOG=1");
+        tokio::time::sleep(limit / 4).await;
     }
 }
 

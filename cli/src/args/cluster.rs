@@ -36,8 +36,8 @@ pub(crate) enum Token {
     #[command(after_help = "Examples:\n  \
         appliance ctl token create\n  \
         appliance ctl token create --ttl 15m --uses 1 --description 'rack 7'\n\n\
-        Run the printed command on the new host. The token contains a hash of the cluster's CA, so the host cannot join\n\
-        another cluster by mistake. The token is shown only once.")]
+        On the new host, give the token to `appliance ctl join`, or start the node with the printed command. The token\n\
+        contains a hash of the cluster's CA, so the host cannot join another cluster by mistake. The token is shown only once.")]
     Create(TokenCreate),
     /// Show the valid tokens, without their secrets
     List(OutputFlag),
@@ -65,6 +65,47 @@ pub(crate) struct TokenCreate {
     pub(crate) format: OutputFlag,
 }
 
+/// `join`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    # Asks for the token that `appliance ctl token create` has printed on a member\n  appliance ctl join 10.0.0.1:6443\n\n  \
+    ssh root@10.0.0.1 appliance ctl token create --uses 1 | appliance ctl join 10.0.0.1:6443\n\n\
+    The node keeps running until the cluster has accepted it, and the token is not stored. Then the policy of the cluster\n\
+    replaces that of this host. The command fails if this node has other members, or objects that would be lost.")]
+pub(crate) struct Join {
+    /// Address of a member; the default port is 6443
+    #[arg(value_name = "HOST:PORT")]
+    pub(crate) address: String,
+    /// Join token; other users of the host can see it on the command line [default: ask, or read standard input]
+    #[arg(long, value_name = "TOKEN")]
+    pub(crate) token: Option<String>,
+    /// Name of this node in the cluster [default: the host name in lower case]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) node_name: Option<String>,
+    /// Delete the objects of this node
+    #[arg(long)]
+    pub(crate) discard: bool,
+    /// Data directory of a node that does not run, after `appliance reset` [default: as for `appliance run`]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data_dir: Option<String>,
+}
+
+/// `leave`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    # Asks whether this host stays closed\n  appliance ctl leave\n\n  \
+    appliance ctl leave --open\n\n\
+    The cluster deletes the member, its Node and its endpoints. The node keeps running, and `appliance ctl join` makes it a\n\
+    member again. To remove another host, use `appliance ctl member remove`.")]
+pub(crate) struct Leave {
+    /// Keep the last policy on this host, also after a reboot; do not ask
+    #[arg(long, conflicts_with = "open")]
+    pub(crate) closed: bool,
+    /// Let this host accept all traffic; do not ask
+    #[arg(long)]
+    pub(crate) open: bool,
+}
+
 /// `cluster`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Cluster {
@@ -75,6 +116,17 @@ pub(crate) enum Cluster {
         appliance ctl cluster status -o json\n\n\
         Works on every member, also without a quorum. Exit status: 0 if the cluster has a quorum, otherwise 1.")]
     Status(OutputFlag),
+    /// Print each problem of the cluster with its remedy: exit status 0 none, 1 a problem or an error
+    #[command(after_help = "Examples:\n  \
+        appliance ctl cluster check\n\n  \
+        # In /etc/cron.d/appliance: mail only if there is a problem\n  \
+        */15 * * * * root appliance ctl cluster check --quiet\n\n\
+        It finds what the alert rules find, also hosts without an endpoint, and all problems of `cluster status`.")]
+    Check {
+        /// Print nothing if there is no problem
+        #[arg(short, long)]
+        quiet: bool,
+    },
     /// Allow objects that need a newer version, without waiting for members that are switched off
     #[command(after_help = "Examples:\n  \
         appliance ctl cluster status                # shows the level, and the members that need an upgrade\n  \
@@ -134,7 +186,7 @@ pub(crate) enum Member {
     /// Remove a member from the cluster permanently
     #[command(after_help = "Examples:\n  \
         # A host that is retired or lost\n  appliance ctl member remove node2 --yes\n\n\
-        The host keeps enforcing its last policy. It can join again with a data directory that contains only dataplane/.\n\
+        The host keeps enforcing its last policy. It can join again with `appliance ctl join`.\n\
         The removal fails if the remaining reachable voters are no quorum. If the other members are lost permanently, use\n\
         `appliance ctl recover`.")]
     Remove {

@@ -272,6 +272,10 @@ pub(crate) enum Command {
     /// Show the state of the cluster and its members, with advice
     #[command(subcommand)]
     Cluster(cluster::Cluster),
+    /// Make this host a member of a cluster
+    Join(cluster::Join),
+    /// Remove this host and its Node from its cluster
+    Leave(cluster::Leave),
     /// List, promote, demote and remove members
     #[command(subcommand)]
     Member(cluster::Member),
@@ -572,7 +576,7 @@ impl Command {
         match self {
             Command::Create(_) | Command::Apply(_) | Command::Replace(_) | Command::Delete(_) => true,
             Command::Patch(_) | Command::Label(_) | Command::Edit(_) | Command::Diff(_) => true,
-            Command::Rollback(_) | Command::Sever(_) => true,
+            Command::Rollback(_) | Command::Sever(_) | Command::Leave(_) => true,
             Command::Trial(verb) => !matches!(verb, trial::Trial::Status(_)),
             Command::Datastore(Datastore::Migrate(verb)) => !matches!(verb, Migrate::Export),
             // ENDPOINT_ID profile append|remove|set

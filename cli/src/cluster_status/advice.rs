@@ -2,7 +2,7 @@
 
 use appliance_protocol::OpenEnum;
 use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
-use appliance_resources::EnforcementState::{Disabled, Enforcing};
+use appliance_resources::EnforcementState::{Disabled, Disarmed, Enforcing};
 use time::OffsetDateTime;
 
 use super::certificate_left;
@@ -10,17 +10,13 @@ use crate::duration;
 
 /// Certificates are renewed long before this, so a shorter remaining time is a problem.
 const CERTIFICATE_DAYS_MIN: i64 = 14;
-/// A higher lag, in log entries, is more than a short load peak.
-const LAG_MAX: u64 = 1_000;
-
 /// Advice for the operator, the most urgent first. Empty for a healthy cluster.
 pub(crate) fn advice(status: &ClusterStatus, now: OffsetDateTime) -> Vec<String> {
     let mut advice = Vec::new();
     if status.is_removed() {
         return vec![format!(
             "{name} was removed from the cluster, so it does not know the current status; ask another member. To join \
-             again: run `appliance ctl token create` on a member. On this host, stop the node, move everything except \
-             dataplane/ (its last policy) out of the data directory, and run the printed command.",
+             again, run `appliance ctl token create` on a member, and `appliance ctl join HOST:6443` on this host.",
             name = status.answering_name()
         )];
     }
@@ -146,7 +142,7 @@ fn contact(member: &MemberStatus) -> String {
 
 fn advice_missing(member: &MemberStatus) -> String {
     format!(
-        "{} is not reachable ({}{}): start it. If it is lost permanently: appliance ctl member remove {}, then add \
+        "{} is not reachable ({}{}): run `systemctl start appliance` there. If it is lost permanently: appliance ctl member remove {}, then add \
          another host.",
         member.name,
         contact(member),
@@ -170,6 +166,9 @@ fn advice_member(member: &MemberStatus, now: OffsetDateTime) -> Vec<String> {
         ));
     }
     match &member.enforcement {
+        Some(state) if *state == Disarmed => advice.push(format!(
+            "{name} reports {state}, so it accepts all traffic. To close it, run there: appliance arm"
+        )),
         Some(state) if *state != Enforcing && *state != Disabled && *state != OpenEnum::default() => advice
             .push(format!(
                 "{name} reports {state}. For the reason: appliance ctl get nodereport {name} -o yaml"
@@ -183,13 +182,15 @@ fn advice_member(member: &MemberStatus, now: OffsetDateTime) -> Vec<String> {
             now.date()
         )),
         Some(days) if days < CERTIFICATE_DAYS_MIN => advice.push(format!(
-            "The certificate of {name} expires in {days} days and was not renewed automatically: check its log."
+            "The certificate of {name} expires in {days} days and was not renewed automatically. On {name}, check the clock with \
+             `timedatectl`, and read `journalctl -u appliance`."
         )),
         _ => {}
     }
-    if member.lag.is_some_and(|lag| lag > LAG_MAX) && member.reachable {
+    if member.lags() && member.reachable {
         advice.push(format!(
-            "{name} lags by {} log entries. If this does not decrease, its disk or its network is too slow.",
+            "{name} lags by {} log entries. If this does not decrease, its disk or its network is too slow. To take it out of the quorum: \
+             appliance ctl member demote {name}",
             member.lag.unwrap_or(0)
         ));
     }

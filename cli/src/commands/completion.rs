@@ -6,7 +6,8 @@ use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 
 pub(super) fn run(args: &Completion, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let script = completion::script(&args.shell.to_string()).ok_or("this shell is not supported")?;
+    let script = completion::script(&args.shell.to_string(), &["appliance", "calicoctl"])
+        .ok_or("this shell is not supported")?;
     env.console.out(&script);
     Ok(ExitStatus::Success)
 }

@@ -94,6 +94,9 @@ async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus,
         Command::Cluster(cluster::args::Cluster::RaiseFeatureLevel(args)) => {
             cluster::feature_level::run(&args, env).await
         }
+        Command::Cluster(cluster::args::Cluster::Check { quiet }) => cluster::status::check(quiet, env).await,
+        Command::Join(args) => cluster::join::run(args, env).await,
+        Command::Leave(args) => cluster::leave::run(&args, env).await,
         Command::Datastore(args) => datastore::run(args, env).await,
         Command::Member(verb) => cluster::member::run(verb, env).await,
         Command::Leader(verb) => cluster::leader::run(verb, env).await,

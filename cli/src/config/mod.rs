@@ -16,6 +16,8 @@ use crate::args::ConnectionFlags;
 
 /// The default socket of a node.
 pub(crate) const DEFAULT_SOCKET: &str = "/run/appliance/appliance.sock";
+/// The default port of the API.
+pub(crate) const DEFAULT_PORT: u16 = 6443;
 /// The default connection file of calicoctl.
 const DEFAULT_CONFIG: &str = "/etc/calico/calicoctl.cfg";
 
@@ -171,7 +173,7 @@ fn calicoctl_file(
 }
 
 /// Parses a comma-separated list of `https://host[:port]`.
-fn endpoints(list: &str) -> Result<Vec<Endpoint>, String> {
+pub(crate) fn endpoints(list: &str) -> Result<Vec<Endpoint>, String> {
     list.split(',').map(|url| endpoint(url.trim())).collect()
 }
 
@@ -190,7 +192,7 @@ fn endpoint(url: &str) -> Result<Endpoint, String> {
     if host.is_empty() {
         return Err(bad("it has no host"));
     }
-    Ok(Endpoint { host, port: uri.port_u16().unwrap_or(6443) })
+    Ok(Endpoint { host, port: uri.port_u16().unwrap_or(DEFAULT_PORT) })
 }
 
 /// Reads a file that another file names.

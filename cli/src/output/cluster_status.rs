@@ -51,8 +51,18 @@ fn summary(status: &ClusterStatus) -> String {
     ];
     lines.extend(status.feature_level.map(|level| ("Features", format!("level {level}"))));
     lines.extend(status.history.as_ref().map(|usage| ("History", history(usage))));
+    lines.extend(status.quorum.then(|| ("Restart", restarts(status))));
     let line = |(title, text): (&str, String)| format!("{:<10}{}\n", format!("{title}:"), printable(&text));
     lines.into_iter().map(line).collect()
+}
+
+/// Which members can be restarted now, for example for an upgrade.
+fn restarts(status: &ClusterStatus) -> String {
+    let needed = status.voters().filter(|voter| !status.can_restart(voter));
+    match needed.map(|voter| voter.name.as_str()).collect::<Vec<_>>().join(", ") {
+        names if names.is_empty() => "safe for any one member".to_string(),
+        names => format!("stops writes if it is {names}; policy stays in force"),
+    }
 }
 
 fn history(history: &History) -> String {

@@ -103,3 +103,17 @@ pub struct Recovery {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
 }
+
+/// The request that this node joins another cluster.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Switch {
+    /// `host:port` of the API of a member.
+    pub address: String,
+    /// A join token of that cluster.
+    pub token: String,
+    /// The name of the node there; `None` for the default.
+    pub node_name: Option<String>,
+    /// Join although the objects of this node are lost.
+    pub discard: bool,
+}

@@ -28,3 +28,5 @@ pub const SNAPSHOT: &str = "/cluster/snapshot";
 pub const RECOVER: &str = "/cluster/recover";
 /// `POST`: replaces the data of a member by a copy from the others.
 pub const RESEED: &str = "/cluster/reseed";
+/// `POST`: makes this node a member of another cluster.
+pub const SWITCH: &str = "/cluster/switch";

@@ -92,6 +92,13 @@ impl ClusterStatus {
         self.members.iter().filter(|member| self.is_reachable(member) && member.role != MemberRole::Removed)
     }
 
+    /// Whether writes continue while this member restarts: the other voters that respond and are up to date are a majority.
+    pub fn can_restart(&self, member: &MemberStatus) -> bool {
+        let follows = |voter: &&MemberStatus| self.is_reachable(voter) && !voter.diverged && !voter.lags();
+        let others = || self.voters().filter(|voter| voter.id != member.id).filter(follows).count();
+        self.quorum && (member.role != MemberRole::Voter || others() >= self.quorum_size())
+    }
+
     /// The members that are not reachable.
     pub fn missing(&self) -> impl Iterator<Item = &MemberStatus> {
         self.members.iter().filter(|member| !self.is_reachable(member) && member.role != MemberRole::Removed)
@@ -148,9 +155,19 @@ pub struct MemberStatus {
     pub diverged: bool,
     /// When its certificate expires.
     pub certificate_expires: Option<String>,
+    /// The result of [`ClusterStatus::can_restart`], for scripts. Older nodes do not report it.
+    pub can_restart: Option<bool>,
 }
 
+/// A higher lag, in log entries, is more than a short load peak.
+const LAG_MAX: u64 = 1_000;
+
 impl MemberStatus {
+    /// Whether it is far behind the log.
+    pub fn lags(&self) -> bool {
+        self.lag.is_some_and(|lag| lag > LAG_MAX)
+    }
+
     /// Whether it is a voter or a learner.
     pub fn is_in_group(&self) -> bool {
         self.role == MemberRole::Voter || self.role == MemberRole::Learner

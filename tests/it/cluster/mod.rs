@@ -10,6 +10,7 @@ mod disks;
 mod divergence;
 mod enforcement;
 mod host_addresses;
+mod join_and_leave;
 mod joining;
 mod keys;
 mod kills;

@@ -63,7 +63,7 @@ fn systemd_accepts_the_units() {
         let binary = prerequisites::appliance().display().to_string();
         let path = folder.path().join(name);
         fs::write(&path, unit(name).replace("/usr/bin/appliance", &binary)).expect("write the unit");
-        let printed = run(Command::new("systemd-analyze").arg("verify").arg(&path), "");
+        let printed = run(Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(&path), "");
         assert!(printed.code == 0 && !printed.err.contains(name), "{printed:?}");
     }
 }

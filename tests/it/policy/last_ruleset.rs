@@ -54,7 +54,7 @@ fn new_cluster_is_refused_on_a_host_with_policy() {
     delete_all(&data_dir, "");
     let output = assert_start_fails(&mut testbed.node);
     assert!(output.contains("this host already enforces policy") && output.contains("h1-eth0"), "{output}");
-    for way in ["--join", "snapshot restore", "nft delete table inet appliance"] {
+    for way in ["--join", "snapshot restore", "appliance reset --open"] {
         assert!(output.contains(way), "{way}: {output}");
     }
     assert!(!testbed.reaches(8055) && testbed.reaches(22), "the host is still closed");

@@ -7,7 +7,7 @@
 //!
 //! With `--no-enforce` only the status writer runs.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use appliance_cluster::data_dir::{DataDir, layout};
@@ -47,12 +47,12 @@ pub enum EnforcerError {
     Kernel(String),
     #[error(
         "this host already enforces policy in table inet {TABLE} (host endpoints {endpoints}), and a new cluster without these \
-         endpoints would open it. If the data volume is not mounted, mount it. To join the cluster that wrote the policy, \
-         start with --join and --token, as \"appliance ctl token create\" prints them. To restore a backup, run \"appliance \
-         ctl snapshot restore\". To start without the policy, remove {saved} and run \"nft delete table inet {TABLE}\". Or \
-         run only the store and the API with --no-enforce", saved = .saved.display()
+         endpoints would open it. If the data volume is not mounted, mount it. To join a cluster, run \"appliance ctl join\", or \
+         start with --join and --token. To restore a backup, run \"appliance \
+         ctl snapshot restore\". To start without the policy, run \"appliance reset --open\". Or \
+         run only the store and the API with --no-enforce"
     )]
-    AlreadyEnforcing { endpoints: String, saved: PathBuf },
+    AlreadyEnforcing { endpoints: String },
     #[error("cannot find out whether this host already enforces policy: {0}")]
     ReadKernel(NftError),
     #[error("cannot start enforcement: {0}; the kernel keeps its policy")]
@@ -189,8 +189,7 @@ impl Enforcer {
             endpoints.truncate(LISTED_ENDPOINTS_MAX);
             endpoints.push(format!("{more} more"));
         }
-        let saved = settings.data_dir.join(layout::DATAPLANE);
-        Err(EnforcerError::AlreadyEnforcing { endpoints: endpoints.join(", "), saved })
+        Err(EnforcerError::AlreadyEnforcing { endpoints: endpoints.join(", ") })
     }
 
     /// Keeps the last ruleset in force and undoes changes by others, until the returned value is released or dropped.

@@ -48,6 +48,9 @@ pub(crate) const ADMIN_KUBECONFIG: &str = "admin.kubeconfig";
 /// The id and key of a new member until its join is complete.
 pub(crate) const JOIN: &str = "join.json";
 
+/// The identity and the keys from `ctl join`. They replace the content of this directory at the next start.
+pub(crate) const JOINING: &str = "joining";
+
 /// Asks the next start to replace this member's data by a copy from the other members; contains the reason.
 pub(crate) const RESEED_REQUEST: &str = "reseed";
 

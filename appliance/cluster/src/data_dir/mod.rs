@@ -31,10 +31,13 @@ pub enum DataDirError {
     Foreign { path: PathBuf, example: String },
     #[error(
         "data directory {path} is in use: appliance runs there as process {process}; stop it, or name another \
-         directory with --data-dir"
+         directory with --data-dir. To let that node join a cluster, use \"appliance ctl join\""
     )]
     Locked { path: PathBuf, process: String },
-    #[error("{0}; make the data directory writable, or name another with --data-dir")]
+    #[error(
+        "{0}; make the data directory writable, or name another with --data-dir. The systemd unit can write a new data \
+         directory after \"appliance install\""
+    )]
     File(#[from] FileError),
 }
 
@@ -67,6 +70,40 @@ impl DataDir {
 
     pub fn join(&self, name: impl AsRef<Path>) -> PathBuf {
         self.path.join(name)
+    }
+
+    /// Deletes everything except the last ruleset.
+    pub fn reset(&self) -> Result<(), FileError> {
+        for path in files::with_prefix(&self.path, layout::QUARANTINE_PREFIX)? {
+            files::remove_directory(&path)?;
+        }
+        files::remove_directory(&self.join(layout::JOINING))?;
+        self.delete_member()
+    }
+
+    /// Deletes the data of the member. The identity is the last file, so that the next start sees an interruption.
+    pub(crate) fn delete_member(&self) -> Result<(), FileError> {
+        let identity = self.join(layout::IDENTITY);
+        for path in self.member_files()?.iter().filter(|path| **path != identity) {
+            match path.is_dir() {
+                true => files::remove_directory(path)?,
+                false => drop(files::remove(path)?),
+            }
+        }
+        files::sync(&self.path)?;
+        files::remove(&identity).map(drop)
+    }
+
+    /// The files and folders that belong to the current member.
+    pub fn member_files(&self) -> Result<Vec<PathBuf>, FileError> {
+        let mut others = files::with_prefix(&self.path, layout::QUARANTINE_PREFIX)?;
+        others.extend(ALLOWED.into_iter().chain([layout::LOCK, layout::JOINING]).map(|name| self.join(name)));
+        Ok(files::with_prefix(&self.path, "")?.into_iter().filter(|path| !others.contains(path)).collect())
+    }
+
+    /// Whether a node has used this directory. [`DataDir::open`] would create one whose name was mistyped.
+    pub fn exists(path: &Path) -> bool {
+        path.join(layout::LOCK).exists() || path.join(layout::DATAPLANE).exists()
     }
 }
 

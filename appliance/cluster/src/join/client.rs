@@ -72,7 +72,7 @@ pub enum JoinError {
     Key(#[from] rcgen::Error),
     #[error(
         "the data directory contains no address of another member, or no certificate; remove this host on another \
-         member (\"appliance ctl member remove\"), empty the data directory except for dataplane/, and join again"
+         member (\"appliance ctl member remove\"), run \"appliance reset\" here, and join again"
     )]
     NoPeers,
     #[error("cannot set up TLS: {0}")]
@@ -93,6 +93,11 @@ impl JoinError {
     /// Whether the join may succeed later, or at another member.
     pub fn is_temporary(&self) -> bool {
         matches!(self, JoinError::Request(error) if error.is_temporary())
+    }
+
+    /// Whether the member has refused this node for good.
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(self, JoinError::Request(RequestError::Refused { .. })) && !self.is_temporary()
     }
 }
 

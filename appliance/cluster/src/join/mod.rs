@@ -2,7 +2,7 @@
 //!
 //! The new node sends a request ([`client`], [`protocol`]) to a member, which adds it ([`service`]) if it may join ([`attempt`]).
 //! It enters the Raft group only if the member can connect to it ([`reachability`]). On a member, `--join` finds the cluster again
-//! ([`search`]).
+//! ([`search`]). [`switch`] lets a node join that has a cluster already.
 
 pub(crate) mod attempt;
 pub mod client;
@@ -12,3 +12,4 @@ pub(crate) mod reachability;
 pub mod refusal;
 pub mod search;
 pub mod service;
+pub mod switch;

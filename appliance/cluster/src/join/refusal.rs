@@ -36,8 +36,8 @@ pub enum JoinRefusal {
     )]
     Clock { node: String, theirs: OffsetDateTime, ours: OffsetDateTime, wrong: Option<String> },
     #[error(
-        "the data of the node was first used on other hardware, and member {old} may still run there. If the data is a copy, move \
-         everything except dataplane/ out of the data directory, and join under another name. Otherwise the node joins within ten minutes"
+        "the data of the node was first used on other hardware, and member {old} may still run there. If the data is a copy, run \
+         \"appliance reset\", and join under another name. Otherwise the node joins within ten minutes"
     )]
     Copy { old: MemberId },
     #[error(
@@ -48,13 +48,13 @@ pub enum JoinRefusal {
     #[error(transparent)]
     Token(#[from] TokenRefusal),
     #[error(
-        "the node has no certificate of member {old}, so it cannot replace that member; empty the data directory of \
-         the node except for dataplane/, and join with a new token"
+        "the node has no certificate of member {old}, so it cannot replace that member; run \"appliance reset\" on \
+         its host, and join with a new token"
     )]
     NoProof { old: MemberId },
     #[error(
-        "the cluster has removed member {old}; to use this host again, empty its data directory except for \
-         dataplane/, and join with a new token"
+        "the cluster has removed member {old}; to use this host again, run \"appliance reset\" there, \
+         and join with a new token"
     )]
     Removed { old: MemberId },
     #[error(

@@ -37,8 +37,8 @@ pub async fn run(cluster: ClusterHandle, identity: NodeIdentity, target: JoinTar
     let name = &identity.node_name;
     let unused = |why: &str| {
         format!(
-            "--join {target} has no effect on {name}, which belongs to cluster {}: {why}. Remove the setting; or, to join, stop the \
-             node and move everything except dataplane/ out of its data directory",
+            "--join {target} has no effect on {name}, which belongs to cluster {}: {why}. Remove the setting, and use \
+             \"appliance ctl join\" to change the cluster",
             identity.cluster_id
         )
     };

@@ -50,7 +50,7 @@ pub enum KeyringError {
     #[error(
         "the certificate of this node is missing or damaged, and the store does not contain the CA to issue a new \
          one. Restore {directory} from a backup. Or run \"appliance ctl member remove\" for this host on another \
-         member, empty the data directory except for dataplane/, and join again"
+         member, run \"appliance reset\" here, and join again"
     )]
     Lost { directory: PathBuf },
     #[error(

@@ -27,7 +27,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The answer to a request for a node that is not a member any more.
 pub const REMOVED: &str = "the cluster has removed this node, so no member sends it data; to use the host \
-                                  again, empty its data directory except for dataplane/, and join the cluster";
+                                  again, run \"appliance ctl join\"";
 
 /// Why a member's data was not replaced.
 #[derive(Debug, thiserror::Error)]
@@ -68,8 +68,8 @@ pub async fn reseed(
             Err(error) if error.is_temporary() => {
                 tracing::warn!(
                     "no other member can provide the data now: {error}; trying again. If the other members have no \
-                     quorum without this member, run \"appliance ctl recover\" on one of them. Then empty the data \
-                     directory of this host except for dataplane/, and join again"
+                     quorum without this member, run \"appliance ctl recover\" on one of them. Then run \
+                     \"appliance reset\" on this host, and join again"
                 );
                 tokio::time::sleep(RETRY_PAUSE).await;
             }

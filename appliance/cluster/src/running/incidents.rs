@@ -15,7 +15,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// The name of the alarms.
 const ALARM: &str = "incidents";
 
-const COPY_REMEDY: &str = "stop its node, move everything except dataplane/ out of its data directory, and join it under its own name";
+const COPY_REMEDY: &str = "run \"appliance reset\" there, and join it under its own name";
 
 /// Runs until it is aborted.
 pub(crate) async fn run(cluster: ClusterHandle) {

@@ -95,13 +95,13 @@ impl StatusInputs<'_> {
         alarms.extend(self.outdated_members());
         alarms.extend(self.records.iter().filter(|record| record.disk_low).map(|record| {
             format!(
-                "the disk of {} is nearly full, and a full disk stops its node: free some space, or lower historyLimitMiB in the \
-                 SafetySettings",
+                "the disk of {} is nearly full, and a full disk stops its node: free some space (for example with `journalctl \
+                 --vacuum-size=50M`), or lower historyLimitMiB in the SafetySettings",
                 record.name
             )
         }));
         members.sort_by(|a, b| a.name.cmp(&b.name).then(a.id.cmp(&b.id)));
-        ClusterStatus {
+        let mut status = ClusterStatus {
             cluster: self.cluster.to_owned(),
             quorum,
             leader: self.raft.leader.filter(|_| !self.removed).map(|id| MemberId(id).to_string()),
@@ -114,7 +114,11 @@ impl StatusInputs<'_> {
             alarms,
             notes: Vec::from_iter(self.missing_voters()),
             history: None,
+        };
+        for index in 0..status.members.len() {
+            status.members[index].can_restart = Some(status.can_restart(&status.members[index]));
         }
+        status
     }
 
     /// The alarms in the reports of other nodes, each with the first node that has it.
@@ -259,6 +263,7 @@ impl StatusInputs<'_> {
             reported_ms: host.map(|host| host.age_ms),
             diverged: report.is_some_and(|report| report.diverged),
             certificate_expires: record.and_then(|record| record.certificate_expires?.format(&Rfc3339).ok()),
+            can_restart: None,
         }
     }
 

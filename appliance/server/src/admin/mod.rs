@@ -16,6 +16,7 @@ pub(crate) mod questions;
 pub(crate) mod recovery;
 pub(crate) mod snapshot_download;
 pub(crate) mod status;
+pub(crate) mod switch;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tokens;
@@ -87,6 +88,7 @@ pub(crate) async fn respond<B: RequestBody>(
         ClusterTarget::Questions => questions::pass_on(api, &body).await,
         ClusterTarget::Recover => recovery::recover(api, call, &body).await,
         ClusterTarget::Reseed => recovery::reseed(api, call),
+        ClusterTarget::Switch => switch::post(api, call, &body).await,
         ClusterTarget::Snapshot => snapshot_download::get(api, call).await,
     }
 }
@@ -132,6 +134,10 @@ async fn revoke(api: &Api, call: &Call<'_>, key: Key, name: &str) -> Answer {
 
 fn rfc3339(time: OffsetDateTime) -> String {
     time.format(&Rfc3339).unwrap_or_default()
+}
+
+fn conflict(message: impl Into<String>) -> ApiError {
+    ApiError::new(409, Some(Reason::Conflict), message)
 }
 
 /// Decodes a request. An empty body means the defaults.

@@ -9,19 +9,14 @@ use appliance_cluster::status::cluster_status::reachable_within;
 use appliance_consensus::Status as RaftStatus;
 use appliance_consensus::transport::OutboundState;
 use appliance_protocol::members::{Message, Recovery};
-use appliance_registry::error::ApiError;
-use appliance_resources::{Reason, Status};
+use appliance_resources::Status;
 use bytes::Bytes;
 use http::StatusCode;
 
-use crate::admin::decode;
+use crate::admin::{conflict, decode};
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::response;
-
-fn conflict(message: impl Into<String>) -> ApiError {
-    ApiError::new(409, Some(Reason::Conflict), message)
-}
 
 /// Makes a new cluster of this member alone, with its data.
 pub(crate) async fn recover(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {

@@ -8,7 +8,7 @@ use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::status::disk_space::DiskSpace;
 use appliance_consensus::{PeerStatus, Status};
 use appliance_registry::history::History;
-use appliance_resources::{EndpointState, EnforcementState, NodeReportStatus};
+use appliance_resources::{EndpointReport, EndpointState, EnforcementState, Kind, NodeReportStatus};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -38,9 +38,16 @@ impl fmt::Debug for NodeGauges {
 impl Collector for NodeGauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let (status, report) = (self.cluster.records.raft().status(), self.report.borrow().clone());
-        let gauges =
-            [raft(&status), self.node(), self.history(), self.disk(), enforcement(&report), process()]
-                .concat();
+        let gauges = [
+            raft(&status),
+            self.node(),
+            self.history(),
+            self.disk(),
+            self.certificate(),
+            enforcement(&report),
+            process(),
+        ]
+        .concat();
         for (name, help, value) in gauges {
             encoder.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)?;
         }
@@ -93,6 +100,16 @@ impl NodeGauges {
             ),
         ];
         gauges.into_iter().chain(time).collect()
+    }
+
+    fn certificate(&self) -> Vec<Gauge> {
+        let Some(keys) = self.cluster.keyring.keys().borrow().summary() else { return Vec::new() };
+        let seconds = number(u64::try_from(keys.expires.unix_timestamp()).unwrap_or(0));
+        vec![(
+            "certificate_expiry_time_seconds",
+            "When the certificate of this node expires, in seconds since the Unix epoch",
+            seconds,
+        )]
     }
 
     fn disk(&self) -> Vec<Gauge> {
@@ -174,7 +191,17 @@ fn enforcement(report: &NodeReportStatus) -> Vec<Gauge> {
         |state| number(report.endpoints.iter().filter(|endpoint| endpoint.state == state).count() as u64);
     let enforcing = report.state == EnforcementState::Enforcing;
     let disarmed = report.state == EnforcementState::Disarmed;
+    let protects = |endpoint: &EndpointReport| {
+        endpoint.kind == Kind::HostEndpoint.name() && !endpoint.interfaces.is_empty()
+    };
+    let unprotected = disarmed || (enforcing && !report.endpoints.iter().any(protects));
     vec![
+        (
+            "enforcement_enabled",
+            "0 if the node runs with --no-enforce",
+            flag(report.state != EnforcementState::Disabled),
+        ),
+        ("unprotected", "1 if no HostEndpoint applies to this host, or if it is disarmed", flag(unprotected)),
         ("enforcing", "1 if the kernel enforces the current policy", flag(enforcing)),
         ("disarmed", "1 if an administrator has opened the host for a limited time", flag(disarmed)),
         ("enforced_revision", "The revision that the kernel enforces", number(report.revision)),

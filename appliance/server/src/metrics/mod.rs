@@ -1,4 +1,4 @@
-//! The metrics of the node. [`crate::health`] serves them at `/metrics` in Prometheus' text format.
+//! The metrics of the node. [`crate::health`] serves them at `/metrics`.
 //!
 //! Requests and connections are counted here. All other values are in [`NodeGauges`].
 
@@ -88,7 +88,7 @@ impl Metrics {
         OpenConnection(gauge)
     }
 
-    /// Returns all metrics in Prometheus' text format.
+    /// Returns all metrics in the OpenMetrics format.
     pub(crate) fn encode(&self) -> Result<String, fmt::Error> {
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &self.registry)?;
@@ -100,6 +100,28 @@ impl Drop for OpenConnection {
     fn drop(&mut self) {
         self.0.dec();
     }
+}
+
+/// Converts OpenMetrics to the text format 0.0.4, which has the same samples. It has no units and no type `info`, and describes a
+/// counter by the name of its samples.
+pub(crate) fn to_prometheus_text(open_metrics: &str) -> String {
+    let (mut text, mut help) = (String::new(), "");
+    for line in open_metrics.lines() {
+        match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
+            ["#", "HELP", _, words] => help = words,
+            ["#", "TYPE", name, kind] => {
+                let (suffix, kind) = match kind {
+                    "counter" => ("_total", kind),
+                    "info" => ("_info", "gauge"),
+                    _ => ("", kind),
+                };
+                text += &format!("# HELP {name}{suffix} {help}\n# TYPE {name}{suffix} {kind}\n");
+            }
+            ["#", ..] => {}
+            _ => text.extend([line, "\n"]),
+        }
+    }
+    text
 }
 
 #[cfg(test)]

@@ -46,6 +46,8 @@ pub(crate) enum ClusterTarget {
     Recover,
     /// Replace the data of this member by a copy from the other members.
     Reseed,
+    /// Make this node a member of another cluster.
+    Switch,
 }
 
 /// The role that a request needs.
@@ -140,6 +142,7 @@ pub(crate) fn parse(method: &Method, rest: &str) -> Result<ClusterTarget, RouteE
         ["credentials", id] => only("DELETE", RevokeCredential(segment(id)?)),
         ["recover"] => only("POST", Recover),
         ["reseed"] => only("POST", Reseed),
+        ["switch"] => only("POST", Switch),
         _ => Err(RouteError::NotFound),
     }
 }

@@ -152,6 +152,16 @@ fn include_object(query: &str) -> IncludeObject {
     }
 }
 
+/// Whether a client prefers the text format of Prometheus to OpenMetrics, which is the default.
+pub(crate) fn prefers_prometheus_text(accept: Option<&str>) -> bool {
+    let is_text = |a: &Alternative<'_>| match a.media_type.to_ascii_lowercase().as_str() {
+        "text/plain" | "text/*" => Some(true),
+        "application/openmetrics-text" => Some(false),
+        _ => None,
+    };
+    alternatives(accept.unwrap_or("")).iter().find_map(is_text).unwrap_or(false)
+}
+
 /// The discovery document that a client prefers: aggregated, or plain for `None`.
 pub(crate) fn discovery(accept: Option<&str>) -> Option<Aggregated> {
     // `None` for an alternative that is not supported, `Some(None)` for the plain document.

@@ -6,8 +6,11 @@ mod atomic_file;
 pub(super) mod ca;
 pub(super) mod credential;
 pub(super) mod feature_level;
+mod findings;
+pub(super) mod join;
 pub(super) mod kubeconfig;
 pub(super) mod leader;
+pub(super) mod leave;
 pub(super) mod member;
 pub(super) mod ping;
 pub(super) mod recover;
@@ -17,6 +20,8 @@ pub(super) mod status;
 pub(super) mod token;
 
 pub(super) use crate::args::cluster as args;
+
+use std::time::{Duration, Instant};
 
 use appliance_protocol::members::Message;
 use appliance_protocol::path;
@@ -38,6 +43,43 @@ use crate::response::decode;
 /// The status of the cluster from the connected member.
 async fn cluster_status(client: &Client) -> Result<ClusterStatus, CommandError> {
     Ok(read(&get(client, path::STATUS).await?)?)
+}
+
+/// Pause between two requests to a node that restarts.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Waits until the status of a node that restarts is `accepted`. The error is its last state.
+async fn wait_for_status(
+    client: &Client,
+    time_limit: Duration,
+    accepted: impl Fn(&ClusterStatus) -> bool,
+) -> Result<ClusterStatus, String> {
+    let started = Instant::now();
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let state = match client.get_without_retry(path::STATUS).await.map(|answer| read(&answer)) {
+            Ok(Ok(status)) if accepted(&status) => return Ok(status),
+            Ok(Ok(status)) if !status.quorum => "it has no quorum yet".to_string(),
+            Ok(Ok(_)) => "it is not ready yet".to_string(),
+            Ok(Err(error)) => error,
+            Err(error) => error.to_string(),
+        };
+        if started.elapsed() >= time_limit {
+            return Err(state);
+        }
+    }
+}
+
+/// The client for a command that changes the node of this host.
+fn local_client(env: &mut Environment, command: &str) -> Result<Client, CommandError> {
+    let client = env.client()?;
+    match client.is_local() {
+        true => Ok(client),
+        false => Err(format!(
+            "`{command}` works only on the host itself: run it there, without --kubeconfig or --server"
+        )
+        .into()),
+    }
 }
 
 async fn get(client: &Client, path: &str) -> Result<Value, CommandError> {

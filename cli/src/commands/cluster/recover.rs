@@ -3,7 +3,7 @@
 //! Writes that only the lost members had are lost. So the command shows the data of each member, refuses if another
 //! member has newer data or if there may only be an election, and asks for the cluster id as a confirmation.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use appliance_protocol::credentials::{IssuedToken, TokenRequest};
 use appliance_protocol::members::Recovery;
@@ -11,9 +11,9 @@ use appliance_protocol::path;
 use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
 
 use super::args::Recover;
-use super::{cluster_status, post};
+use super::{cluster_status, post, wait_for_status};
 use crate::client::Client;
-use crate::cluster_status::{RecoveryCandidate, read, recovery_candidate};
+use crate::cluster_status::{RecoveryCandidate, recovery_candidate};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
@@ -21,8 +21,6 @@ use crate::response::decode;
 
 /// Time limit for the restart of the node. A large store takes longer.
 const WAIT_MAX: Duration = Duration::from_secs(120);
-/// Pause between two status requests.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Lifetime of the join token for the other hosts: one day, because an operator may have to travel to them.
 const TOKEN_SECONDS: u64 = 24 * 60 * 60;
 
@@ -170,26 +168,14 @@ fn confirm(args: &Recover, status: &ClusterStatus, env: &mut Environment) -> Res
 
 /// Waits until the node has a quorum. Returns its revision.
 async fn wait_until_recovered(client: &Client) -> Result<u64, CommandError> {
-    let started = Instant::now();
-    let mut last = String::new();
-    while started.elapsed() < WAIT_MAX {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        match client.get(path::STATUS).await {
-            Ok(answer) => match read(&answer) {
-                Ok(status) if status.quorum => return Ok(status.revision.unwrap_or(0)),
-                Ok(_) => last = "it has no quorum yet".to_string(),
-                Err(error) => last = error,
-            },
-            // The node is restarting.
-            Err(error) => last = error.to_string(),
-        }
-    }
-    Err(format!(
-        "the node did not restart within {} s ({last}): check its log with `journalctl -u appliance`, then `appliance ctl \
-         cluster status`",
-        WAIT_MAX.as_secs()
-    )
-    .into())
+    let status = wait_for_status(client, WAIT_MAX, |status| status.quorum).await.map_err(|last| {
+        format!(
+            "the node did not restart within {} s ({last}): check its log with `journalctl -u appliance`, then `appliance ctl \
+             cluster status`",
+            WAIT_MAX.as_secs()
+        )
+    })?;
+    Ok(status.revision.unwrap_or(0))
 }
 
 /// The commands for another host that does not join by itself. They keep `dataplane/`, from which a host loads its last policy

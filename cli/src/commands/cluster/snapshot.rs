@@ -69,8 +69,8 @@ fn restore(args: SnapshotRestore, env: &mut Environment) -> Result<ExitStatus, C
     drop(activity);
     env.console.out(&render(output, &made, |_| {
         format!(
-            "{}\nStart this host with --data-dir {directory}, then join the others. Their data directories must contain \
-             nothing except dataplane/:\n  \
+            "{}\nStart this host with --data-dir {directory}, then join the others, each after `appliance \
+             reset`:\n  \
              appliance ctl token create\n",
             fields(&made).trim_end()
         )

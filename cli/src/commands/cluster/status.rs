@@ -1,4 +1,4 @@
-//! `cluster status`: the state of the cluster and its members.
+//! `cluster status` and `cluster check`: the state of the cluster and its members, and its problems.
 //!
 //! If several servers are known, a member with a quorum is preferred, because a disconnected or removed member has old
 //! information.
@@ -9,16 +9,17 @@ use appliance_resources::Kind;
 use serde_json::Value;
 
 use super::args::{OutputFlag, OutputFormat};
-use super::{cluster_error, render};
+use super::{cluster_error, findings, render};
 use crate::api_path::{collection_path, with_query};
 use crate::client::Client;
+use crate::cluster_status::advice::advice;
 use crate::cluster_status::read;
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::node_reports::{self, Report, not_enforced, unreported_endpoints};
 use crate::object;
-use crate::output::cluster_status;
+use crate::output::{cluster_status, printable};
 
 /// Upper limit for the objects that are listed as not enforced.
 const REFUSED_MAX: usize = 20;
@@ -34,7 +35,7 @@ pub(crate) async fn run(args: &OutputFlag, env: &mut Environment) -> Result<Exit
         ));
     }
     let refused = match args.output {
-        OutputFormat::Table | OutputFormat::Wide => refused_objects(&client, &mut status).await,
+        OutputFormat::Table | OutputFormat::Wide => read_reports(&client, &mut status).await.1,
         OutputFormat::Json | OutputFormat::Yaml => Vec::new(),
     };
     let now = env.now;
@@ -44,9 +45,25 @@ pub(crate) async fn run(args: &OutputFlag, env: &mut Environment) -> Result<Exit
     Ok(if status.quorum { ExitStatus::Success } else { ExitStatus::Failure })
 }
 
-/// The objects that nodes do not enforce, one line each. They are read from the local copy of the member, which needs no
+pub(crate) async fn check(quiet: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let client = env.client()?;
+    let (_, mut status, _) = best_status(&client).await?;
+    let (reports, refused) = read_reports(&client, &mut status).await;
+    let of_reports = limited(findings::of_reports(&status, &reports, env.now));
+    let refused = refused.iter().map(|line| format!("Not enforced: {line}")).collect();
+    let problems = [advice(&status, env.now), status.alarms, refused, of_reports].concat();
+    for problem in &problems {
+        env.console.out(&format!("- {}\n", printable(problem)));
+    }
+    if problems.is_empty() && !quiet {
+        env.console.out("No problems found.\n");
+    }
+    Ok(if problems.is_empty() { ExitStatus::Success } else { ExitStatus::Failure })
+}
+
+/// The reports of the nodes, and one line for each object that they do not enforce. They are read from the local copy of the member, which needs no
 /// quorum. Adds the open interfaces of protected hosts to the notes.
-async fn refused_objects(client: &Client, status: &mut ClusterStatus) -> Vec<String> {
+async fn read_reports(client: &Client, status: &mut ClusterStatus) -> (Vec<Report>, Vec<String>) {
     let list = async |kind| {
         let path = with_query(&collection_path(kind, None), &[("resourceVersion", Some("0"))]);
         client.get_without_retry(&path).await
@@ -54,13 +71,13 @@ async fn refused_objects(client: &Client, status: &mut ClusterStatus) -> Vec<Str
     let (reports, endpoints) = match (list(Kind::NodeReport).await, list(Kind::HostEndpoint).await) {
         (Ok(reports), Ok(endpoints)) => (Report::read_list(&reports), endpoints),
         (Err(error), _) | (_, Err(error)) => {
-            return vec![format!("cannot read which objects are not enforced: {error}")];
+            return (Vec::new(), vec![format!("cannot read which objects are not enforced: {error}")]);
         }
     };
     let mut refused = not_enforced(&reports);
     refused.extend(unreported_endpoints(object::items(&endpoints), &status.members));
     status.notes.extend(limited(reports.iter().filter_map(node_reports::uncovered).collect()));
-    limited(node_reports::lines(&refused))
+    (reports, limited(node_reports::lines(&refused)))
 }
 
 fn limited(mut lines: Vec<String>) -> Vec<String> {

@@ -4,7 +4,7 @@ use appliance_protocol::credentials::{IssuedToken, List, TokenInfo, TokenRequest
 use appliance_protocol::path;
 use serde_json::json;
 
-use super::args::{Token, TokenCreate};
+use super::args::{OutputFormat, Token, TokenCreate};
 use super::{cluster_error, cluster_path, get, post, print_message, render};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -59,5 +59,11 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
         format!("# Valid for {uses} until {}. Run this on the new host:\n{join}\n", info.expires)
     });
     env.console.out(&text);
+    // Scripts read standard output, which must stay as it is.
+    if env.interactive && matches!(args.format.output, OutputFormat::Table | OutputFormat::Wide) {
+        let command = join.replace("appliance run --join", "appliance ctl join");
+        env.console
+            .err(&format!("# Or, if its node runs already, as it does after the installation:\n{command}\n"));
+    }
     Ok(ExitStatus::Success)
 }

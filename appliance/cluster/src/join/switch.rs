@@ -1,0 +1,170 @@
+//! `appliance ctl join`: a node that has a data directory becomes a member of another cluster.
+//!
+//! The join writes only into `joining/`, so a refusal leaves the node as it was, and the token is never stored. Once
+//! `joining/` has an identity, the next start replaces the old data by it, also after a crash.
+
+use std::path::Path;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::access::token::{JoinToken, TokenText};
+use crate::address::{JoinTarget, parse_member_address, parse_node_name};
+use crate::data_dir::files::{self, FileError};
+use crate::data_dir::node_identity::NodeIdentity;
+use crate::data_dir::{DataDir, layout};
+use crate::host;
+use crate::join::client::{JoiningNode, REQUEST_TIMEOUT};
+use crate::peers::own_addresses::OwnAddresses;
+
+/// An operator waits for the result, so a wrong address is not tried for as long as at the start of a node.
+const TIME_LIMIT: Duration = REQUEST_TIMEOUT.saturating_add(Duration::from_secs(5));
+
+/// The settings of this node that concern a join.
+#[derive(Clone, Debug)]
+pub struct JoinSettings {
+    pub addresses: OwnAddresses,
+    /// `--node-name`
+    pub node_name: Option<String>,
+    /// `--join`
+    pub join: Option<JoinTarget>,
+    pub replica_only: bool,
+}
+
+impl JoinSettings {
+    /// Joins the cluster of the member at `address`. Without a name here or in the settings, the host name counts.
+    pub async fn join(
+        &self,
+        data_dir: &Path,
+        address: &str,
+        token: &str,
+        name: Option<&str>,
+    ) -> Result<NodeIdentity, String> {
+        let target = parse_member_address(address).map_err(|why| format!("the address {address:?} {why}"))?;
+        token.parse::<JoinToken>().map_err(|why| format!("the token {why}"))?;
+        let name = self.name(name)?;
+        // The node would refuse to start with a setting that names another cluster.
+        if let Some(other) = self.join.as_ref().filter(|other| **other != target) {
+            return Err(format!(
+                "the node has the setting join: {other}; remove it, restart the node, and repeat this command"
+            ));
+        }
+        let directory = data_dir.join(layout::JOINING);
+        files::create_directory(&directory).map_err(|error| error.to_string())?;
+        let node = JoiningNode {
+            data_dir: &directory,
+            name: &name,
+            peer: self.addresses.peer().borrow().clone(),
+            api: self.addresses.api(),
+            replica_only: self.replica_only,
+            // Raft has the port. So the node begins as a replica, and the leader adds it to the Raft group when it can connect.
+            listener: None,
+            progress: watch::Sender::default(),
+        };
+        match timeout(TIME_LIMIT, node.join(&target, Some(&TokenText(token.to_owned())))).await {
+            Ok(Ok(identity)) => Ok(identity),
+            Ok(Err(error)) => {
+                if error.is_refusal() {
+                    files::remove_directory(&directory).map_err(|error| error.to_string())?;
+                }
+                Err(error.to_string())
+            }
+            // The member may have added this node. The directory stays, so that the next attempt is the same member.
+            Err(_) => {
+                let progress = node.progress.borrow();
+                let cause = progress.split_once("failed: ").map_or("no response", |(_, cause)| cause);
+                Err(format!("cannot join {target} within {} s: {cause}", TIME_LIMIT.as_secs()))
+            }
+        }
+    }
+
+    fn name(&self, wanted: Option<&str>) -> Result<String, String> {
+        let name = match (wanted, &self.node_name) {
+            (Some(wanted), Some(set)) if wanted != set => {
+                return Err(format!(
+                    "the node has the setting node-name: {set}; change it there, or leave out --node-name"
+                ));
+            }
+            (_, Some(name)) => name.clone(),
+            (Some(name), None) => name.to_owned(),
+            (None, None) => host::name().to_lowercase(),
+        };
+        parse_node_name(&name)
+            .map_err(|why| format!("the node name {name:?} {why}; set another with --node-name"))
+    }
+}
+
+/// Replaces the old data by the result of a join, if there is one. The identity tells how far an interrupted call got: the old
+/// one is deleted last, and the new one is moved last.
+pub fn finish(data_dir: &DataDir) -> Result<(), FileError> {
+    let directory = data_dir.join(layout::JOINING);
+    let (old, new) = (data_dir.join(layout::IDENTITY), directory.join(layout::IDENTITY));
+    if !files::exists(&new)? {
+        return Ok(());
+    }
+    if files::exists(&old)? {
+        data_dir.delete_member()?;
+    }
+    for name in [layout::PKI, layout::PEERS] {
+        if files::exists(&directory.join(name))? {
+            files::rename(&directory.join(name), &data_dir.join(name))?;
+        }
+    }
+    files::rename(&new, &old)?;
+    files::remove_directory(&directory)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    fn content(directory: &Path) -> Vec<String> {
+        let mut found = Vec::new();
+        for path in files::with_prefix(directory, "").unwrap() {
+            let name = path.file_name().unwrap().to_string_lossy();
+            match path.is_dir() {
+                true => found.extend(content(&path).iter().map(|file| format!("{name}/{file}"))),
+                false if name == layout::LOCK => {}
+                false => found.push(format!("{name}={}", fs::read_to_string(&path).unwrap())),
+            }
+        }
+        found.sort();
+        found
+    }
+
+    fn check(before: &str, after: &str) {
+        let directory = tempfile::tempdir().unwrap();
+        let data_dir = DataDir::open(directory.path()).unwrap();
+        for (name, text) in before.split(' ').filter_map(|file| file.split_once('=')) {
+            fs::create_dir_all(data_dir.join(name).parent().unwrap()).unwrap();
+            fs::write(data_dir.join(name), text).unwrap();
+        }
+        finish(&data_dir).unwrap();
+        assert_eq!(content(data_dir.path()).join(" "), after, "from {before}");
+    }
+
+    #[test]
+    fn switch_is_completed_after_a_crash_at_any_step() {
+        for state in [
+            "identity.json=old pki/k=old store/db=old peers.json=old joining/pki/k=new joining/peers.json=new",
+            "identity.json=old store/db=old joining/pki/k=new joining/peers.json=new",
+            "joining/pki/k=new joining/peers.json=new",
+            "pki/k=new joining/peers.json=new",
+            "pki/k=new peers.json=new",
+        ] {
+            check(
+                &format!("dataplane/r=last joining/identity.json=new {state}"),
+                "dataplane/r=last identity.json=new peers.json=new pki/k=new",
+            );
+        }
+    }
+
+    #[test]
+    fn join_without_a_response_changes_nothing() {
+        let state = "identity.json=old joining/join.json=new store/db=old";
+        check(state, state);
+    }
+}

@@ -1,0 +1,107 @@
+//! `appliance reset`: deletes the identity, the keys and the store of this node. The last ruleset stays, unless the host is to be open.
+
+use std::fs;
+use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin};
+use std::path::Path;
+
+use appliance_cluster::data_dir::files::cannot;
+use appliance_cluster::data_dir::{DataDir, DataDirError, layout, node_identity};
+use appliance_cluster::peers::peers_file;
+use appliance_dataplane::TABLE;
+
+use super::system::{self, SetupError, print};
+use crate::config::sources;
+
+/// Upper limit for the length of the answer to the question.
+const ANSWER_BYTES_MAX: u64 = 1_024;
+
+/// The arguments of `reset`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    # Before a disk image is made, or to leave a cluster that is lost\n  appliance reset\n\n  \
+    # Start again as after the installation\n  appliance reset --open --yes && systemctl start appliance\n\n\
+    It stops the service, and does not start it again. It does not tell the cluster: use `appliance ctl leave` first.")]
+pub(crate) struct ResetArgs {
+    /// Also delete the last policy, so that this host accepts all traffic
+    #[arg(long)]
+    open: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// The data directory of the node [default: as for `appliance run`]
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<String>,
+}
+
+pub(crate) fn run(args: ResetArgs) -> Result<(), SetupError> {
+    system::check_root()?;
+    let config = sources::load_for_command(args.data_dir)?;
+    let path = &config.data_dir;
+    if !DataDir::exists(path) {
+        return Err(
+            format!("no node has used {}; name its data directory with --data-dir", path.display()).into()
+        );
+    }
+    let opened = DataDir::open(path);
+    if let Err(DataDirError::Locked { process, .. }) = &opened
+        && !is_service(process)
+    {
+        return Err(format!("a node runs in {} as process {process}; stop it first", path.display()).into());
+    }
+    if !args.yes {
+        confirm(&describe(path, args.open))?;
+    }
+    let data_dir = match opened {
+        Err(DataDirError::Locked { .. }) => {
+            system::run("systemctl", &["stop", "appliance.service"])?;
+            DataDir::open(path)?
+        }
+        opened => opened?,
+    };
+    data_dir.reset()?;
+    if args.open {
+        let saved = data_dir.join(layout::DATAPLANE);
+        if saved.exists() {
+            fs::remove_dir_all(&saved).map_err(cannot("remove", &saved))?;
+        }
+        // A table that does not exist cannot be deleted.
+        system::run(&config.nft, &[&format!("add table inet {TABLE}; delete table inet {TABLE}")])?;
+    }
+    let state = if args.open { "accepts all traffic" } else { "keeps its last policy, also after a reboot" };
+    print(&format!(
+        "The data of the node is deleted. This host {state}. To join a cluster: appliance ctl join HOST:6443"
+    ));
+    Ok(())
+}
+
+fn is_service(process: &str) -> bool {
+    let main = || system::run("systemctl", &["show", "--property=MainPID", "--value", "appliance.service"]);
+    system::systemd_runs() && main().is_ok_and(|main| main == process)
+}
+
+/// What is lost. A damaged identity does not prevent a reset.
+fn describe(path: &Path, open: bool) -> String {
+    let cluster = match node_identity::load(path).ok().flatten() {
+        Some(identity) if identity.removed => String::new(),
+        Some(identity) if !peers_file::load_others(path, &identity).is_empty() => format!(
+            "\n{0} is still a member. Run `appliance ctl leave` first, or `appliance ctl member remove {0}` on another member.",
+            identity.node_name
+        ),
+        _ => "\nNo other member is known, so this may be the only copy of the policy.".to_owned(),
+    };
+    let state = if open { "This host will accept all traffic." } else { "This host keeps its last policy." };
+    format!("This deletes the objects, keys and snapshots in {}. {state}{cluster}", path.display())
+}
+
+fn confirm(question: &str) -> Result<(), SetupError> {
+    if !stdin().is_terminal() {
+        return Err(format!("{question}\nnothing was changed: confirm with --yes").into());
+    }
+    let _ = write!(stderr(), "{question}\nContinue? Type yes: ");
+    let mut answer = String::new();
+    stdin().lock().take(ANSWER_BYTES_MAX).read_line(&mut answer)?;
+    match answer.trim() {
+        "yes" | "y" => Ok(()),
+        _ => Err("nothing was changed".into()),
+    }
+}

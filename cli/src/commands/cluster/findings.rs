@@ -1,0 +1,52 @@
+//! The problems that `cluster check` reports in addition to those of `cluster status`. The limits are those of
+//! `images/monitoring/alerts.yml`.
+
+use appliance_protocol::status::ClusterStatus;
+use time::format_description::well_known::Rfc3339;
+use time::{Duration, OffsetDateTime};
+
+use crate::node_reports::Report;
+
+/// Fewer repairs can come from a restart of another firewall.
+const REPAIRS_MIN: u64 = 3;
+
+/// A report has only the time of the last repair. After this time, the repairs count as over.
+const REPAIRS_RECENT: Duration = Duration::HOUR;
+
+/// One line for each member that is unprotected, and for each whose rules another program keeps changing.
+pub(crate) fn of_reports(status: &ClusterStatus, reports: &[Report], now: OffsetDateTime) -> Vec<String> {
+    let reports = reports.iter().filter(|report| status.member(&report.node).is_some());
+    reports.flat_map(|report| unprotected(report).into_iter().chain(drift(report, now))).collect()
+}
+
+fn unprotected(report: &Report) -> Option<String> {
+    report.is_unprotected().then(|| {
+        format!(
+            "{} is unprotected: no HostEndpoint applies to its interfaces. Write one as in docs/first-host.md, then: appliance ctl \
+             apply -f FILE --confirm 60s",
+            report.node
+        )
+    })
+}
+
+fn drift(report: &Report, now: OffsetDateTime) -> Option<String> {
+    let Report { node, drift, .. } = report;
+    let last = OffsetDateTime::parse(drift.last_repair.as_deref()?, &Rfc3339).ok()?;
+    (drift.repairs >= REPAIRS_MIN && now - last < REPAIRS_RECENT).then(|| {
+        format!(
+            "Another program has changed the rules of {node} {} times. Stop it, or remove `flush ruleset` from its configuration. \
+             To see which it is: appliance ctl describe nodereport {node}",
+            drift.repairs
+        )
+    })
+}
+
+#[test]
+fn drift_counts_if_it_is_repeated_and_recent() {
+    let now = time::macros::datetime!(2027-01-01 12:00 UTC);
+    let finds = |repairs: u64, at: &str| {
+        let status = serde_json::json!({"status": {"drift": {"repairs": repairs, "lastRepair": format!("2027-01-01T{at}:00Z")}}});
+        drift(&Report::read(&status), now).is_some()
+    };
+    assert_eq!([finds(3, "11:30"), finds(2, "11:30"), finds(30, "10:30")], [true, false, false]);
+}

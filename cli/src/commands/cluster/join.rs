@@ -1,0 +1,136 @@
+//! `join`: makes the node of this host a member of a cluster.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use appliance_protocol::members::{MemberName, Switch};
+use appliance_protocol::path;
+use appliance_protocol::status::ClusterStatus;
+use appliance_resources::{EnforcementState, Kind, ResourceKey};
+
+use super::args::Join;
+use super::{cluster_error, local_client, post, wait_for_status};
+use crate::api_path::object_path;
+use crate::client::Client;
+use crate::config::{DEFAULT_PORT, DEFAULT_SOCKET};
+use crate::environment::Environment;
+use crate::error::ClientError;
+use crate::exit::{CommandError, ExitStatus};
+use crate::node_reports::Report;
+use crate::response::decode;
+
+/// Time limit for the restart of the node and its first copy of the data.
+const WAIT_MAX: Duration = Duration::from_secs(120);
+
+/// The beginning of each join token.
+const TOKEN_PREFIX: &str = "at1.";
+
+pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let client = local_client(env, "join")?;
+    let is_stopped = args.data_dir.is_some()
+        || match client.get_without_retry(path::STATUS).await {
+            Ok(_) => false,
+            // With another socket, the default data directory is probably not the right one either.
+            Err(ClientError::SocketMissing(socket)) if socket.as_os_str() == DEFAULT_SOCKET => true,
+            Err(ClientError::Api(api)) if api.code == 503 => {
+                let remedy = "To give that up, run `appliance reset`, and repeat this command";
+                return Err(format!("{}. {remedy}", api.message).into());
+            }
+            Err(error) => return Err(cluster_error(error)),
+        };
+    let text = match args.token.filter(|token| token != "-") {
+        Some(token) => token,
+        None => env.read_secret("Token (from `appliance ctl token create` on a member): ")?,
+    };
+    let (address, token) = (with_port(&args.address), token_in(&text)?);
+    let request = Switch { address, token, node_name: args.node_name, discard: args.discard };
+    if is_stopped {
+        let join = env.offline.join;
+        let joined = tokio::task::spawn_blocking(move || join(args.data_dir, &request)).await;
+        let name = joined.map_err(|error| error.to_string())??;
+        env.console
+            .out(&format!("{name} has joined the cluster. Start its node now: systemctl start appliance\n"));
+        return Ok(ExitStatus::Success);
+    }
+    let member: MemberName = decode(&post(&client, path::SWITCH, &request).await?)?;
+    let status = wait_until_following(&client, &member).await?;
+    let (name, cluster, others) = (&member.name, &status.cluster, status.members.len() - 1);
+    env.console.out(&format!("{name} is a member of cluster {cluster}, with {others} more.\n"));
+    let report = client.get(&object_path(&ResourceKey::global(Kind::NodeReport, name))).await;
+    if report.is_ok_and(|report| Report::read(&report).is_unprotected()) {
+        env.console.out("No HostEndpoint applies to it, so it accepts all traffic.\n");
+    }
+    Ok(ExitStatus::Success)
+}
+
+async fn wait_until_following(client: &Client, member: &MemberName) -> Result<ClusterStatus, String> {
+    let follows = |status: &ClusterStatus| {
+        let state = status.member(&member.id).and_then(|own| own.enforcement.as_ref());
+        status.quorum
+            && status.node == member.id
+            && state.is_some_and(|state| *state != EnforcementState::WaitingForSync)
+    };
+    wait_for_status(client, WAIT_MAX, follows).await.map_err(|last| {
+        format!(
+            "{} has joined, but does not follow the cluster after {} s ({last}). It keeps trying; check that it can connect to \
+             port 2380 of the members, and read `journalctl -u appliance`",
+            member.name,
+            WAIT_MAX.as_secs()
+        )
+    })
+}
+
+/// Also accepts a host alone, and the URL in a kubeconfig.
+fn with_port(address: &str) -> String {
+    let address = address.trim().trim_start_matches("https://").trim_end_matches('/');
+    match address.trim_start_matches('[').trim_end_matches(']').parse() {
+        Ok(IpAddr::V6(host)) => format!("[{host}]:{DEFAULT_PORT}"),
+        _ if !address.contains(':') => format!("{address}:{DEFAULT_PORT}"),
+        _ => address.to_string(),
+    }
+}
+
+/// Finds the token in any output of `token create`. Other text is passed on, and the node says what is wrong with it.
+fn token_in(text: &str) -> Result<String, &'static str> {
+    let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '.');
+    // The name of a host can begin like a token, but is shorter.
+    let token = words.filter(|word| word.starts_with(TOKEN_PREFIX)).max_by_key(|word| word.len());
+    match token.unwrap_or(text.trim()) {
+        "" => Err(
+            "there is no token: create one with `appliance ctl token create` on a member, and give it with --token",
+        ),
+        token => Ok(token.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn address_gets_the_default_port() {
+        for (typed, address) in [
+            ("10.0.0.1", "10.0.0.1:6443"),
+            ("https://host1:7443/", "host1:7443"),
+            ("fd00::1", "[fd00::1]:6443"),
+            ("[fd00::1]", "[fd00::1]:6443"),
+            ("[fd00::1]:7443", "[fd00::1]:7443"),
+        ] {
+            assert_eq!(with_port(typed), address);
+        }
+    }
+
+    #[test]
+    fn token_is_found_as_people_paste_it() {
+        for text in [
+            "at1.ab.cd.ef\r\n",
+            " “at1.ab.cd.ef” ",
+            "token: 'at1.ab.cd.ef'",
+            "{\"token\": \"at1.ab.cd.ef\"}",
+            "# Valid for one host. Run this on the new host:\nappliance run --join at1.example:6443 --token at1.ab.cd.ef\n",
+        ] {
+            assert_eq!(token_in(text), Ok("at1.ab.cd.ef".to_string()), "{text}");
+        }
+        assert!(token_in(" \n").is_err());
+    }
+}

@@ -1,0 +1,158 @@
+//! `leave`: removes the member of this host, and its Node with the endpoints.
+//!
+//! A removed node enforces the last policy that it has received. So the order decides about the host: it opens if the Node is
+//! deleted before the removal, and stays closed otherwise. The removal revokes the credentials of this host, so the command
+//! continues at another member with a token of its own.
+
+use std::time::Duration;
+
+use appliance_protocol::credentials::{CredentialKind, CredentialRequest, IssuedCredential, Secret};
+use appliance_protocol::path;
+use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
+use appliance_resources::{Kind, ResourceKey};
+use serde_json::json;
+
+use super::args::Leave;
+use super::{cluster_error, cluster_path, cluster_status, local_client, post, wait_for_status};
+use crate::args::DryRun;
+use crate::client::Client;
+use crate::commands::writer::Writer;
+use crate::config::{self, Connection, Credentials, Remote};
+use crate::environment::Environment;
+use crate::exit::{CommandError, ExitStatus};
+use crate::response::decode;
+
+/// The lifetime of the token, in case the command cannot revoke it.
+const TOKEN_SECONDS: u64 = 10 * 60;
+
+/// Time limit for the node to learn of its removal.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+pub(crate) async fn run(args: &Leave, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    env.default_reason("the host leaves the cluster".to_string());
+    let local = local_client(env, "leave")?;
+    let status = cluster_status(&local).await?;
+    let own = check(&status)?;
+    delete_node(&local, own, Some(DryRun::Server))
+        .await
+        .map_err(|CommandError(why)| format!("{why}\nnothing was changed"))?;
+    // The warning that the host accepts all traffic depends on the choice, so this command says that itself.
+    let warnings = env.console.warnings();
+    warnings.withdraw();
+    let opens = args.open || (!args.closed && ask_whether_to_open(env, &own.name)?);
+    let (other, token_id) = other_members(env, &local, own).await?;
+    let left = leave(&local, &other, own, opens).await;
+    // The token also expires by itself.
+    let _ = other.delete(&cluster_path(path::CREDENTIALS, &token_id, ""), &json!({})).await;
+    warnings.withdraw();
+    left?;
+    let state = match opens {
+        true => "It accepts all traffic.",
+        false => "It keeps its last policy, also after a reboot. To open it: appliance reset --open",
+    };
+    env.console.out(&format!("{} has left the cluster. {state}\n", own.name));
+    Ok(ExitStatus::Success)
+}
+
+async fn leave(local: &Client, other: &Client, own: &MemberStatus, opens: bool) -> Result<(), CommandError> {
+    let name = &own.name;
+    cluster_status(other)
+        .await
+        .map_err(|CommandError(why)| format!("no other member responds: {why}\nnothing was changed"))?;
+    if opens {
+        delete_node(local, own, None).await?;
+    }
+    let removed =
+        other.delete(&cluster_path(path::MEMBERS, &own.id, ""), &json!({})).await.map_err(cluster_error);
+    removed.map_err(|CommandError(why)| match opens {
+        true => format!("{name} accepts all traffic, but may still be a member: {why}"),
+        false => why,
+    })?;
+    let rest = match opens {
+        true => String::new(),
+        false => format!("\nIts Node is still stored. On a member, run: appliance ctl delete node {name}"),
+    };
+    let unfinished = |why| CommandError(format!("{name} is removed, but {why}{rest}"));
+    let noticed = wait_for_status(local, WAIT_MAX, ClusterStatus::is_removed).await;
+    noticed.map_err(|last| unfinished(format!("its node has not noticed that ({last})")))?;
+    if !opens {
+        delete_node(other, own, None).await.map_err(|CommandError(why)| unfinished(why))?;
+    }
+    Ok(())
+}
+
+/// Returns this member, unless the cluster cannot go on without it.
+fn check(status: &ClusterStatus) -> Result<&MemberStatus, String> {
+    let own = status.answering_member().ok_or("the node does not know its own member yet; try again")?;
+    let name = &own.name;
+    let voters = status.voters().count() - usize::from(own.role == MemberRole::Voter);
+    let reachable = status.voters().filter(|voter| voter.reachable && voter.id != own.id).count();
+    let why = if status.is_removed() {
+        format!("{name} has left its cluster already. To open it: appliance reset --open")
+    } else if status.members.len() == 1 {
+        format!("{name} is the only member of its cluster. To delete the cluster: appliance reset")
+    } else if !status.quorum {
+        "the cluster has no quorum; `appliance ctl cluster status` says what to do. If it is lost for good: appliance reset".to_string()
+    } else if voters == 0 {
+        format!("{name} is the only voter. First promote another member: appliance ctl member promote NAME")
+    } else if reachable <= voters / 2 {
+        format!(
+            "without {name}, the cluster would have no quorum. First start or remove the voters that are not reachable"
+        )
+    } else {
+        return Ok(own);
+    };
+    Err(format!("nothing was changed: {why}"))
+}
+
+fn ask_whether_to_open(env: &mut Environment, name: &str) -> Result<bool, CommandError> {
+    let choice = format!(
+        "{name} will leave the cluster, which deletes its Node and its endpoints. Afterwards the host is\n  \
+         closed  it keeps its last policy, which nobody can change until it joins a cluster\n  \
+         open    it accepts all traffic\n"
+    );
+    if !env.interactive {
+        return Err(format!("{choice}nothing was changed: choose with --closed or --open").into());
+    }
+    env.console.err(&format!("{choice}Type closed or open: "));
+    match env.read_line()?.to_lowercase().as_str() {
+        "closed" => Ok(false),
+        "open" => Ok(true),
+        _ => Err("nothing was changed".into()),
+    }
+}
+
+async fn delete_node(
+    client: &Client,
+    own: &MemberStatus,
+    dry_run: Option<DryRun>,
+) -> Result<(), CommandError> {
+    let deleted =
+        Writer::new(client, dry_run).delete(&ResourceKey::global(Kind::Node, &own.name), None, true).await;
+    deleted
+        .map(drop)
+        .map_err(|error| error.into_command_error(|cause| format!("the Node cannot be deleted: {cause}")))
+}
+
+/// A client for the other voters and learners, and the id of its token.
+async fn other_members(
+    env: &mut Environment,
+    local: &Client,
+    own: &MemberStatus,
+) -> Result<(Client, String), CommandError> {
+    let wanted = CredentialRequest {
+        user: Some("leave".to_string()),
+        role: "admin".to_string(),
+        ttl_seconds: Some(TOKEN_SECONDS),
+        kind: CredentialKind::Token,
+        csr: None,
+    };
+    let IssuedCredential { secret, ca, mut servers, .. } =
+        decode(&post(local, path::CREDENTIALS, &wanted).await?)?;
+    let Some(Secret::Token { id, token }) = secret else { return Err("the node returned no token".into()) };
+    servers.retain(|server| !own.api.iter().any(|address| *server == format!("https://{address}")));
+    let endpoints = config::endpoints(&servers.join(","))?;
+    let remote =
+        Remote { endpoints, ca: ca.into_bytes(), server_name: None, credentials: Credentials::Token(token) };
+    Ok((env.client_of(&Connection::Tls(remote))?, id))
+}

@@ -1,0 +1,217 @@
+//! The life of a running host: `ctl join`, `ctl leave` and `reset`.
+
+use std::net::IpAddr;
+use std::os::unix::fs::PermissionsExt;
+
+use appliance_tests::cluster::{Cluster, Options};
+use appliance_tests::ctl::{CommandOutput, program, run};
+use appliance_tests::eventually::{eventually, eventually_true};
+use appliance_tests::node::{Node, assert_start_fails};
+use appliance_tests::packets::{self, Listeners};
+use appliance_tests::prerequisites::appliance;
+use appliance_tests::rng::seed;
+use appliance_tests::testbed::{BARE, Testbed, object};
+
+/// `h1` is the host of the tests. The cluster is at `h2`.
+struct TwoClusters {
+    testbed: Testbed,
+    other: Node,
+}
+
+const OTHER: &str = "172.17.0.3:6443";
+
+impl TwoClusters {
+    fn start() -> TwoClusters {
+        let testbed = Testbed::with(&["--advertise-address", "172.17.0.2"]);
+        let other = Node::start_with(&testbed.h2, "h2", &["--advertise-address", "172.17.0.3"]);
+        TwoClusters { testbed, other }
+    }
+
+    /// All output of `token create`.
+    fn token(&self) -> String {
+        self.other.ctl(&["token", "create"]).success()
+    }
+
+    fn join(&self, flags: &[&str]) -> CommandOutput {
+        self.testbed.node.ctl_with(&[&["join", OTHER], flags].concat(), &self.token())
+    }
+
+    /// Runs a command on the data directory of `h1`.
+    fn offline(&self, arguments: &[&str], input: &str) -> CommandOutput {
+        let mut command = self.testbed.h1.namespace.command(&appliance().display().to_string());
+        command.env("APPLIANCE_ADVERTISE_ADDRESS", "172.17.0.2").env("APPLIANCE_NODE_NAME", "h1");
+        run(command.args(arguments).arg("--data-dir").arg(self.testbed.node.data_dir()), input)
+    }
+
+    /// The leader would do this by itself after ten seconds.
+    fn promote(&self) {
+        let _ = self.other.ctl(&["member", "promote", "h1"]).success();
+    }
+
+    /// `h1` is closed, and a member.
+    fn joined() -> TwoClusters {
+        let two = TwoClusters::start();
+        let _ = two.other.ctl_with(&["apply", "-f", "-"], BARE).success();
+        let _ = two.join(&[]).success();
+        two.promote();
+        two
+    }
+
+    fn assert_nothing_is_left_of_h1(&self) {
+        for kind in ["nodes", "hostendpoints"] {
+            assert!(!self.other.ctl(&["get", kind]).success().contains("h1"), "{kind}");
+        }
+        assert!(!self.other.ctl(&["member", "list"]).success().contains("h1"));
+        assert!(!self.other.ctl(&["credential", "list"]).success().contains("leave"));
+    }
+}
+
+#[test]
+fn running_node_joins_in_the_same_process_and_stores_no_token() {
+    let two = TwoClusters::start();
+    let (node, printed) = (&two.testbed.node, two.token());
+    let process = node.pid().expect("it runs");
+    let joined = node.ctl_with(&["join", "172.17.0.3"], &printed).success();
+    assert!(
+        joined.contains("h1 is a member of cluster") && joined.contains("accepts all traffic"),
+        "{joined}"
+    );
+    eventually(
+        "two voters",
+        || two.other.ctl(&["cluster", "status"]).out,
+        |status| status.contains("2 of 2 voters"),
+    );
+    let _ = two.other.ctl_with(&["apply", "-f", "-", "--wait"], BARE).success();
+    assert!(!two.testbed.reaches(8055));
+
+    let token = printed.split_whitespace().last().expect("a token");
+    let places = [
+        node.data_dir().display().to_string(),
+        format!("/proc/{process}/environ"),
+        format!("/proc/{process}/cmdline"),
+    ];
+    let found = program("grep", &["-rlF", token, &places[0], &places[1], &places[2]]);
+    assert_eq!((found.code, found.out.as_str()), (1, ""), "{found:?}");
+    assert!(!node.log().contains(token));
+    assert!(two.join(&[]).failure().contains("appliance ctl leave"));
+}
+
+#[test]
+fn refused_join_changes_nothing() {
+    let two = TwoClusters::start();
+    let node = &two.testbed.node;
+    let cluster = || node.object("clusterinformation", "default")["spec"].clone();
+    let before = cluster();
+    let revoked = two.token();
+    let id = revoked.split("at1.").nth(1).and_then(|rest| rest.split('.').next()).expect("an id");
+    let _ = two.other.ctl(&["token", "revoke", id]).success();
+    for (arguments, input, reason) in [
+        (&["join", OTHER][..], "", "there is no token"),
+        (&["join", OTHER], "secret", "the token "),
+        (&["join", OTHER], &revoked, "token"),
+        (&["join", "172.17.0.3:x"], &revoked, "must be the address"),
+        (&["join", OTHER, "--node-name", "h9"], &two.token(), "the setting node-name: h1"),
+        (&["leave", "--open"], "", "the only member"),
+    ] {
+        let refusal = node.ctl_with(arguments, input).failure();
+        assert!(refusal.contains(reason), "{arguments:?}: {refusal}");
+    }
+    assert_eq!(cluster(), before);
+    let _ = two.join(&[]).success();
+}
+
+#[test]
+fn join_that_would_lose_objects_is_refused_and_its_advice_keeps_the_host_closed() {
+    let two = TwoClusters::start();
+    let node = &two.testbed.node;
+    for manifest in [&object("FelixConfiguration", "name: default", "logPrefix: mine"), BARE] {
+        let _ = node.ctl_with(&["apply", "-f", "-", "--wait"], manifest).success();
+    }
+    let refusal = two.join(&[]).failure();
+    assert!(
+        refusal.contains("this node: FelixConfiguration(default), HostEndpoint(h1-eth0). To keep"),
+        "{refusal}"
+    );
+    let _ = node.ctl(&["datastore", "migrate", "lock"]).success();
+    let exported = node.ctl(&["datastore", "migrate", "export"]).success();
+    let _ = two.other.ctl_with(&["create", "--skip-exists", "-f", "-"], &exported).success();
+    let (sent, answered) = packets::answers_during(&two.testbed.x, IpAddr::V4(two.testbed.h1.ipv4), || {
+        let joined = two.join(&["--discard"]).success();
+        assert!(!joined.contains("accepts all traffic"), "{joined}");
+    });
+    assert!(sent > 0 && answered == 0, "{answered} of {sent}");
+}
+
+#[test]
+fn host_that_leaves_closed_stays_closed_and_can_join_again() {
+    let mut two = TwoClusters::joined();
+    assert!(two.testbed.node.ctl_on_host(&["leave"]).failure().contains("--closed or --open"));
+    let (sent, answered) = packets::answers_during(&two.testbed.x, IpAddr::V4(two.testbed.h1.ipv4), || {
+        let left = two.testbed.node.ctl_on_host(&["leave", "--closed"]);
+        assert!(left.code == 0 && left.err.is_empty(), "{left:?}");
+        two.testbed.node.stop();
+        two.testbed.node.spawn();
+        let state = || two.testbed.node.ctl(&["get", "nodereport", "h1", "--stale", "-o", "yaml"]).out;
+        eventually("its own copy to be enforced", state, |report| report.contains("state: Enforcing"));
+    });
+    assert!(sent > 0 && answered == 0, "{answered} of {sent}");
+    two.assert_nothing_is_left_of_h1();
+    let _ = two.join(&[]).success();
+    two.promote();
+}
+
+#[test]
+fn leader_that_leaves_open_accepts_all_traffic() {
+    let two = TwoClusters::joined();
+    let _ = two.other.ctl(&["leader", "transfer", "h1"]).success();
+    assert!(!two.testbed.reaches(8055));
+    let _ = two.testbed.node.ctl_on_host(&["leave", "--open"]).success();
+    eventually_true("the host to be open", || two.testbed.reaches(8055));
+    two.assert_nothing_is_left_of_h1();
+}
+
+#[test]
+fn replica_leaves_closed_and_the_only_voter_cannot() {
+    let mut cluster = Cluster::prepare(2, Options { seed: seed(), enforce: true, ..Options::default() });
+    let _listeners = Listeners::new(&cluster.hosts[1].namespace, &[8055]);
+    cluster.nodes[0].run();
+    cluster.nodes[1].set_environment("APPLIANCE_REPLICA_ONLY", "true");
+    cluster.begin_join(1, 0);
+    cluster.wait_role(1, "replica");
+    let endpoint = object("HostEndpoint", "name: e", "node: h2, interfaceName: eth0");
+    let _ = cluster.nodes[0].ctl_with(&["apply", "-f", "-", "--wait"], &endpoint).success();
+    assert!(cluster.nodes[0].ctl_on_host(&["leave", "--open"]).failure().contains("the only voter"));
+    let (sent, answered) =
+        packets::answers_during(&cluster.hosts[0], IpAddr::V4(cluster.hosts[1].ipv4), || {
+            let _ = cluster.nodes[1].ctl_on_host(&["leave", "--closed"]).success();
+        });
+    assert!(sent > 0 && answered == 0, "{answered} of {sent}");
+    assert!(!cluster.ctl(0, &["get", "hostendpoints"]).success().contains("h2"));
+}
+
+#[test]
+fn reset_keeps_only_the_last_policy_and_the_host_joins_again() {
+    let mut two = TwoClusters::start();
+    two.testbed.node.apply(BARE);
+    assert!(two.offline(&["reset", "--yes"], "").failure().contains("stop it first"));
+    two.testbed.node.stop();
+    assert!(two.offline(&["ctl", "join", OTHER], &two.token()).failure().contains("appliance reset"));
+    assert!(two.offline(&["reset"], "yes\n").failure().contains("only copy of the policy"));
+    let _ = two.offline(&["reset", "--yes"], "").success();
+    let data_dir = two.testbed.node.data_dir();
+    assert_eq!(program("ls", &["-A", &data_dir.display().to_string()]).success(), "dataplane\nlock\n");
+    assert!(assert_start_fails(&mut two.testbed.node).contains("appliance ctl join"));
+
+    let _ = two.other.ctl_with(&["apply", "-f", "-"], BARE).success();
+    let _ = two.offline(&["ctl", "join", OTHER], &two.token()).success();
+    assert_eq!(data_dir.join("pki").metadata().expect("keys").permissions().mode() & 0o777, 0o700);
+    two.testbed.node.run();
+    two.promote();
+    assert!(!two.testbed.reaches(8055));
+
+    two.testbed.node.stop();
+    assert!(two.offline(&["reset"], "").failure().contains("h1 is still a member"));
+    let _ = two.offline(&["reset", "--open", "--yes"], "").success();
+    assert!(two.testbed.reaches(8055));
+    two.testbed.node.run();
+}
