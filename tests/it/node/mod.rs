@@ -1,7 +1,9 @@
-//! One node on its host: errors, durability, systemd units and platforms.
+//! One node on its host: errors, durability, installation, monitoring, systemd units and platforms.
 
 mod durability;
 mod errors;
+mod installation;
+mod monitoring;
 mod platforms;
 mod stored_data;
 mod units;

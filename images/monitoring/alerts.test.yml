@@ -1,0 +1,98 @@
+# promtool test rules alerts.test.yml. Each test lists all alerts that fire.
+rule_files: [alerts.yml]
+tests:
+  - name: an election is no loss of the quorum
+    interval: 1m
+    input_series:
+      - {series: 'appliance_raft_has_quorum{job="appliance", instance="a"}', values: 1x8 0 1}
+    promql_expr_test:
+      - expr: &firing group by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples: []
+
+  - name: no member has a quorum
+    interval: 1m
+    input_series:
+      - {series: 'appliance_raft_has_quorum{job="appliance", instance="a"}', values: 1 0x10}
+      - {series: 'appliance_raft_has_quorum{job="appliance", instance="b"}', values: 1 0x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="ApplianceNoQuorum"}', value: 1}]}
+
+  - name: one member is cut off
+    interval: 1m
+    input_series:
+      - {series: 'appliance_raft_has_quorum{job="appliance", instance="a"}', values: 1x10}
+      - {series: 'appliance_raft_has_quorum{job="appliance", instance="b"}', values: 1 0x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="ApplianceMemberNotFollowing", instance="b"}', value: 1}]}
+
+  - name: a node is down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="appliance", instance="a"}', values: 1x10}
+      - {series: 'up{job="appliance", instance="b"}', values: 1 0x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="ApplianceMemberNotFollowing", instance="b"}', value: 1}]}
+
+  - name: a member is removed or differs
+    interval: 1m
+    input_series:
+      - {series: 'appliance_raft_removed{job="appliance", instance="a"}', values: 1x10}
+      - {series: 'appliance_raft_diverged{job="appliance", instance="b"}', values: 1x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="ApplianceMemberNotFollowing", instance="a"}', value: 1}, {labels: '{alertname="ApplianceMemberNotFollowing", instance="b"}', value: 1}]}
+
+  - name: a member stays behind, but not one that was scraped a moment earlier
+    interval: 1m
+    input_series:
+      - {series: 'appliance_store_revision{job="appliance", instance="a"}', values: 100+10x10}
+      - {series: 'appliance_store_revision{job="appliance", instance="b"}', values: 100x10}
+      - {series: 'appliance_store_revision{job="appliance", instance="c"}', values: 99+10x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="ApplianceMemberNotFollowing", instance="b"}', value: 1}]}
+
+  - name: the kernel refuses the policy, but not on a node with --no-enforce
+    interval: 1m
+    input_series:
+      - {series: 'appliance_enforcement_enabled{job="appliance", instance="a"}', values: 1x10}
+      - {series: 'appliance_enforcing{job="appliance", instance="a"}', values: 0x10}
+      - {series: 'appliance_disarmed{job="appliance", instance="a"}', values: 0x10}
+      - {series: 'appliance_enforcement_enabled{job="appliance", instance="b"}', values: 0x10}
+      - {series: 'appliance_enforcing{job="appliance", instance="b"}', values: 0x10}
+      - {series: 'appliance_disarmed{job="appliance", instance="b"}', values: 0x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="ApplianceMemberNotFollowing", instance="a"}', value: 1}]}
+
+  - name: a host is open for longer than its set-up takes
+    interval: 1m
+    input_series:
+      - {series: 'appliance_unprotected{job="appliance", instance="a"}', values: 1x10}
+      - {series: 'appliance_unprotected{job="appliance", instance="b"}', values: 0x7 1x2}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="ApplianceHostUnprotected", instance="a"}', value: 1}]}
+
+  - name: a certificate has 13 days left, another 15
+    interval: 1m
+    input_series:
+      - {series: 'appliance_certificate_expiry_time_seconds{job="appliance", instance="a"}', values: 1123200x70}
+      - {series: 'appliance_certificate_expiry_time_seconds{job="appliance", instance="b"}', values: 1296000x70}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 70m, exp_samples: [{labels: '{alertname="ApplianceCertificateExpiring", instance="a"}', value: 1}]}
+
+  - name: repairs repeat, but one is no alert
+    interval: 1m
+    input_series:
+      - {series: 'appliance_drift_repairs_total{job="appliance", instance="a"}', values: 0+1x10}
+      - {series: 'appliance_drift_repairs_total{job="appliance", instance="b"}', values: 0x5 1x4}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="ApplianceRepeatedDrift", instance="a"}', value: 1}]}
+
+  - name: a disk has less space than the node needs
+    interval: 1m
+    input_series:
+      - {series: 'appliance_disk_free_bytes{job="appliance", instance="a"}', values: 90x10}
+      - {series: 'appliance_disk_needed_bytes{job="appliance", instance="a"}', values: 100x10}
+      - {series: 'appliance_disk_free_bytes{job="appliance", instance="b"}', values: 110x10}
+      - {series: 'appliance_disk_needed_bytes{job="appliance", instance="b"}', values: 100x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="ApplianceDiskNearlyFull", instance="a"}', value: 1}]}

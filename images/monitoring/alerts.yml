@@ -1,0 +1,59 @@
+# Alert rules for Prometheus. They expect one job for each cluster, with a name that begins with "appliance".
+# `appliance ctl cluster check` finds the same problems.
+groups:
+  - name: appliance
+    rules:
+      - alert: ApplianceNoQuorum
+        expr: max by (job) (appliance_raft_has_quorum) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster {{ $labels.job }} accepts no changes. All hosts keep their policy.
+          remedy: appliance ctl cluster status
+
+      - alert: ApplianceMemberNotFollowing
+        expr: |
+          group by (job, instance) (
+            up{job=~"appliance.*"} == 0
+            or appliance_raft_diverged == 1
+            or appliance_raft_removed == 1
+            or appliance_enforcement_enabled > appliance_enforcing + appliance_disarmed
+            or appliance_raft_has_quorum < on (job) group_left max by (job) (appliance_raft_has_quorum)
+            or appliance_store_revision < on (job) group_left max by (job) (appliance_store_revision offset 1m)
+          )
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not follow changes of the policy. It keeps its last one."
+          remedy: appliance ctl cluster status
+
+      - alert: ApplianceHostUnprotected
+        expr: appliance_unprotected == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} accepts all traffic: it has no HostEndpoint, or is disarmed."
+          remedy: appliance ctl cluster check
+
+      - alert: ApplianceCertificateExpiring
+        expr: appliance_certificate_expiry_time_seconds - time() < 14 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: The certificate of {{ $labels.instance }} expires within 14 days, and was not renewed.
+          remedy: timedatectl; journalctl -u appliance
+
+      - alert: ApplianceRepeatedDrift
+        expr: increase(appliance_drift_repairs_total[1h]) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: Another program keeps changing the rules of {{ $labels.instance }}.
+          remedy: appliance ctl describe nodereport NAME
+
+      - alert: ApplianceDiskNearlyFull
+        expr: appliance_disk_free_bytes < appliance_disk_needed_bytes
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of {{ $labels.instance }} is nearly full. A full disk stops the node.
+          remedy: journalctl --vacuum-size=50M, or lower historyLimitMiB in the SafetySettings
