@@ -46,10 +46,10 @@ fn main() {
 fn size_and_memory(host: &Host) {
     let binary = prerequisites::appliance();
     let size = fs::metadata(&binary).expect("the binary").len();
-    println!("binary {:.1} MB (goal: under 25)", megabytes(size));
+    println!("binary {:.1} MB (goal: under 20)", megabytes(size));
     let node = Node::start(host, "h1");
     std::thread::sleep(Duration::from_secs(3));
-    println!("idle RSS {:.1} MB (goal: under 40)", megabytes(rss(node.pid().expect("a running node"))));
+    println!("idle RSS {:.1} MB (goal: under 20)", megabytes(rss(node.pid().expect("a running node"))));
 }
 
 fn writes(host: &Host) {
