@@ -5,6 +5,7 @@ ROOT := $(if $(filter 0,$(shell id -u)),,sudo -E)
 # The tests create network namespaces and loop devices, so they run as root. cargo does not.
 RUNNER := $(if $(ROOT),--config 'target."cfg(all())".runner = "$(ROOT)"',)
 RUN_DIR := target/run
+ARCH := $(shell dpkg --print-architecture 2>/dev/null)
 # One set of packages for all builds of tests. Other sets have other features, and would build the dependencies again.
 PACKAGES := --workspace --exclude appliance-bench
 
@@ -12,16 +13,19 @@ PACKAGES := --workspace --exclude appliance-bench
 export APPLIANCE_SEED ?= 1
 export PROPTEST_RNG_SEED ?= 1
 
-.PHONY: help run build quick test test-all test-rest test-random test-platforms check demo bench bench-fleet deny clean
+.PHONY: help run build package image quick test test-all test-rest test-random test-platforms test-boot check demo bench bench-fleet deny clean
 .PHONY: setup setup-test setup-test-all setup-bench
 
 help:
 	@echo 'make run       build, and start one node on this host (data in $(RUN_DIR))'
+	@echo 'make package   the Debian package and a tarball, in dist/ (ARCH=arm64 for ARM)'
+	@echo 'make image     also the container image'
 	@echo 'make quick     unit tests and golden files of what has changed; needs no root'
 	@echo 'make test      also kernel and end-to-end tests with real packets'
 	@echo 'make test-all  also the Go, Python and Rust clients, upgrades from each release, fuzzing, long tests and simulations'
 	@echo 'make test-random     make test with new seeds'
 	@echo 'make test-platforms  the packet tests with nft 1.1, and on kernel 6.1 in a virtual machine'
+	@echo 'make test-boot       install, reboot, upgrade and purge the package, and run the image, in virtual machines'
 	@echo 'make demo      show allowed traffic before and after a policy, between two network namespaces'
 	@echo 'make bench     compare the speed with etcd, kubectl and nft (release build, some minutes)'
 	@echo 'make bench-fleet     measure 250 hosts, and 5000 replicas without a store (NODES=100 REPLICAS=1000 for other sizes)'
@@ -35,6 +39,13 @@ run: setup
 
 build: setup
 	cargo build --workspace
+
+package:
+	@tests/setup package $(ARCH)
+	images/package $(ARCH)
+
+image: package
+	images/image $(ARCH)
 
 quick:
 	@tests/schedule quick
@@ -63,6 +74,12 @@ test-platforms: setup-test
 	cargo build $(PACKAGES) --bins --tests
 	$(ROOT) tests/platforms
 
+test-boot:
+	@tests/setup boot
+	$(MAKE) image ARCH=amd64
+	$(MAKE) package ARCH=arm64
+	$(ROOT) tests/boot/run
+
 demo: setup-test
 	cargo build --release -p appliance -p appliance-bench
 	$(ROOT) target/release/demo
@@ -71,6 +88,7 @@ bench: setup-bench
 	cargo build --release --workspace --bins --example one_element --example evaluator_speed
 	target/release/examples/evaluator_speed
 	$(ROOT) target/release/bench
+	$(ROOT) target/release/bench_idle
 	$(ROOT) target/release/bench_cluster
 	$(ROOT) target/release/bench_api
 	$(ROOT) target/release/bench_policy_tests
@@ -85,7 +103,7 @@ bench-fleet: setup-bench
 
 check:
 	cargo fmt --all --check
-	shellcheck tests/platforms tests/schedule
+	shellcheck -x tests/platforms tests/schedule tests/boot/* images/package images/image images/container/nft images/debian/p*
 	cargo clippy --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --document-private-items
 
