@@ -21,7 +21,15 @@ const CTL: &str = "ctl";
 
 /// Network policy for bare-metal hosts: a replicated store, its API and the enforcer, in one binary.
 #[derive(Debug, Parser)]
-#[command(name = "appliance", version, max_term_width = 110)]
+#[command(
+    name = "appliance",
+    version,
+    max_term_width = 110,
+    after_help = "Files:\n  \
+    /etc/appliance/config.yaml  the settings\n  \
+    /var/lib/appliance          the data, and the last policy\n  \
+    /usr/share/doc/appliance    the manual, with the Debian package; begin with docs/first-host.md"
+)]
 pub(crate) struct Args {
     /// The subcommand.
     #[command(subcommand)]

@@ -8,7 +8,7 @@ use appliance_cluster::data_dir::DataDir;
 use appliance_cluster::join::switch;
 use appliance_cluster::peers::own_addresses::OwnAddresses;
 use appliance_cluster::recovery::{reseed, restore};
-use appliance_dataplane::{Feature, kernel_features, probe};
+use appliance_dataplane::{Feature, TABLE, filtered_endpoints, kernel_features, probe};
 use appliance_protocol::members::Switch;
 
 use crate::config::sources;
@@ -37,6 +37,13 @@ fn join(data_dir: Option<String>, request: &Switch) -> Result<String, Box<dyn Er
         )
         .into());
     }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    if !request.discard
+        && !config.no_enforce
+        && !runtime.block_on(filtered_endpoints::in_kernel(&config.nft, TABLE))?.is_empty()
+    {
+        return Err(switch::STILL_CLOSED.into());
+    }
     let addresses = OwnAddresses::choose(
         config.own_hosts(),
         Vec::new(),
@@ -45,7 +52,7 @@ fn join(data_dir: Option<String>, request: &Switch) -> Result<String, Box<dyn Er
     );
     let settings = config.join_settings(addresses);
     let join = settings.join(data_dir.path(), &request.address, &request.token, request.node_name.as_deref());
-    let identity = tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(join)?;
+    let identity = runtime.block_on(join)?;
     switch::finish(&data_dir)?;
     Ok(identity.node_name)
 }

@@ -18,6 +18,13 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="ApplianceNoQuorum"}', value: 1}]}
 
+  - name: all nodes are down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="appliance", instance="a"}', values: 1x7 0x2}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="ApplianceNoQuorum"}', value: 1}]}
+
   - name: one member is cut off
     interval: 1m
     input_series:

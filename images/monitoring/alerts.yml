@@ -4,7 +4,7 @@ groups:
   - name: appliance
     rules:
       - alert: ApplianceNoQuorum
-        expr: max by (job) (appliance_raft_has_quorum) == 0
+        expr: max by (job) (appliance_raft_has_quorum) == 0 or max by (job) (up{job=~"appliance.*"}) == 0
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -8,7 +8,7 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use appliance_cluster::data_dir::files::cannot;
-use appliance_cluster::data_dir::{DataDir, node_identity};
+use appliance_cluster::data_dir::{DataDir, node_identity, refuse_foreign};
 
 use super::files::{self, DROP_INS};
 use super::system::{self, SetupError, print};
@@ -111,14 +111,17 @@ fn choose_data_dir(flag: Option<String>) -> Result<(String, bool), SetupError> {
         )
         .into());
     }
+    if Path::new(&wanted).exists() {
+        refuse_foreign(Path::new(&wanted))?;
+    }
     let drop_in = fs::read_to_string(DROP_INS[0]).unwrap_or_default();
     let old = files::data_dir_in(&drop_in).unwrap_or(DATA_DIR);
     // The node would form a new cluster, and the boot unit would find no policy.
     if old != wanted && node_identity::load(Path::new(old))?.is_some() && !DataDir::exists(Path::new(&wanted))
     {
         return Err(format!(
-            "the data of the node is in {old}; move it, and repeat this command:\n  \
-             systemctl stop appliance && mkdir -p {wanted} && mv {old}/* {wanted}/"
+            "the data of the node is in {old}; copy it, so that the host has its policy if it reboots meanwhile:\n  \
+             systemctl stop appliance && cp -a {old}/. {wanted} && appliance install --data-dir {wanted} && rm -r {old}/*"
         )
         .into());
     }

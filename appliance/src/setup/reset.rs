@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use appliance_cluster::data_dir::files::cannot;
 use appliance_cluster::data_dir::{DataDir, DataDirError, layout, node_identity};
@@ -42,22 +42,20 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), SetupError> {
             format!("no node has used {}; name its data directory with --data-dir", path.display()).into()
         );
     }
-    let opened = DataDir::open(path);
-    if let Err(DataDirError::Locked { process, .. }) = &opened
-        && !is_service(process)
-    {
-        return Err(format!("a node runs in {} as process {process}; stop it first", path.display()).into());
+    match args.yes {
+        true => print(&describe(path, args.open)),
+        false => confirm(&describe(path, args.open))?,
     }
-    if !args.yes {
-        confirm(&describe(path, args.open))?;
+    // Also a service that fails at each start: after the reset it would succeed, and write a new identity.
+    if is_used_by_service(path) {
+        system::run("systemctl", &["stop", "appliance.service"])?;
     }
-    let data_dir = match opened {
-        Err(DataDirError::Locked { .. }) => {
-            system::run("systemctl", &["stop", "appliance.service"])?;
-            DataDir::open(path)?
+    let data_dir = DataDir::open(path).map_err(|error| match error {
+        DataDirError::Locked { process, .. } => {
+            format!("a node runs in {} as process {process}; stop it first", path.display())
         }
-        opened => opened?,
-    };
+        error => error.to_string(),
+    })?;
     data_dir.reset()?;
     if args.open {
         let saved = data_dir.join(layout::DATAPLANE);
@@ -74,9 +72,11 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), SetupError> {
     Ok(())
 }
 
-fn is_service(process: &str) -> bool {
-    let main = || system::run("systemctl", &["show", "--property=MainPID", "--value", "appliance.service"]);
-    system::systemd_runs() && main().is_ok_and(|main| main == process)
+fn is_used_by_service(path: &Path) -> bool {
+    let is_same = |other: PathBuf| other.canonicalize().ok() == path.canonicalize().ok();
+    system::systemd_runs()
+        && sources::load_for_service().is_ok_and(|service| is_same(service.data_dir))
+        && system::run("systemctl", &["cat", "appliance.service"]).is_ok()
 }
 
 /// What is lost. A damaged identity does not prevent a reset.
@@ -84,7 +84,7 @@ fn describe(path: &Path, open: bool) -> String {
     let cluster = match node_identity::load(path).ok().flatten() {
         Some(identity) if identity.removed => String::new(),
         Some(identity) if !peers_file::load_others(path, &identity).is_empty() => format!(
-            "\n{0} is still a member. Run `appliance ctl leave` first, or `appliance ctl member remove {0}` on another member.",
+            "\n{0} is still a member. Unless it leaves first, run `appliance ctl member remove {0}` on another member.",
             identity.node_name
         ),
         _ => "\nNo other member is known, so this may be the only copy of the policy.".to_owned(),

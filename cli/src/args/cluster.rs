@@ -71,7 +71,8 @@ pub(crate) struct TokenCreate {
     # Asks for the token that `appliance ctl token create` has printed on a member\n  appliance ctl join 10.0.0.1:6443\n\n  \
     ssh root@10.0.0.1 appliance ctl token create --uses 1 | appliance ctl join 10.0.0.1:6443\n\n\
     The node keeps running until the cluster has accepted it, and the token is not stored. Then the policy of the cluster\n\
-    replaces that of this host. The command fails if this node has other members, or objects that would be lost.")]
+    replaces that of this host, and the node deletes its own history and snapshots. The command fails if this node has\n\
+    other members, or objects or a last policy that would be lost.")]
 pub(crate) struct Join {
     /// Address of a member; the default port is 6443
     #[arg(value_name = "HOST:PORT")]
@@ -82,7 +83,7 @@ pub(crate) struct Join {
     /// Name of this node in the cluster [default: the host name in lower case]
     #[arg(long, value_name = "NAME")]
     pub(crate) node_name: Option<String>,
-    /// Delete the objects of this node
+    /// Give up the objects and the last policy of this host
     #[arg(long)]
     pub(crate) discard: bool,
     /// Data directory of a node that does not run, after `appliance reset` [default: as for `appliance run`]

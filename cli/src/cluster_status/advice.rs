@@ -242,7 +242,9 @@ mod tests {
         status.members[2].failure = Some("at c:2380: timed out".to_string());
         let advice = super::advice(&status, NOW).join("; ");
         assert!(
-            advice.starts_with("c is not reachable (last contact 5m ago; at c:2380: timed out): start it."),
+            advice.starts_with(
+                "c is not reachable (last contact 5m ago; at c:2380: timed out): run `systemctl start"
+            ),
             "{advice}"
         );
     }

@@ -93,7 +93,14 @@ fn running_node_joins_in_the_same_process_and_stores_no_token() {
     let found = program("grep", &["-rlF", token, &places[0], &places[1], &places[2]]);
     assert_eq!((found.code, found.out.as_str()), (1, ""), "{found:?}");
     assert!(!node.log().contains(token));
-    assert!(two.join(&[]).failure().contains("appliance ctl leave"));
+    assert!(
+        node.ctl_with(&["join", OTHER], &printed).success().contains("h1 is a member"),
+        "a script may run again"
+    );
+    let third = Node::start(&two.testbed.x, "x");
+    let refusal =
+        node.ctl_with(&["join", "172.17.0.9"], &third.ctl(&["token", "create"]).success()).failure();
+    assert!(refusal.contains("appliance ctl leave"), "{refusal}");
 }
 
 #[test]
@@ -111,11 +118,20 @@ fn refused_join_changes_nothing() {
         (&["join", OTHER], &revoked, "token"),
         (&["join", "172.17.0.3:x"], &revoked, "must be the address"),
         (&["join", OTHER, "--node-name", "h9"], &two.token(), "the setting node-name: h1"),
+        (&["join", "172.17.0.2"], &node.ctl(&["token", "create"]).success(), "from this node"),
         (&["leave", "--open"], "", "the only member"),
     ] {
         let refusal = node.ctl_with(arguments, input).failure();
         assert!(refusal.contains(reason), "{arguments:?}: {refusal}");
     }
+    let key = |name: &str| node.data_dir().join("pki").join(name).display().to_string();
+    let remote = format!(
+        "curl -s --noproxy '*' --cacert {} --cert {} --key {} -d '{{}}' https://127.0.0.1:6443/cluster/switch",
+        key("ca.crt"),
+        key("admin.crt"),
+        key("admin.key")
+    );
+    assert!(two.testbed.h1.namespace.shell(&remote).contains("only root on this host"));
     assert_eq!(cluster(), before);
     let _ = two.join(&[]).success();
 }
@@ -132,6 +148,7 @@ fn join_that_would_lose_objects_is_refused_and_its_advice_keeps_the_host_closed(
         refusal.contains("this node: FelixConfiguration(default), HostEndpoint(h1-eth0). To keep"),
         "{refusal}"
     );
+    assert!(refusal.contains("FelixConfiguration default to one named node.h1"), "{refusal}");
     let _ = node.ctl(&["datastore", "migrate", "lock"]).success();
     let exported = node.ctl(&["datastore", "migrate", "export"]).success();
     let _ = two.other.ctl_with(&["create", "--skip-exists", "-f", "-"], &exported).success();
@@ -156,7 +173,8 @@ fn host_that_leaves_closed_stays_closed_and_can_join_again() {
     });
     assert!(sent > 0 && answered == 0, "{answered} of {sent}");
     two.assert_nothing_is_left_of_h1();
-    let _ = two.join(&[]).success();
+    assert!(two.join(&[]).failure().contains("After the join it accepts all traffic"));
+    let _ = two.join(&["--discard"]).success();
     two.promote();
 }
 
@@ -168,6 +186,7 @@ fn leader_that_leaves_open_accepts_all_traffic() {
     let _ = two.testbed.node.ctl_on_host(&["leave", "--open"]).success();
     eventually_true("the host to be open", || two.testbed.reaches(8055));
     two.assert_nothing_is_left_of_h1();
+    eventually("another join", || two.join(&[]), |joined| joined.code == 0);
 }
 
 #[test]
@@ -203,7 +222,8 @@ fn reset_keeps_only_the_last_policy_and_the_host_joins_again() {
     assert!(assert_start_fails(&mut two.testbed.node).contains("appliance ctl join"));
 
     let _ = two.other.ctl_with(&["apply", "-f", "-"], BARE).success();
-    let _ = two.offline(&["ctl", "join", OTHER], &two.token()).success();
+    assert!(two.offline(&["ctl", "join", OTHER], &two.token()).failure().contains("--discard"));
+    let _ = two.offline(&["ctl", "join", OTHER, "--discard"], &two.token()).success();
     assert_eq!(data_dir.join("pki").metadata().expect("keys").permissions().mode() & 0o777, 0o700);
     two.testbed.node.run();
     two.promote();

@@ -90,6 +90,7 @@ impl DataDir {
                 false => drop(files::remove(path)?),
             }
         }
+        files::remove(&self.join(layout::DATAPLANE).join(layout::ENFORCED_REVISION))?;
         files::sync(&self.path)?;
         files::remove(&identity).map(drop)
     }
@@ -103,13 +104,14 @@ impl DataDir {
 
     /// Whether a node has used this directory. [`DataDir::open`] would create one whose name was mistyped.
     pub fn exists(path: &Path) -> bool {
-        path.join(layout::LOCK).exists() || path.join(layout::DATAPLANE).exists()
+        path.join(layout::LOCK).is_file() || path.join(layout::DATAPLANE).exists()
     }
 }
 
 /// Refuses a directory without a lock file that contains files of other programs.
-fn refuse_foreign(path: &Path) -> Result<(), DataDirError> {
-    if path.join(layout::LOCK).exists() {
+pub fn refuse_foreign(path: &Path) -> Result<(), DataDirError> {
+    // `/var/lock` and `/run/lock` are folders.
+    if path.join(layout::LOCK).is_file() {
         return Ok(());
     }
     match files::find_name(path, |name| !ALLOWED.contains(&name))? {
@@ -210,5 +212,15 @@ mod tests {
             let refusal = DataDir::open(&path).expect_err("refused").to_string();
             assert!(refusal.contains("is not a directory"), "{refusal}");
         }
+    }
+
+    #[test]
+    fn folder_named_lock_does_not_make_var_a_data_directory() {
+        let var = tempfile::tempdir().unwrap();
+        fs::create_dir(var.path().join("lock")).unwrap();
+        assert!(
+            matches!(DataDir::open(var.path()), Err(DataDirError::Foreign { .. }))
+                && !DataDir::exists(var.path())
+        );
     }
 }

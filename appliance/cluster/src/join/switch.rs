@@ -21,6 +21,10 @@ use crate::peers::own_addresses::OwnAddresses;
 /// An operator waits for the result, so a wrong address is not tried for as long as at the start of a node.
 const TIME_LIMIT: Duration = REQUEST_TIMEOUT.saturating_add(Duration::from_secs(5));
 
+/// The refusal for a host that is closed by the policy of a cluster that it has left.
+pub const STILL_CLOSED: &str = "this host is closed by the policy of its last cluster. After the join it accepts all traffic, unless \
+                                the new cluster has a HostEndpoint for it. Create one there first, then repeat the join with --discard";
+
 /// The settings of this node that concern a join.
 #[derive(Clone, Debug)]
 pub struct JoinSettings {
@@ -66,16 +70,16 @@ impl JoinSettings {
             Ok(Ok(identity)) => Ok(identity),
             Ok(Err(error)) => {
                 if error.is_refusal() {
-                    files::remove_directory(&directory).map_err(|error| error.to_string())?;
+                    cancel(data_dir).map_err(|error| error.to_string())?;
                 }
                 Err(error.to_string())
             }
             // The member may have added this node. The directory stays, so that the next attempt is the same member.
-            Err(_) => {
-                let progress = node.progress.borrow();
-                let cause = progress.split_once("failed: ").map_or("no response", |(_, cause)| cause);
-                Err(format!("cannot join {target} within {} s: {cause}", TIME_LIMIT.as_secs()))
-            }
+            Err(_) => Err(format!(
+                "gave up after {} s: {}. Is that the API port of a member, by default 6443?",
+                TIME_LIMIT.as_secs(),
+                *node.progress.borrow()
+            )),
         }
     }
 
@@ -93,6 +97,11 @@ impl JoinSettings {
         parse_node_name(&name)
             .map_err(|why| format!("the node name {name:?} {why}; set another with --node-name"))
     }
+}
+
+/// Discards the result of a join.
+pub fn cancel(data_dir: &Path) -> Result<(), FileError> {
+    files::remove_directory(&data_dir.join(layout::JOINING))
 }
 
 /// Replaces the old data by the result of a join, if there is one. The identity tells how far an interrupted call got: the old
@@ -149,7 +158,7 @@ mod tests {
     #[test]
     fn switch_is_completed_after_a_crash_at_any_step() {
         for state in [
-            "identity.json=old pki/k=old store/db=old peers.json=old joining/pki/k=new joining/peers.json=new",
+            "identity.json=old dataplane/revision=12 pki/k=old store/db=old peers.json=old joining/pki/k=new joining/peers.json=new",
             "identity.json=old store/db=old joining/pki/k=new joining/peers.json=new",
             "joining/pki/k=new joining/peers.json=new",
             "pki/k=new joining/peers.json=new",

@@ -146,8 +146,8 @@ impl StatusInputs<'_> {
         let MemberRecord { name, peer, .. } = self.records.iter().find(is_outside)?;
         (self.raft.group().count() < 3 && !self.removed).then(|| {
             format!(
-                "{name} stays a replica until the leader can connect to {}. Behind NAT that is normal. Otherwise open this port, or \
-                 correct the address with --advertise-address",
+                "{name} stays a replica until the leader can connect to {}. That is normal behind NAT, and for 15 s after a \
+                 join. Otherwise open this port, or correct the address with --advertise-address",
                 peer.join(", ")
             )
         })

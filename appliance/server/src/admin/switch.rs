@@ -1,10 +1,17 @@
 //! `POST /cluster/switch`: this node joins another cluster, and restarts as its member. The data of its own cluster is deleted,
 //! so the request is refused if that would lose members or objects.
 
+use appliance_cluster::access::caller::Proof;
+use appliance_cluster::access::token::JoinToken;
+use appliance_cluster::join::switch;
+use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::records;
 use appliance_protocol::members::{MemberName, Switch};
 use appliance_registry::default_content;
 use appliance_registry::error::ApiError;
 use appliance_registry::options::Freshness;
+use appliance_resources::EnforcementState::{Disabled, Enforcing};
+use appliance_resources::Status;
 use bytes::Bytes;
 use http::StatusCode;
 
@@ -17,6 +24,12 @@ use crate::response;
 const NAMED_MAX: usize = 5;
 
 pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+    // Credentials must not be enough to delete a cluster. A removed node does not even learn of their revocation.
+    if call.caller.proof != Proof::Connection {
+        return Err(
+            Status::forbidden_path("only root on this host can let it join a cluster".to_owned()).into()
+        );
+    }
     let Switch { address, token, node_name, discard } = decode(body)?;
     let cluster = api.cluster();
     let mut has_joined =
@@ -24,14 +37,30 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     if *has_joined {
         return Err(conflict("this node has joined a cluster, and restarts now"));
     }
-    // The cluster that has removed this node still has its objects.
-    if !cluster.removed {
-        check_nothing_is_lost(api, discard).await?;
+    if is_own_token(cluster, &token) {
+        if cluster.records.members_local()?.len() == 1 {
+            return Err(conflict(
+                "this token is from this node; create one on a member of the other cluster",
+            ));
+        }
+        // A script may run again.
+        let member = MemberName { id: cluster.member.to_string(), name: cluster.node_name.clone() };
+        return Ok(response::json(StatusCode::OK, &member));
     }
-    // The endpoints of a host belong to its name. A new host may have been renamed since its first start.
-    let name = node_name.or_else(|| cluster.removed.then(|| cluster.node_name.clone()));
+    check_nothing_is_lost(api, discard).await?;
+    // Endpoints name their node. Without any, the host name counts, which may have changed since the first start.
+    let keeps_name = cluster.removed || !api.options.report.borrow().endpoints.is_empty();
+    let name = node_name.or_else(|| keeps_name.then(|| cluster.node_name.clone()));
     let joined = api.options.join.join(&cluster.data_dir, &address, &token, name.as_deref()).await;
     let identity = joined.map_err(conflict)?;
+    // This node has accepted writes and members meanwhile.
+    if let Err(refusal) = check_nothing_is_lost(api, discard).await {
+        switch::cancel(&cluster.data_dir).map_err(Status::internal)?;
+        let id = identity.member_id;
+        return Err(conflict(format!(
+            "this node changed during the join. At {address}, run \"appliance ctl member remove {id}\"; {refusal}"
+        )));
+    }
     *has_joined = true;
     cluster
         .restart
@@ -40,8 +69,20 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     Ok(response::json(StatusCode::ACCEPTED, &member))
 }
 
+/// Whether the cluster of this node has issued the token.
+fn is_own_token(cluster: &ClusterHandle, token: &str) -> bool {
+    let is_stored = |token: JoinToken| cluster.records.reader().has_any(&records::token_key(&token.id));
+    !cluster.removed && token.parse().is_ok_and(is_stored)
+}
+
 async fn check_nothing_is_lost(api: &Api, discard: bool) -> Result<(), ApiError> {
     let cluster = api.cluster();
+    // The cluster that has removed this node still has its objects.
+    if cluster.removed {
+        let report = api.options.report.borrow();
+        let is_open = report.state == Disabled || (report.state == Enforcing && report.endpoints.is_empty());
+        return if is_open || discard { Ok(()) } else { Err(conflict(switch::STILL_CLOSED)) };
+    }
     let others = cluster.records.members_local()?.iter().filter(|member| member.id != cluster.member).count();
     // A node that has just joined has no records yet.
     if others > 0 || cluster.records.raft().status().voters != [cluster.member.0] {
@@ -61,9 +102,12 @@ async fn check_nothing_is_lost(api: &Api, discard: bool) -> Result<(), ApiError>
     Err(conflict(format!(
         "the join would delete the objects of this node: {}. To keep them, run here:\n  \
          appliance ctl datastore migrate lock && appliance ctl datastore migrate export > objects.yaml\n\
-         and on a member, so that this host stays protected:\n  \
+         Copy the file to a member and run there, so that this host stays protected:\n  \
          appliance ctl create --skip-exists -f objects.yaml\n\
+         Read the file first. Its policies apply to each member that their selectors match. Objects whose names exist there are \
+         skipped, so move your own failsafe ports from the FelixConfiguration default to one named node.{}.\n\
          Then repeat the join with --discard",
-        names.join(", ")
+        names.join(", "),
+        cluster.node_name
     )))
 }

@@ -127,7 +127,7 @@ mod tests {
             " “at1.ab.cd.ef” ",
             "token: 'at1.ab.cd.ef'",
             "{\"token\": \"at1.ab.cd.ef\"}",
-            "# Valid for one host. Run this on the new host:\nappliance run --join at1.example:6443 --token at1.ab.cd.ef\n",
+            "# Valid for one host. On the new host, give the token to `appliance ctl join`, or run:\nappliance run --join at1.example:6443 --token at1.ab.cd.ef\n",
         ] {
             assert_eq!(token_in(text), Ok("at1.ab.cd.ef".to_string()), "{text}");
         }

@@ -56,14 +56,16 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
             Some(1) => "one host".to_string(),
             Some(uses) => format!("{uses} hosts"),
         };
-        format!("# Valid for {uses} until {}. Run this on the new host:\n{join}\n", info.expires)
+        format!(
+            "# Valid for {uses} until {}. On the new host, give the token to `appliance ctl join`, or run:\n{join}\n",
+            info.expires
+        )
     });
     env.console.out(&text);
     // Scripts read standard output, which must stay as it is.
     if env.interactive && matches!(args.format.output, OutputFormat::Table | OutputFormat::Wide) {
         let command = join.replace("appliance run --join", "appliance ctl join");
-        env.console
-            .err(&format!("# Or, if its node runs already, as it does after the installation:\n{command}\n"));
+        env.console.err(&format!("# With the package, its node runs already, so use:\n{command}\n"));
     }
     Ok(ExitStatus::Success)
 }

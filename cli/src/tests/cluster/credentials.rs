@@ -14,8 +14,9 @@ fn tokens_are_created_listed_and_revoked() {
     node.answers("GET /cluster/tokens", 200, json!({"items": [token]}));
     node.answers("DELETE /cluster/tokens/0123456789", 200, json!({"kind": "Status", "status": "Success"}));
     let result = node.ctl("token create --ttl 15m --uses 2 --description rack", "");
-    let expected =
-        format!("# Valid for 2 hosts until 2026-01-01T00:15:00Z. Run this on the new host:\n{join}\n");
+    let expected = format!(
+        "# Valid for 2 hosts until 2026-01-01T00:15:00Z. On the new host, give the token to `appliance ctl join`, or run:\n{join}\n"
+    );
     assert_eq!(result, super::result(0, &expected, ""));
     let wanted = json!({"ttlSeconds": 900, "uses": 2, "role": "node", "description": "rack"});
     assert_eq!(node.sent()[0], ("POST /cluster/tokens".to_string(), wanted));

@@ -44,6 +44,7 @@ Cluster:  c1
 Quorum:   yes: 3 of 3 voters reachable, 2 needed
 Leader:   n1, term 3
 Revision: 40 on n1
+Restart:  safe for any one member
 
 NAME   ROLE     CONTACT    APPLIED   LAG   ENFORCED   ENFORCEMENT   REPORTED   CERTIFICATE
 n1     leader   here       7         0     40         Enforcing     9s ago     89d
