@@ -50,7 +50,7 @@ use crate::config::Config;
 use crate::node::running_node::{ApiServers, BoxError, Ending, RunningNode};
 use crate::node::signals::Signals;
 use crate::node::start_mode::{self, StartMode};
-use crate::node::{default_objects, logging, systemd, tasks};
+use crate::node::{default_objects, logging, startup_code, systemd, tasks};
 use crate::version;
 
 /// Between two attempts to create the default objects.
@@ -165,6 +165,8 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         tasks.extend(tasks::of_member(&config, &cluster, &identity, addresses.peer_port));
         tasks.extend(tasks::of_policy(&config, &cluster, connections, was_open));
     }
+
+    tasks.push(tokio::spawn(startup_code::unmap_after_start(enforcer.report())));
 
     let listening = format!("{} and https://{}", socket.path().display(), network.address());
     let servers = ApiServers::start(
