@@ -5,9 +5,13 @@
 
 use std::ffi::{c_int, c_void};
 use std::ops::Range;
+use std::time::Duration;
 
 use appliance_resources::{EnforcementState, NodeReportStatus};
 use tokio::sync::watch;
+
+/// After the first policy, the node still saves the ruleset and sends its first reports.
+const SETTLE: Duration = Duration::from_secs(2);
 
 const MADV_DONTNEED: c_int = 4;
 
@@ -20,6 +24,7 @@ unsafe extern "C" {
 /// Waits until the first policy is in force, and then unmaps all code of the binary. What still runs is mapped again.
 pub(super) async fn unmap_after_start(mut report: watch::Receiver<NodeReportStatus>) {
     let _ = report.wait_for(|report| report.state != EnforcementState::WaitingForSync).await;
+    tokio::time::sleep(SETTLE).await;
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
     let Some(code) = code_around(&maps, code_around as *const () as usize) else { return };
     // SAFETY: the mapping is a read-only part of a file, so the kernel restores each page with the same content.

@@ -19,9 +19,6 @@ use crate::config::table::DATA_DIR;
 
 const PACKAGE_BINARY: &str = "/usr/bin/appliance";
 
-/// It exists while the package is installed.
-const PACKAGE_FILES: &str = "/var/lib/dpkg/info/appliance.md5sums";
-
 const UNITS: [&str; 2] = ["appliance-firewall.service", "appliance.service"];
 
 /// The arguments of `install`.
@@ -51,7 +48,7 @@ pub(crate) fn run(args: InstallArgs, command: clap::Command) -> Result<(), Setup
         return write_files(root, &args.prefix, command);
     }
     system::check_root()?;
-    let has_package = Path::new(PACKAGE_FILES).exists();
+    let has_package = system::run("dpkg-query", &["--search", PACKAGE_BINARY]).is_ok();
     check_host(has_package, &args.prefix)?;
     let (data_dir, is_new_setting) = choose_data_dir(args.data_dir)?;
     if !has_package {

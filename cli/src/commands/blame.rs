@@ -6,6 +6,7 @@ use similar::{DiffOp, TextDiff};
 
 use crate::api_path::object_path;
 use crate::args::Blame;
+use crate::commands::diff::DIFF_TIMEOUT;
 use crate::commands::history::parse_subject;
 use crate::environment::Environment;
 use crate::error::cause;
@@ -72,7 +73,7 @@ fn table(versions: &[Version]) -> Table {
     let mut writers: Vec<&Version> = Vec::new();
     for version in versions {
         let after = lines(version);
-        let diff = TextDiff::from_lines(before.as_str(), after.as_str());
+        let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(before.as_str(), after.as_str());
         let mut next = Vec::new();
         for op in diff.ops() {
             match *op {

@@ -24,7 +24,7 @@ use crate::refusal::NOT_FOUND;
 use crate::response::decode;
 
 /// After this time, the difference is still correct but may be longer than necessary.
-const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(args: &Diff, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match &args.from {
