@@ -56,18 +56,40 @@ impl SetUse {
     }
 }
 
-/// The networks in all network sets.
-pub fn networks(objects: &[Arc<SetUse>]) -> usize {
-    objects.iter().filter_map(|object| object.networks).sum()
+/// Sums over objects. They can follow a change without a look at the other objects.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Totals {
+    /// The networks in all network sets.
+    pub networks: usize,
+    sets: usize,
+    selectors: usize,
+    uses: usize,
 }
 
-/// An upper bound for [`overhead`] that evaluates no selector.
-pub fn overhead_at_most(objects: &[Arc<SetUse>]) -> usize {
-    let sets = objects.iter().filter_map(|object| object.networks).count();
-    let selectors = objects.iter().flat_map(|object| &object.selectors);
-    let (count, uses) = selectors.fold((0, 0), |(count, all), (.., uses)| (count + 1, all + uses));
-    let lookups = sets.saturating_mul(shared_sets::overhead_max(LOOKUP_COST * uses));
-    networks(objects).saturating_mul(count).min(lookups).saturating_add(sets.saturating_mul(count))
+impl Totals {
+    /// The sums of these objects.
+    pub fn of(objects: &[Arc<SetUse>]) -> Totals {
+        objects.iter().fold(Totals::default(), |totals, object| totals.replace(None, object))
+    }
+
+    /// The sums after `new` has replaced `old`, which must be among the objects.
+    #[must_use]
+    pub fn replace(self, old: Option<&SetUse>, new: &SetUse) -> Totals {
+        let sum = |before: usize, of: fn(&SetUse) -> usize| before + of(new) - old.map_or(0, of);
+        Totals {
+            networks: sum(self.networks, |object| object.networks.unwrap_or(0)),
+            sets: sum(self.sets, |object| usize::from(object.networks.is_some())),
+            selectors: sum(self.selectors, |object| object.selectors.len()),
+            uses: sum(self.uses, |object| object.selectors.iter().map(|(.., uses)| uses).sum()),
+        }
+    }
+
+    /// An upper bound for [`overhead`] that evaluates no selector.
+    pub fn overhead_at_most(self) -> usize {
+        let Totals { networks, sets, selectors, uses } = self;
+        let lookups = sets.saturating_mul(shared_sets::overhead_max(LOOKUP_COST * uses));
+        networks.saturating_mul(selectors).min(lookups).saturating_add(sets.saturating_mul(selectors))
+    }
 }
 
 /// What the selectors cost in addition to one copy of each network, counted in networks. That a selector matches a

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use appliance_analysis::evaluator::Changes;
 use appliance_dataplane::policy::LOOKUP_COST;
-use appliance_dataplane::policy::set_cost::{self, SetUse};
+use appliance_dataplane::policy::set_cost::{self, SetUse, Totals};
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
-use appliance_storage::{Fatal, Key, Op, Reader, Record};
+use appliance_storage::{Fatal, Key, Op, Reader, Record, Revision};
 
 use crate::error::ApiError;
 use crate::parallel::{self, MayContinue};
@@ -35,8 +35,17 @@ const WITH_RULES: [Kind; 5] = [
 #[derive(Clone, Default)]
 pub(crate) struct SetBudget(Arc<Mutex<Known>>);
 
-/// The records have no values.
-type Known = BTreeMap<Key, (Record, Arc<SetUse>)>;
+/// After more revisions, one list is faster than reading each of them.
+const FOLLOWED_MAX: u64 = 1_000;
+
+#[derive(Default)]
+struct Known {
+    /// All changes up to this revision are included. `None` before the first list.
+    revision: Option<Revision>,
+    /// The records have no values.
+    objects: BTreeMap<Key, (Record, Arc<SetUse>)>,
+    totals: Totals,
+}
 
 /// An object after a change.
 enum Changed {
@@ -75,48 +84,99 @@ impl SetBudget {
         }
         let (budget, reader) = (self.clone(), reader.clone());
         parallel::calculate(move |may_continue| {
-            let mut objects = budget.stored(&reader)?;
-            let before: Vec<_> = objects.values().cloned().collect();
-            for (key, changed) in changes {
+            let cost = |(key, changed)| {
                 let cost = match changed {
                     Changed::Encoded(value) => decode(&key, &value),
                     Changed::Decoded(cost) => cost,
                     Changed::Deleted => SetUse::default(),
                 };
-                objects.insert(Key::from(key.path()), Arc::new(cost));
+                (Key::from(key.path()), Arc::new(cost))
+            };
+            let changes: Vec<(Key, Arc<SetUse>)> = changes.into_iter().map(cost).collect();
+            let mut known = budget.0.lock().unwrap_or_else(PoisonError::into_inner);
+            known.update(&reader)?;
+            // Nearly all writes end here, so their cost does not depend on the number of objects.
+            let totals =
+                changes.iter().fold(known.totals, |totals, (key, new)| totals.replace(known.cost(key), new));
+            if totals.networks <= NETWORKS_MAX && totals.overhead_at_most() <= SELECTOR_COST_MAX {
+                return Ok(());
             }
+            let mut objects: BTreeMap<Key, Arc<SetUse>> =
+                known.objects.iter().map(|(key, (_, cost))| (key.clone(), Arc::clone(cost))).collect();
+            drop(known);
+            let before: Vec<_> = objects.values().cloned().collect();
+            objects.extend(changes);
             let after: Vec<_> = objects.into_values().collect();
             refusal(&before, &after, may_continue)
                 .map_or(Ok(()), |message| Err(Status::bad_request(message).into()))
         })
         .await?
     }
+}
 
-    fn stored(&self, reader: &Reader) -> Result<BTreeMap<Key, Arc<SetUse>>, Fatal> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let prefixes: Vec<Key> = SETS.iter().chain(&WITH_RULES).map(prefix).collect();
-        let (_, records) = reader.list_again(&prefixes, |key| known.get(key).map(|(record, _)| record))?;
-        let entry = |record: Record| {
-            let cost = match known.get(&record.key) {
-                Some((earlier, cost)) if earlier.mod_revision == record.mod_revision => Arc::clone(cost),
-                _ => Arc::new(decode(&object_key(&record.key)?, &record.value)),
-            };
-            Some((record.key.clone(), (Record { value: Arc::default(), ..record }, cost)))
+impl Known {
+    fn cost(&self, key: &Key) -> Option<&SetUse> {
+        self.objects.get(key).map(|(_, cost)| cost.as_ref())
+    }
+
+    /// Reads the objects that have changed since the last call.
+    fn update(&mut self, reader: &Reader) -> Result<(), Fatal> {
+        let newest = reader.revision();
+        let Some(known) = self.revision.filter(|known| newest.0.abs_diff(known.0) <= FOLLOWED_MAX) else {
+            return self.list(reader);
         };
-        *known = records.into_iter().filter_map(entry).collect();
-        Ok(known.iter().map(|(key, (_, cost))| (key.clone(), Arc::clone(cost))).collect())
+        for revision in known.0 + 1..=newest.0 {
+            let Some(outline) = reader.outline(Revision(revision))? else { return self.list(reader) };
+            for change in outline.changes.iter().filter(|change| object_key(&change.key).is_some()) {
+                self.set(&change.key, reader.get(&change.key)?);
+            }
+        }
+        self.revision = Some(newest);
+        Ok(())
+    }
+
+    fn list(&mut self, reader: &Reader) -> Result<(), Fatal> {
+        let prefixes: Vec<Key> = SETS.iter().chain(&WITH_RULES).map(prefix).collect();
+        let (revision, records) =
+            reader.list_again(&prefixes, |key| self.objects.get(key).map(|(record, _)| record))?;
+        let mut all: BTreeMap<Key, Option<Record>> =
+            self.objects.keys().map(|key| (key.clone(), None)).collect();
+        all.extend(records.into_iter().map(|record| (record.key.clone(), Some(record))));
+        all.into_iter().for_each(|(key, record)| self.set(&key, record));
+        self.revision = Some(revision);
+        Ok(())
+    }
+
+    fn set(&mut self, key: &Key, record: Option<Record>) {
+        let earlier = self.objects.get(key).map(|(earlier, _)| earlier.mod_revision);
+        if earlier == record.as_ref().map(|record| record.mod_revision) {
+            return;
+        }
+        let cost = record
+            .as_ref()
+            .zip(object_key(key))
+            .map(|(record, key)| decode(&key, &record.value))
+            .unwrap_or_default();
+        self.totals = self.totals.replace(self.cost(key), &cost);
+        match record {
+            Some(record) => {
+                self.objects.insert(key.clone(), (Record { value: Arc::default(), ..record }, Arc::new(cost)))
+            }
+            None => self.objects.remove(key),
+        };
     }
 }
 
 fn refusal(before: &[Arc<SetUse>], after: &[Arc<SetUse>], may_continue: MayContinue<'_>) -> Option<String> {
-    let networks = set_cost::networks(after);
-    if networks > NETWORKS_MAX && networks > set_cost::networks(before) {
+    let totals = Totals::of(after);
+    let networks = totals.networks;
+    if networks > NETWORKS_MAX && networks > Totals::of(before).networks {
         return Some(format!(
             "the network sets would have {networks} networks together, and the limit is {NETWORKS_MAX}; join neighbouring \
              networks, or delete a set"
         ));
     }
-    if set_cost::overhead_at_most(after) <= SELECTOR_COST_MAX {
+    if totals.overhead_at_most() <= SELECTOR_COST_MAX {
         return None;
     }
     let cost = set_cost::overhead(after, may_continue);
@@ -149,15 +209,37 @@ fn prefix(kind: &Kind) -> Key {
 #[cfg(test)]
 mod tests {
     use appliance_resources::{GlobalNetworkSet, Unknown};
+    use serde_json::json;
 
     use super::*;
-    use crate::testing::costly_policy;
+    use crate::testing::{TestRegistry, costly_policy};
 
     fn set(name: usize, networks: usize) -> Arc<SetUse> {
         let mut set = GlobalNetworkSet::default();
         set.metadata.labels.insert("role".to_owned(), format!("s{name}"));
         set.spec.nets = vec![String::new(); networks];
         Arc::new(SetUse::of(&set.into()))
+    }
+
+    #[tokio::test]
+    async fn followed_totals_are_those_of_a_new_list() {
+        let node = TestRegistry::start().await;
+        let (reader, mut followed) = (node.registry.reader(), Known::default());
+        for (name, networks, all) in [("a", 3, 3), ("b", 2, 5), ("a", 1, 3)] {
+            let nets: Vec<String> = (0..networks).map(|number| format!("10.0.0.{number}/32")).collect();
+            node.put("GlobalNetworkSet", name, json!({"nets": nets})).await;
+            node.put(
+                "GlobalNetworkPolicy",
+                name,
+                costly_policy("GlobalNetworkPolicy", networks)["spec"].clone(),
+            )
+            .await;
+            let mut listed = Known::default();
+            followed.update(reader).and_then(|()| listed.list(reader)).unwrap();
+            assert_eq!((followed.totals, followed.totals.networks), (listed.totals, all));
+        }
+        followed.set(&Key::from(ResourceKey::global(Kind::GlobalNetworkSet, "b").path()), None);
+        assert_eq!(followed.totals.networks, 1);
     }
 
     #[test]
