@@ -14,6 +14,7 @@ mod fuzz;
 mod node;
 mod offline;
 mod setup;
+mod terminal;
 mod version;
 
 use std::io::{Write, stderr, stdout};

@@ -6,8 +6,6 @@
 pub(crate) mod args;
 mod record;
 
-use std::error::Error;
-use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin, stdout};
 use std::time::Duration;
 
 use appliance_cluster::host;
@@ -18,12 +16,7 @@ use appliance_resources::DisarmSpec;
 use time::OffsetDateTime;
 
 use crate::disarm::args::{ArmArgs, DisarmArgs};
-
-/// Upper limit for the length of the answer to the question.
-const ANSWER_BYTES_MAX: u64 = 1_024;
-
-/// Why a command changed nothing. It is only printed.
-type CommandError = Box<dyn Error>;
+use crate::terminal::{CommandError, ask, check_root, print, warn};
 
 /// Opens this host. Everything that can fail because of the disk is done afterwards.
 pub(crate) fn disarm(args: DisarmArgs) -> Result<(), CommandError> {
@@ -57,28 +50,19 @@ pub(crate) fn arm(args: ArmArgs) -> Result<(), CommandError> {
 }
 
 fn open_firewall() -> Result<Firewall, CommandError> {
-    if !rustix::process::geteuid().is_root() {
-        return Err("only root can do this; run the command with sudo".into());
-    }
+    check_root()?;
     Ok(Firewall::open(TABLE)?)
 }
 
 /// The question does not show the name, so that the operator notices a terminal of another host.
 fn ask_for_name(duration: Duration) -> Result<String, CommandError> {
-    if !stdin().is_terminal() {
-        return Err(
-            "there is no terminal to ask for the host name; in scripts, add --yes-open HOSTNAME".into()
-        );
-    }
     let minutes = duration.as_secs().div_ceil(60);
-    let _ = write!(
-        stderr(),
+    ask(&format!(
         "This opens all ports of this host for {minutes} min. Type the name of this host to continue: "
-    );
-    let mut answer = String::new();
-    // Without an answer, the name is empty and so it is wrong.
-    let _ = stdin().lock().take(ANSWER_BYTES_MAX).read_line(&mut answer);
-    Ok(answer.trim().to_owned())
+    ))
+    .ok_or_else(|| {
+        "there is no terminal to ask for the host name; in scripts, add --yes-open HOSTNAME".into()
+    })
 }
 
 fn record(record: &DisarmSpec, data_dir: Option<String>) {
@@ -100,13 +84,4 @@ fn warn_of_other_tables(firewall: &Firewall) {
             warn(&format!("cannot find out whether other tables of this host drop packets: {error}"))
         }
     }
-}
-
-/// The terminal may be closed, which must not end the command before the record is written.
-fn print(line: &str) {
-    let _ = writeln!(stdout(), "{line}");
-}
-
-fn warn(line: &str) {
-    let _ = writeln!(stderr(), "Warning: {line}");
 }

@@ -11,11 +11,12 @@ use appliance_cluster::data_dir::files::cannot;
 use appliance_cluster::data_dir::{DataDir, node_identity, refuse_foreign};
 
 use super::files::{self, DROP_INS};
-use super::system::{self, SetupError, print};
+use super::system;
 use crate::config::layers::CONFIG_FILE;
 use crate::config::setting::Source;
 use crate::config::sources;
 use crate::config::table::DATA_DIR;
+use crate::terminal::{CommandError, check_root, print};
 
 const PACKAGE_BINARY: &str = "/usr/bin/appliance";
 
@@ -40,14 +41,14 @@ pub(crate) struct InstallArgs {
 }
 
 /// `command` is the command line of the binary, for the manual.
-pub(crate) fn run(args: InstallArgs, command: clap::Command) -> Result<(), SetupError> {
+pub(crate) fn run(args: InstallArgs, command: clap::Command) -> Result<(), CommandError> {
     plain_path(&args.prefix)?;
     // A strict umask of root would hide the program and its manual from other users.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     if let Some(root) = &args.root {
         return write_files(root, &args.prefix, command);
     }
-    system::check_root()?;
+    check_root()?;
     let has_package = system::run("dpkg-query", &["--search", PACKAGE_BINARY]).is_ok();
     check_host(has_package, &args.prefix)?;
     let (data_dir, is_new_setting) = choose_data_dir(args.data_dir)?;
@@ -75,7 +76,7 @@ pub(crate) fn run(args: InstallArgs, command: clap::Command) -> Result<(), Setup
     Ok(())
 }
 
-fn check_host(has_package: bool, prefix: &Path) -> Result<(), SetupError> {
+fn check_host(has_package: bool, prefix: &Path) -> Result<(), CommandError> {
     if has_package && std::env::current_exe()? != Path::new(PACKAGE_BINARY) {
         return Err(format!(
             "the Debian package is installed; upgrade it with apt, or run {PACKAGE_BINARY} install"
@@ -97,7 +98,7 @@ fn check_host(has_package: bool, prefix: &Path) -> Result<(), SetupError> {
 }
 
 /// Returns the data directory, and whether the configuration file does not have it yet.
-fn choose_data_dir(flag: Option<String>) -> Result<(String, bool), SetupError> {
+fn choose_data_dir(flag: Option<String>) -> Result<(String, bool), CommandError> {
     let config = sources::load_for_service()?;
     let configured = plain_path(&config.data_dir)?;
     let wanted = flag.map_or_else(|| Ok(configured.clone()), |flag| plain_path(Path::new(&flag)))?;
@@ -126,7 +127,7 @@ fn choose_data_dir(flag: Option<String>) -> Result<(String, bool), SetupError> {
 }
 
 /// The path without a final slash, if units and shell commands can have it without quoting.
-fn plain_path(path: &Path) -> Result<String, SetupError> {
+fn plain_path(path: &Path) -> Result<String, CommandError> {
     let text = PathBuf::from_iter(path.components()).display().to_string();
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._-+@".contains(letter);
     match text.starts_with('/') && text.len() > 1 && text.chars().all(is_plain) && !text.contains("/..") {
@@ -135,7 +136,7 @@ fn plain_path(path: &Path) -> Result<String, SetupError> {
     }
 }
 
-fn write_files(root: &Path, prefix: &Path, command: clap::Command) -> Result<(), SetupError> {
+fn write_files(root: &Path, prefix: &Path, command: clap::Command) -> Result<(), CommandError> {
     let in_root = |path: &Path| root.join(path.strip_prefix("/").unwrap_or(path));
     let binary = std::env::current_exe()?;
     write(
@@ -154,7 +155,7 @@ fn write_files(root: &Path, prefix: &Path, command: clap::Command) -> Result<(),
     Ok(())
 }
 
-fn adapt_units(data_dir: &str) -> Result<(), SetupError> {
+fn adapt_units(data_dir: &str) -> Result<(), CommandError> {
     // The unit cannot create it, and does not start without it.
     DirBuilder::new()
         .recursive(true)
@@ -172,7 +173,7 @@ fn adapt_units(data_dir: &str) -> Result<(), SetupError> {
 }
 
 /// Replaces a file atomically, also a program that runs.
-fn write(path: &Path, content: &[u8], mode: u32) -> Result<(), SetupError> {
+fn write(path: &Path, content: &[u8], mode: u32) -> Result<(), CommandError> {
     let write = || -> io::Result<()> {
         fs::create_dir_all(path.parent().unwrap_or(path))?;
         let temporary = path.with_extension("new");

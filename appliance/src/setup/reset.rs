@@ -1,7 +1,6 @@
 //! `appliance reset`: deletes the identity, the keys and the store of this node. The last ruleset stays, unless the host is to be open.
 
 use std::fs;
-use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin};
 use std::path::{Path, PathBuf};
 
 use appliance_cluster::data_dir::files::cannot;
@@ -9,11 +8,9 @@ use appliance_cluster::data_dir::{DataDir, DataDirError, layout, node_identity};
 use appliance_cluster::peers::peers_file;
 use appliance_dataplane::TABLE;
 
-use super::system::{self, SetupError, print};
+use super::system;
 use crate::config::sources;
-
-/// Upper limit for the length of the answer to the question.
-const ANSWER_BYTES_MAX: u64 = 1_024;
+use crate::terminal::{CommandError, ask, check_root, print};
 
 /// The arguments of `reset`.
 #[derive(Debug, clap::Args)]
@@ -33,8 +30,8 @@ pub(crate) struct ResetArgs {
     data_dir: Option<String>,
 }
 
-pub(crate) fn run(args: ResetArgs) -> Result<(), SetupError> {
-    system::check_root()?;
+pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
+    check_root()?;
     let config = sources::load_for_command(args.data_dir)?;
     let path = &config.data_dir;
     if !DataDir::exists(path) {
@@ -65,10 +62,15 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), SetupError> {
         // A table that does not exist cannot be deleted.
         system::run(&config.nft, &[&format!("add table inet {TABLE}; delete table inet {TABLE}")])?;
     }
-    let state = if args.open { "accepts all traffic" } else { "keeps its last policy, also after a reboot" };
-    print(&format!(
-        "The data of the node is deleted. This host {state}. To join a cluster: appliance ctl join HOST:6443"
-    ));
+    print(match args.open {
+        true => {
+            "The data of the node is deleted. This host accepts all traffic. To join a cluster: appliance ctl join HOST:6443"
+        }
+        false => {
+            "The data of the node is deleted. This host keeps its last policy, also after a reboot. To join a cluster, create a \
+                  HostEndpoint for this host there, then run: appliance ctl join HOST:6443 --discard"
+        }
+    });
     Ok(())
 }
 
@@ -93,15 +95,10 @@ fn describe(path: &Path, open: bool) -> String {
     format!("This deletes the objects, keys and snapshots in {}. {state}{cluster}", path.display())
 }
 
-fn confirm(question: &str) -> Result<(), SetupError> {
-    if !stdin().is_terminal() {
-        return Err(format!("{question}\nnothing was changed: confirm with --yes").into());
-    }
-    let _ = write!(stderr(), "{question}\nContinue? Type yes: ");
-    let mut answer = String::new();
-    stdin().lock().take(ANSWER_BYTES_MAX).read_line(&mut answer)?;
-    match answer.trim() {
-        "yes" | "y" => Ok(()),
+fn confirm(question: &str) -> Result<(), CommandError> {
+    match ask(&format!("{question}\nContinue? Type yes: ")).as_deref() {
+        None => Err(format!("{question}\nnothing was changed: confirm with --yes").into()),
+        Some("yes" | "y") => Ok(()),
         _ => Err("nothing was changed".into()),
     }
 }
