@@ -4,11 +4,11 @@ use std::error::Error;
 use std::path::Path;
 
 use appliance_cli::{Offline, RestoreArgs, TriedModule};
-use appliance_cluster::data_dir::DataDir;
+use appliance_cluster::data_dir::{DataDir, layout};
 use appliance_cluster::join::switch;
 use appliance_cluster::peers::own_addresses::OwnAddresses;
 use appliance_cluster::recovery::{reseed, restore};
-use appliance_dataplane::{Feature, TABLE, filtered_endpoints, kernel_features, probe};
+use appliance_dataplane::{Feature, TABLE, filtered_endpoints, kernel_features, probe, saved_ruleset};
 use appliance_protocol::members::Switch;
 
 use crate::config::sources;
@@ -38,9 +38,11 @@ fn join(data_dir: Option<String>, request: &Switch) -> Result<String, Box<dyn Er
         .into());
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    // A disk image has the saved ruleset, but nothing has loaded it yet.
     if !request.discard
         && !config.no_enforce
-        && !runtime.block_on(filtered_endpoints::in_kernel(&config.nft, TABLE))?.is_empty()
+        && (saved_ruleset::filters_endpoints(&data_dir.join(layout::DATAPLANE))
+            || !runtime.block_on(filtered_endpoints::in_kernel(&config.nft, TABLE))?.is_empty())
     {
         return Err(switch::STILL_CLOSED.into());
     }

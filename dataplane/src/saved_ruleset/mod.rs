@@ -25,8 +25,8 @@ mod tests;
 mod writer;
 
 pub(crate) use notes::Notes;
-pub use restore::{RestoreError, Restored, restore};
-pub use revision_file::last_revision;
+pub use restore::{RestoreError, Restored, filters_endpoints, restore};
+pub use revision_file::{REVISION_FILE, last_revision};
 pub use script_files::{PREVIOUS_FILE, RULESET_FILE, ScriptFileError};
 pub(crate) use script_files::{SavedScript, SavedScripts};
 pub(crate) use writer::RulesetWriter;

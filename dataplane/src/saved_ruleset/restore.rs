@@ -64,3 +64,9 @@ pub async fn restore(nft: &Path, directory: &Path, table: &str) -> Result<Restor
     }
     Err(last_error)
 }
+
+/// Whether the last enforced ruleset filters an endpoint. One that cannot be read may do so.
+pub fn filters_endpoints(directory: &Path) -> bool {
+    let filters = |script: &script_files::SavedScript| !filtered_endpoints::in_text(&script.text).is_empty();
+    script_files::read(directory).map_or(true, |scripts| scripts.first().is_some_and(filters))
+}

@@ -8,7 +8,8 @@ use std::path::Path;
 
 use crate::saved_ruleset::checksum;
 
-pub(super) const REVISION_FILE: &str = "revision";
+/// The name of the file, in the directory of the saved ruleset.
+pub const REVISION_FILE: &str = "revision";
 
 /// `ruleset.nft` is the policy in the kernel.
 const SAVED: &str = "saved";

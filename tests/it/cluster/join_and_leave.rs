@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use appliance_tests::cluster::{Cluster, Options};
 use appliance_tests::ctl::{CommandOutput, program, run};
 use appliance_tests::eventually::{eventually, eventually_true};
+use appliance_tests::netns::Lan;
 use appliance_tests::node::{Node, assert_start_fails};
 use appliance_tests::packets::{self, Listeners};
 use appliance_tests::prerequisites::appliance;
@@ -209,6 +210,24 @@ fn replica_leaves_closed_and_the_only_voter_cannot() {
 }
 
 #[test]
+fn host_joins_and_leaves_over_ipv6() {
+    let lan = Lan::new();
+    let [first, second] = [2, 3].map(|number| {
+        let host = lan.host(number);
+        host.remove_address("eth0", host.ipv4.into());
+        (
+            Node::start_with(&host, &format!("h{number}"), &["--advertise-address", &host.ipv6.to_string()]),
+            host,
+        )
+    });
+    let token = first.0.ctl(&["token", "create"]).success();
+    let _ = second.0.ctl_with(&["join", &first.1.ipv6.to_string()], &token).success();
+    eventually("a promotion", || first.0.ctl(&["member", "promote", "h3"]), |promote| promote.code == 0);
+    let _ = second.0.ctl_on_host(&["leave", "--open"]).success();
+    assert!(!first.0.ctl(&["member", "list"]).success().contains("h3"));
+}
+
+#[test]
 fn reset_keeps_only_the_last_policy_and_the_host_joins_again() {
     let mut two = TwoClusters::start();
     two.testbed.node.apply(BARE);
@@ -222,7 +241,10 @@ fn reset_keeps_only_the_last_policy_and_the_host_joins_again() {
     assert!(assert_start_fails(&mut two.testbed.node).contains("appliance ctl join"));
 
     let _ = two.other.ctl_with(&["apply", "-f", "-"], BARE).success();
-    assert!(two.offline(&["ctl", "join", OTHER], &two.token()).failure().contains("--discard"));
+    for step in ["true", "nft delete table inet appliance"] {
+        assert_eq!(two.testbed.h1.namespace.shell(step), "");
+        assert!(two.offline(&["ctl", "join", OTHER], &two.token()).failure().contains("--discard"), "{step}");
+    }
     let _ = two.offline(&["ctl", "join", OTHER, "--discard"], &two.token()).success();
     assert_eq!(data_dir.join("pki").metadata().expect("keys").permissions().mode() & 0o777, 0o700);
     two.testbed.node.run();

@@ -36,9 +36,6 @@ pub const DATAPLANE: &str = "dataplane";
 /// The record of each `appliance disarm` and `appliance arm`; below [`DATAPLANE`], because a recovery keeps this folder.
 pub const DISARMS: &str = "disarms.jsonl";
 
-/// The revision of the last ruleset; below [`DATAPLANE`]. It says nothing about the revisions of another cluster.
-pub(crate) const ENFORCED_REVISION: &str = "revision";
-
 /// Addresses of all members.
 pub(crate) const PEERS: &str = "peers.json";
 

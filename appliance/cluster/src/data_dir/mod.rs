@@ -13,6 +13,8 @@ use std::io::{Read, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use appliance_dataplane::saved_ruleset::REVISION_FILE;
+
 use self::files::{DIRECTORY_MODE, FILE_MODE, FileError, cannot};
 
 /// What a new data directory may contain: a folder of a new file system, and the last ruleset of this host, which
@@ -90,7 +92,8 @@ impl DataDir {
                 false => drop(files::remove(path)?),
             }
         }
-        files::remove(&self.join(layout::DATAPLANE).join(layout::ENFORCED_REVISION))?;
+        // It says nothing about the revisions of another cluster.
+        files::remove(&self.join(layout::DATAPLANE).join(REVISION_FILE))?;
         files::sync(&self.path)?;
         files::remove(&identity).map(drop)
     }

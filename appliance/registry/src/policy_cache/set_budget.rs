@@ -242,6 +242,20 @@ mod tests {
         assert_eq!(followed.totals.networks, 1);
     }
 
+    #[tokio::test]
+    async fn update_does_not_look_at_unchanged_objects() {
+        let node = TestRegistry::start().await;
+        let (reader, mut known) = (node.registry.reader(), Known::default());
+        node.put("GlobalNetworkSet", "a", json!({})).await;
+        known.update(reader).unwrap();
+        // A list would find it again.
+        known.objects.clear();
+        node.put("GlobalNetworkSet", "b", json!({})).await;
+        known.update(reader).unwrap();
+        let changed = Key::from(ResourceKey::global(Kind::GlobalNetworkSet, "b").path());
+        assert_eq!(Vec::from_iter(known.objects.keys()), [&changed]);
+    }
+
     #[test]
     fn networks_beyond_the_limit_are_refused_unless_they_get_fewer() {
         let check = |before, added| {

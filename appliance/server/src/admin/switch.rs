@@ -92,9 +92,12 @@ async fn check_nothing_is_lost(api: &Api, discard: bool) -> Result<(), ApiError>
             cluster.node_name, cluster.cluster_id
         )));
     }
+    if discard {
+        return Ok(());
+    }
     api.registry.wait_until_fresh(Freshness::Latest).await?;
     let lost = default_content::differences(api.registry.reader(), &api.options.default_objects)?;
-    if lost.is_empty() || discard {
+    if lost.is_empty() {
         return Ok(());
     }
     let mut names: Vec<String> = lost.iter().take(NAMED_MAX).map(ToString::to_string).collect();
