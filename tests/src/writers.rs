@@ -42,7 +42,7 @@ pub struct AcknowledgedWrites {
 }
 
 /// Runs the writers during `f`. The node must serve requests when `f` returns.
-pub fn write_during(api: &Api, seed: u64, f: impl FnOnce()) -> AcknowledgedWrites {
+pub fn write_during(api: &Api, seed: u64, f: impl FnOnce(&AcknowledgedWrites)) -> AcknowledgedWrites {
     let writes = AcknowledgedWrites::default();
     thread::scope(|scope| {
         let writers: Vec<_> = (0..WRITERS)
@@ -54,7 +54,7 @@ pub fn write_during(api: &Api, seed: u64, f: impl FnOnce()) -> AcknowledgedWrite
             })
             .collect();
         // Joined after `f`, so that the panic of a writer is reported.
-        f();
+        f(&writes);
         writes.stop.store(true, Ordering::SeqCst);
         for writer in writers {
             writer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));

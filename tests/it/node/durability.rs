@@ -13,6 +13,7 @@ use std::time::Duration;
 use appliance_consensus::{Config, Origin};
 use appliance_storage::{Author, Command as StoreCommand, Op, StoreOptions};
 use appliance_tests::api::Api;
+use appliance_tests::eventually::eventually;
 use appliance_tests::netns::Lan;
 use appliance_tests::node::{Node, assert_start_fails};
 use appliance_tests::packets::answers_during;
@@ -25,6 +26,8 @@ use appliance_tests::writers::{AcknowledgedWrites, content, object, write_during
 use serde_json::Value;
 
 const KILLS: u32 = 20;
+
+const WRITES_PER_KILL_MIN: usize = 10;
 
 /// The last object. The watcher ends when it receives it.
 const LAST: &str = "last";
@@ -88,7 +91,7 @@ fn killed_node_loses_no_acknowledged_write() {
     thread::scope(|scope| {
         let watcher = scope.spawn(|| watch_across_restarts(&api, from, &given_up));
         let _guard = StopOnDrop(&given_up);
-        let writes = write_during(&api, seed, || kill_repeatedly(&mut node, seed));
+        let writes = write_during(&api, seed, |writes| kill_repeatedly(&mut node, writes, seed));
         writes.assert_stored_in(&api);
         let answer = api.ask("POST", SETS, Some(&object(LAST, None, 1))).expect("an answer");
         assert_eq!(answer.status, 201);
@@ -100,14 +103,16 @@ fn killed_node_loses_no_acknowledged_write() {
             "{acknowledged} writes acknowledged, {unanswered} without an answer at first, {} events",
             seen.len()
         );
-        // The time between two kills is fixed, so a busy machine makes fewer writes.
-        assert!(acknowledged > KILLS as usize && unanswered > 0, "too few writes for this test");
+        assert!(unanswered > 0, "no kill has interrupted a write");
     });
 }
 
-fn kill_repeatedly(node: &mut Node, seed: u64) {
+fn kill_repeatedly(node: &mut Node, writes: &AcknowledgedWrites, seed: u64) {
     let mut rng = Rng::new(seed);
+    let acknowledged = || writes.by_revision.lock().expect("the lock").len();
     for _ in 0..KILLS {
+        let wanted = acknowledged() + WRITES_PER_KILL_MIN;
+        eventually("more writes", acknowledged, |count| *count >= wanted);
         thread::sleep(Duration::from_millis(20 + rng.below(300)));
         node.kill();
         if rng.below(EARLY_KILL_EVERY) == 0 {
@@ -125,7 +130,7 @@ fn shutdown_under_load_loses_nothing() {
     let lan = Lan::new();
     let mut node = store_only(&lan);
     let api = Api::new(node.socket());
-    let writes = write_during(&api, seed, || {
+    let writes = write_during(&api, seed, |_| {
         for _ in 0..3 {
             thread::sleep(Duration::from_millis(300));
             // `stop` checks the exit code.
