@@ -3,7 +3,12 @@
 //! A client counts as a member when TLS, its certificate and its hello agree. Until then its connection is pending, and
 //! the number of pending connections is limited: see `pending`.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::SocketAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -14,7 +19,7 @@ use tokio_rustls::{TlsAcceptor, TlsStream};
 
 use super::{
     accepted::Replaced,
-    certificate::ClusterMember,
+    certificate::{self, ClusterMember},
     connection::Connection,
     handshake::{Expiry, HANDSHAKE_TIMEOUT, HandshakeError},
     inbound::{self, InboundConnection},
@@ -24,7 +29,7 @@ use super::{
     shared::Shared,
     wire::{
         frame::Kind,
-        hello::{HELLO_BYTES_MAX, Hello, HelloError, PROTOCOL},
+        hello::{HELLO_BYTES_MAX, Hello, HelloError, PROTOCOL, Purpose},
         rejection::Rejection,
     },
 };
@@ -77,7 +82,8 @@ async fn serve(shared: Arc<Shared>, stream: TcpStream, address: SocketAddr, mut 
 
 /// Returns `None` for a client that is not accepted. The client receives the reason, if TLS with it works.
 async fn handshake(shared: &Shared, stream: TcpStream, address: SocketAddr) -> Option<InboundConnection> {
-    let address = address.ip().to_canonical().to_string();
+    let source = address.ip().to_canonical();
+    let address = source.to_string();
     let stream = match accept_tls(shared, stream).await {
         Ok(stream) => stream,
         // A port scanner or a health check.
@@ -91,12 +97,18 @@ async fn handshake(shared: &Shared, stream: TcpStream, address: SocketAddr) -> O
             return None;
         }
     };
-    let sender = ClusterMember::of_certificates(stream.get_ref().1.peer_certificates());
+    let certificates = stream.get_ref().1.peer_certificates();
+    let sender = ClusterMember::of_certificates(certificates);
+    let is_restricted = certificate::is_restricted(certificates)
+        || sender.is_some_and(|sender| shared.is_restricted(sender.id));
     let mut connection = Connection::new(stream);
-    match receive_hello(shared, &mut connection, sender, &address).await {
+    match receive_hello(shared, &mut connection, sender, is_restricted, &address).await {
         Ok((peer, Hello { purpose, incarnation, .. }, replaced)) => {
             shared.incidents.remove(&Incident::ExpiredThere(address));
-            Some(InboundConnection { connection, peer, purpose, incarnation, replaced })
+            if purpose != Purpose::Probe {
+                peer.update(|connections| connections.source = Some((source, Instant::now())));
+            }
+            Some(InboundConnection { connection, peer, purpose, incarnation, is_restricted, replaced })
         }
         Err(error) => {
             let client = sender.map_or(address, |sender| format!("{:016x}", sender.id));
@@ -128,6 +140,7 @@ async fn receive_hello(
     shared: &Shared,
     connection: &mut Connection,
     sender: Option<ClusterMember>,
+    is_restricted: bool,
     address: &str,
 ) -> Result<(Arc<Peer>, Hello, Replaced), HandshakeError> {
     let first = connection.reader.frame(HELLO_BYTES_MAX).await?;
@@ -141,7 +154,7 @@ async fn receive_hello(
     })?;
     let removed = shared.removed.borrow().clone();
     hello.check(sender, shared.local(), &removed).map_err(HandshakeError::Rejected)?;
-    inbound::check_role(&shared.raft.roles.borrow(), hello.from, hello.purpose)
+    inbound::check_role(&shared.raft.roles.borrow(), hello.from, hello.purpose, is_restricted)
         .map_err(HandshakeError::Rejected)?;
     let peer = shared.peers.get_or_add(hello.from).ok_or(HandshakeError::Rejected(Rejection::Busy))?;
     shared.received_hello(&peer, hello.clone(), address).map_err(HandshakeError::Rejected)?;

@@ -9,6 +9,9 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 /// [`member_uri`] shows which member has answered.
 pub const SERVER_NAME: &str = "appliance";
 
+/// The organisation in the certificate of a restricted node.
+pub const RESTRICTED_GROUP: &str = "appliance:restricted";
+
 const SCHEME: &str = "appliance://";
 
 /// The URI that a member's certificate must carry among its names: `appliance://<cluster>/<member>`, in 32 and 16
@@ -22,6 +25,14 @@ pub fn member_cluster(uri: &str) -> Option<u128> {
     let (cluster, member) = uri.strip_prefix(SCHEME)?.split_once('/')?;
     u64::from_str_radix(member, 16).ok()?;
     u128::from_str_radix(cluster, 16).ok()
+}
+
+/// Whether the other side of a TLS connection has the certificate of a restricted node.
+pub(crate) fn is_restricted(certificates: Option<&[CertificateDer<'_>]>) -> bool {
+    let certificate = certificates.and_then(<[_]>::first).and_then(|der| X509Certificate::from_der(der).ok());
+    certificate.is_none_or(|(_, certificate)| {
+        certificate.subject().iter_organization().any(|group| group.as_str() == Ok(RESTRICTED_GROUP))
+    })
 }
 
 /// A member of a cluster.

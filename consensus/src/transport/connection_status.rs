@@ -1,5 +1,7 @@
 //! The state of the connections, for metrics and for operators.
 
+use std::{net::IpAddr, time::Instant};
+
 /// The connections to and from one peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerConnections {
@@ -9,6 +11,8 @@ pub struct PeerConnections {
     pub inbound: bool,
     /// Whether the peer is a replica that follows this member.
     pub follows: bool,
+    /// The address from which the last connection of the peer came, and when.
+    pub source: Option<(IpAddr, Instant)>,
     /// Payloads that wait to be sent.
     pub queued: usize,
     /// The size of these payloads in memory.

@@ -38,15 +38,17 @@ pub(crate) struct InboundConnection {
     pub(crate) purpose: Purpose,
     /// The process that opened it.
     pub(crate) incarnation: u64,
+    pub(crate) is_restricted: bool,
     /// Returns when a newer connection replaces this one.
     pub(crate) replaced: Replaced,
 }
 
-/// Receives until the connection ends, a newer one replaces it, or the member is removed from the cluster.
+/// Receives until the connection ends, a newer one replaces it, or the member is removed or restricted.
 pub(crate) async fn serve(shared: &Shared, inbound: InboundConnection) {
-    let InboundConnection { mut connection, peer, purpose, incarnation, replaced } = inbound;
+    let InboundConnection { mut connection, peer, purpose, incarnation, is_restricted, replaced } = inbound;
     update_status(shared, &peer);
     let mut removed = shared.removed.clone();
+    let mut restricted = shared.options.restrictions.nodes.clone();
     let mut roles = shared.raft.roles.clone();
     let receiving = async {
         match purpose {
@@ -54,7 +56,7 @@ pub(crate) async fn serve(shared: &Shared, inbound: InboundConnection) {
             Purpose::Snapshot => snapshot::receive::receive(shared, peer.member, &mut connection).await,
             Purpose::Follow { keepalive_seconds } => {
                 connection.use_for_replica(Duration::from_secs(keepalive_seconds.into()));
-                let serving = serve_replica::serve(shared, &peer, &mut connection);
+                let serving = serve_replica::serve(shared, &peer, &mut connection, is_restricted);
                 if shared.raft.roles.borrow().is_replica {
                     let _ = timeout(REPLICA_FOLLOWED_MAX, serving).await;
                 } else {
@@ -68,9 +70,10 @@ pub(crate) async fn serve(shared: &Shared, inbound: InboundConnection) {
         () = receiving => None,
         Ok(_) = removed.wait_for(|removed| removed.contains(&peer.member)) => Some(Rejection::Removed),
         // The result holds the lock. Taking it again would block for ever if the Raft thread waits for it.
-        Ok(roles) = roles.wait_for(|roles| check_role(roles, peer.member, purpose).is_err()) => {
-            check_role(&roles, peer.member, purpose).err()
+        Ok(roles) = roles.wait_for(|roles| check_role(roles, peer.member, purpose, is_restricted).is_err()) => {
+            check_role(&roles, peer.member, purpose, is_restricted).err()
         }
+        Ok(_) = restricted.wait_for(|nodes| nodes.contains(&peer.member)), if !is_restricted => None,
         _ = replaced => None,
         () = peer.replaced(incarnation) => None,
         () = shared.stopping() => None,
@@ -91,9 +94,15 @@ pub(crate) async fn serve(shared: &Shared, inbound: InboundConnection) {
 }
 
 /// Checks whether the roles of both nodes fit the purpose of a connection from `member`.
-pub(crate) fn check_role(roles: &Roles, member: u64, purpose: Purpose) -> Result<(), Rejection> {
+pub(crate) fn check_role(
+    roles: &Roles,
+    member: u64,
+    purpose: Purpose,
+    is_restricted: bool,
+) -> Result<(), Rejection> {
+    let is_outside = is_restricted || (roles.knows_members && !roles.group.contains(&member));
     match purpose {
-        Purpose::Raft if roles.knows_members && !roles.group.contains(&member) => Err(Rejection::NotInGroup),
+        Purpose::Raft | Purpose::Snapshot if is_outside => Err(Rejection::NotInGroup),
         // Two replicas that follow each other would receive nothing.
         Purpose::Follow { .. } if roles.is_replica && roles.source.is_none_or(|source| source == member) => {
             Err(Rejection::Replica)

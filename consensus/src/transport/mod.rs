@@ -13,7 +13,7 @@
 //! ```
 //!
 //! A member is identified by its certificate ([`member_uri`]). Any message may be lost, as raft expects of a network.
-//! A peer that sends invalid data loses its connection and cannot harm this process.
+//! A peer that sends invalid data loses its connection and cannot harm this process. `restricted` limits the nodes that are not trusted.
 
 mod accept;
 mod accepted;
@@ -38,6 +38,7 @@ mod questions;
 mod queue;
 mod report_queue;
 mod reports;
+mod restricted;
 mod serve_replica;
 mod shared;
 mod snapshot;
@@ -52,11 +53,12 @@ use std::sync::Arc;
 use tokio::{net::TcpListener, sync::watch};
 
 pub use backoff::random_fraction;
-pub use certificate::{SERVER_NAME, member_cluster, member_uri};
+pub use certificate::{RESTRICTED_GROUP, SERVER_NAME, member_cluster, member_uri};
 pub use connection_status::{OutboundState, PeerConnections};
 pub use incidents::Incident;
-pub use options::{Addresses, NodeQuestion, Options, PeerTls, Removed};
+pub use options::{Addresses, NodeQuestion, Options, PeerTls, RebuildCommand, Removed, Restrictions};
 pub use pending::{PendingConnection, PendingConnections, PendingLimits};
+pub use restricted::RESTRICTED_COMMAND_BYTES_MAX;
 pub use supervisor::{TransportHandle, TransportStatus};
 pub use wire::hello::{PROTOCOL, PROTOCOL_OLDEST};
 
@@ -82,11 +84,11 @@ pub fn new(options: Options) -> (Sender, Transport) {
 
 impl Transport {
     /// Connects to the members in `addresses`, accepts connections on `listener`, and passes what arrives to `raft`.
-    /// Must be called within a tokio runtime.
+    /// A restricted node has no listener. Must be called within a tokio runtime.
     pub fn serve(
         self,
         raft: Raft,
-        listener: TcpListener,
+        listener: Option<TcpListener>,
         addresses: watch::Receiver<Addresses>,
         removed: watch::Receiver<Removed>,
     ) -> TransportHandle {

@@ -46,6 +46,38 @@ pub struct Options {
     pub questions: mpsc::Sender<NodeQuestion>,
     /// The oldest protocol version that peers must support. Others are rejected.
     pub oldest_protocol: watch::Receiver<u32>,
+    /// The nodes that may only follow, and report about themselves.
+    pub restrictions: Restrictions,
+}
+
+/// What the caller of this crate knows about restricted nodes.
+#[derive(Clone)]
+pub struct Restrictions {
+    /// The nodes that are restricted, whatever their certificates say.
+    pub nodes: watch::Receiver<BTreeSet<u64>>,
+    /// Checks each of their commands.
+    pub rebuild_command: RebuildCommand,
+}
+
+/// Takes the id of a restricted node and its command. Returns the command to propose instead, or the reason for a refusal.
+pub type RebuildCommand = Arc<dyn Fn(u64, &[u8]) -> Result<Vec<u8>, String> + Send + Sync>;
+
+/// Only certificates restrict nodes, and these nodes cannot write.
+impl Default for Restrictions {
+    fn default() -> Restrictions {
+        Restrictions {
+            nodes: watch::channel(BTreeSet::new()).1,
+            rebuild_command: Arc::new(|_, _| {
+                Err("this member accepts no writes of restricted hosts".to_owned())
+            }),
+        }
+    }
+}
+
+impl fmt::Debug for Restrictions {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Restrictions").field("nodes", &self.nodes).finish_non_exhaustive()
+    }
 }
 
 /// The TLS settings of both sides. Each must require a certificate from the cluster's authority. The transport checks

@@ -23,6 +23,7 @@ use super::{
     connection::{Connection, ConnectionError, FrameReader, FrameWriter},
     outbound,
     peers::Peer,
+    restricted::{Filter, Filtered},
     shared::Shared,
     snapshot::send::{SendError, send_frames},
     wire::{
@@ -48,11 +49,13 @@ const BUSY_PAUSE: Duration = Duration::from_millis(20);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves the replica until the connection ends.
-pub(crate) async fn serve(shared: &Shared, peer: &Peer, connection: &mut Connection) {
+pub(crate) async fn serve(shared: &Shared, peer: &Peer, connection: &mut Connection, is_restricted: bool) {
+    let filter =
+        is_restricted.then(|| Filter::new(peer.member, &shared.options.restrictions, &shared.write_charges));
     let Connection { reader, writer } = connection;
     let (commit, reported) = watch::channel(None);
     let Err(error) = tokio::select! {
-        result = receive(shared, peer, reader, &commit) => result.map_err(SendError::from),
+        result = receive(shared, peer, reader, filter, &commit) => result.map_err(SendError::from),
         result = send(shared, peer, writer, reported) => result,
     };
     tracing::info!("replica {:016x} does not follow this member any more: {error}", peer.member);
@@ -63,12 +66,26 @@ async fn receive(
     shared: &Shared,
     peer: &Peer,
     reader: &mut FrameReader,
+    mut filter: Option<Filter<'_>>,
     commit: &watch::Sender<Option<u64>>,
 ) -> Result<Infallible, ConnectionError> {
     let endpoints = Endpoints { from: peer.member, to: shared.options.member, follows: false };
     loop {
         let frame = reader.frame(FRAME_BYTES_MAX).await?;
-        match payload::read(&frame, endpoints)? {
+        let mut payload = payload::read(&frame, endpoints)?;
+        if let Some(filter) = &mut filter {
+            filter.pace(frame.body.len()).await;
+            payload = match filter.check(payload, |member| shared.raft.roles.borrow().group.contains(&member))
+            {
+                Filtered::Accepted(payload) => *payload,
+                Filtered::Refused(id, refusal) => {
+                    peer.push(Payload::Refused { id, refusal });
+                    continue;
+                }
+                Filtered::Dropped => continue,
+            };
+        }
+        match payload {
             IncomingPayload::Status(status) => {
                 commit.send_replace(Some(status.commit));
             }

@@ -21,6 +21,7 @@ use super::{
     process::Admission,
     questions::Questions,
     report_queue::ReportQueue,
+    restricted::WriteCharges,
     wire::{
         hello::{Hello, Purpose},
         payload,
@@ -60,6 +61,7 @@ pub(crate) struct Shared {
     /// On the leader: the members to which each node is connected, by their reports. A member notices later that a replica follows
     /// another one.
     pub(crate) report_senders: Mutex<ReportSenders>,
+    pub(crate) write_charges: WriteCharges,
     pub(crate) stop: watch::Receiver<bool>,
     pub(crate) log_dedup: LogDedup,
     pub(crate) incidents: Incidents,
@@ -97,6 +99,7 @@ impl Shared {
             report_queue: Mutex::default(),
             report_added: Notify::new(),
             report_senders: Mutex::default(),
+            write_charges: Mutex::default(),
             stop,
             log_dedup: LogDedup::default(),
             incidents: Incidents::default(),
@@ -108,6 +111,11 @@ impl Shared {
     /// This member.
     pub(crate) fn local(&self) -> ClusterMember {
         ClusterMember { cluster: self.options.cluster, id: self.options.member }
+    }
+
+    /// Whether the caller of this crate has restricted a node. Its certificate may restrict it too.
+    pub(crate) fn is_restricted(&self, node: u64) -> bool {
+        self.options.restrictions.nodes.borrow().contains(&node)
     }
 
     /// The hello for a member.
@@ -160,8 +168,12 @@ impl Shared {
         });
     }
 
-    /// The addresses to try: those in the member's record first, then the learned ones.
+    /// The addresses to try: those in the member's record first, then the learned ones. A restricted node has none, because it
+    /// must not become the source of a log.
     pub(crate) fn addresses_of(&self, member: u64) -> Vec<String> {
+        if self.is_restricted(member) {
+            return Vec::new();
+        }
         let mut addresses = self.addresses.borrow().get(&member).cloned().unwrap_or_default();
         for address in self.options.learned.borrow().get(&member).into_iter().flatten() {
             if !addresses.contains(address) {

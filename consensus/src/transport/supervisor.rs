@@ -106,7 +106,7 @@ impl TransportHandle {
     pub(crate) fn start(
         shared: Arc<Shared>,
         stop: watch::Sender<bool>,
-        listener: TcpListener,
+        listener: Option<TcpListener>,
     ) -> TransportHandle {
         let supervisor = tokio::spawn(supervise(shared.clone(), listener));
         TransportHandle { shared, stop, supervisor }
@@ -130,8 +130,8 @@ impl TransportHandle {
     }
 }
 
-async fn supervise(shared: Arc<Shared>, listener: TcpListener) {
-    let accepting = tokio::spawn(accept::run(shared.clone(), listener));
+async fn supervise(shared: Arc<Shared>, listener: Option<TcpListener>) {
+    let accepting = listener.map(|listener| tokio::spawn(accept::run(shared.clone(), listener)));
     let mut removed = shared.removed.clone();
     let mut roles = shared.raft.roles.clone();
     let (mut following, mut reporting) = (None, None);
@@ -155,7 +155,9 @@ async fn supervise(shared: Arc<Shared>, listener: TcpListener) {
     if let Some(following) = following {
         let _ = timeout(STOP_TIMEOUT, following).await;
     }
-    if timeout(STOP_TIMEOUT, accepting).await.is_err() {
+    if let Some(accepting) = accepting
+        && timeout(STOP_TIMEOUT, accepting).await.is_err()
+    {
         tracing::debug!("some connections did not close in time");
     }
 }

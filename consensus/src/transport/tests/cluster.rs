@@ -37,6 +37,7 @@ async fn node(authority: &Authority, member: u64, origin: Origin) -> Node {
         }
     });
     let options = Options {
+        restrictions: Restrictions::default(),
         member,
         cluster: CLUSTER,
         incarnation: 1,
@@ -56,7 +57,7 @@ async fn node(authority: &Authority, member: u64, origin: Origin) -> Node {
     // The log keeps few entries, so that a new member needs a snapshot.
     let config = Config { checkpoint_entries: 20, retained_entries: 5, ..Config::new(member, folder.path()) };
     let raft = start(config, Map::open(folder.path()), origin, send).unwrap();
-    let transport = new_transport.serve(raft.clone(), listener, addresses_receiver, removed_receiver);
+    let transport = new_transport.serve(raft.clone(), Some(listener), addresses_receiver, removed_receiver);
     Node { raft, transport, address, addresses, reports: received_reports, _kept: (tls, removed, folder) }
 }
 

@@ -67,7 +67,7 @@ pub(super) async fn accept(listener: &TcpListener, tls: &PeerTls, member: u64) -
 }
 
 /// Waits until the other side closes the connection.
-async fn wait_until_closed(mut connection: Connection) {
+pub(super) async fn wait_until_closed(mut connection: Connection) {
     let closed = async { while connection.reader.frame(FRAME_BYTES_MAX).await.is_ok() {} };
     timeout(TIMEOUT, closed).await.expect("not closed in time");
 }

@@ -7,6 +7,7 @@ mod messages;
 mod pending;
 mod rejections;
 mod requests;
+mod restricted;
 mod snapshots;
 
 use std::{collections::BTreeMap, net::SocketAddr, path::Path, sync::Arc, time::Duration};
@@ -22,7 +23,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Addresses, Options, PeerTls, Removed, SERVER_NAME, TransportHandle, member_uri};
+use super::{Addresses, Options, PeerTls, Removed, Restrictions, SERVER_NAME, TransportHandle, member_uri};
 use crate::{
     driver::{
         handle::Raft,
@@ -58,7 +59,12 @@ impl Authority {
 
     /// The TLS settings of a member.
     fn tls(&self, cluster: u128, member: u64) -> PeerTls {
+        self.tls_in_group(cluster, member, "appliance:node")
+    }
+
+    fn tls_in_group(&self, cluster: u128, member: u64, group: &str) -> PeerTls {
         let mut params = CertificateParams::new(vec![SERVER_NAME.to_owned()]).unwrap();
+        params.distinguished_name.push(rcgen::DnType::OrganizationName, group);
         let uri = Ia5String::try_from(member_uri(cluster, member)).unwrap();
         params.subject_alt_names.push(SanType::URI(uri));
         let key = KeyPair::generate().unwrap();
@@ -96,6 +102,8 @@ struct Spec {
     listener: Option<TcpListener>,
     /// The size of raft's queue.
     inputs_max: usize,
+    restrictions: Restrictions,
+    roles: Roles,
 }
 
 impl Spec {
@@ -108,6 +116,8 @@ impl Spec {
             tls: authority.tls(CLUSTER, member),
             listener: None,
             inputs_max: INPUTS_MAX,
+            restrictions: Restrictions::default(),
+            roles: Roles { group: (1..10).collect(), ..Roles::default() },
         }
     }
 
@@ -121,6 +131,7 @@ impl Spec {
         let (tls, tls_receiver) = watch::channel(self.tls);
         let (addresses, addresses_receiver) = watch::channel(Addresses::new());
         let (removed, removed_receiver) = watch::channel(Removed::new());
+        let ((reports, received_reports), (questions, asked)) = (mpsc::channel(8), mpsc::channel(8));
         let options = Options {
             member: self.member,
             cluster: self.cluster,
@@ -134,8 +145,9 @@ impl Spec {
             replica_keepalive: Duration::from_secs(1),
             same_site: watch::channel(Removed::new()).1,
             report: watch::channel(Vec::new()).1,
-            reports: mpsc::channel(1).0,
-            questions: mpsc::channel(1).0,
+            reports,
+            questions,
+            restrictions: self.restrictions,
         };
         let (send, new_transport) = super::new(options);
         let (sender, inputs) = input::queue(self.inputs_max);
@@ -143,15 +155,29 @@ impl Spec {
             inputs: sender,
             status: watch::channel(Status::default()).1,
             stopped: watch::channel(None).1,
-            roles: watch::channel(Roles { group: (1..10).collect(), ..Roles::default() }).1,
+            roles: watch::channel(self.roles).1,
             newest: watch::channel(Arc::default()).1,
             replicas: Arc::default(),
             check: |_| Ok(()),
             check_snapshot,
         };
-        let transport = new_transport.serve(raft.clone(), listener, addresses_receiver, removed_receiver);
+        let transport =
+            new_transport.serve(raft.clone(), Some(listener), addresses_receiver, removed_receiver);
         let member = self.member;
-        Member { member, address, send, transport, raft, inputs, tls, addresses, removed, folder }
+        Member {
+            member,
+            address,
+            send,
+            transport,
+            raft,
+            inputs,
+            tls,
+            addresses,
+            removed,
+            folder,
+            received_reports,
+            asked,
+        }
     }
 }
 
@@ -182,6 +208,8 @@ struct Member {
     addresses: watch::Sender<Addresses>,
     removed: watch::Sender<Removed>,
     folder: TempDir,
+    received_reports: mpsc::Receiver<crate::NodeReport>,
+    asked: mpsc::Receiver<super::NodeQuestion>,
 }
 
 impl Member {

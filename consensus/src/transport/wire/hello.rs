@@ -13,8 +13,8 @@ use super::{
 use crate::transport::{certificate::ClusterMember, options::Removed};
 
 /// The newest protocol version that this member supports. Version 2 has feature levels, version 3 has replicas and the
-/// reports of nodes, and version 4 has commands with large values and deltas.
-pub const PROTOCOL: u32 = 4;
+/// reports of nodes, version 4 has commands with large values and deltas, and version 5 limits restricted nodes.
+pub const PROTOCOL: u32 = 5;
 /// The oldest protocol version that this member supports. A cluster can require a newer one.
 pub const PROTOCOL_OLDEST: u32 = 1;
 
@@ -228,7 +228,7 @@ mod tests {
         assert_eq!(read(9, 1, 1), Ok(hello()), "a newer peer that still supports this version");
         assert_eq!(read(1, 1, 1), Ok(hello()), "an older peer");
         assert_eq!(read(1, 1, 2), Err(HelloError::Protocol), "too old for the cluster");
-        assert_eq!(read(9, 5, 1), Err(HelloError::Protocol));
+        assert_eq!(read(9, 8, 1), Err(HelloError::Protocol));
         assert_eq!(read(0, 0, 1), Err(HelloError::Protocol));
     }
 
