@@ -89,6 +89,11 @@ impl ApiError {
 }
 
 impl ClientError {
+    /// Whether a list has failed because the node is older than its kind.
+    pub(crate) fn is_unknown_kind(&self, kind: Kind) -> bool {
+        kind == Kind::ClusterAccess && matches!(self, ClientError::Api(error) if error.code == 404)
+    }
+
     /// Whether the target itself does not exist. Another missing object, such as its tier, does not count.
     pub(crate) fn is_not_found(&self, target: &ResourceKey) -> bool {
         matches!(self, ClientError::Api(api) if api.code == 404 && missing_object(api, target) == target.to_string())

@@ -83,6 +83,7 @@ impl Revisions<'_> {
                 ("limit", Some(PAGE_REVISIONS)),
                 ("continue", Some(token.as_str())),
                 ("fieldSelector", self.field_selector.as_deref()),
+                ("audit", self.field_selector.is_none().then_some("true")),
             ];
             let list = list_revisions(self.client, &query).await?;
             self.token = Some(text(&list, "/metadata/continue")).filter(|token| !token.is_empty());

@@ -1,6 +1,10 @@
 //! The connections that no policy can close. The evaluator and the rules in the kernel both follow these values.
 
-use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
 
 /// The ICMPv6 types of neighbour discovery, and of multicast listener discovery, without which a switch stops forwarding it.
 pub const NEIGHBOUR_DISCOVERY: &[u8] = &[130, 131, 132, 133, 134, 135, 136, 143];
@@ -38,6 +42,10 @@ pub struct AlwaysOpen {
     pub inbound: BTreeSet<u16>,
     /// TCP addresses of the other members. All hosts of a cluster can share the set.
     pub outbound: Arc<BTreeSet<SocketAddr>>,
+    /// The addresses from which members connect to the `inbound` ports. A ClusterAccess does not apply to them.
+    pub sources: Arc<BTreeSet<IpAddr>>,
+    /// A member may have an address that is not known yet, so the kernel does not apply the ClusterAccess.
+    pub awaits_members: bool,
     /// Workload interfaces without an endpoint, as long as the cluster has no workload endpoint at all.
     pub workloads_without_endpoints: bool,
 }
@@ -49,6 +57,8 @@ impl AlwaysOpen {
             neighbour_discovery: true,
             forwarded_without_policy: true,
             inbound,
+            sources: Arc::new(outbound.iter().map(SocketAddr::ip).collect()),
+            awaits_members: false,
             outbound: Arc::new(outbound),
             workloads_without_endpoints: true,
         }

@@ -64,6 +64,7 @@ pub use self::schema::unknown_fields::UnknownFields;
 pub use crate::decode::{DecodeError, Unknown};
 pub use crate::duration::parse_duration;
 pub use crate::field_error::{Cause, FieldError, FieldErrors, FieldWarning};
+pub use crate::kinds::cluster_access::{ClusterAccess, ClusterAccessSpec};
 pub use crate::kinds::cluster_information::{ClusterInformation, ClusterInformationSpec};
 pub use crate::kinds::definition::{Cell, Column, KindInfo, Shown, Writers};
 pub use crate::kinds::disarm::{Disarm, DisarmSpec};

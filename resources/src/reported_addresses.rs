@@ -42,6 +42,12 @@ impl InterfaceAddresses {
         self.0.is_empty()
     }
 
+    /// Without the addresses that are not in `allowed`.
+    pub fn only(mut self, allowed: &[IpAddr]) -> InterfaceAddresses {
+        self.0.values_mut().for_each(|addresses| addresses.retain(|address| allowed.contains(address)));
+        self.0.into()
+    }
+
     /// The addresses of one interface, or of all for `*`.
     fn of(&self, interface: &str) -> BTreeSet<IpAddr> {
         let all = self.0.iter().filter(|(name, _)| interface == ANY_INTERFACE || *name == interface);

@@ -53,6 +53,7 @@ impl TestMember {
             data_dir: dir.path(),
             cluster_id: CLUSTER,
             subject: NodeSubject::new(1, 1, "n1", &[]),
+            rights: None,
             formed: false,
             joined: false,
             server: "https://127.0.0.1:6443".to_owned(),
@@ -85,6 +86,8 @@ impl TestMember {
             recovered_from: None,
             reports: NodeReports::new(dir.path(), MemberId(1)),
             removed,
+            restricted: false,
+            always_open: tokio::sync::watch::channel(Default::default()).1,
             data_dir: dir.path().to_owned(),
         };
         TestMember { raft, cluster, dir: Arc::new(dir) }

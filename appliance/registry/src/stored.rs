@@ -1,6 +1,7 @@
 //! Decodes stored objects for enforcement and for the evaluator, also those that another version wrote.
 
-use appliance_resources::{AnyResource, DecodeError, FieldErrors, ResourceKey, Unknown};
+use appliance_resources::{AnyResource, DecodeError, FieldErrors, Kind, ResourceKey, Unknown};
+use appliance_storage::Key;
 use serde_json::Value;
 
 /// The prefix of all Calico resources. Our own kinds have another prefix.
@@ -58,6 +59,17 @@ fn readable_part(value: &[u8], errors: &FieldErrors) -> Option<AnyResource> {
         if first.contains(['.', '[']) { (*first).to_owned() } else { format!("{first} with this value") };
     spec.insert(unknown, Value::Null);
     AnyResource::from_value(object, Unknown::Keep).ok()
+}
+
+/// The prefixes of all objects that the hosts enforce.
+pub fn enforced_prefixes() -> [Key; 2] {
+    [Key::from(POLICY_PREFIX), Key::from(ResourceKey::prefix(Kind::ClusterAccess, None))]
+}
+
+/// Whether a key has one of the [`enforced_prefixes`].
+pub fn is_enforced(key: &Key) -> bool {
+    key.as_bytes().starts_with(POLICY_PREFIX.as_bytes())
+        || key.as_str().and_then(ResourceKey::parse).is_some_and(|key| key.kind == Kind::ClusterAccess)
 }
 
 #[cfg(test)]

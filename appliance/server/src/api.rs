@@ -1,8 +1,11 @@
 //! The state that all handlers of a node share.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use appliance_agent::trials::in_force::TrialInForce;
+use appliance_cluster::access::caller::Caller;
+use appliance_cluster::access::role::Role;
 use appliance_cluster::join::service::JoinService;
 use appliance_cluster::join::switch::JoinSettings;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
@@ -71,7 +74,20 @@ impl Api {
 
     /// A write of the client of a request.
     pub(crate) fn write<'a>(&'a self, call: &'a Call<'_>, author: Author) -> Write<'a> {
-        Write::by_client(&self.registry, author, &call.tests)
+        Write::by_client(&self.registry, author, &call.tests, self.outside_address(call.caller))
+    }
+
+    /// The address of a client that is neither a member nor on the host of one.
+    fn outside_address(&self, caller: &Caller) -> Option<IpAddr> {
+        let is_member = caller.is_local || matches!(caller.role(), Some(Role::Node(_) | Role::Restricted(_)));
+        let address =
+            caller.address.parse::<IpAddr>().ok().filter(|address| !is_member && !address.is_loopback());
+        address.filter(|address| !self.cluster().always_open.borrow().sources.contains(address))
+    }
+
+    /// Whether the ClusterAccess lets a client use its connection.
+    pub(crate) fn admits(&self, caller: &Caller) -> bool {
+        self.outside_address(caller).is_none_or(|address| self.registry.admits(address).unwrap_or_default())
     }
 
     /// Where objects of this kind are read.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use appliance_agent::trials::in_force::TrialInForce;
-use appliance_cluster::access::caller::{Caller, Identity, Proof};
+use appliance_cluster::access::caller::{Anchor, Caller, Identity, Proof};
 use appliance_cluster::access::role::Role;
 use appliance_cluster::join::switch::JoinSettings;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
@@ -19,6 +19,8 @@ use appliance_registry::testing::TestRegistry;
 use bytes::Bytes;
 use http::{HeaderMap, Request};
 use http_body_util::{BodyExt, Full};
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use time::OffsetDateTime;
@@ -26,6 +28,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::{Api, ApiOptions};
+use crate::auth::authenticate::caller_of_connection;
 use crate::load::Load;
 use crate::metrics::Metrics;
 use crate::response::body::ApiBody;
@@ -113,6 +116,13 @@ impl Harness {
         Harness::new(TestRegistry::start_upgraded().await)
     }
 
+    /// A node that has started as a restricted host.
+    pub async fn restricted() -> Harness {
+        let mut registry = TestRegistry::start_upgraded().await;
+        registry.cluster.restricted = true;
+        Harness::new(registry)
+    }
+
     /// A node that was removed from its cluster, with an empty store.
     pub async fn removed() -> Harness {
         Harness::new(TestRegistry::of(TestMember::removed().await))
@@ -172,12 +182,22 @@ impl Harness {
 
     /// The same API, called with a certificate that expires at `ends`.
     pub fn with_expiry(&self, ends: OffsetDateTime) -> Harness {
-        self.with_caller(Caller { proof: Proof::Certificate { ends }, ..self.caller.clone() })
+        self.with_caller(Caller {
+            proof: Proof::Certificate { ends, anchor: Anchor::FIRST },
+            ..self.caller.clone()
+        })
     }
 
     /// The same API, called with the certificate of this member (its URI).
     pub fn with_member(&self, member: String) -> Harness {
         self.with_caller(Caller { member: Some(member), ..self.caller.clone() })
+    }
+
+    /// The same API, called with a certificate in PEM.
+    pub fn with_certificate(&self, pem: &Value) -> Harness {
+        let der =
+            CertificateDer::from_pem_slice(pem.as_str().expect("a certificate").as_bytes()).expect("PEM");
+        self.with_caller(caller_of_connection(Some(&[der]), "192.0.2.1".to_owned(), Instant::now()))
     }
 
     fn with_caller(&self, caller: Caller) -> Harness {
@@ -266,7 +286,15 @@ impl Harness {
 fn caller(identity: Identity, address: &str) -> Caller {
     let (address, connected) = (address.to_owned(), Instant::now());
     let is_local = address.starts_with("unix");
-    Caller { identity, address, member: None, proof: Proof::Connection, connected, is_local }
+    Caller {
+        identity,
+        address,
+        member: None,
+        proof: Proof::Connection,
+        provenance: Default::default(),
+        connected,
+        is_local,
+    }
 }
 
 /// With the variable `FUZZ_SEEDS`, the requests of all tests become the first inputs of the fuzz target. It is a directory.

@@ -42,8 +42,8 @@ impl Api {
         let started = Instant::now();
         let _in_progress = self.options.load.request();
         let (head, body) = request.into_parts();
-        let reader = self.registry.reader();
-        let caller = authenticate::authenticate(reader, caller, &head.headers, OffsetDateTime::now_utc());
+        let caller =
+            authenticate::authenticate(self.cluster(), caller, &head.headers, OffsetDateTime::now_utc());
         let is_anonymous = caller.identity == Identity::Anonymous;
         if !is_anonymous {
             authenticated();
@@ -55,7 +55,7 @@ impl Api {
             Ok(response) => compression::compress(&head.headers, warn(response, &call.warnings.take())).await,
             Err(error) => {
                 body::discard(body, call.drain_limit()).await;
-                error_response(&error)
+                error_response(&self.with_advice(&caller, error))
             }
         };
         if !is_anonymous && let Ok(name) = HeaderValue::try_from(&self.options.node_name) {
@@ -65,6 +65,18 @@ impl Api {
         let (verb, resource) = labels(target.as_ref());
         self.options.metrics.request(verb, resource, response.status().as_u16(), started.elapsed());
         response
+    }
+
+    /// Root does not expect a refusal at its own socket.
+    fn with_advice(&self, caller: &Caller, error: ApiError) -> ApiError {
+        if !self.cluster().restricted || !caller.is_at_socket() || error.status().code != 403 {
+            return error;
+        }
+        let message = format!(
+            "{error}. This host is restricted, so root can only read here. Run the command on an unrestricted host. For a script on \
+             this one, create a credential there (appliance ctl kubeconfig --role operator -o FILE), and set APPLIANCE_KUBECONFIG=FILE here"
+        );
+        Status { message, ..error.status().clone() }.into()
     }
 
     /// Checks the caller first: an unauthenticated client must not learn which paths exist.

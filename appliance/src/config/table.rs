@@ -50,7 +50,7 @@ settings! {
     "run-dir", value("DIR", "/run/appliance") => run_dir: PathBuf = required(parse_path);
     /// Address on which the API listens with TLS
     "api-listen", value("ADDRESS:PORT", "[::]:6443") => api_listen: SocketAddr = required(parse_listen);
-    /// Address on which other members connect; policy never closes it
+    /// Address on which other members connect; policy never closes it to them
     "peer-listen", value("ADDRESS:PORT", "[::]:2380") => peer_listen: SocketAddr = required(parse_listen);
     /// Addresses or names of this node for other hosts [default: the address of the default route's interface]
     "advertise-address", unset("ADDRESS[,…]") => advertise: Option<Vec<Host>> = optional(parse_advertise);

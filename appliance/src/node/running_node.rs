@@ -122,14 +122,14 @@ impl RunningNode {
 /// The API on the Unix socket and on the network.
 pub(crate) struct ApiServers {
     shutdown: CancellationToken,
-    servers: [JoinHandle<()>; 2],
+    servers: Vec<JoinHandle<()>>,
 }
 
 impl ApiServers {
     /// Accepts connections, including those that have waited since the listeners were bound.
     pub(crate) fn start(
         socket: SocketListener,
-        network: TlsListener,
+        network: Option<TlsListener>,
         registry: &Registry,
         cluster: ClusterHandle,
         enforcer: &Enforcer,
@@ -160,8 +160,8 @@ impl ApiServers {
         };
         let api = Responder::Api(Api::new(registry.clone(), options));
         let socket = tokio::spawn(socket.serve(api.clone(), shutdown.clone()));
-        let network = tokio::spawn(network.serve(tls, api, shutdown.clone()));
-        ApiServers { shutdown, servers: [socket, network] }
+        let network = network.map(|network| tokio::spawn(network.serve(tls, api, shutdown.clone())));
+        ApiServers { shutdown, servers: [socket].into_iter().chain(network).collect() }
     }
 
     /// Stops both at the same time. Each waits a moment for its clients.

@@ -24,10 +24,11 @@ use appliance_cluster::join::switch;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::peers::own_addresses::OwnAddresses;
 use appliance_cluster::peers::peers_file;
+use appliance_cluster::pki::key_files::KeyFiles;
 use appliance_cluster::pki::keyring::{Keyring, KeyringError, KeyringOptions};
-use appliance_cluster::pki::node_keys::NodeSubject;
+use appliance_cluster::pki::node_keys::{NodeSubject, Rights};
 use appliance_cluster::records::record_store::{self, RecordStore};
-use appliance_cluster::records::{self, author};
+use appliance_cluster::records::{self, MemberRecord, author};
 use appliance_cluster::recovery::{recover, reseed};
 use appliance_cluster::restart::Restart;
 use appliance_cluster::running::member::{Member, MemberError, MemberOptions, OpenMember};
@@ -36,7 +37,7 @@ use appliance_cluster::status::alarms::Alarms;
 use appliance_cluster::status::node_reports::NodeReports;
 use appliance_cluster::{VERSION, host};
 use appliance_registry::registry::Registry;
-use appliance_resources::AnyResource;
+use appliance_resources::{AnyResource, Kind};
 use appliance_server::listen::bind::{self, ListenError};
 use appliance_server::listen::tls_listener::TlsListener;
 use appliance_server::listen::unavailable::UnavailableResponder;
@@ -104,11 +105,14 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     Enforcer::check(config.enforcer())?;
 
     let (data_dir, mode) = open_data_dir(&config).await?;
-    let listeners = Listeners::bind(&config).await?;
+    let mut listeners = Listeners::bind(&config, is_restricted(&data_dir)).await?;
     // Now no other node enforces on this host, and changes by others in its table can be reverted.
     let last_ruleset = Enforcer::keep_last_ruleset(config.enforcer(), &data_dir);
     let addresses = listeners.addresses(&config, mode.recorded_hosts(data_dir.path()));
     let mut identity = enter_mode(mode, &config, &data_dir, &listeners, &addresses).await?;
+    if is_restricted(&data_dir) {
+        (listeners.network, listeners.peer) = (None, None);
+    }
     if identity.removed {
         tracing::warn!(
             "the cluster has removed this host; it keeps its last policy. To join again: appliance ctl join"
@@ -128,7 +132,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         settings: config.enforcer(),
         data_dir: &data_dir,
         node_name: &identity.node_name,
-        always_open: member.directory.published.always_open.subscribe(),
+        always_open: cluster.always_open.clone(),
         removed: identity.removed,
         reports: &cluster.reports,
         alarms: &cluster.alarms,
@@ -137,7 +141,8 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     last_ruleset.release().await;
     let enforcer = Enforcer::start(&context, &registry);
 
-    let objects = default_objects::objects(&identity.cluster_id, &identity.node_name, &addresses.hosts());
+    let mut objects = default_objects::objects(&identity.cluster_id, &identity.node_name, &addresses.hosts());
+    objects.retain(|object| !cluster.restricted || object.kind() == Kind::Node);
     let connections = LocalConnections {
         registry: registry.clone(),
         node_name: identity.node_name.clone(),
@@ -168,7 +173,10 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
 
     tasks.push(tokio::spawn(startup_code::unmap_after_start(enforcer.report())));
 
-    let listening = format!("{} and https://{}", socket.path().display(), network.address());
+    let listening = match &network {
+        Some(network) => format!("{} and https://{}", socket.path().display(), network.address()),
+        None => format!("{} only, because this host is restricted", socket.path().display()),
+    };
     let servers = ApiServers::start(
         socket,
         network,
@@ -210,24 +218,34 @@ async fn open_data_dir(config: &Config) -> Result<(DataDir, StartMode), BoxError
     Ok((data_dir, mode))
 }
 
+/// Whether the node has the certificate of a restricted host.
+fn is_restricted(data_dir: &DataDir) -> bool {
+    KeyFiles::try_load(data_dir.path()).is_some_and(|keys| keys.rights().is_restricted)
+}
+
+/// A restricted host has only the socket.
 struct Listeners {
     socket: SocketListener,
-    network: TlsListener,
-    peer: TcpListener,
+    network: Option<TlsListener>,
+    peer: Option<TcpListener>,
     peer_port: u16,
 }
 
 impl Listeners {
-    async fn bind(config: &Config) -> Result<Listeners, ListenError> {
+    async fn bind(config: &Config, is_restricted: bool) -> Result<Listeners, ListenError> {
         let socket = SocketListener::bind(&config.run_dir).await?;
+        if is_restricted {
+            return Ok(Listeners { socket, network: None, peer: None, peer_port: config.peer_listen.port() });
+        }
         let network = TlsListener::bind(config.api_listen)?;
         let (peer, address) = bind::peers(config.peer_listen)?;
-        Ok(Listeners { socket, network, peer, peer_port: address.port() })
+        Ok(Listeners { socket, network: Some(network), peer: Some(peer), peer_port: address.port() })
     }
 
     /// The addresses on which others reach the listeners.
     fn addresses(&self, config: &Config, recorded: Vec<Host>) -> OwnAddresses {
-        OwnAddresses::choose(config.own_hosts(), recorded, self.network.address().port(), self.peer_port)
+        let api = self.network.as_ref().map_or(config.api_listen, TlsListener::address);
+        OwnAddresses::choose(config.own_hosts(), recorded, api.port(), self.peer_port)
     }
 }
 
@@ -243,7 +261,7 @@ async fn enter_mode(
     let progress = watch::Sender::default();
     let unavailable = UnavailableResponder {
         socket: &listeners.socket,
-        network: &listeners.network,
+        network: listeners.network.as_ref(),
         data_dir: data_dir.path(),
         reason: progress.subscribe(),
     };
@@ -255,7 +273,7 @@ async fn enter_mode(
         peer,
         api,
         replica_only,
-        listener: Some(&listeners.peer),
+        listener: listeners.peer.as_ref(),
         progress,
     };
     let identity = unavailable.during(mode.apply(config, &joiner)).await?;
@@ -269,7 +287,7 @@ async fn start_member(
     data_dir: &DataDir,
     identity: &NodeIdentity,
     addresses: &OwnAddresses,
-    listener: TcpListener,
+    listener: Option<TcpListener>,
 ) -> Result<(Member, ClusterHandle), BoxError> {
     let open = OpenMember::open(&config.raft(), data_dir, identity).await?;
     let keyring = Arc::new(open_keyring(data_dir, identity, addresses, &open.reader())?);
@@ -322,17 +340,22 @@ fn open_keyring(
 ) -> Result<Keyring, BoxError> {
     let NodeIdentity { cluster_id, member_id, node_name, has_log, .. } = identity;
     let hosts = addresses.hosts();
+    let own = record_store::get_local::<MemberRecord>(reader, &records::member_key(*member_id))
+        .map_err(KeyringError::from)?;
     let options = KeyringOptions {
         data_dir: data_dir.path(),
         cluster_id,
         subject: NodeSubject::new(identity.cluster_number(), member_id.0, node_name, &hosts),
+        rights: own.map(|own| Rights::from(&own.value)),
         formed: *has_log,
         joined: identity.joined.is_some(),
         server: addresses.server(),
     };
     let record = record_store::get_local(reader, &records::ca_key()).map_err(KeyringError::from)?;
     let keyring = Keyring::open(options, record.as_ref(), OffsetDateTime::now_utc())?;
-    tracing::info!("kubeconfig of the administrator is {}", keyring.kubeconfig().display());
+    if keyring.keys().borrow().admin.is_some() {
+        tracing::info!("kubeconfig of the administrator is {}", keyring.kubeconfig().display());
+    }
     Ok(keyring)
 }
 
@@ -361,6 +384,8 @@ fn cluster_handle(
         site: config.site.clone().unwrap_or_default(),
         hardware: host::hardware_addresses().pop_first().unwrap_or_default(),
         removed: identity.removed,
+        restricted: member.is_restricted(),
+        always_open: member.directory.published.always_open.subscribe(),
         data_dir: data_dir.path().to_owned(),
     }
 }

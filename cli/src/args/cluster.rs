@@ -35,7 +35,10 @@ pub(crate) enum Token {
     /// Create a token and print the command that joins a host with it
     #[command(after_help = "Examples:\n  \
         appliance ctl token create\n  \
-        appliance ctl token create --ttl 15m --uses 1 --description 'rack 7'\n\n\
+        appliance ctl token create --ttl 15m --uses 1 --description 'rack 7'\n\n  \
+        # For an edge device, or any host that could be stolen\n  \
+        appliance ctl token create --restricted --node-name shop-17\n\n\
+        Without --restricted, each host that joins is an administrator of the whole cluster.\n\n\
         On the new host, give the token to `appliance ctl join`, or start the node with the printed command. The token\n\
         contains a hash of the cluster's CA, so the host cannot join another cluster by mistake. The token is shown only once.")]
     Create(TokenCreate),
@@ -58,6 +61,12 @@ pub(crate) struct TokenCreate {
     /// Number of hosts that can join with the token [default: unlimited]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) uses: Option<u32>,
+    /// The hosts only enforce policy and report about themselves; they cannot change anything else
+    #[arg(long)]
+    pub(crate) restricted: bool,
+    /// Only a host with this node name can join; a restricted host needs this if its name has endpoints already
+    #[arg(long, value_name = "NAME", aliases = ["node", "name"])]
+    pub(crate) node_name: Option<String>,
     /// Description, shown by `token list`
     #[arg(long, value_name = "TEXT")]
     pub(crate) description: Option<String>,
@@ -184,9 +193,26 @@ pub(crate) enum Member {
         #[arg(long)]
         replica: bool,
     },
+    /// Let a member only enforce policy and report about itself, because it could be stolen
+    #[command(after_help = "Examples:\n  \
+        # Shows whether scripts on the host have changed policy\n  appliance ctl member restrict shop-17 --dry-run\n  \
+        appliance ctl member restrict shop-17\n\n\
+        The host leaves the Raft group, loses its admin.kubeconfig, and listens on no port. Root can still read there, disarm\n\
+        the host, and replace its data. Run the command on another member.")]
+    Restrict {
+        /// Name or id of the member
+        #[arg(value_name = "NAME|ID")]
+        member: String,
+        /// Only show what would happen
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Trust a restricted member with the whole cluster
+    Unrestrict(MemberNamed),
     /// Remove a member from the cluster permanently
     #[command(after_help = "Examples:\n  \
-        # A host that is retired or lost\n  appliance ctl member remove node2 --yes\n\n\
+        # A host that is retired or lost\n  appliance ctl member remove node2 --yes\n  \
+        # A host whose disk may be in the wrong hands, also after its removal\n  appliance ctl member remove shop-17 --stolen\n\n\
         The host keeps enforcing its last policy. It can join again with `appliance ctl join`.\n\
         The removal fails if the remaining reachable voters are no quorum. If the other members are lost permanently, use\n\
         `appliance ctl recover`.")]
@@ -194,6 +220,9 @@ pub(crate) enum Member {
         /// Name or id of the member
         #[arg(value_name = "NAME|ID")]
         member: String,
+        /// Also revoke all that was created with its credentials, list its changes, and replace the CA if it has had its key
+        #[arg(long)]
+        stolen: bool,
         /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
@@ -243,8 +272,8 @@ pub(crate) enum Snapshot {
         systemctl start appliance\n\n\
         Restore on one host; the others join it with `token create`. Revisions continue above all earlier revisions, so\n\
         that clients notice the restore. In the data directory of a stopped node, the old data is moved aside and the\n\
-        certificate authority is kept. In an empty directory the certificate authority is new and old kubeconfigs are\n\
-        invalid, unless you copy the old pki/seal.key there first.")]
+        certificate authority is kept. In an empty directory it is new, unless you copy the old pki/seal.key there first.\n\
+        Create tokens and kubeconfigs again, because the snapshot does not know which were revoked later.")]
     Restore(SnapshotRestore),
 }
 
@@ -408,7 +437,7 @@ pub(crate) struct Kubeconfig {
     /// Lifetime: 8h, 24h, 30d
     #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = duration::parse)]
     pub(crate) ttl: Duration,
-    /// Use a bearer token instead of a certificate; it can be revoked
+    /// Use a bearer token instead of a certificate
     #[arg(long)]
     pub(crate) token: bool,
     /// File to write, readable only by its owner [default: standard output]
@@ -422,12 +451,27 @@ pub(crate) struct Kubeconfig {
 /// `credential`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Credential {
-    /// Show the valid bearer tokens, without their secrets
+    /// Show the certificates and bearer tokens of clients, without their secrets
     List(OutputFlag),
-    /// Revoke a bearer token
-    Revoke {
-        /// Credential id, as shown by `credential list`
-        #[arg(value_name = "ID")]
-        id: String,
-    },
+    /// Revoke credentials, and end their connections
+    #[command(after_help = "Examples:\n  \
+        appliance ctl credential revoke 4f1c09a2be\n  \
+        appliance ctl credential revoke --user alice\n  \
+        # A copy of /var/lib/appliance/admin.kubeconfig was lost\n  appliance ctl credential revoke --host node2")]
+    Revoke(Revoke),
+}
+
+/// `credential revoke`.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct Revoke {
+    /// Credential id, as shown by `credential list`
+    #[arg(value_name = "ID")]
+    pub(crate) id: Option<String>,
+    /// All credentials of this user
+    #[arg(long, value_name = "USER")]
+    pub(crate) user: Option<String>,
+    /// All copies of the admin.kubeconfig of this member
+    #[arg(long, value_name = "NAME")]
+    pub(crate) host: Option<String>,
 }

@@ -58,6 +58,7 @@ async fn between_revisions(
         };
         let (before, after) = match async { Ok((texts(from).await?, texts(to).await?)) }.await {
             Ok(both) => both,
+            Err(error) if error.is_unknown_kind(kind) => continue,
             Err(ClientError::Api(error)) if error.code == 410 && !Kind::POLICY.contains(&kind) => {
                 only_policy = true;
                 continue;

@@ -1,6 +1,6 @@
-//! `history`: shows the changes of the past, with their authors and reasons.
+//! `history`: shows the changes and the administrative actions of the past, with their authors and reasons.
 
-use appliance_resources::Kind;
+use appliance_resources::{Kind, Revision};
 
 use crate::args::History;
 use crate::commands::{get, kind};
@@ -9,6 +9,7 @@ use crate::exit::{CommandError, ExitStatus};
 use crate::object::NamespaceFlags;
 use crate::output::Format;
 use crate::past::{Revisions, Subject};
+use crate::response::decode;
 
 pub(super) async fn run(args: &History, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let format = Format::parse(&args.output)?;
@@ -18,7 +19,11 @@ pub(super) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
     while revisions.len() <= args.limit
         && let Some(revision) = history.next().await?
     {
-        revisions.push(revision);
+        // `history trial` has them.
+        let is_only_trial = decode::<Revision>(&revision).is_ok_and(|revision| revision.spec.is_only_trial());
+        if !(is_only_trial && matches!(subject, Subject::All)) {
+            revisions.push(revision);
+        }
     }
     let has_older = revisions.len() > args.limit;
     revisions.truncate(args.limit);

@@ -15,10 +15,9 @@ use crate::api_path::{collection_path, with_query};
 use crate::args::Rollback;
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
-use crate::commands::kind;
-use crate::commands::login_check;
 use crate::commands::transaction::{self, Change};
 use crate::commands::trial::start;
+use crate::commands::{kind, login_check};
 use crate::environment::Environment;
 use crate::error::cause;
 use crate::exit::{CommandError, ExitStatus};
@@ -100,7 +99,10 @@ async fn changes(client: &Client, revision: u64, only: &[ResourceKey]) -> Result
     for (kind, selector) in lists(only) {
         let parameters = [("fieldSelector", selector.as_deref())];
         let failed = |error| CommandError(cause("list", &ResourceKey::global(kind, ""), &error));
-        let now = client.get(&with_query(&collection_path(kind, None), &parameters)).await.map_err(failed)?;
+        let now = match client.get(&with_query(&collection_path(kind, None), &parameters)).await {
+            Err(error) if error.is_unknown_kind(kind) => continue,
+            now => now.map_err(failed)?,
+        };
         let past = past::list_at(client, kind, None, revision, &parameters).await.map_err(failed)?;
         let (now, past) = (by_key(kind, &now), by_key(kind, &past));
         unknown.retain(|key| !now.contains_key(key) && !past.contains_key(key));

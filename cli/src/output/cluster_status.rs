@@ -112,9 +112,30 @@ pub(crate) fn members(status: &ClusterStatus, now: OffsetDateTime, wide: bool) -
     Table::new(&headings, status.members.iter().map(|member| row(status, member, now, wide)).collect())
 }
 
+/// Adds a row for each host that has not returned after a recovery.
+pub(crate) fn with_absent_hosts(mut table: Table, status: &ClusterStatus) -> Table {
+    for host in &status.not_returned {
+        let cell = |heading: &str| match heading {
+            "NAME" => host.name.clone(),
+            "ROLE" if host.restricted => "restricted".to_string(),
+            "CONTACT" => "NOT RETURNED".to_string(),
+            "ID" => host.id.clone(),
+            _ => String::new(),
+        };
+        table.rows.push(table.headings.iter().map(|heading| cell(heading)).collect());
+    }
+    table
+}
+
 fn row(status: &ClusterStatus, member: &MemberStatus, now: OffsetDateTime, wide: bool) -> Vec<String> {
     let number = |number: Option<u64>| number.map(|number| number.to_string()).unwrap_or_default();
-    let role = if member.leader { "leader".to_string() } else { member.role.to_string() };
+    let role = match member {
+        MemberStatus { leader: true, .. } => "leader".to_string(),
+        MemberStatus { restricted: true, role, .. } if *role == MemberRole::Replica => {
+            "restricted".to_string()
+        }
+        MemberStatus { role, .. } => role.to_string(),
+    };
     let state = match (member.diverged, &member.enforcement) {
         (true, _) => "DIVERGED".to_string(),
         (false, state) => state.as_ref().map(ToString::to_string).unwrap_or_default(),

@@ -45,6 +45,8 @@ pub struct Structure {
     pub vrfs: BTreeSet<String>,
     /// Whether the cluster has workload endpoints. Then workload interfaces without an endpoint are closed.
     pub has_workloads: bool,
+    /// The networks of the ClusterAccess. `None`: everyone can reach the cluster's ports.
+    pub cluster_access: Option<Vec<IpNet>>,
     /// The policies and existing profiles of those endpoints.
     pub rules: BTreeMap<ResourceKey, Arc<Rules>>,
     /// The IP sets of those rules, and the kinds of their kernel sets.

@@ -141,7 +141,7 @@ fn consequence(kind: Kind) -> &'static str {
         Kind::GlobalNetworkPolicy | Kind::NetworkPolicy => "denying the endpoints its selector picks",
         Kind::HostEndpoint => "denying its traffic",
         Kind::GlobalNetworkSet | Kind::NetworkSet | Kind::Tier => "denying the endpoints that use it",
-        Kind::FelixConfiguration | Kind::Node => "using it as it is",
+        Kind::FelixConfiguration | Kind::Node | Kind::ClusterAccess => "using it as it is",
         _ => "treating as missing",
     }
 }

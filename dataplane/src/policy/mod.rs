@@ -163,7 +163,7 @@ impl Calculator {
                 Changed::Structure
             }
             Kind::Node if change.key.name != self.node => Changed::Nothing,
-            Kind::Node | Kind::Tier | Kind::FelixConfiguration => Changed::Structure,
+            Kind::Node | Kind::Tier | Kind::FelixConfiguration | Kind::ClusterAccess => Changed::Structure,
             _ => Changed::Nothing,
         };
         // Refusals are in the report, and the report is made together with the structure.

@@ -66,6 +66,11 @@ impl NodePolicyInputs<'_> {
         }
         node_policy.structure.has_workloads = self.inputs.count(Kind::WorkloadEndpoint) > 0;
         node_policy.structure.settings = settings;
+        node_policy.structure.cluster_access =
+            self.inputs.of_kind(Kind::ClusterAccess).find_map(|(_, object)| match object {
+                AnyResource::ClusterAccess(access) => Some(access.spec.parsed_nets()),
+                _ => None,
+            });
         node_policy.structure.interfaces = local_endpoints.interfaces;
         node_policy.structure.vrfs = local_endpoints.vrfs;
         node_policy.structure.any_interface = local_endpoints.any_interface;

@@ -17,7 +17,7 @@ use appliance_resources::{Kind, ResourceKey};
 use crate::nft::{
     Chain, CtState, Expr, Family, Hook, HookPoint, Op, PortRange, Rule, Side, Verdict, VerdictMap,
 };
-use crate::rule_renderer::{Table, endpoint_chains, endpoint_stages, names};
+use crate::rule_renderer::{Table, cluster_access, endpoint_chains, endpoint_stages, names};
 
 /// The difference between the priorities before and after other firewalls.
 const APPEND: i32 = 10;
@@ -34,6 +34,9 @@ pub(crate) fn render(table: &mut Table<'_>) {
         let chains = stage_with_chains(table, stage);
         let verdicts = endpoints(table, stage);
         let mut rules = accept_ipv6(table);
+        if stage == Stage::Input {
+            rules.extend(cluster_access::rules(table));
+        }
         rules.extend(before_dispatch(table, stage));
         // Many hosts have no workloads, so their packets need no lookup.
         let has_map = stage.info().endpoint == EndpointKind::Host || !verdicts.is_empty();
@@ -202,7 +205,7 @@ fn unknown_workloads(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
 /// workload; without these rules, nothing could correct the setting.
 fn cluster_connections(table: &Table<'_>, interface: &Expr) -> Vec<Rule> {
     let ports = &table.options.always_open.inbound;
-    if ports.is_empty() {
+    if ports.is_empty() && table.options.always_open.outbound.is_empty() {
         return Vec::new();
     }
     let known = vec![Expr::CtState(vec![CtState::Established, CtState::Related])];

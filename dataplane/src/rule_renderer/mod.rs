@@ -19,6 +19,7 @@
 //! named sets, which `nft::plan` fills first.
 
 mod base_chains;
+mod cluster_access;
 pub(crate) mod disarm_rules;
 mod endpoint_chains;
 mod endpoint_stages;

@@ -2,6 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The note for an administrator who lists or revokes credentials.
+pub const UNRECORDED: &str = "Certificates from before the upgrade to feature level 8 have no record. They end only when they expire, or with their \
+                              CA: appliance ctl ca rotate";
+
 /// A list of tokens or credentials.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -22,6 +26,12 @@ pub struct TokenRequest {
     pub role: Option<String>,
     /// A note of the administrator.
     pub description: String,
+    /// Whether the hosts are restricted. Older nodes refuse this field and the next.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub restricted: bool,
+    /// The only node name that can join.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node_name: Option<String>,
 }
 
 /// A join token without its secret.
@@ -44,6 +54,11 @@ pub struct TokenInfo {
     pub created_by: String,
     /// A note of the administrator.
     pub description: String,
+    /// Whether the hosts are restricted.
+    pub restricted: bool,
+    /// The only node name that can join.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node_name: Option<String>,
 }
 
 /// The response to a [`TokenRequest`].
@@ -80,19 +95,21 @@ pub struct CredentialRequest {
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum CredentialKind {
-    /// With a client certificate, which is valid until it expires.
+    /// With a client certificate.
     #[default]
     Certificate,
-    /// With a bearer token, which can be revoked.
+    /// With a bearer token.
     Token,
 }
 
-/// A bearer token without its secret.
+/// A credential without its secret.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CredentialInfo {
-    /// The public half of the token.
+    /// The id for its revocation.
     pub id: String,
+    /// Older nodes list only tokens, and omit this.
+    pub kind: Option<CredentialKind>,
     /// The name of its user.
     pub user: String,
     /// The role of its user.
@@ -103,6 +120,16 @@ pub struct CredentialInfo {
     pub expires: String,
     /// The user who created it.
     pub created_by: String,
+}
+
+/// The request to revoke several credentials. Exactly one field is set.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Revocation {
+    /// All credentials of this user.
+    pub user: Option<String>,
+    /// All copies of the `admin.kubeconfig` of this member.
+    pub host: Option<String>,
 }
 
 /// The response to a [`CredentialRequest`].
@@ -138,6 +165,9 @@ pub enum Secret {
     },
     /// A client certificate.
     Certificate {
+        /// The id for its revocation; `None` if it has no record of its own.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        id: Option<String>,
         /// In PEM.
         certificate: String,
         /// In PEM; `None` if the client sent a certificate request.

@@ -7,7 +7,7 @@ use serde_json::json;
 /// The extension of a cluster entry with the list of all servers. kubectl keeps it, but uses only `server`.
 pub const EXTENSION: &str = "appliance";
 
-/// A name in the certificate of every node, so that certificates are valid for any address.
+/// A name in the certificate of every node that serves the API, so that certificates are valid for any address.
 const SERVER_NAME: &str = "appliance";
 
 /// The credentials in a new kubeconfig.

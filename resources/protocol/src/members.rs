@@ -29,7 +29,15 @@ pub struct Demotion {
     pub replica: bool,
 }
 
-/// The response to a promotion, demotion or removal.
+/// The request to restrict a member, or to remove a stolen one.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Preview {
+    /// Only describe the effect.
+    pub dry_run: bool,
+}
+
+/// The response to a change of a member.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MemberChanged {

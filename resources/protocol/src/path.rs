@@ -8,13 +8,15 @@ pub const HOSTS: &str = "/cluster/hosts";
 pub const ADDRESSES: &str = "/cluster/addresses";
 /// `GET` and `POST`: join tokens. `DELETE` on `/ID` revokes one.
 pub const TOKENS: &str = "/cluster/tokens";
-/// `GET` and `POST`: credentials of clients. `DELETE` on `/ID` revokes a bearer token.
+/// `GET` and `POST`: credentials of clients. `DELETE` on `/ID` revokes one.
 pub const CREDENTIALS: &str = "/cluster/credentials";
+/// `POST`: revokes the credentials of a user or of a host.
+pub const REVOCATIONS: &str = "/cluster/revocations";
 /// `GET`: the state of the certificate authority.
 pub const CA: &str = "/cluster/ca";
 /// `POST`: takes a step in the rotation of the certificate authority.
 pub const CA_ROTATE: &str = "/cluster/ca/rotate";
-/// `DELETE` on `/MEMBER`; `POST` on `/MEMBER/promote` and `/MEMBER/demote`.
+/// `DELETE` on `/MEMBER`; `POST` on `/MEMBER/promote`, `demote`, `restrict`, `unrestrict` and `stolen`.
 pub const MEMBERS: &str = "/cluster/members";
 /// `POST`: transfers the leadership.
 pub const LEADER: &str = "/cluster/leader";

@@ -34,6 +34,24 @@ pub struct ClusterStatus {
     pub notes: Vec<String>,
     /// Older versions do not report it.
     pub history: Option<History>,
+    /// The hash over all revisions of this member's store. Members with the same revision have the same.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history_hash: Option<String>,
+    /// The members of the cluster before a recovery that have not joined again.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub not_returned: Vec<AbsentHost>,
+}
+
+/// A host that has not returned after a recovery.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct AbsentHost {
+    /// Its member id in the old cluster.
+    pub id: String,
+    /// Its node name.
+    pub name: String,
+    /// Whether it is restricted.
+    pub restricted: bool,
 }
 
 impl ClusterStatus {
@@ -157,6 +175,8 @@ pub struct MemberStatus {
     pub certificate_expires: Option<String>,
     /// The result of [`ClusterStatus::can_restart`], for scripts. Older nodes do not report it.
     pub can_restart: Option<bool>,
+    /// Whether it may only enforce policy and report about itself.
+    pub restricted: bool,
 }
 
 /// A higher lag, in log entries, is more than a short load peak.

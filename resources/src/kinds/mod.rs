@@ -13,6 +13,7 @@ pub mod bgp_filter;
 pub mod bgp_peer;
 pub mod block_affinity;
 pub mod calico_node_status;
+pub mod cluster_access;
 pub mod cluster_information;
 pub mod definition;
 pub mod disarm;
@@ -64,6 +65,7 @@ macro_rules! for_each_kind {
             policy_test::PolicyTest,
             safety_settings::SafetySettings,
             disarm::Disarm,
+            cluster_access::ClusterAccess,
             network_set::NetworkSet,
             network_policy::NetworkPolicy,
             staged_global_network_policy::StagedGlobalNetworkPolicy,

@@ -38,6 +38,7 @@ impl Definition for Revision {
             always("CHANGES", Cell::Computed(changes)),
             always("REASON", Cell::Value("/spec/reason")),
             wide("SOURCE", Cell::Value("/spec/source")),
+            wide("HOST", Cell::Value("/spec/host")),
         ],
         ..KindInfo::DEFAULT
     };
@@ -46,15 +47,39 @@ impl Definition for Revision {
 /// Objects that a table names for each revision.
 const NAMED_MAX: usize = 3;
 
-/// The changed objects, as `+Kind/name` (created), `-Kind/name` (deleted) or `Kind/name`.
+/// The administrative action with its place, or the changed objects, as `+Kind/name` (created), `-Kind/name` (deleted) or `Kind/name`.
 fn changes(revision: &Value) -> String {
     let spec = revision.get("spec").cloned().unwrap_or_default();
-    let changes = serde_json::from_value::<RevisionSpec>(spec).unwrap_or_default().changes;
-    let mut texts: Vec<String> = changes.iter().take(NAMED_MAX).map(ToString::to_string).collect();
-    if let Some(more) = changes.len().checked_sub(NAMED_MAX).filter(|more| *more > 0) {
-        texts.push(format!("{more} more"));
+    serde_json::from_value::<RevisionSpec>(spec).unwrap_or_default().summary()
+}
+
+impl RevisionSpec {
+    /// What the author has done, in one line. A trial is named only if nothing else has changed.
+    pub fn summary(&self) -> String {
+        match (self.action.as_str(), self.host.as_str()) {
+            ("", _) => {}
+            (action, "") => return format!("{action} (from {})", self.source),
+            (action, host) => return format!("{action} (on {host})"),
+        }
+        let keeps_trials = self.is_only_trial();
+        let changes = self.changes.iter().filter(|change| keeps_trials || !change.is_trial());
+        let mut texts: Vec<String> = changes.clone().take(NAMED_MAX).map(ToString::to_string).collect();
+        if let Some(more) = changes.count().checked_sub(NAMED_MAX).filter(|more| *more > 0) {
+            texts.push(format!("{more} more"));
+        }
+        texts.join(", ")
     }
-    texts.join(", ")
+
+    /// Whether the revision only begins a trial, or ends one without a confirmation.
+    pub fn is_only_trial(&self) -> bool {
+        !self.changes.is_empty() && self.changes.iter().all(ObjectChange::is_trial)
+    }
+}
+
+impl ObjectChange {
+    fn is_trial(&self) -> bool {
+        self.kind == super::trial::Trial::INFO.name
+    }
 }
 
 object! {
@@ -66,6 +91,12 @@ object! {
         "author" => author: String,
         /// The address of the client, or unix and the user id of a local client.
         "source" => source: String,
+        /// The host whose socket or admin.kubeconfig the author used.
+        "host" => host: String,
+        /// The id of the certificate or bearer token that the author used.
+        "credential" => credential: String,
+        /// An administrative action, such as the creation of a token. Lists have these revisions only with the parameter audit=true.
+        "action" => action: String,
         /// The reason that the author gave.
         "reason" => reason: String,
         /// The changed objects.

@@ -65,7 +65,7 @@ object! {
     }
 }
 
-fn only_default(name: &str) -> Result<(), String> {
+pub(super) fn only_default(name: &str) -> Result<(), String> {
     match name {
         SAFETY_SETTINGS => Ok(()),
         _ => Err(format!("must be {SAFETY_SETTINGS}: there is only one object of this kind")),

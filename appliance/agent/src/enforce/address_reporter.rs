@@ -1,7 +1,8 @@
 //! Reports the addresses of this host's interfaces to the cluster, for its HostEndpoints without `expectedIPs`.
 //!
 //! The rules of all hosts use them for selectors that match these endpoints. The record is written only if it changes, and
-//! there is none if no endpoint needs it.
+//! there is none if no endpoint needs it. A restricted host reports only the address from which it connects to the
+//! cluster, because the members accept no other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -64,6 +65,7 @@ async fn follow(
     // A report before both are known could lack addresses.
     drop(interfaces.wait_for(Option::is_some).await);
     drop(enforced.wait_for(|status| status.state != EnforcementState::WaitingForSync).await);
+    let mut own = cluster.records.watch(records::member_key(cluster.member));
     let mut endpoints = cluster.records.watch(Key::from(ResourceKey::prefix(Kind::HostEndpoint, None)));
     loop {
         let current = interfaces.borrow_and_update().clone().unwrap_or_default();
@@ -71,6 +73,7 @@ async fn follow(
         match report(cluster, |reader| wanted(reader, &cluster.node_name, &current, &protected)).await {
             Ok(()) => tokio::select! {
                 () = endpoints.changed(CHECK_INTERVAL) => {}
+                () = own.changed(CHECK_INTERVAL), if cluster.restricted => {}
                 Ok(()) = interfaces.changed() => {}
                 () = other_interfaces(&mut enforced, &protected) => {}
             },
@@ -119,7 +122,12 @@ fn change(
     wanted: impl Fn(&Reader) -> Result<InterfaceAddresses, Fatal>,
 ) -> Result<Option<Op>, RecordStoreError> {
     let key = reported_addresses::key(&cluster.node_name);
-    let interfaces = wanted(cluster.records.reader())?;
+    let interfaces = match (wanted(cluster.records.reader())?, cluster.own_record()?) {
+        // A member records the address a moment after the connection begins.
+        (_, Some(own)) if own.restricted && own.seen.is_empty() => return Ok(None),
+        (wanted, Some(own)) if own.restricted => wanted.only(&own.seen),
+        (wanted, _) => wanted,
+    };
     // Other hosts ignore a record that they cannot read, so this one may replace it.
     let old = cluster.records.reader().get(&key)?;
     let old: Option<AddressRecord> = old.map(|old| records::decode(&old.value).unwrap_or_default());

@@ -8,6 +8,7 @@ use std::time::Duration;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::records::record_store::{self, RecordStoreError};
 use appliance_cluster::records::{self, NatRecord};
+use appliance_consensus::transport::RESTRICTED_COMMAND_BYTES_MAX;
 use appliance_dataplane::nat::NatReader;
 use appliance_registry::stored;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
@@ -24,6 +25,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Added after a write, so that a container that keeps restarting causes few of them.
 const WRITE_PAUSE: Duration = Duration::from_secs(4);
+
+/// The record of a restricted host. The rest of its command is for the author and the conditions.
+const RESTRICTED_BYTES_MAX: usize = RESTRICTED_COMMAND_BYTES_MAX - 4 * 1024;
 
 /// The reason in the author of each write.
 const REASON: &str = "DNAT rules of a host";
@@ -80,17 +84,21 @@ fn read(reader: &mut Option<NatReader>) -> Vec<NatRule> {
     let opened = reader.take().map_or_else(NatReader::open, Ok);
     opened.and_then(|opened| reader.insert(opened).rules()).unwrap_or_else(|error| {
         tracing::debug!("cannot read the DNAT rules of this host: {error}");
-        vec![NatRule {
-            table: "(unreadable)".to_owned(),
-            conditions: Vec::new(),
-            unless: Vec::new(),
-            target: None,
-        }]
+        vec![any_rule("(unreadable)")]
     })
+}
+
+fn any_rule(table: &str) -> NatRule {
+    NatRule { table: table.to_owned(), conditions: Vec::new(), unless: Vec::new(), target: None }
 }
 
 /// Writes or deletes the record if it differs. Returns whether it did.
 async fn report(cluster: &ClusterHandle, record: NatRecord) -> Result<bool, RecordStoreError> {
+    let is_too_large = || serde_json::to_vec(&record).is_ok_and(|bytes| bytes.len() > RESTRICTED_BYTES_MAX);
+    let record = match cluster.restricted && is_too_large() {
+        true => NatRecord { rules: vec![any_rule("(too many rules)")], ..NatRecord::default() },
+        false => record,
+    };
     let key = records::nat_key(&cluster.node_name);
     let old = cluster.records.reader().get(&key)?;
     if old

@@ -10,7 +10,7 @@ use std::time::Duration;
 use appliance_cluster::records::{ADDRESSES, feature_level};
 use appliance_consensus::{Raft, ReadError};
 use appliance_dataplane::Input;
-use appliance_registry::stored::POLICY_PREFIX;
+use appliance_registry::stored;
 use appliance_resources::{Kind, Refusal, ResourceKey};
 use appliance_storage::{Fatal, Key, Reader, Revision, WatchClosed, Watcher};
 use tokio::sync::{mpsc, watch};
@@ -135,7 +135,7 @@ impl Syncer {
 
     /// Sends the list as one message, so that the dataplane never sees a part of it.
     async fn list(&mut self) -> Result<Option<State>, Fatal> {
-        let (revision, mut records) = self.reader.list(&Key::from(POLICY_PREFIX))?;
+        let (revision, mut records) = self.reader.list_several(&stored::enforced_prefixes())?;
         // These can be newer than `revision`. Then the watch repeats their last changes.
         records.extend(self.reader.list(&Key::from(ADDRESSES))?.1);
         let updates = self.translator.on_list(&records);

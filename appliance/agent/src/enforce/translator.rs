@@ -9,13 +9,13 @@ use std::sync::Arc;
 
 use appliance_cluster::records::reported_addresses;
 use appliance_dataplane::Update;
-use appliance_registry::stored::{POLICY_PREFIX, Unreadable, decode};
+use appliance_registry::stored::{Unreadable, decode, is_enforced};
 use appliance_resources::{InterfaceAddresses, Refusal, ResourceKey};
 use appliance_storage::{Event, Key, Record};
 
 /// Whether the dataplane needs the record with this key: an object, or the addresses that a host reports.
 pub(crate) fn is_policy(key: &Key) -> bool {
-    key.starts_with(&Key::from(POLICY_PREFIX)) || reported_addresses::node_of(key).is_some()
+    is_enforced(key) || reported_addresses::node_of(key).is_some()
 }
 
 /// Objects that the dataplane did not receive, because they could not be decoded.
@@ -112,11 +112,12 @@ fn no_addresses(node: String) -> Update {
 
 /// Returns `None` for other records, and for kinds that this version does not serve.
 fn resource_key(key: &Key) -> Option<ResourceKey> {
-    key.as_str().filter(|key| key.starts_with(POLICY_PREFIX)).and_then(ResourceKey::parse)
+    key.as_str().filter(|_| is_enforced(key)).and_then(ResourceKey::parse)
 }
 
 #[cfg(test)]
 mod tests {
+    use appliance_registry::stored::POLICY_PREFIX;
     use appliance_resources::Kind;
     use appliance_storage::Revision;
     use serde_json::json;

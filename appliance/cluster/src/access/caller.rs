@@ -7,6 +7,7 @@ use time::OffsetDateTime;
 
 use super::role::Role;
 use super::token::BearerToken;
+use crate::records::author::Provenance;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Identity {
@@ -14,13 +15,44 @@ pub enum Identity {
     User { name: String, role: Role },
 }
 
+/// The record with which a client certificate is revoked. The certificate has it as its organisational unit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Anchor {
+    /// The credential with this id.
+    Credential(String),
+    /// The member in the URI of the certificate, as long as it has this `admin_generation`. Without a URI, there is no record.
+    Member { generation: u32 },
+}
+
+impl Anchor {
+    /// Certificates of older versions have no unit.
+    pub const FIRST: Anchor = Anchor::Member { generation: 0 };
+
+    pub(crate) fn to_unit(&self) -> Option<String> {
+        match self {
+            Anchor::Credential(id) => Some(format!("credential:{id}")),
+            Anchor::Member { generation: 0 } => None,
+            Anchor::Member { generation } => Some(format!("generation:{generation}")),
+        }
+    }
+
+    /// An unknown unit names a credential that does not exist.
+    pub(crate) fn from_unit(unit: Option<&str>) -> Anchor {
+        let Some(unit) = unit else { return Anchor::FIRST };
+        match unit.strip_prefix("generation:").and_then(|number| number.parse().ok()) {
+            Some(generation) => Anchor::Member { generation },
+            None => Anchor::Credential(unit.trim_start_matches("credential:").to_owned()),
+        }
+    }
+}
+
 /// The proof of an identity, which decides how long it is valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proof {
     /// The uid of the process on a Unix socket, or no proof. Valid as long as the connection.
     Connection,
-    /// A client certificate, until it expires.
-    Certificate { ends: OffsetDateTime },
+    /// A client certificate, until it expires or is revoked.
+    Certificate { ends: OffsetDateTime, anchor: Anchor },
     /// A bearer token, until it expires or is revoked.
     Token(BearerToken),
 }
@@ -33,6 +65,8 @@ pub struct Caller {
     /// The URI in a member's certificate, which names the member.
     pub member: Option<String>,
     pub proof: Proof,
+    /// Set by the authentication of each request.
+    pub provenance: Provenance,
     /// When its connection was accepted.
     pub connected: Instant,
     /// Whether it connects from this host: over the Unix socket, or from an address of the host.
@@ -52,12 +86,17 @@ impl Caller {
     pub fn author(&self, reason: &str, now: OffsetDateTime) -> Author {
         Author {
             name: self.name().to_owned(),
-            source: self.address.clone(),
+            source: self.provenance.to_source(&self.address),
             reason: reason.to_owned(),
             // A clock before 1970 counts as 1970.
             time: u64::try_from(now.unix_timestamp_nanos() / 1_000_000).unwrap_or(0),
             request: None,
         }
+    }
+
+    /// Whether it is root, or the user of the node, at the Unix socket.
+    pub fn is_at_socket(&self) -> bool {
+        self.is_local && self.proof == Proof::Connection && self.identity != Identity::Anonymous
     }
 
     /// `None` for an anonymous caller.

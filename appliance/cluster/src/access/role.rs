@@ -11,6 +11,8 @@ pub enum Role {
     Viewer,
     /// The node of this name. It writes only its own Node and NodeReport.
     Node(String),
+    /// The node of this name, on a restricted host. It renews its certificate, and reads the status of the nodes.
+    Restricted(String),
 }
 
 impl Role {
@@ -21,6 +23,7 @@ impl Role {
             Role::Operator => "appliance:operator",
             Role::Viewer => "appliance:viewer",
             Role::Node(_) => "appliance:node",
+            Role::Restricted(_) => appliance_consensus::transport::RESTRICTED_GROUP,
         }
     }
 }

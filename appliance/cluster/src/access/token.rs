@@ -197,6 +197,11 @@ pub fn client_role(name: &str) -> Option<Role> {
     }
 }
 
+/// The id for the record of a client certificate.
+pub fn new_credential_id() -> Result<String, NoRandomness> {
+    Ok(generate()?.0)
+}
+
 fn generate() -> Result<(String, Secret), NoRandomness> {
     let mut bytes = [0; ID_BYTES + SECRET_BYTES];
     getrandom::fill(&mut bytes).map_err(|_| NoRandomness)?;
@@ -250,6 +255,9 @@ mod tests {
 
     fn record(token: &JoinToken, uses_left: Option<u32>) -> TokenRecord {
         TokenRecord {
+            restricted: false,
+            node_name: None,
+            origin: None,
             id: token.id.clone(),
             hash: token.secret.hash(),
             role: "node".to_owned(),
@@ -317,6 +325,7 @@ mod tests {
     fn bearer_token_has_the_role_of_its_record() {
         let token = BearerToken::generate().expect("randomness");
         let record = |role: &str| CredentialRecord {
+            origin: None,
             id: token.id.clone(),
             hash: token.secret.hash(),
             user: "olga".to_owned(),

@@ -135,7 +135,7 @@ pub fn new_cluster_id() -> String {
 }
 
 /// Parses a cluster id.
-pub(crate) fn cluster_number(id: &str) -> Option<u128> {
+pub fn cluster_number(id: &str) -> Option<u128> {
     let hexadecimal = id.len() == CLUSTER_ID_DIGITS && id.bytes().all(|digit| digit.is_ascii_hexdigit());
     hexadecimal.then(|| u128::from_str_radix(id, 16).ok()).flatten()
 }

@@ -14,12 +14,17 @@ use crate::clock;
 use crate::data_dir::node_identity;
 use crate::join::protocol::JoinRequest;
 use crate::join::refusal::JoinRefusal;
+use crate::join::reserved_names;
 use crate::peers::own_addresses::only_loopback;
+use crate::pki::node_keys::Rights;
 use crate::records::record_store::{self, RecordStore, Versioned};
 use crate::records::{self, MemberId, MemberRecord, RemovedRecord, TokenRecord};
 
 /// Names of nodes in the record of a token. Each join writes the record again.
 const TOKEN_USERS_MAX: usize = 16;
+
+/// How often a restricted host can replace its member in an hour. Each time leaves a tombstone for ever.
+const REPLACEMENTS_PER_HOUR_MAX: usize = 5;
 
 /// A request to join, and what it is checked against.
 #[derive(Clone, Copy)]
@@ -38,6 +43,8 @@ pub(crate) struct JoinAttempt<'a> {
 pub(crate) struct AddMember {
     pub(crate) compare: Vec<Compare>,
     pub(crate) then: Vec<Op>,
+    /// For the audit trail.
+    pub(crate) action: String,
 }
 
 /// The proof that a node may join.
@@ -57,6 +64,29 @@ impl JoinAttempt<'_> {
         // This member may not have received the record of a new token yet.
         self.records.catch_up().await?;
         self.permission(true).map(drop)
+    }
+
+    /// The rights of the node in the cluster. The node cannot choose them, and only an administrator lifts a restriction.
+    pub(crate) fn rights(&self) -> Result<Rights, JoinRefusal> {
+        let record = |id| Ok::<_, JoinRefusal>(self.records.host_local(id)?.map(|record| record.value));
+        let own = record(self.request.member)?;
+        let rights = own.as_ref().map(Rights::from).unwrap_or_default();
+        let is_restricted = match self.permission(own.is_some())? {
+            Permission::Replaces(_) if self.request.is_renewal() && own.is_some() => false,
+            Permission::Replaces(old) => {
+                matches!(self.caller.role(), Some(Role::Restricted(_)))
+                    || record(old)?.is_some_and(|old| old.restricted)
+            }
+            Permission::Token(token) => {
+                token.value.restricted || self.absent_namesake()?.is_some_and(|host| host.value.restricted)
+            }
+        };
+        Ok(Rights { is_restricted: rights.is_restricted || is_restricted, ..rights })
+    }
+
+    /// The host with this name that has not returned after a recovery.
+    fn absent_namesake(&self) -> Result<Option<Versioned<MemberRecord>>, JoinRefusal> {
+        Ok(self.records.absent_local()?.into_iter().find(|host| host.value.name == self.request.name))
     }
 
     /// The transaction that adds `candidate`; `None` if the node is a member already.
@@ -80,6 +110,7 @@ impl JoinAttempt<'_> {
                 name_unchanged,
             ],
             then: vec![record_store::put(name_key, id)?],
+            action: format!("joined as {}member {id}", if candidate.restricted { "restricted " } else { "" }),
         };
         let name_owner = name_owner.map(|owner| owner.value);
         match permission {
@@ -96,6 +127,12 @@ impl JoinAttempt<'_> {
             return Err(JoinRefusal::IdRemoved(id));
         }
         match self.records.get_local::<MemberRecord>(&records::member_key(id))?.map(|member| member.value) {
+            // The id would come with the vote or the certificates of another host.
+            None if self.records.raft().status().is_in_group(id.0)
+                || self.records.host_local(id)?.is_some() =>
+            {
+                Err(JoinRefusal::IdTaken(id))
+            }
             None => Ok(false),
             Some(member) if member.key != candidate.key || member.name != candidate.name => {
                 Err(JoinRefusal::IdTaken(id))
@@ -117,10 +154,40 @@ impl JoinAttempt<'_> {
         if let Some(member) = name_owner {
             return Err(JoinRefusal::NameTaken { name: name.clone(), member });
         }
-        check_addresses(self.request, self.is_reachable, &self.records.members_local()?)?;
+        let absent = self.absent_namesake()?;
+        if token.value.restricted && token.value.node_name.is_none() {
+            let absent = absent.as_ref().map(|_| "a host that has not returned".to_owned());
+            if let Some(object) = reserved_names::find(self.records, name)?.or(absent) {
+                return Err(JoinRefusal::NameReserved { name: name.clone(), object });
+            }
+        }
+        // Nobody connects to a restricted host, so its addresses do not matter.
+        if !candidate.restricted {
+            let mut members = self.records.members_local()?;
+            members.retain(|member| !member.restricted);
+            check_addresses(self.request, self.is_reachable, &members)?;
+        }
+        if let Some(absent) = absent {
+            let by = format!("member {}, which has its name", candidate.id);
+            let tombstone = RemovedRecord {
+                namesake: Some(candidate.id),
+                ..RemovedRecord::of(&absent.value, by, self.now)
+            };
+            add.compare.push(absent.unchanged());
+            add.then.extend([
+                record_store::put(records::removed_key(absent.value.id), &tombstone)?,
+                Op::Delete { key: absent.key },
+            ]);
+        }
+        let record = MemberRecord {
+            token: Some(token.value.id.clone()),
+            origin: token.value.origin,
+            ..candidate.clone()
+        };
+        add.action.push_str(&format!(" with token {}", token.value.id));
         add.compare.push(token.unchanged());
         add.then.push(record_store::put(token.key.clone(), &count_use(token.value, name))?);
-        add.then.push(record_store::put(records::member_key(candidate.id), candidate)?);
+        add.then.push(record_store::put(records::member_key(candidate.id), &record)?);
         Ok(())
     }
 
@@ -132,11 +199,13 @@ impl JoinAttempt<'_> {
         candidate: &MemberRecord,
         add: &mut AddMember,
     ) -> Result<(), JoinRefusal> {
-        if name_owner.is_some_and(|owner| owner != old) {
+        let (member_key, removed_key) = (records::member_key(old), records::removed_key(old));
+        let member = self.records.host_local(old)?;
+        if name_owner.is_some_and(|owner| owner != old)
+            || member.as_ref().is_some_and(|member| member.value.name != candidate.name)
+        {
             return Err(JoinRefusal::NoProof { old });
         }
-        let (member_key, removed_key) = (records::member_key(old), records::removed_key(old));
-        let member = self.records.get_local::<MemberRecord>(&member_key)?;
         if member.as_ref().is_some_and(|member| member.value.leaving)
             || self.records.get_local::<RemovedRecord>(&removed_key)?.is_some()
         {
@@ -147,16 +216,36 @@ impl JoinAttempt<'_> {
             None => Compare::Absent { key: member_key.clone() },
         });
         add.compare.push(Compare::Absent { key: removed_key.clone() });
-        // If an operator has demoted the old member, the new one stays a learner, too.
-        let demoted = member.is_some_and(|member| member.value.demoted);
-        let record = MemberRecord { demoted, ..candidate.clone() };
+        if candidate.restricted && self.recent_replacements()? >= REPLACEMENTS_PER_HOUR_MAX {
+            return Err(JoinRefusal::TooManyReplacements);
+        }
+        // What an operator has decided about the old member holds for the new one, too.
+        let key = member.as_ref().map_or(member_key, |member| member.key.clone());
+        let member =
+            member.map_or_else(|| MemberRecord::new(old, &candidate.name, self.now), |member| member.value);
+        let record = MemberRecord {
+            demoted: member.demoted,
+            origin: member.origin,
+            keyless: member.keyless && candidate.keyless,
+            always_restricted: member.always_restricted && candidate.always_restricted,
+            token: member.token.clone(),
+            seen: member.seen.clone(),
+            ..candidate.clone()
+        };
+        add.action.push_str(&format!(", in place of member {old}"));
         add.then.push(record_store::put(records::member_key(candidate.id), &record)?);
         let by = format!("member {}, which replaces it", candidate.id);
-        let removed = RemovedRecord::new(&self.request.name, by, self.now);
-        let removed = RemovedRecord { successor: Some(candidate.id), ..removed };
-        add.then.push(Op::Delete { key: member_key });
+        let removed =
+            RemovedRecord { successor: Some(candidate.id), ..RemovedRecord::of(&member, by, self.now) };
+        add.then.push(Op::Delete { key });
         add.then.push(record_store::put(removed_key, &removed)?);
         Ok(())
+    }
+
+    fn recent_replacements(&self) -> Result<usize, JoinRefusal> {
+        let removed = self.records.list_local::<RemovedRecord>(records::REMOVED)?.into_iter();
+        let own = removed.filter(|old| old.value.name == self.request.name && old.value.successor.is_some());
+        Ok(own.filter(|old| (self.now - old.value.at).abs() < time::Duration::HOUR).count())
     }
 
     /// If an earlier request has added the node (`is_member`), its token may have expired or be used up since.
@@ -177,7 +266,12 @@ impl JoinAttempt<'_> {
             Err(TokenRefusal::Expired { .. } | TokenRefusal::UsedUp { .. }) if is_member => {}
             checked => checked?,
         }
-        Ok(Permission::Token(Box::new(record)))
+        match &record.value.node_name {
+            Some(wanted) if *wanted != self.request.name => {
+                Err(JoinRefusal::OtherName { name: self.request.name.clone(), wanted: wanted.clone() })
+            }
+            _ => Ok(Permission::Token(Box::new(record))),
+        }
     }
 
     /// Whether the client has the certificate of the replaced member, or, if it repeats its request, the certificate
@@ -188,10 +282,10 @@ impl JoinAttempt<'_> {
     fn has_certificate_of(&self, old: MemberId, is_member: bool) -> bool {
         let Caller { identity, member, .. } = self.caller;
         let has_name = is_member
-            || matches!(identity, Identity::User { role: Role::Node(name), .. } if *name == self.request.name);
+            || matches!(identity, Identity::User { role: Role::Node(name) | Role::Restricted(name), .. } if *name == self.request.name);
         let clusters = self.clusters.iter().flatten().filter_map(|id| node_identity::cluster_number(id));
-        let mut uris =
-            clusters.flat_map(|cluster| [old, self.request.member].map(|id| member_uri(cluster, id.0)));
+        let ids = [old, if is_member { self.request.member } else { old }];
+        let mut uris = clusters.flat_map(|cluster| ids.map(|id| member_uri(cluster, id.0)));
         has_name && member.as_ref().is_some_and(|member| uris.any(|uri| uri == *member))
     }
 }
@@ -257,6 +351,9 @@ mod tests {
     #[test]
     fn use_of_a_token_is_counted_with_the_node_name() {
         let token = TokenRecord {
+            restricted: false,
+            node_name: None,
+            origin: None,
             id: "t".to_owned(),
             hash: String::new(),
             role: "node".to_owned(),

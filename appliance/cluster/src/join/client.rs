@@ -302,7 +302,7 @@ fn received_keys(response: &JoinResponse, node_key: String, admin_key: String) -
         bundle: split_bundle(&response.ca_bundle),
         node: Pem { certificate: response.certificate.clone(), key: node_key },
         api: response.api_certificate.clone(),
-        // Members of older versions do not issue it.
+        // A restricted host gets none, and members of older versions do not issue it.
         admin: response.admin_certificate.clone().map(|certificate| Pem { certificate, key: admin_key }),
     }
 }
@@ -315,10 +315,11 @@ pub(crate) struct IssuedKeys {
 }
 
 /// Requests new certificates, and the seal key if this node may have it. The member checks the certificate of this node, and
-/// finds its record.
+/// finds its record. The members are asked until the seal keys of one are sufficient.
 pub(crate) async fn renew_keys(
     cluster: &ClusterHandle,
     addresses: &MemberAddresses,
+    is_sufficient: impl Fn(Option<&SealKey>) -> bool,
 ) -> Result<IssuedKeys, JoinError> {
     let old = cluster.keyring.keys().borrow().clone();
     let admin_key = rcgen::KeyPair::generate()?.serialize_pem();
@@ -331,9 +332,12 @@ pub(crate) async fn renew_keys(
         ..new_request(cluster.member, &cluster.node_name)
     };
     let body = serde_json::to_vec(&request).unwrap_or_default();
-    let response: JoinResponse =
-        cluster.ask_group(&cluster.client_tls(), PATH, &body, REQUEST_TIMEOUT).await?;
-    let seal = response.seal_key.as_deref().map(SealKey::from_base64).transpose()?;
+    let seal_in =
+        |response: &JoinResponse| response.seal_key.as_deref().map(SealKey::from_base64).transpose();
+    let is_sufficient = |response: &JoinResponse| is_sufficient(seal_in(response).ok().flatten().as_ref());
+    let response =
+        cluster.ask_group_until(&cluster.client_tls(), PATH, &body, REQUEST_TIMEOUT, is_sufficient).await?;
+    let seal = seal_in(&response)?;
     Ok(IssuedKeys { keys: received_keys(&response, old.node.key.clone(), admin_key), seal })
 }
 

@@ -83,6 +83,15 @@ pub enum JoinRefusal {
          the new node"
     )]
     IdTaken(MemberId),
+    #[error("the token is only for the node name {wanted}, not for {name}; add --node-name {wanted}")]
+    OtherName { name: String, wanted: String },
+    #[error(
+        "the cluster has {object} for the node name {name}, so a restricted host gets this name only with a token that names it: \
+         appliance ctl token create --restricted --node-name {name}"
+    )]
+    NameReserved { name: String, object: String },
+    #[error("this restricted host has replaced its data too often in the last hour; check its disk")]
+    TooManyReplacements,
     #[error("too many nodes are joining now")]
     TooManyJoins,
     #[error("other changes interrupted this join several times")]
@@ -106,6 +115,8 @@ impl JoinRefusal {
             JoinRefusal::Clock { .. } => (412, Reason::BadRequest),
             JoinRefusal::Token(TokenRefusal::UsedUp { .. })
             | JoinRefusal::NoProof { .. }
+            | JoinRefusal::OtherName { .. }
+            | JoinRefusal::NameReserved { .. }
             | JoinRefusal::Removed { .. } => (403, Reason::Forbidden),
             JoinRefusal::Token(_) => (401, Reason::Unauthorized),
             JoinRefusal::OtherCluster { .. }
@@ -118,6 +129,7 @@ impl JoinRefusal {
             // request was committed.
             JoinRefusal::TooManyJoins
             | JoinRefusal::Copy { .. }
+            | JoinRefusal::TooManyReplacements
             | JoinRefusal::Conflict
             | JoinRefusal::Change(_)
             | JoinRefusal::Issue(IssuerError::NoAuthority | IssuerError::Issue(IssueError::NoKey)) => {

@@ -16,20 +16,23 @@ use time::OffsetDateTime;
 use tokio::sync::{Mutex, Semaphore};
 
 use crate::access::caller::Caller;
+use crate::access::restricted_writes::check_report;
 use crate::clock;
 use crate::data_dir::node_identity;
-use crate::join::attempt::JoinAttempt;
+use crate::join::attempt::{AddMember, JoinAttempt};
 use crate::join::protocol::{JoinRequest, JoinResponse};
 use crate::join::reachability;
 use crate::join::refusal::JoinRefusal;
 use crate::log_limit::LogLimit;
 use crate::members::cluster_handle::ClusterHandle;
+use crate::members::membership::MemberRef;
 use crate::peers::peers_file::MemberAddresses;
 use crate::pki::certificate::Certificate;
 use crate::pki::issuer::{IssuedNode, NodeRequests};
 use crate::pki::node_keys::NodeSubject;
 use crate::pki::renewal::{NODE_LIFETIME, REPLICA_LIFETIME};
-use crate::records::record_store::{RecordStore, RecordStoreError, TxnResult};
+use crate::records::author::{self, Provenance};
+use crate::records::record_store::{self, RecordStore, RecordStoreError, TxnResult};
 use crate::records::{self, MemberId, MemberRecord, RemovedRecord, feature_level, proposal};
 
 /// Upper limit for concurrent joins. Each may wait for a quorum, and most clients are not authenticated.
@@ -118,6 +121,7 @@ impl JoinService {
             return Err(JoinRefusal::Outdated { version, theirs, level });
         }
         self.check_not_a_copy(records, request)?;
+        let is_restricted = attempt.rights()?.is_restricted;
         let may_enter = !request.replica_only && records.raft().status().group().count() < GROUP_SIZE;
         // Hosts behind NAT may have the same address, but not a host that answers there.
         let has_address = |member: &MemberRecord| {
@@ -126,13 +130,16 @@ impl JoinService {
         // A cluster with older members has no replicas.
         let is_reachable = level < feature_level::REPLICAS
             || (request.replaces.is_none()
+                && !is_restricted
                 && (may_enter || records.members_local()?.iter().any(has_address))
                 && reachability::check(&request.peer, request.member).await);
         let attempt = JoinAttempt { is_reachable, ..attempt };
         let writing = self.writing.lock().await;
-        let enters_raft = enters_raft(&records.raft().status(), attempt, level);
-        let issued = self.write_record(attempt, enters_raft).await?;
+        let may_enter = enters_raft(&records.raft().status(), attempt, level);
+        let issued = self.write_record(attempt, may_enter).await?;
+        let enters_raft = may_enter && !issued.read.is_restricted;
         if enters_raft {
+            self.record_key_holder(request).await?;
             add_to_raft(records, request).await?;
         }
         drop(writing);
@@ -160,6 +167,20 @@ impl JoinService {
         })
     }
 
+    /// Records that a member gets the seal key, before it does. After a theft, this decides whether the CA must be replaced.
+    async fn record_key_holder(&self, request: &JoinRequest) -> Result<(), JoinRefusal> {
+        let ClusterHandle { records, node_name, .. } = &self.cluster;
+        let record = records.get_local::<MemberRecord>(&records::member_key(request.member))?;
+        let Some(record) = record.filter(|record| record.value.keyless) else { return Ok(()) };
+        let action = format!("sent the seal key to {}", MemberRef::from(&record.value));
+        let compare = vec![record.unchanged()];
+        let put = record_store::put(record.key, &MemberRecord { keyless: false, ..record.value })?;
+        match records.audited(&author::node(node_name, ""), &action, compare, vec![put]).await? {
+            TxnResult::Committed(_) => Ok(()),
+            TxnResult::Conflict => Err(JoinRefusal::Conflict),
+        }
+    }
+
     /// The older log of a copied disk looks like lost data. If the copy replaced the member, the real host would be cut off.
     fn check_not_a_copy(&self, records: &RecordStore, request: &JoinRequest) -> Result<(), JoinRefusal> {
         let Some(old) = request.replaces else { return Ok(()) };
@@ -181,23 +202,41 @@ impl JoinService {
     async fn write_record(
         &self,
         attempt: JoinAttempt<'_>,
-        enters_raft: bool,
+        may_enter: bool,
     ) -> Result<IssuedNode, JoinRefusal> {
         let JoinAttempt { records, caller, request, now, .. } = attempt;
         let cluster = node_identity::cluster_number(&self.cluster.cluster_id).unwrap_or_default();
-        let subject = NodeSubject::new(cluster, request.member.0, &request.name, &request.hosts()?);
+        let mut subject = NodeSubject::new(cluster, request.member.0, &request.name, &request.hosts()?);
         let issuer = self.cluster.issuer();
         let requests = NodeRequests { node: &request.csr, admin: request.admin_csr.as_deref() };
-        let lifetime = if enters_raft { NODE_LIFETIME } else { REPLICA_LIFETIME };
         for _ in 0..ATTEMPTS {
             records.catch_up().await?;
+            subject.rights = attempt.rights()?;
+            let restricted = subject.rights.is_restricted;
+            let enters_raft = may_enter && !restricted;
+            let lifetime = if enters_raft { NODE_LIFETIME } else { REPLICA_LIFETIME };
             let issued = issuer.issue_node(requests, &subject, lifetime, now).await?;
-            let candidate = candidate(request, &issued.read, now);
-            let Some(mut add_member) = attempt.add_member(&candidate)? else { return Ok(issued) };
-            add_member.compare.push(issued.compare.clone());
-            let name = format!("system:node:{}", request.name);
-            let author = Author { name, ..caller.author("joins the cluster", now) };
-            if let TxnResult::Committed(_) = records.txn(author, add_member.compare, add_member.then).await? {
+            // Older versions send the seal key without a record of that.
+            let keyless = !enters_raft && records.has_level(feature_level::RESTRICTIONS)?;
+            let candidate = MemberRecord {
+                restricted,
+                always_restricted: restricted,
+                keyless,
+                ..candidate(request, &issued.read, now)
+            };
+            if restricted {
+                check_report(&candidate).map_err(JoinRefusal::Malformed)?;
+            }
+            // The records may have changed while the certificates were issued.
+            let added = attempt.add_member(&candidate)?;
+            if attempt.rights()? != subject.rights {
+                continue;
+            }
+            let Some(AddMember { mut compare, then, action }) = added else { return Ok(issued) };
+            compare.push(issued.compare.clone());
+            let source = Provenance::of_member(request.member, &request.name).to_source(&caller.address);
+            let author = Author { source, ..author::node(&request.name, "joins the cluster") };
+            if let TxnResult::Committed(_) = records.audited(&author, &action, compare, then).await? {
                 return Ok(issued);
             }
         }
@@ -231,7 +270,8 @@ fn candidate(request: &JoinRequest, certificate: &Certificate, now: OffsetDateTi
     }
 }
 
-/// Whether the node belongs to the Raft group after this request. A large cluster has enough members in it, so all further
+/// Whether the node belongs to the Raft group after this request, unless it is restricted.
+/// A large cluster has enough members in it, so all further
 /// nodes are replicas. If joins at several members add too many, the leader removes them from the group again.
 fn enters_raft(status: &Status, attempt: JoinAttempt<'_>, level: u32) -> bool {
     let JoinAttempt { request, is_reachable, .. } = attempt;

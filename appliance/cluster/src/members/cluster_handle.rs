@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_consensus::transport::TransportStatus;
+use appliance_resources::always_open::AlwaysOpen;
 use appliance_storage::{Compare, Op};
 use rustls::ClientConfig;
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::data_dir::node_identity::cluster_number;
@@ -49,6 +51,10 @@ pub struct ClusterHandle {
     pub hardware: String,
     /// Whether the cluster has removed this member.
     pub removed: bool,
+    /// Whether this node has started with the certificate of a restricted host. It restarts when that changes.
+    pub restricted: bool,
+    /// The connections of the cluster on this host.
+    pub always_open: watch::Receiver<AlwaysOpen>,
     pub data_dir: PathBuf,
 }
 
@@ -89,11 +95,29 @@ impl ClusterHandle {
         body: &[u8],
         time_limit: Duration,
     ) -> Result<T, RequestError> {
+        self.ask_group_until(tls, path, body, time_limit, |_| true).await
+    }
+
+    /// The same, until a response is sufficient.
+    pub(crate) async fn ask_group_until<T: DeserializeOwned>(
+        &self,
+        tls: &Arc<ClientConfig>,
+        path: &str,
+        body: &[u8],
+        time_limit: Duration,
+        is_sufficient: impl Fn(&T) -> bool,
+    ) -> Result<T, RequestError> {
         let mut last = RequestError::NoAddress;
         for server in self.group_servers()? {
             let response = member_client::forward(&server, tls.clone(), path, body.to_vec());
             match timeout(time_limit, response).await {
-                Ok(Ok(response)) => return Ok(response),
+                Ok(Ok(response)) if is_sufficient(&response) => return Ok(response),
+                Ok(Ok(_)) => {
+                    last = RequestError::Unavailable {
+                        target: server.address,
+                        reason: "it lacks that too".to_owned(),
+                    }
+                }
                 Ok(Err(error @ RequestError::Refused { .. })) => return Err(error),
                 Ok(Err(error)) => last = error,
                 Err(_) => last = RequestError::no_answer(&server.address),
@@ -109,10 +133,14 @@ impl ClusterHandle {
         self.records.txn(author::node(&self.node_name, reason), vec![is_member], vec![change]).await
     }
 
+    /// The record of this member, if it has arrived.
+    pub fn own_record(&self) -> Result<Option<MemberRecord>, RecordStoreError> {
+        Ok(self.records.get_local(&records::member_key(self.member))?.map(|record| record.value))
+    }
+
     /// `host:port` of the API of this member, and then of every voter and learner.
     pub fn api_addresses(&self) -> Result<Vec<String>, RecordStoreError> {
-        let own = self.records.get_local::<MemberRecord>(&records::member_key(self.member))?;
-        let own = own.map(|record| record.value.api).unwrap_or_default();
+        let own = self.own_record()?.map(|record| record.api).unwrap_or_default();
         Ok(own.into_iter().chain(self.group_servers()?.into_iter().map(|server| server.address)).collect())
     }
 }

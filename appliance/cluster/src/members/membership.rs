@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use appliance_consensus::{ChangeError, GROUP_SIZE, MemberChange};
 use appliance_resources::{Kind, ResourceKey};
-use appliance_storage::{Author, Key, Op};
+use appliance_storage::{Author, Compare, Key, Op};
 use time::OffsetDateTime;
 
 use crate::members::cluster_handle::ClusterHandle;
@@ -46,6 +46,18 @@ pub struct MemberRef {
     pub name: String,
 }
 
+impl From<&MemberRecord> for MemberRef {
+    fn from(record: &MemberRecord) -> MemberRef {
+        MemberRef { id: record.id, name: record.name.clone() }
+    }
+}
+
+impl std::fmt::Display for MemberRef {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "member {} ({})", self.id, if self.name.is_empty() { "without a name" } else { &self.name })
+    }
+}
+
 /// Finds a member by id or node name. Without a quorum, this member's own copy of the records decides.
 pub async fn find(cluster: &ClusterHandle, text: &str) -> Result<MemberRef, MembershipError> {
     match cluster.records.catch_up().await {
@@ -59,7 +71,7 @@ pub fn find_local(cluster: &ClusterHandle, text: &str) -> Result<MemberRef, Memb
     let members = cluster.records.members_local()?;
     let find = |matches: &dyn Fn(&MemberRecord) -> bool| {
         let member = members.iter().find(|member| matches(member));
-        member.map(|member| MemberRef { id: member.id, name: member.name.clone() })
+        member.map(MemberRef::from)
     };
     // The id first: a node name may look like an id.
     let by_id = text.parse::<MemberId>().ok().and_then(|id| {
@@ -73,6 +85,12 @@ pub fn find_local(cluster: &ClusterHandle, text: &str) -> Result<MemberRef, Memb
 /// Makes a replica or a learner a voter.
 pub async fn promote(cluster: &ClusterHandle, author: &Author, id: MemberId) -> Result<(), MembershipError> {
     let record = cluster.records.get::<MemberRecord>(&records::member_key(id)).await?;
+    if let Some(MemberRecord { restricted: true, name, .. }) = record.as_ref().map(|record| &record.value) {
+        let reason = format!(
+            "this host is restricted; to trust it with the whole cluster: appliance ctl member unrestrict {name}"
+        );
+        return Err(ChangeError::Refused { reason }.into());
+    }
     if record.as_ref().is_some_and(|record| record.value.replica_only) {
         let reason =
             "this host was started with --replica-only: restart it without this flag first".to_owned();
@@ -144,7 +162,13 @@ pub async fn remove(
     author: &Author,
     text: &str,
 ) -> Result<MemberRef, MembershipError> {
-    let member = announce_removal(cluster, author, text).await?;
+    let member = match announce_removal(cluster, author, text).await {
+        Err(MembershipError::Unknown(_)) => return remove_absent(cluster, author, text).await,
+        member => member?,
+    };
+    if member.id == cluster.member {
+        cluster.records.audit(author, &format!("asked to remove {member}")).await;
+    }
     let removed = proposal::change_members(cluster.records.raft(), MemberChange::Remove(member.id.0)).await;
     if matches!(removed, Err(ChangeError::Refused { .. })) {
         edit(cluster, author, member.id, |record| record.leaving = false).await?;
@@ -155,6 +179,46 @@ pub async fn remove(
         delete_records(cluster, author, &member).await?;
     }
     Ok(member)
+}
+
+pub(super) fn find_absent(
+    cluster: &ClusterHandle,
+    text: &str,
+) -> Result<Versioned<MemberRecord>, MembershipError> {
+    let mut absent = cluster.records.absent_local()?.into_iter();
+    let host = absent.find(|host| host.value.name == text || text.parse() == Ok(host.value.id));
+    host.ok_or_else(|| MembershipError::Unknown(text.to_owned()))
+}
+
+/// Removes a host that has not returned after a recovery.
+async fn remove_absent(
+    cluster: &ClusterHandle,
+    author: &Author,
+    text: &str,
+) -> Result<MemberRef, MembershipError> {
+    let host = find_absent(cluster, text)?;
+    let member = MemberRef::from(&host.value);
+    let tombstone = RemovedRecord::of(&host.value, &author.name, OffsetDateTime::now_utc());
+    let mut then = vec![
+        Op::Delete { key: host.key.clone() },
+        record_store::put(records::removed_key(member.id), &tombstone)?,
+    ];
+    if cluster
+        .records
+        .reader()
+        .get(&records::name_key(&member.name))
+        .map_err(RecordStoreError::from)?
+        .is_none()
+    {
+        then.extend(
+            [reported_addresses::key(&member.name), records::nat_key(&member.name)]
+                .map(|key| Op::Delete { key }),
+        );
+    }
+    match cluster.records.audited(author, &format!("removed {member}"), vec![host.unchanged()], then).await? {
+        TxnResult::Committed(_) => Ok(member),
+        TxnResult::Conflict => Err(MembershipError::Conflict),
+    }
 }
 
 /// Marks the member's record. If a reseed has given the host another member id meanwhile, the host is looked up again.
@@ -179,7 +243,17 @@ pub(crate) async fn edit(
     id: MemberId,
     change: impl Fn(&mut MemberRecord),
 ) -> Result<bool, MembershipError> {
-    let key = records::member_key(id);
+    edit_record(cluster, author, records::member_key(id), None, change).await
+}
+
+/// The same for any key. A change is recorded as `action` in the audit trail.
+pub(crate) async fn edit_record(
+    cluster: &ClusterHandle,
+    author: &Author,
+    key: Key,
+    action: Option<&str>,
+    change: impl Fn(&mut MemberRecord),
+) -> Result<bool, MembershipError> {
     for _ in 0..ATTEMPTS {
         let Some(old) = cluster.records.get::<MemberRecord>(&key).await? else {
             return Ok(false);
@@ -189,10 +263,12 @@ pub(crate) async fn edit(
         if record == old.value {
             return Ok(true);
         }
-        let put = record_store::put(key.clone(), &record)?;
-        let author = Author { request: None, ..author.clone() };
-        if let TxnResult::Committed(_) = cluster.records.txn(author, vec![old.unchanged()], vec![put]).await?
-        {
+        let (compare, then) = (vec![old.unchanged()], vec![record_store::put(key.clone(), &record)?]);
+        let result = match action {
+            Some(action) => cluster.records.audited(author, action, compare, then).await?,
+            None => cluster.records.txn(Author { request: None, ..author.clone() }, compare, then).await?,
+        };
+        if result != TxnResult::Conflict {
             return Ok(true);
         }
     }
@@ -205,8 +281,12 @@ pub async fn delete_records(
     author: &Author,
     member: &MemberRef,
 ) -> Result<(), RecordStoreError> {
-    let tombstone = RemovedRecord::new(member.name.clone(), author.name.clone(), OffsetDateTime::now_utc());
-    let mut compare = Vec::new();
+    let tombstone = match cluster.records.get::<MemberRecord>(&records::member_key(member.id)).await? {
+        Some(record) => RemovedRecord::of(&record.value, &author.name, OffsetDateTime::now_utc()),
+        None => RemovedRecord::new(&member.name, &author.name, OffsetDateTime::now_utc()),
+    };
+    // The leader and the member that got the request may both get here.
+    let mut compare = vec![Compare::Absent { key: records::removed_key(member.id) }];
     let mut then = vec![
         Op::Delete { key: records::member_key(member.id) },
         record_store::put(records::removed_key(member.id), &tombstone)?,
@@ -221,7 +301,6 @@ pub async fn delete_records(
         then.push(Op::Delete { key: reported_addresses::key(&member.name) });
         then.push(Op::Delete { key: records::nat_key(&member.name) });
     }
-    let author = Author { request: None, ..author.clone() };
-    // After a conflict another member has the name now. The cleanup of the leader tries again.
-    cluster.records.txn(author, compare, then).await.map(drop)
+    // After a conflict another member may have the name now. The cleanup of the leader tries again.
+    cluster.records.audited(author, &format!("removed {member}"), compare, then).await.map(drop)
 }

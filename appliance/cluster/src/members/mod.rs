@@ -1,7 +1,8 @@
 //! Changes of the membership, and the tasks of the leader.
 //!
-//! [`membership`] promotes, demotes and removes members; `join` adds them. [`raft_group`] decides which members vote. All of them
-//! work through the [`cluster_handle`].
+//! [`membership`] promotes, demotes and removes members; `join` adds them. [`raft_group`] decides which members vote.
+//! [`restriction`] takes rights from a member, and [`theft`] from all that it has created. [`rotation`] begins to replace the CA. All of
+//! them work through the [`cluster_handle`].
 
 pub mod cluster_handle;
 pub(crate) mod leader_cleanup;
@@ -9,3 +10,6 @@ pub mod lost_nodes;
 pub mod membership;
 pub(crate) mod raft_group;
 pub mod raise_feature_level;
+pub mod restriction;
+pub mod rotation;
+pub mod theft;

@@ -71,8 +71,11 @@ pub(crate) async fn run(cluster: ClusterHandle) {
 pub(crate) async fn announce_address(cluster: ClusterHandle) {
     let status = cluster.records.raft().status();
     let members = cluster.records.members_local().unwrap_or_default().into_iter();
-    let mut replicas: Vec<u64> =
-        members.map(|member| member.id.0).filter(|id| !status.is_in_group(*id)).collect();
+    let mut replicas: Vec<u64> = members
+        .filter(|member| !member.restricted)
+        .map(|member| member.id.0)
+        .filter(|id| !status.is_in_group(*id))
+        .collect();
     let transport = &cluster.transport;
     for pause in ANNOUNCE_PAUSES {
         tokio::time::sleep(pause).await;
@@ -176,7 +179,7 @@ impl Group<'_> {
     }
 
     fn is_replica_only(&self, id: MemberId) -> bool {
-        self.record(id).is_some_and(|record| record.replica_only)
+        self.record(id).is_some_and(MemberRecord::stays_replica)
     }
 
     /// A learner that becomes a replica: because its operator wants that, because there are too many, or because it is lost and

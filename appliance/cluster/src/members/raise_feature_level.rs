@@ -3,7 +3,7 @@
 use appliance_storage::{Author, Compare, Key, Revision};
 
 use crate::members::cluster_handle::ClusterHandle;
-use crate::records::feature_level::{LARGE_VALUES, LevelRecord, level_of, supported};
+use crate::records::feature_level::{LARGE_VALUES, LevelRecord, level_of, supported, why_below};
 use crate::records::record_store::{self, RecordStoreError, TxnResult};
 use crate::records::{FEATURE_LEVEL, HISTORY_LIMITED, MEMBERS, MemberId, Other, author};
 
@@ -18,6 +18,19 @@ pub async fn follow_members(cluster: &ClusterHandle) -> Result<(), RecordStoreEr
         }
     }
     Ok(())
+}
+
+/// Why the cluster cannot use a feature yet. A new cluster may not have raised its level so far.
+pub async fn why_missing(
+    cluster: &ClusterHandle,
+    level: u32,
+    feature: &str,
+) -> Result<Option<String>, RecordStoreError> {
+    if !cluster.records.has_level(level)? {
+        cluster.records.catch_up().await?;
+        follow_members(cluster).await?;
+    }
+    Ok(why_below(cluster.records.reader(), level, feature)?)
 }
 
 /// The result of an operator's request to raise the level.
@@ -111,7 +124,8 @@ impl Members {
         if self.level < LARGE_VALUES && level >= LARGE_VALUES {
             puts.push(record_store::put(Key::from(HISTORY_LIMITED), &true)?);
         }
-        let result = cluster.records.txn(author, self.unchanged.into(), puts).await?;
+        let action = format!("raised the feature level to {level}");
+        let result = cluster.records.audited(&author, &action, self.unchanged.into(), puts).await?;
         Ok(result != TxnResult::Conflict)
     }
 }

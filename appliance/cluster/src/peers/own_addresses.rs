@@ -6,11 +6,16 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::{Duration, Instant};
 
+use appliance_resources::is_visible_to_others;
 use tokio::sync::watch;
 
 use crate::address::{ADVERTISE_ADDRESSES_MAX, Host, parse_member_address};
 use crate::host;
+
+/// Between two searches for a public address.
+const PUBLIC_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The addresses of this node. Clones share them.
 #[derive(Clone, Debug)]
@@ -23,6 +28,8 @@ pub struct OwnAddresses {
     origin: Origin,
     /// The addresses of this host behind the names in `hosts`.
     pub resolved: Vec<IpAddr>,
+    /// Whether the host has a public address, and when that was checked.
+    public: Option<(bool, Instant)>,
 }
 
 /// Where the addresses come from.
@@ -50,6 +57,7 @@ impl OwnAddresses {
             peer,
             origin: Origin::Setting,
             resolved: Vec::new(),
+            public: None,
         }
     }
 
@@ -87,6 +95,19 @@ impl OwnAddresses {
         self.resolved = if found.is_empty() { host::default_route_addresses() } else { found };
     }
 
+    /// Checks whether any interface has a public address, unless the last check is recent.
+    pub(crate) fn check_public(&mut self) {
+        if self.public.is_none_or(|(_, at)| at.elapsed() >= PUBLIC_INTERVAL)
+            && let Some(assigned) = host::addresses()
+        {
+            self.public = Some((assigned.iter().any(is_public), Instant::now()));
+        }
+    }
+
+    pub(crate) fn has_public(&self) -> bool {
+        self.public.is_some_and(|(is_public, _)| is_public)
+    }
+
     pub fn hosts(&self) -> Vec<Host> {
         self.hosts.borrow().clone()
     }
@@ -104,6 +125,17 @@ impl OwnAddresses {
     /// `host:port` for the peers, and every later version of it.
     pub fn peer(&self) -> watch::Receiver<Vec<String>> {
         self.peer.subscribe()
+    }
+}
+
+/// Whether the internet routes to an address.
+fn is_public(address: &IpAddr) -> bool {
+    match address {
+        IpAddr::V4(v4) => {
+            let is_carrier_nat = matches!(v4.octets(), [100, 64..128, ..]);
+            is_visible_to_others(address) && !v4.is_private() && !is_carrier_nat
+        }
+        IpAddr::V6(v6) => matches!(v6.segments(), [0x2000..0x4000, ..]),
     }
 }
 

@@ -4,7 +4,7 @@
 //! a member, so an outdated address here does no harm.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,8 +44,19 @@ pub struct Peers {
     pub removed: BTreeSet<MemberId>,
     /// Members that an operator demoted. They stay learners.
     pub demoted: BTreeSet<MemberId>,
+    /// Members that are restricted. Their addresses in `members` are only their own claims.
+    pub restricted: BTreeSet<MemberId>,
+    /// The addresses from which the connections of members have come, and those of hosts that may return after a recovery.
+    pub seen: BTreeMap<MemberId, Vec<IpAddr>>,
     /// The feature level of the cluster.
     pub feature_level: u32,
+}
+
+impl Peers {
+    /// The members to which others connect.
+    fn trusted(&self) -> impl Iterator<Item = &MemberAddresses> {
+        self.members.iter().filter(|member| !self.restricted.contains(&member.id))
+    }
 }
 
 /// This member.
@@ -59,6 +70,8 @@ pub struct LocalMember {
     pub site: String,
     /// The address in `--join`, where the node looks for its cluster.
     pub join: Option<String>,
+    /// Whether this host is restricted, and listens on no port.
+    pub restricted: bool,
     pub data_dir: PathBuf,
 }
 
@@ -85,6 +98,10 @@ pub struct PublishedPeers {
     pub(crate) same_site: watch::Sender<BTreeSet<u64>>,
     /// Members whose connections the transport refuses.
     pub removed: watch::Sender<RemovedMembers>,
+    /// Members whose requests the transport limits.
+    pub(crate) restricted: watch::Sender<BTreeSet<u64>>,
+    /// Set by the member: another one may have an address that is not known.
+    pub(crate) awaits_members: watch::Sender<bool>,
     /// The connections between members, which no policy may block.
     pub always_open: watch::Sender<AlwaysOpen>,
     /// The oldest protocol that the transport accepts.
@@ -145,15 +162,16 @@ impl Publisher {
     /// Publishes what changed, and writes `peers.json`.
     fn publish(&mut self, peers: Peers) {
         let (local, published) = (&self.local, &self.published);
-        let others = peers.members.iter().filter(|peer| peer.id != local.id);
+        let others = peers.trusted().filter(|peer| peer.id != local.id);
         send_if_changed(&published.addresses, others.map(|peer| (peer.id.0, peer.peer.clone())).collect());
         let is_near = |peer: &&MemberAddresses| {
             !local.site.is_empty() && peer.site == local.site && peer.id != local.id
         };
-        let same_site = peers.members.iter().filter(is_near).map(|peer| peer.id.0).collect();
+        let same_site = peers.trusted().filter(is_near).map(|peer| peer.id.0).collect();
         send_if_changed(&published.same_site, same_site);
         send_if_changed(&published.oldest_protocol, feature_level::oldest_protocol(peers.feature_level));
         send_if_changed(&published.removed, peers.removed.iter().map(|id| id.0).collect());
+        send_if_changed(&published.restricted, peers.restricted.iter().map(|id| id.0).collect());
         send_if_changed(&published.peers, peers);
         self.use_group();
     }
@@ -170,7 +188,8 @@ impl Publisher {
     fn save(&mut self) {
         let (peers, group) = (self.published.peers.borrow(), self.published.group.borrow());
         let is_saved = |peer: &&MemberAddresses| {
-            group.members.is_empty() || group.members.contains(&peer.id.0) || peer.id == self.local.id
+            let is_candidate = group.members.is_empty() && !peers.restricted.contains(&peer.id);
+            is_candidate || group.members.contains(&peer.id.0) || peer.id == self.local.id
         };
         let members: Vec<MemberAddresses> = peers.members.iter().filter(is_saved).cloned().collect();
         drop((peers, group));
@@ -192,7 +211,12 @@ impl Publisher {
         let addresses = self.all_addresses().filter_map(|address| address.parse().ok());
         let OwnAddresses { api_port, peer_port, .. } = self.local.addresses;
         let addresses = addresses.chain(self.names.addresses()).collect();
-        let always_open = AlwaysOpen::for_node([api_port, peer_port].into(), addresses);
+        let ports = if self.local.restricted { BTreeSet::new() } else { [api_port, peer_port].into() };
+        let mut always_open = AlwaysOpen::for_node(ports, addresses);
+        always_open.awaits_members = *self.published.awaits_members.borrow();
+        let (peers, group) = (self.published.peers.borrow(), self.published.group.borrow());
+        let used = peers.seen.iter().filter(|(id, _)| !group.follows_member || group.members.contains(&id.0));
+        Arc::make_mut(&mut always_open.sources).extend(used.flat_map(|(_, seen)| seen));
         send_if_changed(&self.published.always_open, always_open);
     }
 
@@ -201,26 +225,39 @@ impl Publisher {
     fn all_addresses(&self) -> impl Iterator<Item = String> + use<> {
         let (peers, group) = (self.published.peers.borrow(), self.published.group.borrow());
         let is_used = |peer: &&MemberAddresses| !group.follows_member || group.members.contains(&peer.id.0);
-        let members = peers.members.iter().filter(is_used);
+        let members = peers.trusted().filter(is_used);
         let mut members: Vec<String> =
             members.flat_map(|peer| peer.peer.iter().chain(&peer.api)).cloned().collect();
         let learned = self.published.learned.borrow();
-        let is_member = |(id, _): &(&u64, &Vec<String>)| !peers.removed.contains(&MemberId(**id));
+        let is_member = |(id, _): &(&u64, &Vec<String>)| {
+            ![&peers.removed, &peers.restricted].iter().any(|ids| ids.contains(&MemberId(**id)))
+        };
         members.extend(learned.iter().filter(is_member).flat_map(|(_, addresses)| addresses).cloned());
         // A stale setting must not open the way to a host that is no member any more.
         members.extend(self.local.join.clone().filter(|_| !group.has_leader));
         let own = &self.local.addresses;
-        members.into_iter().chain(own.peer().borrow().clone()).chain(own.api())
+        if !self.local.restricted {
+            members.extend(own.peer().borrow().iter().cloned().chain(own.api()));
+        }
+        members.into_iter()
     }
 }
 
 /// Waits for more changes after the first ones, so that many of them cause only one update.
 ///
-/// A new feature level and the removal of a member end the wait: from then on, the transport must refuse older members, and the
-/// removed one.
+/// A new feature level and the removal or restriction of a member end the wait, because the transport must enforce them.
 async fn collect_changes(watcher: &mut Watcher, first: &[Arc<Event>], time_limit: Duration) {
     let is_urgent = |event: &Arc<Event>| {
-        event.key == Key::from(records::FEATURE_LEVEL) || event.key.starts_with(&Key::from(records::REMOVED))
+        let is_restricted = |record: &Record| {
+            records::decode::<MemberRecord>(&record.value).is_ok_and(|member| member.restricted)
+        };
+        let restricts = || {
+            event.before.as_ref().is_some_and(|before| !is_restricted(before))
+                && event.after.as_ref().is_some_and(is_restricted)
+        };
+        event.key == Key::from(records::FEATURE_LEVEL)
+            || event.key.starts_with(&Key::from(records::REMOVED))
+            || (event.key.starts_with(&Key::from(records::MEMBERS)) && restricts())
     };
     let urgent_change = async {
         let mut found = first.iter().any(is_urgent);
@@ -242,6 +279,7 @@ async fn follow(mut publisher: Publisher, reader: Reader, mut revision: Revision
     // Raft may have set it before this task began.
     group.mark_changed();
     let mut learned = publisher.published.learned.subscribe();
+    let mut awaits_members = publisher.published.awaits_members.subscribe();
     loop {
         if let Ok(mut watcher) = reader.watch(&Key::from(records::PREFIX), revision) {
             loop {
@@ -256,6 +294,7 @@ async fn follow(mut publisher: Publisher, reader: Reader, mut revision: Revision
                     _ = refresh.tick() => publisher.names.refresh(),
                     Ok(()) = group.changed() => publisher.use_group(),
                     Ok(()) = learned.changed() => publisher.use_group(),
+                    Ok(()) = awaits_members.changed() => publisher.publish_always_open(),
                     changed = publisher.names.next_change() => if changed { publisher.publish_always_open() },
                 }
             }
@@ -288,8 +327,9 @@ pub(crate) fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T)
 }
 
 fn read(reader: &Reader) -> Result<(Revision, Peers), Fatal> {
-    let (revision, found) =
-        reader.list_several(&[records::MEMBERS, records::REMOVED, records::FEATURE_LEVEL].map(Key::from))?;
+    let (revision, found) = reader.list_several(
+        &[records::MEMBERS, records::ABSENT, records::REMOVED, records::FEATURE_LEVEL].map(Key::from),
+    )?;
     Ok((revision, decode(&found)))
 }
 
@@ -303,9 +343,17 @@ fn decode(found: &[Record]) -> Peers {
                 Ok(member) => {
                     peers.members.push(MemberAddresses::from(&member));
                     peers.demoted.extend(member.demoted.then_some(member.id));
+                    peers.restricted.extend(member.restricted.then_some(member.id));
+                    peers.seen.extend((!member.seen.is_empty()).then_some((member.id, member.seen)));
                 }
                 Err(error) => tracing::warn!("the record {} {error}", record.key),
             }
+        } else if record.key.starts_with(&Key::from(records::ABSENT)) {
+            peers.seen.extend(records::decode::<MemberRecord>(&record.value).map(|host| {
+                let advertised =
+                    host.socket_addresses().filter(|_| !host.restricted).map(|address| address.ip());
+                (host.id, advertised.chain(host.seen.iter().copied()).collect())
+            }));
         } else if record.key.starts_with(&removed) {
             peers.removed.extend(records::id_of(&record.key).and_then(|id| id.parse::<MemberId>().ok()));
         } else if record.key.as_str() == Some(records::FEATURE_LEVEL) {
@@ -328,6 +376,7 @@ mod tests {
 
     fn local(data_dir: &Path) -> LocalMember {
         LocalMember {
+            restricted: false,
             id: MemberId(1),
             cluster: "c0ffee".to_owned(),
             addresses: OwnAddresses::new(vec!["10.0.0.1".parse().expect("host")], 6443, 2380),

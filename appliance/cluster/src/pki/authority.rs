@@ -3,6 +3,7 @@
 //! As in Kubernetes, the common name of a certificate is the user, and the organisation is the group. Only the public
 //! key of a certificate request is used, never the names in it.
 
+use appliance_consensus::transport::RESTRICTED_GROUP;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType, SerialNumber,
@@ -11,6 +12,7 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use time::{Duration, OffsetDateTime};
 
+use crate::access::caller::Anchor;
 use crate::address::Host;
 use crate::clock;
 use crate::pki::certificate::{Certificate, InvalidCertificate};
@@ -23,7 +25,8 @@ const CLOCK_SKEW: Duration = Duration::hours(24);
 
 const SERIAL_BYTES: usize = 16;
 
-/// A host name in the certificate of every node. Clients verify it instead of the address (`tls-server-name`).
+/// A host name in the certificate of every node that is not restricted.
+/// Clients verify it instead of the address (`tls-server-name`).
 pub const COMMON_SERVER_NAME: &str = "appliance";
 
 /// The group of administrators.
@@ -55,8 +58,10 @@ pub enum IssueError {
 pub enum Profile<'a> {
     /// A member, as server and as client. The URI contains the member id.
     Node { name: &'a str, hosts: &'a [Host], uri: &'a str },
+    /// A restricted member. It is no server, so its certificate has no host names.
+    Restricted { name: &'a str, uri: &'a str },
     /// A user or program. With `member_uri`, the certificate is revoked when that member is removed.
-    Client { user: &'a str, group: &'a str, member_uri: Option<&'a str> },
+    Client { user: &'a str, group: &'a str, member_uri: Option<&'a str>, anchor: &'a Anchor },
 }
 
 /// A certificate authority.
@@ -198,7 +203,7 @@ impl Authority {
         let issuer = self.issuer.as_ref().ok_or(IssueError::NoKey)?;
         let mut params = profile.params()?;
         params.not_before = match profile {
-            Profile::Node { .. } => OffsetDateTime::UNIX_EPOCH,
+            Profile::Node { .. } | Profile::Restricted { .. } => OffsetDateTime::UNIX_EPOCH,
             Profile::Client { .. } => OffsetDateTime::UNIX_EPOCH.max(now - CLOCK_SKEW),
         };
         params.not_after = now.max(clock::EARLIEST) + lifetime;
@@ -221,8 +226,17 @@ impl Profile<'_> {
                 params.subject_alt_names = hosts.iter().map(alternative_name).collect::<Result<_, _>>()?;
                 params.subject_alt_names.push(SanType::URI((*uri).try_into()?));
             }
-            Profile::Client { user, group, member_uri } => {
+            Profile::Restricted { name, uri } => {
+                params.distinguished_name =
+                    subject(&format!("{NODE_USER_PREFIX}{name}"), Some(RESTRICTED_GROUP));
+                params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+                params.subject_alt_names.push(SanType::URI((*uri).try_into()?));
+            }
+            Profile::Client { user, group, member_uri, anchor } => {
                 params.distinguished_name = subject(user, Some(group));
+                if let Some(unit) = anchor.to_unit() {
+                    params.distinguished_name.push(DnType::OrganizationalUnitName, unit);
+                }
                 params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
                 if let Some(uri) = member_uri {
                     params.subject_alt_names.push(SanType::URI((*uri).try_into()?));
@@ -271,7 +285,12 @@ mod tests {
     }
 
     fn client() -> Profile<'static> {
-        Profile::Client { user: "olga", group: "appliance:operator", member_uri: None }
+        Profile::Client {
+            anchor: &Anchor::FIRST,
+            user: "olga",
+            group: "appliance:operator",
+            member_uri: None,
+        }
     }
 
     fn node() -> Profile<'static> {

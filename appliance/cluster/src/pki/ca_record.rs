@@ -38,11 +38,13 @@ pub(crate) struct Authorities {
 }
 
 impl Authorities {
+    /// The next CA is not trusted before its key is here. So a rotation waits until the whole Raft group has that key.
     pub(crate) fn unseal(record: &CaRecord, seal: &SealKey) -> Result<Authorities, CaError> {
+        let next = record.next.clone().filter(|next| key_of(next, seal).is_some());
         Ok(Authorities {
             current: unseal(&record.current, seal)?,
             previous: record.previous.first().map(|key| unseal(key, seal)).transpose()?,
-            bundle: bundle(record),
+            bundle: bundle(&CaRecord { next, ..record.clone() }),
         })
     }
 
@@ -65,6 +67,7 @@ pub(crate) fn first_record(authority: &Authority, seal: &SealKey) -> Result<CaRe
         next: None,
         previous: Vec::new(),
         phase: CaPhase::Stable,
+        exposed: None,
         other: Other::new(),
     })
 }
@@ -80,6 +83,19 @@ fn unseal(key: &CaKey, seal: &SealKey) -> Result<Authority, CaError> {
     let text = String::from_utf8(seal.open(&seal_purpose(&fingerprint), &key.sealed_key)?);
     let text = text.map_err(|_| CaError::Damaged("the private key is not PEM".to_owned()))?;
     Authority::from_pem(Pem { certificate: key.certificate.clone(), key: text }).map_err(CaError::Damaged)
+}
+
+/// The one of these keys that decrypts a CA.
+pub(crate) fn key_of(authority: &CaKey, seal: &SealKey) -> Option<SealKey> {
+    seal.each().find(|key| unseal(authority, key).is_ok())
+}
+
+/// Whether these keys decrypt all CAs of the record.
+pub(crate) fn opens_all(record: &CaRecord, seal: &SealKey) -> bool {
+    std::iter::once(&record.current)
+        .chain(&record.next)
+        .chain(&record.previous)
+        .all(|key| unseal(key, seal).is_ok())
 }
 
 /// Contains the fingerprint, so that a key cannot be decrypted for another certificate.

@@ -18,9 +18,9 @@ use time::OffsetDateTime;
 
 use crate::clock;
 use crate::pki::authority::Authority;
-use crate::pki::ca_record::{Authorities, CaError, bundle, bundle_hash, sealed};
+use crate::pki::ca_record::{Authorities, CaError, bundle, bundle_hash, key_of, sealed};
 use crate::pki::certificate::Certificate;
-use crate::pki::seal::SealKey;
+use crate::pki::seal::{SealError, SealKey};
 use crate::records::{CaPhase, CaRecord, MemberRecord};
 
 /// Why a rotation cannot begin or finish.
@@ -39,13 +39,15 @@ pub enum RotationError {
         .0.join(", ")
     )]
     Waiting(Vec<String>),
+    #[error("cannot store a new seal key: {0}")]
+    Seal(String),
     #[error("no rotation is in progress")]
     NotRotating,
     #[error(transparent)]
     Ca(#[from] CaError),
 }
 
-/// Begins a rotation. Returns the unchanged record if a rotation is in progress.
+/// Begins a rotation; the newest key in `seal` encrypts the next CA. Returns the unchanged record if a rotation is in progress.
 pub fn begin(
     record: &CaRecord,
     cluster_id: &str,
@@ -63,6 +65,16 @@ pub fn begin(
     }
 }
 
+/// Whether a stolen host may have the key of the newest CA.
+pub fn is_exposed(record: &CaRecord) -> bool {
+    record.exposed >= Some(newest_generation(record))
+}
+
+/// Includes the CA that a rotation distributes.
+pub(crate) fn newest_generation(record: &CaRecord) -> u64 {
+    record.generation + u64::from(record.next.is_some())
+}
+
 /// The record with a new certificate for the same CA, if the old one is not valid at `now`. Older versions took its dates from a
 /// clock that may have been wrong. Tokens and issued certificates stay valid.
 pub(crate) fn extend(
@@ -75,7 +87,9 @@ pub(crate) fn extend(
         return Ok(None);
     }
     let extended = Authorities::unseal(record, seal)?.current.extended(now)?;
-    Ok(Some(CaRecord { current: sealed(&extended, seal)?, ..record.clone() }))
+    // Other members may lack the newest key of this one.
+    let seal = key_of(&record.current, seal).ok_or(SealError::Undecryptable)?;
+    Ok(Some(CaRecord { current: sealed(&extended, &seal)?, ..record.clone() }))
 }
 
 /// The members that have not completed the current step; in a stable cluster, those for which [`finish`] waits.
@@ -102,7 +116,7 @@ pub fn advance(record: &CaRecord, members: &[MemberRecord], force: bool) -> Opti
             next: None,
             previous: std::iter::once(&record.current).chain(&record.previous).cloned().collect(),
             phase: CaPhase::Issuing,
-            other: record.other.clone(),
+            ..record.clone()
         }),
         // Without a next CA the record is damaged, and the rotation ends.
         (CaPhase::Distributing, None) | (CaPhase::Issuing, _) => {

@@ -5,6 +5,7 @@
 
 use std::net::IpAddr;
 
+use appliance_consensus::transport::RESTRICTED_GROUP;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use sha2::{Digest, Sha256};
@@ -12,6 +13,7 @@ use time::OffsetDateTime;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
+use crate::access::caller::Anchor;
 use crate::access::token::hex;
 use crate::address::Host;
 
@@ -32,6 +34,10 @@ pub struct Certificate {
     pub uris: Vec<String>,
     /// The first common name.
     pub common_name: String,
+    /// Whether it belongs to a restricted node.
+    pub is_restricted: bool,
+    /// For a client certificate: how it is revoked.
+    pub anchor: Anchor,
     /// The key identifier of the issuer.
     issuer_key: Option<Vec<u8>>,
     /// The key identifier of this certificate.
@@ -64,6 +70,13 @@ impl Certificate {
             hosts: Vec::new(),
             uris: Vec::new(),
             common_name: names().find_map(|name| name.as_str().ok()).unwrap_or_default().to_owned(),
+            is_restricted: read
+                .subject()
+                .iter_organization()
+                .any(|group| group.as_str() == Ok(RESTRICTED_GROUP)),
+            anchor: Anchor::from_unit(
+                read.subject().iter_organizational_unit().find_map(|unit| unit.as_str().ok()),
+            ),
             issuer_key: None,
             subject_key: None,
         };

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use appliance_storage::Compare;
 use time::{Duration, OffsetDateTime};
 
-use crate::access::role::Role;
 use crate::pki::authority::{ADMIN_GROUP, Authority, IssueError, Profile};
 use crate::pki::ca_record::{Authorities, CaError};
 use crate::pki::certificate::Certificate;
@@ -95,11 +94,13 @@ impl Issuer {
         };
         let certificate = issue(&current)?;
         let admin_uri = subject.admin_uri();
-        let admin = Profile::Client { user: ADMIN_USER, group: ADMIN_GROUP, member_uri: Some(&admin_uri) };
+        let (anchor, is_trusted) = (&subject.rights.admin_anchor(), !subject.rights.is_restricted);
+        let admin =
+            Profile::Client { user: ADMIN_USER, group: ADMIN_GROUP, member_uri: Some(&admin_uri), anchor };
         let issue_admin = |request| current.issue_for_request(&admin, request, ADMIN_LIFETIME, now);
         Ok(IssuedNode {
-            api: previous.as_ref().map(issue).transpose()?,
-            admin: requests.admin.map(issue_admin).transpose()?,
+            api: previous.as_ref().filter(|_| is_trusted).map(issue).transpose()?,
+            admin: requests.admin.filter(|_| is_trusted).map(issue_admin).transpose()?,
             read: Certificate::from_pem(&certificate).map_err(CaError::from)?,
             certificate,
             bundle: bundle.concat(),
@@ -110,18 +111,17 @@ impl Issuer {
     /// Issues the certificate for the request of a client. Without a request, also creates the private key.
     pub async fn issue_client(
         &self,
-        user: &str,
-        role: &Role,
+        profile: &Profile<'_>,
         lifetime: Duration,
         request: Option<&str>,
         now: OffsetDateTime,
     ) -> Result<IssuedClient, IssuerError> {
         let (authorities, _) = self.authorities().await?;
-        let profile = Profile::Client { user, group: role.group(), member_uri: None };
+
         let (certificate, key) = match request {
-            Some(request) => (authorities.current.issue_for_request(&profile, request, lifetime, now)?, None),
+            Some(request) => (authorities.current.issue_for_request(profile, request, lifetime, now)?, None),
             None => {
-                let pem = authorities.current.issue(&profile, lifetime, now)?;
+                let pem = authorities.current.issue(profile, lifetime, now)?;
                 (pem.certificate, Some(pem.key))
             }
         };

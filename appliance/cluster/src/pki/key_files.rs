@@ -5,8 +5,8 @@
 //! | `ca.crt` | the certificates of all trusted certificate authorities (CAs) |
 //! | `node.crt`, `node.key` | the node's certificate and private key |
 //! | `api.crt` | during a rotation: the certificate for clients, with the same private key |
-//! | `admin.crt`, `admin.key` | the administrator's certificate and private key, as in `admin.kubeconfig` |
-//! | `seal.key` | decrypts the private key of the CA in the store; only on the members of the Raft group |
+//! | `admin.crt`, `admin.key` | the administrator's certificate and private key, as in `admin.kubeconfig`; not on a restricted host |
+//! | `seal.key` | decrypts the private key of the CA in the store, one line for each CA; only on the members of the Raft group |
 //! | `ca.key`, `server.*` | written by older versions; read once, then removed |
 //!
 //! After a crash, a certificate may not belong to its private key. [`crate::pki::renewal`] then replaces the
@@ -76,6 +76,9 @@ impl KeyFiles {
         if let Some(admin) = &keys.admin {
             self.write("admin.key", &admin.key)?;
             self.write("admin.crt", &admin.certificate)?;
+        } else {
+            files::remove(&self.path("admin.key"))?;
+            files::remove(&self.path("admin.crt"))?;
         }
         Ok(())
     }

@@ -29,7 +29,7 @@ use crate::pki::authority::{Authority, IssueError};
 use crate::pki::ca_record::{self, Authorities, CaError};
 use crate::pki::certificate::Certificate;
 use crate::pki::key_files::{KeyFiles, KeyFilesError};
-use crate::pki::node_keys::{NodeKeys, NodeSubject};
+use crate::pki::node_keys::{NodeKeys, NodeSubject, Rights};
 use crate::pki::renewal;
 use crate::pki::seal::{SealError, SealKey};
 use crate::pki::tls::{self, TlsError};
@@ -74,6 +74,8 @@ pub struct KeyringOptions<'a> {
     pub data_dir: &'a Path,
     pub cluster_id: &'a str,
     pub subject: NodeSubject,
+    /// From this member's record, if it has received that.
+    pub rights: Option<Rights>,
     /// Whether the cluster has a CA already.
     pub formed: bool,
     /// Whether this node joined an existing cluster.
@@ -115,9 +117,10 @@ impl Keyring {
         record: Option<&Versioned<CaRecord>>,
         now: OffsetDateTime,
     ) -> Result<Keyring, KeyringError> {
-        let KeyringOptions { data_dir, cluster_id, subject, formed, joined, server } = options;
+        let KeyringOptions { data_dir, cluster_id, mut subject, rights, formed, joined, server } = options;
         let files = KeyFiles::open(data_dir)?;
         let old = files.load()?;
+        subject.rights = rights.or(old.as_ref().map(NodeKeys::rights)).unwrap_or_default();
         let old_authority = if record.is_none() { load_old_authority(&files)? } else { None };
         // The cluster has a CA in its store, even if this node has not received it yet.
         let has_stored_authority = (formed || joined) && old_authority.is_none();
@@ -130,7 +133,11 @@ impl Keyring {
             }
             seal => seal,
         };
-        let authorities = record.map(|record| authorities(&record.value, seal.as_ref()));
+        let authorities = record.map(|record| match authorities(&record.value, seal.as_ref()) {
+            // The node may have missed a rotation. It asks the Raft group for the key after its start.
+            Err(CaError::Sealed(_)) if formed => Authorities::without_keys(&record.value),
+            authorities => authorities,
+        });
         let (keys, new_authority) = match authorities {
             Some(Ok(authorities)) => match (renew_at_start(old.as_ref(), &authorities, &subject, now), old) {
                 // Another member issues the new certificate after the start.
@@ -188,20 +195,35 @@ impl Keyring {
         *self.server.lock().unwrap_or_else(PoisonError::into_inner) = server;
     }
 
+    /// Sets the rights in this node's certificates. The next renewal notices the change.
+    pub(crate) fn set_rights(&self, rights: Rights) {
+        self.subject.lock().unwrap_or_else(PoisonError::into_inner).rights = rights;
+    }
+
     /// The seal key, or `None` on a replica.
     pub fn seal(&self) -> Option<SealKey> {
         self.seal.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Stores the seal key when this node enters the Raft group, and deletes it when the node leaves the group.
-    pub(crate) fn set_seal(&self, seal: Option<SealKey>) -> Result<(), KeyringError> {
+    /// Stores the keys of `added` too, and returns all keys.
+    pub(crate) fn add_seal(&self, added: &SealKey) -> Result<SealKey, KeyringError> {
+        let all = self.change_seal(|old| Some(old.map_or_else(|| added.clone(), |old| old.with(added))))?;
+        Ok(all.unwrap_or_else(|| added.clone()))
+    }
+
+    /// Changes the seal keys, first on disk. `None` deletes them.
+    pub(crate) fn change_seal(
+        &self,
+        change: impl FnOnce(Option<&SealKey>) -> Option<SealKey>,
+    ) -> Result<Option<SealKey>, KeyringError> {
         let mut current = self.seal.lock().unwrap_or_else(PoisonError::into_inner);
+        let seal = change(current.as_ref());
         match &seal {
             Some(seal) => self.files.save_seal(seal)?,
             None => self.files.remove_seal()?,
         }
-        *current = seal;
-        Ok(())
+        current.clone_from(&seal);
+        Ok(seal)
     }
 
     /// Uses keys that another member has issued.
@@ -212,6 +234,11 @@ impl Keyring {
         self.api_tls.send_replace(api);
         self.peer_tls.send_replace(peers);
         self.write_kubeconfig()
+    }
+
+    /// The URI in the certificate of this node's `admin.kubeconfig`.
+    pub fn admin_uri(&self) -> String {
+        self.subject.lock().unwrap_or_else(PoisonError::into_inner).admin_uri()
     }
 
     /// The path of the administrator's kubeconfig.
@@ -311,7 +338,7 @@ impl Keyring {
 
     fn write_kubeconfig(&self) -> Result<(), KeyringError> {
         let keys = self.keys.borrow().clone();
-        let Some(admin) = &keys.admin else { return Ok(()) };
+        let Some(admin) = &keys.admin else { return Ok(files::remove(&self.kubeconfig).map(drop)?) };
         let credentials = NewCredentials::Certificate { certificate: &admin.certificate, key: &admin.key };
         let server = self.server.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let text = write_kubeconfig("admin", &[&server], &keys.bundle.concat(), &credentials);

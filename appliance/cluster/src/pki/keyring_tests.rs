@@ -32,6 +32,7 @@ fn open_store(directory: &Path) -> Store {
 
 fn options(directory: &Path, formed: bool) -> KeyringOptions<'_> {
     KeyringOptions {
+        rights: None,
         data_dir: directory,
         cluster_id: "c0ffee",
         subject: NodeSubject::new(0xc0ffee, 1, "n1", &["10.0.0.1".parse().expect("host")]),

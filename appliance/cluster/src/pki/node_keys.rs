@@ -3,10 +3,12 @@
 use appliance_consensus::transport::member_uri;
 use time::OffsetDateTime;
 
+use crate::access::caller::Anchor;
 use crate::address::Host;
 use crate::pki::authority::{COMMON_SERVER_NAME, Pem, Profile};
 use crate::pki::ca_record::bundle_hash;
 use crate::pki::certificate::Certificate;
+use crate::records::MemberRecord;
 
 /// The names in the certificates of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,12 +19,37 @@ pub struct NodeSubject {
     pub hosts: Vec<Host>,
     /// `appliance://<cluster>/<member>`
     pub uri: String,
+    pub rights: Rights,
+}
+
+/// What the record of a member decides about its certificates.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Rights {
+    pub is_restricted: bool,
+    pub admin_generation: u32,
+}
+
+impl From<&MemberRecord> for Rights {
+    fn from(record: &MemberRecord) -> Rights {
+        Rights { is_restricted: record.restricted, admin_generation: record.admin_generation }
+    }
+}
+
+impl Rights {
+    pub(crate) fn admin_anchor(self) -> Anchor {
+        Anchor::Member { generation: self.admin_generation }
+    }
 }
 
 impl NodeSubject {
     /// `addresses` are the advertised addresses. Names that every node has are added.
     pub fn new(cluster: u128, member: u64, name: &str, addresses: &[Host]) -> NodeSubject {
-        NodeSubject { name: name.to_owned(), hosts: hosts(name, addresses), uri: member_uri(cluster, member) }
+        NodeSubject {
+            name: name.to_owned(),
+            hosts: hosts(name, addresses),
+            uri: member_uri(cluster, member),
+            rights: Rights::default(),
+        }
     }
 
     /// Replaces the advertised addresses.
@@ -31,7 +58,10 @@ impl NodeSubject {
     }
 
     pub fn profile(&self) -> Profile<'_> {
-        Profile::Node { name: &self.name, hosts: &self.hosts, uri: &self.uri }
+        match self.rights.is_restricted {
+            true => Profile::Restricted { name: &self.name, uri: &self.uri },
+            false => Profile::Node { name: &self.name, hosts: &self.hosts, uri: &self.uri },
+        }
     }
 
     /// `appliance://<cluster>/admin-of/<member>`, for the certificate in `admin.kubeconfig`.
@@ -66,7 +96,7 @@ pub struct NodeKeys {
     pub node: Pem,
     /// During a rotation, the certificate for clients: from the previous CA, for the same private key.
     pub api: Option<String>,
-    /// For `admin.kubeconfig`. A node that has just joined has none until it has received the cluster's records.
+    /// For `admin.kubeconfig`. A restricted node has none, and a new one may have none until it has received the cluster's records.
     pub admin: Option<Pem>,
 }
 
@@ -83,6 +113,18 @@ pub struct KeySummary {
 }
 
 impl NodeKeys {
+    /// The rights for which the certificates were issued.
+    pub fn rights(&self) -> Rights {
+        let admin = self.admin.as_ref().and_then(|admin| Certificate::from_pem(&admin.certificate).ok());
+        Rights {
+            is_restricted: Certificate::from_pem(&self.node.certificate).is_ok_and(|read| read.is_restricted),
+            admin_generation: match admin.map(|admin| admin.anchor) {
+                Some(Anchor::Member { generation }) => generation,
+                _ => 0,
+            },
+        }
+    }
+
     /// The certificate for clients.
     pub(crate) fn api_certificate(&self) -> &str {
         self.api.as_deref().unwrap_or(&self.node.certificate)

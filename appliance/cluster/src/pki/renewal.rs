@@ -39,7 +39,15 @@ pub(crate) fn renew(
     let mut renewal = Renewal { old, authorities, subject, lifetime, now, reasons: Vec::new() };
     let node = renewal.node()?;
     let api = renewal.api(&node)?;
-    let admin = Some(renewal.admin()?);
+    let admin = if subject.rights.is_restricted {
+        let reason = old
+            .and_then(|old| old.admin.as_ref())
+            .map(|_| "removed, because the host is restricted".to_owned());
+        renewal.add_reason("the administrator's certificate", reason);
+        None
+    } else {
+        Some(renewal.admin()?)
+    };
     let bundle = renewal.bundle();
     Ok((NodeKeys { bundle, node, api, admin }, renewal.reasons))
 }
@@ -86,7 +94,7 @@ impl Renewal<'_> {
     fn api(&mut self, node: &Pem) -> Result<Option<String>, IssueError> {
         let Renewal { old, authorities, subject, .. } = *self;
         let old_api = old.and_then(|old| old.api.as_ref());
-        let Some(previous) = &authorities.previous else {
+        let Some(previous) = authorities.previous.as_ref().filter(|_| !subject.rights.is_restricted) else {
             let reason = old_api.map(|_| "removed, because the rotation is finished".to_owned());
             self.add_reason("the certificate of the previous CA", reason);
             return Ok(None);
@@ -105,17 +113,21 @@ impl Renewal<'_> {
 
     fn admin(&mut self) -> Result<Pem, IssueError> {
         let Renewal { old, authorities, subject, now, .. } = *self;
+        let is_revoked =
+            old.is_some_and(|old| old.rights().admin_generation != subject.rights.admin_generation);
         let (old, uri) = (old.and_then(|old| old.admin.as_ref()), subject.admin_uri());
         let reason = old.map_or_else(missing, |old| {
             due(old, &authorities.current, ADMIN_LIFETIME, Duration::ZERO, now)
                 // Certificates of older versions contain no member id, and a reseeded member has a new id.
                 .or_else(|| check_uri(&old.certificate, &uri))
+                .or_else(|| is_revoked.then(|| "it is revoked".to_owned()))
         });
         match (self.add_reason("the administrator's certificate", reason), old) {
             (false, Some(old)) => Ok(old.clone()),
             _ => {
+                let anchor = &subject.rights.admin_anchor();
                 let profile =
-                    Profile::Client { user: ADMIN_USER, group: ADMIN_GROUP, member_uri: Some(&uri) };
+                    Profile::Client { user: ADMIN_USER, group: ADMIN_GROUP, member_uri: Some(&uri), anchor };
                 authorities.current.issue(&profile, ADMIN_LIFETIME, now)
             }
         }
@@ -138,7 +150,7 @@ impl Renewal<'_> {
     fn check_node(&self, pem: &Pem, authority: &Authority) -> Option<String> {
         due(pem, authority, self.lifetime, early_renewal(self.subject), self.now)
             .or_else(|| check_uri(&pem.certificate, &self.subject.uri))
-            .or_else(|| check_hosts(&pem.certificate, &self.subject.hosts))
+            .or_else(|| check_names(&pem.certificate, self.subject))
     }
 }
 
@@ -187,14 +199,17 @@ fn check_uri(certificate: &str, uri: &str) -> Option<String> {
     (certificate.uris != [uri]).then(|| "it does not contain the member id".to_owned())
 }
 
-fn check_hosts(certificate: &str, hosts: &[Host]) -> Option<String> {
+fn check_names(certificate: &str, subject: &NodeSubject) -> Option<String> {
     let certificate = Certificate::from_pem(certificate).ok()?;
+    if certificate.is_restricted != subject.rights.is_restricted {
+        return Some("the rights of the host changed".to_owned());
+    }
     let sorted = |hosts: &[Host]| {
         let mut texts: Vec<String> = hosts.iter().map(Host::to_string).collect();
         texts.sort();
         texts
     };
-    let changed = sorted(&certificate.hosts) != sorted(hosts);
+    let changed = !certificate.is_restricted && sorted(&certificate.hosts) != sorted(&subject.hosts);
     changed.then(|| "the node's names or addresses changed".to_owned())
 }
 
@@ -295,7 +310,12 @@ mod tests {
     fn admin_certificate_without_a_member_is_replaced() {
         let (cluster, subject) = (Cluster::new(), subject("10.0.0.1"));
         let (keys, _) = cluster.renew(None, &subject, NOW);
-        let profile = Profile::Client { user: ADMIN_USER, group: ADMIN_GROUP, member_uri: None };
+        let profile = Profile::Client {
+            anchor: &crate::access::caller::Anchor::FIRST,
+            user: ADMIN_USER,
+            group: ADMIN_GROUP,
+            member_uri: None,
+        };
         let old = cluster.authorities().current.issue(&profile, ADMIN_LIFETIME, NOW).expect("issued");
         let old = NodeKeys { admin: Some(old), ..keys.clone() };
         let (renewed, reasons) = cluster.renew(Some(&old), &subject, NOW);

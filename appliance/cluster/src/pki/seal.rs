@@ -3,6 +3,8 @@
 //! The content of the store is also in snapshots and on the network, so the store has the private key only in encrypted
 //! form. The seal key is on the disks of the voters and learners (`pki/seal.key`). A node receives it when it enters the Raft
 //! group, and deletes it when it leaves the group. A stolen replica cannot issue certificates.
+//!
+//! Each rotation adds a key, so a stolen one does not decrypt the next CA. Until the rotation is finished, a member has both.
 
 use std::fmt;
 
@@ -13,9 +15,9 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 /// The key size of ChaCha20-Poly1305.
 const KEY_BYTES: usize = 32;
 
-/// The seal key.
+/// The seal keys of a member, the newest first. There is at least one.
 #[derive(Clone, PartialEq, Eq)]
-pub struct SealKey([u8; KEY_BYTES]);
+pub struct SealKey(Vec<[u8; KEY_BYTES]>);
 
 /// Does not print the key.
 impl fmt::Debug for SealKey {
@@ -39,26 +41,44 @@ impl SealKey {
     pub fn generate() -> Result<SealKey, SealError> {
         let mut bytes = [0; KEY_BYTES];
         getrandom::fill(&mut bytes).map_err(|_| SealError::NoRandomness)?;
-        Ok(SealKey(bytes))
+        Ok(SealKey(vec![bytes]))
     }
 
+    /// One line for each key.
     pub(crate) fn to_base64(&self) -> String {
-        STANDARD.encode(self.0)
+        self.0.iter().map(|key| STANDARD.encode(key)).collect::<Vec<_>>().join("\n")
     }
 
     pub(crate) fn from_base64(text: &str) -> Result<SealKey, SealError> {
-        let bytes = STANDARD.decode(text.trim()).map_err(|_| SealError::NoKey)?;
-        Ok(SealKey(bytes.try_into().map_err(|_| SealError::NoKey)?))
+        let lines = text.trim_start_matches('\u{feff}').split_whitespace();
+        let keys: Option<Vec<_>> = lines.map(|line| STANDARD.decode(line).ok()?.try_into().ok()).collect();
+        keys.filter(|keys| !keys.is_empty()).map(SealKey).ok_or(SealError::NoKey)
     }
 
-    /// Encrypts `plain`. Only [`SealKey::open`] with the same `purpose` decrypts it.
+    /// These keys, after those of `newer` that are not among them.
+    pub(crate) fn with(&self, newer: &SealKey) -> SealKey {
+        SealKey(newer.0.iter().filter(|key| !self.0.contains(key)).chain(&self.0).copied().collect())
+    }
+
+    /// Each key by itself.
+    pub(crate) fn each(&self) -> impl Iterator<Item = SealKey> {
+        self.0.iter().map(|key| SealKey(vec![*key]))
+    }
+
+    /// Without the keys that are older than `last`.
+    pub(crate) fn until(&self, last: &SealKey) -> SealKey {
+        let end = self.each().position(|key| key == *last).map_or(self.0.len(), |position| position + 1);
+        SealKey(self.0[..end].to_vec())
+    }
+
+    /// Encrypts `plain` with the newest key. Only [`SealKey::open`] with the same `purpose` decrypts it.
     ///
     /// The result begins with the random nonce. A cluster encrypts only a few keys, so nonces do not repeat.
     pub fn seal(&self, purpose: &[u8], plain: &[u8]) -> Result<String, SealError> {
         let mut nonce = [0; NONCE_LEN];
         getrandom::fill(&mut nonce).map_err(|_| SealError::NoRandomness)?;
         let mut sealed = plain.to_vec();
-        self.cipher()?
+        cipher(self.0.first().ok_or(SealError::NoKey)?)?
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(purpose), &mut sealed)
             .map_err(|_| SealError::Undecryptable)?;
         Ok(STANDARD.encode([&nonce[..], &sealed].concat()))
@@ -68,17 +88,16 @@ impl SealKey {
     pub fn open(&self, purpose: &[u8], sealed: &str) -> Result<Vec<u8>, SealError> {
         let bytes = STANDARD.decode(sealed).map_err(|_| SealError::Undecryptable)?;
         let (nonce, sealed) = bytes.split_first_chunk::<NONCE_LEN>().ok_or(SealError::Undecryptable)?;
-        let mut sealed = sealed.to_vec();
-        let plain = self
-            .cipher()?
-            .open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(purpose), &mut sealed)
-            .map_err(|_| SealError::Undecryptable)?;
-        Ok(plain.to_vec())
+        let open = |key| {
+            let (nonce, mut sealed) = (Nonce::assume_unique_for_key(*nonce), sealed.to_vec());
+            Some(cipher(key).ok()?.open_in_place(nonce, Aad::from(purpose), &mut sealed).ok()?.to_vec())
+        };
+        self.0.iter().find_map(open).ok_or(SealError::Undecryptable)
     }
+}
 
-    fn cipher(&self) -> Result<LessSafeKey, SealError> {
-        Ok(LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, &self.0).map_err(|_| SealError::NoKey)?))
-    }
+fn cipher(key: &[u8; KEY_BYTES]) -> Result<LessSafeKey, SealError> {
+    Ok(LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, key).map_err(|_| SealError::NoKey)?))
 }
 
 #[cfg(test)]

@@ -1,15 +1,53 @@
-//! The author of writes that the node itself makes, and the clock for their time.
+//! The author of writes that the node itself makes, the source of each author, and the clock for their time.
 //!
 //! The time is read before a command is proposed, so that all members store the same.
 
 use appliance_storage::{AUTHOR_FIELD_BYTES_MAX, Author};
 use time::OffsetDateTime;
 
+use crate::records::MemberId;
+
+/// Where the rights of an author come from. The source of a revision has it after the address, because the format of an author
+/// is fixed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Provenance {
+    /// The node whose socket or files were used.
+    pub host: Option<String>,
+    /// The id of the certificate or bearer token.
+    pub credential: Option<String>,
+    /// The member on that host, or the one with whose rights the credential was created.
+    pub origin: Option<MemberId>,
+}
+
+impl Provenance {
+    pub fn of_member(id: MemberId, name: &str) -> Provenance {
+        Provenance { host: Some(name.to_owned()), credential: None, origin: Some(id) }
+    }
+
+    /// For example `unix:0 host=node1 origin=0123456789abcdef`.
+    pub fn to_source(&self, address: &str) -> String {
+        let origin = self.origin.map(|id| id.to_string());
+        let fields = [("host", &self.host), ("credential", &self.credential), ("origin", &origin)];
+        let fields =
+            fields.into_iter().filter_map(|(name, value)| Some(format!(" {name}={}", value.as_ref()?)));
+        std::iter::once(address.to_owned()).chain(fields).collect()
+    }
+
+    /// Splits a source into its address and the rest. Older versions stored only the address.
+    pub fn from_source(source: &str) -> (&str, Provenance) {
+        let field =
+            |name: &str| source.split(' ').find_map(|word| word.strip_prefix(name)).map(str::to_owned);
+        let origin = field("origin=").and_then(|id| id.parse().ok());
+        let address = source.split(' ').next().unwrap_or_default();
+        (address, Provenance { host: field("host="), credential: field("credential="), origin })
+    }
+}
+
 /// This node, with the user name of its certificate.
 pub fn node(name: &str, reason: &str) -> Author {
     Author {
         name: format!("system:node:{name}"),
-        source: "local".to_owned(),
+        source: Provenance { host: Some(name.to_owned()), ..Provenance::default() }.to_source("local"),
         reason: shortened(reason),
         time: now_ms(),
         request: None,

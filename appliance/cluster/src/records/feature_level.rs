@@ -18,7 +18,7 @@ use crate::records::{self, MEMBERS, MemberRecord, Other};
 
 /// The level that this version supports. Increase it, and add an entry to [`FEATURES`], when older versions must not
 /// ignore something new, such as a field below `spec`.
-const SUPPORTED: u32 = 7;
+const SUPPORTED: u32 = 8;
 
 /// From this level on, many objects can be written in one revision.
 pub const BULK_WRITES: u32 = 3;
@@ -32,6 +32,9 @@ pub const REPLICAS: u32 = 2;
 /// From this level on, each object can have the full size, changes of large objects are deltas, and the history has a limit in
 /// bytes.
 pub const LARGE_VALUES: u32 = 7;
+
+/// From this level on, hosts can be restricted, client certificates can be revoked, and each CA has its own seal key.
+pub const RESTRICTIONS: u32 = 8;
 
 /// What members below a level cannot enforce completely. The last entry is for tests.
 const FEATURES: &[Feature] = &[
@@ -62,6 +65,11 @@ const FEATURES: &[Feature] = &[
         level: LARGE_VALUES,
         name: "spec.historyLimitMiB",
         used_by: |object| matches!(object, AnyResource::SafetySettings(settings) if settings.spec.history_limit_mib.is_some()),
+    },
+    Feature {
+        level: RESTRICTIONS,
+        name: "a ClusterAccess",
+        used_by: |object| object.kind() == Kind::ClusterAccess,
     },
     Feature { level: SUPPORTED + 1, name: "an annotation for tests", used_by: faults::uses_newer_feature },
 ];
@@ -102,7 +110,8 @@ pub(crate) fn oldest_protocol(level: u32) -> u32 {
         0 => transport::PROTOCOL_OLDEST,
         1 => records::PROTOCOL_WITH_LEVELS,
         2..LARGE_VALUES => records::PROTOCOL_WITH_REPLICAS,
-        _ => records::PROTOCOL_WITH_LARGE_VALUES,
+        LARGE_VALUES => records::PROTOCOL_WITH_LARGE_VALUES,
+        _ => records::PROTOCOL_WITH_RESTRICTIONS,
     }
 }
 

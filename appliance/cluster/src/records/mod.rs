@@ -4,6 +4,7 @@
 //! `other` and written back, so that a rolling upgrade loses nothing that a newer version added. Records contain
 //! no secrets: tokens are hashed, and the authority's private key is encrypted.
 
+pub mod audit;
 pub mod author;
 pub mod feature_level;
 pub mod proposal;
@@ -12,7 +13,7 @@ pub mod reported_addresses;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
 use appliance_resources::nat::NatRule;
@@ -33,10 +34,16 @@ pub(crate) const NAMES: &str = "/appliance/v1/names/";
 /// [`RemovedRecord`], by member id. Never deleted, because a member id must not be used again.
 pub const REMOVED: &str = "/appliance/v1/removed/";
 
+/// The [`MemberRecord`] of a host that has not returned after a recovery, by member id. It is no member until it joins again.
+pub const ABSENT: &str = "/appliance/v1/absent/";
+
+/// The last administrative action; see [`self::audit`].
+pub const AUDIT: &str = "/appliance/v1/audit";
+
 /// [`TokenRecord`], by token id.
 pub const TOKENS: &str = "/appliance/v1/tokens/";
 
-/// [`CredentialRecord`], by token id.
+/// [`CredentialRecord`], by id.
 pub const CREDENTIALS: &str = "/appliance/v1/credentials/";
 
 /// [`AddressRecord`](self::reported_addresses::AddressRecord), by node name.
@@ -74,6 +81,9 @@ pub(crate) const PROTOCOL_WITH_REPLICAS: u32 = 3;
 
 /// Members that speak an older protocol cannot apply a [`Write`](appliance_storage::Command::Write).
 pub(crate) const PROTOCOL_WITH_LARGE_VALUES: u32 = 4;
+
+/// Members that speak an older protocol accept every write of a restricted host.
+pub(crate) const PROTOCOL_WITH_RESTRICTIONS: u32 = 5;
 
 /// Fields of newer versions.
 pub type Other = BTreeMap<String, serde_json::Value>;
@@ -129,7 +139,7 @@ impl<'de> Deserialize<'de> for MemberId {
     }
 }
 
-/// A member. The member itself keeps the record up to date.
+/// A member. The member itself keeps a part of the record up to date: see [`MemberRecord::with_report`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberRecord {
@@ -180,6 +190,30 @@ pub struct MemberRecord {
     /// It is being removed. The leader finishes an interrupted removal.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leaving: bool,
+    /// It may only follow the cluster and report about itself.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restricted: bool,
+    /// Its host has never had the seal key. Older versions did not record that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keyless: bool,
+    /// Its host has never had the certificates of a server or an administrator.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub always_restricted: bool,
+    /// The id of the token with which its host has joined.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+    /// The member with whose credentials its join token was created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<MemberId>,
+    /// How often the certificate in its `admin.kubeconfig` was revoked. Only a certificate with this number is valid.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub admin_generation: u32,
+    /// The addresses from which its connections have come, the newest first. Other members write them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub seen: Vec<IpAddr>,
+    /// Its host has a public address.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub public: bool,
     #[serde(flatten)]
     pub other: Other,
 }
@@ -193,7 +227,46 @@ impl MemberRecord {
 
     /// Whether the leader may add the member to the Raft group by itself.
     pub(crate) fn may_vote(&self) -> bool {
-        !self.demoted && !self.replica_only && !self.leaving
+        !self.demoted && !self.stays_replica() && !self.leaving
+    }
+
+    /// Whether the member must not be in the Raft group.
+    pub(crate) fn stays_replica(&self) -> bool {
+        self.replica_only || self.restricted
+    }
+
+    /// This record with what a member may say about itself in `report`. The cluster decides about all other fields.
+    pub(crate) fn with_report(self, report: MemberRecord) -> MemberRecord {
+        MemberRecord {
+            peer: report.peer,
+            api: report.api,
+            resolved: report.resolved,
+            key: report.key,
+            version: report.version,
+            protocol: report.protocol,
+            certificate_expires: report.certificate_expires,
+            trusts: report.trusts,
+            issuer: report.issuer,
+            feature_level: report.feature_level,
+            replica_only: report.replica_only,
+            site: report.site,
+            hardware: report.hardware,
+            disk_low: report.disk_low,
+            public: report.public,
+            ..self
+        }
+    }
+
+    /// Where others connect to the member, also by a name.
+    pub fn socket_addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        self.peer.iter().chain(&self.api).flat_map(|text| match text.parse() {
+            Ok(address) => vec![address],
+            Err(_) => self
+                .resolved
+                .iter()
+                .filter_map(|address| Some(SocketAddr::new(*address, port_of(text)?)))
+                .collect(),
+        })
     }
 
     /// A record without addresses and certificate.
@@ -218,9 +291,26 @@ impl MemberRecord {
             hardware: String::new(),
             disk_low: false,
             leaving: false,
+            restricted: false,
+            keyless: false,
+            always_restricted: false,
+            token: None,
+            origin: None,
+            admin_generation: 0,
+            seen: Vec::new(),
+            public: false,
             other: Other::new(),
         }
     }
+}
+
+/// The port in `host:port`.
+pub fn port_of(address: &str) -> Option<u16> {
+    address.rsplit_once(':')?.1.parse().ok()
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 /// The DNAT rules of the other tables on a host. Only traces and tests use them.
@@ -245,6 +335,23 @@ pub struct RemovedRecord {
     /// The member that replaced it on the same host. `None`: the host was removed from the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub successor: Option<MemberId>,
+    /// The member that has joined with its name while it was absent. That may be the same host, but its certificates do not follow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namesake: Option<MemberId>,
+    /// An administrator has reported it as stolen.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stolen: bool,
+    /// As in the member's record, like the following fields.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub always_restricted: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keyless: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<MemberId>,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub admin_generation: u32,
     #[serde(flatten)]
     pub other: Other,
 }
@@ -257,7 +364,27 @@ impl RemovedRecord {
             at: whole_seconds(at),
             by: by.into(),
             successor: None,
+            namesake: None,
+            stolen: false,
+            always_restricted: false,
+            token: None,
+            keyless: false,
+            origin: None,
+            admin_generation: 0,
             other: Other::new(),
+        }
+    }
+
+    /// The same for a member with a record.
+    pub fn of(member: &MemberRecord, by: impl Into<String>, at: OffsetDateTime) -> RemovedRecord {
+        let MemberRecord { keyless, always_restricted, origin, admin_generation, .. } = *member;
+        RemovedRecord {
+            token: member.token.clone(),
+            always_restricted,
+            keyless,
+            origin,
+            admin_generation,
+            ..RemovedRecord::new(&member.name, by, at)
         }
     }
 }
@@ -285,17 +412,26 @@ pub struct TokenRecord {
     pub created_by: String,
     #[serde(default)]
     pub description: String,
+    /// The hosts that join with it are restricted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restricted: bool,
+    /// The only node name that can join with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_name: Option<String>,
+    /// The member whose socket or `admin.kubeconfig` created it, directly or through other credentials.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<MemberId>,
     #[serde(flatten)]
     pub other: Other,
 }
 
-/// A bearer token for the API.
+/// A bearer token or a client certificate for the API.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CredentialRecord {
     /// The public half of the token.
     pub id: String,
-    /// SHA-256 of its secret half, in hexadecimal.
+    /// SHA-256 of its secret half, in hexadecimal. Empty for a certificate, which contains the id.
     pub hash: String,
     /// The user that it authenticates.
     pub user: String,
@@ -307,6 +443,9 @@ pub struct CredentialRecord {
     pub expires: OffsetDateTime,
     /// The user who created it.
     pub created_by: String,
+    /// The member whose socket or `admin.kubeconfig` created it, directly or through other credentials.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<MemberId>,
     #[serde(flatten)]
     pub other: Other,
 }
@@ -326,6 +465,9 @@ pub struct CaRecord {
     pub previous: Vec<CaKey>,
     /// The current step of a rotation.
     pub phase: CaPhase,
+    /// The newest authority whose key a stolen host may have. The leader replaces it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exposed: Option<u64>,
     #[serde(flatten)]
     pub other: Other,
 }
@@ -382,6 +524,10 @@ pub fn removed_key(id: MemberId) -> Key {
     Key::from(format!("{REMOVED}{id}"))
 }
 
+pub fn absent_key(id: MemberId) -> Key {
+    Key::from(format!("{ABSENT}{id}"))
+}
+
 pub fn token_key(id: &str) -> Key {
     Key::from(format!("{TOKENS}{id}"))
 }
@@ -395,7 +541,7 @@ pub fn ca_key() -> Key {
 }
 
 /// The last part of a record's key.
-pub(crate) fn id_of(key: &Key) -> Option<&str> {
+pub fn id_of(key: &Key) -> Option<&str> {
     key.as_str().and_then(|key| key.rsplit('/').next())
 }
 

@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::records::proposal::{self, WhenBusy};
-use crate::records::{self, MemberId, MemberRecord, RecordError};
+use crate::records::{self, MemberId, MemberRecord, RecordError, feature_level};
 
 /// Before a closed watch is opened again.
 const REOPEN_PAUSE: Duration = Duration::from_secs(1);
@@ -170,6 +170,27 @@ impl RecordStore {
     pub fn members_local(&self) -> Result<Vec<MemberRecord>, RecordStoreError> {
         let members = self.list_local(records::MEMBERS)?;
         Ok(members.into_iter().map(|member| member.value).collect())
+    }
+
+    /// The hosts that have not returned after a recovery, from the state of this member.
+    pub fn absent_local(&self) -> Result<Vec<Versioned<MemberRecord>>, RecordStoreError> {
+        let mut absent = self.list_local::<MemberRecord>(records::ABSENT)?;
+        // An older version leaves the record when its host joins again.
+        absent.retain(|host| !self.reader.has_any(&records::removed_key(host.value.id)));
+        Ok(absent)
+    }
+
+    /// The record of a member or of an absent host, from the state of this member.
+    pub fn host_local(&self, id: MemberId) -> Result<Option<Versioned<MemberRecord>>, RecordStoreError> {
+        match self.get_local(&records::member_key(id))? {
+            None => self.get_local(&records::absent_key(id)),
+            member => Ok(member),
+        }
+    }
+
+    /// Whether the cluster has this feature level, in the state of this member.
+    pub fn has_level(&self, level: u32) -> Result<bool, RecordStoreError> {
+        Ok(feature_level::of_cluster(&self.reader)? >= level)
     }
 
     /// The records of the voters and learners, as this node has them.

@@ -8,14 +8,15 @@ use std::path::Path;
 use appliance_consensus::{Config as RaftConfig, offline};
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{
-    Command, Key, NewCluster, Op, SnapshotInfo, Store, StoreOptions, inspect, write_new_cluster,
+    Command, Key, NewCluster, Op, Outcome, SnapshotInfo, Store, StoreOptions, inspect, write_new_cluster,
 };
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
 use crate::data_dir::layout;
 use crate::data_dir::node_identity::{self, NodeIdentity};
-use crate::records::{self, CaRecord, author};
+use crate::records::record_store::{self, RecordStoreError};
+use crate::records::{self, CaRecord, MemberId, MemberRecord, RemovedRecord, audit, author};
 use crate::recovery::snapshot_ca::SnapshotCa;
 use crate::recovery::staging::Staging;
 use crate::recovery::{OperatorError, revision_floor};
@@ -23,15 +24,20 @@ use crate::recovery::{OperatorError, revision_floor};
 /// The first snapshot of the new cluster, from which the store is built.
 const FIRST_SNAPSHOT: &str = "beginning.snapshot";
 
+/// Members in one transaction.
+const RETIRED_MAX: usize = 128;
+
 /// What to build.
 pub(crate) struct Plan<'a> {
     pub(crate) data_dir: &'a Path,
     /// The only member.
     pub(crate) identity: &'a NodeIdentity,
+    /// The member that had the data directory before.
+    pub(crate) predecessor: Option<MemberId>,
     /// The number of revisions to skip.
     pub(crate) revision_jump: u64,
     /// Whether the snapshot is a backup, and not the current data of this node. Tokens and certificates may have been
-    /// revoked after a backup, so tokens are deleted, and the CA is checked.
+    /// revoked after a backup, so their records are deleted, and the CA is checked.
     pub(crate) is_backup: bool,
     /// Whether the node has only the name of its host. Endpoints belong to a node by name, so a wrong name would open
     /// the host.
@@ -47,7 +53,7 @@ impl Plan<'_> {
         let tokens = match self.is_backup {
             false => "kept",
             true => {
-                "deleted, because they may have been revoked after the backup: create kubeconfigs with tokens again"
+                "deleted, because they may have been revoked after the backup: create join tokens and kubeconfigs again"
             }
         };
         Ok(json!({
@@ -87,6 +93,10 @@ impl Plan<'_> {
             check_node_exists(&store, &self.identity.node_name)?;
         }
         let ca = self.delete_unusable_ca(&mut store)?;
+        self.retire_members(&mut store, now)?;
+        // If the store is damaged later, it is repaired from its newest snapshot and the log. The log begins after
+        // these entries, so the snapshot must contain them.
+        store.export()?;
         store.checkpoint()?;
         let applied = store.applied_index();
         drop(store);
@@ -112,15 +122,55 @@ impl Plan<'_> {
             }
         };
         if stored.is_some() && ca != SnapshotCa::Kept {
-            let author = author::node(&self.identity.node_name, "the CA of the snapshot cannot be used");
-            let then = vec![Op::Delete { key }];
-            let command = Command::Txn { author, compare: Vec::new(), then, otherwise: Vec::new() };
-            store.apply(&[(store.applied_index() + 1, Some(command))])?;
-            // If the store is damaged later, it is repaired from its newest snapshot and the log. The log begins after
-            // this entry, so the snapshot must contain it.
-            store.export()?;
+            self.apply(store, "the CA of the snapshot cannot be used", vec![Op::Delete { key }])?;
         }
         Ok(ca)
+    }
+
+    /// Makes the members of the old cluster absent hosts, which can join again or be removed.
+    fn retire_members(&self, store: &mut Store, now: OffsetDateTime) -> Result<(), OperatorError> {
+        let (_, stored) = store.reader().list_several(&[records::MEMBERS, records::ABSENT].map(Key::from))?;
+        for batch in stored.chunks(RETIRED_MAX) {
+            let mut then = Vec::new();
+            for record in batch {
+                let retired =
+                    records::decode(&record.value).ok().map(|host| self.retire(host, now)).transpose()?;
+                if retired.as_ref().is_none_or(|put| *put.key() != record.key) {
+                    then.push(Op::Delete { key: record.key.clone() });
+                }
+                then.extend(retired);
+            }
+            self.apply(store, "members of the old cluster", then)?;
+        }
+        let action =
+            if self.is_backup { "restored the cluster from a snapshot" } else { "recovered the cluster" };
+        self.apply(store, "", vec![audit::entry(action)?])
+    }
+
+    fn retire(&self, mut host: MemberRecord, now: OffsetDateTime) -> Result<Op, RecordStoreError> {
+        // It may have got the key after the backup.
+        host.keyless &= host.restricted || !self.is_backup;
+        let has_name = host.name == self.identity.node_name;
+        if !has_name && !host.leaving && Some(host.id) != self.predecessor {
+            return record_store::put(records::absent_key(host.id), &host);
+        }
+        // Copies of this host's kubeconfig stay valid. After a backup, the name may belong to a host that was removed.
+        let is_this_host =
+            Some(host.id) == self.predecessor || (has_name && !self.is_backup && !host.leaving);
+        let successor = is_this_host.then_some(self.identity.member_id);
+        record_store::put(
+            records::removed_key(host.id),
+            &RemovedRecord { successor, ..RemovedRecord::of(&host, "a recovery", now) },
+        )
+    }
+
+    fn apply(&self, store: &mut Store, reason: &str, then: Vec<Op>) -> Result<(), OperatorError> {
+        let author = author::node(&self.identity.node_name, reason);
+        let command = Command::Txn { author, compare: Vec::new(), then, otherwise: Vec::new() };
+        match store.apply(&[(store.applied_index() + 1, Some(command))])?.pop() {
+            Some(Outcome::Refused { reason }) => Err(reason.into()),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -140,12 +190,12 @@ fn check_node_exists(store: &Store, name: &str) -> Result<(), OperatorError> {
     .into())
 }
 
-/// Records about the old members, trials, and records that every node writes again after its start.
+/// The names of the old members, trials, and records that every node writes again after its start.
 ///
 /// The records of removed members stay: with the old CA, the certificates of removed hosts are still valid.
 fn left_out(is_backup: bool) -> Vec<Key> {
     let tokens = [records::TOKENS, records::CREDENTIALS].into_iter().filter(|_| is_backup);
-    let members = [records::MEMBERS, records::NAMES].into_iter().chain(tokens).map(Key::from);
+    let members = [records::NAMES].into_iter().chain(tokens).map(Key::from);
     // No host enforces the open trial of the old cluster, and the history begins again.
     let old = [Kind::NodeReport, Kind::ClusterInformation, Kind::Trial];
     let old = old.map(|kind| Key::from(ResourceKey::prefix(kind, None)));
@@ -188,6 +238,7 @@ mod tests {
         let identity =
             NodeIdentity::founder("c0ffee".repeat(6)[..32].to_owned(), MemberId(9), "n1".to_owned());
         let plan = Plan {
+            predecessor: None,
             data_dir: &new,
             identity: &identity,
             revision_jump: 1_000,

@@ -106,6 +106,7 @@ fn recover(data_dir: &Path) -> Result<(), OperatorError> {
     let plan = Plan {
         data_dir,
         identity: &identity,
+        predecessor: Some(old.member_id),
         revision_jump: REVISION_JUMP,
         is_backup: false,
         is_default_name: false,

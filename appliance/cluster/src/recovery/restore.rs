@@ -78,6 +78,7 @@ pub fn restore(options: &Options) -> Result<Value, OperatorError> {
     }
     let is_default_name = options.node_name.is_none() && stored.is_none();
     let node_name = node_name(options, stored.as_ref())?;
+    let predecessor = stored.as_ref().map(|stored| stored.member_id);
     let identity = match stored {
         Some(stored) => stored.into_new_cluster(node_name),
         None => NodeIdentity::founder(node_identity::new_cluster_id(), MemberId::random(), node_name),
@@ -85,6 +86,7 @@ pub fn restore(options: &Options) -> Result<Value, OperatorError> {
     let plan = Plan {
         data_dir,
         identity: &identity,
+        predecessor,
         revision_jump: options.revision_jump,
         is_backup: true,
         is_default_name,

@@ -31,8 +31,8 @@ pub(crate) enum SnapshotCa {
 impl SnapshotCa {
     /// `record` is `None` in a snapshot of an old version, which had the CA in files.
     ///
-    /// For a backup, this host must also still trust every CA in it. The seal key does not show this, because a
-    /// rotation does not change the seal key. Without `pki/ca.crt`, only the private key is checked.
+    /// For a backup, this host must also still trust every CA in it. The seal key does not show this, because older
+    /// versions kept it in a rotation. Without `pki/ca.crt`, only the private key is checked.
     pub(crate) fn examine(data_dir: &Path, record: Option<&CaRecord>, is_backup: bool) -> SnapshotCa {
         let text = |name| files::read_text(&data_dir.join(name)).ok().flatten();
         let trusted = fingerprints(&split_bundle(&text(TRUSTED).unwrap_or_default()));
@@ -53,7 +53,7 @@ impl SnapshotCa {
     /// The result for the operator.
     pub(crate) fn describe(self) -> &'static str {
         match self {
-            SnapshotCa::Kept => "kept; existing kubeconfigs with certificates stay valid",
+            SnapshotCa::Kept => "kept; the admin.kubeconfig of this host stays valid",
             SnapshotCa::KeyMissing => {
                 "new, because pki/seal.key of the old cluster is missing: create all kubeconfigs again, beginning with \
                  admin.kubeconfig after the start"

@@ -12,9 +12,12 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_consensus::transport::{self, NodeQuestion, Options, TransportHandle, TransportStatus};
+use appliance_consensus::transport::{
+    self, NodeQuestion, Options, Restrictions, TransportHandle, TransportStatus,
+};
 use appliance_consensus::{
     Config as RaftConfig, LogFiles, Origin, Outgoing, Raft, Sender, StartError, WalError,
 };
@@ -23,17 +26,18 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, spawn_blocking};
 
+use crate::access::restricted_writes;
 use crate::data_dir::node_identity::NodeIdentity;
 use crate::data_dir::{DataDir, layout};
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::{leader_cleanup, raft_group};
 use crate::peers::own_addresses::OwnAddresses;
 use crate::peers::peer_directory::{
-    LocalMember, PeerDirectory, Peers, RaftGroup, RemovedMembers, send_if_changed,
+    LocalMember, PeerDirectory, Peers, PublishedPeers, RaftGroup, RemovedMembers, send_if_changed,
 };
 use crate::pki::keyring::Keyring;
 use crate::records::MemberId;
-use crate::running::{incidents, own_record, renewal_task};
+use crate::running::{incidents, member_sources, own_record, renewal_task};
 use crate::status::node_reports::{self, NodeReports};
 
 /// Before the next attempt when the queue of Raft is full.
@@ -145,8 +149,8 @@ pub struct MemberOptions<'a> {
     pub replica_keepalive: Duration,
     /// Stores the reports of the nodes.
     pub reports: NodeReports,
-    /// For connections of peers.
-    pub listener: TcpListener,
+    /// For connections of peers. `None` on a restricted host.
+    pub listener: Option<TcpListener>,
 }
 
 /// A running member.
@@ -174,6 +178,7 @@ impl Member {
             addresses: options.addresses,
             site: options.site,
             join: options.join,
+            restricted: options.listener.is_none(),
             data_dir: data_dir.path().to_owned(),
         };
         let directory = PeerDirectory::start(local.clone(), reader.clone());
@@ -198,6 +203,7 @@ impl Member {
                     report: reports.sent(),
                     reports: received,
                     questions,
+                    restrictions: restrictions(&directory, reader.clone()),
                 };
                 let (sender, transport) = transport::new(options);
                 (sender, Some(transport))
@@ -242,6 +248,19 @@ impl Member {
             tokio::spawn(report_demoted(self.raft.clone(), self.directory.published.peers.subscribe())),
             tokio::spawn(renewal_task::run(cluster.clone())),
         ]);
+        if !cluster.restricted {
+            let PublishedPeers { peers, awaits_members, .. } = &self.directory.published;
+            self.tasks.push(tokio::spawn(member_sources::run(
+                cluster.clone(),
+                peers.subscribe(),
+                awaits_members.clone(),
+            )));
+        }
+    }
+
+    /// Whether this node has started as a restricted host.
+    pub fn is_restricted(&self) -> bool {
+        self.local.restricted
     }
 
     /// The connections to the other members.
@@ -268,6 +287,15 @@ impl Member {
         if let Some(transport) = self.transport {
             transport.stop().await;
         }
+    }
+}
+
+fn restrictions(directory: &PeerDirectory, reader: Reader) -> Restrictions {
+    Restrictions {
+        nodes: directory.published.restricted.subscribe(),
+        rebuild_command: Arc::new(move |node, command| {
+            restricted_writes::rebuild(&reader, MemberId(node), command)
+        }),
     }
 }
 

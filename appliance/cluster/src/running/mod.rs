@@ -4,5 +4,6 @@
 mod divergence;
 pub(crate) mod incidents;
 pub mod member;
+pub(crate) mod member_sources;
 pub mod own_record;
 pub(crate) mod renewal_task;

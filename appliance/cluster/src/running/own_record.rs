@@ -77,6 +77,7 @@ pub(crate) async fn run(
         }
         let looked_up = open.borrow().outbound.clone();
         addresses.resolve_names(&looked_up);
+        addresses.check_public();
         keys.mark_unchanged();
         let pause = match update(&cluster, &addresses).await {
             Ok(()) => {
@@ -170,6 +171,7 @@ fn describe(
         replica_only: cluster.replica_only,
         site: cluster.site.clone(),
         hardware: cluster.hardware.clone(),
+        public: !cluster.restricted && addresses.has_public(),
         ..record
     }
 }

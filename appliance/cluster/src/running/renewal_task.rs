@@ -1,18 +1,25 @@
 //! Renews this node's certificates while it runs, and raises an alarm if an operator must act. On the leader, it also
 //! continues a rotation of the certificate authority (CA).
 
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
+use appliance_protocol::OpenEnum;
 use time::OffsetDateTime;
 
 use crate::join::client::renew_keys;
 use crate::members::cluster_handle::ClusterHandle;
+use crate::members::rotation;
 use crate::peers::peers_file::MemberAddresses;
 use crate::pki::authority::IssueError;
+use crate::pki::ca_record::{key_of, opens_all};
 use crate::pki::ca_rotation::{self, RotationError};
 use crate::pki::certificate::Certificate;
 use crate::pki::keyring::KeyringError;
+use crate::pki::node_keys::Rights;
+use crate::pki::seal::SealKey;
+use crate::records::feature_level::RESTRICTIONS;
 use crate::records::record_store::{self, RecordStoreError, Versioned};
 use crate::records::{self, CaPhase, CaRecord, MemberRecord, author};
 
@@ -34,12 +41,15 @@ const ALARM_SEAL: &str = "seal-key";
 /// Runs until it is aborted.
 pub(crate) async fn run(cluster: ClusterHandle) {
     let mut record = cluster.records.watch(records::ca_key());
+    let mut own = cluster.records.watch(records::member_key(cluster.member));
     let mut roles = cluster.records.raft().roles();
     loop {
         let interval = check(&cluster).await;
         let was_replica = roles.borrow_and_update().is_replica;
         tokio::select! {
             () = record.changed(interval) => {}
+            // It has the rights of this node.
+            () = own.changed(interval) => {}
             // A node that enters the Raft group needs the seal key.
             true = async { roles.wait_for(|roles| roles.is_replica != was_replica).await.is_ok() } => {}
         }
@@ -62,12 +72,22 @@ async fn check(cluster: &ClusterHandle) -> Duration {
         }
     };
     let addresses = MemberAddresses::from(&own.value);
-    check_seal(cluster, &addresses).await;
+    cluster.keyring.set_rights(Rights::from(&own.value));
+    check_seal(cluster, &addresses, &record.value).await;
     check_keys(cluster, &addresses, &record, now).await;
+    // The listeners depend on the certificate.
+    match cluster.keyring.keys().borrow().rights().is_restricted {
+        is_restricted if is_restricted == cluster.restricted => {}
+        true => cluster.restart.request("this host is restricted now".to_owned()),
+        false => cluster.restart.request("this host is not restricted any more".to_owned()),
+    }
     check_authority(cluster, &record.value, now);
     if cluster.records.raft().status().is_leader() {
         if let Err(error) = extend_authority(cluster, &record, now).await {
             tracing::warn!("cannot correct the dates of the CA: {error}");
+        }
+        if let Err(error) = replace_exposed(cluster, &record, now).await {
+            tracing::warn!("cannot begin to replace the CA, whose key a stolen host may have: {error}");
         }
         match advance_rotation(cluster, &record).await {
             Ok(waiting) if waiting.is_empty() => cluster.alarms.clear(ALARM_ROTATION),
@@ -78,44 +98,59 @@ async fn check(cluster: &ClusterHandle) -> Duration {
     if record.value.phase == CaPhase::Stable { CHECK_INTERVAL } else { SHORT_INTERVAL }
 }
 
-/// A node has the seal key as long as it is in the Raft group.
-async fn check_seal(cluster: &ClusterHandle, addresses: &MemberAddresses) {
+/// A node has the seal keys of all CAs as long as it is in the Raft group, and no other key.
+async fn check_seal(cluster: &ClusterHandle, addresses: &MemberAddresses, record: &CaRecord) {
     let is_replica = || cluster.records.raft().status().is_replica;
-    let has_seal = cluster.keyring.seal().is_some();
-    let changed = if is_replica() == has_seal {
-        // A node that has just joined may not know its role yet.
-        if cluster.records.catch_up().await.is_err() || is_replica() != has_seal {
-            return;
-        }
-        if has_seal {
-            cluster.keyring.set_seal(None).map_err(|error| error.to_string())
-        } else {
-            fetch_keys(cluster, addresses).await
-        }
-    } else {
+    let (seal, was_replica) = (cluster.keyring.seal(), is_replica());
+    let is_complete = |seal: Option<&SealKey>| seal.is_some_and(|seal| opens_all(record, seal));
+    let is_right = if was_replica { seal.is_none() } else { is_complete(seal.as_ref()) };
+    if is_right {
+        remove_old_seals(cluster, record);
         return cluster.alarms.clear(ALARM_SEAL);
+    }
+    // A node that has just joined may not know its role yet.
+    if (was_replica || seal.is_none())
+        && (cluster.records.catch_up().await.is_err() || is_replica() != was_replica)
+    {
+        return;
+    }
+    let changed = if was_replica {
+        let deleted = cluster.keyring.change_seal(|_| None).map(|_| "deleted");
+        deleted.map_err(|error| format!("this replica cannot delete pki/seal.key: {error}"))
+    } else {
+        let state = if seal.is_some() { "does not decrypt the key of the CA" } else { "is missing" };
+        let received = fetch_keys(cluster, addresses, is_complete).await.map(|()| "received");
+        received.map_err(|error| {
+            format!("pki/seal.key {state}, and no other member has sent it: {error}; copy it from a backup")
+        })
     };
     match changed {
-        Ok(()) => tracing::info!("{} the seal key", if has_seal { "deleted" } else { "received" }),
-        Err(error) if has_seal => {
-            cluster.alarms.raise(ALARM_SEAL, format!("this replica cannot delete pki/seal.key: {error}"));
-        }
-        Err(error) => cluster.alarms.raise(
-            ALARM_SEAL,
-            format!(
-                "pki/seal.key is missing, and no other member has sent it: {error}; copy it from a backup"
-            ),
-        ),
+        Ok(change) => tracing::info!("{change} the seal key"),
+        Err(problem) => cluster.alarms.raise(ALARM_SEAL, problem),
+    }
+}
+
+/// Deletes the keys of CAs that a finished rotation has replaced. A newer key may belong to a rotation that begins now.
+fn remove_old_seals(cluster: &ClusterHandle, record: &CaRecord) {
+    let seal = cluster.keyring.seal().filter(|seal| record.previous.is_empty() && seal.each().count() > 1);
+    if let Some(last) = seal.and_then(|seal| key_of(&record.current, &seal))
+        && let Err(error) = cluster.keyring.change_seal(|seal| seal.map(|seal| seal.until(&last)))
+    {
+        tracing::warn!("cannot delete an old seal key: {error}");
     }
 }
 
 /// Gets new certificates from a member of the Raft group, and the seal key if this node is in the group.
-async fn fetch_keys(cluster: &ClusterHandle, addresses: &MemberAddresses) -> Result<(), String> {
-    let issued = renew_keys(cluster, addresses).await.map_err(|error| error.to_string())?;
+async fn fetch_keys(
+    cluster: &ClusterHandle,
+    addresses: &MemberAddresses,
+    is_sufficient: impl Fn(Option<&SealKey>) -> bool,
+) -> Result<(), String> {
+    let issued = renew_keys(cluster, addresses, is_sufficient).await.map_err(|error| error.to_string())?;
     let keyring = Arc::clone(&cluster.keyring);
     let installed = tokio::task::spawn_blocking(move || {
         if let Some(seal) = issued.seal {
-            keyring.set_seal(Some(seal))?;
+            keyring.add_seal(&seal)?;
         }
         keyring.install(issued.keys)
     });
@@ -135,13 +170,15 @@ async fn check_keys(
             reasons.iter().for_each(|reason| tracing::info!("updated {reason}"));
             return cluster.alarms.clear(ALARM_KEYS);
         }
-        Ok(Err(KeyringError::Issue(IssueError::NoKey))) => match fetch_keys(cluster, addresses).await {
-            Ok(()) => {
-                tracing::info!("received new certificates");
-                return cluster.alarms.clear(ALARM_KEYS);
+        Ok(Err(KeyringError::Issue(IssueError::NoKey))) => {
+            match fetch_keys(cluster, addresses, |_| true).await {
+                Ok(()) => {
+                    tracing::info!("received new certificates");
+                    return cluster.alarms.clear(ALARM_KEYS);
+                }
+                Err(error) => error,
             }
-            Err(error) => error,
-        },
+        }
         Ok(Err(error)) => error.to_string(),
         Err(error) => error.to_string(),
     };
@@ -166,8 +203,39 @@ fn check_authority(cluster: &ClusterHandle, record: &CaRecord, now: OffsetDateTi
                 expires.date()
             ),
         ),
+        _ if is_stolen_trusted(record) && cluster.records.raft().status().is_leader() => {
+            let text = "a stolen host may have the key of a CA that is still trusted: follow \"appliance ctl ca status\" until \
+                        the rotation is finished";
+            cluster.alarms.raise(ALARM_AUTHORITY, text.to_owned());
+        }
         _ => cluster.alarms.clear(ALARM_AUTHORITY),
     }
+}
+
+/// Whether a stolen host may have the key of any trusted CA.
+fn is_stolen_trusted(record: &CaRecord) -> bool {
+    record.exposed >= Some(record.generation.saturating_sub(record.previous.len() as u64))
+}
+
+/// Begins a rotation after `member remove --stolen`. If another rotation was in progress, an operator must finish that first.
+async fn replace_exposed(
+    cluster: &ClusterHandle,
+    record: &Versioned<CaRecord>,
+    now: OffsetDateTime,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let is_due = ca_rotation::is_exposed(&record.value)
+        && record.value.phase == CaPhase::Stable
+        && record.value.previous.is_empty()
+        // Otherwise the next CA would have the stolen seal key.
+        && cluster.records.has_level(RESTRICTIONS)?;
+    let Some(seal) = cluster.keyring.seal().filter(|_| is_due) else { return Ok(()) };
+    let put = record_store::put(record.key.clone(), &rotation::begin(cluster, &record.value, seal, now)?)?;
+    let author = author::node(&cluster.node_name, "a stolen host may have its key");
+    cluster
+        .records
+        .audited(&author, "began a rotation of the CA", vec![record.unchanged()], vec![put])
+        .await?;
+    Ok(())
 }
 
 /// Replaces a certificate of the CA that is not valid now.
@@ -183,7 +251,10 @@ async fn extend_authority(
     );
     let put = record_store::put(record.key.clone(), &extended)?;
     let author = author::node(&cluster.node_name, "dates of the CA");
-    cluster.records.txn(author, vec![record.unchanged()], vec![put]).await?;
+    cluster
+        .records
+        .audited(&author, "corrected the dates of the CA", vec![record.unchanged()], vec![put])
+        .await?;
     Ok(())
 }
 
@@ -199,10 +270,11 @@ async fn advance_rotation(
     let Some(next) = ca_rotation::advance(&record.value, &members, false) else {
         return Ok(ca_rotation::waiting_for(&record.value, &members));
     };
-    tracing::info!("rotation of the CA: {:?} is finished, now {:?}", record.value.phase, next.phase);
+    let action =
+        format!("completed the step {} of the rotation of the CA", OpenEnum::Known(record.value.phase));
     let author = author::node(&cluster.node_name, "rotation of the CA");
     let put = record_store::put(record.key.clone(), &next)?;
     // After a conflict the step was taken already.
-    cluster.records.txn(author, vec![record.unchanged()], vec![put]).await?;
+    cluster.records.audited(&author, &action, vec![record.unchanged()], vec![put]).await?;
     Ok(Vec::new())
 }

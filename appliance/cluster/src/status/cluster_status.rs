@@ -9,7 +9,7 @@ use std::time::Duration;
 use appliance_consensus::transport::{OutboundState, PeerConnections};
 use appliance_consensus::{Status, StatusReport};
 use appliance_protocol::OpenEnum::Known;
-use appliance_protocol::status::{Autopilot, ClusterStatus, MemberRole, MemberStatus};
+use appliance_protocol::status::{AbsentHost, Autopilot, ClusterStatus, MemberRole, MemberStatus};
 use appliance_resources::EnforcementState;
 use serde::{Deserialize, Serialize};
 use time::format_description::well_known::Rfc3339;
@@ -17,6 +17,7 @@ use time::format_description::well_known::Rfc3339;
 use crate::peers::own_addresses::only_loopback;
 use crate::records::{MemberId, MemberRecord};
 use crate::status::node_reports::HostStatus;
+use crate::status::trust_notes;
 
 /// A member that has not reported for longer is not reachable. Members report every second, or with each tick if ticks are longer.
 pub fn reachable_within(tick: Duration) -> Duration {
@@ -64,6 +65,10 @@ pub struct StatusInputs<'a> {
     pub feature_level: u32,
     /// The members' records.
     pub records: &'a [MemberRecord],
+    /// The hosts that have not returned after a recovery.
+    pub absent: &'a [MemberRecord],
+    /// Whether a ClusterAccess exists.
+    pub has_cluster_access: bool,
     /// What each node has reported last.
     pub hosts: &'a BTreeMap<MemberId, HostStatus>,
     /// How long a voter may be unreachable before a learner replaces it.
@@ -112,9 +117,26 @@ impl StatusInputs<'_> {
             members,
             autopilot: Autopilot { replace_after_seconds: self.replace_after.map(|after| after.as_secs()) },
             alarms,
-            notes: Vec::from_iter(self.missing_voters()),
+            notes: self.missing_voters().into_iter().collect(),
+            not_returned: self
+                .absent
+                .iter()
+                .map(|host| AbsentHost {
+                    id: host.id.to_string(),
+                    name: host.name.clone(),
+                    restricted: host.restricted,
+                })
+                .collect(),
+            history_hash: None,
             history: None,
         };
+        let is_member_missing = status.missing().next().is_some();
+        status.notes.extend(trust_notes::all(
+            self.records,
+            self.absent,
+            self.has_cluster_access,
+            is_member_missing,
+        ));
         for index in 0..status.members.len() {
             status.members[index].can_restart = Some(status.can_restart(&status.members[index]));
         }
@@ -155,11 +177,13 @@ impl StatusInputs<'_> {
 
     /// A problem with a member's connections that needs an operator. An unreachable member may come back by itself.
     fn connection_problem(&self, member: &MemberStatus) -> Option<String> {
-        if self.removed {
+        if self.removed || member.restricted {
             return None;
         }
         let MemberStatus { id, name, peer, reachable, .. } = member;
-        if only_loopback(peer) && !self.records.iter().all(|record| only_loopback(&record.peer)) {
+        if only_loopback(peer)
+            && !self.records.iter().all(|record| record.restricted || only_loopback(&record.peer))
+        {
             let peer = peer.join(", ");
             return Some(format!(
                 "member {id} ({name}) has only the address {peer}, to which no other host can connect: restart it with \
@@ -264,6 +288,7 @@ impl StatusInputs<'_> {
             diverged: report.is_some_and(|report| report.diverged),
             certificate_expires: record.and_then(|record| record.certificate_expires?.format(&Rfc3339).ok()),
             can_restart: None,
+            restricted: record.is_some_and(|record| record.restricted),
         }
     }
 
@@ -357,6 +382,8 @@ mod tests {
             alarms: Vec::new(),
         };
         let inputs = StatusInputs {
+            absent: &[],
+            has_cluster_access: false,
             policy_revision: 0,
             cluster: "c0ffee",
             own: MemberId(1),

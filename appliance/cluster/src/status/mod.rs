@@ -4,3 +4,4 @@ pub mod alarms;
 pub mod cluster_status;
 pub mod disk_space;
 pub mod node_reports;
+pub mod trust_notes;

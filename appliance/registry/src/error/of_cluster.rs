@@ -52,7 +52,7 @@ impl From<RotationError> for ApiError {
             RotationError::Unfinished | RotationError::Waiting(_) | RotationError::NotRotating => {
                 ApiError::new(409, Some(Reason::Conflict), error.to_string())
             }
-            RotationError::Ca(error) => Status::internal(error).into(),
+            RotationError::Ca(_) | RotationError::Seal(_) => Status::internal(error).into(),
         }
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use appliance_cluster::records::ARCHIVE;
+use appliance_cluster::records::{ARCHIVE, AUDIT};
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Key, KeyChange, LARGE_VALUE_BYTES, Revision};
 
@@ -16,6 +16,8 @@ pub(crate) enum Class {
     Policy,
     /// Only existing large objects of policy. Without such a change, a reader still sees that a version is missing.
     LargePolicy,
+    /// An administrative action.
+    Audit,
     /// Other objects.
     Object,
     /// Only the cluster's own records.
@@ -29,6 +31,7 @@ pub(crate) struct Retained {
     /// Also for the large values of other changes.
     pub(crate) large: Revision,
     pub(crate) objects: Revision,
+    pub(crate) audit: Revision,
 }
 
 impl Class {
@@ -39,6 +42,8 @@ impl Class {
         let mut policy = changes.iter().filter(|change| is_policy(&change.key)).peekable();
         if policy.peek().is_some() {
             Some(if policy.all(is_large_rewrite) { Class::LargePolicy } else { Class::Policy })
+        } else if changes.iter().any(|change| change.key.as_str() == Some(AUDIT)) {
+            Some(Class::Audit)
         } else if changes.iter().any(|change| object_key(&change.key).is_some()) {
             Some(Class::Object)
         } else {
@@ -58,6 +63,7 @@ impl Retained {
             policy: first(|class| class == Class::Policy),
             large: first(|class| class == Class::LargePolicy),
             objects: first(|class| class != Class::LargePolicy),
+            audit: first(|class| class == Class::Audit),
         }
     }
 
@@ -67,6 +73,7 @@ impl Retained {
                 Class::Policy => true,
                 Class::LargePolicy => revision >= self.large,
                 Class::Object => revision >= self.objects,
+                Class::Audit => revision >= self.audit,
                 Class::Internal => false,
             }
     }
@@ -76,7 +83,7 @@ impl Retained {
         let mut kept: Vec<_> =
             records.iter().filter(|(revision, class, _)| self.keeps(*revision, *class)).collect();
         kept.sort_by_key(|(revision, class, _)| {
-            (*class == Class::Policy, *class == Class::Object, *revision)
+            (*class == Class::Policy, *class == Class::Audit, *class == Class::Object, *revision)
         });
         let (mut retained, mut bytes) = (self, kept.iter().map(|(.., bytes)| bytes).sum::<u64>());
         for (revision, class, size) in kept {
@@ -86,6 +93,7 @@ impl Retained {
             let first = match class {
                 Class::LargePolicy => &mut retained.large,
                 Class::Object | Class::Internal => &mut retained.objects,
+                Class::Audit => &mut retained.audit,
                 Class::Policy => &mut retained.policy,
             };
             (*first, bytes) = (revision.next(), bytes - size);
@@ -112,7 +120,12 @@ mod tests {
     use super::*;
 
     fn retained(policy: u64, large: u64, objects: u64) -> Retained {
-        Retained { policy: Revision(policy), large: Revision(large), objects: Revision(objects) }
+        Retained {
+            policy: Revision(policy),
+            large: Revision(large),
+            objects: Revision(objects),
+            audit: Revision(0),
+        }
     }
 
     #[test]

@@ -1,7 +1,6 @@
 //! The policy of this member at one revision, and what else decides about packets: addresses and members.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use appliance_analysis::evaluator::Changes;
@@ -144,38 +143,32 @@ fn decode_hosts(host_records: &[Record]) -> (ReportedAddresses, Vec<Member>) {
     (reported, hosts(&members).into_iter().map(with_nat).collect())
 }
 
-/// The members, with the connections that their policy cannot close.
+/// The members, with the connections that their policy cannot close. The addresses of a restricted one are only its claims.
 fn hosts(members: &[MemberRecord]) -> Vec<Member> {
-    let common = AlwaysOpen::for_node(BTreeSet::new(), members.iter().flat_map(socket_addresses).collect());
+    let trusted = members.iter().filter(|member| !member.restricted);
+    let mut common =
+        AlwaysOpen::for_node(BTreeSet::new(), trusted.flat_map(MemberRecord::socket_addresses).collect());
+    Arc::make_mut(&mut common.sources).extend(members.iter().flat_map(|member| &member.seen));
     let host = |member: &MemberRecord| Member {
         name: member.name.clone(),
-        addresses: socket_addresses(member)
+        addresses: member
+            .socket_addresses()
             .map(|address| address.ip())
-            .filter(|address| !address.is_loopback())
+            .filter(|address| !address.is_loopback() && (!member.restricted || member.seen.contains(address)))
             .collect(),
         always_open: AlwaysOpen {
-            inbound: member.peer.iter().chain(&member.api).filter_map(|own| port(own)).collect(),
+            inbound: member
+                .peer
+                .iter()
+                .chain(&member.api)
+                .filter(|_| !member.restricted)
+                .filter_map(|own| records::port_of(own))
+                .collect(),
             ..common.clone()
         },
         ..Member::default()
     };
     members.iter().map(host).collect()
-}
-
-/// Where others connect to a member, also by a name.
-fn socket_addresses(member: &MemberRecord) -> impl Iterator<Item = SocketAddr> {
-    member.peer.iter().chain(&member.api).flat_map(|text| match text.parse() {
-        Ok(address) => vec![address],
-        Err(_) => member
-            .resolved
-            .iter()
-            .filter_map(|address| Some(SocketAddr::new(*address, port(text)?)))
-            .collect(),
-    })
-}
-
-fn port(address: &str) -> Option<u16> {
-    address.rsplit_once(':')?.1.parse().ok()
 }
 
 #[cfg(test)]

@@ -1,10 +1,12 @@
-//! The guards of a write: a required trial, the open trial, the limits for network sets, and the PolicyTests.
+//! The guards of a write: a required trial, the open trial, the access of the client, the limits for network sets,
+//! and the PolicyTests.
 //!
 //! Two writes can pass the tests alone, and break one together. So while tests exist, each write of policy changes the record
 //! [`TEST_GUARD`], on the condition that the record is unchanged since the plan began. The second write fails this condition,
 //! and is tested again. A write without tests has the condition too, because this member may not know the first test yet.
 
 use std::borrow::Cow;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +21,7 @@ use tokio::time::timeout;
 use super::plan::{Plan, Purpose};
 use super::test_check::{TestCheck, refusal};
 use super::trial_expiry;
+use crate::cluster_access;
 use crate::error::{ApiError, unavailable};
 use crate::open_trial::{self, OpenTrial};
 use crate::policy_cache::changes;
@@ -39,6 +42,7 @@ pub(super) struct Guard<'a> {
     registry: &'a Registry,
     author: &'a Author,
     client: Option<&'a TestCheck>,
+    outsider: Option<IpAddr>,
     dry_run: bool,
     /// The revision of [`TEST_GUARD`] before the plan.
     before: Revision,
@@ -55,6 +59,7 @@ impl<'a> Guard<'a> {
         registry: &'a Registry,
         author: &'a Author,
         client: Option<&'a TestCheck>,
+        outsider: Option<IpAddr>,
         dry_run: bool,
     ) -> Guard<'a> {
         let (before, broken) = (Revision::ZERO, Arc::default());
@@ -62,6 +67,7 @@ impl<'a> Guard<'a> {
             registry,
             author,
             client,
+            outsider,
             dry_run,
             before,
             is_tested: false,
@@ -101,6 +107,7 @@ impl<'a> Guard<'a> {
             _ if plan.steps.is_empty() => (&plan.ops).into(),
             _ => plan.all_ops().cloned().collect(),
         };
+        self.outsider.map_or(Ok(()), |address| cluster_access::check_write(&ops, address))?;
         self.registry.set_budget.check_write(self.registry.reader(), &ops).await?;
         let Some(object) = first_object(ops.iter()) else { return Ok(()) };
         self.is_tested = true;

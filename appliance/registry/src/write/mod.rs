@@ -29,6 +29,7 @@ pub(crate) mod trial;
 pub mod trial_expiry;
 pub mod write_request;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use appliance_resources::{Reason, ResourceKey, Status};
@@ -51,6 +52,8 @@ pub struct Write<'a> {
     author: Author,
     /// `None` for the node itself, whose writes need neither the tests nor a trial.
     client: Option<&'a TestCheck>,
+    /// The address of a client that is on no member, so that a ClusterAccess applies to it.
+    outsider: Option<IpAddr>,
 }
 
 /// The result of a write.
@@ -87,12 +90,17 @@ enum Outcome<T> {
 }
 
 impl<'a> Write<'a> {
-    pub fn by_client(registry: &'a Registry, author: Author, tests: &'a TestCheck) -> Write<'a> {
-        Write { registry, author, client: Some(tests) }
+    pub fn by_client(
+        registry: &'a Registry,
+        author: Author,
+        tests: &'a TestCheck,
+        outsider: Option<IpAddr>,
+    ) -> Write<'a> {
+        Write { registry, author, client: Some(tests), outsider }
     }
 
     pub fn by_node(registry: &'a Registry, author: Author) -> Write<'a> {
-        Write { registry, author, client: None }
+        Write { registry, author, client: None, outsider: None }
     }
 
     /// Plans, guards and commits, until the change is made or refused. `object` is `None` for a transaction.
@@ -128,7 +136,7 @@ impl<'a> Write<'a> {
         mut plan: impl FnMut() -> Result<(Plan, T), Refused>,
     ) -> Result<Option<Outcome<T>>, Refused> {
         let reader = self.registry.reader();
-        let mut guard = Guard::new(self.registry, &self.author, self.client, dry_run);
+        let mut guard = Guard::new(self.registry, &self.author, self.client, self.outsider, dry_run);
         let (mut is_fresh, mut conflicts) = (dry_run, 0);
         if is_fresh {
             self.registry.wait_until_fresh(Freshness::Latest).await?;

@@ -4,6 +4,7 @@
 //! leader takes the other steps when all members are ready.
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::members::rotation;
 use appliance_cluster::pki::authority::IssueError;
 use appliance_cluster::pki::ca_rotation;
 use appliance_cluster::pki::certificate::Certificate;
@@ -41,9 +42,14 @@ pub(crate) async fn rotate(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
             return Ok(response::json(StatusCode::OK, &status(&next, &members)));
         }
         let put = record_store::put(current.key.clone(), &next)?;
-        let committed = cluster.records.txn(call.author()?, vec![current.unchanged()], vec![put]).await?;
-        if let TxnResult::Committed(_) = committed {
-            tracing::info!("rotation of the CA: now {:?}, requested by {}", next.phase, call.caller.name());
+        let action = match (request.finish, current.value.phase) {
+            (true, _) => "finished the rotation of the CA",
+            (false, CaPhase::Stable) => "began a rotation of the CA",
+            (false, _) => "forced a step of the rotation of the CA",
+        };
+        if let TxnResult::Committed(_) =
+            cluster.records.audited(&call.author()?, action, vec![current.unchanged()], vec![put]).await?
+        {
             return Ok(response::json(StatusCode::OK, &status(&next, &members)));
         }
     }
@@ -61,11 +67,16 @@ fn step(
     if request.finish {
         return Ok(ca_rotation::finish(record, members, request.force)?);
     }
-    if request.force && record.phase != CaPhase::Stable {
-        return Ok(ca_rotation::advance(record, members, true).unwrap_or_else(|| record.clone()));
-    }
-    let seal = cluster.keyring.seal().ok_or(IssuerError::Issue(IssueError::NoKey))?;
-    Ok(ca_rotation::begin(record, &cluster.cluster_id, &seal, call.now)?)
+    let is_forced = request.force && record.phase != CaPhase::Stable;
+    Ok(match cluster.keyring.seal() {
+        Some(seal) if is_forced => rotation::force(cluster, record, members, seal, call.now)?,
+        Some(seal) => rotation::begin(cluster, record, seal, call.now)?,
+        // Only a member with the key of the next CA knows that it is not lost.
+        None if is_forced && record.next.is_none() => {
+            ca_rotation::advance(record, members, true).unwrap_or_else(|| record.clone())
+        }
+        None => return Err(IssuerError::Issue(IssueError::NoKey).into()),
+    })
 }
 
 async fn record(cluster: &ClusterHandle) -> Result<Versioned<CaRecord>, ApiError> {
@@ -88,7 +99,13 @@ fn status(record: &CaRecord, members: &[MemberRecord]) -> CaStatus {
         phase: OpenEnum::Known(record.phase).to_string(),
         certificates,
         waiting_for: ca_rotation::waiting_for(record, members),
-        message: message(record).to_owned(),
+        message: match ca_rotation::is_exposed(record) {
+            true => format!(
+                "{}. A stolen host may have the key of the newest CA, so the leader then begins another rotation",
+                message(record)
+            ),
+            false => message(record).to_owned(),
+        },
     }
 }
 

@@ -1,15 +1,18 @@
 //! `/cluster/credentials`: client certificates and bearer tokens.
 //!
-//! A certificate has no record and is valid until it expires. A bearer token has a record, whose deletion revokes the
-//! token. Only the response to the request that creates a credential contains its key or token.
+//! Each has a record, whose deletion revokes it. Without a quorum, a certificate is revoked together with the credential of its
+//! creator. Only the response to the request that creates a credential contains its key or token.
 
+use appliance_cluster::access::caller::{Anchor, Caller, Proof};
 use appliance_cluster::access::role::Role;
-use appliance_cluster::access::token::{BearerToken, client_role};
+use appliance_cluster::access::token::{BearerToken, client_role, new_credential_id};
 use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::members::{membership, restriction, theft};
+use appliance_cluster::pki::authority::Profile;
 use appliance_cluster::records::record_store::Versioned;
 use appliance_cluster::records::{self, CredentialRecord, MemberRecord, Other, whole_seconds};
 use appliance_protocol::credentials::{
-    CredentialInfo, CredentialKind, CredentialRequest, IssuedCredential, Secret,
+    CredentialInfo, CredentialKind, CredentialRequest, IssuedCredential, Revocation, Secret,
 };
 use appliance_registry::error::{ApiError, unavailable};
 use appliance_resources::{Reason, Status};
@@ -18,7 +21,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use time::{Duration, OffsetDateTime};
 
-use crate::admin::{create_record, decode, lifetime, rfc3339};
+use crate::admin::{conflict, create_record, decode, lifetime, rfc3339, success};
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::response;
@@ -27,10 +30,10 @@ const TTL_DEFAULT: Duration = Duration::DAY;
 
 const TTL_MAX: Duration = Duration::days(366);
 
-/// Upper limit for bearer tokens.
-const CREDENTIALS_MAX: usize = 1_000;
+/// Upper limit for bearer tokens and certificates together.
+const CREDENTIALS_MAX: usize = 10_000;
 
-/// Upper limit for the expired records that are deleted when a token is created.
+/// Upper limit for the expired records that are deleted when a credential is created.
 const DELETED_MAX: usize = 64;
 
 /// Length limit of a common name in a certificate.
@@ -39,10 +42,11 @@ const USER_BYTES_MAX: usize = 64;
 /// A new secret, the certificates of the trusted CAs, and when the secret expires.
 type Issued = (Secret, String, OffsetDateTime);
 
-/// A bearer token without its hash.
+/// A credential without its hash.
 pub(crate) fn info(credential: CredentialRecord) -> CredentialInfo {
-    let CredentialRecord { id, user, role, created, expires, created_by, .. } = credential;
-    CredentialInfo { id, user, role, created: rfc3339(created), expires: rfc3339(expires), created_by }
+    let CredentialRecord { id, hash, user, role, created, expires, created_by, .. } = credential;
+    let kind = Some(if hash.is_empty() { CredentialKind::Certificate } else { CredentialKind::Token });
+    CredentialInfo { id, kind, user, role, created: rfc3339(created), expires: rfc3339(expires), created_by }
 }
 
 pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
@@ -56,18 +60,58 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let lifetime = lifetime(request.ttl_seconds, TTL_DEFAULT, TTL_MAX)?;
     // Everything that can fail comes before the write, because only this response contains the credential.
     let servers = servers(api.cluster())?;
+    let created = whole_seconds(call.now);
+    let record = CredentialRecord {
+        id: new_credential_id().map_err(Status::internal)?,
+        hash: String::new(),
+        user: user.clone(),
+        role: request.role.clone(),
+        created,
+        expires: created + lifetime,
+        created_by: call.caller.name().to_owned(),
+        origin: call.caller.provenance.origin,
+        other: Other::new(),
+    };
     let (secret, ca, expires) = match request.kind {
-        CredentialKind::Certificate => {
-            certificate(api, call, &user, &role, lifetime, request.csr.as_deref()).await?
-        }
+        CredentialKind::Certificate => certificate(api, call, record, &role, request.csr.as_deref()).await?,
         CredentialKind::Token if request.csr.is_some() => {
             return Err(Status::bad_request("csr: not allowed for a bearer token").into());
         }
-        CredentialKind::Token => token(api, call, user.clone(), request.role.clone(), lifetime).await?,
+        CredentialKind::Token => token(api, call, record).await?,
     };
     let (secret, expires) = (Some(secret), rfc3339(expires));
     let response = IssuedCredential { secret, ca, expires, user, role: request.role, servers };
     Ok(response::json(StatusCode::CREATED, &response))
+}
+
+/// Revokes all credentials of a user, or the `admin.kubeconfig` of a host.
+pub(crate) async fn revoke_several(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+    let (cluster, author) = (api.cluster(), call.author()?);
+    match decode(body)? {
+        Revocation { user: Some(user), host: None } => {
+            let mut found = cluster.records.list::<CredentialRecord>(records::CREDENTIALS).await?;
+            found.retain(|credential| credential.value.user == user);
+            if found.is_empty() {
+                return Err(ApiError::new(
+                    404,
+                    Some(Reason::NotFound),
+                    format!("user {user:?} has no recorded credential"),
+                ));
+            }
+            let named = found.iter().map(|one| (&one.key, format!("credential {} of {user}", one.value.id)));
+            theft::revoke_all(&cluster.records, &author, &named.collect::<Vec<_>>()).await?;
+            let ids: Vec<&str> = found.iter().map(|credential| credential.value.id.as_str()).collect();
+            Ok(success(format!("the credentials of {user} are revoked: {}", ids.join(", "))))
+        }
+        Revocation { user: None, host: Some(host) } => {
+            let member = membership::find(cluster, &host).await?;
+            restriction::revoke_kubeconfig(cluster, &author, &member).await?;
+            Ok(success(format!(
+                "all copies of the admin.kubeconfig of {member} are revoked; its node writes a new one"
+            )))
+        }
+        _ => Err(Status::bad_request("exactly one of user and host is needed").into()),
+    }
 }
 
 /// The URLs of the API, with this member first.
@@ -94,61 +138,83 @@ fn check_user(user: &str) -> Result<(), ApiError> {
 async fn certificate(
     api: &Api,
     call: &Call<'_>,
-    user: &str,
+    record: CredentialRecord,
     role: &Role,
-    lifetime: Duration,
     request: Option<&str>,
 ) -> Result<Issued, ApiError> {
-    let issued = api.cluster().issuer().issue_client(user, role, lifetime, request, call.now).await?;
-    tracing::info!(
-        "{} at {} has created a certificate for user {user} in group {}, valid until {}",
-        call.caller.name(),
-        call.caller.address,
-        role.group(),
-        issued.expires
-    );
+    let cluster = api.cluster();
+    // An administrator may need a certificate to repair the cluster.
+    let has_quorum = match cluster.records.catch_up().await {
+        Err(error) if !error.is_temporary() => return Err(error.into()),
+        result => result.is_ok(),
+    };
+    let (member_uri, anchor) = match has_quorum {
+        true => (None, Anchor::Credential(record.id.clone())),
+        false => anchor_of_creator(cluster, call.caller)?,
+    };
+    let profile = Profile::Client {
+        user: &record.user,
+        group: role.group(),
+        member_uri: member_uri.as_deref(),
+        anchor: &anchor,
+    };
+    let issued =
+        cluster.issuer().issue_client(&profile, record.expires - record.created, request, call.now).await?;
+    let record = CredentialRecord { expires: issued.expires, ..record };
+    if has_quorum {
+        store(api, call, &record, "certificate").await?;
+    } else {
+        let (Caller { address, .. }, CredentialRecord { user, role, .. }) = (call.caller, &record);
+        tracing::warn!(
+            "{} at {address} has created an unlisted certificate for {user} as {role}",
+            call.caller.name()
+        );
+        let warning = "the cluster has no quorum, so this certificate is not listed, and ends with the credential that has created it";
+        call.warnings.add([warning.to_owned()]);
+    }
+    let id = has_quorum.then_some(record.id);
     Ok((
-        Secret::Certificate { certificate: issued.certificate, key: issued.key },
+        Secret::Certificate { id, certificate: issued.certificate, key: issued.key },
         issued.bundle,
         issued.expires,
     ))
 }
 
-async fn token(
-    api: &Api,
-    call: &Call<'_>,
-    user: String,
-    role: String,
-    lifetime: Duration,
-) -> Result<Issued, ApiError> {
-    let cluster = api.cluster();
-    let existing = cluster.records.list::<CredentialRecord>(records::CREDENTIALS).await?;
-    let then = delete_expired(&existing, call.now);
-    if existing.len() - then.len() >= CREDENTIALS_MAX {
-        let message = format!(
-            "there are {CREDENTIALS_MAX} credentials already; revoke some with \"appliance ctl credential revoke\""
-        );
-        return Err(ApiError::new(409, Some(Reason::Conflict), message));
-    }
+/// The URI and the anchor with which a certificate ends when the credential of the caller does.
+fn anchor_of_creator(cluster: &ClusterHandle, caller: &Caller) -> Result<(Option<String>, Anchor), ApiError> {
+    Ok(match &caller.proof {
+        Proof::Token(token) => (None, Anchor::Credential(token.id.clone())),
+        Proof::Certificate { anchor, .. } => (caller.member.clone(), anchor.clone()),
+        Proof::Connection => {
+            let generation = cluster.own_record()?.map_or(0, |own| own.admin_generation);
+            (Some(cluster.keyring.admin_uri()), Anchor::Member { generation })
+        }
+    })
+}
+
+async fn token(api: &Api, call: &Call<'_>, record: CredentialRecord) -> Result<Issued, ApiError> {
     let token = BearerToken::generate().map_err(Status::internal)?;
-    let created = whole_seconds(call.now);
-    let record = CredentialRecord {
-        id: token.id.clone(),
-        hash: token.secret.hash(),
-        user,
-        role,
-        created,
-        expires: created + lifetime,
-        created_by: call.caller.name().to_owned(),
-        other: Other::new(),
-    };
-    create_record(api, call, records::credential_key(&token.id), &record, then).await?;
-    let ca = cluster.keyring.keys().borrow().bundle.concat();
+    let record = CredentialRecord { id: token.id.clone(), hash: token.secret.hash(), ..record };
+    store(api, call, &record, "bearer token").await?;
+    let ca = api.cluster().keyring.keys().borrow().bundle.concat();
     Ok((Secret::Token { id: record.id, token: token.to_string() }, ca, record.expires))
 }
 
-/// Deletes tokens that expired more than a day ago. This happens only when a token is created, because a clock that
-/// jumps ahead would expire all tokens.
+async fn store(api: &Api, call: &Call<'_>, record: &CredentialRecord, kind: &str) -> Result<(), ApiError> {
+    let existing = api.cluster().records.list::<CredentialRecord>(records::CREDENTIALS).await?;
+    let then = delete_expired(&existing, call.now);
+    if existing.len() - then.len() >= CREDENTIALS_MAX {
+        return Err(conflict(format!(
+            "there are {CREDENTIALS_MAX} credentials already; revoke some with \"appliance ctl credential revoke\""
+        )));
+    }
+    let CredentialRecord { id, user, role, .. } = record;
+    let action = format!("created {kind} {id} for {user} as {role}");
+    create_record(api, call, records::credential_key(id), record, &action, then).await
+}
+
+/// Deletes credentials that expired more than a day ago. This happens only when one is created, because a clock that
+/// jumps ahead would expire all of them.
 fn delete_expired(records: &[Versioned<CredentialRecord>], now: OffsetDateTime) -> Vec<Op> {
     let expired = records.iter().filter(|record| record.value.expires + Duration::DAY < now);
     expired.take(DELETED_MAX).map(|record| Op::Delete { key: record.key.clone() }).collect()

@@ -3,7 +3,7 @@
 use appliance_cluster::access::role::Role;
 use appliance_cluster::pki::certificate::Certificate;
 use appliance_cluster::records::{
-    self, JOIN_PROTOCOL, MEMBERS, MemberId, MemberRecord, Other, RemovedRecord, author, record_store,
+    self, JOIN_PROTOCOL, MEMBERS, MemberId, MemberRecord, RemovedRecord, author, feature_level, record_store,
 };
 use appliance_consensus::transport::member_uri;
 use serde_json::{Value, json};
@@ -11,40 +11,41 @@ use serde_json::{Value, json};
 use crate::harness::{Harness, Reply};
 
 /// A host that joins.
-struct Host {
+pub(super) struct Host {
     name: &'static str,
     member: &'static str,
     csr: String,
 }
 
 impl Host {
-    fn new(name: &'static str, member: &'static str) -> Host {
+    pub(super) fn new(name: &'static str, member: &'static str) -> Host {
         let key = rcgen::KeyPair::generate().expect("a key");
         let request = rcgen::CertificateParams::default().serialize_request(&key).expect("a request");
         Host { name, member, csr: request.pem().expect("PEM") }
     }
 
-    fn request(&self, token: &str) -> Value {
+    pub(super) fn request(&self, token: &str) -> Value {
         json!({
             "token": token, "member": self.member, "name": self.name, "csr": self.csr,
+            "adminCsr": self.csr, "featureLevel": feature_level::RESTRICTIONS,
             "peer": ["10.0.0.9:2380"], "api": ["10.0.0.9:6443"], "version": "0.1.0", "protocol": JOIN_PROTOCOL,
             "nowMs": author::now_ms(),
         })
     }
 
     /// The request of a member that lost its data and joins again.
-    fn replacement_of(&self, old: &str) -> Value {
+    pub(super) fn replacement_of(&self, old: &str) -> Value {
         let mut request = self.request("");
         request["replaces"] = json!(old);
         request
     }
 
-    async fn join(&self, api: &Harness, token: &str) -> Reply {
+    pub(super) async fn join(&self, api: &Harness, token: &str) -> Reply {
         api.anonymous().post("/cluster/join", self.request(token)).await
     }
 }
 
-async fn token(api: &Harness, body: Value) -> String {
+pub(super) async fn token(api: &Harness, body: Value) -> String {
     let made = api.post("/cluster/tokens", body).await;
     assert_eq!(made.code, 201, "{}", made.summary());
     made.value()["token"].as_str().expect("a token").to_owned()
@@ -216,7 +217,7 @@ async fn member_that_lost_its_data_rejoins_and_can_repeat_the_request() {
         if removed_by_old_version {
             let (key, by) = (records::removed_key(MemberId(0xff)), "member 0000000000000044".to_owned());
             let at = records::whole_seconds(time::OffsetDateTime::now_utc());
-            let old = RemovedRecord { name: "n2".to_owned(), at, by, successor: None, other: Other::new() };
+            let old = RemovedRecord::new("n2", by, at);
             let put = record_store::put(key, &old).expect("encodes");
             let author = author::node("n1", "test");
             api.cluster.records.txn(author, Vec::new(), vec![put]).await.expect("written");

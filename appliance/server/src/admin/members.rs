@@ -14,7 +14,7 @@ use crate::response;
 pub(crate) async fn promote(api: &Api, call: &Call<'_>, member: &str) -> Answer {
     let member = membership::find(api.cluster(), member).await?;
     membership::promote(api.cluster(), &call.author()?, member.id).await?;
-    success(call, &member, "is a voter")
+    audited(api, call, &member, "promoted", "is a voter").await
 }
 
 pub(crate) async fn demote(api: &Api, call: &Call<'_>, member: &str, body: &Bytes) -> Answer {
@@ -23,32 +23,34 @@ pub(crate) async fn demote(api: &Api, call: &Call<'_>, member: &str, body: &Byte
     let member = membership::find(cluster, member).await?;
     if replica {
         membership::demote_to_replica(cluster, &author, member.id).await?;
-        return success(call, &member, "is a replica until it is promoted");
+        return audited(api, call, &member, "demoted", "is a replica until it is promoted").await;
     }
     membership::demote(cluster, &author, member.id).await?;
-    success(call, &member, "is a learner until it is promoted")
+    audited(api, call, &member, "demoted", "is a learner until it is promoted").await
 }
 
 pub(crate) async fn remove(api: &Api, call: &Call<'_>, member: &str) -> Answer {
     let member = membership::remove(api.cluster(), &call.author()?, member).await?;
-    success(
-        call,
-        &member,
-        "is removed. Its node keeps enforcing the last policy, and its certificates are not valid any more. If the \
-         host was stolen, replace the CA, too: see \"A stolen host\" in docs/security.md",
-    )
+    let message = format!(
+        "{member} is removed. Its node keeps enforcing the last policy, and its certificates are not valid any more. If the host was \
+         stolen, repeat the command with --stolen"
+    );
+    changed(&member, message)
 }
 
-fn success(call: &Call<'_>, member: &MemberRef, change: &str) -> Answer {
-    let name = if member.name.is_empty() { "without a name" } else { &member.name };
-    let message = format!("member {} ({name}) {change}", member.id);
-    tracing::info!("requested by {}: {message}", call.caller.name());
+/// Records a change of the Raft group, which has no transaction.
+async fn audited(api: &Api, call: &Call<'_>, member: &MemberRef, action: &str, result: &str) -> Answer {
+    api.cluster().records.audit(&call.author()?, &format!("{action} {member}")).await;
+    changed(member, format!("{member} {result}"))
+}
+
+pub(super) fn changed(member: &MemberRef, message: String) -> Answer {
     let member = MemberName { id: member.id.to_string(), name: member.name.clone() };
     Ok(response::json(StatusCode::OK, &MemberChanged { message, member }))
 }
 
 pub(crate) async fn transfer(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
-    let request: Transfer = decode(body)?;
+    let (request, author): (Transfer, _) = (decode(body)?, call.author()?);
     let to = match request.to {
         Some(text) => Some(membership::find(api.cluster(), &text).await?.id.0),
         None => None,
@@ -59,6 +61,9 @@ pub(crate) async fn transfer(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     // A missing record is not an error, because the leadership has been transferred.
     let name =
         membership::find_local(api.cluster(), &id).map_or_else(|_| String::new(), |member| member.name);
-    tracing::info!("{} transferred the leadership to member {id} ({name})", call.caller.name());
+    api.cluster()
+        .records
+        .audit(&author, &format!("transferred the leadership to member {id} ({name})"))
+        .await;
     Ok(response::json(StatusCode::OK, &Transferred { leader: MemberName { id, name } }))
 }

@@ -5,6 +5,7 @@
 pub(crate) mod ca;
 pub(crate) mod credentials;
 pub(crate) mod feature_level;
+pub(crate) mod host_changes;
 pub(crate) mod join;
 pub(crate) mod join_forward;
 #[cfg(test)]
@@ -14,13 +15,18 @@ pub(crate) mod members;
 pub(crate) mod ping;
 pub(crate) mod questions;
 pub(crate) mod recovery;
+pub(crate) mod restriction;
+#[cfg(test)]
+mod restriction_tests;
 pub(crate) mod snapshot_download;
 pub(crate) mod status;
+pub(crate) mod stolen;
 pub(crate) mod switch;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tokens;
 
+use appliance_cluster::records::author::Provenance;
 use appliance_cluster::records::record_store::{self, TxnResult};
 use appliance_cluster::records::{self, reported_addresses};
 use appliance_protocol::credentials::List;
@@ -39,7 +45,7 @@ use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::request::cluster_route::{self, ClusterTarget};
 use crate::response;
-use crate::response::body::{self, RequestBody};
+use crate::response::body::{self, ApiBody, RequestBody};
 
 /// Enough for a certificate request. Unauthenticated clients can send requests to join.
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
@@ -51,7 +57,9 @@ pub(crate) async fn respond<B: RequestBody>(
     target: &ClusterTarget,
     body: B,
 ) -> Answer {
-    if !cluster_route::allows(&call.caller.identity, target) {
+    // A restricted host cannot ask the others, whoever its client is.
+    let is_cut_off = api.cluster().restricted && *target == ClusterTarget::Ping;
+    if is_cut_off || !cluster_route::allows(call.caller, target) {
         let message =
             format!("User {:?} cannot {} path {:?}", call.caller.name(), target.verb(), call.path());
         return Err(Status::forbidden_path(message).into());
@@ -72,6 +80,7 @@ pub(crate) async fn respond<B: RequestBody>(
         ClusterTarget::RevokeCredential(id) => {
             revoke(api, call, records::credential_key(id), &format!("credential {id}")).await
         }
+        ClusterTarget::RevokeCredentials => credentials::revoke_several(api, call, &body).await,
         ClusterTarget::Status => status::get(api, call).await,
         ClusterTarget::Hosts => Ok(response::json(StatusCode::OK, &status::received_hosts(api.cluster()))),
         ClusterTarget::Addresses => {
@@ -82,6 +91,9 @@ pub(crate) async fn respond<B: RequestBody>(
         ClusterTarget::Promote(member) => members::promote(api, call, member).await,
         ClusterTarget::Demote(member) => members::demote(api, call, member, &body).await,
         ClusterTarget::Remove(member) => members::remove(api, call, member).await,
+        ClusterTarget::Restrict(member) => restriction::restrict(api, call, member, &body).await,
+        ClusterTarget::Unrestrict(member) => restriction::unrestrict(api, call, member).await,
+        ClusterTarget::RemoveStolen(member) => stolen::remove(api, call, member, &body).await,
         ClusterTarget::TransferLeadership => members::transfer(api, call, &body).await,
         ClusterTarget::RaiseFeatureLevel => feature_level::raise(api, call, &body).await,
         ClusterTarget::Ping => ping::ping(api, call, &body).await,
@@ -110,26 +122,43 @@ async fn create_record<T: Serialize>(
     call: &Call<'_>,
     key: Key,
     record: &T,
+    action: &str,
     mut then: Vec<Op>,
 ) -> Result<(), ApiError> {
     then.push(record_store::put(key.clone(), record)?);
-    match api.cluster().records.txn(call.author()?, vec![Compare::Absent { key }], then).await? {
+    // A credential that was revoked during the request must not leave another one.
+    let is_unrevoked = match &call.caller.provenance {
+        Provenance { credential: Some(id), .. } => Some(Compare::Exists { key: records::credential_key(id) }),
+        Provenance { origin, .. } => origin.map(|id| Compare::Absent { key: records::removed_key(id) }),
+    };
+    let compare = [Compare::Absent { key }].into_iter().chain(is_unrevoked).collect();
+    match api.cluster().records.audited(&call.author()?, action, compare, then).await? {
         TxnResult::Committed(_) => Ok(()),
-        TxnResult::Conflict => Err(unavailable("the random id exists already; try again").into()),
+        TxnResult::Conflict => {
+            Err(unavailable("the credentials of this request have changed; try again").into())
+        }
     }
 }
 
 /// Deletes the record of a token or credential. `name` is for the response.
 async fn revoke(api: &Api, call: &Call<'_>, key: Key, name: &str) -> Answer {
     let then = vec![Op::Delete { key: key.clone() }];
-    match api.cluster().records.txn(call.author()?, vec![Compare::Exists { key }], then).await? {
-        TxnResult::Committed(_) => {
-            let message = format!("{name} is revoked");
-            let status = Status { status: "Success".to_owned(), code: 200, message, ..Status::default() };
-            Ok(response::json(StatusCode::OK, &status))
-        }
+    match api
+        .cluster()
+        .records
+        .audited(&call.author()?, &format!("revoked {name}"), vec![Compare::Exists { key }], then)
+        .await?
+    {
+        TxnResult::Committed(_) => Ok(success(format!("{name} is revoked"))),
         TxnResult::Conflict => Err(ApiError::new(404, Some(Reason::NotFound), format!("there is no {name}"))),
     }
+}
+
+fn success(message: String) -> http::Response<ApiBody> {
+    response::json(
+        StatusCode::OK,
+        &Status { status: "Success".to_owned(), code: 200, message, ..Status::default() },
+    )
 }
 
 fn rfc3339(time: OffsetDateTime) -> String {

@@ -41,6 +41,7 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
         Status::unavailable("two clients already download a snapshot from this node", RETRY_SECONDS)
     })?;
     api.registry.wait_until_fresh(if local { Freshness::Any } else { Freshness::Latest }).await?;
+    audit(api, call, local).await?;
     let reader = api.registry.reader().clone();
     let snapshot = tokio::task::spawn_blocking(move || reader.snapshot()).await;
     let snapshot = snapshot.map_err(Status::internal)?.map_err(ApiError::from)?;
@@ -53,6 +54,17 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
         headers.insert(CLUSTER_HEADER, cluster);
     }
     Ok(response)
+}
+
+/// Records the download before it begins. That of the local copy must not wait for a quorum.
+async fn audit(api: &Api, call: &Call<'_>, local: bool) -> Result<(), ApiError> {
+    let (records, author) = (api.cluster().records.clone(), call.author()?);
+    let action = format!("downloaded a snapshot from {}", api.options.node_name);
+    match local {
+        true => drop(tokio::spawn(async move { records.audit(&author, &action).await })),
+        false => records.audit(&author, &action).await,
+    }
+    Ok(())
 }
 
 fn stream(snapshot: Snapshot, permit: SemaphorePermit<'static>) -> ApiBody {
@@ -123,10 +135,12 @@ mod tests {
             api.post("hostendpoints", endpoint(name)).await;
         }
         for path in ["/cluster/snapshot", "/cluster/snapshot?resourceVersion=0"] {
+            let before: u64 = api.get("hostendpoints").await.version().parse().unwrap();
             let reply = api.get(path).await;
             assert_eq!(reply.code, 200);
-            let newest = api.get("hostendpoints").await.version();
-            assert_eq!(reply.headers["appliance-revision"], newest.as_str());
+            // The record of the download may be in it.
+            let revision: u64 = reply.headers["appliance-revision"].to_str().unwrap().parse().unwrap();
+            assert!((before..=before + 1).contains(&revision), "{revision} after {before}");
             let (content, hash) = reply.body.split_at(reply.body.len() - 32);
             assert_eq!(Sha256::digest(content).as_slice(), hash);
         }

@@ -18,7 +18,7 @@ use appliance_protocol::path;
 use appliance_protocol::status::{ClusterStatus, History};
 use appliance_registry::error::{ApiError, unavailable};
 use appliance_registry::history::Usage;
-use appliance_registry::stored::POLICY_PREFIX;
+use appliance_registry::stored;
 use appliance_resources::{Kind, NodeReport, NodeReportStatus, ResourceKey};
 use appliance_storage::{Key, Outline, Reader, Revision};
 use http::StatusCode;
@@ -45,7 +45,7 @@ type Hosts = BTreeMap<MemberId, HostStatus>;
 pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
     let status = status(api).await?;
     match call.caller.role() {
-        Some(Role::Node(_)) => {
+        Some(Role::Node(_) | Role::Restricted(_)) => {
             Ok(json(StatusCode::OK, &QuorumStatus::new(status, api.cluster().recovered_from.clone())))
         }
         _ => {
@@ -54,7 +54,9 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
             let oldest_time = oldest_time.map(rfc3339);
             let history =
                 Some(History { bytes, limit_bytes, oldest_revision, oldest_time, complete_revision });
-            Ok(json(StatusCode::OK, &ClusterStatus { history, ..status }))
+            let head = api.registry.reader().history_hash();
+            let (revision, history_hash) = (Some(head.revision.0), Some(head.hash.to_string()));
+            Ok(json(StatusCode::OK, &ClusterStatus { history, revision, history_hash, ..status }))
         }
     }
 }
@@ -74,6 +76,8 @@ pub(crate) async fn status(api: &Api) -> Result<ClusterStatus, ApiError> {
         policy_revision: settled_policy(reader),
         feature_level: feature_level::of_cluster(reader)?,
         records: &cluster.records.members_local()?,
+        absent: &cluster.records.absent_local()?.into_iter().map(|host| host.value).collect::<Vec<_>>(),
+        has_cluster_access: reader.has_any(&Key::from(ResourceKey::prefix(Kind::ClusterAccess, None))),
         hosts: &hosts(api).await?,
         replace_after: cluster.replace_after,
         removed: cluster.removed,
@@ -87,7 +91,7 @@ pub(crate) async fn status(api: &Api) -> Result<ClusterStatus, ApiError> {
 fn settled_policy(reader: &Reader) -> u64 {
     let is_settled = |outline: Outline| {
         author::now_ms().abs_diff(outline.author.time) > REPORT_TIME_MS
-            && outline.changes.iter().any(|change| change.key.starts_with(&Key::from(POLICY_PREFIX)))
+            && outline.changes.iter().any(|change| stored::is_enforced(&change.key))
     };
     let mut revisions = (reader.compacted().0..=reader.revision().0).rev().take(REVISIONS_MAX);
     revisions

@@ -1,7 +1,6 @@
 //! `POST /cluster/switch`: this node joins another cluster, and restarts as its member. The data of its own cluster is deleted,
 //! so the request is refused if that would lose members or objects.
 
-use appliance_cluster::access::caller::Proof;
 use appliance_cluster::access::token::JoinToken;
 use appliance_cluster::join::switch;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
@@ -25,7 +24,7 @@ const NAMED_MAX: usize = 5;
 
 pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     // Credentials must not be enough to delete a cluster. A removed node does not even learn of their revocation.
-    if call.caller.proof != Proof::Connection {
+    if !call.caller.is_at_socket() {
         return Err(
             Status::forbidden_path("only root on this host can let it join a cluster".to_owned()).into()
         );

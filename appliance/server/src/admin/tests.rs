@@ -4,7 +4,8 @@ use appliance_cluster::access::role::Role;
 use appliance_cluster::access::token::JoinToken;
 use appliance_cluster::pki::certificate::Certificate;
 use appliance_cluster::records::{
-    self, CredentialRecord, MemberId, MemberRecord, RemovedRecord, TokenRecord, author, record_store,
+    self, CredentialRecord, MemberId, MemberRecord, RemovedRecord, TokenRecord, author, feature_level,
+    record_store,
 };
 use appliance_consensus::transport::member_uri;
 use appliance_storage::Op;
@@ -14,12 +15,14 @@ use time::{Duration, OffsetDateTime};
 use crate::harness::{Harness, Reply, endpoint};
 
 /// A cluster with the record of member n1.
-async fn cluster_of_n1() -> Harness {
+pub(super) async fn cluster_of_n1() -> Harness {
     let harness = Harness::start().await;
     let record = MemberRecord {
         peer: vec!["10.0.0.1:2380".to_owned()],
         api: vec!["127.0.0.1:6443".to_owned(), "10.0.0.1:6443".to_owned()],
         version: "0.1.0".to_owned(),
+        feature_level: feature_level::RESTRICTIONS,
+        protocol: appliance_consensus::transport::PROTOCOL,
         ..MemberRecord::new(MemberId(1), "n1", OffsetDateTime::now_utc())
     };
     put(&harness, record_store::put(records::member_key(MemberId(1)), &record).expect("encodes")).await;
@@ -377,6 +380,10 @@ async fn certificate_of_a_removed_node_is_not_valid() {
 #[tokio::test]
 async fn admin_certificate_of_a_removed_member_is_not_valid() {
     let harness = cluster_of_n1().await;
+    for id in [MemberId(7), MemberId(8)] {
+        let member = MemberRecord::new(id, format!("n{}", id.0), OffsetDateTime::now_utc());
+        put(&harness, record_store::put(records::member_key(id), &member).expect("encodes")).await;
+    }
     let admin_uri = |member: u64| format!("appliance://{:032x}/admin-of/{member:016x}", 1);
     let (kept, removed) = (harness.with_member(admin_uri(8)), harness.with_member(admin_uri(7)));
     let without_member = harness.with_expiry(tomorrow());

@@ -3,8 +3,11 @@
 //! Only the response to the request that creates a token contains the token. The store has its hash.
 
 use appliance_cluster::access::token::JoinToken;
+use appliance_cluster::address::parse_node_name;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::members::raise_feature_level::why_missing;
 use appliance_cluster::peers::own_addresses::reachable_host;
+use appliance_cluster::records::feature_level::RESTRICTIONS;
 use appliance_cluster::records::{self, Other, TokenRecord, whole_seconds};
 use appliance_protocol::credentials::{IssuedToken, TokenInfo, TokenRequest};
 use appliance_registry::error::ApiError;
@@ -13,7 +16,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use time::Duration;
 
-use crate::admin::{create_record, decode, lifetime, rfc3339};
+use crate::admin::{conflict, create_record, decode, lifetime, rfc3339};
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::response::{self, warn};
@@ -32,9 +35,21 @@ const ROLE: &str = "node";
 
 /// A token without its hash.
 pub(crate) fn info(token: TokenRecord) -> TokenInfo {
-    let TokenRecord { id, role, uses_left, used_by, created_by, description, .. } = token;
+    let TokenRecord { id, role, uses_left, used_by, created_by, description, restricted, node_name, .. } =
+        token;
     let (created, expires) = (rfc3339(token.created), rfc3339(token.expires));
-    TokenInfo { id, role, created, expires, uses_left, used_by, created_by, description }
+    TokenInfo {
+        id,
+        role,
+        created,
+        expires,
+        uses_left,
+        used_by,
+        created_by,
+        description,
+        restricted,
+        node_name,
+    }
 }
 
 pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
@@ -42,6 +57,12 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let lifetime = lifetime(request.ttl_seconds, TTL_DEFAULT, TTL_MAX)?;
     check(&request)?;
     let cluster = api.cluster();
+    if (request.restricted || request.node_name.is_some())
+        && let Some(why) =
+            why_missing(cluster, RESTRICTIONS, "a token that is restricted or has a node name").await?
+    {
+        return Err(conflict(why));
+    }
     let existing = cluster.records.list::<TokenRecord>(records::TOKENS).await?;
     if existing.len() >= TOKENS_MAX {
         let message =
@@ -64,10 +85,17 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         used_by: Vec::new(),
         created_by: call.caller.name().to_owned(),
         description: request.description,
+        restricted: request.restricted,
+        node_name: request.node_name,
+        origin: call.caller.provenance.origin,
         other: Other::new(),
     };
-    create_record(api, call, records::token_key(&token.id), &record, Vec::new()).await?;
-    let join = format!("appliance run --join {address} --token {token}");
+    let mut action =
+        format!("created {}token {}", if record.restricted { "restricted " } else { "" }, record.id);
+    action.extend(record.node_name.iter().map(|name| format!(" for {name}")));
+    create_record(api, call, records::token_key(&token.id), &record, &action, Vec::new()).await?;
+    let name = record.node_name.iter().map(|name| format!(" --node-name {name}")).collect::<String>();
+    let join = format!("appliance run --join {address}{name} --token {token}");
     let response = IssuedToken { info: info(record), token: token.to_string(), join };
     let warning = reachable_host(&address).is_none().then(|| {
         format!(
@@ -89,6 +117,9 @@ fn check(request: &TokenRequest) -> Result<(), ApiError> {
         }
         TokenRequest { description, .. } if description.len() > DESCRIPTION_BYTES_MAX => {
             invalid(format!("description: is longer than {DESCRIPTION_BYTES_MAX} bytes"))
+        }
+        TokenRequest { node_name: Some(name), .. } => {
+            parse_node_name(name).map(drop).or_else(|why| invalid(format!("nodeName: {name:?} {why}")))
         }
         _ => Ok(()),
     }

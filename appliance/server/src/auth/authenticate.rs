@@ -1,64 +1,96 @@
 //! Authenticates each request, by the client certificate, the uid of a local process, or a bearer token.
 //!
 //! A certificate or a local uid has precedence over a token. Tokens are checked against this node's copy of the
-//! records, so they work without a quorum. A revoked token stays valid on a node until the node applies the revocation.
-//! The certificate of a removed member is not valid, although it has not expired.
+//! records, so they work without a quorum. A revoked credential stays valid on a node until the node applies the revocation.
+//! [`host_certificates`] checks the certificates that belong to a member.
 
 use std::time::Instant;
 
-use appliance_cluster::access::caller::{Caller, Identity, Proof};
+use appliance_cluster::access::caller::{Anchor, Caller, Identity, Proof};
 use appliance_cluster::access::role::Role;
 use appliance_cluster::access::token::BearerToken;
 use appliance_cluster::clock;
+use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::pki::certificate::Certificate;
-use appliance_cluster::records::{self, CredentialRecord, MemberId, RemovedRecord};
-use appliance_storage::{Fatal, Key, Reader};
+use appliance_cluster::records::author::Provenance;
+use appliance_cluster::records::{self, CredentialRecord};
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use rustls_pki_types::CertificateDer;
 use time::OffsetDateTime;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+use super::host_certificates;
+
 /// The authentication scheme, in any case.
 const SCHEME: &str = "bearer ";
 
-/// Upper limit for successive replacements of a member.
-const REPLACEMENTS_MAX: usize = 64;
-
 /// The caller of a request. Without valid credentials it is anonymous.
 pub(crate) fn authenticate(
-    reader: &Reader,
+    cluster: &ClusterHandle,
     caller: Caller,
     headers: &HeaderMap,
     now: OffsetDateTime,
 ) -> Caller {
-    match &caller.identity {
-        Identity::Anonymous => match bearer_token(headers) {
-            Some(token) => {
-                let identity = identity_of(reader, &token, now).unwrap_or(Identity::Anonymous);
-                Caller { identity, proof: Proof::Token(token), ..caller }
-            }
-            None => caller,
-        },
-        Identity::User { .. } if !is_valid(reader, &caller, now) => anonymous(caller),
-        Identity::User { .. } => caller,
+    let caller = with_token(caller, headers);
+    let (identity, provenance) =
+        check(cluster, &caller, now).unwrap_or((Identity::Anonymous, Provenance::default()));
+    Caller { identity, provenance, ..caller }
+}
+
+/// The caller with the bearer token of a request, if it has no other proof.
+pub(crate) fn with_token(caller: Caller, headers: &HeaderMap) -> Caller {
+    match bearer_token(headers).filter(|_| caller.identity == Identity::Anonymous) {
+        Some(token) => Caller { proof: Proof::Token(token), ..caller },
+        None => caller,
     }
 }
 
-fn anonymous(caller: Caller) -> Caller {
-    Caller { identity: Identity::Anonymous, ..caller }
+/// Whether the credentials of a caller are still valid.
+pub(crate) fn is_valid(cluster: &ClusterHandle, caller: &Caller, now: OffsetDateTime) -> bool {
+    check(cluster, caller, now).is_some()
 }
 
-/// Whether the credentials of a caller are still valid.
-pub(crate) fn is_valid(reader: &Reader, caller: &Caller, now: OffsetDateTime) -> bool {
-    let is_proven = match &caller.proof {
-        Proof::Connection => true,
-        Proof::Certificate { ends } => clock::for_expiry(reader, now) <= *ends,
+/// The identity that the records give a caller. If they cannot be read, it has none.
+fn check(cluster: &ClusterHandle, caller: &Caller, now: OffsetDateTime) -> Option<(Identity, Provenance)> {
+    let now = || clock::for_expiry(cluster.records.reader(), now);
+    let generation = match &caller.proof {
         Proof::Token(token) => {
-            identity_of(reader, token, now).is_some_and(|identity| identity == caller.identity)
+            let (record, provenance) = credential(cluster, &token.id)?;
+            let role = record
+                .check(now(), &token.secret)
+                .inspect_err(|error| tracing::debug!("credential {}: {error}", token.id));
+            return Some((Identity::User { name: record.user, role: role.ok()? }, provenance));
         }
+        Proof::Certificate { ends, .. } if now() > *ends => return None,
+        Proof::Certificate { anchor: Anchor::Credential(id), .. } => {
+            return Some((caller.identity.clone(), credential(cluster, id)?.1));
+        }
+        Proof::Certificate { anchor: Anchor::Member { generation }, .. } => *generation,
+        Proof::Connection => 0,
     };
-    is_proven && !has_removed_member(reader, caller)
+    let Identity::User { name, role } = caller.identity.clone() else { return None };
+    let uri = caller.member.as_deref();
+    let (role, provenance) = match (role, uri) {
+        (role @ (Role::Node(_) | Role::Restricted(_)), _) => {
+            host_certificates::of_node(cluster, role, uri).ok()??
+        }
+        (role, Some(uri)) => (role, host_certificates::of_admin(cluster, uri, generation).ok()??),
+        (role, None) if caller.is_at_socket() => (
+            if cluster.restricted { Role::Viewer } else { role },
+            Provenance::of_member(cluster.member, &cluster.node_name),
+        ),
+        // A certificate of an older version.
+        (role, None) => (role, Provenance::default()),
+    };
+    Some((Identity::User { name, role }, provenance))
+}
+
+fn credential(cluster: &ClusterHandle, id: &str) -> Option<(CredentialRecord, Provenance)> {
+    let record = cluster.records.get_local::<CredentialRecord>(&records::credential_key(id));
+    let record = record.inspect_err(|error| tracing::warn!("cannot read a credential: {error}")).ok()??.value;
+    let provenance = Provenance { host: None, credential: Some(record.id.clone()), origin: record.origin };
+    Some((record, provenance))
 }
 
 fn bearer_token(headers: &HeaderMap) -> Option<BearerToken> {
@@ -68,62 +100,6 @@ fn bearer_token(headers: &HeaderMap) -> Option<BearerToken> {
         return None;
     }
     token.trim().parse().ok()
-}
-
-/// The identity that the record of a bearer token names.
-fn identity_of(reader: &Reader, token: &BearerToken, now: OffsetDateTime) -> Option<Identity> {
-    let record = reader.get(&records::credential_key(&token.id));
-    let record = record.map_err(|error| tracing::warn!("cannot read a credential: {error}")).ok()??;
-    let record: CredentialRecord = records::decode(&record.value).ok()?;
-    match record.check(clock::for_expiry(reader, now), &token.secret) {
-        Ok(role) => Some(Identity::User { name: record.user, role }),
-        Err(error) => {
-            tracing::debug!("credential {}: {error}", token.id);
-            None
-        }
-    }
-}
-
-/// Whether the certificate belongs to a removed member. The member id in it decides, because another host may have
-/// the name now.
-fn has_removed_member(reader: &Reader, caller: &Caller) -> bool {
-    let removed = match (&caller.member, &caller.identity) {
-        (Some(uri), _) => match records::member_of_uri(uri) {
-            Some(id) => is_removed(reader, id),
-            None => Ok(true),
-        },
-        // Certificates of the first versions have no member id.
-        (None, Identity::User { role: Role::Node(name), .. }) => is_name_removed(reader, name),
-        (None, _) => Ok(false),
-    };
-    // If the records cannot be read, the certificate is not valid.
-    removed.unwrap_or(true)
-}
-
-/// Whether the member was removed. If the same host has joined again as a new member, the old certificate stays
-/// valid: the host may have to repeat its request to join.
-fn is_removed(reader: &Reader, member: MemberId) -> Result<bool, Fatal> {
-    let mut member = member;
-    for _ in 0..REPLACEMENTS_MAX {
-        let Some(tombstone) = reader.get(&records::removed_key(member))? else { return Ok(false) };
-        let tombstone = records::decode::<RemovedRecord>(&tombstone.value).ok();
-        match tombstone.and_then(|tombstone| tombstone.successor) {
-            Some(successor) => member = successor,
-            None => return Ok(true),
-        }
-    }
-    Ok(true)
-}
-
-/// Whether the last member of this name was removed, and no other member has the name now.
-fn is_name_removed(reader: &Reader, name: &str) -> Result<bool, Fatal> {
-    if reader.get(&records::name_key(name))?.is_some() {
-        return Ok(false);
-    }
-    let (_, removed) = reader.list(&Key::from(records::REMOVED))?;
-    let mut removed =
-        removed.iter().filter_map(|record| records::decode::<RemovedRecord>(&record.value).ok());
-    Ok(removed.any(|record| record.name == name))
 }
 
 /// The identity in a verified certificate: the common name is the user, the organisation the role.
@@ -150,8 +126,11 @@ pub(crate) fn caller_of_connection(
         identity: identity(certificates),
         address,
         member: certificate.as_ref().and_then(|certificate| certificate.uris.first().cloned()),
-        proof: certificate
-            .map_or(Proof::Connection, |certificate| Proof::Certificate { ends: certificate.not_after }),
+        proof: certificate.map_or(Proof::Connection, |certificate| Proof::Certificate {
+            ends: certificate.not_after,
+            anchor: certificate.anchor,
+        }),
+        provenance: Provenance::default(),
         connected,
         is_local: false,
     }
@@ -162,7 +141,10 @@ fn role_of(name: Option<&str>) -> impl Fn(&str) -> Option<Role> {
     let node = name.and_then(|name| name.strip_prefix("system:node:")).map(str::to_owned);
     move |group| {
         let roles = [Role::Admin, Role::Operator, Role::Viewer].into_iter();
-        roles.chain(node.clone().map(Role::Node)).find(|role| role.group() == group)
+        roles
+            .chain(node.clone().map(Role::Node))
+            .chain(node.clone().map(Role::Restricted))
+            .find(|role| role.group() == group)
     }
 }
 
@@ -176,7 +158,7 @@ mod tests {
     fn identity_in(user: &str, group: &str) -> Identity {
         let now = OffsetDateTime::now_utc();
         let authority = Authority::create("c0ffee", 1, now).expect("created");
-        let profile = Profile::Client { user, group, member_uri: None };
+        let profile = Profile::Client { user, group, member_uri: None, anchor: &Anchor::FIRST };
         let pem = authority.issue(&profile, time::Duration::DAY, now).expect("issued");
         let der = CertificateDer::from_pem_slice(pem.certificate.as_bytes()).expect("PEM");
         identity(Some(&[der]))
@@ -211,8 +193,9 @@ mod tests {
     async fn clock_in_1970_does_not_accept_an_expired_certificate() {
         let api = crate::harness::Harness::start().await;
         let is_valid_in_1970 = |ends| {
-            let caller = Caller { proof: Proof::Certificate { ends }, ..api.caller().clone() };
-            is_valid(api.registry.reader(), &caller, OffsetDateTime::UNIX_EPOCH)
+            let caller =
+                Caller { proof: Proof::Certificate { ends, anchor: Anchor::FIRST }, ..api.caller().clone() };
+            is_valid(&api.cluster, &caller, OffsetDateTime::UNIX_EPOCH)
         };
         let (now, day) = (OffsetDateTime::now_utc(), time::Duration::DAY);
         assert_eq!([is_valid_in_1970(now - day), is_valid_in_1970(now + day)], [false, true]);

@@ -25,7 +25,8 @@ pub(crate) fn allows(role: &Role, verb: Verb, scope: &Scope) -> bool {
         Role::Operator => verb.reads() || scope.kind.info().writers == Writers::Operators,
         Role::Viewer => verb.reads(),
         // A node forwards requests for reports to the leader.
-        Role::Node(_) if scope.kind == Kind::NodeReport && verb.reads() => true,
+        Role::Node(_) | Role::Restricted(_) if scope.kind == Kind::NodeReport && verb.reads() => true,
+        Role::Restricted(_) => false,
         Role::Node(node) => {
             let is_own = match verb {
                 // The name of a new object is in the body. It is checked again when the body has been read.
@@ -97,6 +98,7 @@ mod tests {
             address: "192.0.2.1".into(),
             member: None,
             proof: Proof::Connection,
+            provenance: Default::default(),
             connected: std::time::Instant::now(),
             is_local: false,
         };

@@ -113,6 +113,7 @@ fn rules(role: &Role) -> Value {
         }
         Role::Viewer => [rule(&reading, Kind::ALL, &[]), vec![core]].concat(),
         Role::Node(name) => rule(&NODE_VERBS, &NODE_KINDS, &[name]),
+        Role::Restricted(_) => rule(&reading, &[Kind::NodeReport], &[]),
     };
     let paths = if *role == Role::Admin { vec!["*"] } else { [&OPEN_PATHS[..], &["/apis/*"]].concat() };
     json!({"resourceRules": resource_rules, "incomplete": false,

@@ -7,13 +7,15 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_cluster::access::caller::Caller;
+use appliance_cluster::access::caller::{Caller, Proof};
 use appliance_registry::error::unavailable;
+use http::header::AUTHORIZATION;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use time::OffsetDateTime;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -21,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::limits::{Activity, RequestInProgress};
 use crate::api::Api;
+use crate::auth::authenticate;
 use crate::metrics::OpenConnection;
 use crate::response::body::ApiBody;
 use crate::response::error_response;
@@ -53,6 +56,9 @@ const HTTP2_PING: Duration = Duration::from_secs(30);
 /// After shutdown, requests in progress may take this long. Watches end at once.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How often the credentials of an open connection are checked. Watches notice a revocation earlier, and report it.
+const ACCESS_INTERVAL: Duration = Duration::from_secs(2);
+
 /// The HTTP version of a connection. It is chosen by ALPN, never by waiting for the first bytes of the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
@@ -77,6 +83,32 @@ impl Responder {
         }
     }
 
+    /// Whether the ClusterAccess lets a client connect.
+    pub(crate) fn admits(&self, caller: &Caller) -> bool {
+        match self {
+            Responder::Api(api) => api.admits(caller),
+            Responder::Unavailable(_) => true,
+        }
+    }
+
+    /// Returns when the client of a connection has lost its access. `caller` has the last bearer token that it has sent.
+    async fn access_lost(&self, caller: watch::Receiver<Caller>) {
+        let (Responder::Api(api), false) = (self, caller.borrow().is_at_socket()) else {
+            return std::future::pending().await;
+        };
+        loop {
+            tokio::time::sleep(ACCESS_INTERVAL).await;
+            let caller = caller.borrow();
+            let has_credentials = caller.proof != Proof::Connection;
+            if !api.admits(&caller)
+                || (has_credentials
+                    && !authenticate::is_valid(api.cluster(), &caller, OffsetDateTime::now_utc()))
+            {
+                return;
+            }
+        }
+    }
+
     async fn respond(
         &self,
         caller: Caller,
@@ -90,7 +122,7 @@ impl Responder {
     }
 }
 
-/// Serves requests until the client disconnects, violates the protocol, or the node stops.
+/// Serves requests until the client disconnects, violates the protocol or loses its access, or the node stops.
 pub(crate) async fn serve<S>(
     stream: S,
     protocol: Protocol,
@@ -102,7 +134,12 @@ pub(crate) async fn serve<S>(
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let address = caller.address.clone();
-    let service = service_fn(move |request| {
+    let (last_caller, guard) = (watch::Sender::new(caller.clone()), responder.clone());
+    let access_lost = guard.access_lost(last_caller.subscribe());
+    let service = service_fn(move |request: Request<Incoming>| {
+        if request.headers().contains_key(AUTHORIZATION) {
+            last_caller.send_modify(|last| *last = authenticate::with_token(last.clone(), request.headers()));
+        }
         let (responder, caller, in_progress) = (responder.clone(), caller.clone(), activity.begin_request());
         async move { Ok::<_, Infallible>(responder.respond(caller, request, &in_progress).await) }
     });
@@ -113,7 +150,13 @@ pub(crate) async fn serve<S>(
             http.timer(TokioTimer::new())
                 .header_read_timeout(HTTP1_IDLE_MAX)
                 .max_buf_size(HTTP1_BUFFER_BYTES);
-            run(http.serve_connection(stream, service), |http| http.graceful_shutdown(), shutdown).await
+            run(
+                http.serve_connection(stream, service),
+                |http| http.graceful_shutdown(),
+                shutdown,
+                access_lost,
+            )
+            .await
         }
         Protocol::Http2 => {
             let mut http = http2::Builder::new(TokioExecutor::new());
@@ -124,7 +167,13 @@ pub(crate) async fn serve<S>(
                 .max_send_buf_size(HTTP2_SEND_BYTES)
                 .keep_alive_interval(HTTP2_PING)
                 .keep_alive_timeout(HTTP2_PING);
-            run(http.serve_connection(stream, service), |http| http.graceful_shutdown(), shutdown).await
+            run(
+                http.serve_connection(stream, service),
+                |http| http.graceful_shutdown(),
+                shutdown,
+                access_lost,
+            )
+            .await
         }
     };
     if let Err(error) = ended {
@@ -137,11 +186,17 @@ async fn run<C: Future<Output = hyper::Result<()>>>(
     connection: C,
     graceful_shutdown: impl FnOnce(Pin<&mut C>),
     shutdown: CancellationToken,
+    access_lost: impl Future<Output = ()>,
 ) -> hyper::Result<()> {
     let mut connection = pin!(connection);
     tokio::select! {
         ended = connection.as_mut() => return ended,
         () = shutdown.cancelled() => graceful_shutdown(connection.as_mut()),
+        // The client that has revoked its own credential still gets the response.
+        () = access_lost => {
+            graceful_shutdown(connection.as_mut());
+            return tokio::time::timeout(DRAIN_TIMEOUT, connection).await.unwrap_or(Ok(()));
+        }
     }
     connection.await
 }

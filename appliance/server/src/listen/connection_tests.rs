@@ -171,6 +171,7 @@ async fn client_that_never_completes_its_request_is_disconnected() {
         address: "192.0.2.1".to_owned(),
         member: None,
         proof: Proof::Connection,
+        provenance: Default::default(),
         connected: std::time::Instant::now(),
         is_local: false,
     };

@@ -121,6 +121,9 @@ impl Shared {
             is_local,
             ..caller_of_connection(session.peer_certificates(), address.to_string(), connected)
         };
+        if !self.responder.admits(&caller) {
+            return tracing::debug!("connection from {address} closed: the ClusterAccess does not name it");
+        }
         let activity = Activity::default();
         let served = connection::serve(
             stream,

@@ -22,7 +22,8 @@ const GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// Answers on both listeners before the API starts.
 pub struct UnavailableResponder<'a> {
     pub socket: &'a SocketListener,
-    pub network: &'a TlsListener,
+    /// `None` on a restricted host.
+    pub network: Option<&'a TlsListener>,
     pub data_dir: &'a Path,
     /// Why there is no API yet. While it is empty, clients wait.
     pub reason: watch::Receiver<String>,
@@ -47,8 +48,8 @@ impl UnavailableResponder<'_> {
         let shutdown = CancellationToken::new();
         let network = async {
             // Without keys there is no TLS. The connections wait until they can be accepted.
-            if let Some(tls) = self.tls() {
-                self.network.accept(watch::channel(tls).1, responder.clone(), shutdown.clone()).await;
+            if let Some((network, tls)) = self.network.zip(self.tls()) {
+                network.accept(watch::channel(tls).1, responder.clone(), shutdown.clone()).await;
             }
         };
         tokio::join!(network, self.socket.accept(responder.clone(), shutdown.clone()));
@@ -76,7 +77,7 @@ mod tests {
         let reasons = watch::Sender::default();
         let unavailable = UnavailableResponder {
             socket: &socket,
-            network: &network,
+            network: Some(&network),
             data_dir: directory.path(),
             reason: reasons.subscribe(),
         };

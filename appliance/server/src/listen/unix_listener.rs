@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use appliance_cluster::access::caller::{Caller, Identity, Proof};
 use appliance_cluster::access::role::Role;
+use appliance_cluster::records::author::Provenance;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -110,6 +111,7 @@ fn local_caller(stream: &UnixStream) -> Caller {
         address,
         member: None,
         proof: Proof::Connection,
+        provenance: Provenance::default(),
         connected: Instant::now(),
         is_local: true,
     }

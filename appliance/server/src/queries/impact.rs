@@ -129,6 +129,8 @@ async fn ask_nodes(
     let question = Question::Connections(Search { revision, purpose, operator: operator(call) });
     let answers = if feature_level::of_cluster(api.registry.reader())? < REPLICAS {
         Err("was not asked, because some members have an old version".to_owned())
+    } else if cluster.restricted {
+        Err("was not asked, because this host is restricted".to_owned())
     } else if question.encode().len() > QUESTION_BYTES_MAX {
         Err(format!("was not asked, because the change has more than {QUESTION_BYTES_MAX} bytes"))
     } else {

@@ -36,6 +36,8 @@ pub(crate) struct ListOptions {
     pub(crate) next: Option<ContinueToken>,
     /// Only for revisions: later ones are omitted.
     pub(crate) until: Option<OffsetDateTime>,
+    /// For revisions: also those of administrative actions.
+    pub(crate) audit: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -177,6 +179,7 @@ pub(crate) fn list_options(kind: Kind, query: &str) -> Result<ListOptions, ApiEr
         limit: limit.filter(|limit| *limit > 0),
         next,
         until: until.transpose()?,
+        audit: query.flag("audit").unwrap_or(false),
     })
 }
 

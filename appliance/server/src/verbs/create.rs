@@ -222,7 +222,10 @@ mod tests {
         let created = api.send("POST", "hostendpoints", &reason, endpoint("a").to_string()).await;
         let revision = appliance_storage::Revision(created.version().parse().unwrap());
         let author = api.registry.reader().author(revision).unwrap().expect("an author");
-        assert_eq!((author.name.as_str(), author.source.as_str()), ("root", "unix:0"));
+        assert_eq!(
+            (author.name.as_str(), author.source.as_str()),
+            ("root", "unix:0 host=n1 origin=0000000000000001")
+        );
         assert_eq!(author.reason, "ticket 42");
         assert!(author.time > 0);
         let long = "x".repeat(2_000);

@@ -1,8 +1,11 @@
 //! `Revision` objects: the changes of the past with their authors, made from the history of the store.
 //!
-//! A list has the newest revision first. It contains only the changes of objects, not those of the cluster's own records. The
-//! field selector `spec.changes` finds those of one kind or one object, and the parameter `until` omits those after a time.
+//! A list has the newest revision first. It contains the changes of objects, and with the parameter `audit` the administrative
+//! actions. The field selector `spec.changes` finds those of one kind or one object, and the parameter `until` omits those after a time.
 
+use appliance_cluster::records::audit::AuditRecord;
+use appliance_cluster::records::author::Provenance;
+use appliance_cluster::records::{self, AUDIT};
 use appliance_registry::error::ApiError;
 use appliance_registry::history::History;
 use appliance_registry::registry::Registry;
@@ -11,7 +14,7 @@ use appliance_resources::{
     ChangeOperation, Kind, ObjectChange, ObjectMeta, Reason, ResourceKey, Revision as Object, RevisionSpec,
     Status,
 };
-use appliance_storage::{Author, Event, Key, KeyChange, Record, Revision};
+use appliance_storage::{Author, Event, Key, KeyChange, Outline, PastChange, Record, Revision};
 use http::StatusCode;
 use time::OffsetDateTime;
 use tokio::task::coop::consume_budget;
@@ -61,7 +64,7 @@ async fn get(api: &Api, call: &Call<'_>, scope: &Scope) -> Answer {
     };
     let Some(change) = change else { return Err(not_found(&api.registry, &key)?.into()) };
     let changes = change.events.iter().filter_map(|event| whole_change(event)).collect();
-    let record = record(change.revision, &change.author, changes)?;
+    let record = record(change.revision, spec(&change.author, changes, action(&change)))?;
     let body = renderer.object(Stored::of(Kind::Revision, &record))?;
     Ok(response::answer(StatusCode::OK, renderer.representation.format, body))
 }
@@ -106,8 +109,8 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
     };
     for revision in revisions.into_iter().rev().filter(|revision| *revision < before) {
         let Some(outline) = history.outline(revision)? else { continue };
-        let changes: Vec<ObjectChange> = outline.changes.iter().filter_map(named_change).collect();
-        let record = (!changes.is_empty()).then(|| record(revision, &outline.author, changes)).transpose()?;
+        let spec = outline_spec(history, revision, &outline, options.audit)?;
+        let record = spec.map(|spec| record(revision, spec)).transpose()?;
         if let Some(record) = record.filter(|record| options.selection.selects(record)) {
             if records.len() == limit {
                 let after = revision.next().to_string();
@@ -122,23 +125,46 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
     Ok((ListMetadata { revision: newest, next, remaining: None }, records))
 }
 
+/// What a list shows about a revision. `None` if it has changed only the cluster's own records.
+pub(crate) fn outline_spec(
+    history: &History,
+    revision: Revision,
+    outline: &Outline,
+    with_audit: bool,
+) -> Result<Option<RevisionSpec>, ApiError> {
+    let changes: Vec<ObjectChange> = outline.changes.iter().filter_map(named_change).collect();
+    let is_audited = with_audit && outline.changes.iter().any(|change| change.key.as_str() == Some(AUDIT));
+    let action = if is_audited { history.change(revision)?.as_ref().and_then(action) } else { None };
+    Ok((action.is_some() || !changes.is_empty()).then(|| spec(&outline.author, changes, action)))
+}
+
+fn action(change: &PastChange) -> Option<String> {
+    let written = change.events.iter().find(|event| event.key.as_str() == Some(AUDIT))?.after.as_ref()?;
+    records::decode::<AuditRecord>(&written.value).ok().map(|record| record.action)
+}
+
+fn spec(author: &Author, changes: Vec<ObjectChange>, action: Option<String>) -> RevisionSpec {
+    let (address, Provenance { host, credential, .. }) = Provenance::from_source(&author.source);
+    RevisionSpec {
+        time: creation_time(author.time),
+        author: author.name.clone(),
+        source: address.to_owned(),
+        host: host.unwrap_or_default(),
+        credential: credential.unwrap_or_default(),
+        action: action.unwrap_or_default(),
+        reason: author.reason.clone(),
+        changes,
+    }
+}
+
 /// The object for a revision, as a record of the store.
-fn record(revision: Revision, author: &Author, changes: Vec<ObjectChange>) -> Result<Record, ApiError> {
-    let time = creation_time(author.time);
-    let object = Object {
-        metadata: ObjectMeta {
-            name: revision.to_string(),
-            creation_timestamp: Some(time.clone()),
-            ..ObjectMeta::default()
-        },
-        spec: RevisionSpec {
-            time,
-            author: author.name.clone(),
-            source: author.source.clone(),
-            reason: author.reason.clone(),
-            changes,
-        },
+fn record(revision: Revision, spec: RevisionSpec) -> Result<Record, ApiError> {
+    let metadata = ObjectMeta {
+        name: revision.to_string(),
+        creation_timestamp: Some(spec.time.clone()),
+        ..ObjectMeta::default()
     };
+    let object = Object { metadata, spec };
     let key = ResourceKey::global(Kind::Revision, &object.metadata.name);
     Ok(Record {
         key: Key::from(key.path()),

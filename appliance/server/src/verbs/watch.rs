@@ -19,13 +19,14 @@ use std::time::Duration;
 
 use appliance_cluster::access::caller::{Caller, Proof};
 use appliance_cluster::faults;
+use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_consensus::ReadError;
 use appliance_registry::error::{ApiError, expired, expired_future};
 use appliance_registry::options::Freshness;
 use appliance_registry::registry::Registry;
 use appliance_registry::selection::Selection;
 use appliance_resources::Status;
-use appliance_storage::{Compacted, Event, Key, Reader, Record, Revision, WatchClosed, Watcher};
+use appliance_storage::{Compacted, Event, Key, Record, Revision, WatchClosed, Watcher};
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use time::OffsetDateTime;
@@ -106,7 +107,7 @@ pub(crate) async fn stream<V: View>(
     };
     let mut stream = WatchStream {
         registry,
-        credentials: api.registry.reader().clone(),
+        cluster: api.cluster().clone(),
         view,
         bookmarks: options.bookmarks && !api.registry.raft().status().removed,
         bookmark_at: Instant::now() + BOOKMARK_INTERVAL,
@@ -136,7 +137,7 @@ fn jitter() -> Duration {
 struct WatchStream<V> {
     registry: Registry,
     /// Has the records that the client is authenticated with.
-    credentials: Reader,
+    cluster: ClusterHandle,
     view: V,
     bookmarks: bool,
     bookmark_at: Instant,
@@ -271,7 +272,7 @@ impl<V: View> WatchStream<V> {
             Wake::AuthenticationDue => {
                 self.authentication_at = Instant::now() + AUTHENTICATION_INTERVAL;
                 let now = OffsetDateTime::now_utc();
-                match authenticate::is_valid(&self.credentials, &self.caller, now) {
+                match authenticate::is_valid(&self.cluster, &self.caller, now) {
                     true => (Vec::new(), Phase::Live(watcher)),
                     false => (error(&Status::unauthorized()), Phase::Closed),
                 }

@@ -1,11 +1,11 @@
-//! `credential`: lists and revokes the bearer tokens of kubeconfigs.
+//! `credential`: lists and revokes the certificates and bearer tokens of kubeconfigs.
 
-use appliance_protocol::credentials::{CredentialInfo, List};
+use appliance_protocol::credentials::{CredentialInfo, CredentialKind, List, Revocation, UNRECORDED};
 use appliance_protocol::path;
 use serde_json::json;
 
-use super::args::Credential;
-use super::{cluster_error, cluster_path, get, print_message, render};
+use super::args::{Credential, Revoke};
+use super::{cluster_error, cluster_path, get, post, print_message, render};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
@@ -16,9 +16,18 @@ pub(crate) async fn run(verb: Credential, env: &mut Environment) -> Result<ExitS
         Credential::List(format) => {
             let answer = get(&env.client()?, path::CREDENTIALS).await?;
             let List { items } = decode(&answer)?;
-            env.console.out(&render(format.output, &answer, |_| table(items)));
+            env.console.out(&render(format.output, &answer, |wide| table(items, wide)));
+            env.console.err(&format!("Each unrestricted host also has an admin.kubeconfig.\n{UNRECORDED}\n"));
         }
-        Credential::Revoke { id } => {
+        Credential::Revoke(Revoke { id: None, user, host }) => {
+            let is_for_user = user.is_some();
+            let answer = post(&env.client()?, path::REVOCATIONS, &Revocation { user, host }).await;
+            if is_for_user {
+                env.console.err(&format!("{UNRECORDED}\n"));
+            }
+            print_message(env, &answer?, "The credentials are revoked.");
+        }
+        Credential::Revoke(Revoke { id: Some(id), .. }) => {
             let path = cluster_path(path::CREDENTIALS, &id, "");
             let answer = env.client()?.delete(&path, &json!({})).await.map_err(cluster_error)?;
             print_message(env, &answer, &format!("Credential {id} is revoked."));
@@ -27,10 +36,15 @@ pub(crate) async fn run(verb: Credential, env: &mut Environment) -> Result<ExitS
     Ok(ExitStatus::Success)
 }
 
-fn table(credentials: Vec<CredentialInfo>) -> String {
-    let row = |CredentialInfo { id, user, role, created, expires, created_by }| {
-        vec![id, user, role, created, expires, created_by]
+fn table(credentials: Vec<CredentialInfo>, wide: bool) -> String {
+    let row = |CredentialInfo { id, kind, user, role, created, expires, created_by }| {
+        let kind = if matches!(kind, Some(CredentialKind::Certificate)) { "certificate" } else { "token" };
+        [id, user, role, created, expires, created_by]
+            .into_iter()
+            .chain(wide.then(|| kind.to_string()))
+            .collect()
     };
-    let headings = ["ID", "USER", "ROLE", "CREATED", "EXPIRES", "CREATED BY"];
+    let mut headings = vec!["ID", "USER", "ROLE", "CREATED", "EXPIRES", "CREATED BY"];
+    headings.extend(wide.then_some("KIND"));
     Table::new(&headings, credentials.into_iter().map(row).collect()).render()
 }

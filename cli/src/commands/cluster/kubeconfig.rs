@@ -46,7 +46,7 @@ fn kubeconfig(user: &str, issued: &IssuedCredential) -> Result<String, String> {
     let missing = |name: &str| Err(format!("the node returned a credential without {name}"));
     let credentials = match &issued.secret {
         Some(Secret::Token { token, .. }) if !token.is_empty() => NewCredentials::Token(token),
-        Some(Secret::Certificate { certificate, key: Some(key) })
+        Some(Secret::Certificate { certificate, key: Some(key), .. })
             if !certificate.is_empty() && !key.is_empty() =>
         {
             NewCredentials::Certificate { certificate, key }

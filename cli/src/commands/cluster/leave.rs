@@ -89,6 +89,10 @@ fn check(status: &ClusterStatus) -> Result<&MemberStatus, String> {
     let reachable = status.voters().filter(|voter| voter.reachable && voter.id != own.id).count();
     let why = if status.is_removed() {
         format!("{name} has left its cluster already. To open it: appliance reset --open")
+    } else if own.restricted {
+        format!(
+            "{name} is restricted. Run \"appliance ctl member remove {name}\" on an unrestricted host, then \"appliance reset\" here"
+        )
     } else if status.members.len() == 1 {
         format!("{name} is the only member of its cluster. To delete the cluster: appliance reset")
     } else if !status.quorum {

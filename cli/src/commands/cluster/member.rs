@@ -1,6 +1,6 @@
-//! `member`: lists, promotes, demotes and removes members.
+//! `member`: lists, promotes, demotes, restricts and removes members.
 
-use appliance_protocol::members::Demotion;
+use appliance_protocol::members::{Demotion, MemberChanged, MemberName, Preview};
 use appliance_protocol::path;
 use serde_json::{Value, json};
 
@@ -9,15 +9,21 @@ use super::{cluster_error, cluster_path, cluster_status, confirm, get, post, pri
 use crate::cluster_status::read;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::output::cluster_status::members;
+use crate::output::cluster_status::{members, with_absent_hosts};
+use crate::response::decode;
 
 pub(crate) async fn run(verb: Member, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match verb {
         Member::List(format) => {
             let answer = get(&env.client()?, path::STATUS).await?;
-            let list = json!({"items": answer["members"]});
+            let mut list = json!({"items": answer["members"]});
+            if let Some(absent) = answer.get("notReturned") {
+                list["notReturned"] = absent.clone();
+            }
             let (status, now) = (read(&answer)?, env.now);
-            let text = render(format.output, &list, |wide| members(&status, now, wide).render());
+            let text = render(format.output, &list, |wide| {
+                with_absent_hosts(members(&status, now, wide), &status).render()
+            });
             env.console.out(&text);
             Ok(ExitStatus::Success)
         }
@@ -26,7 +32,14 @@ pub(crate) async fn run(verb: Member, env: &mut Environment) -> Result<ExitStatu
             let becomes = if replica { "is a replica" } else { "is a learner" };
             change(&member, "demote", json!(Demotion { replica }), becomes, env).await
         }
-        Member::Remove { member, yes } => remove(&member, yes, env).await,
+        Member::Restrict { member, dry_run } => {
+            change(&member, "restrict", json!(Preview { dry_run }), "is restricted", env).await
+        }
+        Member::Unrestrict(args) => {
+            change(&args.member, "unrestrict", json!({}), "is not restricted", env).await
+        }
+        Member::Remove { member, stolen: true, yes } => remove_stolen(&member, yes, env).await,
+        Member::Remove { member, stolen: false, yes } => remove(&member, yes, env).await,
     }
 }
 
@@ -46,8 +59,11 @@ async fn change(
 async fn remove(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let status = cluster_status(&client).await?;
-    let Some(member) = status.member(name) else {
-        let names: Vec<&str> = status.members.iter().map(|member| member.name.as_str()).collect();
+    let members = status.members.iter().map(|member| (&member.id, &member.name));
+    let hosts = members.chain(status.not_returned.iter().map(|host| (&host.id, &host.name)));
+    let hosts: Vec<_> = hosts.map(|(id, name)| MemberName { id: id.clone(), name: name.clone() }).collect();
+    let Some(member) = hosts.iter().find(|host| host.id == name || host.name == name) else {
+        let names: Vec<&str> = hosts.iter().map(|host| host.name.as_str()).collect();
         return Err(format!("there is no member '{name}'; the members are {}", names.join(", ")).into());
     };
     let question = format!(
@@ -62,5 +78,15 @@ async fn remove(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStat
         "Its Node and its host endpoints are still stored. To delete them: appliance ctl delete node {}\n",
         member.name
     ));
+    Ok(ExitStatus::Success)
+}
+
+async fn remove_stolen(name: &str, yes: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let (client, path) = (env.client()?, cluster_path(path::MEMBERS, name, "stolen"));
+    if !yes {
+        let preview: MemberChanged = decode(&post(&client, &path, &Preview { dry_run: true }).await?)?;
+        confirm(env, false, &preview.message)?;
+    }
+    print_message(env, &post(&client, &path, &Preview::default()).await?, &format!("{name} is removed."));
     Ok(ExitStatus::Success)
 }

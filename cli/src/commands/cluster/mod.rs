@@ -150,6 +150,6 @@ fn cluster_error(error: ClientError) -> CommandError {
             api.message
         ),
         // The operator typed the flag, not the field.
-        _ => api.message.replace("ttlSeconds:", "--ttl"),
+        _ => api.message.replace("ttlSeconds:", "--ttl").replace("nodeName:", "--node-name"),
     })
 }

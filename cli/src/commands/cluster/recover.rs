@@ -195,6 +195,7 @@ async fn join_commands(client: &Client, before: &ClusterStatus) -> Result<String
         uses: None,
         role: Some("node".to_string()),
         description: "after recovery".to_string(),
+        ..TokenRequest::default()
     };
     let token = post(client, path::TOKENS, &wanted).await?;
     let names = others.join(", ");
@@ -209,12 +210,19 @@ async fn join_commands(client: &Client, before: &ClusterStatus) -> Result<String
             "The other hosts ({names}) join this cluster by themselves within two minutes. Run this on a host that does not:"
         ),
     };
+    let restricted = match before.members.iter().any(|member| member.restricted) {
+        true => {
+            "This token must not reach a restricted host. For each of these: appliance ctl token create --restricted --node-name NAME\n"
+        }
+        false => "",
+    };
     Ok(format!(
         "\n{advice}\n  \
          systemctl stop appliance\n  \
          mkdir /var/lib/appliance.before-recovery\n  \
          find /var/lib/appliance -mindepth 1 -maxdepth 1 ! -name dataplane -exec mv -t /var/lib/appliance.before-recovery {{}} +\n  \
          {join}\n\
-         The token is valid for 24 h. Each host keeps enforcing its last policy meanwhile, also after a reboot.\n"
+         The token is valid for 24 h. Each host keeps enforcing its last policy meanwhile, also after a reboot.\n\
+         {restricted}Remove the hosts that are lost: `appliance ctl member list` shows those that have not returned.\n"
     ))
 }

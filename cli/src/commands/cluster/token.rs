@@ -11,13 +11,17 @@ use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
 use crate::response::decode;
 
+const RESTRICTED: &str = "# A host that joins with it is restricted: it enforces policy and reports about itself, and can do nothing else.\n";
+const UNRESTRICTED: &str = "# A host that joins with it is an administrator of the whole cluster, and so is a thief of its disk. For edge devices, \
+                            use --restricted.\n";
+
 pub(crate) async fn run(verb: Token, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match verb {
         Token::Create(args) => create(&args, env).await,
         Token::List(format) => {
             let answer = get(&env.client()?, path::TOKENS).await?;
             let List { items } = decode(&answer)?;
-            env.console.out(&render(format.output, &answer, |_| table(items)));
+            env.console.out(&render(format.output, &answer, |wide| table(items, wide)));
             Ok(ExitStatus::Success)
         }
         Token::Revoke { id } => {
@@ -32,12 +36,25 @@ pub(crate) async fn run(verb: Token, env: &mut Environment) -> Result<ExitStatus
     }
 }
 
-fn table(tokens: Vec<TokenInfo>) -> String {
+/// The last columns appear only if they are needed, because scripts read this table.
+fn table(tokens: Vec<TokenInfo>, wide: bool) -> String {
+    let has_limits = wide || tokens.iter().any(|token| token.restricted || token.node_name.is_some());
     let row = |token: TokenInfo| {
         let uses = token.uses_left.map_or_else(|| "any".to_string(), |uses| uses.to_string());
-        vec![token.id, token.expires, uses, token.used_by.join(","), token.created_by, token.description]
+        let mut row =
+            vec![token.id, token.expires, uses, token.used_by.join(","), token.created_by, token.description];
+        if has_limits {
+            row.extend([
+                if token.restricted { "yes" } else { "no" }.to_string(),
+                token.node_name.unwrap_or_default(),
+            ]);
+        }
+        row
     };
-    let headings = ["ID", "EXPIRES", "USES LEFT", "USED BY", "CREATED BY", "DESCRIPTION"];
+    let mut headings = vec!["ID", "EXPIRES", "USES LEFT", "USED BY", "CREATED BY", "DESCRIPTION"];
+    if has_limits {
+        headings.extend(["RESTRICTED", "NODE"]);
+    }
     Table::new(&headings, tokens.into_iter().map(row).collect()).render()
 }
 
@@ -47,11 +64,16 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
         uses: args.uses,
         role: Some("node".to_string()),
         description: args.description.clone().unwrap_or_default(),
+        restricted: args.restricted,
+        node_name: args.node_name.clone(),
     };
     let answer = post(&env.client()?, path::TOKENS, &wanted).await?;
     let IssuedToken { info, join, .. } = decode(&answer)?;
     let text = render(args.format.output, &answer, |_| {
         let uses = match args.uses {
+            _ if args.node_name.is_some() => {
+                format!("the node name {}", args.node_name.as_deref().unwrap_or_default())
+            }
             None => "any number of hosts".to_string(),
             Some(1) => "one host".to_string(),
             Some(uses) => format!("{uses} hosts"),
@@ -63,7 +85,11 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
     });
     env.console.out(&text);
     // Scripts read standard output, which must stay as it is.
-    if env.interactive && matches!(args.format.output, OutputFormat::Table | OutputFormat::Wide) {
+    let is_text = matches!(args.format.output, OutputFormat::Table | OutputFormat::Wide);
+    if is_text {
+        env.console.err(if args.restricted { RESTRICTED } else { UNRESTRICTED });
+    }
+    if env.interactive && is_text {
         let command = join.replace("appliance run --join", "appliance ctl join");
         env.console.err(&format!("# With the package, its node runs already, so use:\n{command}\n"));
     }

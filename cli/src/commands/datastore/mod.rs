@@ -73,7 +73,10 @@ async fn export(client: &Client) -> Result<String, CommandError> {
     kinds.sort_by_key(|kind| *kind != Kind::Tier);
     let mut documents = Vec::new();
     for kind in kinds.into_iter().filter(|kind| kind.is_stored()) {
-        let list = client.get(&collection_path(kind, None)).await?;
+        let list = match client.get(&collection_path(kind, None)).await {
+            Err(error) if error.is_unknown_kind(kind) => continue,
+            list => list?,
+        };
         let items = object::items(&list).iter();
         documents.extend(items.filter(|item| !belongs_to_cluster(kind, object::name(item))).map(document));
     }

@@ -143,7 +143,7 @@ fn recovery_asks_for_the_cluster_id_and_prints_the_join_commands() {
                     /var/lib/appliance.before-recovery {} +\n  \
                     appliance run --join 10.0.0.1:6443 --token T\n\
                     The token is valid for 24 h. Each host keeps enforcing its last policy meanwhile, also after a \
-                    reboot.\n";
+                    reboot.\nRemove the hosts that are lost: `appliance ctl member list` shows those that have not returned.\n";
     assert_eq!((result.status, result.out.as_str()), (0, expected));
     assert_eq!(node.sent()[0], ("POST /cluster/recover".to_string(), json!({"cluster": "c1"})));
 }

@@ -149,7 +149,8 @@ fn first_with_same_selector(policies: &[Arc<TieredPolicy>]) -> Vec<usize> {
 
 /// Whether the prepared form of a policy can depend on this object.
 fn affects_other_policies(key: &ResourceKey) -> bool {
-    let is_unrelated = matches!(key.kind, Kind::FelixConfiguration | Kind::Node | Kind::PolicyTest);
+    let is_unrelated =
+        matches!(key.kind, Kind::FelixConfiguration | Kind::Node | Kind::PolicyTest | Kind::ClusterAccess);
     !is_unrelated && !POLICY_KINDS.contains(&key.kind)
 }
 

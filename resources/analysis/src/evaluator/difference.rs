@@ -38,6 +38,7 @@ impl<'a> Difference<'a> {
     ) -> Difference<'a> {
         let same_host = before.host.always_open == after.host.always_open
             && before.settings == after.settings
+            && before.cluster_access == after.cluster_access
             && before.interfaces.closes_unknown_workloads == after.interfaces.closes_unknown_workloads;
         let mut rules = Vec::new();
         let mut pairs = interfaces

@@ -61,7 +61,8 @@ pub use self::{
     },
 };
 use appliance_resources::stage::Stage;
-use appliance_resources::{AnyResource, ResourceKey};
+use appliance_resources::{AnyResource, Kind, ResourceKey};
+use ipnet::IpNet;
 
 /// The policy of one host, prepared for many packets.
 pub struct Evaluator {
@@ -70,6 +71,8 @@ pub struct Evaluator {
     interfaces: Interfaces,
     endpoints: BTreeMap<ResourceKey, Endpoint>,
     has_untracked_policy: bool,
+    /// The networks of the ClusterAccess, if there is one.
+    cluster_access: Option<Vec<IpNet>>,
 }
 
 impl Evaluator {
@@ -91,7 +94,12 @@ impl Evaluator {
         let has_untracked_policy = endpoints.values().any(|endpoint| {
             endpoint.has_policy(Stage::UntrackedIngress) || endpoint.has_policy(Stage::UntrackedEgress)
         });
-        Evaluator { host, settings, interfaces, endpoints, has_untracked_policy }
+        let cluster_access =
+            cluster.objects.of_kind(Kind::ClusterAccess).find_map(|(_, object)| match object {
+                AnyResource::ClusterAccess(access) => Some(access.spec.parsed_nets()),
+                _ => None,
+            });
+        Evaluator { host, settings, interfaces, endpoints, has_untracked_policy, cluster_access }
     }
 
     /// Leads a connection through the host: its first packet, and the answer to it.

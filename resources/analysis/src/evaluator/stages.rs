@@ -42,6 +42,18 @@ impl Evaluator {
                 if info.hook != *hook || !meets(&evaluation.packet, info.packets) {
                     continue;
                 }
+                if stage == Stage::Input && self.is_outside_cluster_access(&evaluation.packet) {
+                    let (verdict, reason) = (Verdict::Deny, Reason::ClusterAccess);
+                    evaluation.verdict = verdict;
+                    evaluation.stages.push(StageTrace {
+                        stage,
+                        endpoint: None,
+                        steps: Vec::new(),
+                        verdict,
+                        reason,
+                    });
+                    return evaluation;
+                }
                 let is_accepted = info.endpoint == EndpointKind::Host && accepted == Some(info.interface);
                 if is_accepted && !self.is_closed(stage, &info, &evaluation.packet) {
                     continue;
@@ -62,6 +74,20 @@ impl Evaluator {
             }
         }
         evaluation
+    }
+
+    /// Whether the packet goes to a port of the cluster, from a network that the ClusterAccess does not name.
+    fn is_outside_cluster_access(&self, packet: &Packet) -> bool {
+        let (open, source) = (&self.host.always_open, packet.source.ip());
+        let port = packet.final_destination().port();
+        self.cluster_access.as_ref().is_some_and(|nets| {
+            packet.protocol == TCP
+                && open.inbound.contains(&port)
+                && packet.path.interface(InterfaceSide::Arriving) != Some("lo")
+                && !open.awaits_members
+                && !open.sources.contains(&source)
+                && !nets.iter().any(|net| net.contains(&source))
+        })
     }
 
     /// Whether a policy of the endpoint cannot be used. It could have denied a packet that another one accepted.
@@ -129,7 +155,8 @@ impl Evaluator {
     /// a workload, because `interfacePrefix` is wrong.
     fn is_cluster_connection(&self, stage: Stage, packet: &Packet) -> bool {
         let ports = &self.host.always_open.inbound;
-        let is_known = packet.connection == ConnectionState::Established && !ports.is_empty();
+        let is_member = !ports.is_empty() || !self.host.always_open.outbound.is_empty();
+        let is_known = packet.connection == ConnectionState::Established && is_member;
         let is_to_port = packet.protocol == TCP && ports.contains(&packet.destination.port());
         stage == Stage::WorkloadToHost && (is_known || is_to_port)
     }

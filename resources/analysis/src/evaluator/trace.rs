@@ -92,6 +92,8 @@ pub enum Reason<'a> {
     NeighbourDiscovery,
     /// The connection belongs to the cluster.
     ClusterConnection,
+    /// The port is one of the cluster's, and the ClusterAccess does not name the source.
+    ClusterAccess,
     /// The port is a failsafe port.
     Failsafe,
     /// This object has an error, or fields that only a newer version knows. So the endpoint is closed.

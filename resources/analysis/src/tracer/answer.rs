@@ -3,6 +3,7 @@
 //! `V` is the type of a verdict, `D` that of a direction, and `S` that of a step. A client reads the enums as text, because a newer
 //! node can have more values.
 
+use appliance_resources::kinds::cluster_access::CLUSTER_ACCESS;
 use appliance_resources::origin::{Change, Origin, Reference};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::stage::Failsafes;
@@ -185,6 +186,10 @@ fn decision(trace: &StageTrace<'_>) -> Option<(bool, Step)> {
         Reason::Failsafe => (false, step(allow, "failsafe", "policy cannot close this port")),
         Reason::ClusterConnection => {
             (false, step(allow, "cluster", "policy cannot close the cluster's own ports"))
+        }
+        Reason::ClusterAccess => {
+            let key = ResourceKey::global(appliance_resources::Kind::ClusterAccess, CLUSTER_ACCESS);
+            (false, of_object(key, "does not name the source"))
         }
         Reason::NeighbourDiscovery => (false, step(allow, "neighbour discovery", "IPv6 needs this message")),
         Reason::Established => (false, step(allow, "connection tracking", "the connection is established")),

@@ -382,7 +382,8 @@ fn halves_of(hop: &Hop<'_>, evaluation: &Evaluation<'_>, reply: bool) -> Vec<Hal
 }
 
 /// The kinds that decide about packets. Other objects can be omitted.
-pub const KINDS: [Kind; 10] = [
+pub const KINDS: [Kind; 11] = [
+    Kind::ClusterAccess,
     Kind::FelixConfiguration,
     Kind::GlobalNetworkPolicy,
     Kind::GlobalNetworkSet,

@@ -1,0 +1,38 @@
+//! Node names that have rights before a host has joined with them. A restricted host must not choose such a name by itself.
+
+use appliance_resources::{Kind, ResourceKey};
+use appliance_storage::Key;
+use serde_json::Value;
+
+use crate::records::record_store::{RecordStore, RecordStoreError};
+
+/// What gives this name its rights, if anything does.
+pub(crate) fn find(records: &RecordStore, name: &str) -> Result<Option<String>, RecordStoreError> {
+    // A command for this host would find the other one.
+    if let Ok(id) = name.parse()
+        && records.host_local(id)?.is_some()
+    {
+        return Ok(Some("a member id".to_owned()));
+    }
+    let reader = records.reader();
+    let field = |value: &[u8], pointer: &str| {
+        serde_json::from_slice::<Value>(value).ok()?.pointer_mut(pointer).map(Value::take)
+    };
+    // Most endpoints are ruled out without parsing them.
+    let names_node = |value: &[u8]| {
+        String::from_utf8_lossy(value).contains(name) && field(value, "/spec/node") == Some(name.into())
+    };
+    let (_, endpoints) = reader.list_several(
+        &[Kind::HostEndpoint, Kind::WorkloadEndpoint].map(|kind| Key::from(ResourceKey::prefix(kind, None))),
+    )?;
+    if endpoints.iter().any(|endpoint| names_node(&endpoint.value)) {
+        return Ok(Some("endpoints".to_owned()));
+    }
+    let settings = ResourceKey::global(Kind::FelixConfiguration, format!("node.{name}"));
+    if reader.get(&Key::from(settings.path()))?.is_some() {
+        return Ok(Some(settings.to_string()));
+    }
+    let node = reader.get(&Key::from(ResourceKey::global(Kind::Node, name).path()))?;
+    let has_labels = node.is_some_and(|node| field(&node.value, "/metadata/labels").is_some());
+    Ok(has_labels.then(|| "a Node with labels".to_owned()))
+}

@@ -1,0 +1,175 @@
+//! Records the addresses from which members connect, which differ from the advertised ones behind NAT.
+//!
+//! A ClusterAccess does not apply to these addresses, and a restricted host can report no other one as its own. If the address of a
+//! member changes, the member loses its connection. The others notice that, and stop dropping packets until it is back.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use appliance_consensus::GROUP_SIZE;
+use appliance_resources::{Kind, ResourceKey};
+use appliance_storage::{Compare, Key, Op};
+use tokio::sync::watch;
+
+use crate::members::cluster_handle::ClusterHandle;
+use crate::members::lost_nodes;
+use crate::peers::peer_directory::{Peers, send_if_changed};
+use crate::records::feature_level::RESTRICTIONS;
+use crate::records::record_store::{self, RecordStoreError, TxnResult, Versioned};
+use crate::records::reported_addresses::{self, AddressRecord};
+use crate::records::{self, MemberId, MemberRecord, author};
+use crate::status::cluster_status::reachable_within;
+
+/// Between two checks.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// A shorter loss of contact, as in an election, does not open the ports.
+const MISSING_MIN: Duration = Duration::from_secs(3);
+
+/// Members in one transaction.
+const BATCH_MAX: usize = 256;
+
+/// The last connection of each member whose address is recorded, by its time. An older connection to another member may still be
+/// open, so each connection is recorded only once.
+type Recorded = BTreeMap<u64, Instant>;
+
+/// Runs until it is aborted.
+pub(crate) async fn run(
+    cluster: ClusterHandle,
+    peers: watch::Receiver<Peers>,
+    awaits_members: watch::Sender<bool>,
+) {
+    let (mut recorded, mut missing_since) = (Recorded::new(), None);
+    let access = Key::from(ResourceKey::prefix(Kind::ClusterAccess, None));
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let result = record_sources(&cluster, &mut recorded).await;
+        if let Err(error) = &result {
+            tracing::debug!("cannot record the addresses of members: {error}");
+        }
+        // During a trial the object is not stored, and the trial ends by itself.
+        let is_missing = cluster.records.reader().has_any(&access)
+            && (result.is_err() || misses_member(&cluster, &peers.borrow()));
+        missing_since = is_missing.then(|| missing_since.unwrap_or_else(Instant::now));
+        let awaits = missing_since.is_some_and(|since| since.elapsed() >= MISSING_MIN);
+        if send_if_changed(&awaits_members, awaits) {
+            match awaits {
+                true => tracing::info!(
+                    "a member is missing; until it is back, members can connect from every address"
+                ),
+                false => tracing::info!("the kernel applies the ClusterAccess again"),
+            }
+        }
+    }
+}
+
+/// Whether a member may be trying to reach this one. A replica tries all members of the Raft group, so the leader is enough for it.
+fn misses_member(cluster: &ClusterHandle, peers: &Peers) -> bool {
+    let status = cluster.records.raft().status();
+    let is_silent = |id: u64| {
+        let silence = status.peers.get(&id).map(|peer| cluster.tick.saturating_mul(peer.last_contact_ticks));
+        id != cluster.member.0 && silence.is_none_or(|silence| silence > reachable_within(cluster.tick))
+    };
+    if !status.has_quorum() || (!status.is_replica && status.group().any(is_silent)) {
+        return true;
+    }
+    if !status.is_leader() {
+        return false;
+    }
+    lost_nodes::mark(cluster);
+    let hosts = cluster.reports.hosts();
+    let mut replicas = peers.members.iter().filter(|member| !status.is_in_group(member.id.0));
+    replicas.any(|member| hosts.get(&member.id).is_none_or(|host| !host.connected))
+        || cluster.records.reader().has_any(&Key::from(records::ABSENT))
+}
+
+async fn record_sources(cluster: &ClusterHandle, recorded: &mut Recorded) -> Result<(), RecordStoreError> {
+    let (store, status) = (&cluster.records, cluster.records.raft().status());
+    if status.is_replica || !status.has_quorum() || !store.has_level(RESTRICTIONS)? {
+        return Ok(());
+    }
+    let mut connections = cluster.transport.connections();
+    connections.retain(|_, peer| peer.inbound || peer.follows);
+    recorded.retain(|id, _| connections.contains_key(id));
+    let sources = connections.into_iter().filter_map(|(id, peer)| Some((id, peer.source?)));
+    let new: Vec<_> = sources.filter(|(id, (_, since))| recorded.get(id) != Some(since)).collect();
+    for batch in new.chunks(BATCH_MAX) {
+        let (mut compare, mut then, mut done) = (Vec::new(), Vec::new(), Vec::new());
+        for (id, (address, since)) in batch {
+            let Some(member) = store.get_local::<MemberRecord>(&records::member_key(MemberId(*id)))? else {
+                continue;
+            };
+            // Each member of the group may see another address of it.
+            let seen =
+                with_source(&member.value, *address, if status.is_in_group(*id) { GROUP_SIZE } else { 1 });
+            add_writes(cluster, member, seen, &mut compare, &mut then)?;
+            done.push((*id, *since));
+        }
+        let author = author::node(&cluster.node_name, "addresses of members");
+        if then.is_empty() || store.txn(author, compare, then).await? != TxnResult::Conflict {
+            recorded.extend(done);
+        }
+    }
+    Ok(())
+}
+
+/// The seen addresses of a member after a connection from `address`. `limit` is for each IP version.
+fn with_source(member: &MemberRecord, address: IpAddr, limit: usize) -> Vec<IpAddr> {
+    if member.seen.contains(&address) {
+        return member.seen.clone();
+    }
+    let is_advertised = !member.restricted && member.socket_addresses().any(|own| own.ip() == address);
+    let (same, other): (Vec<IpAddr>, Vec<IpAddr>) =
+        member.seen.iter().partition(|seen| seen.is_ipv4() == address.is_ipv4());
+    let new = (!is_advertised).then_some(address);
+    new.into_iter().chain(same.into_iter().take(limit - 1)).chain(other).collect()
+}
+
+fn add_writes(
+    cluster: &ClusterHandle,
+    member: Versioned<MemberRecord>,
+    seen: Vec<IpAddr>,
+    compare: &mut Vec<Compare>,
+    then: &mut Vec<Op>,
+) -> Result<(), RecordStoreError> {
+    // Otherwise a restricted host could keep an address that another machine has now.
+    let reported =
+        cluster.records.get_local::<AddressRecord>(&reported_addresses::key(&member.value.name))?;
+    if let Some(old) = reported.filter(|_| member.value.restricted) {
+        let interfaces = old.value.interfaces.clone().only(&seen);
+        if interfaces != old.value.interfaces {
+            compare.push(old.unchanged());
+            then.push(record_store::put(old.key, &AddressRecord { interfaces, ..old.value })?);
+        }
+    }
+    if seen != member.value.seen {
+        compare.push(member.unchanged());
+        then.push(record_store::put(member.key, &MemberRecord { seen, ..member.value })?);
+    }
+    Ok(())
+}
+
+#[test]
+fn seen_addresses_are_limited_for_each_ip_version() {
+    let parse = |text: &str| -> Vec<IpAddr> {
+        text.split_whitespace().map(|address| address.parse().unwrap()).collect()
+    };
+    for (restricted, seen, address, limit, expected) in [
+        (false, "", "10.0.0.1", 1, ""),
+        (true, "", "10.0.0.1", 1, "10.0.0.1"),
+        (false, "192.0.2.1 fd00::1", "10.0.0.1", 1, "fd00::1"),
+        (true, "fd00::1 192.0.2.1", "192.0.2.2", 1, "192.0.2.2 fd00::1"),
+        (false, "192.0.2.2 192.0.2.1", "192.0.2.1", 2, "192.0.2.2 192.0.2.1"),
+        (false, "192.0.2.2 192.0.2.1", "192.0.2.3", 2, "192.0.2.3 192.0.2.2"),
+    ] {
+        let member = MemberRecord::new(MemberId(1), "n1", time::OffsetDateTime::UNIX_EPOCH);
+        let member =
+            MemberRecord { restricted, seen: parse(seen), peer: vec!["10.0.0.1:2380".into()], ..member };
+        assert_eq!(
+            with_source(&member, address.parse().unwrap(), limit),
+            parse(expected),
+            "{seen} + {address}"
+        );
+    }
+}

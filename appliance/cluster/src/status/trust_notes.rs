@@ -1,0 +1,49 @@
+//! The notes in the cluster status about who can administer the cluster, and who can reach it.
+
+use crate::records::MemberRecord;
+
+/// Hosts that a text names.
+const NAMED_MAX: usize = 5;
+
+pub(crate) fn all(
+    members: &[MemberRecord],
+    absent: &[MemberRecord],
+    has_cluster_access: bool,
+    is_member_missing: bool,
+) -> Vec<String> {
+    let trusted = || members.iter().filter(|member| !member.restricted);
+    let mut notes = Vec::new();
+    if members.len() > 1
+        && let Some(names) = names(trusted().map(|member| &member.name))
+    {
+        notes.push(format!(
+            "Root on an unrestricted host, or a thief of its disk, can administer the whole cluster: {names}. For a host that is not \
+             physically safe: appliance ctl member restrict NAME"
+        ));
+    }
+    if let Some(names) = names(absent.iter().map(|host| &host.name)) {
+        notes.push(format!("Not returned since the recovery: {names}. If a host is lost: appliance ctl member remove NAME [--stolen]"));
+    }
+    if has_cluster_access && (is_member_missing || !absent.is_empty()) {
+        let note = "A missing member may have a new address, so the kernel lets every address connect to the cluster's ports on some \
+                    hosts. The API still applies the ClusterAccess.";
+        notes.push(note.to_owned());
+    }
+    let public = trusted().filter(|member| member.public && !has_cluster_access);
+    if let Some(names) = names(public.map(|member| &member.name)) {
+        notes.push(format!(
+            "The whole internet can connect to the cluster's ports on hosts with a public address: {names}. To limit that, create a \
+             ClusterAccess: appliance ctl explain clusteraccess"
+        ));
+    }
+    notes
+}
+
+/// `a, b and 7 more`. `None` without names.
+pub fn names(all: impl IntoIterator<Item = impl ToString>) -> Option<String> {
+    let mut all: Vec<String> = all.into_iter().map(|name| name.to_string()).collect();
+    all.sort();
+    let more = all.split_off(all.len().min(NAMED_MAX)).len();
+    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+    (!all.is_empty()).then(|| all.join(", ") + &more)
+}

@@ -1,0 +1,49 @@
+//! The changes in the history that were made with the credentials of some hosts.
+
+use std::collections::BTreeSet;
+
+use appliance_cluster::records::MemberId;
+use appliance_cluster::records::author::Provenance;
+use appliance_registry::error::ApiError;
+use tokio::task::coop::consume_budget;
+
+use crate::api::Api;
+use crate::verbs::revisions::outline_spec;
+
+/// One line for each of the newest `limit` changes, and one that counts the others. It has no reasons, which a thief may have written.
+pub(super) async fn list(
+    api: &Api,
+    origins: &BTreeSet<MemberId>,
+    limit: usize,
+) -> Result<Vec<String>, ApiError> {
+    let history = api.registry.history();
+    let (mut lines, mut more) = (Vec::new(), 0);
+    for revision in history.revisions()?.into_iter().rev() {
+        consume_budget().await;
+        let Some(outline) = history.outline(revision)? else { continue };
+        let (_, Provenance { origin, .. }) = Provenance::from_source(&outline.author.source);
+        // Each node joins, and reports about itself.
+        if origin.is_none_or(|origin| !origins.contains(&origin))
+            || outline.author.name.starts_with("system:node:")
+        {
+            continue;
+        }
+        match outline_spec(history, revision, &outline, true)? {
+            Some(spec) if lines.len() < limit => {
+                lines.push(format!("{revision}  {}  {}  {}", spec.time, spec.author, spec.summary()))
+            }
+            Some(_) => more += 1,
+            None => {}
+        }
+    }
+    lines.extend(
+        (more > 0).then(|| format!("{more} older ones: appliance ctl history --limit 10000 -o wide")),
+    );
+    Ok(lines)
+}
+
+/// A heading with indented lines. Empty without lines.
+pub(super) fn section(heading: &str, lines: impl IntoIterator<Item = String>) -> String {
+    let lines: String = lines.into_iter().map(|line| format!("\n  {line}")).collect();
+    if lines.is_empty() { lines } else { format!("\n{heading}:{lines}") }
+}

@@ -1,0 +1,92 @@
+//! Checks the two certificates of a host against the records: that of its node, and that in its `admin.kubeconfig`.
+//!
+//! The member id in a certificate decides, because another host may have the name now. If the same host has joined again as a new
+//! member, its old certificates stay valid: the host may have to repeat its request to join, and kubeconfigs are copied.
+
+use appliance_cluster::access::role::Role;
+use appliance_cluster::data_dir::node_identity::cluster_number;
+use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::records::author::Provenance;
+use appliance_cluster::records::record_store::{RecordStore, RecordStoreError};
+use appliance_cluster::records::{self, MemberId, MemberRecord, RemovedRecord};
+use appliance_consensus::transport::member_cluster;
+
+/// Upper limit for successive replacements of a member.
+const REPLACEMENTS_MAX: usize = 64;
+
+/// `None` for a certificate that is not valid.
+type Checked<T> = Result<Option<T>, RecordStoreError>;
+
+/// The role of a node. Its record can restrict it, whatever its certificate says.
+pub(super) fn of_node(cluster: &ClusterHandle, role: Role, uri: Option<&str>) -> Checked<(Role, Provenance)> {
+    let (Role::Node(name) | Role::Restricted(name)) = &role else { return Ok(None) };
+    let id = match uri {
+        // After a restore, the records cannot tell whether the host was removed later.
+        Some(uri) if !is_of_known_cluster(cluster, uri) => None,
+        Some(uri) => records::member_of_uri(uri),
+        None if matches!(role, Role::Restricted(_)) => None,
+        None => return of_first_versions(cluster, name),
+    };
+    let Some(id) = id else { return Ok(None) };
+    let Some((id, _)) = current_id(&cluster.records, id)? else { return Ok(None) };
+    // This member may not have received the record of a new one.
+    let is_restricted = cluster.records.host_local(id)?.is_some_and(|host| host.value.restricted);
+    let provenance = Provenance::of_member(id, name);
+    Ok(Some((if is_restricted { Role::Restricted(name.clone()) } else { role }, provenance)))
+}
+
+/// The host of an `admin.kubeconfig`, which must be an unrestricted member that has not revoked it.
+pub(super) fn of_admin(cluster: &ClusterHandle, uri: &str, generation: u32) -> Checked<Provenance> {
+    let Some(id) = records::member_of_uri(uri) else { return Ok(None) };
+    let Some((id, mut generations)) = current_id(&cluster.records, id)? else { return Ok(None) };
+    let name =
+        match cluster.records.get_local::<MemberRecord>(&records::member_key(id))?.map(|member| member.value)
+        {
+            Some(member) if !member.restricted => {
+                generations.push(member.admin_generation);
+                member.name
+            }
+            // The first member writes its record after its start.
+            None if id == cluster.member => {
+                generations.push(0);
+                cluster.node_name.clone()
+            }
+            _ => return Ok(None),
+        };
+    // Each new member id begins with generation 0.
+    let is_valid =
+        generations.first() == Some(&generation) && generations.iter().skip(1).all(|later| *later == 0);
+    Ok(is_valid.then(|| Provenance::of_member(id, &name)))
+}
+
+fn is_of_known_cluster(cluster: &ClusterHandle, uri: &str) -> bool {
+    let known = std::iter::once(&cluster.cluster_id).chain(&cluster.recovered_from);
+    member_cluster(uri).is_some_and(|named| known.filter_map(|id| cluster_number(id)).any(|id| id == named))
+}
+
+/// The id that the host of a member has now, and the last `admin_generation` of each id before it. `None` if the host was removed.
+fn current_id(records: &RecordStore, mut id: MemberId) -> Checked<(MemberId, Vec<u32>)> {
+    let mut generations = Vec::new();
+    while generations.len() < REPLACEMENTS_MAX {
+        let Some(tombstone) = records.get_local::<RemovedRecord>(&records::removed_key(id))? else {
+            return Ok(Some((id, generations)));
+        };
+        let Some(successor) = tombstone.value.successor else { break };
+        generations.push(tombstone.value.admin_generation);
+        id = successor;
+    }
+    Ok(None)
+}
+
+/// These certificates have no member id. One is valid unless the last member of its name was removed or restricted.
+fn of_first_versions(cluster: &ClusterHandle, name: &str) -> Checked<(Role, Provenance)> {
+    let is_valid = match cluster.records.get_local::<MemberId>(&records::name_key(name))? {
+        Some(owner) => !cluster.records.host_local(owner.value)?.is_some_and(|host| host.value.restricted),
+        None => cluster
+            .records
+            .list_local::<RemovedRecord>(records::REMOVED)?
+            .iter()
+            .all(|removed| removed.value.name != name),
+    };
+    Ok(is_valid.then(|| (Role::Node(name.to_owned()), Provenance::default())))
+}
