@@ -276,6 +276,12 @@ impl Cluster {
 
     /// The revision and the history hash of a node's own data; `None` if the node does not respond.
     fn history_of(&self, number: usize) -> Option<(Value, Value)> {
+        let status: Value =
+            serde_json::from_str(&self.ctl(number, &["cluster", "status", "-o", "json"]).out).ok()?;
+        if let Some(hash) = status.get("historyHash") {
+            return Some((status["revision"].clone(), hash.clone()));
+        }
+        // The status of a released version has no hash.
         let file = self.nodes[number].data_dir().with_file_name("history.snapshot");
         let file = file.display().to_string();
         let saved = self.ctl(number, &["snapshot", "save", &file, "--stale", "--force"]);

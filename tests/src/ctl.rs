@@ -5,6 +5,9 @@ use std::io::Write;
 use std::process::{Command, Output, Stdio};
 use std::thread;
 
+use crate::netns::Host;
+use crate::prerequisites::appliance;
+
 /// The output and the exit code of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandOutput {
@@ -68,4 +71,11 @@ fn printed(output: &Output) -> CommandOutput {
         err: String::from_utf8_lossy(&output.stderr).into_owned(),
         code: output.status.code().unwrap_or(-1),
     }
+}
+
+/// Runs `appliance ctl` on a host with a kubeconfig, against the API of another host.
+pub fn remote(from: &Host, kubeconfig: impl AsRef<OsStr>, to: &Host, arguments: &[&str]) -> CommandOutput {
+    let mut command = from.namespace.command(&appliance().display().to_string());
+    command.args(["ctl", "--server", &format!("https://{}:6443", to.ipv4), "--kubeconfig"]).arg(kubeconfig);
+    run(command.args(arguments), "")
 }

@@ -62,3 +62,28 @@ pub fn write(cluster: &Cluster, at: usize, set: &str) {
 pub fn has_seal_key(cluster: &Cluster, number: usize) -> bool {
     cluster.nodes[number].data_dir().join("pki/seal.key").exists()
 }
+
+/// Adds a restricted host, and waits until it follows a member. Returns its number.
+pub fn add_restricted(cluster: &mut Cluster) -> usize {
+    let number = cluster.add_host();
+    let level = || cluster.ctl(0, &["token", "create", "--restricted"]).code;
+    let _ = cluster.eventually("the feature level to rise", level, |code| *code == 0);
+    let token = cluster.token(0, &["--restricted"]);
+    cluster.begin_join_with(number, 0, &token);
+    let _ = cluster.eventually(
+        "the host to follow a member",
+        || cluster.nodes[number].followed_member(),
+        Option::is_some,
+    );
+    number
+}
+
+/// Writes a set through the first host, and waits until another host has it.
+pub fn wait_follows(cluster: &Cluster, number: usize, set: &str) {
+    write(cluster, 0, set);
+    let _ = cluster.eventually(
+        "the host to follow",
+        || cluster.ctl(number, &["get", "globalnetworksets"]),
+        |printed| printed.out.contains(set),
+    );
+}

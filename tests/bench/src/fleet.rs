@@ -9,9 +9,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use appliance_tests::api::Api;
+use appliance_tests::eventually::eventually;
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
 use appliance_tests::process;
+use appliance_tests::replicas::GROUP;
 use serde_json::Value;
 
 /// Nodes that join at the same time. A member refuses further ones, and they try again later.
@@ -73,26 +75,32 @@ impl Fleet {
         Fleet { nodes, hosts, _lan: lan }
     }
 
-    /// Starts all nodes. The first one makes a new cluster, and all others join it.
+    /// Starts all nodes. The first one makes a new cluster, and all others join it. With `restricted`, those after the Raft group do so as
+    /// restricted hosts.
     ///
     /// # Errors
     /// If a node does not join. The message has the end of its log.
     ///
     /// # Panics
     /// If the first node does not start.
-    pub fn start(&mut self) -> Result<(), String> {
+    pub fn start(&mut self, restricted: bool) -> Result<(), String> {
         let Some((first, others)) = self.nodes.split_first_mut() else { return Ok(()) };
         first.run();
-        let printed = first.ctl(&["token", "create"]).success();
-        let token = printed.split_whitespace().find(|word| word.starts_with("at1."));
-        let token = token.ok_or_else(|| format!("no token in {printed}"))?;
+        let create = |more: &[&str]| {
+            let create = || first.ctl(&[&["token", "create"], more].concat());
+            let printed = eventually("a token", create, |printed| printed.code == 0).out;
+            let token = printed.split_whitespace().find(|word| word.starts_with("at1."));
+            token.map(str::to_owned).ok_or_else(|| format!("no token in {printed}"))
+        };
+        let (for_group, for_replicas) =
+            (create(&[])?, create(if restricted { &["--restricted"] } else { &[] })?);
         let address = format!("{}:6443", self.hosts[0].ipv4);
         let waiting = Mutex::new(others.iter_mut().enumerate());
         let next = || waiting.lock().ok()?.next();
         let join_some = || -> Result<(), String> {
             while let Some((index, node)) = next() {
                 node.set_argument("--join", &address);
-                node.set_argument("--token", token);
+                node.set_argument("--token", if index + 1 < GROUP { &for_group } else { &for_replicas });
                 node.spawn();
                 wait_joined(node).map_err(|error| format!("{} {error}", name(index + 1)))?;
             }

@@ -182,10 +182,12 @@ fn restore_replaces_only_the_data_of_a_stopped_node() {
     };
     let now = fs::read_to_string(node.kubeconfig()).expect("the kubeconfig");
     assert_eq!(authority(&now), authority(&kubeconfig));
-    // Tokens are not restored, because they may have been revoked after the snapshot.
-    let [certificate, token] = clients.ask(&host);
-    assert!(certificate.success().contains("kept"));
-    assert!(token.failure().contains("Unauthorized"), "a token of a backup");
+    // Credentials are not restored, because they may have been revoked after the snapshot.
+    for printed in clients.ask(&host) {
+        assert!(printed.failure().contains("Unauthorized"));
+    }
+    fs::write(clients.folder.path().join("admin"), kubeconfig).expect("written");
+    assert!(clients.ask_with("admin", &host, &[]).success().contains("kept"));
 }
 
 #[test]
@@ -270,7 +272,11 @@ fn restore_with_the_seal_key_keeps_the_ca() {
         |node: &Node| fs::read_to_string(node.data_dir().join("pki/ca.crt")).expect("the authority");
     assert_eq!(authority(&other), authority(&node));
     let server = format!("https://{}:6443", host.ipv4);
-    assert!(clients.ask_with("certificate", &host, &["--server", &server]).success().contains("kept"));
+    let refused = clients.ask_with("certificate", &host, &["--server", &server]).failure();
+    assert!(
+        refused.contains("Unauthorized"),
+        "the client trusts the server, but its record is gone: {refused}"
+    );
 }
 
 #[test]

@@ -9,6 +9,7 @@ use std::{fs, thread};
 
 use appliance_tests::api::Api;
 use appliance_tests::cluster::{Cluster, Options, name};
+use appliance_tests::ctl::remote;
 use appliance_tests::enforcement::{CLOSED, answers_during, endpoints, outside_host};
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::netns::Host;
@@ -98,6 +99,7 @@ fn upgrade_from(commit: &str) {
     let _toggled: Vec<Listeners> =
         cluster.hosts.iter().map(|host| Listeners::new(&host.namespace, &[TOGGLED])).collect();
     close(&cluster, &outsider, &hosts);
+    let kubeconfigs = old_kubeconfigs(&cluster, &old);
     let (stop, apis) = (AtomicBool::new(false), cluster.apis());
     let mut expected = BTreeSet::new();
     let (sent, answered) = answers_during(&outsider, &hosts, || {
@@ -106,6 +108,7 @@ fn upgrade_from(commit: &str) {
             let writing = StopOnDrop(&stop);
             for upgraded in 0..3 {
                 restart_as(&mut cluster, upgraded, &new);
+                assert_kubeconfigs_work(&cluster, &kubeconfigs);
                 for (at, node) in cluster.nodes.iter().enumerate() {
                     for (version, binary) in [("old", &old), ("new", &new)] {
                         let name = format!("step-{upgraded}-{at}-{version}");
@@ -145,12 +148,31 @@ fn upgrade_from(commit: &str) {
         || feature_level(&cluster, 0),
         |level| *level > Some(old_level),
     );
+    assert_kubeconfigs_work(&cluster, &kubeconfigs);
     cluster.wait_same_history();
     let list = apis[1].ask("GET", NETWORK_SETS, None).expect("a list").body;
     let items = list["items"].as_array().expect("items");
     let found: BTreeSet<&str> = items.iter().filter_map(|item| item["metadata"]["name"].as_str()).collect();
     let lost: Vec<&String> = expected.iter().filter(|name| !found.contains(name.as_str())).collect();
     assert!(expected.len() > 50 && lost.is_empty(), "{lost:?} of {}", expected.len());
+}
+
+/// A certificate, a bearer token and a copy of an `admin.kubeconfig`, all of the old version.
+fn old_kubeconfigs(cluster: &Cluster, old: &Path) -> [String; 3] {
+    let node = &cluster.nodes[1];
+    let files = ["certificate", "token", "copy"]
+        .map(|name| node.data_dir().with_file_name(name).display().to_string());
+    let _ = node.ctl_of(old, &["kubeconfig", "--role", "admin", "-o", &files[0]], "").success();
+    let _ = node.ctl_of(old, &["kubeconfig", "--role", "admin", "--token", "-o", &files[1]], "").success();
+    fs::copy(node.kubeconfig(), &files[2]).expect("copied");
+    files
+}
+
+/// Each kubeconfig creates a join token at each member.
+fn assert_kubeconfigs_work(cluster: &Cluster, files: &[String]) {
+    for (file, host) in files.iter().flat_map(|file| cluster.hosts.iter().map(move |host| (file, host))) {
+        let _ = remote(&cluster.hosts[0], file, host, &["token", "create"]).success();
+    }
 }
 
 /// A member of the first release cannot list its connections, so it must not count as unaffected.

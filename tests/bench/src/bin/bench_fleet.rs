@@ -1,7 +1,7 @@
 //! `make bench-fleet`: measures a cluster of hundreds of hosts, and prints each value with its target.
 //!
-//! All hosts share the cores and the disk of this machine. `--nodes COUNT` sets the number of hosts (default 250), and
-//! `--no-enforce` starts them without enforcement.
+//! All hosts share the cores and the disk of this machine. `--nodes COUNT` sets the number of hosts (default 250),
+//! `--no-enforce` starts them without enforcement, and `--restricted` makes the replicas restricted hosts.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -58,7 +58,7 @@ struct Received {
 
 fn main() -> ExitCode {
     prerequisites::check();
-    match arguments().and_then(|(nodes, arguments)| run(nodes, &arguments)) {
+    match arguments().and_then(|(nodes, arguments, restricted)| run(nodes, &arguments, restricted)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("bench_fleet: {error}");
@@ -67,9 +67,9 @@ fn main() -> ExitCode {
     }
 }
 
-/// The number of nodes, and the arguments for each of them.
-fn arguments() -> Result<(u16, Vec<&'static str>), String> {
-    let (mut nodes, mut arguments) = (NODES, Vec::new());
+/// The number of nodes, the arguments for each of them, and whether the replicas are restricted.
+fn arguments() -> Result<(u16, Vec<&'static str>, bool), String> {
+    let (mut nodes, mut arguments, mut restricted) = (NODES, Vec::new(), false);
     let mut words = std::env::args().skip(1);
     while let Some(word) = words.next() {
         match word.as_str() {
@@ -78,26 +78,31 @@ fn arguments() -> Result<(u16, Vec<&'static str>), String> {
                 nodes =
                     count.filter(|count| (10..=1_000).contains(count)).ok_or("--nodes needs 10 to 1000")?;
             }
+            "--restricted" => restricted = true,
             "--no-enforce" => arguments.push("--no-enforce"),
-            _ => return Err(format!("unknown argument {word}; known are --nodes COUNT and --no-enforce")),
+            _ => {
+                return Err(format!(
+                    "unknown argument {word}; known are --nodes COUNT, --no-enforce and --restricted"
+                ));
+            }
         }
     }
-    Ok((nodes, arguments))
+    Ok((nodes, arguments, restricted))
 }
 
-fn run(nodes: u16, arguments: &[&str]) -> Result<(), String> {
+fn run(nodes: u16, arguments: &[&str], restricted: bool) -> Result<(), String> {
     let start = Instant::now();
     let mut fleet = Fleet::prepare(nodes, arguments);
     println!("created {nodes} hosts in {:.0?}\n", start.elapsed());
     print_heading();
-    let result = measure(&mut fleet);
+    let result = measure(&mut fleet, restricted);
     print_warnings(&fleet);
     result
 }
 
-fn measure(fleet: &mut Fleet) -> Result<(), String> {
+fn measure(fleet: &mut Fleet, restricted: bool) -> Result<(), String> {
     let start = Instant::now();
-    fleet.start()?;
+    fleet.start(restricted)?;
     print_row("all nodes have joined, s", start.elapsed().as_secs_f64(), Some(60.0));
     wait_quiet(fleet);
     thread::sleep(SETTLE);

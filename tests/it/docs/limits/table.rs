@@ -138,8 +138,11 @@ const HISTORY: &[Limit] = &[
 const CLUSTER: &[Limit] = &[
     limit("join tokens", "appliance/server/src/admin/tokens.rs TOKENS_MAX", Count, "revoke some"),
     limit("lifetime of a join token", "appliance/server/src/admin/tokens.rs TTL_MAX", Seconds, "choose a shorter one"),
-    limit("tokens of clients", "appliance/server/src/admin/credentials.rs CREDENTIALS_MAX", Count, "revoke some"),
+    limit("certificates and tokens of clients", "appliance/server/src/admin/credentials.rs CREDENTIALS_MAX", Count, "revoke some"),
     limit("lifetime of a client's credential", "appliance/server/src/admin/credentials.rs TTL_MAX", Seconds, "choose a shorter one"),
+    limit("networks in the ClusterAccess", "resources/src/kinds/cluster_access.rs NETS_MAX", Count, "use larger networks"),
+    limit("one write of a restricted host", "consensus/src/transport/restricted.rs RESTRICTED_COMMAND_BYTES_MAX", Bytes, "its DNAT rules count as unknown"),
+    limit("replacements of a restricted host's data in an hour", "appliance/cluster/src/join/attempt.rs REPLACEMENTS_PER_HOUR_MAX", Count, "check its disk"),
     limit("duration of `appliance disarm`", "appliance/src/disarm/args.rs DURATION_MAX", Seconds, "choose a shorter one"),
     limit("addresses that a host reports", "resources/src/reported_addresses.rs REPORTED_ADDRESSES_MAX", Count, "selectors find the others only by `expectedIPs`"),
     limit("advertised addresses of a node", "appliance/cluster/src/address.rs ADVERTISE_ADDRESSES_MAX", Count, "name fewer"),
