@@ -73,8 +73,7 @@ impl Api {
             return error;
         }
         let message = format!(
-            "{error}. This host is restricted, so root can only read here. Run the command on an unrestricted host. For a script on \
-             this one, create a credential there (appliance ctl kubeconfig --role operator -o FILE), and set APPLIANCE_KUBECONFIG=FILE here"
+            "{error}. This host is restricted, so root can only read here. Run the command on an unrestricted host"
         );
         Status { message, ..error.status().clone() }.into()
     }

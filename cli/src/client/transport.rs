@@ -172,7 +172,7 @@ fn explain(error: &rustls::Error) -> String {
     match error {
         rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
-        ) => "its certificate is not signed by the CA in use; is this the kubeconfig of this cluster?"
+        ) => "its certificate is not signed by the CA in use; is this the kubeconfig of this cluster, and is it newer than the last rotation?"
             .to_string(),
         rustls::Error::InvalidCertificate(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },

@@ -41,7 +41,11 @@ impl Definition for ClusterAccess {
     };
 
     fn check(&self, checker: &mut Checker) {
-        checker.unique_texts("spec.nets", &self.spec.nets, is_net);
+        // `10.0.0.9/2` is a typing error that would admit a quarter of the internet.
+        checker.unique_texts("spec.nets", &self.spec.nets, |text| match parse_net(text) {
+            Some(net) if net.trunc() != net => Err(format!("host bits are set, the CIDR is {}", net.trunc())),
+            _ => is_net(text),
+        });
         if self.spec.nets.len() > NETS_MAX {
             checker.invalid(
                 "spec.nets",

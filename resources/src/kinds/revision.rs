@@ -39,6 +39,7 @@ impl Definition for Revision {
             always("REASON", Cell::Value("/spec/reason")),
             wide("SOURCE", Cell::Value("/spec/source")),
             wide("HOST", Cell::Value("/spec/host")),
+            wide("CREDENTIAL", Cell::Value("/spec/credential")),
         ],
         ..KindInfo::DEFAULT
     };

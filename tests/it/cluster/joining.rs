@@ -175,7 +175,7 @@ fn credentials_of_a_removed_host_are_rejected() {
     assert_eq!(as_node(&cluster), "200");
 
     let output = cluster.ctl(0, &["member", "remove", &name(2), "--yes"]).success();
-    assert!(output.contains("A stolen host"), "{output}");
+    assert!(output.contains("--stolen"), "{output}");
     assert!(as_admin(&cluster).failure().contains("unauthorized"));
     assert_eq!(as_node(&cluster), "401");
     cluster.nodes[2].kill();

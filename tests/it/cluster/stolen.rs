@@ -54,6 +54,11 @@ fn stolen_voter_is_followed_by_a_rotation_with_a_new_seal_key() {
     assert_eq!(status_for_node(&cluster, 2), "401");
     let finish = || cluster.ctl(0, &["ca", "rotate", "--finish", "--yes"]);
     let _ = cluster.eventually("the rotation", finish, |printed| printed.code == 0);
+    assert_eq!(
+        cluster.ctl(0, &["token", "list"]).success().trim().lines().count(),
+        1,
+        "the tokens of the old CA are gone"
+    );
     eventually_true("the members to have only the new seal key", || {
         let new = seal(&cluster, 0);
         new == seal(&cluster, 1) && new.len() == stolen_seal.len() && new != stolen_seal
@@ -66,7 +71,7 @@ fn stolen_voter_is_followed_by_a_rotation_with_a_new_seal_key() {
     assert_eq!(history.matches("began a rotation").count(), 1, "{history}");
 
     let printed = cluster.ctl(0, &["member", "remove", "h4", "--stolen", "--yes"]).success();
-    assert!(printed.contains("no rotation is needed") && printed.contains("join token"), "{printed}");
+    assert!(printed.contains("no rotation is needed"), "{printed}");
     assert_eq!(status_for_node(&cluster, edge), "401");
 }
 

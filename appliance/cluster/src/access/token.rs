@@ -258,6 +258,7 @@ mod tests {
             restricted: false,
             node_name: None,
             origin: None,
+            ca: String::new(),
             id: token.id.clone(),
             hash: token.secret.hash(),
             role: "node".to_owned(),
@@ -326,6 +327,7 @@ mod tests {
         let token = BearerToken::generate().expect("randomness");
         let record = |role: &str| CredentialRecord {
             origin: None,
+            ca: String::new(),
             id: token.id.clone(),
             hash: token.secret.hash(),
             user: "olga".to_owned(),

@@ -353,6 +353,7 @@ mod tests {
         let token = TokenRecord {
             restricted: false,
             node_name: None,
+            ca: String::new(),
             origin: None,
             id: "t".to_owned(),
             hash: String::new(),

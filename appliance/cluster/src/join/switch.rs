@@ -23,7 +23,7 @@ const TIME_LIMIT: Duration = REQUEST_TIMEOUT.saturating_add(Duration::from_secs(
 
 /// The refusal for a host that is closed by the policy of a cluster that it has left.
 pub const STILL_CLOSED: &str = "this host is closed by the policy of its last cluster. After the join it accepts all traffic, unless \
-                                the new cluster has a HostEndpoint for it. Create one there first, then repeat the join with --discard";
+                                the new cluster has a HostEndpoint for it. Make sure that it has one, then repeat the join with --discard";
 
 /// The settings of this node that concern a join.
 #[derive(Clone, Debug)]
@@ -76,7 +76,7 @@ impl JoinSettings {
             }
             // The member may have added this node. The directory stays, so that the next attempt is the same member.
             Err(_) => Err(format!(
-                "gave up after {} s: {}. Is that the API port of a member, by default 6443?",
+                "gave up after {} s: {}. Is that the API port of a member, by default 6443, and does its ClusterAccess, if it has one, name this host?",
                 TIME_LIMIT.as_secs(),
                 *node.progress.borrow()
             )),

@@ -1,13 +1,17 @@
-//! The steps of a rotation of the certificate authority (CA) that need the seal key of this member.
+//! The steps of a rotation of the certificate authority (CA) that need more than its record.
 
+use appliance_storage::Author;
 use time::OffsetDateTime;
 
 use crate::members::cluster_handle::ClusterHandle;
+use crate::members::theft::revoke_all;
 use crate::pki::ca_record::{CaError, key_of};
 use crate::pki::ca_rotation::{self, RotationError};
+use crate::pki::certificate::Certificate;
 use crate::pki::seal::SealKey;
 use crate::records::feature_level::RESTRICTIONS;
-use crate::records::{CaPhase, CaRecord, MemberRecord};
+use crate::records::record_store::{RecordStore, RecordStoreError};
+use crate::records::{self, CaPhase, CaRecord, CredentialRecord, MemberRecord, TokenRecord};
 
 /// Begins a rotation. The next CA gets a new seal key, which this member stores first. The others fetch it from here.
 pub fn begin(
@@ -41,4 +45,22 @@ pub fn force(
         return begin(cluster, &CaRecord { next: None, phase: CaPhase::Stable, ..record.clone() }, seal, now);
     }
     Ok(ca_rotation::advance(record, members, true).unwrap_or_else(|| record.clone()))
+}
+
+pub fn current_fingerprint(record: &CaRecord) -> String {
+    Certificate::from_pem(&record.current.certificate).map(|read| read.fingerprint).unwrap_or_default()
+}
+
+/// Deletes the join tokens and the client certificates of earlier CAs. Only a joining host checks the CA of a token.
+pub async fn revoke_replaced(
+    records: &RecordStore,
+    author: &Author,
+    record: &CaRecord,
+) -> Result<(), RecordStoreError> {
+    let current = current_fingerprint(record);
+    let mut tokens = records.list_local::<TokenRecord>(records::TOKENS)?;
+    tokens.retain(|token| token.value.ca != current);
+    let mut certificates = records.list_local::<CredentialRecord>(records::CREDENTIALS)?;
+    certificates.retain(|credential| credential.value.hash.is_empty() && credential.value.ca != current);
+    revoke_all(records, author, &tokens, &certificates).await
 }

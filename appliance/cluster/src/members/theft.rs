@@ -135,7 +135,7 @@ impl Theft {
         let mut failures = Vec::new();
         for _ in 0..ROUNDS_MAX {
             let mut found = Theft::examine(cluster, &id).await?;
-            found.revoke(&cluster.records, author).await?;
+            revoke_all(&cluster.records, author, &found.tokens, &found.credentials).await?;
             let is_finished =
                 found.tokens.is_empty() && found.credentials.is_empty() && found.admitted == all.admitted;
             failures = found.restrict_admitted(cluster, author).await;
@@ -148,13 +148,6 @@ impl Theft {
         }
         all.record(&cluster.records, author).await?;
         Ok((all, failures))
-    }
-
-    async fn revoke(&self, records: &RecordStore, author: &Author) -> Result<(), RecordStoreError> {
-        let tokens = self.tokens.iter().map(|token| (&token.key, format!("token {}", token.value.id)));
-        let credentials =
-            self.credentials.iter().map(|one| (&one.key, format!("credential {}", one.value.id)));
-        revoke_all(records, author, &tokens.chain(credentials).collect::<Vec<_>>()).await
     }
 
     async fn restrict_admitted(&self, cluster: &ClusterHandle, author: &Author) -> Vec<String> {
@@ -192,12 +185,18 @@ impl Theft {
     }
 }
 
-/// Deletes the records of tokens or credentials. Each has its name for the audit trail.
+/// Deletes the records of tokens or credentials.
 pub async fn revoke_all(
     records: &RecordStore,
     author: &Author,
-    revoked: &[(&Key, String)],
+    tokens: &[Versioned<TokenRecord>],
+    credentials: &[Versioned<CredentialRecord>],
 ) -> Result<(), RecordStoreError> {
+    let tokens = tokens.iter().map(|token| (&token.key, format!("token {}", token.value.id)));
+    let credentials = credentials
+        .iter()
+        .map(|one| (&one.key, format!("credential {} of {}", one.value.id, one.value.user)));
+    let revoked: Vec<(&Key, String)> = tokens.chain(credentials).collect();
     for batch in revoked.chunks(REVOKED_MAX) {
         let (then, names): (Vec<Op>, Vec<&str>) =
             batch.iter().map(|(key, name)| (Op::Delete { key: (*key).clone() }, name.as_str())).unzip();

@@ -93,7 +93,7 @@ pub enum RequestError {
     OtherMember { target: String },
     #[error(
         "the certificate of {target} is not accepted: its certificate authority is not the one that the token pins; check the \
-         address, or create a token on that cluster"
+         address, or create a new token on that cluster"
     )]
     OtherAuthority { target: String },
     #[error("the certificate of {target} is not accepted: {reason}")]

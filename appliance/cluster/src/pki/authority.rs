@@ -48,7 +48,8 @@ pub enum IssueError {
     #[error("cannot create a certificate: {0}")]
     Failed(String),
     #[error(
-        "this host has no key of the CA, because only the voters and learners have it; send the request to one of them"
+        "this host has no key of the CA, because only the voters and learners have it; send the request to one of them, or \
+         ask for a bearer token"
     )]
     NoKey,
 }

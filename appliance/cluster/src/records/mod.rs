@@ -415,6 +415,9 @@ pub struct TokenRecord {
     /// The hosts that join with it are restricted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restricted: bool,
+    /// The fingerprint of the CA that it pins. The record is deleted with that CA.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub ca: String,
     /// The only node name that can join with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_name: Option<String>,
@@ -433,6 +436,9 @@ pub struct CredentialRecord {
     pub id: String,
     /// SHA-256 of its secret half, in hexadecimal. Empty for a certificate, which contains the id.
     pub hash: String,
+    /// The fingerprint of the CA of a certificate. The record is deleted with that CA.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub ca: String,
     /// The user that it authenticates.
     pub user: String,
     /// `admin`, `operator` or `viewer`.

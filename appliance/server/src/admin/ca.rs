@@ -11,6 +11,7 @@ use appliance_cluster::pki::certificate::Certificate;
 use appliance_cluster::pki::issuer::IssuerError;
 use appliance_cluster::records::record_store::{self, TxnResult, Versioned};
 use appliance_cluster::records::{self, CaPhase, CaRecord, MemberRecord};
+use appliance_cluster::status::trust_notes;
 use appliance_protocol::OpenEnum;
 use appliance_protocol::ca::{CaCertificate, CaStatus, Rotate};
 use appliance_registry::error::{ApiError, unavailable};
@@ -28,7 +29,7 @@ const ATTEMPTS: usize = 5;
 pub(crate) async fn get(api: &Api) -> Answer {
     let cluster = api.cluster();
     let record = record(cluster).await?;
-    Ok(response::json(StatusCode::OK, &status(&record.value, &cluster.records.members_local()?)))
+    Ok(response::json(StatusCode::OK, &status(cluster, &record.value)?))
 }
 
 pub(crate) async fn rotate(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
@@ -39,7 +40,7 @@ pub(crate) async fn rotate(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         let members = cluster.records.members_local()?;
         let next = step(cluster, call, &request, &current.value, &members)?;
         if next == current.value {
-            return Ok(response::json(StatusCode::OK, &status(&next, &members)));
+            return Ok(response::json(StatusCode::OK, &status(cluster, &next)?));
         }
         let put = record_store::put(current.key.clone(), &next)?;
         let action = match (request.finish, current.value.phase) {
@@ -50,7 +51,10 @@ pub(crate) async fn rotate(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         if let TxnResult::Committed(_) =
             cluster.records.audited(&call.author()?, action, vec![current.unchanged()], vec![put]).await?
         {
-            return Ok(response::json(StatusCode::OK, &status(&next, &members)));
+            if request.finish {
+                rotation::revoke_replaced(&cluster.records, &call.author()?, &next).await?;
+            }
+            return Ok(response::json(StatusCode::OK, &status(cluster, &next)?));
         }
     }
     Err(unavailable("the leader continues the rotation at the same time; try again").into())
@@ -84,7 +88,7 @@ async fn record(cluster: &ClusterHandle) -> Result<Versioned<CaRecord>, ApiError
     record.ok_or_else(|| IssuerError::NoAuthority.into())
 }
 
-fn status(record: &CaRecord, members: &[MemberRecord]) -> CaStatus {
+fn status(cluster: &ClusterHandle, record: &CaRecord) -> Result<CaStatus, ApiError> {
     let certificate = |certificate: &str, state: &str| {
         let read = Certificate::from_pem(certificate).ok();
         let (sha256, not_after) = read.map(|read| (read.fingerprint, rfc3339(read.not_after))).unzip();
@@ -94,19 +98,20 @@ fn status(record: &CaRecord, members: &[MemberRecord]) -> CaStatus {
         .chain(record.next.iter().map(|key| certificate(&key.certificate, "next")))
         .chain(record.previous.iter().map(|key| certificate(&key.certificate, "previous")))
         .collect();
-    CaStatus {
-        generation: record.generation,
-        phase: OpenEnum::Known(record.phase).to_string(),
-        certificates,
-        waiting_for: ca_rotation::waiting_for(record, members),
-        message: match ca_rotation::is_exposed(record) {
-            true => format!(
-                "{}. A stolen host may have the key of the newest CA, so the leader then begins another rotation",
-                message(record)
-            ),
-            false => message(record).to_owned(),
-        },
+    let mut message = message(record).to_owned();
+    let absent = trust_notes::names(cluster.records.absent_local()?.into_iter().map(|host| host.value.name));
+    if let Some(names) = absent.filter(|_| !record.previous.is_empty()) {
+        message += &format!(
+            ". After --finish, the hosts that have not returned since the recovery need a join token: {names}"
+        );
     }
+    if ca_rotation::is_exposed(record) {
+        message +=
+            ". A stolen host may have the key of the newest CA, so the leader then begins another rotation";
+    }
+    let waiting_for = ca_rotation::waiting_for(record, &cluster.records.members_local()?);
+    let phase = OpenEnum::Known(record.phase).to_string();
+    Ok(CaStatus { generation: record.generation, phase, certificates, waiting_for, message })
 }
 
 /// The state of the rotation, and what the administrator must do next.

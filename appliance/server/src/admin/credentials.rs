@@ -7,10 +7,10 @@ use appliance_cluster::access::caller::{Anchor, Caller, Proof};
 use appliance_cluster::access::role::Role;
 use appliance_cluster::access::token::{BearerToken, client_role, new_credential_id};
 use appliance_cluster::members::cluster_handle::ClusterHandle;
-use appliance_cluster::members::{membership, restriction, theft};
+use appliance_cluster::members::{membership, restriction, rotation, theft};
 use appliance_cluster::pki::authority::Profile;
 use appliance_cluster::records::record_store::Versioned;
-use appliance_cluster::records::{self, CredentialRecord, MemberRecord, Other, whole_seconds};
+use appliance_cluster::records::{self, CaRecord, CredentialRecord, MemberRecord, Other, whole_seconds};
 use appliance_protocol::credentials::{
     CredentialInfo, CredentialKind, CredentialRequest, IssuedCredential, Revocation, Secret,
 };
@@ -64,6 +64,7 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let record = CredentialRecord {
         id: new_credential_id().map_err(Status::internal)?,
         hash: String::new(),
+        ca: String::new(),
         user: user.clone(),
         role: request.role.clone(),
         created,
@@ -98,13 +99,15 @@ pub(crate) async fn revoke_several(api: &Api, call: &Call<'_>, body: &Bytes) -> 
                     format!("user {user:?} has no recorded credential"),
                 ));
             }
-            let named = found.iter().map(|one| (&one.key, format!("credential {} of {user}", one.value.id)));
-            theft::revoke_all(&cluster.records, &author, &named.collect::<Vec<_>>()).await?;
+            theft::revoke_all(&cluster.records, &author, &[], &found).await?;
             let ids: Vec<&str> = found.iter().map(|credential| credential.value.id.as_str()).collect();
             Ok(success(format!("the credentials of {user} are revoked: {}", ids.join(", "))))
         }
         Revocation { user: None, host: Some(host) } => {
             let member = membership::find(cluster, &host).await?;
+            if cluster.records.host_local(member.id)?.is_some_and(|host| host.value.restricted) {
+                return Err(conflict(format!("{member} is restricted, so it has no admin.kubeconfig")));
+            }
             restriction::revoke_kubeconfig(cluster, &author, &member).await?;
             Ok(success(format!(
                 "all copies of the admin.kubeconfig of {member} are revoked; its node writes a new one"
@@ -160,7 +163,11 @@ async fn certificate(
     };
     let issued =
         cluster.issuer().issue_client(&profile, record.expires - record.created, request, call.now).await?;
-    let record = CredentialRecord { expires: issued.expires, ..record };
+    let ca = cluster
+        .records
+        .get_local::<CaRecord>(&records::ca_key())?
+        .map(|ca| rotation::current_fingerprint(&ca.value));
+    let record = CredentialRecord { expires: issued.expires, ca: ca.unwrap_or_default(), ..record };
     if has_quorum {
         store(api, call, &record, "certificate").await?;
     } else {

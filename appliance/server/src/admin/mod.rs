@@ -43,7 +43,7 @@ use time::format_description::well_known::Rfc3339;
 use self::lifetime::lifetime;
 use crate::api::{Answer, Api};
 use crate::call::Call;
-use crate::request::cluster_route::{self, ClusterTarget};
+use crate::request::cluster_route::{self, Access, ClusterTarget};
 use crate::response;
 use crate::response::body::{self, ApiBody, RequestBody};
 
@@ -62,6 +62,8 @@ pub(crate) async fn respond<B: RequestBody>(
     if is_cut_off || !cluster_route::allows(call.caller, target) {
         let message =
             format!("User {:?} cannot {} path {:?}", call.caller.name(), target.verb(), call.path());
+        let message =
+            if target.access() == Access::Admin { message + ": this needs the role admin" } else { message };
         return Err(Status::forbidden_path(message).into());
     }
     let limit =

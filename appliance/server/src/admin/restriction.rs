@@ -36,10 +36,11 @@ pub(crate) async fn restrict(api: &Api, call: &Call<'_>, member: &str, body: &By
         );
     }
     for token in cluster.records.list_local::<TokenRecord>(records::TOKENS)? {
-        let TokenRecord { id, restricted, used_by, .. } = token.value;
-        if !restricted && (before.token.as_ref() == Some(&id) || used_by.contains(&member.name)) {
-            message +=
-                &format!("\nIts unrestricted join token may be on its disk: appliance ctl token revoke {id}");
+        let TokenRecord { id, restricted, used_by, origin, .. } = token.value;
+        if origin == Some(member.id)
+            || !restricted && (before.token.as_ref() == Some(&id) || used_by.contains(&member.name))
+        {
+            message += &format!("\nA join token may be on its disk: appliance ctl token revoke {id}");
         }
     }
     let changes =

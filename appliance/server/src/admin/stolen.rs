@@ -47,7 +47,7 @@ pub(crate) async fn remove(api: &Api, call: &Call<'_>, member: &str, body: &Byte
         }
         false if dry_run => "These hosts have joined with its tokens, and will be restricted",
         false => {
-            "These hosts have joined with its tokens, and are restricted now. Remove or unrestrict each of them"
+            "These hosts have joined with its tokens, and are restricted. Remove those that you do not know"
         }
     };
     message += &section(admitted, theft.admitted.iter().map(|member| member.name.clone()));
@@ -57,7 +57,9 @@ pub(crate) async fn remove(api: &Api, call: &Call<'_>, member: &str, body: &Byte
         &section("The newest hosts that have joined with the same token; check that you know them", newest);
     let changes = host_changes::list(api, &theft.suspects, CHANGES_MAX).await?;
     message += &match section("Changes that were made with its rights stay in force; check them", changes) {
-        none if none.is_empty() => "\nThe history has no change that was made with its rights.".to_owned(),
+        none if none.is_empty() => {
+"\nThe history has no change that was made with its rights. It does not reach back before a recovery, and older versions did not record hosts.".to_owned()
+}
         changes => changes,
     };
     message += &match theft.had_key {
@@ -80,7 +82,10 @@ async fn rotation(api: &Api, theft: &Theft) -> Result<String, ApiError> {
     let absent = status.not_returned.iter().map(|host| &host.name).filter(|name| **name != theft.host.name);
     let hosts = missing.chain(absent).map(|name| format!("host {name}, unless it connects before"));
     let mut credentials = api.cluster().records.list_local::<CredentialRecord>(records::CREDENTIALS)?;
-    credentials.retain(|credential| theft.credentials.iter().all(|revoked| revoked.key != credential.key));
+    credentials.retain(|credential| {
+        credential.value.hash.is_empty()
+            && theft.credentials.iter().all(|revoked| revoked.key != credential.key)
+    });
     let credentials = credentials.iter().map(|credential| describe(&credential.value));
     let cut_off =
         hosts.chain(credentials).chain(["each copy of an admin.kubeconfig, and each join token".to_owned()]);

@@ -71,7 +71,8 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     }
     // Everything that can fail comes before the write, because only this response contains the token.
     let address = join_address(cluster)?;
-    let pin = cluster.keyring.keys().borrow().pin();
+    let keys = cluster.keyring.keys().borrow().clone();
+    let (pin, issuer) = (keys.pin(), keys.summary().map(|keys| keys.issuer).unwrap_or_default());
     let pin = pin.ok_or_else(|| Status::internal("the CA that issued this node's certificate is unknown"))?;
     let token = JoinToken::generate(pin).map_err(Status::internal)?;
     let created = whole_seconds(call.now);
@@ -87,6 +88,7 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         description: request.description,
         restricted: request.restricted,
         node_name: request.node_name,
+        ca: issuer,
         origin: call.caller.provenance.origin,
         other: Other::new(),
     };

@@ -37,6 +37,12 @@ pub(crate) async fn run(args: &Recover, env: &mut Environment) -> Result<ExitSta
     if status.is_removed() {
         return Err(format!("{name} was removed from the cluster: recover on another member").into());
     }
+    if status.members.iter().any(|member| status.is_answering(member) && member.restricted) {
+        return Err(format!(
+            "{name} is restricted: recover on an unrestricted member, or restore a snapshot"
+        )
+        .into());
+    }
     env.console.err(&describe_losses(&status, &name));
     check_for_election(args, &status)?;
     check_for_newer_data(args, &status, &name)?;

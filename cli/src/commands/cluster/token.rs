@@ -25,9 +25,11 @@ pub(crate) async fn run(verb: Token, env: &mut Environment) -> Result<ExitStatus
             Ok(ExitStatus::Success)
         }
         Token::Revoke { id } => {
+            // A whole token has its id in the second part, and then its secret.
+            let id = id.split('.').nth(1).unwrap_or(&id);
             let client = env.client()?;
             let answer = client
-                .delete(&cluster_path(path::TOKENS, &id, ""), &json!({}))
+                .delete(&cluster_path(path::TOKENS, id, ""), &json!({}))
                 .await
                 .map_err(cluster_error)?;
             print_message(env, &answer, &format!("Token {id} is revoked."));
