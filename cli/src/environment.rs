@@ -39,6 +39,7 @@ pub(crate) fn variables() -> EnvironmentVariables {
         socket: variable("APPLIANCE_SOCKET"),
         kubeconfig: variable("APPLIANCE_KUBECONFIG"),
         server: variable("APPLIANCE_SERVER"),
+        kubectl: variable("KUBECONFIG"),
     }
 }
 

@@ -24,6 +24,9 @@ pub(crate) struct Get {
     /// Print metadata.managedFields, which name the client that has set each field
     #[arg(long)]
     pub(crate) show_managed_fields: bool,
+    /// Add a column with the labels to a table
+    #[arg(long)]
+    pub(crate) show_labels: bool,
     /// Print changes until interrupted
     #[arg(short = 'w', long)]
     pub(crate) watch: bool,
@@ -108,6 +111,9 @@ pub(crate) struct Trace {
     /// Use the policy of a revision or time, such as 4711, 2026-12-24T18:00:00Z or 2h (two hours ago)
     #[arg(long, value_name = "REVISION")]
     pub(crate) at: Option<String>,
+    /// Show for each rule, not only for each policy, why it does not match
+    #[arg(long, conflicts_with = "live")]
+    pub(crate) rules: bool,
     /// Use the policy with the changes of the open trial
     #[arg(long, conflicts_with = "at")]
     pub(crate) trial: bool,

@@ -54,6 +54,9 @@ fn spec(args: &Trace, env: &mut Environment) -> Result<Value, CommandError> {
             }
         }
     }
+    if args.rules {
+        spec["rules"] = true.into();
+    }
     if args.trial {
         spec["trial"] = true.into();
     }

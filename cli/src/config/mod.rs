@@ -1,5 +1,5 @@
 //! Chooses the connection to the API: from flags, then environment variables, then calicoctl's connection file, then
-//! the default socket.
+//! the default socket, or `KUBECONFIG` on a host without a node.
 //!
 //! `kubeconfig` and `calicoctl_cfg` read the two file formats. The caller passes in the function that reads files, so
 //! nothing here uses the disk or the environment.
@@ -16,6 +16,8 @@ use crate::args::ConnectionFlags;
 
 /// The default socket of a node.
 pub(crate) const DEFAULT_SOCKET: &str = "/run/appliance/appliance.sock";
+/// The default data directory of a node.
+const DEFAULT_DATA_DIR: &str = "/var/lib/appliance";
 /// The default port of the API.
 pub(crate) const DEFAULT_PORT: u16 = 6443;
 /// The default connection file of calicoctl.
@@ -81,6 +83,8 @@ pub(crate) struct EnvironmentVariables {
     pub(crate) socket: Option<String>,
     pub(crate) kubeconfig: Option<String>,
     pub(crate) server: Option<String>,
+    /// `KUBECONFIG`: paths with colons between them.
+    pub(crate) kubectl: Option<String>,
 }
 
 /// The chosen connection, and warnings about the files it comes from.
@@ -134,8 +138,18 @@ pub(crate) fn resolve(
         let server = environment.server.as_deref();
         return found(remote_connection(server, environment_kubeconfig.as_deref(), file_remote, read)?);
     }
-    match file_remote()? {
-        Some(remote) => found(Connection::Tls(remote)),
+    if let Some(remote) = file_remote()? {
+        return found(Connection::Tls(remote));
+    }
+    // A stopped node has no socket. `KUBECONFIG` may then belong to a Kubernetes cluster on the same host.
+    let exists =
+        |path: &&str| read(Path::new(path)).err().is_none_or(|error| error.kind() != io::ErrorKind::NotFound);
+    let kubectl =
+        environment.kubectl.as_deref().filter(|_| ![DEFAULT_SOCKET, DEFAULT_DATA_DIR].iter().any(exists));
+    match kubectl.and_then(|paths| paths.split(':').find(exists)) {
+        Some(path) => found(Connection::Tls(
+            kubeconfig::read(Path::new(path), read).map_err(|error| format!("KUBECONFIG: {error}"))?,
+        )),
         None => found(Connection::Socket(PathBuf::from(DEFAULT_SOCKET))),
     }
 }
@@ -245,6 +259,7 @@ current-context: appliance
             socket: of(environment, "socket"),
             kubeconfig: of(environment, "kubeconfig"),
             server: of(environment, "server"),
+            kubectl: of(environment, "kubectl"),
         };
         let found = match resolve(&flags, &environment, &read) {
             Err(error) => error.to_string(),
@@ -266,6 +281,16 @@ current-context: appliance
     #[test]
     fn default_is_the_socket_of_the_local_node() {
         check(&[], &[], &[], "/run/appliance/appliance.sock");
+    }
+
+    #[test]
+    fn variable_of_kubectl_counts_only_without_a_local_node() {
+        let (variable, file) = ([("kubectl", "/missing:/k")], ("/k", KUBECONFIG));
+        check(&[], &variable, &[file], "10.0.0.1 6443 Certificate");
+        for of_node in [DEFAULT_SOCKET, DEFAULT_DATA_DIR] {
+            check(&[], &variable, &[file, (of_node, "")], DEFAULT_SOCKET);
+        }
+        check(&[], &variable, &[], DEFAULT_SOCKET);
     }
 
     #[test]

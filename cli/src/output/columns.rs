@@ -17,6 +17,9 @@ const LIST_CHARACTERS_MAX: usize = 80;
 const NAMESPACE: Column =
     Column { heading: "NAMESPACE", cell: Cell::Value("/metadata/namespace"), shown: Shown::OnRequest };
 
+pub(crate) const LABELS: Column =
+    Column { heading: "LABELS", cell: Cell::Labels("/metadata/labels"), shown: Shown::OnRequest };
+
 /// The columns of the default or the wide table. With `namespace`, the column NAMESPACE is first.
 pub(crate) fn of(kind: Kind, wide: bool, namespace: bool) -> Vec<Column> {
     let shown = |column: &&Column| match column.shown {

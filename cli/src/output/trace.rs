@@ -77,7 +77,7 @@ pub(super) fn stage(step: &Step) -> String {
 }
 
 pub(super) fn step(step: &Step) -> [String; 3] {
-    let detail = match (step.rule, &step.change) {
+    let detail = match (step.rule.and(step.action.as_ref()), &step.change) {
         (Some(_), Some(last)) => change(last),
         (Some(_), None) => "not stored".to_string(),
         (None, _) => step.message.clone(),

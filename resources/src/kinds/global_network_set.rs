@@ -19,7 +19,7 @@ impl Definition for GlobalNetworkSet {
         name: "GlobalNetworkSet",
         plural: "globalnetworksets",
         short_names: &["gns"],
-        ctl_names: &["gnetsets"],
+        ctl_names: &["gnetsets", "gns"],
         writers: Writers::Operators,
         ctl_columns: &[NAME, wide("NETS", Cell::Truncated("/spec/nets"))],
         ..KindInfo::DEFAULT

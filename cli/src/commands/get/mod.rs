@@ -39,6 +39,22 @@ pub(super) enum Query {
     List { kind: Kind, namespace: Option<String> },
 }
 
+/// The columns that flags add to a table.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ExtraColumns {
+    namespace: bool,
+    labels: bool,
+}
+
+impl ExtraColumns {
+    pub(super) fn of(args: &Get) -> ExtraColumns {
+        ExtraColumns {
+            namespace: args.input.namespace.is_some() || args.all_namespaces,
+            labels: args.show_labels,
+        }
+    }
+}
+
 /// The result of one query: an object, or a list object.
 struct Found {
     kind: Kind,
@@ -82,12 +98,7 @@ pub(super) async fn run(args: &Get, env: &mut Environment) -> Result<ExitStatus,
         Format::GoTemplate(text) if go_template::uses_config(text) => default_as_number(&client).await,
         _ => String::new(),
     };
-    env.console.out(&render(
-        &format,
-        &found,
-        &as_number,
-        args.input.namespace.is_some() || args.all_namespaces,
-    )?);
+    env.console.out(&render(&format, &found, &as_number, ExtraColumns::of(args))?);
     if format == Format::Wide {
         let notes: BTreeSet<String> = found.iter().filter_map(|found| found.kind.note()).collect();
         notes.iter().for_each(|note| env.console.err(&format!("Note: {note}\n")));
@@ -255,11 +266,11 @@ fn compare(a: Option<&Value>, b: Option<&Value>) -> Ordering {
 
 /// Prints a list in a format.
 pub(super) fn render_list(format: &Format, kind: Kind, items: Vec<Value>) -> Result<String, String> {
-    render(format, &[Found { kind, object: list_of(items) }], "", false)
+    render(format, &[Found { kind, object: list_of(items) }], "", ExtraColumns::default())
 }
 
 /// Prints all results in one format.
-fn render(format: &Format, found: &[Found], as_number: &str, namespace: bool) -> Result<String, String> {
+fn render(format: &Format, found: &[Found], as_number: &str, extra: ExtraColumns) -> Result<String, String> {
     let whole = || match found {
         [single] => single.object.clone(),
         several => Value::Array(several.iter().map(|result| result.object.clone()).collect()),
@@ -276,7 +287,7 @@ fn render(format: &Format, found: &[Found], as_number: &str, namespace: bool) ->
             let results: Vec<_> = found.iter().map(|result| (result.kind, &result.object)).collect();
             go_template::render(text, &results, as_number)?
         }
-        _ => found.iter().map(|result| table(format, result, namespace).render()).collect(),
+        _ => found.iter().map(|result| table(format, result, extra).render()).collect(),
     };
     Ok(text)
 }
@@ -295,18 +306,22 @@ pub(super) fn name_line(kind: Kind, object: &Value) -> String {
     format!("{}.{}/{}\n", kind.singular(), kind.group(), object::name(object))
 }
 
-fn table(format: &Format, found: &Found, namespace: bool) -> Table {
-    let columns = columns_of(format, found.kind, namespace);
+fn table(format: &Format, found: &Found, extra: ExtraColumns) -> Table {
+    let columns = columns_of(format, found.kind, extra);
     let headings: Vec<&str> = columns.iter().map(|column| column.heading).collect();
     Table::new(&headings, found.members().iter().map(|(_, object)| row(&columns, object)).collect())
 }
 
 /// The columns of a table format. Unknown headings were rejected before.
-pub(super) fn columns_of(format: &Format, kind: Kind, namespace: bool) -> Vec<Column> {
-    match format {
+pub(super) fn columns_of(format: &Format, kind: Kind, extra: ExtraColumns) -> Vec<Column> {
+    let mut columns = match format {
         Format::CustomColumns(headings) => columns::named(kind, headings).unwrap_or_default(),
-        other => columns::of(kind, *other == Format::Wide, namespace),
+        other => columns::of(kind, *other == Format::Wide, extra.namespace),
+    };
+    if extra.labels && columns.iter().all(|column| column.heading != columns::LABELS.heading) {
+        columns.push(columns::LABELS);
     }
+    columns
 }
 
 pub(super) fn row(columns: &[Column], object: &Value) -> Vec<String> {

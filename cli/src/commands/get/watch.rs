@@ -147,13 +147,12 @@ struct Printer {
 
 impl Printer {
     fn new(args: &Get, format: &Format, kind: Kind) -> Printer {
-        let namespace = args.input.namespace.is_some() || args.all_namespaces;
         Printer {
             format: format.clone(),
             kind,
             events: args.output_watch_events,
             managed_fields: args.show_managed_fields,
-            columns: get::columns_of(format, kind, namespace),
+            columns: get::columns_of(format, kind, get::ExtraColumns::of(args)),
             widths: Vec::new(),
             sort_by: args.sort_by.clone(),
             started: false,

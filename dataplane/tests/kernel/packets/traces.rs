@@ -49,6 +49,7 @@ impl Traces<'_> {
             && !self.stays_on_another_host(packet)
             && ends.iter().all(|end| !end.ip().is_loopback() && !self.is_claimed(end.ip()));
         let question = Question {
+            each_rule: false,
             from: Peer::Address(packet.source.ip()),
             to: Peer::Address(packet.destination.ip()),
             message: Message {

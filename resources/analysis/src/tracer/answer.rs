@@ -76,7 +76,7 @@ pub struct Step {
     /// What was considered instead of a policy, for example `failsafe`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check: Option<&'static str>,
-    /// The rule that matched. The first one is 1.
+    /// The rule that matched, or without an `action` one that did not. The first one is 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule: Option<usize>,
     /// What happened to the packet. `None` if nothing matched.
@@ -115,7 +115,7 @@ pub struct Choice<V = Verdict> {
 const CONDITIONS_MAX: usize = 4;
 
 /// What was considered in one stage, and what decided.
-pub(super) fn steps(trace: &StageTrace<'_>) -> Vec<Step> {
+pub(super) fn steps(trace: &StageTrace<'_>, each_rule: bool) -> Vec<Step> {
     let (info, last) = (trace.stage.info(), decision(trace));
     let passed_failsafes = !trace.steps.is_empty() || last.as_ref().is_some_and(|(is_policy, _)| *is_policy);
     let mut steps = Vec::new();
@@ -123,15 +123,15 @@ pub(super) fn steps(trace: &StageTrace<'_>) -> Vec<Step> {
         steps.push(Step { check: Some("failsafe"), ..Step::default() });
     }
     for rules in trace.steps.chunk_by(|one, next| (one.tier, one.policy) == (next.tier, next.policy)) {
-        steps.extend(policy(rules, info.direction()));
+        steps.extend(policy(rules, info.direction(), each_rule));
     }
     steps.extend(last.map(|(_, step)| step));
     steps.iter_mut().for_each(|step| step.stage = info.name);
     steps
 }
 
-/// One step for a policy, and one for each matching rule with the action `Log`.
-fn policy(rules: &[evaluator::Step<'_>], direction: PolicyType) -> Vec<Step> {
+/// One step for a policy, and one for each matching rule with the action `Log`. With `each_rule`, one for each rule.
+fn policy(rules: &[evaluator::Step<'_>], direction: PolicyType, each_rule: bool) -> Vec<Step> {
     let Some(first) = rules.first() else { return Vec::new() };
     let step = Step {
         tier: first.tier.map(str::to_owned),
@@ -146,6 +146,18 @@ fn policy(rules: &[evaluator::Step<'_>], direction: PolicyType) -> Vec<Step> {
         origin: Some(Origin { key: first.policy.clone(), rule: Some((direction, result.index)) }),
         ..step.clone()
     };
+    if each_rule && first.rule.is_some() {
+        let any = |result: RuleResult| match result.mismatch {
+            Some(condition) => Step {
+                rule: Some(result.index + 1),
+                message: format!("differs in {condition}"),
+                origin: None,
+                ..step.clone()
+            },
+            None => matched(result),
+        };
+        return results().map(any).collect();
+    }
     let mut steps: Vec<Step> = results().filter(|result| result.mismatch.is_none()).map(matched).collect();
     if steps.iter().all(|step| step.action == Some(Action::Log)) {
         let mut conditions: Vec<String> =

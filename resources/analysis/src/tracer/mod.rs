@@ -288,7 +288,11 @@ impl Tracer {
             return Answer { choices, ..Answer::default() };
         }
         // A route with policy explains more than one without.
-        let halves = routes.iter().map(halves).find(|halves| !halves.is_empty()).unwrap_or_default();
+        let halves = routes
+            .iter()
+            .map(|route| halves(route, question.each_rule))
+            .find(|halves| !halves.is_empty())
+            .unwrap_or_default();
         let hops = routes.iter().flat_map(|route| &route.hops);
         let notes: BTreeSet<String> = hops.flat_map(|hop| nat_notes(hop, verdicts[0])).collect();
         let mut notes = [Vec::from_iter(notes), self.notes(verdicts[0], &halves)].concat();
@@ -343,19 +347,19 @@ fn unknown_host(name: &str) -> String {
 }
 
 /// What each endpoint on the route does with the packet, and with the answer if it is denied.
-fn halves(route: &Route<'_>) -> Vec<Half> {
+fn halves(route: &Route<'_>, each_rule: bool) -> Vec<Half> {
     let mut halves = Vec::new();
     for hop in &route.hops {
         let evaluation = &hop.evaluation;
-        halves.extend(halves_of(hop, &evaluation.request, false));
+        halves.extend(halves_of(hop, &evaluation.request, false, each_rule));
         if let Some(reply) = evaluation.reply.as_ref().filter(|reply| reply.verdict == Verdict::Deny) {
-            halves.extend(halves_of(hop, reply, true));
+            halves.extend(halves_of(hop, reply, true, each_rule));
         }
     }
     halves
 }
 
-fn halves_of(hop: &Hop<'_>, evaluation: &Evaluation<'_>, reply: bool) -> Vec<Half> {
+fn halves_of(hop: &Hop<'_>, evaluation: &Evaluation<'_>, reply: bool, each_rule: bool) -> Vec<Half> {
     let path = &evaluation.packet.path;
     let side = |stage: &StageTrace<'_>| stage.stage.info().interface;
     let same = |one: &StageTrace<'_>, next: &StageTrace<'_>| {
@@ -364,7 +368,7 @@ fn halves_of(hop: &Hop<'_>, evaluation: &Evaluation<'_>, reply: bool) -> Vec<Hal
     let mut halves = Vec::new();
     for stages in evaluation.stages.chunk_by(same) {
         let Some(last) = stages.last() else { continue };
-        let steps: Vec<Step> = stages.iter().flat_map(answer::steps).collect();
+        let steps: Vec<Step> = stages.iter().flat_map(|stage| answer::steps(stage, each_rule)).collect();
         if steps.is_empty() || (last.endpoint.is_none() && last.verdict == Verdict::Allow) {
             continue;
         }

@@ -25,6 +25,8 @@ pub struct Question {
     pub via: Option<String>,
     /// The new destination, if a host translates it (DNAT).
     pub translated_to: Option<SocketAddr>,
+    /// Whether the answer has a step for each rule that does not match, instead of one for its policy.
+    pub each_rule: bool,
 }
 
 /// One end of a connection.
@@ -63,7 +65,16 @@ struct Parts<'a> {
 impl Question {
     /// A connection between two ends, on the way that their addresses decide.
     pub fn between(from: Peer, to: Peer, message: Message) -> Question {
-        Question { from, to, message, interface: None, out_interface: None, via: None, translated_to: None }
+        Question {
+            from,
+            to,
+            message,
+            interface: None,
+            out_interface: None,
+            via: None,
+            translated_to: None,
+            each_rule: false,
+        }
     }
 
     /// Reads both ends. `from` is a peer, and `to` has a port and a protocol.

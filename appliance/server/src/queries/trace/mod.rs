@@ -72,6 +72,9 @@ struct Spec {
     /// The state with the open trial.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     trial: bool,
+    /// A step for each rule that does not match.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    rules: bool,
 }
 
 pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
@@ -123,7 +126,14 @@ async fn catch_up(api: &Api) -> bool {
 fn question(spec: &Spec) -> Result<Question, QuestionError> {
     let (interface, out_interface) = (spec.interface.clone(), spec.out_interface.clone());
     let question = Question::new(&spec.from, &spec.to)?;
-    Ok(Question { interface, out_interface, via: spec.via.clone(), translated_to: spec.dnat, ..question })
+    Ok(Question {
+        interface,
+        out_interface,
+        via: spec.via.clone(),
+        translated_to: spec.dnat,
+        each_rule: spec.rules,
+        ..question
+    })
 }
 
 /// The policy for an answer.
