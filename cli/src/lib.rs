@@ -32,7 +32,7 @@
 //!
 //! # Differences to calicoctl
 //!
-//! In `get` and `delete`, `-l` selects labels unless its value is a log level. The versions of `ctl` and of the cluster are not
+//! In `get`, `delete`, `apply` and `diff`, `-l` selects labels unless its value is a log level. The versions of `ctl` and of the cluster are not
 //! compared. An unchanged object is not written again. `replace` counts only the objects that it replaced. An error about
 //! an object in a file does not end in `<nil>`, and a line with its position follows. Values with only one meaning are accepted in any spelling.
 

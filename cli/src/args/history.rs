@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Input;
+use super::{Input, PruneFlags};
 use crate::duration;
 
 #[derive(Debug, clap::Args)]
@@ -25,8 +25,10 @@ pub(crate) struct History {
 pub(crate) struct Diff {
     #[command(flatten)]
     pub(crate) input: Input,
+    #[command(flatten)]
+    pub(crate) prune: PruneFlags,
     /// Compare the objects at this revision or time, instead of manifests
-    #[arg(long, value_name = "REVISION", conflicts_with = "filename")]
+    #[arg(long, value_name = "REVISION", conflicts_with_all = ["filename", "prune"])]
     pub(crate) from: Option<String>,
     /// Compare with this revision or time instead of now
     #[arg(long, value_name = "REVISION", requires = "from")]

@@ -68,7 +68,7 @@ pub(crate) struct ConnectionFlags {
     /// Unix socket of the local node [env: APPLIANCE_SOCKET] [default: /run/appliance/appliance.sock]
     #[arg(long, global = true, value_name = "PATH")]
     pub(crate) socket: Option<PathBuf>,
-    /// Kubeconfig with the server address and the credentials [env: APPLIANCE_KUBECONFIG]
+    /// Kubeconfig with the server address and the credentials [env: APPLIANCE_KUBECONFIG; on a host without a node also KUBECONFIG]
     #[arg(long, global = true, value_name = "PATH")]
     pub(crate) kubeconfig: Option<PathBuf>,
     /// Address of a node, or several separated by commas: https://HOST:6443 [env: APPLIANCE_SERVER]
@@ -86,7 +86,7 @@ pub(crate) struct GeneralFlags {
     /// Log to stderr (also -l LEVEL): panic, fatal, error, warn, info or debug
     #[arg(long, global = true, value_name = "LEVEL", default_value = "panic", hide_default_value = true)]
     pub(crate) log_level: String,
-    /// Short form of --log-level. `get` and `delete` have their own argument with this id, which selects labels.
+    /// Short form of --log-level. Some commands have their own argument with this id, which selects labels.
     #[arg(id = SHORT_L, short = 'l', global = true, value_name = "LEVEL", hide = true)]
     pub(crate) short_log_level: Option<String>,
     /// Reason for the change; stored with its revision
@@ -117,10 +117,11 @@ pub(crate) enum Command {
         # Apply every manifest in a directory and its sub-directories, with one line per object\n  appliance ctl apply -R -f policies/ -v\n\n  \
         # Let the node check the change without making it\n  appliance ctl apply -f allow-ssh.yaml --dry-run=server\n\n  \
         # Wait until every node enforces the change\n  appliance ctl apply -f allow-ssh.yaml --wait\n\n  \
-        # Return to the stored policy after a minute, unless you confirm the change\n  appliance ctl apply -f allow-ssh.yaml --confirm 60s\n\n\
+        # Return to the stored policy after a minute, unless you confirm the change\n  appliance ctl apply -f allow-ssh.yaml --confirm 60s\n\n  \
+        # Also delete the objects with this label that are not in the directory any more\n  appliance ctl apply -R -f policies/ --prune -l repo=firewall\n\n\
         Labels, annotations and spec are replaced by those of the manifest. A resourceVersion in the manifest must be\n\
         the current one. An object without a difference to the manifest is not written.")]
-    Apply(Write),
+    Apply(Apply),
     /// Replace resources that exist
     #[command(after_help = "Examples:\n  appliance ctl replace -f hep.yaml")]
     Replace(Write),
@@ -276,7 +277,7 @@ pub(crate) enum Command {
     Join(cluster::Join),
     /// Remove this host and its Node from its cluster
     Leave(cluster::Leave),
-    /// List, promote, demote and remove members
+    /// List, promote, demote, restrict and remove members
     #[command(subcommand)]
     Member(cluster::Member),
     /// Transfer leadership to another member
@@ -301,7 +302,7 @@ pub(crate) enum Command {
     Ca(cluster::Ca),
     /// Write a kubeconfig for a role
     Kubeconfig(cluster::Kubeconfig),
-    /// List and revoke bearer tokens of kubeconfigs
+    /// List and revoke the credentials of kubeconfigs
     #[command(subcommand)]
     Credential(cluster::Credential),
     /// Show the version of this command and of the cluster
@@ -386,7 +387,28 @@ pub(crate) struct Create {
     pub(crate) trial: TrialFlags,
 }
 
-/// `apply` and `replace`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Apply {
+    #[command(flatten)]
+    pub(crate) common: Write,
+    #[command(flatten)]
+    pub(crate) prune: PruneFlags,
+    /// Let --prune delete endpoints without a trial, which opens their interfaces
+    #[arg(long, requires = "prune")]
+    pub(crate) yes: bool,
+}
+
+/// `--prune` of `apply` and `diff`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct PruneFlags {
+    /// Also delete the objects that have the labels of -l and are not in the input, all in one revision
+    #[arg(long, conflicts_with = "skip_empty")]
+    pub(crate) prune: bool,
+    #[command(flatten)]
+    pub(crate) labels: LabelSelector,
+}
+
+/// `replace`, and the same options of `apply`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Write {
     #[command(flatten)]
@@ -542,7 +564,10 @@ pub(crate) struct Completion {
 impl Args {
     /// The log level. A `-l` that is no level is a label selector in the commands that have one.
     pub(crate) fn log_level(&self) -> &str {
-        let selects = matches!(self.command, Some(Command::Get(_) | Command::Delete(_)));
+        let selects = matches!(
+            self.command,
+            Some(Command::Get(_) | Command::Delete(_) | Command::Apply(_) | Command::Diff(_))
+        );
         let short = self.general.short_log_level.as_deref();
         short.filter(|text| !selects || logging::is_level(text)).unwrap_or(&self.general.log_level)
     }
@@ -562,7 +587,7 @@ impl Command {
     pub(crate) fn severs(&self) -> bool {
         match self {
             Command::Create(Create { write, .. })
-            | Command::Apply(Write { write, .. })
+            | Command::Apply(Apply { common: Write { write, .. }, .. })
             | Command::Replace(Write { write, .. })
             | Command::Delete(Delete { write, .. })
             | Command::Patch(Patch { write, .. })

@@ -17,7 +17,7 @@ use crate::commands::writer::{
 };
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::manifest;
+use crate::manifest::{self, Manifest};
 use crate::origin::Origin;
 use crate::output::summary::{Effect, ResourceResult, Verb, summarise};
 use crate::wait;
@@ -46,12 +46,7 @@ pub(crate) async fn run(
         if skip_exists {
             return Err("--skip-exists cannot be combined with --atomic and --confirm".into());
         }
-        for manifest in &manifests {
-            check_before_transaction(verb.infinitive(), manifest)
-                .map_err(|why| manifest.origin.lines(&why))?;
-        }
-        let changes: Vec<Change> =
-            manifests.iter().map(|manifest| Change::of_manifest(verb.infinitive(), manifest)).collect();
+        let changes = changes(verb, &manifests)?;
         if let Some(duration) = trial.confirm {
             return start::run(env, trial, duration, &changes).await;
         }
@@ -84,6 +79,15 @@ pub(crate) async fn run(
     warnings.release(&client).await;
     drop(activity);
     batch.finish(env, Some(&client)).await
+}
+
+/// The changes of a transaction or a trial.
+pub(crate) fn changes(verb: Verb, manifests: &[Manifest]) -> Result<Vec<Change>, CommandError> {
+    let change = |manifest: &Manifest| {
+        check_before_transaction(verb.infinitive(), manifest).map_err(|why| manifest.origin.lines(&why))?;
+        Ok(Change::of_manifest(verb.infinitive(), manifest))
+    };
+    manifests.iter().map(change).collect()
 }
 
 /// The results up to now.
@@ -143,7 +147,13 @@ impl<'a> Batch<'a> {
         login_check::warn(env, client, changes.iter().cloned()).await;
         let results = transaction::commit(client, changes, self.flags.dry_run.is_some()).await?;
         for (change, written) in changes.iter().zip(results) {
-            self.add(env, &change.target, None, Ok(written))?;
+            if written.effect == Effect::Deleted && self.verb == Verb::Apply {
+                // A pruned object is always named, and does not count as applied.
+                self.revision = self.revision.max(written.revision);
+                self.print_result(env, &change.target, None, &Ok(written.effect));
+            } else {
+                self.add(env, &change.target, None, Ok(written))?;
+            }
         }
         self.finish(env, Some(client)).await
     }

@@ -4,24 +4,22 @@
 //! `--yes`.
 
 use appliance_resources::{Kind, ResourceKey};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::api_path::{collection_of, collection_path, with_query};
 use crate::args::{Delete, DryRun};
 use crate::client::Client;
 use crate::commands::batch::Batch;
-use crate::commands::login_check;
 use crate::commands::transaction::Change;
 use crate::commands::trial::start;
 use crate::commands::writer::{WriteError, Writer, Written};
-use crate::commands::{kind, kind_and_names};
+use crate::commands::{kind, kind_and_names, login_check};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
-use crate::manifest;
 use crate::object::{self, NamespaceFlags};
 use crate::origin::Origin;
 use crate::output::summary::{Effect, Verb};
-use crate::wait;
+use crate::{manifest, wait};
 
 /// One object to delete, and the version that it must have.
 struct Deletion {
@@ -32,10 +30,7 @@ struct Deletion {
 
 impl Deletion {
     fn change(&self) -> Change {
-        let ResourceKey { kind, namespace, name } = &self.target;
-        let metadata = json!({"name": name, "namespace": namespace, "resourceVersion": self.version});
-        let object = json!({"apiVersion": kind.api_version(), "kind": kind.name(), "metadata": metadata});
-        Change { operation: "delete", target: self.target.clone(), object, origin: self.origin.clone() }
+        Change { origin: self.origin.clone(), ..Change::deletion(&self.target, self.version.as_deref()) }
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use appliance_resources::origin::Reference;
 use appliance_resources::{Kind, ResourceKey, yaml};
 use serde_json::{Value, json};
 use similar::TextDiff;
@@ -12,16 +13,16 @@ use crate::api_path::{collection_of, collection_path, object_path, with_query};
 use crate::args::Diff;
 use crate::client::Client;
 use crate::commands::login_check::IMPACTS;
+use crate::commands::prune;
 use crate::commands::writer::check_name;
 use crate::environment::Environment;
 use crate::error::{ClientError, cause, own_cause, refusal};
 use crate::exit::{CommandError, ExitStatus};
 use crate::manifest::{self, Manifest};
-use crate::object;
 use crate::output::impact;
-use crate::past;
 use crate::refusal::NOT_FOUND;
 use crate::response::decode;
+use crate::{object, past};
 
 /// After this time, the difference is still correct but may be longer than necessary.
 pub(super) const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
@@ -82,6 +83,7 @@ async fn between_revisions(
 }
 
 async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let labels = prune::labels(&args.prune)?;
     let Some(manifests) = manifest::read(&args.input, env)? else { return Ok(ExitStatus::Success) };
     for manifest in &manifests {
         check_name(manifest).map_err(|why| manifest.origin.lines(&why))?;
@@ -114,9 +116,24 @@ async fn with_manifests(args: &Diff, env: &mut Environment) -> Result<ExitStatus
             }
         }
     }
+    let surplus = match &labels {
+        Some(labels) => prune::find(env, &client, &args.input, labels, &manifests).await?,
+        None => Vec::new(),
+    };
+    for (target, stored) in &surplus {
+        let before = yaml::write(&object::without_volatile_fields(stored.clone()));
+        env.console.out(
+            &unified_diff(&format!("live/{target}"), &format!("pruned/{target}"), &before, "")
+                .unwrap_or_default(),
+        );
+        if status == ExitStatus::Success {
+            status = ExitStatus::Differs;
+        }
+    }
     if args.impact {
         let objects: Vec<&Value> = manifests.iter().map(|manifest| &manifest.object).collect();
-        let answer = client.create(IMPACTS, &json!({"spec": {"objects": objects}})).await?;
+        let delete: Vec<Reference> = surplus.iter().map(|(target, _)| target.into()).collect();
+        let answer = client.create(IMPACTS, &json!({"spec": {"objects": objects, "delete": delete}})).await?;
         let impact = decode(&answer["status"])?;
         env.console.out(&impact::render(&impact));
         if args.strict && !impact::is_complete(&impact) {

@@ -24,6 +24,7 @@ mod label;
 mod local_node;
 mod login_check;
 mod patch;
+mod prune;
 mod rollback;
 mod sever;
 mod test;
@@ -62,9 +63,20 @@ async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus,
         Command::Create(args) => {
             batch::run(Verb::Create, &args.input, &args.write, &args.trial, args.skip_exists, env).await
         }
-        Command::Apply(args) => {
-            batch::run(Verb::Apply, &args.input, &args.write, &args.trial, false, env).await
-        }
+        Command::Apply(args) => match prune::labels(&args.prune)? {
+            Some(labels) => prune::apply(&args, &labels, env).await,
+            None => {
+                batch::run(
+                    Verb::Apply,
+                    &args.common.input,
+                    &args.common.write,
+                    &args.common.trial,
+                    false,
+                    env,
+                )
+                .await
+            }
+        },
         Command::Replace(args) => {
             batch::run(Verb::Replace, &args.input, &args.write, &args.trial, false, env).await
         }

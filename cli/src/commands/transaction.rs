@@ -40,6 +40,14 @@ impl Change {
         Change { operation, target, object, origin: None }
     }
 
+    /// The deletion of an object, if it has this version.
+    pub(crate) fn deletion(target: &ResourceKey, version: Option<&str>) -> Change {
+        let ResourceKey { kind, namespace, name } = target;
+        let metadata = json!({"name": name, "namespace": namespace, "resourceVersion": version});
+        let object = json!({"apiVersion": kind.api_version(), "kind": kind.name(), "metadata": metadata});
+        Change::new("delete", target.clone(), object)
+    }
+
     pub(crate) fn of_manifest(operation: &'static str, manifest: &Manifest) -> Change {
         let Manifest { target, object, origin, .. } = manifest;
         Change { operation, target: target.clone(), object: object.clone(), origin: Some(origin.clone()) }

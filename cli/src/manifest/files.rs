@@ -47,6 +47,19 @@ pub(crate) fn read_files(
     Ok(texts)
 }
 
+/// The first manifest in a sub-directory that is left out, because `-R` is missing.
+pub(crate) fn first_unread(input: &Input) -> Result<Option<PathBuf>, CommandError> {
+    let Some(path) = input.filename.as_deref().filter(|path| path.is_dir() && !input.recursive) else {
+        return Ok(None);
+    };
+    let is_foreign = |file: &Path| {
+        let text = File::open(file).ok().and_then(|mut opened| read_text("", &mut opened).ok());
+        text.is_some_and(|text| manifest::is_foreign(&text))
+    };
+    let read = manifest_files(path, false)?;
+    Ok(manifest_files(path, true)?.into_iter().find(|file| !read.contains(file) && !is_foreign(file)))
+}
+
 fn read_text(name: &str, reader: &mut dyn Read) -> Result<String, CommandError> {
     let mut bytes = Vec::new();
     let read = reader.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);

@@ -21,6 +21,7 @@ use crate::environment::Environment;
 use crate::exit::CommandError;
 use crate::object::{self, NamespaceFlags};
 use crate::origin::{Origin, Origins};
+pub(crate) use files::first_unread;
 
 /// One resource of the input, as JSON and decoded.
 #[derive(Clone, Debug)]

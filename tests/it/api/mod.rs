@@ -2,4 +2,5 @@
 
 mod ctl_commands;
 mod floods;
+mod prune;
 mod unauthenticated;

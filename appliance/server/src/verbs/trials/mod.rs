@@ -130,10 +130,12 @@ fn changes(call: &Call<'_>, options: &WriteOptions, spec: &TrialSpec) -> Result<
     let options = WriteOptions { field_validation: FieldValidation::Strict, ..options.clone() };
     let place = |index| place(spec.put.len(), index);
     let changes = transaction::changes(call, &options, put.chain(delete).collect(), &place)?;
-    if let Some(other) = changes.iter().find(|change| !Kind::POLICY.contains(&change.key.kind)) {
+    // A change of policy may pass only with its new tests.
+    let may_change = |kind: Kind| Kind::POLICY.contains(&kind) || kind == Kind::PolicyTest;
+    if let Some(other) = changes.iter().find(|change| !may_change(change.key.kind)) {
         let names = Kind::POLICY.map(Kind::name).join(", ");
         let message = format!(
-            "a trial cannot change {}, so write this object before the trial; it can change the kinds {names}",
+            "a trial cannot change {}, so write this object before the trial; it can change the kinds {names} and PolicyTest",
             other.key
         );
         return Err(Status::bad_request(message).into());

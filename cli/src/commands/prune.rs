@@ -1,0 +1,142 @@
+//! `--prune`: makes the objects with some labels equal to the input, for policy that is kept in git.
+
+use std::collections::BTreeSet;
+
+use appliance_resources::{Kind, ResourceKey};
+use serde_json::Value;
+
+use crate::api_path::{collection_path, with_query};
+use crate::args::{Apply, DryRun, Input, PruneFlags, Write};
+use crate::client::Client;
+use crate::commands::batch::{self, Batch};
+use crate::commands::transaction::Change;
+use crate::commands::trial::start;
+use crate::environment::Environment;
+use crate::exit::{CommandError, ExitStatus};
+use crate::manifest::{self, Manifest};
+use crate::object;
+use crate::output::first_names;
+use crate::output::summary::Verb;
+
+/// These belong to the cluster, whatever their labels are. The endpoints of a Node would be deleted with it.
+const KEPT: [Kind; 3] = [Kind::Node, Kind::ClusterInformation, Kind::Trial];
+
+/// Endpoints that a refusal names.
+const NAMED_MAX: usize = 10;
+
+/// The label selector. `None` without `--prune`.
+pub(super) fn labels(flags: &PruneFlags) -> Result<Option<String>, CommandError> {
+    match (flags.prune, flags.labels.requirements()) {
+        (false, None) => Ok(None),
+        (false, Some(labels)) => {
+            Err(format!("{labels:?} is no log level, and labels are only for --prune").into())
+        }
+        (true, Some(labels)) if requires_label(&labels) => Ok(Some(labels)),
+        (true, _) => Err(
+            "--prune needs a label that only the objects of this input have, for example -l repo=firewall"
+                .into(),
+        ),
+    }
+}
+
+/// Whether a selector is false for an object without labels. Others would also select what the input has never had.
+fn requires_label(labels: &str) -> bool {
+    // The values in parentheses have commas too.
+    let outside: String = labels.split(['(', ')']).step_by(2).collect();
+    outside.split(',').any(|one| !one.trim().is_empty() && !one.contains('!') && !one.contains(" notin"))
+}
+
+pub(super) async fn apply(
+    args: &Apply,
+    labels: &str,
+    env: &mut Environment,
+) -> Result<ExitStatus, CommandError> {
+    let Write { input, write, trial } = &args.common;
+    if write.dry_run == Some(DryRun::Client) {
+        return Err("--prune needs the stored objects; use --dry-run=server".into());
+    }
+    let manifests = manifest::read(input, env)?.unwrap_or_default();
+    let mut changes = batch::changes(Verb::Apply, &manifests)?;
+    let client = env.client()?;
+    let surplus = find(env, &client, input, labels, &manifests).await?;
+    changes.extend(
+        surplus.iter().map(|(target, stored)| Change::deletion(target, Some(object::version(stored)))),
+    );
+    if let Some(duration) = trial.confirm {
+        surplus
+            .iter()
+            .for_each(|(target, _)| env.console.out(&format!("{target} is deleted if you confirm\n")));
+        return start::run(env, trial, duration, &changes).await;
+    }
+    let is_endpoint =
+        |target: &&ResourceKey| matches!(target.kind, Kind::HostEndpoint | Kind::WorkloadEndpoint);
+    let endpoints: Vec<String> =
+        surplus.iter().map(|(target, _)| target).filter(is_endpoint).map(ToString::to_string).collect();
+    if !endpoints.is_empty() && !args.yes && write.dry_run.is_none() {
+        return Err(format!(
+            "nothing was changed, because --prune would delete {}. A host's interface without an endpoint is open. Add --yes, or try the \
+             change with --confirm 60s",
+            first_names(endpoints, NAMED_MAX)
+        )
+        .into());
+    }
+    Batch::new(Verb::Apply, write).commit(env, &client, &changes).await
+}
+
+/// The stored objects that have the labels and no manifest. Tiers are the last, because they must be empty.
+pub(super) async fn find(
+    env: &mut Environment,
+    client: &Client,
+    input: &Input,
+    labels: &str,
+    manifests: &[Manifest],
+) -> Result<Vec<(ResourceKey, Value)>, CommandError> {
+    if let Some(file) = manifest::first_unread(input)? {
+        return Err(format!(
+            "--prune would delete the objects of {}, because it is in a sub-directory; add -R",
+            file.display()
+        )
+        .into());
+    }
+    for manifest in manifests {
+        if let Some(label) = missing_label(&manifest.object, labels) {
+            let (source, target) = (&manifest.origin.source, &manifest.target);
+            env.console.warn(&format!(
+                "{target} does not have the label {label}, so --prune will never delete it ({source})"
+            ));
+        }
+    }
+    let wanted: BTreeSet<&ResourceKey> = manifests.iter().map(|manifest| &manifest.target).collect();
+    let mut surplus = Vec::new();
+    for kind in Kind::ALL.iter().copied().filter(|kind| kind.is_stored() && !KEPT.contains(kind)) {
+        let path = collection_path(kind, input.namespace.as_deref().filter(|_| kind.namespaced()));
+        let list = match client.get(&with_query(&path, &[("labelSelector", Some(labels))])).await {
+            Err(error) if error.is_unknown_kind(kind) => continue,
+            list => list?,
+        };
+        let stored = object::items(&list).iter().map(|item| (object::key(kind, item), item));
+        surplus.extend(
+            stored
+                .filter(|(target, _)| !wanted.contains(target))
+                .map(|(target, item)| (target, item.clone())),
+        );
+    }
+    surplus.sort_by_key(|(target, _)| target.kind == Kind::Tier);
+    Ok(surplus)
+}
+
+/// The first requirement of the form `key=value` that an object does not meet.
+fn missing_label<'a>(object: &Value, labels: &'a str) -> Option<&'a str> {
+    labels.split(',').find(|requirement| {
+        let pair = requirement.split_once('=').filter(|(key, _)| !key.ends_with('!'));
+        pair.is_some_and(|(key, value)| {
+            object["metadata"]["labels"][key.trim()] != value.trim_start_matches('=').trim()
+        })
+    })
+}
+
+#[test]
+fn selector_must_exclude_objects_without_labels() {
+    assert_eq!(["a=b", "a", "a in (b,c)", "a!=b,c==d"].map(requires_label), [true; 4]);
+    assert_eq!(["", " ", "a!=b", "!a", "a notin (b,c)", "a notin (b,c,d)"].map(requires_label), [false; 6]);
+}
