@@ -564,10 +564,10 @@ pub(crate) struct Completion {
 impl Args {
     /// The log level. A `-l` that is no level is a label selector in the commands that have one.
     pub(crate) fn log_level(&self) -> &str {
-        let selects = matches!(
-            self.command,
-            Some(Command::Get(_) | Command::Delete(_) | Command::Apply(_) | Command::Diff(_))
-        );
+        let selects = match &self.command {
+            Some(Command::Apply(Apply { prune, .. }) | Command::Diff(Diff { prune, .. })) => prune.prune,
+            command => matches!(command, Some(Command::Get(_) | Command::Delete(_))),
+        };
         let short = self.general.short_log_level.as_deref();
         short.filter(|text| !selects || logging::is_level(text)).unwrap_or(&self.general.log_level)
     }

@@ -28,9 +28,7 @@ const NAMED_MAX: usize = 10;
 pub(super) fn labels(flags: &PruneFlags) -> Result<Option<String>, CommandError> {
     match (flags.prune, flags.labels.requirements()) {
         (false, None) => Ok(None),
-        (false, Some(labels)) => {
-            Err(format!("{labels:?} is no log level, and labels are only for --prune").into())
-        }
+        (false, Some(_)) => Err("--selector needs --prune".into()),
         (true, Some(labels)) if requires_label(&labels) => Ok(Some(labels)),
         (true, _) => Err(
             "--prune needs a label that only the objects of this input have, for example -l repo=firewall"

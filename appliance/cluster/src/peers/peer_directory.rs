@@ -386,6 +386,34 @@ mod tests {
         }
     }
 
+    #[test]
+    fn hosts_that_may_return_after_a_recovery_are_known_sources() {
+        let absent = |id, restricted| {
+            let host = MemberRecord::new(MemberId(id), "n", OffsetDateTime::now_utc());
+            let host = MemberRecord {
+                restricted,
+                peer: vec![format!("10.0.0.{id}:2380")],
+                seen: vec![[192, 0, 2, 1].into()],
+                ..host
+            };
+            (records::absent_key(host.id), records::encode(&host).expect("encodes"))
+        };
+        let directory = tempfile::tempdir().expect("tempdir");
+        let mut store =
+            Store::open(directory.path(), StoreOptions { ballast_bytes: 0, ..StoreOptions::default() })
+                .expect("opens");
+        let then = [absent(2, false), absent(3, true)].map(|(key, value)| Op::Put { key, value }).into();
+        let command =
+            Command::Txn { author: Author::default(), compare: Vec::new(), then, otherwise: Vec::new() };
+        store.apply(&[(1, Some(command))]).expect("applied");
+        let (_, peers) = read(&store.reader()).expect("read");
+        assert_eq!(
+            format!("{:?}", Vec::from_iter(peers.seen.values())),
+            "[[10.0.0.2, 192.0.2.1], [192.0.2.1]]"
+        );
+        assert!(peers.members.is_empty());
+    }
+
     #[tokio::test]
     async fn connections_between_members_are_protected() {
         let directory = tempfile::tempdir().expect("tempdir");

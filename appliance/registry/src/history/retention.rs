@@ -136,6 +136,13 @@ mod tests {
     }
 
     #[test]
+    fn other_changes_do_not_count_against_administrative_actions() {
+        let classes = [Class::Audit, Object, Object, Object, Internal];
+        let retained = Retained::newest(&(1..).map(Revision).zip(classes).collect(), 2);
+        assert!(retained.keeps(Revision(1), Class::Audit) && !retained.keeps(Revision(2), Object));
+    }
+
+    #[test]
     fn large_records_are_removed_first_and_policy_last() {
         let records = [(1, Policy, 10), (2, LargePolicy, 100), (3, Object, 10), (4, LargePolicy, 100)];
         let records = records.map(|(revision, class, bytes)| (Revision(revision), class, bytes));
