@@ -16,12 +16,9 @@ use super::{Credentials, ReadFile, Remote, endpoints, read_file, read_text_file}
 #[serde(rename_all = "kebab-case")]
 struct Kubeconfig {
     current_context: Option<String>,
-    #[serde(default)]
-    contexts: Vec<Named<Context>>,
-    #[serde(default)]
-    clusters: Vec<Named<Cluster>>,
-    #[serde(default)]
-    users: Vec<Named<User>>,
+    contexts: Option<Vec<Named<Context>>>,
+    clusters: Option<Vec<Named<Cluster>>>,
+    users: Option<Vec<Named<User>>>,
 }
 
 /// An entry of a list.
@@ -45,10 +42,8 @@ struct Cluster {
     certificate_authority: Option<PathBuf>,
     certificate_authority_data: Option<String>,
     tls_server_name: Option<String>,
-    #[serde(default)]
-    insecure_skip_tls_verify: bool,
-    #[serde(default)]
-    extensions: Vec<Named<Value>>,
+    insecure_skip_tls_verify: Option<Value>,
+    extensions: Option<Vec<Named<Value>>>,
 }
 
 /// Further servers in the extension are ignored.
@@ -75,14 +70,15 @@ pub(crate) fn read(path: &Path, read: ReadFile) -> Result<Remote, String> {
     let name = file.current_context.filter(|name| !name.is_empty());
     let context = name
         .ok_or("no current-context is set".to_owned())
-        .and_then(|name| find(file.contexts, "context", name));
+        .and_then(|name| find(file.contexts.unwrap_or_default(), "context", name));
     let (context, in_context) = context.map_err(|error| at("", "current-context", error))?;
-    let (cluster, in_cluster) =
-        find(file.clusters, "cluster", context.cluster).map_err(|error| at(&in_context, "cluster", error))?;
-    let (user, in_user) =
-        find(file.users, "user", context.user).map_err(|error| at(&in_context, "user", error))?;
+    let (cluster, in_cluster) = find(file.clusters.unwrap_or_default(), "cluster", context.cluster)
+        .map_err(|error| at(&in_context, "cluster", error))?;
+    let (user, in_user) = find(file.users.unwrap_or_default(), "user", context.user)
+        .map_err(|error| at(&in_context, "user", error))?;
     let unsupported = |parent: &str, field| at(parent, field, format!("{field} is not supported"));
-    if cluster.insecure_skip_tls_verify {
+    let is_false = |value: &Value| *value == false || value.as_str().and_then(yaml::boolean) == Some(false);
+    if cluster.insecure_skip_tls_verify.as_ref().is_some_and(|value| !is_false(value)) {
         return Err(unsupported(&in_cluster, "insecure-skip-tls-verify"));
     }
     if user.exec.is_some() {
@@ -128,7 +124,7 @@ pub(crate) fn read(path: &Path, read: ReadFile) -> Result<Remote, String> {
 /// The server, then the other servers from the extension.
 fn all_endpoints(cluster: &Cluster) -> Result<Vec<super::Endpoint>, String> {
     let mut all = endpoints(&cluster.server)?;
-    let ours = cluster.extensions.iter().filter(|named| named.name == EXTENSION);
+    let ours = cluster.extensions.iter().flatten().filter(|named| named.name == EXTENSION);
     let servers = ours.filter_map(|named| named.value.get("servers")?.as_array()).flatten();
     for server in servers.filter_map(Value::as_str).take(SERVERS_MAX) {
         for endpoint in endpoints(server)? {

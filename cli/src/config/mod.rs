@@ -318,6 +318,21 @@ current-context: appliance
             ("\n", "\r\n", "10.0.0.1 6443 Certificate"),
             ("admin", "007", "10.0.0.1 6443 Certificate"),
             ("Q0VSVA==", "\"Q0VS\n  VA==\"", "10.0.0.1 6443 Certificate"),
+            (
+                "tls-server-name",
+                "insecure-skip-tls-verify: no, extensions: null, tls-server-name",
+                "10.0.0.1 6443 Certificate",
+            ),
+            (
+                "tls-server-name",
+                "insecure-skip-tls-verify: True, tls-server-name",
+                "/k: insecure-skip-tls-verify is not supported (line 4)",
+            ),
+            (
+                "{client-certificate-data: Q0VSVA==, client-key-data: S0VZ}",
+                "secret",
+                "/k: not a kubeconfig: users: must have fields (line 5)",
+            ),
             ("S0VZ", "S0V", "/k: client-key-data is not base64 (line 5)"),
             ("user: admin", "user: other", "/k: no user named 'other' (line 6)"),
             ("user: admin", "user: ", "/k: not a kubeconfig: contexts: a value is missing (line 6)"),

@@ -16,7 +16,7 @@ use crate::validate::Checker;
 macro_rules! any_resource {
     ($($module:ident::$kind:ident),+ $(,)?) => {
         /// An object of any kind.
-        #[derive(Clone, Debug, PartialEq)]
+        #[derive(Debug, PartialEq)]
         #[allow(missing_docs, reason = "each variant is named after the kind it holds, which is documented")]
         pub enum AnyResource {
             $($kind(kinds::$module::$kind)),+
@@ -85,6 +85,14 @@ macro_rules! any_resource {
                 let value = match self { $(AnyResource::$kind(resource) => serde_json::to_value(resource)),+ };
                 // Resources contain only values that JSON can represent.
                 value.expect("resources are plain JSON")
+            }
+        }
+
+        impl Clone for AnyResource {
+            // The derived function is copied into each crate that calls it.
+            #[inline(never)]
+            fn clone(&self) -> AnyResource {
+                match self { $(AnyResource::$kind(resource) => AnyResource::$kind(resource.clone())),+ }
             }
         }
 

@@ -74,18 +74,19 @@ pub fn to_value(text: &str) -> Result<Value, YamlError> {
     Ok(required_document(text)?.to_value())
 }
 
-/// Reads a file with a single document into a type. Strings keep the text as it was typed. The tree has the lines for later errors.
+/// Reads a file with a single document into a type. All values are texts, as they were typed. The tree has the lines for later errors.
 pub fn deserialize<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Node), YamlError> {
     let text = decode(bytes)?;
     let node = required_document(&text)?;
-    // A snippet would show the lines around the error, which can have secrets.
-    let options = serde_saphyr::options! { with_snippet: false };
-    let typed = serde_saphyr::from_str_with_options(&text, options).map_err(|failure| {
-        let line = failure.location().and_then(|location| usize::try_from(location.line()).ok()).unwrap_or(1);
-        let rendered = failure.without_snippet().render();
-        let cause = match failure.without_snippet() {
-            serde_saphyr::Error::NullIntoString { .. } => "a value is missing",
-            _ => rendered.split(" at line ").next().unwrap_or_default(),
+    let typed = serde_path_to_error::deserialize(node.to_text_value()).map_err(|failure| {
+        let (line, message) = (node.line_of(&failure.path().to_string()), failure.inner().to_string());
+        // The message has the value, which can be a secret.
+        let cause = match message.rsplit_once(", expected ") {
+            Some(("invalid type: null", _)) => "a value is missing",
+            Some((_, "a sequence")) => "must be a list",
+            Some((_, "a string" | "path string")) => "must be a text",
+            Some(_) => "must have fields",
+            None => &message,
         };
         let (key, _) = advice::split(text.lines().nth(line.saturating_sub(1)).unwrap_or_default());
         error(line, advice::with_key(key, cause.to_owned()))
