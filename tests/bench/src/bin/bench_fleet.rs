@@ -112,7 +112,7 @@ fn measure(fleet: &mut Fleet, restricted: bool) -> Result<(), String> {
     memory(fleet, &roles);
     policy_changes(fleet, &roles, idle)?;
     wait_quiet(fleet);
-    lost_member(fleet)
+    lost_member(fleet, restricted)
 }
 
 /// Measures the idle cluster. Returns the CPU time that the Raft group uses in one second.
@@ -161,7 +161,9 @@ fn memory(fleet: &Fleet, roles: &Roles) {
 
 /// Changes a set through one replica, while all nodes watch it.
 fn policy_changes(fleet: &Fleet, roles: &Roles, idle: Duration) -> Result<(), String> {
-    let writer = Api::new(fleet.nodes[*roles.replicas.last().ok_or("no replicas")?].socket());
+    // A restricted replica cannot write.
+    let follower = roles.group.iter().find(|number| Some(**number) != roles.leader);
+    let writer = Api::new(fleet.nodes[*follower.ok_or("no follower")?].socket());
     write(&writer, "POST", SETS, 0)?;
     let (events, received) = mpsc::channel();
     for node in &fleet.nodes {
@@ -228,8 +230,8 @@ fn wait_received(received: &Receiver<Received>, change: u64, nodes: usize) -> Re
     last.ok_or_else(|| "there are no nodes".to_owned())
 }
 
-/// Kills a follower that has replicas, and writes through each of them.
-fn lost_member(fleet: &mut Fleet) -> Result<(), String> {
+/// Kills a follower that has replicas, and sends a request through each of them.
+fn lost_member(fleet: &mut Fleet, restricted: bool) -> Result<(), String> {
     let roles = fleet.roles(0)?;
     let mut followers: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for replica in &roles.replicas {
@@ -249,8 +251,10 @@ fn lost_member(fleet: &mut Fleet) -> Result<(), String> {
 
     fleet.nodes[number].kill();
     let start = Instant::now();
-    let writes: Vec<_> =
-        replicas.iter().map(|replica| write_through(&fleet.nodes[*replica], *replica)).collect();
+    let writes: Vec<_> = replicas
+        .iter()
+        .map(|replica| request_through(&fleet.nodes[*replica], *replica, restricted))
+        .collect();
     let follows = |replica: &usize| fleet.source(*replica).is_some_and(|source| source != lost);
     while !replicas.iter().all(follows) {
         if start.elapsed() >= FOLLOW_TIMEOUT {
@@ -261,17 +265,21 @@ fn lost_member(fleet: &mut Fleet) -> Result<(), String> {
     print_row("lost member: its replicas follow another one, s", start.elapsed().as_secs_f64(), Some(10.0));
     let answers: Vec<_> = writes.into_iter().filter_map(|write| write.join().ok()).collect();
     let failed: Vec<&String> = answers.iter().filter_map(|(answer, _)| answer.as_ref().err()).collect();
-    print_row("lost member: failed writes through its replicas", failed.len() as f64, Some(0.0));
+    print_row("lost member: failed requests through its replicas", failed.len() as f64, Some(0.0));
     let longest = answers.iter().map(|(_, time)| *time).max().unwrap_or_default();
-    print_row("lost member: longest write, s", longest.as_secs_f64(), None);
+    print_row("lost member: longest request, s", longest.as_secs_f64(), None);
     if let Some(reason) = failed.first() {
-        println!("a failed write: {reason}");
+        println!("a failed request: {reason}");
     }
     Ok(())
 }
 
-/// Writes a set through a node, and returns the time that it took.
-fn write_through(node: &Node, number: usize) -> thread::JoinHandle<(Result<(), String>, Duration)> {
+/// Writes a set through a node, and returns the time that it took. A restricted node reads instead, which needs the leader too.
+fn request_through(
+    node: &Node,
+    number: usize,
+    restricted: bool,
+) -> thread::JoinHandle<(Result<(), String>, Duration)> {
     let api = Api::new(node.socket());
     let set = json!({
         "apiVersion": "projectcalico.org/v3", "kind": "GlobalNetworkSet",
@@ -279,8 +287,9 @@ fn write_through(node: &Node, number: usize) -> thread::JoinHandle<(Result<(), S
     });
     thread::spawn(move || {
         let start = Instant::now();
-        let result = match api.ask("POST", SETS, Some(&set)) {
-            Ok(answer) if answer.status == 201 => Ok(()),
+        let answer = if restricted { api.ask("GET", SETS, None) } else { api.ask("POST", SETS, Some(&set)) };
+        let result = match answer {
+            Ok(answer) if answer.status < 300 => Ok(()),
             answer => Err(format!("through h{}: {answer:?}", number + 1)),
         };
         (result, start.elapsed())
