@@ -66,7 +66,7 @@ fn removed_files_are_deleted_in_one_revision() {
         serde_json::from_str::<serde_json::Value>(&last).expect("JSON")["items"][0]["metadata"]["name"]
             .clone();
     assert_eq!(repository.testbed.node.object("gns", "branch")["metadata"]["resourceVersion"], revision);
-    let sets = repository.testbed.node.ctl(&["get", "gns", "--show-labels"]).success();
+    let sets = repository.testbed.node.ctl(&["get", "gns", "--show-labels", "-l", "repo"]).success();
     assert_eq!(
         sets.split_whitespace().collect::<Vec<_>>(),
         ["NAME", "LABELS", "branch", "repo=fw", "foreign", "repo=other"]

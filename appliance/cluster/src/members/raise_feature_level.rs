@@ -7,14 +7,21 @@ use crate::records::feature_level::{LARGE_VALUES, LevelRecord, level_of, support
 use crate::records::record_store::{self, RecordStoreError, TxnResult};
 use crate::records::{FEATURE_LEVEL, HISTORY_LIMITED, MEMBERS, MemberId, Other, author};
 
+/// A new cluster writes the record of its member at the same time, and its first client must not wait for the next call.
+const ATTEMPTS: usize = 3;
+
 /// Raises the level to what all members support. The leader calls this every few seconds.
 pub async fn follow_members(cluster: &ClusterHandle) -> Result<(), RecordStoreError> {
-    let members = Members::read(cluster)?;
-    let level = members.common_level(|_| true);
-    if level > members.level {
+    for _ in 0..ATTEMPTS {
+        let members = Members::read(cluster)?;
+        let level = members.common_level(|_| true);
+        if level <= members.level {
+            break;
+        }
         let author = author::node(&cluster.node_name, "all members support this feature level");
         if members.raise(cluster, author, level).await? {
             tracing::info!("the feature level of the cluster is {level} now: all members support it");
+            break;
         }
     }
     Ok(())
