@@ -179,7 +179,7 @@ impl Warnings {
         let mut list = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for text in texts {
             if list.known.len() < WARNINGS_MAX
-                && !list.ignored.contains(&text)
+                && !list.ignored.iter().any(|start| text.starts_with(start))
                 && list.known.insert(text.clone())
             {
                 list.unprinted.push(text);
@@ -197,7 +197,7 @@ impl Warnings {
         texts
     }
 
-    /// Does not print these texts, because the command says the same.
+    /// Does not print the warnings that begin with these texts, because the command says the same.
     pub(crate) fn ignore(&self, texts: impl Iterator<Item = String>) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).ignored.extend(texts);
     }

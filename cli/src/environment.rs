@@ -7,6 +7,7 @@ use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::Path;
 
 use appliance_resources::text;
+use appliance_sockets::ssh;
 use rustix::termios::{
     LocalModes, OptionalActions, QueueSelector, SpecialCodeIndex, tcflush, tcgetattr, tcsetattr,
 };
@@ -17,7 +18,6 @@ use crate::config::{self, Connection, EnvironmentVariables};
 use crate::console::Console;
 use crate::exit::CommandError;
 use crate::offline::Offline;
-use crate::ssh_ports;
 
 /// Upper limit for a typed answer.
 pub(crate) const LINE_BYTES_MAX: u64 = 1_024;
@@ -72,6 +72,7 @@ pub(crate) struct Environment {
     pub(crate) skip_tests: Option<String>,
     /// The command changes something.
     changes: bool,
+    can_close_ssh: bool,
     /// A node of another version causes a warning.
     checks_version: bool,
 }
@@ -95,6 +96,7 @@ impl Environment {
             reason: args.general.reason.clone(),
             skip_tests: args.general.skip_tests.clone(),
             changes: args.command.as_ref().is_some_and(Command::changes),
+            can_close_ssh: args.command.as_ref().is_some_and(Command::can_close_ssh),
             checks_version: checks_version(args),
         }
     }
@@ -127,6 +129,7 @@ impl Environment {
             reason: args.general.reason.clone(),
             skip_tests: args.general.skip_tests.clone(),
             changes: args.command.as_ref().is_some_and(Command::changes),
+            can_close_ssh: args.command.as_ref().is_some_and(Command::can_close_ssh),
             checks_version: checks_version(args),
         }
     }
@@ -185,8 +188,9 @@ impl Environment {
         };
         let mut client = Client::new(connection, options, &self.console)?;
         client.set_session((self.ssh_connection)());
-        if self.changes && client.is_local() {
-            client.set_ssh_ports(&ssh_ports::find(client.session()));
+        if self.can_close_ssh && client.is_local() {
+            let own = client.ssh_session().map(|session| [session.local.port()].into());
+            client.set_ssh_ports(&own.unwrap_or_else(ssh::of_processes));
         }
         Ok(client)
     }

@@ -1,5 +1,5 @@
-//! `appliance ctl`: the administrator's command line. It is a client of the Kubernetes API that every node serves, with
-//! the verbs, tables, messages and exit codes of calicoctl, so that scripts written for calicoctl keep working.
+//! `appliance ctl`: the administrator's command line. It is a client of the Kubernetes API that every node serves.
+//! `protect`, `allow`, `block` and `status` need no manifest. The other commands have the verbs, tables, messages and exit codes of calicoctl, so that scripts written for calicoctl keep working.
 //!
 //! # What scripts can rely on
 //!
@@ -56,6 +56,7 @@ mod exit;
 mod field_names;
 #[cfg(fuzzing)]
 pub mod fuzz;
+mod help;
 mod invalid_field;
 mod logging;
 mod manifest;
@@ -68,7 +69,6 @@ mod past;
 mod progress;
 mod refusal;
 mod response;
-mod ssh_ports;
 mod suggestion;
 mod usage;
 mod wait;
@@ -105,7 +105,7 @@ pub fn usage_error(program: &str, line: &[OsString], error: &clap::Error) -> Exi
     let mut console = Console::of_process();
     match usage::describe(program, error) {
         usage::Usage::Help(text) => {
-            console.out(&text);
+            console.out(&help::grouped(text));
             ExitCode::from(0)
         }
         usage::Usage::Error(text) => {
@@ -147,7 +147,7 @@ fn dispatch(args: Args, env: &mut Environment) -> Result<ExitStatus, CommandErro
     logging::start(args.log_level())?;
     let Some(command) = args.command else {
         let mut ctl = Calicoctl::command().name("appliance ctl").bin_name("appliance ctl");
-        env.console.out(&ctl.render_help().to_string());
+        env.console.out(&help::grouped(ctl.render_help().to_string()));
         return Ok(ExitStatus::Success);
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

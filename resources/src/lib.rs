@@ -15,6 +15,7 @@
 //!   [`FieldError`].
 //! * [`ReportedAddresses`] adds the addresses that hosts report to their HostEndpoints.
 //! * [`packet`], [`stage`] and [`always_open`] are the terms that the dataplane shares with the crate `appliance-analysis`.
+//! * [`protection`], [`block`] and [`rule::options`] are the labels and annotations that have an effect here, but not in Calico.
 //! * [`Status`] is the answer of the API to a refused request, with the texts of Kubernetes.
 //!
 //! A resource keeps ranges and selectors as the operator wrote them. Code that needs their meaning parses them again, with
@@ -29,8 +30,10 @@
 
 pub mod always_open;
 mod as_number;
+pub mod block;
 pub mod decode;
 mod duration;
+pub mod expiry;
 pub mod field_error;
 pub mod kinds;
 pub mod labels;
@@ -47,6 +50,7 @@ mod openapi;
 pub mod origin;
 pub mod packet;
 pub mod patch;
+pub mod protection;
 mod reported_addresses;
 pub mod rule;
 mod schema;

@@ -5,6 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::packet::{TCP, UDP};
+
 /// A rule with the conditions of all jumps that lead to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NatRule {
@@ -58,6 +60,24 @@ impl NatRule {
     /// Whether the host has understood all of it.
     pub fn is_known(&self) -> bool {
         self.target.is_some() && !self.conditions.contains(&NatCondition::Unknown)
+    }
+
+    /// The protocols and ports that the rule forwards, each with the port at the target. A rule for a loopback address publishes none.
+    pub fn published(&self) -> impl Iterator<Item = (u8, u16, u16)> {
+        let (mut protocols, mut ranges, mut target) = (&[TCP, UDP][..], &[][..], self.target.as_ref());
+        for condition in &self.conditions {
+            match condition {
+                NatCondition::Protocols(numbers) => protocols = numbers,
+                NatCondition::Ports(ports) => ranges = ports,
+                NatCondition::Destination(nets) if nets.iter().all(|net| net.addr().is_loopback()) => {
+                    target = None
+                }
+                _ => {}
+            }
+        }
+        let ports = ranges.iter().flat_map(|(first, last)| *first..=*last);
+        let ports = ports.map_while(move |port| Some((port, target?.port.unwrap_or(port))));
+        ports.flat_map(move |(port, to)| protocols.iter().map(move |protocol| (*protocol, port, to)))
     }
 
     /// The lists of networks that the rule tells from other addresses.

@@ -8,7 +8,7 @@ use crate::{
     },
     meta::resource::AnyResource,
     rule::{
-        Rule,
+        Rule, options,
         overlap::{Comparer, Conditions},
     },
     validate::name,
@@ -24,6 +24,7 @@ pub fn rules(resource: &AnyResource, comparer: &Comparer) -> Vec<FieldWarning> {
     let mut warnings = Vec::new();
     for (direction, rules) in [(PolicyType::Ingress, ingress), (PolicyType::Egress, egress)] {
         let path = direction.rules_path();
+        warnings.extend(unknown_option(path, rules));
         if types.is_empty() || types.contains(&direction) {
             warnings.extend(useless_rules(path, rules, comparer));
         } else if !rules.is_empty() {
@@ -32,6 +33,18 @@ pub fn rules(resource: &AnyResource, comparer: &Comparer) -> Vec<FieldWarning> {
         }
     }
     warnings
+}
+
+/// The first annotation that looks like an option, but is none.
+fn unknown_option(path: &str, rules: &[Rule]) -> Option<FieldWarning> {
+    rules.iter().enumerate().find_map(|(index, rule)| {
+        let mut keys = rule.metadata.as_ref()?.annotations.keys();
+        let key = keys.find(|key| {
+            key.to_lowercase().starts_with("appliance/") && !options::ALL.contains(&key.as_str())
+        })?;
+        let text = format!("has no effect; the options of a rule are {}", options::ALL.join(", "));
+        Some(FieldWarning::new(format!("{path}[{index}].metadata.annotations[{key}]"), text))
+    })
 }
 
 fn useless_rules(path: &str, rules: &[Rule], comparer: &Comparer) -> Vec<FieldWarning> {

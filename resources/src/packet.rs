@@ -107,7 +107,7 @@ impl ConnectionState {
 pub const UNPOLICED: &str = "";
 
 /// The name of the loopback interface.
-const LOOPBACK: &str = "lo";
+pub const LOOPBACK: &str = "lo";
 
 impl Path {
     /// The interface on one side.

@@ -1,10 +1,10 @@
 //! The stages: every place on the path of a packet where policy applies.
 //!
 //! ```text
-//!                                                        ┌─► Input or WorkloadToHost ─► process
-//!  interface ─► UntrackedIngress ─► PreDnat ─► routing ──┤
-//!                                                        └─► ForwardIngress ─► WorkloadEgress ─► WorkloadIngress
-//!                                                                                ─► ForwardEgress ─► interface
+//!                                                                     ┌─► Input or WorkloadToHost ─► process
+//!  interface ─► UntrackedIngress ─► PreDnat ─► Published ─► routing ──┤
+//!                                                                     └─► ForwardIngress ─► WorkloadEgress
+//!                                                                          ─► WorkloadIngress ─► ForwardEgress ─► interface
 //!  process ─► UntrackedEgress ─► Output ─► OutputTranslated ─► interface
 //! ```
 //!
@@ -21,6 +21,8 @@ pub enum Stage {
     UntrackedIngress,
     /// Packets that arrive, before their destination is translated.
     PreDnat,
+    /// Packets to an address of a protected host, before their destination is translated. The stage decides in place of `Input`.
+    Published,
     /// Packets to a process of this host.
     Input,
     /// Packets from a workload to a process of this host.
@@ -114,6 +116,9 @@ pub enum PacketClass {
     NotTranslated,
     /// Packets from a process of this host whose destination was translated.
     TranslatedFromHost,
+    /// Packets from the network to an address of a protected host whose destination will be translated. The kernel cannot know
+    /// that in advance, so it decides about the other packets to these addresses here too, as `Input` would.
+    Published,
 }
 
 /// The policies that apply in a stage.
@@ -201,9 +206,10 @@ const MULTICAST_AND_NEIGHBOUR_DISCOVERY: &[u8] = &[130, 131, 132, 133, 135, 136]
 
 impl Stage {
     /// All stages, in the order in which a packet can meet them.
-    pub const ALL: [Stage; 11] = [
+    pub const ALL: [Stage; 12] = [
         Stage::UntrackedIngress,
         Stage::PreDnat,
+        Stage::Published,
         Stage::Input,
         Stage::WorkloadToHost,
         Stage::ForwardIngress,
@@ -241,6 +247,13 @@ impl Stage {
                 allow: OnAllow::SkipHostEndpoint,
                 failsafes: Failsafes::Ports,
                 ..Stage::UntrackedIngress.info()
+            },
+            Stage::Published => StageInfo {
+                name: "published",
+                hook: HookPoint::Prerouting,
+                priority: MANGLE + 1,
+                packets: PacketClass::Published,
+                ..Stage::Input.info()
             },
             Stage::Input => StageInfo {
                 name: "input",
@@ -332,6 +345,7 @@ impl StageInfo {
     /// Whether the stage sees the destination address and port before their translation (DNAT).
     pub fn is_before_translation(&self) -> bool {
         matches!(self.policies, PolicyClass::Untracked | PolicyClass::PreDnat)
+            || self.packets == PacketClass::Published
     }
 }
 
@@ -369,7 +383,7 @@ mod tests {
         let ingress: Vec<&str> = ingress.map(|info| info.name).collect();
         assert_eq!(
             ingress,
-            ["untracked-ingress", "pre-dnat", "input", "forward-ingress", "workload-ingress"]
+            ["untracked-ingress", "pre-dnat", "published", "input", "forward-ingress", "workload-ingress"]
         );
     }
 }

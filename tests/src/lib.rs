@@ -12,6 +12,7 @@ pub mod certificates;
 pub mod chaos;
 pub mod clocks;
 pub mod cluster;
+pub mod containers;
 pub mod ctl;
 pub mod damage;
 pub mod enforcement;

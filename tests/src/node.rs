@@ -1,6 +1,7 @@
 //! An `appliance run` process on a host, with its own directories. It is killed on drop.
 
 use std::fs::{self, File};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
@@ -227,6 +228,16 @@ impl Node {
         let mut command = Command::new(binary);
         command.arg("ctl").arg("--socket").arg(self.socket()).args(arguments);
         ctl::run(&mut command, input)
+    }
+
+    /// Runs `appliance ctl` in an SSH session that uses this connection.
+    pub fn ctl_in_session(&self, session: &TcpStream, arguments: &[&str]) -> CommandOutput {
+        let (client, server) =
+            (session.local_addr().expect("an address"), session.peer_addr().expect("an address"));
+        let variable = format!("{} {} {} {}", client.ip(), client.port(), server.ip(), server.port());
+        let mut command = Command::new(prerequisites::appliance());
+        command.arg("ctl").arg("--socket").arg(self.socket()).args(arguments);
+        ctl::run(command.env("SSH_CONNECTION", variable), "")
     }
 
     /// Runs `ctl` in the network of this host, for a command that also connects to other hosts.

@@ -15,4 +15,5 @@ pub mod questions;
 #[path = "../../../tests/src/rng.rs"]
 #[allow(dead_code, unreachable_pub, reason = "the file belongs to the library of the end-to-end tests")]
 mod rng;
+pub mod services;
 pub mod trials;

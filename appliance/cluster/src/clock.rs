@@ -1,11 +1,9 @@
 //! What a node can know about wall clocks. A device without a battery starts in 1970, and any clock can be set wrong.
 
+pub(crate) use appliance_resources::expiry::EARLIEST;
 use appliance_storage::{Reader, Revision};
 use time::OffsetDateTime;
-use time::macros::{datetime, format_description};
-
-/// This program is newer, so a clock that shows an earlier time is wrong.
-pub(crate) const EARLIEST: OffsetDateTime = datetime!(2026-11-01 0:00 UTC);
+use time::macros::format_description;
 
 /// Upper limit for the difference between two clocks. With a larger difference, certificates and tokens would expire
 /// at the wrong time.
@@ -49,6 +47,8 @@ pub fn wrong_one<'a>(clocks: [(&'a str, OffsetDateTime); 2], others: &[OffsetDat
 
 #[cfg(test)]
 mod tests {
+    use time::macros::datetime;
+
     use super::*;
 
     #[test]

@@ -5,6 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 
 use appliance_dataplane::interfaces::{Interfaces, Monitor};
+use appliance_dataplane::nat::NatReader;
+use appliance_resources::nat::NatRule;
+use appliance_sockets::ssh;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Documentation addresses (RFC 5737, RFC 3849). They use the default route and belong to no host.
@@ -108,6 +111,16 @@ pub fn raise_open_files() {
             tracing::warn!("cannot raise the limit on open files from {:?}: {error}", limit.current);
         }
     }
+}
+
+/// The DNAT rules of other programs. None if they cannot be read.
+pub fn nat_rules() -> Vec<NatRule> {
+    NatReader::open().and_then(|mut reader| reader.rules()).unwrap_or_default()
+}
+
+/// The ports of the SSH server: at least one. This blocks for up to two seconds.
+pub fn ssh_ports() -> BTreeSet<u16> {
+    ssh::find(&nat_rules().iter().flat_map(NatRule::published).map(|(_, port, _)| port).collect())
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Decodes stored objects for enforcement and for the evaluator, also those that another version wrote.
 
+use appliance_resources::block::BLOCK;
 use appliance_resources::{AnyResource, DecodeError, FieldErrors, Kind, ResourceKey, Unknown};
 use appliance_storage::Key;
 use serde_json::Value;
@@ -70,6 +71,12 @@ pub fn enforced_prefixes() -> [Key; 2] {
 pub fn is_enforced(key: &Key) -> bool {
     key.as_bytes().starts_with(POLICY_PREFIX.as_bytes())
         || key.as_str().and_then(ResourceKey::parse).is_some_and(|key| key.kind == Kind::ClusterAccess)
+}
+
+/// The GlobalNetworkSet in a record, if it can be a block. Other sets can be large, so they are not decoded.
+pub fn with_block_label(key: &Key, value: &[u8]) -> Option<AnyResource> {
+    let key = ResourceKey::parse(key.as_str()?).filter(|key| key.kind == Kind::GlobalNetworkSet)?;
+    str::from_utf8(value).ok()?.contains(BLOCK).then(|| decode(&key, value).ok())?
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use appliance_cluster::records::feature_level;
 use appliance_registry::error::ApiError;
 use appliance_registry::registry::Registry;
 use appliance_registry::warnings;
-use appliance_registry::write::{Write, Written};
+use appliance_registry::write::{ClientAddresses, Write, Written};
 use appliance_resources::{AnyResource, Kind, NodeReportStatus, ResourceKey, Status};
 use appliance_storage::{Author, Op};
 use http::StatusCode;
@@ -74,7 +74,9 @@ impl Api {
 
     /// A write of the client of a request.
     pub(crate) fn write<'a>(&'a self, call: &'a Call<'_>, author: Author) -> Write<'a> {
-        Write::by_client(&self.registry, author, &call.tests, self.outside_address(call.caller))
+        let addresses =
+            ClientAddresses { outsider: self.outside_address(call.caller), own: call.own_addresses() };
+        Write::by_client(&self.registry, author, &call.tests, addresses)
     }
 
     /// The address of a client that is neither a member nor on the host of one.

@@ -3,6 +3,8 @@
 //! The clock is read once per request, so that the creation time of an object, the time of its revision and the ages in
 //! a table agree.
 
+use std::net::IpAddr;
+
 use appliance_cluster::access::caller::{Caller, Identity};
 use appliance_protocol::header::{
     FORWARDED, REASON_HEADER, REQUEST_HEADER, SESSION_HEADER, SKIP_TESTS_HEADER, SSH_PORTS_HEADER,
@@ -13,6 +15,8 @@ use appliance_registry::write::incoming::Decoded;
 use appliance_registry::write::test_check::{TestCheck, Warnings};
 use appliance_registry::write::write_request;
 use appliance_resources::Status;
+use appliance_sockets::connections::TcpConnection;
+use appliance_sockets::ssh;
 use appliance_storage::{AUTHOR_FIELD_BYTES_MAX, Author};
 use bytes::Bytes;
 use http::Uri;
@@ -26,9 +30,6 @@ use crate::request::{Scope, Verb, decode};
 use crate::response::accept;
 use crate::response::body::DrainLimit;
 use crate::response::representation::Renderer;
-
-/// Further ports in [`SSH_PORTS_HEADER`] are ignored.
-const SSH_PORTS_MAX: usize = 8;
 
 /// Length of a request id, in hexadecimal digits.
 const REQUEST_ID_DIGITS: usize = 32;
@@ -66,12 +67,18 @@ impl<'a> Call<'a> {
     /// The ports of this host's SSH server. Empty if they are not known.
     pub(crate) fn ssh_ports(&self) -> Vec<u16> {
         let ports = self.header(&SSH_PORTS_HEADER).unwrap_or_default().split(',');
-        ports.filter_map(|port| port.parse().ok()).take(SSH_PORTS_MAX).collect()
+        ports.filter_map(|port| port.parse().ok()).take(ssh::PORTS_MAX).collect()
     }
 
     /// The SSH session in which `ctl` runs.
     pub(crate) fn session(&self) -> Option<&'a str> {
         self.header(&SESSION_HEADER)
+    }
+
+    /// The addresses from which the user works: that of the request, and that of the SSH session.
+    pub(crate) fn own_addresses(&self) -> Vec<IpAddr> {
+        let session = self.session().and_then(|session| session.parse::<TcpConnection>().ok());
+        self.caller.address.parse().into_iter().chain(session.map(|session| session.remote.ip())).collect()
     }
 
     /// Whether another node has forwarded the request. It must not be forwarded again.

@@ -5,19 +5,19 @@ use std::time::Instant;
 
 use appliance_cluster::VERSION;
 use appliance_cluster::access::caller::{Caller, Identity};
-use appliance_protocol::header::VERSION_HEADER;
+use appliance_protocol::header::{NODE_HEADER, VERSION_HEADER};
 use appliance_registry::error::ApiError;
 use appliance_registry::write::admission;
 use appliance_resources::{Kind, Status};
 use bytes::Bytes;
-use http::header::{HeaderName, HeaderValue};
+use http::header::HeaderValue;
 use time::OffsetDateTime;
 
 use crate::api::{Answer, Api};
 use crate::auth::authenticate;
 use crate::call::Call;
 use crate::kubernetes::{core_v1, discovery, openapi, reviews};
-use crate::queries::{self, impact, test_run, trace};
+use crate::queries::{self, exposure, impact, test_run, trace};
 use crate::request::cluster_route::ClusterTarget;
 use crate::request::path::RouteError;
 use crate::request::{self, Scope, Target, Verb};
@@ -27,9 +27,6 @@ use crate::verbs::{
     create, delete, delete_collection, get, list, patch, replace, revisions, transaction, watch,
 };
 use crate::{admin, health, leader_proxy};
-
-/// The node that answered.
-const NODE_HEADER: HeaderName = HeaderName::from_static("appliance-node");
 
 impl Api {
     /// Answers one request. Calls `authenticated` as soon as the client has proved who it is.
@@ -128,6 +125,10 @@ impl Api {
                 queries::authorise(call)?;
                 Box::pin(impact::impact(self, call, &body::read(body).await?)).await
             }
+            Target::Exposure => {
+                queries::authorise(call)?;
+                Box::pin(exposure::exposure(self, call, &body::read(body).await?)).await
+            }
             Target::Sever => {
                 impact::authorise_sever(call)?;
                 Box::pin(impact::sever(self, call, &body::read(body).await?)).await
@@ -195,6 +196,7 @@ fn labels(target: Result<&Target, &RouteError>) -> (&'static str, &'static str) 
         Ok(Target::Trace) => ("create", "traces"),
         Ok(Target::TestRun) => ("create", "testruns"),
         Ok(Target::Impact) => ("create", "impacts"),
+        Ok(Target::Exposure) => ("create", "exposures"),
         Ok(Target::Sever) => ("create", "severs"),
         Ok(Target::Core(target)) => (target.action.verb(), target.kind.plural()),
         Ok(Target::Cluster(target)) => (target.verb(), "cluster"),

@@ -1,7 +1,7 @@
 //! The background tasks that start when the store, Raft and enforcement run. The node aborts them when it stops.
 
-use appliance_agent::connections::after_repair;
 use appliance_agent::connections::local::LocalConnections;
+use appliance_agent::connections::{after_repair, blocked};
 use appliance_agent::disarm_reporter::DisarmReporter;
 use appliance_agent::enforce::{address_reporter, nat_reporter};
 use appliance_cluster::data_dir::layout;
@@ -13,7 +13,7 @@ use appliance_cluster::recovery::{periodic_snapshots, successor};
 use appliance_registry::history::compaction;
 use appliance_registry::published_ports;
 use appliance_registry::registry::Registry;
-use appliance_registry::write::trial_expiry;
+use appliance_registry::write::{expiry, trial_expiry};
 use tokio::spawn;
 use tokio::task::JoinHandle;
 
@@ -68,7 +68,9 @@ pub(super) fn of_policy(
         spawn(address_reporter::run(cluster.clone(), !config.no_report_addresses, report.clone())),
         spawn(nat_reporter::run(cluster.clone(), report)),
         spawn(published_ports::run(registry.clone(), cluster.alarms.clone())),
+        spawn(blocked::run(connections.clone())),
         spawn(after_repair::run(connections, cluster.alarms.clone(), was_open)),
+        spawn(expiry::run(registry.clone(), node_name.clone())),
         spawn(trial_expiry::run(registry.clone(), node_name)),
         spawn(registry.prepare_for_writes()),
         spawn(disarms.run()),

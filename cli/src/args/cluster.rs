@@ -67,6 +67,9 @@ pub(crate) struct TokenCreate {
     /// Only a host with this node name can join; a restricted host needs this if its name has endpoints already
     #[arg(long, value_name = "NAME", aliases = ["node", "name"])]
     pub(crate) node_name: Option<String>,
+    /// Give each host this label, and protect it when it joins, as `protect` does; can be repeated
+    #[arg(long = "label", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = super::label)]
+    pub(crate) labels: Vec<(String, String)>,
     /// Description, shown by `token list`
     #[arg(long, value_name = "TEXT")]
     pub(crate) description: Option<String>,

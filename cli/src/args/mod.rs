@@ -5,25 +5,28 @@
 
 pub(crate) mod cluster;
 mod datastore;
+pub(crate) mod firewall;
 mod history;
 mod read;
 pub(crate) mod trial;
+mod write;
 
 use std::path::PathBuf;
-use std::time::Duration;
 
-use clap::{Subcommand, ValueEnum};
+use appliance_resources::protection::check_label;
+use clap::Subcommand;
 
-use crate::{duration, logging};
+use crate::logging;
 
 pub(crate) use datastore::{CheckFelix, Datastore, Import, Migrate};
 pub(crate) use history::{Blame, Diff, History, Rollback};
-pub(crate) use read::{Describe, Explain, Get, LabelSelector, Test, TestFormat, Trace, TraceFormat};
-use trial::TrialFlags;
+pub(crate) use read::{Describe, Explain, Get, Test, TestFormat, Trace, TraceFormat};
+pub(crate) use write::{
+    Apply, Create, Delete, DryRun, Edit, Label, Patch, PatchType, PruneFlags, Sever, Write, WriteFlags,
+};
 
 /// The first line of the help.
-pub(crate) const ABOUT: &str =
-    "Manage network policy and the cluster, with the commands, tables and exit codes of calicoctl";
+pub(crate) const ABOUT: &str = "Manage the firewall of this host and of its cluster";
 /// The last line of the help.
 const EXIT_STATUS: &str = "Exit status: 0 if everything was done, otherwise 1. `diff`: 0 no difference, 1 a difference, 2 an error. \
     `trace`: 0 allowed, 1 denied, 2 an error. `test`: 0 passed, 1 failed, 2 an error. \
@@ -75,7 +78,7 @@ pub(crate) struct ConnectionFlags {
     #[arg(long, global = true, value_name = "URL")]
     pub(crate) server: Option<String>,
     /// Connection file in calicoctl's format [default: /etc/calico/calicoctl.cfg, if it exists]
-    #[arg(short = 'c', long, global = true, value_name = "PATH")]
+    #[arg(short = 'c', long, global = true, value_name = "PATH", hide = true)]
     pub(crate) config: Option<PathBuf>,
 }
 
@@ -106,6 +109,20 @@ pub(crate) struct GeneralFlags {
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Close all ports of a host except SSH, also those that containers publish
+    Protect(firewall::Protect),
+    /// Undo `protect`: all ports of the host are open again
+    Unprotect(firewall::Unprotect),
+    /// Open a port of protected hosts
+    Allow(firewall::Allow),
+    /// Close a port of protected hosts, whatever other rules allow
+    Deny(firewall::Deny),
+    /// Drop all connections from an address or a list, on all hosts and also for SSH
+    Block(firewall::Block),
+    /// End a block
+    Unblock(firewall::Unblock),
+    /// Show whether a host is protected, which ports are open, and what is blocked
+    Status(firewall::Status),
     /// Create resources from a file, directory or stdin; fails for those that exist
     #[command(after_help = "Examples:\n  \
         # Create the host endpoint in hep.yaml\n  appliance ctl create -f hep.yaml\n\n  \
@@ -171,7 +188,8 @@ pub(crate) enum Command {
         after_help = "Examples:\n  \
         appliance ctl label hep eth0 role=webserver\n  \
         appliance ctl label hep eth0 role=database --overwrite\n  \
-        appliance ctl label hep eth0 role --remove"
+        appliance ctl label hep eth0 role --remove\n\n  \
+        # The policy of a protected host follows the labels of its node\n  appliance ctl label node web1 role=web --overwrite"
     )]
     Label(Label),
     /// Check manifests without contacting a node
@@ -318,194 +336,6 @@ pub(crate) enum Command {
     Completion(Completion),
 }
 
-/// The source of the manifests.
-#[derive(Debug, Default, clap::Args)]
-pub(crate) struct Input {
-    /// File, directory (its .yaml, .yml and .json files) or - for stdin
-    #[arg(short = 'f', long, value_name = "PATH")]
-    pub(crate) filename: Option<PathBuf>,
-    /// Read the sub-directories of a directory too
-    #[arg(short = 'R', long)]
-    pub(crate) recursive: bool,
-    /// Succeed if the input contains no resources
-    #[arg(long)]
-    pub(crate) skip_empty: bool,
-    /// Namespace of namespaced kinds
-    #[arg(short = 'n', long, value_name = "NS")]
-    pub(crate) namespace: Option<String>,
-}
-
-/// Options of the commands that write.
-#[derive(Debug, Default, clap::Args)]
-pub(crate) struct WriteFlags {
-    /// Only check: `client` without contacting a node, `server` with all checks of the node
-    #[arg(long, value_name = "WHERE", conflicts_with_all = trial::TRIAL_FLAGS)]
-    pub(crate) dry_run: Option<DryRun>,
-    /// One line per object: created, configured, unchanged, deleted or failed
-    #[arg(short = 'v', long)]
-    pub(crate) verbose: bool,
-    /// Change all objects in one revision, or none of them if one is refused
-    #[arg(long)]
-    pub(crate) atomic: bool,
-    /// Wait until every node has reported that it enforces the change
-    #[arg(long, conflicts_with_all = trial::TRIAL_FLAGS)]
-    pub(crate) wait: bool,
-    /// Time limit for --wait
-    #[arg(long, value_name = "DURATION", default_value = "1m", requires = "wait", conflicts_with = "confirm", value_parser = duration::parse_timeout)]
-    pub(crate) timeout: Duration,
-    /// After the change, end the open connections that the policy denies
-    #[arg(long, conflicts_with = "dry_run", conflicts_with_all = trial::TRIAL_FLAGS)]
-    pub(crate) sever: bool,
-}
-
-#[derive(Debug, Default, clap::Args)]
-pub(crate) struct Sever {
-    /// Only list the connections
-    #[arg(long)]
-    pub(crate) dry_run: bool,
-}
-
-/// Where a dry run is checked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum DryRun {
-    /// In this process.
-    Client,
-    /// On the node.
-    Server,
-}
-
-#[derive(Debug, Default, clap::Args)]
-pub(crate) struct Create {
-    #[command(flatten)]
-    pub(crate) input: Input,
-    /// Skip resources that exist, without an error
-    #[arg(long)]
-    pub(crate) skip_exists: bool,
-    #[command(flatten)]
-    pub(crate) write: WriteFlags,
-    #[command(flatten)]
-    pub(crate) trial: TrialFlags,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Apply {
-    #[command(flatten)]
-    pub(crate) common: Write,
-    #[command(flatten)]
-    pub(crate) prune: PruneFlags,
-    /// Let --prune delete endpoints without a trial, which opens their interfaces
-    #[arg(long, requires = "prune")]
-    pub(crate) yes: bool,
-}
-
-/// `--prune` of `apply` and `diff`.
-#[derive(Debug, clap::Args)]
-pub(crate) struct PruneFlags {
-    /// Also delete the objects that have the labels of -l and are not in the input, all in one revision
-    #[arg(long, conflicts_with = "skip_empty")]
-    pub(crate) prune: bool,
-    #[command(flatten)]
-    pub(crate) labels: LabelSelector,
-}
-
-/// `replace`, and the same options of `apply`.
-#[derive(Debug, clap::Args)]
-pub(crate) struct Write {
-    #[command(flatten)]
-    pub(crate) input: Input,
-    #[command(flatten)]
-    pub(crate) write: WriteFlags,
-    #[command(flatten)]
-    pub(crate) trial: TrialFlags,
-}
-
-#[derive(Debug, Default, clap::Args)]
-pub(crate) struct Delete {
-    /// A kind, then names
-    #[arg(value_name = "KIND NAME")]
-    pub(crate) words: Vec<String>,
-    #[command(flatten)]
-    pub(crate) input: Input,
-    /// Skip resources that do not exist, without an error
-    #[arg(short = 's', long)]
-    pub(crate) skip_not_exists: bool,
-    /// All resources of the kind (needs --yes)
-    #[arg(long)]
-    pub(crate) all: bool,
-    #[command(flatten)]
-    pub(crate) labels: LabelSelector,
-    /// Confirm the deletion with --all or -l
-    #[arg(long)]
-    pub(crate) yes: bool,
-    #[command(flatten)]
-    pub(crate) write: WriteFlags,
-    #[command(flatten)]
-    pub(crate) trial: TrialFlags,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Patch {
-    /// A kind and a name
-    #[arg(value_name = "KIND NAME")]
-    pub(crate) words: Vec<String>,
-    /// The patch, as JSON
-    #[arg(short = 'p', long, value_name = "JSON")]
-    pub(crate) patch: String,
-    /// Format of the patch: strategic, merge or json
-    #[arg(short = 't', long = "type", value_name = "TYPE", default_value = "strategic")]
-    pub(crate) patch_type: PatchType,
-    /// Namespace of namespaced kinds
-    #[arg(short = 'n', long, value_name = "NS")]
-    pub(crate) namespace: Option<String>,
-    #[command(flatten)]
-    pub(crate) write: WriteFlags,
-    #[command(flatten)]
-    pub(crate) trial: TrialFlags,
-}
-
-/// The formats of a patch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum PatchType {
-    /// Merge, with `$patch` directives.
-    Strategic,
-    /// RFC 7386.
-    Merge,
-    /// RFC 6902.
-    Json,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Edit {
-    /// A kind and a name
-    #[arg(value_name = "KIND NAME")]
-    pub(crate) words: Vec<String>,
-    /// Namespace of namespaced kinds
-    #[arg(short = 'n', long, value_name = "NS")]
-    pub(crate) namespace: Option<String>,
-    #[command(flatten)]
-    pub(crate) trial: TrialFlags,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Label {
-    /// A kind, a name, and a label
-    #[arg(value_name = "KIND NAME LABEL")]
-    pub(crate) words: Vec<String>,
-    /// Change the label if it exists with another value
-    #[arg(long)]
-    pub(crate) overwrite: bool,
-    /// Remove the label
-    #[arg(long)]
-    pub(crate) remove: bool,
-    /// Namespace of namespaced kinds
-    #[arg(short = 'n', long, value_name = "NS")]
-    pub(crate) namespace: Option<String>,
-    #[command(flatten)]
-    pub(crate) write: WriteFlags,
-    #[command(flatten)]
-    pub(crate) trial: TrialFlags,
-}
-
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct Endpoint {
     /// `show`, or an endpoint ID followed by `profile append|remove|set|show` and profiles
@@ -592,8 +422,14 @@ impl Command {
             | Command::Delete(Delete { write, .. })
             | Command::Patch(Patch { write, .. })
             | Command::Label(Label { write, .. }) => write.sever,
+            Command::Deny(args) => args.sever,
             _ => false,
         }
+    }
+
+    /// Whether the command can close SSH for everybody, so that the node should know its ports. Finding them takes a moment.
+    pub(crate) fn can_close_ssh(&self) -> bool {
+        self.changes() && !matches!(self, Command::Block(_) | Command::Unblock(_))
     }
 
     /// Whether the command changes objects, or calculates a change.
@@ -601,6 +437,8 @@ impl Command {
         match self {
             Command::Create(_) | Command::Apply(_) | Command::Replace(_) | Command::Delete(_) => true,
             Command::Patch(_) | Command::Label(_) | Command::Edit(_) | Command::Diff(_) => true,
+            Command::Protect(_) | Command::Unprotect(_) | Command::Allow(_) | Command::Deny(_) => true,
+            Command::Block(_) | Command::Unblock(_) => true,
             Command::Rollback(_) | Command::Sever(_) | Command::Leave(_) => true,
             Command::Trial(verb) => !matches!(verb, trial::Trial::Status(_)),
             Command::Datastore(Datastore::Migrate(verb)) => !matches!(verb, Migrate::Export),
@@ -609,4 +447,28 @@ impl Command {
             _ => false,
         }
     }
+}
+
+/// The source of the manifests.
+#[derive(Debug, Default, clap::Args)]
+pub(crate) struct Input {
+    /// File, directory (its .yaml, .yml and .json files) or - for stdin
+    #[arg(short = 'f', long, value_name = "PATH")]
+    pub(crate) filename: Option<PathBuf>,
+    /// Read the sub-directories of a directory too
+    #[arg(short = 'R', long)]
+    pub(crate) recursive: bool,
+    /// Succeed if the input contains no resources
+    #[arg(long)]
+    pub(crate) skip_empty: bool,
+    /// Namespace of namespaced kinds
+    #[arg(short = 'n', long, value_name = "NS")]
+    pub(crate) namespace: Option<String>,
+}
+
+/// Parses a label of a host.
+pub(crate) fn label(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or("must be KEY=VALUE, for example role=web")?;
+    check_label(key.trim(), value.trim())?;
+    Ok((key.trim().to_owned(), value.trim().to_owned()))
 }

@@ -14,13 +14,15 @@ mod transport;
 mod warnings;
 
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use appliance_client::{Body, Sender};
 use appliance_protocol::header::{
-    REASON_HEADER, REQUEST_HEADER, SESSION_HEADER, SKIP_TESTS_HEADER, SSH_PORTS_HEADER,
+    NODE_HEADER, REASON_HEADER, REQUEST_HEADER, SESSION_HEADER, SKIP_TESTS_HEADER, SSH_PORTS_HEADER,
 };
+use appliance_sockets::connections::TcpConnection;
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
@@ -55,6 +57,7 @@ pub(crate) struct Client {
     /// The number of the server that is asked next.
     server: AtomicUsize,
     idle: Mutex<Option<Sender>>,
+    node: OnceLock<String>,
 }
 
 /// What the requests of a command have in common.
@@ -99,6 +102,7 @@ impl Client {
             progress: console.progress(),
             server: AtomicUsize::new(0),
             idle: Mutex::new(None),
+            node: OnceLock::new(),
         })
     }
 
@@ -180,6 +184,16 @@ impl Client {
 
     pub(crate) fn session(&self) -> Option<&str> {
         self.session.as_deref()
+    }
+
+    /// The connection of the operator's SSH session.
+    pub(crate) fn ssh_session(&self) -> Option<TcpConnection> {
+        self.session()?.parse().ok()
+    }
+
+    /// The name of the node that has answered first.
+    pub(crate) fn node(&self) -> Option<&str> {
+        self.node.get().map(String::as_str)
     }
 
     /// Sends the next request on a new connection.
@@ -356,6 +370,9 @@ impl Client {
         let request = self.build(outgoing)?;
         match tokio::time::timeout(self.response_timeout, sender.send_request(request)).await {
             Ok(Ok(response)) => {
+                if let Some(node) = response.headers().get(NODE_HEADER).and_then(|name| name.to_str().ok()) {
+                    self.node.get_or_init(|| node.to_owned());
+                }
                 self.warnings.add(warnings::of(response.headers()));
                 if self.options.checks_version {
                     self.warnings.add(warnings::version_mismatch(response.headers()).into_iter());

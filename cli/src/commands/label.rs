@@ -1,15 +1,16 @@
 //! `label`: sets or removes one label of one object.
 
+use appliance_resources::Kind;
+use appliance_resources::protection::endpoint_key;
 use serde_json::{Value, json};
 
 use crate::api_path::object_path;
 use crate::args::{DryRun, Label};
 use crate::commands::batch::dry_run_suffix;
-use crate::commands::kind;
-use crate::commands::login_check;
 use crate::commands::transaction::Change;
 use crate::commands::trial::start;
 use crate::commands::writer::Writer;
+use crate::commands::{kind, login_check};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::NamespaceFlags;
@@ -33,10 +34,17 @@ pub(super) async fn run(args: &Label, env: &mut Environment) -> Result<ExitStatu
     };
     let kind = kind(kind_word).map_err(|error| format!("failed to get {kind_word} {name}, error {error}"))?;
     let namespaces = NamespaceFlags::without_all(args.namespace.as_deref());
-    let target = namespaces.target_of_name(kind, name)?;
+    let mut target = namespaces.target_of_name(kind, name)?;
     let what = format!("{kind_word} {name}");
 
     let client = env.client()?;
+    // A trial cannot change a Node, but its labels follow those of its endpoint.
+    if kind == Kind::Node
+        && args.trial.confirm.is_some()
+        && client.get(&object_path(&endpoint_key(name))).await.is_ok()
+    {
+        target = endpoint_key(name);
+    }
     let stored = match client.get(&object_path(&target)).await {
         Err(error) if error.is_not_found(&target) => return Err(format!("{what} not found").into()),
         result => result?,

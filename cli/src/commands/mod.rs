@@ -3,7 +3,7 @@
 //!
 //! `create`, `apply`, `replace` and `validate` are in `batch`, which handles each resource of the input. Changes of single
 //! objects use `writer`, and those of many objects in one revision `transaction`. `trial` tries them for a limited time. `cluster` and
-//! `endpoint` have sub-commands.
+//! `endpoint` have sub-commands. `firewall` has the commands that need no manifest.
 
 mod batch;
 mod blame;
@@ -17,6 +17,7 @@ mod diff;
 mod edit;
 mod endpoint;
 mod explain;
+mod firewall;
 mod get;
 mod held_warnings;
 mod history;
@@ -60,6 +61,13 @@ pub(crate) async fn run(command: Command, env: &mut Environment) -> Result<ExitS
 
 async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     match command {
+        Command::Protect(args) => firewall::protect::protect(&args, env).await,
+        Command::Unprotect(args) => firewall::protect::unprotect(&args, env).await,
+        Command::Allow(args) => firewall::rule::allow(&args, env).await,
+        Command::Deny(args) => firewall::rule::deny(&args, env).await,
+        Command::Block(args) => firewall::block::block(&args, env).await,
+        Command::Unblock(args) => firewall::block::unblock(&args, env).await,
+        Command::Status(args) => firewall::status::run(&args, env).await,
         Command::Create(args) => {
             batch::run(Verb::Create, &args.input, &args.write, &args.trial, args.skip_exists, env).await
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use appliance_analysis::policy_tests::{self, CaseReport};
 use appliance_analysis::tracer::Tracer;
 use appliance_resources::ReportedAddresses;
+use appliance_resources::expiry::Time;
 use serde_json::json;
 
 use crate::args::{Test, TestFormat};
@@ -22,7 +23,7 @@ pub(super) async fn run(args: &Test, env: &mut Environment) -> Result<ExitStatus
         let Some(manifests) = manifest::read_without_warnings(&args.input, env)? else {
             return Ok(ExitStatus::Success);
         };
-        let cases = in_files(&manifests)?;
+        let cases = in_files(&manifests, env.now.into())?;
         manifest::warn(&manifests, &mut env.console);
         (cases, "the input")
     } else {
@@ -42,7 +43,7 @@ pub(super) async fn run(args: &Test, env: &mut Environment) -> Result<ExitStatus
     Ok(if cases.iter().all(|case| case.passed) { ExitStatus::Success } else { ExitStatus::TestFailed })
 }
 
-fn in_files(manifests: &[Manifest]) -> Result<Vec<CaseReport>, CommandError> {
+fn in_files(manifests: &[Manifest], now: Time) -> Result<Vec<CaseReport>, CommandError> {
     let (mut objects, mut sources) = (Vec::new(), BTreeMap::new());
     for manifest in manifests {
         let Manifest { origin, target, .. } = manifest;
@@ -56,5 +57,5 @@ fn in_files(manifests: &[Manifest]) -> Result<Vec<CaseReport>, CommandError> {
         objects.push(object);
     }
     let cluster = Tracer::new(objects, &ReportedAddresses::default(), Vec::new());
-    Ok(policy_tests::run(&cluster, &|| true).unwrap_or_default())
+    Ok(policy_tests::run(&cluster.at(now).unwrap_or(cluster), &|| true).unwrap_or_default())
 }

@@ -82,6 +82,9 @@ pub(super) fn step(step: &Step) -> [String; 3] {
         (Some(_), None) => "not stored".to_string(),
         (None, _) => step.message.clone(),
     };
+    // The message of a rule that matches has its options.
+    let has_options = step.rule.and(step.action.as_ref()).is_some() && !step.message.is_empty();
+    let detail = if has_options { format!("{}; {detail}", step.message) } else { detail };
     [label(step), step.action.as_deref().unwrap_or("no match").to_string(), detail]
 }
 

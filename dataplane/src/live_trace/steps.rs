@@ -10,13 +10,16 @@ use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 
 use crate::nft::netlink::trace::{Outcome, TraceEvent};
 use crate::policy::Structure;
-use crate::rule_renderer::{failsafe_chains, names, shared_lookups, trial_rules};
+use crate::rule_renderer::{
+    blocks, failsafe_chains, names, policy_chains, protected_host, shared_lookups, trial_rules,
+};
 
 /// Steps of one packet. Beyond it, policies without a match are omitted first.
 const STEPS_MAX: usize = 64;
 
 /// The beginnings of the labels of rules that only leave a packet to another stage.
-const OTHER_STAGE: [&str; 3] = ["forwarded packet", "workload interface", "destination changed by NAT"];
+const OTHER_STAGE: [&str; 4] =
+    [protected_host::OTHER_STAGE, "forwarded packet", "workload interface", "destination changed by NAT"];
 
 /// What the chains in the kernel stand for.
 #[derive(Default)]
@@ -40,14 +43,31 @@ impl Enforced {
         for stage in Stage::ALL {
             let chain = |key| (format!("{prefix}{}", names::endpoint(stage, key)), Object::from(key));
             self.endpoints.extend(structure.endpoints.keys().map(chain));
-            self.considered
-                .insert(format!("{prefix}{}", failsafe_chains::chain(&stage.info())), check("failsafe", ""));
+            let own = structure.endpoints.keys().filter(|_| stage == Stage::Input);
+            let own = own.flat_map(|key| {
+                failsafe_chains::OWN_CHAINS.map(|purpose| names::of_endpoint(stage, key, purpose))
+            });
+            for chain in own.chain([failsafe_chains::chain(&stage.info()).to_owned()]) {
+                self.considered.insert(format!("{prefix}{chain}"), check("failsafe", ""));
+            }
         }
         for (key, rules) in &structure.rules {
             let tier = (key.kind != Kind::Profile).then(|| rules.tier.clone());
             let step =
                 Step { tier, policy: Some(key.into()), trial: on_trial.contains(key), ..Step::default() };
             for direction in [PolicyType::Ingress, PolicyType::Egress] {
+                let limited = rules
+                    .rules(direction)
+                    .iter()
+                    .enumerate()
+                    .filter(|(_, rule)| rule.options.limit.is_some());
+                for (index, rule) in limited {
+                    let chain = names::limit(key, policy_chains::direction(direction), index);
+                    self.considered.insert(
+                        format!("{prefix}{chain}"),
+                        Step { message: rule.options.to_string(), ..step.clone() },
+                    );
+                }
                 for deny in [OnDeny::Drop, OnDeny::DenyAction] {
                     self.considered
                         .insert(format!("{prefix}{}", names::rules(key, direction, deny)), step.clone());
@@ -80,7 +100,7 @@ impl Steps {
             return;
         }
         let chain = event.chain.trim_start_matches(trial_rules::PREFIX);
-        if Stage::ALL.iter().any(|stage| stage.info().name == chain) {
+        if chain == blocks::CHAIN || Stage::ALL.iter().any(|stage| stage.info().name == chain) {
             (self.stage, self.endpoint) = (Some(chain.to_owned()), None);
         } else if let Some(endpoint) = enforced.endpoints.get(&event.chain) {
             self.endpoint = Some(endpoint.clone());
@@ -90,6 +110,12 @@ impl Steps {
             Outcome::Enter(target) => {
                 self.met_trial |= target.starts_with(trial_rules::PREFIX);
                 if let Some(step) = enforced.considered.get(target) {
+                    // The chain of a limit continues that of its policy.
+                    self.list.pop_if(|last| {
+                        last.action.is_none()
+                            && (&last.policy, &last.check) == (&step.policy, &step.check)
+                            && last.stage == self.stage
+                    });
                     self.push_own(step.clone());
                 }
                 return;

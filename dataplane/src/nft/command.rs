@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::nft::NftError;
 use crate::nft::netlink::Netlink;
 use crate::nft::ruleset::TABLE;
+use crate::nft::transaction::Operation;
+use crate::nft::{NftError, json, script};
 
 /// Loading 50,000 rules takes 3 seconds, and listing them while another process writes takes 9.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
@@ -48,14 +49,27 @@ impl NftCommand {
         &self.path
     }
 
-    /// Commits a transaction in JSON.
-    pub async fn run(&self, document: String) -> Result<(), NftError> {
-        self.run_with(&["-j", "-f", "-"], document).await.map(drop)
+    /// Commits a transaction.
+    pub async fn run(&self, table: &str, transaction: &[Operation]) -> Result<(), NftError> {
+        self.run_transaction(&[], table, transaction).await
     }
 
-    /// Checks whether the kernel would accept a transaction in JSON.
-    pub async fn check(&self, document: String) -> Result<(), NftError> {
-        self.run_with(&["-j", "-c", "-f", "-"], document).await.map(drop)
+    /// Checks whether the kernel would accept a transaction.
+    pub async fn check(&self, table: &str, transaction: &[Operation]) -> Result<(), NftError> {
+        self.run_transaction(&["-c"], table, transaction).await
+    }
+
+    async fn run_transaction(
+        &self,
+        options: &[&str],
+        table: &str,
+        transaction: &[Operation],
+    ) -> Result<(), NftError> {
+        let (format, input): (&[&str], _) = match json::document(table, transaction) {
+            Some(document) => (&["-j"], document),
+            None => (&[], script::transaction(table, transaction)),
+        };
+        self.run_with(&[format, options, &["-f", "-"]].concat(), input).await.map(drop)
     }
 
     /// Lists `inet table` as JSON; `None` if it does not exist.
@@ -337,7 +351,7 @@ mod tests {
     async fn error_of_an_nft_that_ends_early_is_reported() {
         let directory = tempfile::tempdir().unwrap();
         let nft = NftCommand::new(&script(&directory, "echo 'no memory' >&2; exit 3"));
-        let refused = nft.run("x".repeat(1_000_000)).await;
+        let refused = nft.load("x".repeat(1_000_000)).await;
         assert!(matches!(refused, Err(NftError::Refused(stderr)) if stderr == "no memory"));
     }
 
@@ -346,7 +360,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let nft =
             NftCommand::new(&script(&directory, "head -c 50000000 /dev/zero | tr '\\0' 'e' >&2; exit 1"));
-        let refused = nft.run(String::new()).await;
+        let refused = nft.load(String::new()).await;
         assert!(matches!(refused, Err(NftError::Refused(stderr)) if stderr == "e".repeat(STDERR_MAX)));
     }
 
@@ -354,7 +368,7 @@ mod tests {
     async fn killed_nft_may_have_committed() {
         let directory = tempfile::tempdir().unwrap();
         let nft = NftCommand::new(&script(&directory, "kill -9 $$"));
-        let killed = nft.run(String::new()).await;
+        let killed = nft.load(String::new()).await;
         assert!(matches!(&killed, Err(NftError::Interrupted(how)) if how.contains("SIGKILL")), "{killed:?}");
     }
 
@@ -362,7 +376,7 @@ mod tests {
     async fn hanging_nft_is_killed_after_the_time_limit() {
         let directory = tempfile::tempdir().unwrap();
         let nft = NftCommand::new(&script(&directory, "exec sleep 1000"));
-        let stopped = nft.run("x".repeat(1_000_000)).await;
+        let stopped = nft.load("x".repeat(1_000_000)).await;
         assert!(
             matches!(&stopped, Err(NftError::Interrupted(how)) if how.contains("30 seconds")),
             "{stopped:?}"

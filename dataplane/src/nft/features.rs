@@ -14,29 +14,24 @@ pub struct Feature {
     /// A rule that needs it.
     rule: &'static str,
     /// How it appears in a transaction.
-    json: &'static str,
+    word: &'static str,
 }
 
 const FEATURES: [Feature; 5] = [
-    Feature { module: "nft_ct", needed_by: None, rule: "ct state established", json: "\"ct\":" },
-    Feature { module: "nft_fib_inet", needed_by: None, rule: "fib saddr type local", json: "\"fib\":" },
-    Feature {
-        module: "nft_log",
-        needed_by: Some("rules with the action Log"),
-        rule: "log",
-        json: "\"log\":",
-    },
+    Feature { module: "nft_ct", needed_by: None, rule: "ct state established", word: " ct " },
+    Feature { module: "nft_fib_inet", needed_by: None, rule: "fib saddr type local", word: " fib " },
+    Feature { module: "nft_log", needed_by: Some("rules with the action Log"), rule: "log", word: " log " },
     Feature {
         module: "nft_limit",
-        needed_by: Some("live traces and a limited rate of log lines"),
+        needed_by: Some("rules with a limit, live traces and a limited rate of log lines"),
         rule: "limit rate 1/second",
-        json: "\"limit\":",
+        word: " limit ",
     },
     Feature {
         module: "nft_reject_inet",
         needed_by: Some("the deny action Reject"),
         rule: "reject",
-        json: "\"reject\":",
+        word: " reject ",
     },
 ];
 
@@ -58,11 +53,11 @@ pub fn kernel_features(nft: &Path) -> Vec<(Feature, bool)> {
     FEATURES.into_iter().map(|feature| (feature, all || works(&[feature]))).collect()
 }
 
-/// The error for a transaction in JSON that needs a missing feature.
-pub(super) fn missing_for(nft: &Path, document: &str) -> Option<String> {
+/// The error for a transaction as text that needs a missing feature.
+pub(super) fn missing_for(nft: &Path, commands: &str) -> Option<String> {
     let missing = kernel_features(nft)
         .into_iter()
-        .find(|(feature, is_there)| !is_there && document.contains(feature.json));
+        .find(|(feature, is_there)| !is_there && commands.contains(feature.word));
     missing.map(|(feature, _)| feature.problem())
 }
 

@@ -10,22 +10,26 @@ use serde_json::{Value, json};
 
 use crate::nft::rule_text::escape_interface;
 use crate::nft::ruleset::{Element, Hook, SetKind};
-use crate::nft::script::{set_flags, set_types};
+use crate::nft::script::{set_flags, set_types, whole_seconds};
 use crate::nft::transaction::Operation;
 use crate::nft::{fingerprint, statement};
 
-/// The document for one transaction.
-pub fn document(table: &str, transaction: &[Operation]) -> String {
+/// The document for one transaction. `None` if it has a limit for each source: nft 1.0.6 refuses the flag of its set in JSON, and
+/// older versions ignore the limit, so that the rule would drop every packet.
+pub fn document(table: &str, transaction: &[Operation]) -> Option<String> {
+    let mut texts = Vec::new();
     // As a `Value`, a command needs twenty times the memory of its text, so there is only one at a time.
-    let commands = transaction.iter().flat_map(|operation| commands(table, operation));
-    let commands: Vec<String> = commands.map(|command| command.to_string()).collect();
-    format!(r#"{{"nftables":[{}]}}"#, commands.join(","))
+    for operation in transaction {
+        texts.extend(commands(table, operation)?.iter().map(Value::to_string));
+    }
+    Some(format!(r#"{{"nftables":[{}]}}"#, texts.join(",")))
 }
 
-fn commands(table: &str, operation: &Operation) -> Vec<Value> {
+fn commands(table: &str, operation: &Operation) -> Option<Vec<Value>> {
     let object = |name: &str| json!({ "family": "inet", "table": table, "name": name });
     let delete = |kind: &str, name: &str| vec![json!({ "delete": { kind: object(name) } })];
-    match operation {
+    Some(match operation {
+        Operation::AddSet { set, .. } if matches!(set.kind, SetKind::Sources(_)) => return None,
         Operation::AddTable => vec![json!(NfCmd::Add(whole_table(table)))],
         Operation::DeleteTable => vec![json!(NfCmd::Delete(whole_table(table)))],
         Operation::AddSet { name, set } => {
@@ -44,8 +48,7 @@ fn commands(table: &str, operation: &Operation) -> Vec<Value> {
             add_set(object(name), set.kind, set.timed, members(set.kind, set.elements.iter())),
         ],
         Operation::FillTimedSet { name, kind, members: new, timeout } => {
-            // Without a timeout, a member would stay.
-            let seconds = (timeout.as_secs() + u64::from(timeout.subsec_nanos() > 0)).max(1);
+            let seconds = whole_seconds(*timeout);
             let timed = |member| json!({ "elem": { "val": member, "timeout": seconds } });
             let new = members(*kind, new.iter()).into_iter().map(timed).collect();
             vec![json!({ "flush": { "set": object(name) } }), add_set(object(name), *kind, true, new)]
@@ -71,13 +74,13 @@ fn commands(table: &str, operation: &Operation) -> Vec<Value> {
             vec![json!(NfCmd::Delete(NfListObject::Chain(chain(table, name, None))))]
         }
         Operation::AddRule { chain, rule } => {
-            let exprs: Vec<Value> = rule.exprs.iter().map(statement::to_json).collect();
+            let exprs: Vec<Value> = rule.exprs.iter().map(statement::to_json).collect::<Option<_>>()?;
             let comment = fingerprint::comment(rule);
             let rule = json!({ "family": "inet", "table": table, "chain": chain, "expr": exprs, "comment": comment });
             vec![json!({ "add": { "rule": rule } })]
         }
         Operation::DeleteForeignObject { kind, name } => delete(kind, name),
-    }
+    })
 }
 
 fn whole_table(name: &str) -> NfListObject<'_> {
@@ -152,7 +155,7 @@ mod tests {
 
     #[track_caller]
     fn check(operation: Operation, expected: Value) {
-        assert_eq!(commands("t", &operation), [expected]);
+        assert_eq!(commands("t", &operation).unwrap(), [expected]);
     }
 
     #[test]
@@ -175,7 +178,7 @@ mod tests {
             let object = json!({ "family": "inet", "table": "t", "name": "s", "type": "nf_proto", "flags": ["timeout"],
                                  "elem": [{ "elem": { "val": "ipv6", "timeout": seconds } }] });
             let flush = json!({ "flush": { "set": { "family": "inet", "table": "t", "name": "s" } } });
-            assert_eq!(commands("t", &operation), [flush, json!({ "add": { "set": object } })]);
+            assert_eq!(commands("t", &operation).unwrap(), [flush, json!({ "add": { "set": object } })]);
         }
     }
 

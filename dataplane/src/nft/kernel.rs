@@ -13,7 +13,7 @@ use crate::nft::command::NftCommand;
 use crate::nft::netlink::events::{Event, Events};
 use crate::nft::netlink::{Netlink, NetlinkError, SetChange};
 use crate::nft::transaction::{Operation, changes_only_members};
-use crate::nft::{Generations, Nft, NftError, Set, SetKind, features, json, listing};
+use crate::nft::{Generations, Nft, NftError, Set, SetKind, features, listing, script};
 
 /// Changes of this many members take some milliseconds and run on the async thread. Larger ones get their own thread.
 const INLINE_MEMBERS: usize = 1_000;
@@ -132,7 +132,7 @@ impl Kernel {
 
     async fn run_nft(&mut self, transaction: &[Operation]) -> Result<Generations, NftError> {
         let before = self.generation()?;
-        let result = self.command.run(json::document(&self.table, transaction)).await;
+        let result = self.command.run(&self.table, transaction).await;
         self.with_missing_feature(result, transaction).await?;
         Ok(Generations { before, after: self.generation()? })
     }
@@ -144,8 +144,8 @@ impl Kernel {
         transaction: &[Operation],
     ) -> Result<(), NftError> {
         let Err(error @ NftError::Stale(_)) = result else { return result };
-        let (nft, document) = (self.command.path().to_owned(), json::document(&self.table, transaction));
-        let missing = on_thread(move || features::missing_for(&nft, &document)).await.ok().flatten();
+        let (nft, commands) = (self.command.path().to_owned(), script::transaction(&self.table, transaction));
+        let missing = on_thread(move || features::missing_for(&nft, &commands)).await.ok().flatten();
         Err(missing.map_or(error, NftError::Refused))
     }
 }
@@ -237,7 +237,7 @@ impl Nft for Kernel {
     }
 
     async fn check(&mut self, transaction: &[Operation]) -> Result<(), NftError> {
-        let result = self.command.check(json::document(&self.table, transaction)).await;
+        let result = self.command.check(&self.table, transaction).await;
         self.with_missing_feature(result, transaction).await
     }
 

@@ -13,7 +13,9 @@ use serde_json::{Map, Value};
 
 use crate::nft::actual::{Actual, ActualHook, ActualRule, ActualSet};
 use crate::nft::fingerprint::Fingerprint;
-use crate::nft::ruleset::{Element, Elements, Family, Hook, HookPoint, Set, SetKind, Verdict, VerdictMap};
+use crate::nft::ruleset::{
+    Element, Elements, Family, Hook, HookPoint, SOURCES_MAX, Set, SetKind, Verdict, VerdictMap,
+};
 use crate::nft::script;
 
 /// All kinds of sets.
@@ -144,6 +146,9 @@ fn rule(fields: &Map<String, Value>) -> ActualRule {
 }
 
 fn set(fields: &Map<String, Value>, members: &[Member]) -> ActualSet {
+    if let Some(kind) = sources(fields) {
+        return ActualSet::Known(Set::timed(kind));
+    }
     let Some(empty) = empty_set(fields) else { return ActualSet::Unknown };
     let members = members.iter().map(|member| {
         if !empty.timed {
@@ -157,6 +162,14 @@ fn set(fields: &Map<String, Value>, members: &[Member]) -> ActualSet {
         Some(elements) => ActualSet::Known(Set { elements, ..empty }),
         None => ActualSet::Unreadable(empty),
     }
+}
+
+/// The kind of a set that the kernel fills. nft 1.0.6 does not list its flag `dynamic`, so the size identifies it.
+fn sources(fields: &Map<String, Value>) -> Option<SetKind> {
+    let is_ours =
+        fields.get("size")? == SOURCES_MAX && list(fields, "flags").iter().any(|flag| *flag == "timeout");
+    let mut kinds = Family::ALL.into_iter().map(SetKind::Sources);
+    kinds.find(|kind| is_ours && fields.get("type").is_some_and(|name| name == script::set_types(*kind)[0]))
 }
 
 /// The set without its members; `None` if this program never creates such a set.

@@ -323,10 +323,9 @@ mod tests {
 
     fn between(from: &Ruleset, to: &Ruleset) -> Vec<String> {
         let plan = plan(&Actual::committed(from), to, LoadMode::Direct);
-        assert!(
-            plan.iter()
-                .all(|step| serde_json::from_str::<serde_json::Value>(&json::document("t", step)).is_ok())
-        );
+        assert!(plan.iter().all(|step| {
+            serde_json::from_str::<serde_json::Value>(&json::document("t", step).unwrap()).is_ok()
+        }));
         short_form(&plan)
     }
 

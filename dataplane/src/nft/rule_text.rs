@@ -2,6 +2,8 @@
 //!
 //! Fingerprints are hashes of this text. If it changes, every node writes its rules once more after the upgrade.
 
+use appliance_resources::rule::options::Limit;
+
 use crate::nft::ruleset::{
     CtState, Expr, Family, Op, Per, PortRange, RateLimit, SEVERED, SEVERED_MASK, Side, Verdict,
 };
@@ -47,6 +49,16 @@ fn expr(expr: &Expr) -> String {
         Expr::Dnat => "ct status & dnat != 0".to_owned(),
         Expr::Severed => format!("ct status & {SEVERED_MASK:#x} == {SEVERED:#x}"),
         Expr::ForeignSource => "fib saddr type != local".to_owned(),
+        Expr::OwnDestination => "fib daddr type local".to_owned(),
+        Expr::Reply => "ct direction reply".to_owned(),
+        Expr::FirstPacket => "ct status & confirmed == 0".to_owned(),
+        Expr::Before(time) => format!("meta time < {}", time.0),
+        Expr::NotBefore(time) => format!("meta time >= {}", time.0),
+        Expr::OverLimit { family, set, limit } => {
+            let (source, RateLimit { rate, per, burst }) = (address_key(*family, Side::Source), rate(*limit));
+            let over = format!("limit rate over {rate}/{} burst {burst} packets", self::per(per));
+            format!("update @{set} {{ {source} timeout {}s {over} }}", limit.seconds)
+        }
         Expr::MarkSet(mask) => format!("meta mark & {mask:#010x} != 0x00000000"),
         Expr::MarkClear(mask) => format!("meta mark & {mask:#010x} == 0x00000000"),
         Expr::SetMark { keep, set } => format!("meta mark set meta mark & {keep:#010x} | {set:#010x}"),
@@ -61,6 +73,14 @@ fn expr(expr: &Expr) -> String {
         Expr::Reject => "reject with icmpx port-unreachable".to_owned(),
         Expr::Verdict(to) => verdict(to),
     }
+}
+
+/// The kernel knows only some units of time. This is the shortest one with a whole rate, or else a day.
+fn rate(Limit { connections, seconds }: Limit) -> RateLimit {
+    let mut units = [(Per::Second, 1), (Per::Minute, 60), (Per::Hour, 3_600)].into_iter();
+    let (per, unit) =
+        units.find(|(_, unit)| (connections * unit).is_multiple_of(seconds)).unwrap_or((Per::Day, 86_400));
+    RateLimit { rate: connections * unit / seconds, per, burst: connections }
 }
 
 pub(crate) fn verdict(verdict: &Verdict) -> String {

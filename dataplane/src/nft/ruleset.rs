@@ -9,6 +9,8 @@
 
 use std::collections::BTreeMap;
 
+use appliance_resources::expiry::Time;
+use appliance_resources::rule::options::Limit;
 use ipnet::IpNet;
 
 /// The name of our table, in the family `inet`.
@@ -25,6 +27,9 @@ pub use appliance_resources::stage::HookPoint;
 
 pub use crate::nft::elements::{Delta, Element, Elements};
 pub use crate::nft::family::{ByFamily, Family};
+
+/// The addresses that one limit remembers in each family, with about 3 MB. Further addresses are not limited.
+pub(crate) const SOURCES_MAX: usize = 16_384;
 
 /// The kernel's limit for a log prefix, without the terminating zero.
 const LOG_PREFIX_BYTES: usize = 127;
@@ -82,6 +87,8 @@ pub enum SetKind {
     ProtocolPorts,
     /// IPv4, IPv6 or both, in a hash set: [`Element::Family`].
     Families,
+    /// The source addresses that [`Expr::OverLimit`] has seen. The kernel adds and removes them.
+    Sources(Family),
 }
 
 impl SetKind {
@@ -395,6 +402,25 @@ pub enum Expr {
     Severed,
     /// `fib saddr type != local`: the source address does not belong to this host.
     ForeignSource,
+    /// `fib daddr type local`: the destination address belongs to this host.
+    OwnDestination,
+    /// `ct direction reply`: the packet goes to the end that has opened the connection.
+    Reply,
+    /// `ct status & confirmed == 0`: no earlier packet of the connection has passed.
+    FirstPacket,
+    /// `meta time < 1800000000`, by the clock of this host.
+    Before(Time),
+    /// `meta time >= 1800000000`.
+    NotBefore(Time),
+    /// `update @set { ip saddr limit rate over … }`: counts the packet for its source, and matches if that exceeds the limit.
+    OverLimit {
+        /// The family of the set.
+        family: Family,
+        /// The name of a set of kind [`SetKind::Sources`].
+        set: String,
+        /// The limit for each address.
+        limit: Limit,
+    },
     /// `meta mark & mask == 0`: none of these bits is set.
     MarkClear(u32),
     /// `meta mark & mask != 0`: at least one of these bits is set.
@@ -457,6 +483,7 @@ impl Expr {
             | Expr::NfProtoSet { set: name }
             | Expr::AddressSet { set: name, .. }
             | Expr::AddressPortSet { set: name, .. }
+            | Expr::OverLimit { set: name, .. }
             | Expr::ProtocolPortSet { set: name, .. } => Some(name),
             Expr::Verdict(verdict) => verdict.target_mut(),
             _ => None,
@@ -469,6 +496,7 @@ impl Expr {
             Expr::NfProtoSet { set }
             | Expr::AddressSet { set, .. }
             | Expr::AddressPortSet { set, .. }
+            | Expr::OverLimit { set, .. }
             | Expr::ProtocolPortSet { set, .. } => Some(set),
             _ => None,
         }

@@ -1,12 +1,16 @@
 //! A table as an nft script: for people, for the golden files, and for the boot unit.
 //!
-//! The running program does not use scripts to change the kernel; it uses `json`.
+//! The running program changes the kernel with `json`, except for the transactions that JSON cannot express.
 
 use std::fmt::Write;
+use std::time::Duration;
 
 use crate::nft::fingerprint;
 use crate::nft::rule_text::{escape_interface, exprs, quoted, verdict};
-use crate::nft::ruleset::{Family, Hook, HookPoint, Rule, Ruleset, Set, SetKind, Verdict, VerdictMap};
+use crate::nft::ruleset::{
+    Family, Hook, HookPoint, Rule, Ruleset, SOURCES_MAX, Set, SetKind, Verdict, VerdictMap,
+};
+use crate::nft::transaction::Operation;
 
 /// The whole table, `table inet … { … }`. Each rule has its fingerprint in its comment, as in the kernel, so a table
 /// that was loaded at boot need not be written again.
@@ -35,6 +39,59 @@ pub fn boot(wanted: &Ruleset) -> String {
     )
 }
 
+/// One transaction as commands for `nft -f`.
+pub fn transaction(table: &str, transaction: &[Operation]) -> String {
+    transaction.iter().map(|operation| commands(table, operation)).collect()
+}
+
+fn commands(table: &str, operation: &Operation) -> String {
+    let command = |verb: &str, name: &str, rest: &str| format!("{verb} inet {table} {name} {rest}\n");
+    let add =
+        |verb, name: &str, lines: Vec<String>| command(verb, name, &format!("{{\n{}\n}}", lines.join("\n")));
+    let delete_elements =
+        |name: &str, elements: String| command("delete element", name, &format!("{{ {elements} }}"));
+    let flush_set = |name: &str| command("flush set", name, "");
+    match operation {
+        Operation::AddTable => command("add table", "", ""),
+        Operation::DeleteTable => command("delete table", "", ""),
+        Operation::AddSet { name, set } => add("add set", name, set_lines(set)),
+        Operation::DeleteSet { name } => command("delete set", name, ""),
+        Operation::ChangeSet { name, kind, delta } => {
+            let removed = delta.removed.iter().map(|element| delete_elements(name, element.to_string()));
+            let added = Set::new(*kind, delta.added.iter().copied().collect());
+            removed.chain([add("add set", name, set_lines(&added))]).collect()
+        }
+        Operation::RefillSet { name, set } => flush_set(name) + &add("add set", name, set_lines(set)),
+        Operation::FillTimedSet { name, kind, members, timeout } => {
+            let members: Vec<String> = members
+                .iter()
+                .map(|member| format!("{member} timeout {}s", whole_seconds(*timeout)))
+                .collect();
+            let lines = set_lines(&Set::timed(*kind)).into_iter().chain(element_line(&members));
+            flush_set(name) + &add("add set", name, lines.collect())
+        }
+        Operation::AddMap { name } => add("add map", name, map_lines(&VerdictMap::new())),
+        Operation::DeleteMap { name } => command("delete map", name, ""),
+        Operation::AddMapElement { map, interface, verdict } => {
+            add("add map", map, map_lines(&[(interface.clone(), verdict.clone())].into()))
+        }
+        Operation::DeleteMapElement { map, interface } => {
+            delete_elements(map, quoted(&escape_interface(interface)))
+        }
+        Operation::AddChain { name, hook: Some(base) } => add("add chain", name, vec![hook(base)]),
+        Operation::AddChain { name, hook: None } => command("add chain", name, ""),
+        Operation::FlushChain { name } => command("flush chain", name, ""),
+        Operation::DeleteChain { name } => command("delete chain", name, ""),
+        Operation::AddRule { chain, rule: added } => command("add rule", chain, &rule(added)),
+        Operation::DeleteForeignObject { kind, name } => command(&format!("delete {kind}"), name, ""),
+    }
+}
+
+/// The timeout of a member, rounded up. Without one, it would stay.
+pub(crate) fn whole_seconds(timeout: Duration) -> u64 {
+    (timeout.as_secs() + u64::from(timeout.subsec_nanos() > 0)).max(1)
+}
+
 fn block(kind: &str, name: &str, lines: &[String]) -> String {
     let mut block = format!("  {kind} {name} {{\n");
     for line in lines {
@@ -50,7 +107,8 @@ pub(crate) fn set_lines(set: &Set) -> Vec<String> {
     let flags = set_flags(set.kind, set.timed);
     let flags = (!flags.is_empty()).then(|| format!("flags {}", flags.join(",")));
     let elements: Vec<String> = set.elements.iter().filter(|_| !set.timed).map(ToString::to_string).collect();
-    [kind].into_iter().chain(flags).chain(element_line(&elements)).collect()
+    let size = matches!(set.kind, SetKind::Sources(_)).then(|| format!("size {SOURCES_MAX}"));
+    [kind].into_iter().chain(size).chain(flags).chain(element_line(&elements)).collect()
 }
 
 /// The lines in the block of a map.
@@ -65,8 +123,12 @@ pub(crate) fn map_lines(map: &VerdictMap) -> Vec<String> {
 /// The types of the fields of a set's key.
 pub(crate) fn set_types(kind: SetKind) -> &'static [&'static str] {
     match kind {
-        SetKind::Addresses(Family::V4) | SetKind::Nets(Family::V4) => &["ipv4_addr"],
-        SetKind::Addresses(Family::V6) | SetKind::Nets(Family::V6) => &["ipv6_addr"],
+        SetKind::Addresses(Family::V4) | SetKind::Nets(Family::V4) | SetKind::Sources(Family::V4) => {
+            &["ipv4_addr"]
+        }
+        SetKind::Addresses(Family::V6) | SetKind::Nets(Family::V6) | SetKind::Sources(Family::V6) => {
+            &["ipv6_addr"]
+        }
         SetKind::AddressPorts(Family::V4) => &["ipv4_addr", "inet_proto", "inet_service"],
         SetKind::AddressPorts(Family::V6) => &["ipv6_addr", "inet_proto", "inet_service"],
         SetKind::ProtocolPorts => &["inet_proto", "inet_service"],
@@ -76,7 +138,11 @@ pub(crate) fn set_types(kind: SetKind) -> &'static [&'static str] {
 
 /// The flags of a set.
 pub(crate) fn set_flags(kind: SetKind, timed: bool) -> Vec<&'static str> {
-    let flags = [("interval", kind.is_interval()), ("timeout", timed)];
+    let flags = [
+        ("dynamic", matches!(kind, SetKind::Sources(_))),
+        ("interval", kind.is_interval()),
+        ("timeout", timed),
+    ];
     flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect()
 }
 

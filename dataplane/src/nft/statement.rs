@@ -4,12 +4,14 @@
 //! so that an upgrade finds the workarounds that are no longer needed:
 //!
 //! * `Operator::LT` and `Operator::GT` are swapped, and there is no `!`. Bit tests use `==` and `!=` instead.
+//! * `meta time` is missing.
 //! * `notrack` becomes a text instead of an object.
 //! * Named verdict maps do not exist (issue 237), so `json` writes them without the crate.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
 
+use appliance_resources::expiry::Time;
 use ipnet::IpNet;
 use nftables::expr::{
     BinaryOperation, CT, Expression, Fib, FibFlag, FibResult, Meta, MetaKey, NamedExpression, Payload,
@@ -22,9 +24,15 @@ use serde_json::{Value, json};
 use crate::nft::rule_text::{self, address_key, icmp, port_key};
 use crate::nft::ruleset::{Expr, Family, Op, PortRange, RateLimit, SEVERED, SEVERED_MASK, Side, Verdict};
 
-/// One expression as nft's JSON.
-pub(crate) fn to_json(expr: &Expr) -> Value {
-    to_value(statement(expr))
+/// One expression as nft's JSON. `None` if that cannot express it in all versions of nft.
+pub(crate) fn to_json(expr: &Expr) -> Option<Value> {
+    // As a number, the time would be limited to 32 bits.
+    let time = |op: &str, time: &Time| json!({"match": {"op": op, "left": {"meta": {"key": "time"}}, "right": time.0.to_string()}});
+    match expr {
+        Expr::Before(end) => Some(time("<", end)),
+        Expr::NotBefore(start) => Some(time(">=", start)),
+        _ => statement(expr).map(to_value),
+    }
 }
 
 /// A verdict as nft's JSON.
@@ -40,8 +48,9 @@ fn to_value(statement: Statement<'_>) -> Value {
     }
 }
 
-fn statement(expr: &Expr) -> Statement<'static> {
-    match expr {
+fn statement(expr: &Expr) -> Option<Statement<'static>> {
+    Some(match expr {
+        Expr::Before(_) | Expr::NotBefore(_) | Expr::OverLimit { .. } => return None,
         Expr::Interface { side, name } => compare(interface_key(*side), Op::Eq, text(name)),
         Expr::Dispatch { side, map } => Statement::VerdictMap(stmt::VerdictMap {
             key: interface_key(*side),
@@ -84,10 +93,10 @@ fn statement(expr: &Expr) -> Statement<'static> {
         // A bit is set if the result is not zero.
         Expr::Dnat => compare(and(ct("status"), text("dnat")), Op::NotEq, number(0_u32)),
         Expr::Severed => compare(and(ct("status"), number(SEVERED_MASK)), Op::Eq, number(SEVERED)),
-        Expr::ForeignSource => {
-            let fib = Fib { result: FibResult::Type, flags: HashSet::from([FibFlag::Saddr]) };
-            compare(Expression::Named(NamedExpression::Fib(fib)), Op::NotEq, text("local"))
-        }
+        Expr::ForeignSource => compare(address_type(FibFlag::Saddr), Op::NotEq, text("local")),
+        Expr::OwnDestination => compare(address_type(FibFlag::Daddr), Op::Eq, text("local")),
+        Expr::Reply => compare(ct("direction"), Op::Eq, text("reply")),
+        Expr::FirstPacket => compare(and(ct("status"), text("confirmed")), Op::Eq, number(0_u32)),
         Expr::MarkSet(mask) => compare(and(meta(MetaKey::Mark), number(*mask)), Op::NotEq, number(0_u32)),
         Expr::MarkClear(mask) => compare(and(meta(MetaKey::Mark), number(*mask)), Op::Eq, number(0_u32)),
         Expr::SetMark { keep, set } => Statement::Mangle(stmt::Mangle {
@@ -123,7 +132,7 @@ fn statement(expr: &Expr) -> Statement<'static> {
             Some(RejectCode::PortUnreach),
         ))),
         Expr::Verdict(verdict) => self::verdict(verdict),
-    }
+    })
 }
 
 fn compare(left: Expression<'static>, op: Op, right: Expression<'static>) -> Statement<'static> {
@@ -163,6 +172,10 @@ fn and(left: Expression<'static>, right: Expression<'static>) -> Expression<'sta
 
 fn meta(key: MetaKey) -> Expression<'static> {
     Expression::Named(NamedExpression::Meta(Meta { key }))
+}
+
+fn address_type(address: FibFlag) -> Expression<'static> {
+    Expression::Named(NamedExpression::Fib(Fib { result: FibResult::Type, flags: HashSet::from([address]) }))
 }
 
 fn ct(key: &'static str) -> Expression<'static> {
@@ -231,7 +244,7 @@ mod tests {
 
     #[track_caller]
     fn check(expr: Expr, expected: &str) {
-        assert_eq!(to_json(&expr).to_string(), expected);
+        assert_eq!(to_json(&expr).unwrap().to_string(), expected);
     }
 
     #[test]

@@ -8,6 +8,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use appliance_resources::expiry::Time;
+use appliance_resources::protection::Bridge;
+use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::stage::PolicyClass;
 use appliance_resources::{
     Action, EndpointReport, PolicyType, Refusal, ResourceKey, SettingReport, TierAction, UncoveredInterface,
@@ -47,6 +50,10 @@ pub struct Structure {
     pub has_workloads: bool,
     /// The networks of the ClusterAccess. `None`: everyone can reach the cluster's ports.
     pub cluster_access: Option<Vec<IpNet>>,
+    /// If `any_interface` is the endpoint of a protected host: the bridges of its guests that have no endpoint.
+    pub protected: Option<BTreeMap<String, Bridge>>,
+    /// The sets with blocked addresses.
+    pub blocks: BTreeMap<SetId, Blocked>,
     /// The policies and existing profiles of those endpoints.
     pub rules: BTreeMap<ResourceKey, Arc<Rules>>,
     /// The IP sets of those rules, and the kinds of their kernel sets.
@@ -64,6 +71,17 @@ impl Structure {
             .filter_map(|key| self.rules.get(key));
         self.rules.values().chain(repeated).flat_map(|rules| rules.address_sets())
     }
+}
+
+/// Which blocked addresses a set has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Blocked {
+    /// Those without an end.
+    Always,
+    /// Those of all sets with an end, so that other addresses need only one lookup.
+    Timed,
+    /// Those with this end.
+    Until(Time),
 }
 
 /// The default of `nftablesRefreshInterval`.
@@ -218,6 +236,8 @@ impl Rules {
 pub struct PolicyRule {
     /// What happens to a matching packet.
     pub action: Action,
+    /// Reject, limit and expiry.
+    pub options: RuleOptions,
     /// The only address family, if `ipVersion` or the name of an ICMP protocol restricts the rule to one.
     pub family: Option<Family>,
     /// The protocol's number.
@@ -265,7 +285,7 @@ pub struct EntityMatch {
 }
 
 /// Identifies an IP set by its content, so equal selectors share one set. `s:…` for addresses, `n:…` for named ports,
-/// `l:…` for the network sets that selectors share.
+/// `l:…` for the network sets that selectors share, `b:…` for blocked addresses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SetId(pub Arc<str>);
 

@@ -11,7 +11,8 @@
 //! ```
 //!
 //! `host_addresses` adds the addresses that hosts report to the endpoints, before `ip_sets` receives them. `shared_sets`
-//! chooses the network sets that are stored once for all selectors, and `set_cost` tells the API what they cost.
+//! chooses the network sets that are stored once for all selectors, and `set_cost` tells the API what they cost. `blocks` has the
+//! network sets that are blocked on all hosts.
 //!
 //! The result depends on the current resources, interfaces and `bindings` only, not on the order of the updates. Members of IP sets change
 //! incrementally, because a set can have 100,000. The endpoints of one node and their policies are few, so they are
@@ -21,6 +22,7 @@
 
 mod active_policies;
 pub(crate) mod bindings;
+mod blocks;
 pub mod desired;
 mod effective_labels;
 mod host_addresses;
@@ -51,6 +53,7 @@ use crate::interfaces::Interfaces;
 use crate::nft::{ByFamily, Set};
 use crate::policy::active_policies::ActivePolicies;
 use crate::policy::bindings::Bindings;
+use crate::policy::blocks::Blocks;
 use crate::policy::host_addresses::HostAddresses;
 use crate::policy::inputs::{Inputs, ResourceChange, StoredResource, newer_fields};
 use crate::policy::ip_sets::IpSets;
@@ -85,6 +88,7 @@ pub struct Calculator {
     profiles: Profiles,
     host_addresses: HostAddresses,
     ip_sets: IpSets,
+    blocks: Blocks,
     interfaces: Option<Interfaces>,
     /// The bindings that the next result respects.
     bindings: Bindings,
@@ -117,6 +121,7 @@ impl Calculator {
             profiles: Profiles::default(),
             host_addresses: HostAddresses::default(),
             ip_sets: IpSets::default(),
+            blocks: Blocks::default(),
             interfaces: None,
             bindings: Bindings::new(),
             found_bindings: Bindings::new(),
@@ -148,7 +153,7 @@ impl Calculator {
                 self.on_endpoint(&change.key, stored, usable.is_some())
             }
             Kind::GlobalNetworkSet | Kind::NetworkSet => {
-                self.ip_sets.on_resource(&change.key, stored);
+                self.on_network_set(change);
                 Changed::Members
             }
             Kind::GlobalNetworkPolicy
@@ -228,7 +233,8 @@ impl Calculator {
             }
         };
         self.changed = Changed::Nothing;
-        let sets = self.ip_sets.kernel_sets();
+        let mut sets = self.ip_sets.kernel_sets();
+        sets.extend(self.blocks.kernel_sets());
         let structure = self.with_set_kinds(structure, &sets);
         let notices = std::mem::take(&mut self.notices);
         self.if_changed(Desired { structure, sets, report, notices })
@@ -272,7 +278,7 @@ impl Calculator {
         let shared = self.ip_sets.shared_by_selector();
         if structure.sets != kinds || structure.shared != shared {
             let changed = Arc::make_mut(&mut structure);
-            (changed.sets, changed.shared) = (kinds, shared);
+            (changed.sets, changed.shared, changed.blocks) = (kinds, shared, self.blocks.ends());
         }
         match &self.last {
             Some(last) if last.structure == structure => Arc::clone(&last.structure),
@@ -331,6 +337,18 @@ impl Calculator {
         // The first and the last workload endpoint of the cluster change the rules of every node.
         let is_only_one = key.kind == Kind::WorkloadEndpoint && self.inputs.count(key.kind) < 2;
         if is_local || is_only_one { Changed::Structure } else { Changed::Members }
+    }
+
+    /// A block is in no set of a selector.
+    fn on_network_set(&mut self, change: &ResourceChange) {
+        let versions =
+            [&change.before, &change.now].map(|version| version.as_ref().map(StoredResource::resource));
+        let [before, now] = versions.map(|version| version?.block());
+        self.blocks.on_change(before, now);
+        let [before, now] = versions.map(|version| version.filter(|set| set.block().is_none()));
+        if before.or(now).is_some() {
+            self.ip_sets.on_resource(&change.key, now.cloned());
+        }
     }
 
     fn on_policy(&mut self, change: &ResourceChange) {

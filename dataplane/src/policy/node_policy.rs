@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use appliance_resources::protection::Bridge;
 use appliance_resources::{
     AnyResource, EndpointReport, EndpointState, Kind, Labels, Refusal, ResourceKey, Tier,
 };
@@ -71,10 +72,20 @@ impl NodePolicyInputs<'_> {
                 AnyResource::ClusterAccess(access) => Some(access.spec.parsed_nets()),
                 _ => None,
             });
+        node_policy.structure.protected = self.protected(&local_endpoints);
         node_policy.structure.interfaces = local_endpoints.interfaces;
         node_policy.structure.vrfs = local_endpoints.vrfs;
         node_policy.structure.any_interface = local_endpoints.any_interface;
         node_policy
+    }
+
+    /// The bridges of a protected host.
+    fn protected(&self, local: &LocalEndpoints) -> Option<BTreeMap<String, Bridge>> {
+        let AnyResource::HostEndpoint(any) = &**self.endpoints.get(local.any_interface.as_ref()?)? else {
+            return None;
+        };
+        let names = self.interfaces.keys().filter(|name| !local.interfaces.contains_key(*name));
+        any.is_protected().then(|| names.filter_map(|name| Some((name.clone(), Bridge::of(name)?))).collect())
     }
 
     fn resolve_endpoints(&self) -> BTreeMap<&ResourceKey, ResolvedEndpoint> {
@@ -83,7 +94,7 @@ impl NodePolicyInputs<'_> {
         let unusable_sets: Vec<(&ResourceKey, Labels)> = sets
             .into_iter()
             .flat_map(|kind| self.inputs.of_kind(kind))
-            .filter(|(key, _)| self.inputs.problem(key).is_some())
+            .filter(|(key, set)| set.block().is_none() && self.inputs.problem(key).is_some())
             .map(|(key, set)| (key, self.with_inherited_labels(set)))
             .collect();
         let resolve = |key: &ResourceKey, endpoint: &AnyResource| {

@@ -158,7 +158,7 @@ fn after(net: &IpNet) -> Option<IpNet> {
     }
 }
 
-fn is_address(net: &IpNet) -> bool {
+pub(crate) fn is_address(net: &IpNet) -> bool {
     net.prefix_len() == net.max_prefix_len()
 }
 

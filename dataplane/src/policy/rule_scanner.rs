@@ -99,6 +99,7 @@ fn scan_rule(
     }
     Ok(PolicyRule {
         action: rule.action,
+        options: rule.options(),
         family: family(rule)?,
         protocol: rule.protocol.map(|protocol| protocol.number()),
         not_protocol: rule.not_protocol.map(|protocol| protocol.number()),

@@ -19,6 +19,8 @@ use crate::policy::shared_sets::{self, Group, LOOKUP_COST};
 pub struct SetUse {
     /// The networks of a network set.
     networks: Option<usize>,
+    /// The networks of a block, which no selector matches.
+    blocked: usize,
     /// The labels of a network set, or those that a profile passes on.
     labels: Labels,
     /// The profiles whose labels a network set inherits.
@@ -38,6 +40,8 @@ impl SetUse {
         } else if let Some(spec) = resource.policy() {
             let namespace = resource.meta().namespace.as_deref();
             SetUse::of_rules(&prepare(String::new(), namespace, &spec.ingress, &spec.egress))
+        } else if let Some(block) = resource.block() {
+            SetUse { blocked: block.spec.nets.len(), ..SetUse::default() }
         } else if is_network_set(resource) {
             let (labels, parents) = (labels_of(resource), profiles_of(resource));
             SetUse { networks: Some(addresses_of(resource).len()), labels, parents, ..SetUse::default() }
@@ -77,7 +81,7 @@ impl Totals {
     pub fn replace(self, old: Option<&SetUse>, new: &SetUse) -> Totals {
         let sum = |before: usize, of: fn(&SetUse) -> usize| before + of(new) - old.map_or(0, of);
         Totals {
-            networks: sum(self.networks, |object| object.networks.unwrap_or(0)),
+            networks: sum(self.networks, |object| object.networks.unwrap_or(object.blocked)),
             sets: sum(self.sets, |object| usize::from(object.networks.is_some())),
             selectors: sum(self.selectors, |object| object.selectors.len()),
             uses: sum(self.uses, |object| object.selectors.iter().map(|(.., uses)| uses).sum()),

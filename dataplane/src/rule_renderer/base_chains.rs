@@ -11,13 +11,13 @@
 //! overwritten the mark, and a local process may send from a foreign address.
 
 use appliance_resources::packet::TCP;
-use appliance_resources::stage::{AnyInterface, AtTheEnd, EndpointKind, InterfaceSide, Stage};
+use appliance_resources::stage::{AnyInterface, AtTheEnd, EndpointKind, InterfaceSide, PolicyClass, Stage};
 use appliance_resources::{Kind, ResourceKey};
 
 use crate::nft::{
     Chain, CtState, Expr, Family, Hook, HookPoint, Op, PortRange, Rule, Side, Verdict, VerdictMap,
 };
-use crate::rule_renderer::{Table, cluster_access, endpoint_chains, endpoint_stages, names};
+use crate::rule_renderer::{Table, cluster_access, endpoint_chains, endpoint_stages, names, protected_host};
 
 /// The difference between the priorities before and after other firewalls.
 const APPEND: i32 = 10;
@@ -37,15 +37,19 @@ pub(crate) fn render(table: &mut Table<'_>) {
         if stage == Stage::Input {
             rules.extend(cluster_access::rules(table));
         }
+        rules.extend(protected_host::before_dispatch(table, stage));
         rules.extend(before_dispatch(table, stage));
         // Many hosts have no workloads, so their packets need no lookup.
         let has_map = stage.info().endpoint == EndpointKind::Host || !verdicts.is_empty();
-        rules.extend(has_map.then(|| dispatch(chains)));
+        rules.extend(has_map.then(|| dispatch(if stage == Stage::Published { stage } else { chains })));
         rules.extend(unknown_workloads(table, stage));
-        rules.extend(any_interface(table, chains));
+        rules.extend(any_interface(table, stage, chains));
         add_base_chain(table, stage, rules);
-        if chains == stage {
+
+        if chains == stage || stage == Stage::Published {
             table.ruleset.maps.extend(has_map.then(|| (names::dispatch(stage), verdicts)));
+        }
+        if chains == stage {
             endpoint_chains::render(table, stage);
         }
     }
@@ -57,9 +61,13 @@ fn add_base_chain(table: &mut Table<'_>, stage: Stage, mut rules: Vec<Rule>) {
         // Packets without a connection, such as neighbour discovery, match neither this test nor its opposite.
         rules = vec![Rule::new("destination changed by NAT", vec![Expr::Dnat, Expr::goto(TRANSLATED)])];
     }
+    table.add_chain(stage.info().name, Chain::base(hook(table, stage), rules));
+}
+
+pub(super) fn hook(table: &Table<'_>, stage: Stage) -> Hook {
     let info = stage.info();
     let priority = if table.structure.settings.append { info.priority + APPEND } else { info.priority };
-    table.add_chain(info.name, Chain::base(Hook { point: info.hook, priority }, rules));
+    Hook { point: info.hook, priority }
 }
 
 /// Whether the stage can decide about a packet.
@@ -67,6 +75,7 @@ fn is_needed(table: &Table<'_>, stage: Stage) -> bool {
     let info = stage.info();
     let has_chain = || table.structure.endpoints.keys().any(|key| endpoint_stages::exists(table, stage, key));
     match info.endpoint {
+        _ if stage == Stage::Published => table.structure.protected.is_some(),
         EndpointKind::Workload => table.closes_unknown_workloads(),
         // The usual stages always exist, so a new endpoint needs only new map elements.
         EndpointKind::Host => info.end == AtTheEnd::TiersAndProfiles || has_chain(),
@@ -77,13 +86,14 @@ fn is_needed(table: &Table<'_>, stage: Stage) -> bool {
 /// packets are rejected, which the kernel supports only before routing.
 fn stage_with_chains(table: &Table<'_>, stage: Stage) -> Stage {
     match stage {
-        Stage::OutputTranslated if !table.structure.settings.reject => Stage::Output,
+        Stage::OutputTranslated if !table.rejects(table.structure.rules.values()) => Stage::Output,
+        Stage::Published => Stage::Input,
         other => other,
     }
 }
 
 /// With `ipv6Support: false`, IPv6 is not filtered.
-fn accept_ipv6(table: &Table<'_>) -> Vec<Rule> {
+pub(super) fn accept_ipv6(table: &Table<'_>) -> Vec<Rule> {
     let rule = Rule::new("ipv6Support is false", vec![Expr::NfProto(Family::V6), Expr::accept()]);
     if table.structure.settings.ipv6 { Vec::new() } else { vec![rule] }
 }
@@ -100,6 +110,12 @@ fn before_dispatch(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
         }
         Stage::PreDnat => {
             vec![Rule::new("accepted by an earlier stage", vec![Expr::MarkSet(bit), Expr::accept()])]
+        }
+        Stage::Published if !is_first(&[Stage::UntrackedIngress, Stage::PreDnat]) => {
+            let rule = Rule::new(protected_host::OTHER_STAGE, vec![Expr::MarkSet(bit), Expr::accept()]);
+            let any =
+                table.structure.any_interface.as_ref().and_then(|any| table.structure.endpoints.get(any));
+            any.filter(|any| !any.denied.contains(&PolicyClass::Normal)).map(|_| rule).into_iter().collect()
         }
         Stage::Input | Stage::ForwardIngress if !is_first(&[Stage::UntrackedIngress, Stage::PreDnat]) => {
             accepted_earlier(table, stage)
@@ -151,6 +167,9 @@ fn endpoints(table: &Table<'_>, stage: Stage) -> VerdictMap {
         .filter(|(interface, _)| !is_host_egress || !table.structure.vrfs.contains(*interface))
         .filter(|(_, key)| endpoint_stages::exists(table, stage, key))
         .map(|(interface, key)| {
+            if stage == Stage::Published {
+                return (interface.clone(), Verdict::Accept);
+            }
             let chain = names::endpoint(stage, key);
             // After a chain that only counts packets, the `*` endpoint applies.
             let decides = endpoint_stages::decides(table, stage, key);
@@ -223,8 +242,8 @@ fn cluster_connections(table: &Table<'_>, interface: &Expr) -> Vec<Rule> {
     std::iter::once(known).chain(ports.iter().map(port)).map(accept).collect()
 }
 
-/// Goes to the `*` endpoint, if there is one and it applies to the interface.
-fn any_interface(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
+/// Goes to the `*` endpoint, if there is one and it applies to the interface. `chains` is the stage of its chain.
+fn any_interface(table: &mut Table<'_>, stage: Stage, chains: Stage) -> Vec<Rule> {
     let info = stage.info();
     let any = table.structure.any_interface.as_ref();
     let applies = info.any_interface != AnyInterface::Nowhere;
@@ -236,8 +255,11 @@ fn any_interface(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
         let accept = |interface| Rule::new("workload interface", vec![interface, Expr::accept()]);
         rules.extend(workload_interfaces(table, stage).into_iter().map(accept));
     }
-    let chain = names::endpoint(stage, any);
-    rules.push(Rule::new(&format!("{}: all other interfaces", names::object(any)), vec![Expr::goto(chain)]));
+    rules.extend(protected_host::before_endpoint(table, stage));
+    let mut exprs =
+        if stage == Stage::Published { protected_host::to_own_address(table).into() } else { Vec::new() };
+    exprs.push(Expr::goto(names::endpoint(chains, any)));
+    rules.push(Rule::new(&format!("{}: all other interfaces", names::object(any)), exprs));
     rules
 }
 

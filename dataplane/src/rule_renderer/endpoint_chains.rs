@@ -8,7 +8,9 @@
 //! jump to the next tier is not possible, because all endpoints share the policy chains.
 
 use appliance_resources::packet::UDP;
-use appliance_resources::stage::{AtTheEnd, EndpointKind, Failsafes, OnAllow, PolicyClass, Stage, StageInfo};
+use appliance_resources::stage::{
+    AtTheEnd, EndpointKind, Failsafes, OnAllow, OnDeny, PolicyClass, Stage, StageInfo,
+};
 use appliance_resources::{ResourceKey, TierAction};
 use ipnet::IpNet;
 
@@ -18,7 +20,7 @@ use crate::policy::prefix_set::outermost;
 use crate::rule_renderer::endpoint_stages::{decides, exists};
 use crate::rule_renderer::policy_chains::{self, RuleChain};
 use crate::rule_renderer::rule_matches::addresses;
-use crate::rule_renderer::{Table, failsafe_chains, names, staged_chains};
+use crate::rule_renderer::{Table, failsafe_chains, names, protected_host, staged_chains};
 
 const IP_IN_IP: u8 = 4;
 /// Link-local addresses and the unspecified one, which IPv6 needs before an interface has another address.
@@ -40,11 +42,18 @@ pub(crate) fn render(table: &mut Table<'_>, stage: Stage) {
         let decides = decides(table, stage, key);
         let mut chain = EndpointChain { table, info, label, rules: Vec::new(), pass_is_clear: false };
         chain.before_policy(endpoint, decides);
+        if info.failsafes != Failsafes::None {
+            let failsafes = failsafe_chains::of_endpoint(chain.table, stage, key, endpoint);
+            chain.push("failsafes", vec![Expr::jump(failsafes)]);
+        }
         if let Some(staged) = staged {
             chain.push("staged policies", vec![Expr::jump(staged)]);
         }
         chain.evaluate(endpoint);
-        let rules = chain.rules;
+        let mut rules = chain.rules;
+        if stage == Stage::ForwardIngress && structure.any_interface.as_ref() == Some(key) {
+            rules.extend(protected_host::close_containers(table));
+        }
         table.add_chain(names::endpoint(stage, key), Chain::new(rules));
     }
 }
@@ -84,9 +93,6 @@ impl<'a> EndpointChain<'a, '_> {
         }
         if is_from_workload {
             self.deny_tunnels();
-        }
-        if self.info.failsafes != Failsafes::None {
-            self.push("failsafes", vec![Expr::jump(failsafe_chains::chain(&self.info))]);
         }
     }
 
@@ -202,11 +208,12 @@ impl<'a> EndpointChain<'a, '_> {
 
     /// Jumps to the chain of a policy or profile.
     fn jump(&mut self, key: &'a ResourceKey) -> Expr {
+        let rejects = self.table.rejects(self.table.structure.rules.get(key).into_iter());
         let chain = RuleChain {
             key,
             direction: self.info.direction(),
             allow: self.info.allow,
-            deny: self.table.deny_action(self.info.deny),
+            deny: if rejects { self.info.deny } else { OnDeny::Drop },
         };
         let target = Expr::jump(chain.name());
         self.table.used.insert(chain);

@@ -1,19 +1,27 @@
 //! The chains for packets that no policy can deny: IPv6 neighbour discovery, DHCP, the ports and members of the cluster,
 //! and the configured failsafe ports.
 //!
+//! The limits of an endpoint also apply to the configured ports. Then the endpoint has a failsafe chain of its own.
+//!
 //! Calico has no rule for neighbour discovery. Without this rule, an endpoint that denies everything loses IPv6 on its
 //! link: connection tracking does not track these packets, so they never count as established.
 
 use std::collections::BTreeSet;
 
-use appliance_resources::PolicyType;
 use appliance_resources::always_open::{DHCP, Dhcp, NEIGHBOUR_DISCOVERY};
 use appliance_resources::packet::{TCP, UDP};
-use appliance_resources::stage::{Failsafes, Stage, StageInfo};
+use appliance_resources::stage::{Failsafes, PolicyClass, Stage, StageInfo};
+use appliance_resources::{PolicyType, ResourceKey};
 
 use crate::nft::{Chain, Element, Elements, Expr, Family, Op, PortRange, Rule, Set, SetKind, Side};
-use crate::policy::desired::Failsafe;
-use crate::rule_renderer::{Table, endpoint_stages};
+use crate::policy::desired::{Endpoint, Failsafe, ProfileRef};
+use crate::rule_renderer::rule_matches::kernel_rules;
+use crate::rule_renderer::{Table, endpoint_stages, names, policy_chains};
+
+/// The chains of an endpoint with limits: one that finds the failsafe ports, and one with the rules that limit them.
+pub(crate) const OWN_CHAINS: [&str; 2] = ["failsafes", "failsafe-limits"];
+
+const LOCAL_PORTS: &str = "API port and peer port";
 
 /// The name of the failsafe chain that the endpoint chains of a stage jump to.
 pub(crate) fn chain(stage: &StageInfo) -> &'static str {
@@ -47,6 +55,66 @@ pub(crate) fn render(table: &mut Table<'_>) {
     }
 }
 
+/// The failsafe chain of an endpoint. If its rules have limits, this adds one in which they apply to the configured ports.
+pub(super) fn of_endpoint(
+    table: &mut Table<'_>,
+    stage: Stage,
+    key: &ResourceKey,
+    endpoint: &Endpoint,
+) -> String {
+    let mut limited = if stage == Stage::Input { limited_rules(table, endpoint) } else { Vec::new() };
+    if limited.is_empty() {
+        return chain(&stage.info()).to_owned();
+    }
+    let [name, limits] = OWN_CHAINS.map(|purpose| names::of_endpoint(stage, key, purpose));
+    limited.push(Rule::new("failsafe ports", vec![Expr::accept()]));
+    table.add_chain(&limits, Chain::new(limited));
+    let mut rules = always_open_inbound(table);
+    rules.extend(configured_ports(table, PolicyType::Ingress, Side::Destination, &Expr::goto(limits)));
+    table.add_chain(&name, Chain::new(rules));
+    name
+}
+
+/// The rules with a limit in all policies and profiles of an endpoint.
+fn limited_rules(table: &mut Table<'_>, endpoint: &Endpoint) -> Vec<Rule> {
+    let (structure, direction) = (table.structure, PolicyType::Ingress);
+    let policies =
+        endpoint.tiers.get(&PolicyClass::Normal).into_iter().flatten().flat_map(|tier| &tier.ingress);
+    let profiles = endpoint.profiles.iter().map(|(ProfileRef::Present(key) | ProfileRef::Missing(key))| key);
+    let mut limited = Vec::new();
+    for key in policies.chain(profiles).filter(|_| !endpoint.denied.contains(&PolicyClass::Normal)) {
+        let Some(rules) = structure.rules.get(key) else { continue };
+        for (index, rule) in rules.ingress.iter().enumerate() {
+            let label = policy_chains::label(key, direction, index);
+            if let Some(action) =
+                policy_chains::limit(table, key, direction, index, rule, &[Expr::Counter, Expr::accept()])
+            {
+                limited.extend(kernel_rules(table, rule, &label, &[action]));
+            }
+        }
+    }
+    limited
+}
+
+/// The rules for the arriving packets that the host needs to stay in its network and in its cluster.
+fn always_open_inbound(table: &mut Table<'_>) -> Vec<Rule> {
+    let mut rules: Vec<Rule> = neighbour_discovery(table).into_iter().collect();
+    rules.extend(local_ports(table, Side::Destination));
+    rules.extend(DHCP.iter().filter_map(|packets| dhcp(table, PolicyType::Ingress, packets)));
+    rules
+}
+
+/// The same before routing, and the replies of members: connection tracking may not have seen who has opened the connection.
+pub(super) fn never_blocked(table: &mut Table<'_>) -> Vec<Rule> {
+    let mut rules = always_open_inbound(table);
+    rules.extend(members(table, Side::Source));
+    // A host behind this one can have the same ports.
+    for rule in rules.iter_mut().filter(|rule| rule.label() == LOCAL_PORTS) {
+        rule.exprs.insert(0, Expr::OwnDestination);
+    }
+    rules
+}
+
 fn opposite(direction: PolicyType) -> PolicyType {
     match direction {
         PolicyType::Ingress => PolicyType::Egress,
@@ -77,25 +145,35 @@ fn dhcp(table: &Table<'_>, direction: PolicyType, packets: &Dhcp) -> Option<Rule
 /// The rules for the failsafe ports of connections in one direction. `side` has these ports: the destination of packets
 /// in this direction, and the source of replies.
 fn ports(table: &mut Table<'_>, direction: PolicyType, side: Side) -> Vec<Rule> {
+    let mut rules = match direction {
+        PolicyType::Ingress => local_ports(table, side),
+        PolicyType::Egress => members(table, side),
+    };
+    rules.extend(configured_ports(table, direction, side, &Expr::accept()));
+    rules
+}
+
+fn configured_ports(table: &mut Table<'_>, direction: PolicyType, side: Side, verdict: &Expr) -> Vec<Rule> {
     let settings = &table.structure.settings;
-    let (protected, set, configured) = match direction {
-        PolicyType::Ingress => (local_ports(table, side), "fs_in", &settings.failsafe_inbound),
-        PolicyType::Egress => (members(table, side), "fs_out", &settings.failsafe_outbound),
+    let (set, configured) = match direction {
+        PolicyType::Ingress => ("fs_in", &settings.failsafe_inbound),
+        PolicyType::Egress => ("fs_out", &settings.failsafe_outbound),
     };
     let for_all = configured
         .iter()
         .filter(|failsafe| failsafe.net.is_none())
         .map(|failsafe| Element::ProtocolPort { protocol: failsafe.protocol, port: failsafe.port })
         .collect();
-    let for_all = port_set(table, set, side, for_all, "failsafe ports");
-    let for_nets = configured.iter().filter_map(|failsafe| for_one_net(table, direction, side, failsafe));
-    protected.into_iter().chain(for_all).chain(for_nets).collect()
+    let for_all = port_set(table, set, side, for_all, "failsafe ports", verdict);
+    let for_nets =
+        configured.iter().filter_map(|failsafe| for_one_net(table, direction, side, failsafe, verdict));
+    for_all.into_iter().chain(for_nets).collect()
 }
 
 fn local_ports(table: &mut Table<'_>, side: Side) -> Vec<Rule> {
     let ports = table.options.always_open.inbound.iter();
     let elements = ports.map(|port| Element::ProtocolPort { protocol: TCP, port: *port }).collect();
-    port_set(table, "protected_in", side, elements, "API port and peer port").into_iter().collect()
+    port_set(table, "protected_in", side, elements, LOCAL_PORTS, &Expr::accept()).into_iter().collect()
 }
 
 fn members(table: &mut Table<'_>, side: Side) -> Vec<Rule> {
@@ -121,17 +199,30 @@ fn members(table: &mut Table<'_>, side: Side) -> Vec<Rule> {
     rules
 }
 
-/// Adds a set of ports and returns the rule that accepts them. Adds nothing if there are no ports.
-fn port_set(table: &mut Table<'_>, name: &str, side: Side, elements: Elements, label: &str) -> Option<Rule> {
+/// Adds a set of ports and returns the rule for them. Adds nothing if there are no ports.
+fn port_set(
+    table: &mut Table<'_>,
+    name: &str,
+    side: Side,
+    elements: Elements,
+    label: &str,
+    verdict: &Expr,
+) -> Option<Rule> {
     if elements.is_empty() {
         return None;
     }
     table.add_set(name, Set::new(SetKind::ProtocolPorts, elements));
-    Some(Rule::new(label, vec![Expr::ProtocolPortSet { side, set: name.to_owned() }, Expr::accept()]))
+    Some(Rule::new(label, vec![Expr::ProtocolPortSet { side, set: name.to_owned() }, verdict.clone()]))
 }
 
 /// The rule for a failsafe port that is open for one net only.
-fn for_one_net(table: &Table<'_>, direction: PolicyType, side: Side, failsafe: &Failsafe) -> Option<Rule> {
+fn for_one_net(
+    table: &Table<'_>,
+    direction: PolicyType,
+    side: Side,
+    failsafe: &Failsafe,
+    verdict: &Expr,
+) -> Option<Rule> {
     let net = failsafe.net?;
     let family = Family::of(&net);
     if family == Family::V6 && !table.structure.settings.ipv6 {
@@ -145,7 +236,7 @@ fn for_one_net(table: &Table<'_>, direction: PolicyType, side: Side, failsafe: &
     if net.prefix_len() > 0 {
         exprs.push(Expr::Address { side: remote(direction, side), op: Op::Eq, net });
     }
-    exprs.push(Expr::accept());
+    exprs.push(verdict.clone());
     Some(Rule::new(&format!("failsafe port for {net}"), exprs))
 }
 

@@ -13,12 +13,14 @@
 //!
 //! Every stage of `appliance_resources::stage` has such chains. `base_chains` has the hooks and the maps from interface to
 //! endpoint chain. `endpoint_chains` calls `failsafe_chains` and `policy_chains`, and `rule_matches` translates the
-//! conditions of one rule, with `shared_lookups` for selectors that match large network sets. The result is one `inet` table as data; the same input always gives the same table.
+//! conditions of one rule, with `shared_lookups` for selectors that match large network sets. `blocks`, `cluster_access`
+//! and `protected_host` add the rules that belong to no policy. The result is one `inet` table as data; the same input always gives the same table.
 //!
 //! Rules contain no anonymous interval sets, because the kernel fills those a moment after the rule is active. They use
 //! named sets, which `nft::plan` fills first.
 
 mod base_chains;
+pub(crate) mod blocks;
 mod cluster_access;
 pub(crate) mod disarm_rules;
 mod endpoint_chains;
@@ -29,20 +31,22 @@ mod golden;
 #[cfg(test)]
 pub(crate) mod golden_case;
 pub(crate) mod names;
-mod policy_chains;
+pub(crate) mod policy_chains;
+pub(crate) mod protected_host;
 mod rule_matches;
 pub(crate) mod shared_lookups;
 pub(crate) mod staged_chains;
 pub(crate) mod trial_rules;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::stage::OnDeny;
 
 use crate::nft::ruleset::TABLE;
 use crate::nft::{Chain, Expr, Ruleset, Set};
-use crate::policy::desired::{Desired, Structure};
+use crate::policy::desired::{Desired, Rules, Structure};
 use crate::rule_renderer::policy_chains::RuleChain;
 
 pub(crate) use names::staged_label;
@@ -71,6 +75,7 @@ pub fn render(desired: &Desired, options: &RenderOptions) -> Ruleset {
     refresh(&mut ruleset, desired, "");
     let mut table = Table { structure: &desired.structure, options, ruleset, used: BTreeSet::new() };
     failsafe_chains::render(&mut table);
+    blocks::render(&mut table);
     base_chains::render(&mut table);
     policy_chains::render(&mut table);
     let mut ruleset = table.ruleset;
@@ -111,15 +116,12 @@ impl Table<'_> {
 
     /// The verdict for denied packets.
     fn deny(&self, deny: OnDeny) -> Expr {
-        match self.deny_action(deny) {
-            OnDeny::Drop => Expr::drop(),
-            OnDeny::DenyAction => Expr::Reject,
-        }
+        if self.structure.settings.reject && deny == OnDeny::DenyAction { Expr::Reject } else { Expr::drop() }
     }
 
-    /// `Drop` if the configured action is to drop packets.
-    fn deny_action(&self, deny: OnDeny) -> OnDeny {
-        if self.structure.settings.reject { deny } else { OnDeny::Drop }
+    /// Whether one of these policies can reject a packet.
+    fn rejects<'r>(&self, mut policies: impl Iterator<Item = &'r Arc<Rules>>) -> bool {
+        self.structure.settings.reject || policies.any(|rules| policy_chains::has_reject_rule(rules))
     }
 
     /// Whether workload interfaces without an endpoint are closed.

@@ -4,6 +4,7 @@
 //! ends with a hash. Only cut names have the maximum length, so no other object can have the same chain name. Sets are
 //! named by a hash of their content, because they have no name in the API.
 
+use appliance_resources::rule::options::Limit;
 use appliance_resources::stage::{OnDeny, Stage};
 use appliance_resources::{Kind, PolicyType, ResourceKey};
 use ipnet::IpNet;
@@ -20,6 +21,8 @@ const HASH_CHARACTERS: usize = 20;
 const SHARED: char = 'l';
 /// The first letter of a set for the `nets` of a rule.
 const LITERAL: char = 'n';
+/// The beginning of a set with blocked addresses.
+const BLOCKED: &str = "blocked";
 
 /// The map from interface to endpoint chain.
 pub(crate) fn dispatch(stage: Stage) -> String {
@@ -33,7 +36,7 @@ pub(crate) fn endpoint(stage: Stage, key: &ResourceKey) -> String {
 
 /// The chain that counts what the staged policies of one tier would deny to an endpoint.
 pub(crate) fn staged(stage: Stage, key: &ResourceKey, tier: usize) -> String {
-    bounded(&object(key), &format!("/{}/staged-{tier}", stage.info().name))
+    of_endpoint(stage, key, &format!("staged-{tier}"))
 }
 
 /// The name of a staged policy in the labels of rules. Short enough that no label cuts it.
@@ -50,6 +53,21 @@ pub(crate) fn rules(key: &ResourceKey, direction: PolicyType, deny: OnDeny) -> S
         (PolicyType::Egress, OnDeny::DenyAction) => "/egress-reject",
     };
     bounded(&object(key), suffix)
+}
+
+/// The chain that applies the limit of one rule.
+pub(crate) fn limit(key: &ResourceKey, direction: &str, index: usize) -> String {
+    bounded(&object(key), &format!("/{direction}/limit-{index}"))
+}
+
+/// The set with the sources that a limit has seen. Each member has a copy of the limit, so another limit needs another set.
+pub(crate) fn sources(chain: &str, limit: Limit, family: Family) -> String {
+    format!("limit{}_{}", digit(family), hash(&format!("{chain} {limit}")))
+}
+
+/// Another chain of an endpoint in one stage.
+pub(crate) fn of_endpoint(stage: Stage, key: &ResourceKey, purpose: &str) -> String {
+    bounded(&object(key), &format!("/{}/{purpose}", stage.info().name))
 }
 
 /// Kind, namespace and name, for chain names and the labels of rules: `hep/h1-eth0`, `np/web/allow-ssh`.
@@ -77,9 +95,14 @@ pub(crate) fn short_kind(kind: Kind) -> &'static str {
 
 /// The kernel set of an IP set. The name depends on the kind, because the kind of a kernel set cannot change.
 pub(crate) fn ip_set(id: &SetId, kind: SetKind) -> String {
+    if let (Some(blocked), SetKind::Addresses(family) | SetKind::Nets(family)) =
+        (id.0.strip_prefix("b:"), kind)
+    {
+        return format!("{BLOCKED}{}_{blocked}", digit(family));
+    }
     let letter = if id.is_shared() { SHARED } else { 's' };
     let prefix = match kind {
-        SetKind::Addresses(family) => format!("{letter}{}", digit(family)),
+        SetKind::Addresses(family) | SetKind::Sources(family) => format!("{letter}{}", digit(family)),
         SetKind::Nets(family) => format!("{letter}{}n", digit(family)),
         SetKind::AddressPorts(family) => format!("p{}", digit(family)),
         SetKind::ProtocolPorts => "p".to_owned(),
@@ -97,9 +120,10 @@ pub(crate) fn literal(family: Family, nets: &[IpNet]) -> (String, SetKind) {
     (name, if single { SetKind::Addresses(family) } else { SetKind::Nets(family) })
 }
 
-/// Whether this is a shared set or the `nets` of a rule. Such a name does not depend on a selector.
+/// Whether this is a shared set, the `nets` of a rule, or a set of blocked addresses. Such a name does not depend on a selector.
 pub(crate) fn is_network_list(set: &str) -> bool {
-    set.strip_prefix([SHARED, LITERAL]).is_some_and(|rest| rest.starts_with(Family::ALL.map(digit)))
+    set.starts_with(BLOCKED)
+        || set.strip_prefix([SHARED, LITERAL]).is_some_and(|rest| rest.starts_with(Family::ALL.map(digit)))
 }
 
 fn digit(family: Family) -> char {

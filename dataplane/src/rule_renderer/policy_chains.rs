@@ -6,8 +6,8 @@
 use appliance_resources::stage::{OnAllow, OnDeny};
 use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 
-use crate::nft::{Chain, Expr, LogPrefix};
-use crate::policy::desired::{Rules, Structure};
+use crate::nft::{Chain, Expr, Family, LogPrefix, Rule, Set, SetKind};
+use crate::policy::desired::{PolicyRule, Rules, Structure};
 use crate::rule_renderer::rule_matches::kernel_rules;
 use crate::rule_renderer::{Table, names};
 
@@ -38,6 +38,11 @@ pub(crate) fn render(table: &mut Table<'_>) {
     }
 }
 
+/// Whether a rule of a policy rejects packets, whatever the settings say.
+pub(crate) fn has_reject_rule(rules: &Rules) -> bool {
+    rules.ingress.iter().chain(&rules.egress).any(|rule| rule.options.rejects)
+}
+
 /// Whether a policy has a Pass rule.
 pub(crate) fn has_pass_rule(structure: &Structure, direction: PolicyType, key: &ResourceKey) -> bool {
     let rules = structure.rules.get(key).map(|rules| rules.rules(direction));
@@ -55,19 +60,54 @@ pub(crate) fn direction(direction: PolicyType) -> &'static str {
 fn rendered(table: &mut Table<'_>, chain: &RuleChain<'_>, rules: &Rules) -> Chain {
     let mut rendered = Vec::new();
     for (index, rule) in rules.rules(chain.direction).iter().enumerate() {
-        // Direction and number are first, because a long label is cut at the end.
-        let label = format!("{} {index} {}", direction(chain.direction), names::object(chain.key));
-        let actions = actions(table, chain, &rules.tier, rule.action);
+        let label = label(chain.key, chain.direction, index);
+        let mut actions = actions(table, chain, &rules.tier, rule);
+        if let Some(to_limit) = limit(table, chain.key, chain.direction, index, rule, &actions) {
+            actions = vec![to_limit];
+        }
         rendered.extend(kernel_rules(table, rule, &label, &actions));
     }
     Chain::new(rendered)
 }
 
-fn actions(table: &Table<'_>, chain: &RuleChain<'_>, tier: &str, action: Action) -> Vec<Expr> {
+/// For a rule with a limit: adds a chain that drops the new connections of a source beyond it, and runs `accept` for the others.
+/// Returns the verdict that goes there.
+pub(super) fn limit(
+    table: &mut Table<'_>,
+    key: &ResourceKey,
+    way: PolicyType,
+    index: usize,
+    rule: &PolicyRule,
+    accept: &[Expr],
+) -> Option<Expr> {
+    let limit = rule.options.limit?;
+    let (name, label) = (names::limit(key, direction(way), index), label(key, way, index));
+    let mut rules = Vec::new();
+    for family in Family::ALL {
+        let set = names::sources(&name, limit, family);
+        table.add_set(set.clone(), Set::timed(SetKind::Sources(family)));
+        let over = Expr::OverLimit { family, set, limit };
+        rules.push(Rule::new(
+            &label,
+            vec![Expr::NfProto(family), Expr::FirstPacket, over, Expr::Counter, Expr::drop()],
+        ));
+    }
+    rules.push(Rule::new(&label, accept.to_vec()));
+    table.add_chain(&name, Chain::new(rules));
+    Some(Expr::goto(name))
+}
+
+/// Direction and number are first, because a long label is cut at the end.
+pub(super) fn label(key: &ResourceKey, way: PolicyType, index: usize) -> String {
+    format!("{} {index} {}", direction(way), names::object(key))
+}
+
+fn actions(table: &Table<'_>, chain: &RuleChain<'_>, tier: &str, rule: &PolicyRule) -> Vec<Expr> {
     let settings = &table.structure.settings;
     let mut exprs = vec![Expr::Counter];
-    match action {
+    match rule.action {
         Action::Allow => exprs.extend(allow(chain.allow, settings.marks.accepted)),
+        Action::Deny if rule.options.rejects && chain.deny == OnDeny::DenyAction => exprs.push(Expr::Reject),
         Action::Deny => exprs.push(table.deny(chain.deny)),
         Action::Pass => {
             // In a policy, it skips the rest of the tier; in a profile, only the rest of the profile.

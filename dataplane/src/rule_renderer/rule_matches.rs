@@ -6,6 +6,8 @@
 //!
 //! `notICMP` matches only ICMP packets, as in Calico.
 
+use appliance_resources::Action;
+use appliance_resources::expiry::EARLIEST;
 use ipnet::IpNet;
 
 use crate::nft::{Element, Expr, Family, Op, PortRange, Rule, Set, Side};
@@ -77,7 +79,7 @@ fn for_family(
     let protocol = |op, protocol| Expr::L4Proto { op, protocol };
     head.extend(rule.protocol.map(|number| protocol(Op::Eq, number)));
     head.extend(rule.not_protocol.map(|number| protocol(Op::NotEq, number)));
-    let (mut tail, mut lookups) = (Vec::new(), Vec::new());
+    let (mut tail, mut lookups) = (lifetime(rule), Vec::new());
     for (side, entity) in [(Side::Source, &rule.source), (Side::Destination, &rule.destination)] {
         head.extend(excluded_ports(side, &entity.not_ports));
         let Some(family) = family else { continue };
@@ -111,6 +113,13 @@ fn for_family(
     head.extend(only_ports.filter(|ports| ports.set().is_none()));
     let alternatives = Alternatives { label, guard: head, matches: alternatives, action };
     alternatives.with_lookups(&lookups, table.structure.settings.marks.pass)
+}
+
+/// The time in which a rule applies. On a host whose clock is not set, a rule that can admit packets counts as expired.
+fn lifetime(rule: &PolicyRule) -> Vec<Expr> {
+    let Some(end) = rule.options.expires else { return Vec::new() };
+    let start = (rule.action != Action::Deny).then(|| Expr::NotBefore(EARLIEST.into()));
+    start.into_iter().chain([Expr::Before(end)]).collect()
 }
 
 fn icmp(rule: &PolicyRule, family: Family) -> Vec<Expr> {

@@ -4,6 +4,7 @@ use appliance_dataplane::nft::{
     Chain, CtState, Element, Elements, Expr, Family, Hook, HookPoint, LogPrefix, Op, Per, PortRange,
     RateLimit, Rule, Ruleset, Set, SetKind, Side, Verdict, VerdictMap,
 };
+use appliance_resources::expiry::Time;
 use ipnet::IpNet;
 use proptest::prelude::*;
 
@@ -34,6 +35,8 @@ fn sets() -> Vec<(&'static str, Set)> {
         ("failsafes", set(SetKind::ProtocolPorts, [(6, 22), (17, 68), (132, 7)].map(protocol_port))),
         ("families", set(SetKind::Families, Family::ALL.map(Element::Family))),
         ("timed", Set::timed(SetKind::Families)),
+        ("sources4", Set::timed(SetKind::Sources(Family::V4))),
+        ("sources6", Set::timed(SetKind::Sources(Family::V6))),
         ("empty", nets(Family::V4, &[])),
     ]
 }
@@ -94,6 +97,11 @@ fn every_statement() -> Vec<Expr> {
         Expr::Dnat,
         Expr::Severed,
         Expr::ForeignSource,
+        Expr::OwnDestination,
+        Expr::Reply,
+        Expr::FirstPacket,
+        Expr::Before(Time(7_000_000_000)),
+        Expr::NotBefore(Time(1_800_000_000)),
         Expr::MarkClear(0x1000_0000),
         Expr::Dispatch { side: Side::Source, map: "in".into() },
         Expr::Dispatch { side: Side::Destination, map: "in".into() },
@@ -112,6 +120,9 @@ fn every_statement() -> Vec<Expr> {
     statements.extend(states.map(|state| Expr::CtState(vec![state])));
     for (side, name) in [(Side::Source, "eth0"), (Side::Destination, "eth0"), (Side::Source, "cali*")] {
         statements.push(Expr::Interface { side, name: name.into() });
+    }
+    for (family, set, limit) in [(Family::V4, "sources4", "6/30s"), (Family::V6, "sources6", "10000/17h")] {
+        statements.push(Expr::OverLimit { family, set: set.into(), limit: limit.parse().unwrap() });
     }
     let prefix = LogPrefix::new("a $prefix: {with} 'signs', \"quotes\" and ünïcode");
     statements.push(Expr::Log(prefix));
@@ -140,6 +151,12 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
         Expr::Dnat => "dnat",
         Expr::Severed => "severed",
         Expr::ForeignSource => "foreign source",
+        Expr::OwnDestination => "own destination",
+        Expr::Reply => "reply",
+        Expr::FirstPacket => "first packet",
+        Expr::Before(_) => "before",
+        Expr::NotBefore(_) => "not before",
+        Expr::OverLimit { .. } => "over limit",
         Expr::NoTrack => "notrack",
         Expr::TcpSyn => "tcp syn",
         Expr::Trace => "trace",
@@ -155,7 +172,7 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
 }
 
 /// The number of variants above.
-pub(crate) const VARIANTS: usize = 27;
+pub(crate) const VARIANTS: usize = 33;
 
 /// A table with every kind of object.
 pub(crate) fn everything() -> Ruleset {

@@ -8,6 +8,7 @@
 //! it has no I/O, no clock, no threads and no random order.
 
 pub mod evaluator;
+pub mod exposure;
 pub mod impact;
 pub mod policy_tests;
 pub mod tracer;

@@ -1,5 +1,7 @@
 //! Join tokens, and the credentials of clients. Only the response to its creation contains a secret.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// The note for an administrator who lists or revokes credentials.
@@ -26,12 +28,15 @@ pub struct TokenRequest {
     pub role: Option<String>,
     /// A note of the administrator.
     pub description: String,
-    /// Whether the hosts are restricted. Older nodes refuse this field and the next.
+    /// Whether the hosts are restricted. Older nodes refuse this field and the next ones.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub restricted: bool,
     /// The only node name that can join.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_name: Option<String>,
+    /// The labels of the hosts, which are protected from the start if there are any.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
 }
 
 /// A join token without its secret.
@@ -59,6 +64,9 @@ pub struct TokenInfo {
     /// The only node name that can join.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_name: Option<String>,
+    /// The labels of the hosts that join.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
 }
 
 /// The response to a [`TokenRequest`].

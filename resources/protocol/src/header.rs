@@ -14,6 +14,8 @@ pub const SESSION_HEADER: HeaderName = HeaderName::from_static("appliance-sessio
 pub const SSH_PORTS_HEADER: HeaderName = HeaderName::from_static("appliance-ssh-ports");
 /// Marks a request that a member has forwarded, so that two members cannot forward it to each other for ever.
 pub const FORWARDED: HeaderName = HeaderName::from_static("appliance-forwarded");
+/// In a response: the name of the node.
+pub const NODE_HEADER: HeaderName = HeaderName::from_static("appliance-node");
 /// In a response: the version of the node.
 pub const VERSION_HEADER: HeaderName = HeaderName::from_static("appliance-version");
 /// In a response: the revision of the snapshot.

@@ -2,12 +2,15 @@
 
 use super::definition::{Cell, KindInfo, NAME, Writers, wide};
 use super::{Definition, kind};
+use crate::block;
 use crate::kinds::metadata::refuse_namespace_label;
 use crate::schema::object;
 use crate::validate::{Checker, is_net};
 
 kind! {
     /// A set of addresses with labels. A selector in a rule stands for the addresses of all sets and endpoints that it selects.
+    /// A set with the label appliance/block: "true" is a block instead: all hosts drop the connections from its addresses, until
+    /// the time in its annotation appliance/expires if it has one.
     GlobalNetworkSet {
         /// The addresses.
         spec: GlobalNetworkSetSpec,
@@ -27,6 +30,7 @@ impl Definition for GlobalNetworkSet {
 
     fn check(&self, checker: &mut Checker) {
         refuse_namespace_label(checker, &Self::INFO, &self.metadata);
+        block::check(checker, &self.metadata);
         // Host bits are allowed; the enforcer removes them.
         checker.unique_texts("spec.nets", &self.spec.nets, is_net);
     }

@@ -10,9 +10,13 @@ use crate::validate::{Checker, check_port, is_address, name};
 /// The interface name for all interfaces of the host without an endpoint of their own.
 pub const ANY_INTERFACE: &str = "*";
 
+/// The label of the endpoint of a [protected host](crate::protection). Its value is `true`.
+pub const PROTECTED: &str = "appliance/protected";
+
 kind! {
     /// An interface of a host on which policy is enforced. An interface with a host endpoint accepts only the failsafe ports
-    /// and what a policy or a profile allows.
+    /// and what a policy or a profile allows. The endpoint that "ctl protect" writes has the label appliance/protected: it leaves
+    /// out lo, and its policies also decide about the ports that containers publish.
     HostEndpoint {
         /// The interface, its addresses, profiles and ports.
         spec: HostEndpointSpec,
@@ -43,6 +47,7 @@ impl Definition for HostEndpoint {
 
     fn check(&self, checker: &mut Checker) {
         refuse_namespace_label(checker, &Self::INFO, &self.metadata);
+        check_protection(checker, self);
         let spec = &self.spec;
         if spec.node.is_empty() {
             checker.required("spec.node", "node must be specified");
@@ -94,5 +99,20 @@ object! {
         "protocol" => protocol: Protocol,
         /// The port number.
         "port" => port: u16,
+    }
+}
+
+impl HostEndpoint {
+    /// Whether this is the endpoint of a protected host.
+    pub fn is_protected(&self) -> bool {
+        self.metadata.labels.contains_key(PROTECTED)
+    }
+}
+
+fn check_protection(checker: &mut Checker, endpoint: &HostEndpoint) {
+    let Some(value) = endpoint.metadata.labels.get(PROTECTED) else { return };
+    if value != "true" || endpoint.spec.interface_name != ANY_INTERFACE {
+        let reason = format!("must be \"true\", and needs the interfaceName '{ANY_INTERFACE}'");
+        checker.invalid(&format!("metadata.labels[{PROTECTED}]"), value.as_str(), reason);
     }
 }

@@ -4,6 +4,7 @@ use super::definition::{AGE, Cell, Column, NAME, always, wide};
 use crate::field_error::{Cause, quoted_list};
 use crate::object_meta::ObjectMeta;
 use crate::rule::Rule;
+use crate::rule::options::{LIMIT, REJECT};
 use crate::schema::{Shape, object, string_enum};
 use crate::validate::rule::{check_rules, refuse_unenforced};
 use crate::validate::{Checker, ONLY_IN_RULES, name};
@@ -138,6 +139,20 @@ impl PolicySpec {
         }
         if self.pre_dnat && self.types.contains(&PolicyType::Egress) {
             checker.forbidden("spec.types", "preDNAT policy cannot have 'Egress' type");
+        }
+        for direction in [PolicyType::Ingress, PolicyType::Egress] {
+            for (index, rule) in self.rules(direction).iter().enumerate() {
+                let at = |key| format!("{}[{index}].metadata.annotations[{key}]", direction.rules_path());
+                if self.do_not_track && rule.options().limit.is_some() {
+                    checker.forbidden(
+                        &at(LIMIT),
+                        "a limit counts connections, which a doNotTrack policy does not know",
+                    );
+                }
+                if (self.pre_dnat || self.do_not_track) && rule.options().rejects {
+                    checker.forbidden(&at(REJECT), "a preDNAT or doNotTrack policy can only drop packets");
+                }
+            }
         }
         if (self.pre_dnat || self.do_not_track) && !self.apply_on_forward {
             let reason = "applyOnForward must be true if either preDNAT or doNotTrack is true";

@@ -3,6 +3,9 @@
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
+use crate::PolicyType;
+use crate::block::BLOCK;
+use crate::expiry::Time;
 use crate::field_error::FieldErrors;
 use crate::kinds::policy_spec::PolicySpec;
 use crate::kinds::{self, Definition, for_each_kind, metadata};
@@ -151,6 +154,34 @@ impl AnyResource {
             AnyResource::StagedNetworkPolicy(policy) => Some(&policy.spec),
             _ => None,
         }
+    }
+
+    /// The rules of a policy or a profile, in both directions.
+    pub fn rules(&self) -> impl Iterator<Item = &crate::Rule> {
+        self.rules_for(PolicyType::Ingress).iter().chain(self.rules_for(PolicyType::Egress))
+    }
+
+    /// Those for one direction.
+    pub fn rules_for(&self, direction: PolicyType) -> &[crate::Rule] {
+        let lists = match self {
+            AnyResource::Profile(profile) => Some([&profile.spec.ingress, &profile.spec.egress]),
+            _ => self.policy().map(|policy| [&policy.ingress, &policy.egress]),
+        };
+        lists.map_or(&[], |[ingress, egress]| if direction == PolicyType::Ingress { ingress } else { egress })
+    }
+
+    /// The object, if it is a block.
+    pub fn block(&self) -> Option<&crate::GlobalNetworkSet> {
+        match self {
+            AnyResource::GlobalNetworkSet(set) if set.metadata.labels.contains_key(BLOCK) => Some(set),
+            _ => None,
+        }
+    }
+
+    /// The times at which the object or one of its rules ends.
+    pub fn expiries(&self) -> impl Iterator<Item = Time> {
+        let block = self.block().and_then(|block| Time::of(&block.metadata.annotations));
+        self.rules().filter_map(|rule| rule.options().expires).chain(block)
     }
 
     /// The key of the object.

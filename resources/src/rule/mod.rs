@@ -12,6 +12,7 @@ use crate::rule::protocol::Protocol;
 use crate::schema::{Shape, object, string_enum};
 
 pub mod cidr;
+pub mod options;
 pub mod overlap;
 pub mod port;
 pub mod protocol;
@@ -118,7 +119,9 @@ object! {
     /// The metadata of a rule.
     #[derive(Eq)]
     pub struct RuleMetadata {
-        /// Annotations. They become comments of the rule in the kernel.
+        /// Annotations. Three have an effect: appliance/reject: "true" makes a Deny rule answer with an ICMP error,
+        /// appliance/limit: 6/30s limits the new connections that an Allow rule accepts from each address, and
+        /// appliance/expires: 2027-03-01T18:00:00Z ends the rule.
         "annotations" => annotations: Labels,
     }
 }

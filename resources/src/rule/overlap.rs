@@ -48,9 +48,9 @@ impl<'a> Conditions<'a> {
         Conditions { rule, protocol: rule.protocol.map(|protocol| protocol.number()), version, ends }
     }
 
-    /// Whether a matching packet skips the rules that follow.
+    /// Whether a matching packet skips the rules that follow, also in the future.
     pub fn decides(&self) -> bool {
-        self.rule.action != Action::Log
+        self.rule.action != Action::Log && self.rule.options().expires.is_none()
     }
 
     /// Why the conditions exclude each other. `None` if a packet can match.

@@ -4,8 +4,11 @@ use ipnet::IpNet;
 use serde_json::json;
 
 use super::{Checker, ONLY_IN_RULES};
+use crate::expiry::{EXPIRES, Time};
 use crate::field_error::Cause;
+use crate::labels::Labels;
 use crate::rule::cidr::{parse_cidr, parse_net};
+use crate::rule::options::{LIMIT, Limit, REJECT};
 use crate::rule::port::Port;
 use crate::rule::protocol::Protocol;
 use crate::rule::{Action, EntityRule, Icmp, Rule};
@@ -75,7 +78,9 @@ fn check(checker: &mut Checker, path: &str, rule: &Rule) {
     check_families(checker, path, rule);
     check_http(checker, path, rule);
     if let Some(metadata) = &rule.metadata {
-        check_annotations(checker, &format!("{path}.metadata.annotations"), &metadata.annotations);
+        let path = format!("{path}.metadata.annotations");
+        check_annotations(checker, &path, &metadata.annotations);
+        check_options(checker, &path, rule.action, &metadata.annotations);
     }
 }
 
@@ -292,5 +297,19 @@ fn expressions(port: &Port) -> usize {
         Port::Range { min, max } if min == max => 0,
         Port::Range { .. } => 2,
         Port::Named(_) => 4,
+    }
+}
+
+/// Checks the annotations at `path` of a rule with this action.
+fn check_options(checker: &mut Checker, path: &str, action: Action, annotations: &Labels) {
+    for (key, value) in annotations {
+        checker.text(&format!("{path}[{key}]"), value, |value| match key.as_str() {
+            REJECT if action != Action::Deny => Err("needs the action Deny".to_owned()),
+            REJECT if !matches!(value, "true" | "false") => Err("must be \"true\" or \"false\"".to_owned()),
+            LIMIT if action != Action::Allow => Err("needs the action Allow".to_owned()),
+            LIMIT => value.parse::<Limit>().map(drop),
+            EXPIRES => value.parse::<Time>().map(drop),
+            _ => Ok(()),
+        });
     }
 }

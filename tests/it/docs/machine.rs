@@ -78,6 +78,7 @@ impl Machine {
              ssh() {{ dbclient -y -y \"$@\" 2>&1 | grep -v '^dbclient:\\|^$'; return $PIPESTATUS; }}
              echo 'It works!' >web/index.html
              python3 -m http.server --directory web --bind :: 80 >/dev/null 2>&1 &
+             until ss -Hltn sport 80 | grep -q .; do sleep 0.1; done
              cd home
              set +e",
             self.directory.path().display(),

@@ -21,6 +21,9 @@ const NOTES: &str = "
 - Priorities are lower than those of other firewalls, so this policy comes first. With `chainInsertMode: Append` in the
   [FelixConfiguration](felixconfiguration.md), it comes last: each priority is 10 higher.
 - A `HostEndpoint` with `interfaceName: \"*\"` applies to interfaces without an endpoint of their own.
+- The chain `blocks` comes just before `pre-dnat`, on every host that has [blocks](../allow-and-block.md#block-an-address).
+- `published` exists only on a [protected host](../allow-and-block.md#protect-a-host). It evaluates new connections to an address of the host
+  before NAT, instead of `input`.
 - `untracked-ingress` and `pre-dnat` also open the failsafe ports of hosts behind this one.
 - *Replies* of failsafe connections need a rule before connection tracking, because nothing else shows that they are replies.
 ";

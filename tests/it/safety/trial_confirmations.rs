@@ -1,9 +1,7 @@
 //! The conditions for the confirmation of a trial: a new login from another machine, and hosts that have tried the change.
 
-use std::process::Command;
-
 use appliance_resources::yaml;
-use appliance_tests::ctl::{CommandOutput, run};
+use appliance_tests::ctl::run;
 use appliance_tests::enforcement::OPEN;
 use appliance_tests::kubectl::{kubectl_at, kubectl_from};
 use appliance_tests::replicas::REPLICA_ONLY;
@@ -11,16 +9,6 @@ use appliance_tests::testbed::{BARE, Testbed, object};
 use appliance_tests::trials::{Hosts, TRIED};
 use appliance_tests::{packets, prerequisites};
 use serde_json::{Value, json};
-
-/// Runs `appliance ctl` in an SSH session that uses this connection.
-fn in_session(hosts: &Hosts, at: usize, session: &std::net::TcpStream, arguments: &[&str]) -> CommandOutput {
-    let (client, server) =
-        (session.local_addr().expect("an address"), session.peer_addr().expect("an address"));
-    let variable = format!("{} {} {} {}", client.ip(), client.port(), server.ip(), server.port());
-    let mut command = Command::new(prerequisites::appliance());
-    command.arg("ctl").arg("--socket").arg(hosts.cluster.nodes[at].socket()).args(arguments);
-    run(command.env("SSH_CONNECTION", variable), "")
-}
 
 #[test]
 fn only_a_host_that_is_lost_during_the_trial_blocks_the_confirmation() {
@@ -94,14 +82,14 @@ fn old_connection_confirms() {
     let _ = hosts.start(0, "1h");
     assert!(packets::carries_data(&mut old), "open connections continue");
     for command in [&["trial", "confirm"][..], &["trial", "confirm", "--at-console"]] {
-        let refused = in_session(&hosts, 0, &old, command).failure();
+        let refused = hosts.cluster.nodes[0].ctl_in_session(&old, command).failure();
         assert!(refused.starts_with("This connection is older than the change. Log in again."), "{refused}");
     }
     let to_itself =
         packets::open(&hosts.cluster.hosts[0].namespace, hosts.addresses[0], OPEN).expect("a session");
-    let refused = in_session(&hosts, 0, &to_itself, &["trial", "confirm"]).failure();
+    let refused = hosts.cluster.nodes[0].ctl_in_session(&to_itself, &["trial", "confirm"]).failure();
     assert!(refused.contains("comes from the host itself"), "{refused}");
-    let kept = in_session(&hosts, 0, &log_in(), &["trial", "confirm"]).success();
+    let kept = hosts.cluster.nodes[0].ctl_in_session(&log_in(), &["trial", "confirm"]).success();
     assert!(kept.starts_with("Kept as revision "), "{kept}");
     hosts.wait_open([false; 3]);
 }

@@ -11,9 +11,9 @@ use appliance_dataplane::connections::{CONNECTIONS_MAX, Connection, Connections}
 use appliance_dataplane::interfaces::Monitor;
 use appliance_registry::parallel::MayContinue;
 use appliance_resources::rule::verdict::Verdict;
+use appliance_sockets::connections::established;
 
 use super::messages::{Example, Found, Purpose, Search};
-use crate::trials::tcp_connections;
 
 /// Maximum number of examples in the answer of a node.
 const EXAMPLES_MAX: usize = 10;
@@ -30,7 +30,7 @@ pub(crate) fn search(
         listed.iter().map(|(name, interface)| (name.clone(), interface.addresses.iter().copied().collect()));
     let evaluator = policy.evaluator_for(Host { interfaces: interfaces.collect(), ..host });
     let mut kernel = Connections::open(listed)?;
-    let sockets = tcp_connections::established()?.into_iter().map(|socket| (socket.local, socket.remote));
+    let sockets = established()?.into_iter().map(|socket| (socket.local, socket.remote));
     let connections = kernel.list(sockets.collect())?;
     let mut found = Found::default();
     if connections.len() >= CONNECTIONS_MAX {

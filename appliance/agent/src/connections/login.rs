@@ -9,10 +9,10 @@ use appliance_dataplane::interfaces::Interfaces;
 use appliance_resources::packet::{Message, Packet, Path, TCP};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{NodeReportStatus, is_visible_to_others};
+use appliance_sockets::connections::TcpConnection;
 use serde::Serialize;
 
 use super::local::protected_interfaces;
-use crate::trials::tcp_connections::TcpConnection;
 
 /// Any port of a client.
 const CLIENT_PORT: u16 = 40_000;

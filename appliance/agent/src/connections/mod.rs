@@ -5,6 +5,7 @@
 //! [`local`] waits for the policy, and [`denied`] evaluates the connections of the kernel.
 
 pub mod after_repair;
+pub mod blocked;
 pub(crate) mod denied;
 pub mod local;
 pub mod login;

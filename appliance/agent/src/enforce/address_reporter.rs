@@ -81,7 +81,11 @@ async fn follow(
                 tracing::debug!("cannot report the addresses of this host, will try again: {error}");
             }
         }
-        tokio::time::sleep(WRITE_PAUSE).await;
+        // Other hosts may have rules for the first endpoint already, and deny its connections until they know its addresses.
+        tokio::select! {
+            () = tokio::time::sleep(WRITE_PAUSE) => {}
+            () = other_interfaces(&mut enforced, &protected), if protected.is_empty() => {}
+        }
     }
 }
 

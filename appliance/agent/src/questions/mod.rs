@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, watch};
 use crate::connections::local::LocalConnections;
 use crate::connections::messages::Search;
 use crate::live_trace::local::{LocalTracer, TraceRequest};
+use crate::services;
 use crate::trials::in_force;
 
 /// A question to every node.
@@ -25,6 +26,8 @@ pub enum Question {
     LiveTrace(TraceRequest),
     /// Does the node enforce the trial that this revision created? If not, the answer is the reason.
     Trial(u64),
+    /// What listens on the host?
+    Services(services::Request),
 }
 
 impl Question {
@@ -50,6 +53,13 @@ pub async fn run(
                 let why = in_force::why_not_tried(&report.borrow(), created);
                 answer(serde_json::to_vec(&why).unwrap_or_default());
             }
+            Ok(Question::Services(request)) if request.nodes.contains(&connections.node_name) => {
+                let reply = services::Reply::new(report.borrow().clone(), request.ssh);
+                tokio::spawn(async move {
+                    reply.await.map(|reply| answer(serde_json::to_vec(&reply).unwrap_or_default()))
+                });
+            }
+            Ok(Question::Services(_)) => {}
             Err(error) => tracing::debug!("this version does not know a question: {error}"),
         }
     }

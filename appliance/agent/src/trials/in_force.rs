@@ -6,10 +6,9 @@ use std::time::Instant;
 
 use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::{EnforcementState, NodeReportStatus, TrialReport, TrialState};
+use appliance_sockets::connections::{TcpConnection, established};
 use appliance_storage::Revision;
 use tokio::sync::watch;
-
-use super::tcp_connections::{self, TcpConnection};
 
 /// The trial that this host enforces.
 #[derive(Clone, Debug, PartialEq)]
@@ -76,7 +75,7 @@ impl TrialInForce {
     }
 
     fn now(trial: &TrialReport) -> TrialInForce {
-        let connections = tcp_connections::established();
+        let connections = established();
         let connections =
             connections.inspect_err(|error| tracing::warn!("cannot list TCP connections: {error}"));
         let (name, revision) = (trial.name.clone(), trial.revision.unwrap_or_default());
@@ -85,7 +84,7 @@ impl TrialInForce {
 
     /// Counts the connections that are newer than the trial, except those inside of the host and those of the cluster.
     fn new_connections(&self, cluster: &AlwaysOpen) -> Option<u64> {
-        let now = tcp_connections::established().ok()?;
+        let now = established().ok()?;
         let new = now.difference(self.connections.as_ref()?).filter(|connection| {
             !connection.is_internal()
                 && !cluster.inbound.contains(&connection.local.port())

@@ -4,4 +4,3 @@
 //! does it. [`in_force`] knows since when this host enforces the trial, because older [`tcp_connections`] cannot confirm it.
 
 pub mod in_force;
-pub mod tcp_connections;

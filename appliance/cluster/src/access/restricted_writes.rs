@@ -7,14 +7,12 @@ use appliance_resources::{AnyResource, Disarm, Kind, Node, NodeSpec, ObjectMeta,
 use appliance_storage::{Author, Command, Compare, Edit, Key, Op, Reader, RequestId};
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::address::{ADVERTISE_ADDRESSES_MAX, parse_member_address};
 use crate::records::author::{self, Provenance};
 use crate::records::record_store::{self, Versioned};
 use crate::records::reported_addresses::{self, AddressRecord};
-use crate::records::{self, MemberId, MemberRecord, NatRecord};
+use crate::records::{self, MemberId, MemberRecord, NatRecord, new_metadata};
 
 /// Conditions of one write.
 const COMPARES_MAX: usize = 4;
@@ -133,14 +131,6 @@ pub(crate) fn check_report(record: &MemberRecord) -> Result<(), String> {
     if is_valid { Ok(()) } else { Err("its record has an invalid address or text".to_owned()) }
 }
 
-fn new_metadata(name: &str) -> ObjectMeta {
-    ObjectMeta {
-        uid: Some(uuid::Uuid::new_v4().to_string()),
-        creation_timestamp: records::whole_seconds(OffsetDateTime::now_utc()).format(&Rfc3339).ok(),
-        ..ObjectMeta::named(name)
-    }
-}
-
 fn put_object(key: Key, object: AnyResource) -> Result<Op, Refusal> {
     object.validate().map_err(|_| format!("its {} is invalid", object.kind()))?;
     Ok(record_store::put(key, &object)?)
@@ -154,6 +144,7 @@ fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, Refusal> {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
+    use time::OffsetDateTime;
 
     use super::*;
     use crate::testing::TestMember;

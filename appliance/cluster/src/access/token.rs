@@ -257,6 +257,7 @@ mod tests {
         TokenRecord {
             restricted: false,
             node_name: None,
+            labels: Default::default(),
             origin: None,
             ca: String::new(),
             id: token.id.clone(),

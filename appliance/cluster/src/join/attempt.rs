@@ -12,6 +12,7 @@ use crate::access::role::Role;
 use crate::access::token::{JoinToken, TokenRefusal};
 use crate::clock;
 use crate::data_dir::node_identity;
+use crate::join::protection::Protection;
 use crate::join::protocol::JoinRequest;
 use crate::join::refusal::JoinRefusal;
 use crate::join::reserved_names;
@@ -185,6 +186,12 @@ impl JoinAttempt<'_> {
             ..candidate.clone()
         };
         add.action.push_str(&format!(" with token {}", token.value.id));
+        if !token.value.labels.is_empty() {
+            let protection =
+                Protection::new(self.records, candidate, &token.value.labels, &self.request.ssh_ports)?;
+            add.compare.extend(protection.compare);
+            add.then.extend(protection.then);
+        }
         add.compare.push(token.unchanged());
         add.then.push(record_store::put(token.key.clone(), &count_use(token.value, name))?);
         add.then.push(record_store::put(records::member_key(candidate.id), &record)?);
@@ -353,6 +360,7 @@ mod tests {
         let token = TokenRecord {
             restricted: false,
             node_name: None,
+            labels: Default::default(),
             ca: String::new(),
             origin: None,
             id: "t".to_owned(),

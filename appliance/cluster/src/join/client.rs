@@ -3,6 +3,7 @@
 //! The id and the key of the new member are written to `join.json` before the first request, so an interrupted join
 //! continues as the same member. The identity is written last: with it, the data directory belongs to a member.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,6 +15,7 @@ use rustls::ClientConfig;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tokio::task::spawn_blocking;
 
 use crate::access::token::{JoinToken, NotAToken, TokenText};
 use crate::address::JoinTarget;
@@ -214,7 +216,9 @@ impl JoiningNode<'_> {
         token: Option<&str>,
     ) -> Result<Answer, JoinError> {
         let admin_key = rcgen::KeyPair::generate()?.serialize_pem();
+        let ssh_ports = if token.is_some() { spawn_blocking(host::ssh_ports).await.ok() } else { None };
         let request = JoinRequest {
+            ssh_ports: ssh_ports.unwrap_or_default(),
             token: token.map(str::to_owned),
             csr: certificate_request(&join.key)?,
             admin_csr: Some(certificate_request(&admin_key)?),
@@ -400,6 +404,7 @@ fn new_request(member: MemberId, name: &str) -> JoinRequest {
         replaces: None,
         replica_only: false,
         has_moved: false,
+        ssh_ports: BTreeSet::new(),
         belongs_to: None,
     }
 }

@@ -8,6 +8,7 @@
 pub(crate) mod attempt;
 pub mod client;
 pub mod pinned_ca;
+mod protection;
 pub mod protocol;
 pub(crate) mod reachability;
 pub mod refusal;

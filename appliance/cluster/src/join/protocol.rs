@@ -3,6 +3,8 @@
 //! Unauthenticated clients can send a request. Unknown fields are ignored. The protocol version is read first, so
 //! that a request of a newer version is refused because of its version, and not because of its fields.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
@@ -55,6 +57,9 @@ pub struct JoinRequest {
     /// The data of the replaced member was first used on other hardware, so it may be a copy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_moved: bool,
+    /// The ports of the host's SSH server. They stay open if the token has labels.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub ssh_ports: BTreeSet<u16>,
     /// Set by a node that does not join, because its data belongs to this other cluster. The member logs it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) belongs_to: Option<String>,

@@ -1,6 +1,6 @@
 //! Node names that have rights before a host has joined with them. A restricted host must not choose such a name by itself.
 
-use appliance_resources::{Kind, ResourceKey};
+use appliance_resources::{Kind, ResourceKey, protection};
 use appliance_storage::Key;
 use serde_json::Value;
 
@@ -27,6 +27,11 @@ pub(crate) fn find(records: &RecordStore, name: &str) -> Result<Option<String>, 
     )?;
     if endpoints.iter().any(|endpoint| names_node(&endpoint.value)) {
         return Ok(Some("endpoints".to_owned()));
+    }
+    let selector = protection::selector(name);
+    let (_, policies) = reader.list(&Key::from(ResourceKey::prefix(Kind::GlobalNetworkPolicy, None)))?;
+    if policies.iter().any(|policy| String::from_utf8_lossy(&policy.value).contains(&selector)) {
+        return Ok(Some("rules".to_owned()));
     }
     let settings = ResourceKey::global(Kind::FelixConfiguration, format!("node.{name}"));
     if reader.get(&Key::from(settings.path()))?.is_some() {

@@ -9,6 +9,7 @@
 //! level, are refused by the transport ([`oldest_protocol`]), and receive no new policy.
 
 use appliance_consensus::transport;
+use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::{AnyResource, Kind};
 use appliance_storage::{Fatal, Key, Reader};
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,7 @@ use crate::records::{self, MEMBERS, MemberRecord, Other};
 
 /// The level that this version supports. Increase it, and add an entry to [`FEATURES`], when older versions must not
 /// ignore something new, such as a field below `spec`.
-const SUPPORTED: u32 = 8;
+const SUPPORTED: u32 = 9;
 
 /// From this level on, many objects can be written in one revision.
 pub const BULK_WRITES: u32 = 3;
@@ -35,6 +36,9 @@ pub const LARGE_VALUES: u32 = 7;
 
 /// From this level on, hosts can be restricted, client certificates can be revoked, and each CA has its own seal key.
 pub const RESTRICTIONS: u32 = 8;
+
+/// From this level on, there are protected hosts, blocks, and rules with options.
+pub const PROTECTION: u32 = 9;
 
 /// What members below a level cannot enforce completely. The last entry is for tests.
 const FEATURES: &[Feature] = &[
@@ -70,6 +74,17 @@ const FEATURES: &[Feature] = &[
         level: RESTRICTIONS,
         name: "a ClusterAccess",
         used_by: |object| object.kind() == Kind::ClusterAccess,
+    },
+    Feature {
+        level: PROTECTION,
+        name: "a protected host",
+        used_by: |object| matches!(object, AnyResource::HostEndpoint(endpoint) if endpoint.is_protected()),
+    },
+    Feature { level: PROTECTION, name: "a block", used_by: |object| object.block().is_some() },
+    Feature {
+        level: PROTECTION,
+        name: "a rule that rejects, has a limit or expires",
+        used_by: |object| object.rules().any(|rule| rule.options() != RuleOptions::default()),
     },
     Feature { level: SUPPORTED + 1, name: "an annotation for tests", used_by: faults::uses_newer_feature },
 ];

@@ -17,10 +17,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
 use appliance_resources::nat::NatRule;
+use appliance_resources::{Labels, ObjectMeta};
 use appliance_storage::Key;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 /// The prefix of all records.
 pub(crate) const PREFIX: &str = "/appliance/v1/";
@@ -421,6 +423,9 @@ pub struct TokenRecord {
     /// The only node name that can join with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_name: Option<String>,
+    /// The labels of the hosts that join with it. If there are any, the hosts are protected.
+    #[serde(default, skip_serializing_if = "Labels::is_empty")]
+    pub labels: Labels,
     /// The member whose socket or `admin.kubeconfig` created it, directly or through other credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<MemberId>,
@@ -554,6 +559,15 @@ pub fn id_of(key: &Key) -> Option<&str> {
 /// Records have times without fractions of a second.
 pub fn whole_seconds(time: OffsetDateTime) -> OffsetDateTime {
     time.replace_nanosecond(0).unwrap_or(time)
+}
+
+/// The metadata of an object that a member writes without the registry.
+pub(crate) fn new_metadata(name: &str) -> ObjectMeta {
+    ObjectMeta {
+        uid: Some(uuid::Uuid::new_v4().to_string()),
+        creation_timestamp: whole_seconds(OffsetDateTime::now_utc()).format(&Rfc3339).ok(),
+        ..ObjectMeta::named(name)
+    }
 }
 
 #[cfg(test)]

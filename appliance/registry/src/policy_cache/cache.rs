@@ -10,7 +10,7 @@ use appliance_storage::{Key, Reader};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 
-use super::prepared::Prepared;
+use super::prepared::{Prepared, now};
 use crate::error::ApiError;
 
 /// After this time without a request, the memory is released: about 10 MB for 1,000 policies. A policy with tests stays,
@@ -43,7 +43,11 @@ impl PolicyCache {
         reader: &Reader,
     ) -> Result<Arc<Prepared>, ApiError> {
         let prepared = match kept.as_ref().map(|kept| kept.prepared.clone()) {
-            Some(prepared) if prepared.revision == reader.revision() => prepared,
+            Some(prepared)
+                if prepared.revision == reader.revision() && prepared.tracer.is_at(now(reader)) =>
+            {
+                prepared
+            }
             earlier => {
                 let reader = reader.clone();
                 let read = tokio::task::spawn_blocking(move || {

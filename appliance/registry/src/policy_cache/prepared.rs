@@ -5,12 +5,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::tracer::{KINDS, Member, Tracer};
+use appliance_cluster::clock;
 use appliance_cluster::records::{
     self, ADDRESSES, MEMBERS, MemberRecord, NAT, NatRecord, reported_addresses,
 };
 use appliance_resources::always_open::AlwaysOpen;
+use appliance_resources::expiry::Time;
 use appliance_resources::{Kind, ReportedAddresses, ResourceKey};
 use appliance_storage::{Fatal, Key, Reader, Record, Revision};
+use time::OffsetDateTime;
 
 use crate::parallel::in_parts;
 use crate::stored;
@@ -40,11 +43,11 @@ impl Prepared {
     pub fn read(reader: &Reader, earlier: &Prepared) -> Result<Prepared, Fatal> {
         let (revision, records) =
             reader.list_again(&prefixes(), |key| earlier.records.get(&object_key(key)?))?;
-        Ok(Prepared::new(revision, records, earlier))
+        Ok(Prepared::new(revision, records, earlier, now(reader)))
     }
 
     /// Prepares the records of a revision. It ignores those that have no effect on packets.
-    pub fn new(revision: Revision, all: Vec<Record>, earlier: &Prepared) -> Prepared {
+    pub fn new(revision: Revision, all: Vec<Record>, earlier: &Prepared, now: Time) -> Prepared {
         let (mut hosts, mut records) = (Vec::new(), Records::new());
         for record in all {
             if let Some(key) = object_key(&record.key) {
@@ -65,6 +68,7 @@ impl Prepared {
         } else {
             earlier.tracer.clone()
         };
+        let tracer = tracer.at(now).map_or(tracer, Arc::new);
         Prepared { revision, tracer, records, hosts, last_change: Mutex::default() }
     }
 
@@ -93,6 +97,11 @@ impl Prepared {
         let last = self.last_change.lock().unwrap_or_else(PoisonError::into_inner);
         last.as_ref().filter(|(tried, _)| tried == changes).map(|(_, tracer)| tracer.clone())
     }
+}
+
+/// The time for rules and blocks that expire.
+pub fn now(reader: &Reader) -> Time {
+    clock::for_expiry(reader, OffsetDateTime::now_utc()).into()
 }
 
 /// The kinds that decide about packets, and the tests.
@@ -199,7 +208,7 @@ mod tests {
                 object(Kind::GlobalNetworkPolicy, &to_endpoints),
                 record(reported_addresses::key("n1"), &json!({"interfaces": {"eth0": [address]}})),
             ];
-            prepared = Prepared::new(Revision::FIRST, records, &prepared);
+            prepared = Prepared::new(Revision::FIRST, records, &prepared, Time(0));
             let answer = prepared
                 .tracer
                 .answer(&Question::new("192.0.2.1", &format!("{address}:80")).unwrap())

@@ -1,7 +1,9 @@
 //! Settings that lock the administrator out or open hosts, and objects that apply to no host.
 
 use appliance_resources::kinds::felix_configuration::{DEFAULT_NAME, NODE_PREFIX};
-use appliance_resources::{FelixConfiguration, FelixConfigurationSpec, Kind, ProtocolName, parse_net};
+use appliance_resources::{
+    FelixConfiguration, FelixConfigurationSpec, Kind, ProtocolName, parse_net, protection,
+};
 
 use super::Written;
 use super::objects::Objects;
@@ -19,7 +21,7 @@ pub struct SshPorts<'a> {
 pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, own: &SshPorts<'_>) -> Vec<String> {
     let mut warnings = Vec::new();
     for key in written.of_kind(Kind::FelixConfiguration) {
-        let Some(FelixConfiguration { spec, .. }) = objects.get(key) else { continue };
+        let Some(FelixConfiguration { spec, metadata }) = objects.get(key) else { continue };
         let has_selector = spec.node_selector.as_deref().is_some_and(|selector| !selector.trim().is_empty());
         if key.name != DEFAULT_NAME && !key.name.starts_with(NODE_PREFIX) && !has_selector {
             warnings.push(format!(
@@ -30,7 +32,13 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, own: &SshPorts
         let host = key.name.strip_prefix(NODE_PREFIX).filter(|name| !objects.has_host(name));
         warnings.extend(host.map(|name| format!("{key} applies to no host: there is no host {name}")));
         let is_other_host = key.name.strip_prefix(NODE_PREFIX).is_some_and(|name| name != own.node);
-        let ssh_ports = if is_other_host || own.ports.is_empty() { &[SSH] } else { own.ports.as_slice() };
+        let is_known = !is_other_host && !own.ports.is_empty();
+        let ssh_ports = match spec.failsafe_inbound_host_ports.as_deref() {
+            _ if is_known => own.ports.clone(),
+            // The host itself has named its port.
+            Some([first, ..]) if metadata.annotations.contains_key(protection::ADDED) => vec![first.port],
+            _ => vec![SSH],
+        };
         // One open port is enough for a login.
         let problems: Option<Vec<String>> = ssh_ports.iter().map(|port| ssh(&spec, *port)).collect();
         warnings.extend(problems.into_iter().flatten().map(|problem| {

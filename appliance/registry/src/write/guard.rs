@@ -6,7 +6,6 @@
 //! and is tested again. A write without tests has the condition too, because this member may not know the first test yet.
 
 use std::borrow::Cow;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +19,7 @@ use tokio::time::timeout;
 
 use super::plan::{Plan, Purpose};
 use super::test_check::{TestCheck, refusal};
-use super::trial_expiry;
+use super::{ClientAddresses, own_blocks, trial_expiry};
 use crate::cluster_access;
 use crate::error::{ApiError, unavailable};
 use crate::open_trial::{self, OpenTrial};
@@ -42,7 +41,7 @@ pub(super) struct Guard<'a> {
     registry: &'a Registry,
     author: &'a Author,
     client: Option<&'a TestCheck>,
-    outsider: Option<IpAddr>,
+    addresses: &'a ClientAddresses,
     dry_run: bool,
     /// The revision of [`TEST_GUARD`] before the plan.
     before: Revision,
@@ -59,7 +58,7 @@ impl<'a> Guard<'a> {
         registry: &'a Registry,
         author: &'a Author,
         client: Option<&'a TestCheck>,
-        outsider: Option<IpAddr>,
+        addresses: &'a ClientAddresses,
         dry_run: bool,
     ) -> Guard<'a> {
         let (before, broken) = (Revision::ZERO, Arc::default());
@@ -67,7 +66,7 @@ impl<'a> Guard<'a> {
             registry,
             author,
             client,
-            outsider,
+            addresses,
             dry_run,
             before,
             is_tested: false,
@@ -107,7 +106,8 @@ impl<'a> Guard<'a> {
             _ if plan.steps.is_empty() => (&plan.ops).into(),
             _ => plan.all_ops().cloned().collect(),
         };
-        self.outsider.map_or(Ok(()), |address| cluster_access::check_write(&ops, address))?;
+        self.addresses.outsider.map_or(Ok(()), |address| cluster_access::check_write(&ops, address))?;
+        own_blocks::check(self.registry.reader(), &ops, &self.addresses.own)?;
         self.registry.set_budget.check_write(self.registry.reader(), &ops).await?;
         let Some(object) = first_object(ops.iter()) else { return Ok(()) };
         self.is_tested = true;

@@ -17,10 +17,13 @@ pub(crate) mod change_cause;
 pub mod commit;
 pub mod deletion;
 pub mod dependents;
+pub mod expiry;
 pub mod finalizers;
 pub(crate) mod guard;
+mod host_labels;
 pub mod incoming;
 pub(crate) mod object;
+mod own_blocks;
 pub mod plan;
 pub(crate) mod proposal;
 pub mod test_check;
@@ -52,8 +55,16 @@ pub struct Write<'a> {
     author: Author,
     /// `None` for the node itself, whose writes need neither the tests nor a trial.
     client: Option<&'a TestCheck>,
+    addresses: ClientAddresses,
+}
+
+/// Where a client is, so that its write does not cut it off.
+#[derive(Default)]
+pub struct ClientAddresses {
     /// The address of a client that is on no member, so that a ClusterAccess applies to it.
-    outsider: Option<IpAddr>,
+    pub outsider: Option<IpAddr>,
+    /// The addresses of the request and of the user's SSH session.
+    pub own: Vec<IpAddr>,
 }
 
 /// The result of a write.
@@ -94,13 +105,13 @@ impl<'a> Write<'a> {
         registry: &'a Registry,
         author: Author,
         tests: &'a TestCheck,
-        outsider: Option<IpAddr>,
+        addresses: ClientAddresses,
     ) -> Write<'a> {
-        Write { registry, author, client: Some(tests), outsider }
+        Write { registry, author, client: Some(tests), addresses }
     }
 
     pub fn by_node(registry: &'a Registry, author: Author) -> Write<'a> {
-        Write { registry, author, client: None, outsider: None }
+        Write { registry, author, client: None, addresses: ClientAddresses::default() }
     }
 
     /// Plans, guards and commits, until the change is made or refused. `object` is `None` for a transaction.
@@ -136,7 +147,7 @@ impl<'a> Write<'a> {
         mut plan: impl FnMut() -> Result<(Plan, T), Refused>,
     ) -> Result<Option<Outcome<T>>, Refused> {
         let reader = self.registry.reader();
-        let mut guard = Guard::new(self.registry, &self.author, self.client, self.outsider, dry_run);
+        let mut guard = Guard::new(self.registry, &self.author, self.client, &self.addresses, dry_run);
         let (mut is_fresh, mut conflicts) = (dry_run, 0);
         if is_fresh {
             self.registry.wait_until_fresh(Freshness::Latest).await?;

@@ -91,6 +91,7 @@ impl Plan {
         let value = encode(next)?;
         check_object_size(next, value.len())?;
         self.ops.push(Op::Put { key: Key::from(next.key().path()), value: value.clone() });
+        self.follow_labels(reader, next, stored)?;
         Ok(value)
     }
 

@@ -7,10 +7,11 @@ use appliance_cluster::address::parse_node_name;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::members::raise_feature_level::why_missing;
 use appliance_cluster::peers::own_addresses::reachable_host;
-use appliance_cluster::records::feature_level::RESTRICTIONS;
+use appliance_cluster::records::feature_level::{PROTECTION, RESTRICTIONS};
 use appliance_cluster::records::{self, Other, TokenRecord, whole_seconds};
 use appliance_protocol::credentials::{IssuedToken, TokenInfo, TokenRequest};
 use appliance_registry::error::ApiError;
+use appliance_resources::protection::check_label;
 use appliance_resources::{Reason, Status};
 use bytes::Bytes;
 use http::StatusCode;
@@ -30,13 +31,26 @@ const TOKENS_MAX: usize = 1_000;
 
 const DESCRIPTION_BYTES_MAX: usize = 256;
 
+/// Upper limit for the labels of a token.
+const LABELS_MAX: usize = 64;
+
 /// The only role that a token can have.
 const ROLE: &str = "node";
 
 /// A token without its hash.
 pub(crate) fn info(token: TokenRecord) -> TokenInfo {
-    let TokenRecord { id, role, uses_left, used_by, created_by, description, restricted, node_name, .. } =
-        token;
+    let TokenRecord {
+        id,
+        role,
+        uses_left,
+        used_by,
+        created_by,
+        description,
+        restricted,
+        node_name,
+        labels,
+        ..
+    } = token;
     let (created, expires) = (rfc3339(token.created), rfc3339(token.expires));
     TokenInfo {
         id,
@@ -49,6 +63,7 @@ pub(crate) fn info(token: TokenRecord) -> TokenInfo {
         description,
         restricted,
         node_name,
+        labels,
     }
 }
 
@@ -60,6 +75,11 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     if (request.restricted || request.node_name.is_some())
         && let Some(why) =
             why_missing(cluster, RESTRICTIONS, "a token that is restricted or has a node name").await?
+    {
+        return Err(conflict(why));
+    }
+    if !request.labels.is_empty()
+        && let Some(why) = why_missing(cluster, PROTECTION, "a token with labels").await?
     {
         return Err(conflict(why));
     }
@@ -88,6 +108,7 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         description: request.description,
         restricted: request.restricted,
         node_name: request.node_name,
+        labels: request.labels,
         ca: issuer,
         origin: call.caller.provenance.origin,
         other: Other::new(),
@@ -95,6 +116,7 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let mut action =
         format!("created {}token {}", if record.restricted { "restricted " } else { "" }, record.id);
     action.extend(record.node_name.iter().map(|name| format!(" for {name}")));
+    action.extend(record.labels.iter().map(|(key, value)| format!(", {key}={value}")));
     create_record(api, call, records::token_key(&token.id), &record, &action, Vec::new()).await?;
     let name = record.node_name.iter().map(|name| format!(" --node-name {name}")).collect::<String>();
     let join = format!("appliance run --join {address}{name} --token {token}");
@@ -110,7 +132,15 @@ pub(crate) async fn create(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
 
 fn check(request: &TokenRequest) -> Result<(), ApiError> {
     let invalid = |message: String| Err(Status::bad_request(message).into());
+    request
+        .labels
+        .iter()
+        .try_for_each(|(key, value)| check_label(key, value))
+        .or_else(|why| invalid(format!("labels: {why}")))?;
     match request {
+        TokenRequest { labels, .. } if labels.len() > LABELS_MAX => {
+            invalid(format!("labels: there are more than {LABELS_MAX}"))
+        }
         TokenRequest { role: Some(role), .. } if role != ROLE => {
             invalid(format!("role: {role:?} is not supported; use {ROLE:?}"))
         }

@@ -43,7 +43,7 @@ fn actions() -> Vec<(&'static str, Vec<String>)> {
         ("read objects and history", [of_kinds("GET", "", &|kind| kind != Kind::NodeReport), all("GET /api/v1/nodes")].concat()),
         (
             "run `trace`, `test` and `diff --impact`",
-            all("POST /apis/appliance/v1/traces; POST /apis/appliance/v1/testruns; POST /apis/appliance/v1/impacts"),
+            all("POST /apis/appliance/v1/traces; POST /apis/appliance/v1/testruns; POST /apis/appliance/v1/impacts; POST /apis/appliance/v1/exposures"),
         ),
         ("ask all hosts to answer a ping", all("POST /cluster/ping")),
         ("pass other questions to hosts", all("POST /cluster/questions")),

@@ -129,7 +129,13 @@ pub(crate) fn resources(group: &str) -> Answer {
 /// The kinds that can only be created, with their plurals. `kubectl create` finds them here.
 fn queries(group: &str) -> &'static [(&'static str, &'static str)] {
     if group == "appliance" {
-        &[("Trace", "traces"), ("TestRun", "testruns"), ("Impact", "impacts"), ("Sever", "severs")]
+        &[
+            ("Trace", "traces"),
+            ("TestRun", "testruns"),
+            ("Impact", "impacts"),
+            ("Sever", "severs"),
+            ("Exposure", "exposures"),
+        ]
     } else {
         &[]
     }

@@ -1,7 +1,8 @@
-//! What the kinds have in common that can only be created: `Trace`, `TestRun`, `Impact` and `Sever`.
+//! What the kinds have in common that can only be created: `Trace`, `TestRun`, `Impact`, `Exposure` and `Sever`.
 //!
 //! Nothing is stored. The answer is the same object with a `status`, as for a SelfSubjectAccessReview.
 
+pub(crate) mod exposure;
 pub(crate) mod impact;
 pub(crate) mod test_run;
 pub(crate) mod trace;

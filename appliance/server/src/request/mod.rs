@@ -137,6 +137,8 @@ pub(crate) enum Target {
     TestRun,
     /// `/apis/appliance/v1/impacts`
     Impact,
+    /// `/apis/appliance/v1/exposures`
+    Exposure,
     /// `/apis/appliance/v1/severs`
     Sever,
     /// `/cluster/…`
@@ -150,7 +152,7 @@ pub(crate) enum Target {
 pub(crate) const GROUPS: [&str; 2] = ["projectcalico.org", "appliance"];
 
 /// Paths without a kind, and the method that each accepts.
-static FIXED: [(&str, Target, Method); 19] = [
+static FIXED: [(&str, Target, Method); 20] = [
     ("/healthz", Target::Probe(Probe::Healthz), Method::GET),
     ("/livez", Target::Probe(Probe::Livez), Method::GET),
     ("/readyz", Target::Probe(Probe::Readyz), Method::GET),
@@ -168,6 +170,7 @@ static FIXED: [(&str, Target, Method); 19] = [
     ("/apis/appliance/v1/traces", Target::Trace, Method::POST),
     ("/apis/appliance/v1/testruns", Target::TestRun, Method::POST),
     ("/apis/appliance/v1/impacts", Target::Impact, Method::POST),
+    ("/apis/appliance/v1/exposures", Target::Exposure, Method::POST),
     ("/apis/appliance/v1/severs", Target::Sever, Method::POST),
     // `kubectl auth whoami` 1.27 uses the beta version.
     (

@@ -58,7 +58,7 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     env.console.out(&format!("{name} is a member of cluster {cluster}, with {others} more.\n"));
     let report = client.get(&object_path(&ResourceKey::global(Kind::NodeReport, name))).await;
     if report.is_ok_and(|report| Report::read(&report).is_unprotected()) {
-        env.console.out("No HostEndpoint applies to it, so it accepts all traffic.\n");
+        env.console.out("No HostEndpoint applies to it, so it accepts all traffic. To protect it: appliance ctl protect\n");
     }
     Ok(ExitStatus::Success)
 }

@@ -41,6 +41,7 @@ pub(crate) async fn run(verb: Token, env: &mut Environment) -> Result<ExitStatus
 /// The last columns appear only if they are needed, because scripts read this table.
 fn table(tokens: Vec<TokenInfo>, wide: bool) -> String {
     let has_limits = wide || tokens.iter().any(|token| token.restricted || token.node_name.is_some());
+    let has_labels = tokens.iter().any(|token| !token.labels.is_empty());
     let row = |token: TokenInfo| {
         let uses = token.uses_left.map_or_else(|| "any".to_string(), |uses| uses.to_string());
         let mut row =
@@ -51,12 +52,16 @@ fn table(tokens: Vec<TokenInfo>, wide: bool) -> String {
                 token.node_name.unwrap_or_default(),
             ]);
         }
+        row.extend(has_labels.then(|| {
+            token.labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
+        }));
         row
     };
     let mut headings = vec!["ID", "EXPIRES", "USES LEFT", "USED BY", "CREATED BY", "DESCRIPTION"];
     if has_limits {
         headings.extend(["RESTRICTED", "NODE"]);
     }
+    headings.extend(has_labels.then_some("LABELS"));
     Table::new(&headings, tokens.into_iter().map(row).collect()).render()
 }
 
@@ -68,6 +73,7 @@ async fn create(args: &TokenCreate, env: &mut Environment) -> Result<ExitStatus,
         description: args.description.clone().unwrap_or_default(),
         restricted: args.restricted,
         node_name: args.node_name.clone(),
+        labels: args.labels.iter().cloned().collect(),
     };
     let answer = post(&env.client()?, path::TOKENS, &wanted).await?;
     let IssuedToken { info, join, .. } = decode(&answer)?;

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 
 /// A set of addresses of both families.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct AddressSet {
+pub struct AddressSet {
     ipv4: Ranges<u32>,
     ipv6: Ranges<u128>,
 }
@@ -60,7 +60,8 @@ impl AddressSet {
         }
     }
 
-    pub(super) fn contains(&self, address: IpAddr) -> bool {
+    /// Whether the address is in one of the networks.
+    pub fn contains(&self, address: IpAddr) -> bool {
         match address {
             IpAddr::V4(address) => self.ipv4.contain(address.to_bits()),
             IpAddr::V6(address) => self.ipv6.contain(address.to_bits()),

@@ -335,6 +335,10 @@ fn built_in_regions(host: &Evaluator, is_ipv4: bool) -> Vec<Region> {
     }
     regions.extend(settings.blocked_vxlan_port.map(|number| port(UDP, number)));
     regions.extend(open.inbound.iter().map(|number| port(TCP, *number)));
+    if !host.blocks.is_empty() {
+        regions
+            .push(Region::from(Area::all(is_ipv4)).with_addresses(Dimension::Source, Some(&host.blocks.all)));
+    }
     if let Some(nets) = &host.cluster_access {
         let admitted = nets.iter().copied().chain(open.sources.iter().map(|source| (*source).into()));
         regions.extend(admitted.map(|net| protocol(TCP).with_net(Dimension::Source, Some(net))));

@@ -4,11 +4,13 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
+use appliance_resources::expiry::{EARLIEST, Time};
 use appliance_resources::labels::NAMESPACE;
 use appliance_resources::stage::Stage;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Selector, TierAction, node_configuration};
 
 use super::address_set::Addresses;
+use super::blocks::Blocks;
 use super::host::Settings;
 use super::members::Members;
 use super::objects::{AllLabels, Changes, Objects};
@@ -23,6 +25,11 @@ const POLICY_KINDS: [Kind; 2] = [Kind::GlobalNetworkPolicy, Kind::NetworkPolicy]
 pub(crate) struct ClusterPolicy {
     pub(crate) objects: Objects,
     pub(super) members: Arc<Members>,
+    /// The time for rules and blocks that expire. `None`: none has expired.
+    pub(super) now: Option<Time>,
+    /// The times at which rules and blocks expire.
+    expiries: OnceLock<BTreeSet<Time>>,
+    blocks: OnceLock<Arc<Blocks>>,
     /// All policies in the order of their evaluation.
     policies: Vec<Arc<TieredPolicy>>,
     /// For each policy, the position of the first one with the same selector. So each selector is evaluated only once.
@@ -83,12 +90,47 @@ impl ClusterPolicy {
         let mut policies: Vec<_> = kept.into_iter().cloned().chain(new).collect();
         policies.sort_by(|left, right| left.compare(right));
         let same_selector = first_with_same_selector(&policies);
-        ClusterPolicy { objects, members, policies, same_selector, common_settings: OnceLock::new() }
+        ClusterPolicy { objects, members, policies, same_selector, now: self.now, ..ClusterPolicy::default() }
+    }
+
+    /// Whether the same rules and blocks are in force at this time.
+    pub(crate) fn is_at(&self, now: Time) -> bool {
+        let expiries = self
+            .expiries
+            .get_or_init(|| self.objects.all().flat_map(|(_, object)| object.expiries()).collect());
+        let passed = |time: Time| (expiries.range(..=time).next_back(), time < EARLIEST.into());
+        self.now.map(passed) == Some(passed(now))
+    }
+
+    /// The same objects at this time. `None` if that makes no difference.
+    pub(crate) fn at(&self, now: Time) -> Option<ClusterPolicy> {
+        if self.is_at(now) {
+            return None;
+        }
+        let again = |policy: &Arc<TieredPolicy>| TieredPolicy::new(&policy.key, &self.objects).map(Arc::new);
+        Some(ClusterPolicy {
+            objects: self.objects.clone(),
+            members: Arc::clone(&self.members),
+            policies: self.policies.iter().filter_map(again).collect(),
+            same_selector: self.same_selector.clone(),
+            now: Some(now),
+            ..ClusterPolicy::default()
+        })
+    }
+
+    pub(super) fn blocks(&self) -> Arc<Blocks> {
+        Arc::clone(self.blocks.get_or_init(|| Arc::new(Blocks::new(&self.objects, self.now))))
     }
 
     /// The members of sets after a change, and the unchanged policies that stay prepared with them.
     fn members_after(&self, changed: &[ResourceKey], objects: &Objects) -> (Arc<Members>, Reusable) {
-        if !changed.iter().any(affects_other_policies) {
+        let is_block = |key| {
+            [&self.objects, objects]
+                .iter()
+                .filter_map(|state| state.get(key))
+                .all(|set| set.block().is_some())
+        };
+        if !changed.iter().any(|key| affects_other_policies(key) && !is_block(key)) {
             self.members.remove_unused();
             return (Arc::clone(&self.members), Reusable::All);
         }
@@ -135,7 +177,7 @@ impl ClusterPolicy {
             let key = &policy.key;
             self.objects.check([key.clone(), ResourceKey::global(Kind::Tier, &*policy.tier)])?;
             let spec = self.objects.get(key).and_then(AnyResource::policy).ok_or_else(|| key.clone())?;
-            let rules = Rules::new(key, &spec.ingress, &spec.egress, &self.members)?;
+            let rules = Rules::new(key, &spec.ingress, &spec.egress, &self.members, self.now)?;
             Ok(Arc::new(Rules { order: spec.order, ..rules }))
         })
     }

@@ -39,6 +39,7 @@ impl<'a> Difference<'a> {
         let same_host = before.host.always_open == after.host.always_open
             && before.settings == after.settings
             && before.cluster_access == after.cluster_access
+            && before.blocks == after.blocks
             && before.interfaces.closes_unknown_workloads == after.interfaces.closes_unknown_workloads;
         let mut rules = Vec::new();
         let mut pairs = interfaces
@@ -106,6 +107,7 @@ fn compare_endpoints<'a>(before: &'a Endpoint, after: &'a Endpoint, rules: &mut 
     };
     let outline = |endpoint| tiers(endpoint).map(|(stage, tier)| (stage, &tier.name, tier.default_action));
     let is_alike = before.sources == after.sources
+        && before.is_protected == after.is_protected
         && before.closed.keys().eq(after.closed.keys())
         && before.profiles.len() == after.profiles.len()
         && outline(before).eq(outline(after));

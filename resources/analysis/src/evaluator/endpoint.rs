@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::iter;
 use std::sync::Arc;
 
-use appliance_resources::stage::{EndpointKind, PolicyClass, Stage, StageInfo};
+use appliance_resources::stage::{AtTheEnd, EndpointKind, PolicyClass, Stage, StageInfo};
 use appliance_resources::{AnyResource, Kind, ResourceKey};
 
 use super::address_set::{AddressSet, Addresses};
@@ -21,6 +21,8 @@ pub(super) struct Endpoint {
     pub(super) profiles: Vec<Profile>,
     /// The stages that are closed, and the object that cannot be used.
     pub(super) closed: BTreeMap<Stage, ResourceKey>,
+    /// Whether it is the endpoint of a protected host.
+    pub(super) is_protected: bool,
     kind: EndpointKind,
 }
 
@@ -40,11 +42,12 @@ impl Endpoint {
             _ => return None,
         };
         let needed = names.iter().map(|name| ResourceKey::global(Kind::Profile, name));
-        let profiles = objects
-            .check(iter::once(key.clone()).chain(needed))
-            .and_then(|()| names.iter().map(|name| Profile::new(name, objects, members)).collect());
+        let profiles = objects.check(iter::once(key.clone()).chain(needed)).and_then(|()| {
+            names.iter().map(|name| Profile::new(name, objects, members, cluster.now)).collect()
+        });
         let mut endpoint = Endpoint {
             kind,
+            is_protected: matches!(objects.get(&key)?, AnyResource::HostEndpoint(found) if found.is_protected()),
             sources: AddressSet::parse(&nets).into(),
             tiers: BTreeMap::new(),
             profiles: Vec::new(),
@@ -62,6 +65,16 @@ impl Endpoint {
             }
         }
         Some(endpoint)
+    }
+
+    /// The policies of a stage in their order, and then the profiles if they decide there.
+    pub(super) fn rules(&self, stage: Stage) -> impl Iterator<Item = &Rules> {
+        let policies = self.tiers.get(&stage).into_iter().flatten().flat_map(|tier| &tier.policies);
+        let profiles = self.profiles.iter().filter_map(move |profile| match profile {
+            Profile::Found(rules) if stage.info().end == AtTheEnd::TiersAndProfiles => Some(rules),
+            _ => None,
+        });
+        policies.map(|policy| &**policy).chain(profiles)
     }
 
     /// Whether a policy applies in this stage, or would apply if it could be used.

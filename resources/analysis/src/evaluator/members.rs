@@ -211,7 +211,7 @@ impl Contributor {
                     .map(|port| (port.name.clone(), port.protocol, port.port))
                     .collect(),
             ),
-            AnyResource::GlobalNetworkSet(set) => {
+            AnyResource::GlobalNetworkSet(set) if object.block().is_none() => {
                 (objects.network_set_labels(&set.metadata.labels, None), &set.spec.nets, Vec::new())
             }
             AnyResource::NetworkSet(set) => {

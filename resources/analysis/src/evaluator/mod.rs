@@ -10,7 +10,7 @@
 //! selectors. [`Evaluator::evaluate`] then leads a packet through the stages of [`appliance_resources::stage`].
 //!
 //! Two evaluators of a host can be compared: `difference` finds the rules that differ, and `changed_verdicts` all packets that get
-//! another verdict.
+//! another verdict. `open_ports` finds the rules that admit any client to a port.
 //!
 //! The rules in the kernel are calculated by other code from the same table of stages. Tests compare both with each other,
 //! so the evaluator must not use that code.
@@ -18,6 +18,7 @@
 mod address_classes;
 mod address_set;
 mod area;
+mod blocks;
 mod changed_verdicts;
 mod cluster_policy;
 mod difference;
@@ -26,6 +27,7 @@ mod host;
 mod interfaces;
 mod members;
 mod objects;
+mod open_ports;
 mod policies;
 mod region;
 mod rule;
@@ -37,23 +39,26 @@ mod visit;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use appliance_resources::expiry::Time;
 use appliance_resources::packet::{ConnectionState, ICMP, ICMP_V6, Packet, SCTP, TCP};
 use appliance_resources::rule::verdict::Verdict;
 
+use self::blocks::Blocks;
 use self::endpoint::Endpoint;
 use self::host::Settings;
 use self::interfaces::Interfaces;
 pub(crate) use self::{
     address_classes::AddressClasses,
-    address_set::AddressSet,
     area::{Area, Dimension, address, number},
     changed_verdicts::{Budget, ChangedVerdict, changed_verdicts},
     cluster_policy::ClusterPolicy,
     difference::Difference,
     objects::{AllLabels, Objects},
+    open_ports::OpenPorts,
     trace::Steps,
 };
 pub use self::{
+    address_set::AddressSet,
     host::Host,
     objects::Changes,
     trace::{
@@ -73,6 +78,9 @@ pub struct Evaluator {
     has_untracked_policy: bool,
     /// The networks of the ClusterAccess, if there is one.
     cluster_access: Option<Vec<IpNet>>,
+    blocks: Arc<Blocks>,
+    /// Whether each source has used up each limit.
+    exceeds_limits: bool,
 }
 
 impl Evaluator {
@@ -81,8 +89,19 @@ impl Evaluator {
     /// The objects are as they are stored, with their defaults. A HostEndpoint without `expectedIPs` adds no addresses to
     /// selectors, as in Calico. To add those that its host reports, call [`appliance_resources::ReportedAddresses::complete`] first.
     pub fn new<'a>(host: Host, objects: impl IntoIterator<Item = &'a AnyResource>) -> Evaluator {
-        let objects = objects.into_iter().map(|object| (object.key(), Some(object.clone())));
-        Evaluator::in_cluster(host, &ClusterPolicy::default().with_changes(objects.collect()))
+        Evaluator::in_cluster(host, &cluster_with(objects))
+    }
+
+    /// The same at a time, for rules and blocks that expire.
+    pub fn at<'a>(now: Time, host: Host, objects: impl IntoIterator<Item = &'a AnyResource>) -> Evaluator {
+        let cluster = cluster_with(objects);
+        Evaluator::in_cluster(host, &cluster.at(now).unwrap_or(cluster))
+    }
+
+    /// The same policy for a source that has used up all limits.
+    #[must_use]
+    pub fn over_limits(self) -> Evaluator {
+        Evaluator { exceeds_limits: true, ..self }
     }
 
     /// The same for one of many hosts, which share most of the preparation.
@@ -99,7 +118,16 @@ impl Evaluator {
                 AnyResource::ClusterAccess(access) => Some(access.spec.parsed_nets()),
                 _ => None,
             });
-        Evaluator { host, settings, interfaces, endpoints, has_untracked_policy, cluster_access }
+        Evaluator {
+            host,
+            settings,
+            interfaces,
+            endpoints,
+            has_untracked_policy,
+            cluster_access,
+            blocks: cluster.blocks(),
+            exceeds_limits: false,
+        }
     }
 
     /// Leads a connection through the host: its first packet, and the answer to it.
@@ -116,7 +144,7 @@ impl Evaluator {
     }
 
     pub(crate) fn connection(&self, first: &Packet, steps: Steps) -> ConnectionEvaluation<'_> {
-        let request = self.packet(first.clone(), steps);
+        let request = self.packet(first.clone(), steps, false);
         let is_tracked = !request.skips_tracking && first.connection != ConnectionState::Untracked;
         let state = match is_tracked {
             true => ConnectionState::Established,
@@ -129,11 +157,16 @@ impl Evaluator {
             !is_tracked || self.has_untracked_policy || self.interfaces.closes_unknown_workloads;
         let reply = match request.verdict {
             Verdict::Allow if steps == Steps::Omitted && !needs_reply => None,
-            Verdict::Allow => request.packet.reply(state).map(|reply| self.packet(reply, steps)),
+            Verdict::Allow => request.packet.reply(state).map(|reply| self.packet(reply, steps, is_tracked)),
             Verdict::Deny => None,
         };
         ConnectionEvaluation { request, reply }
     }
+}
+
+fn cluster_with<'a>(objects: impl IntoIterator<Item = &'a AnyResource>) -> ClusterPolicy {
+    ClusterPolicy::default()
+        .with_changes(objects.into_iter().map(|object| (object.key(), Some(object.clone()))).collect())
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use appliance_resources::expiry::Time;
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::{Kind, PolicyType, ResourceKey, TierAction};
 
@@ -37,9 +38,10 @@ impl Rules {
         ingress: &[appliance_resources::Rule],
         egress: &[appliance_resources::Rule],
         members: &Members,
+        now: Option<Time>,
     ) -> Result<Rules, ResourceKey> {
         let prepare = |rules: &[appliance_resources::Rule]| -> Result<Vec<Rule>, ResourceKey> {
-            rules.iter().map(|rule| Rule::new(rule, key, members)).collect()
+            rules.iter().map(|rule| Rule::new(rule, key, members, now)).collect()
         };
         Ok(Rules { key: key.clone(), order: None, ingress: prepare(ingress)?, egress: prepare(egress)? })
     }
@@ -54,12 +56,17 @@ impl Rules {
 
 impl Profile {
     /// Finds a profile. The one that allows everything always exists.
-    pub(super) fn new(name: &str, objects: &Objects, members: &Members) -> Result<Profile, ResourceKey> {
+    pub(super) fn new(
+        name: &str,
+        objects: &Objects,
+        members: &Members,
+        now: Option<Time>,
+    ) -> Result<Profile, ResourceKey> {
         let key = ResourceKey::global(Kind::Profile, name);
         let allow = [appliance_resources::Rule::new(appliance_resources::Action::Allow)];
         match objects.profile(name) {
-            _ if name == DEFAULT_ALLOW_PROFILE => Rules::new(&key, &allow, &allow, members),
-            Some(profile) => Rules::new(&key, &profile.spec.ingress, &profile.spec.egress, members),
+            _ if name == DEFAULT_ALLOW_PROFILE => Rules::new(&key, &allow, &allow, members, now),
+            Some(profile) => Rules::new(&key, &profile.spec.ingress, &profile.spec.egress, members, now),
             None => return Ok(Profile::Missing(name.to_owned())),
         }
         .map(Profile::Found)

@@ -3,7 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use appliance_resources::expiry::{EARLIEST, Time};
 use appliance_resources::packet::{ICMP, ICMP_V6, IcmpMessage, Packet, Path};
+use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::stage::{InterfaceSide, StageInfo};
 use appliance_resources::{
     Action, EntityRule, Icmp, Port, Protocol, ProtocolName, ResourceKey, Selector, parse_net,
@@ -41,6 +43,8 @@ impl Seen {
 #[derive(PartialEq)]
 pub(super) struct Rule {
     pub(super) action: Action,
+    pub(super) options: RuleOptions,
+    is_expired: bool,
     /// Whether the rule is for IPv4 or for IPv6 only.
     is_ipv4: Option<bool>,
     protocol: Option<u8>,
@@ -76,9 +80,16 @@ impl Rule {
         rule: &appliance_resources::Rule,
         policy: &ResourceKey,
         members: &Members,
+        now: Option<Time>,
     ) -> Result<Rule, ResourceKey> {
+        let options = rule.options();
+        // A clock that is not set must not keep a port open.
+        let is_over =
+            |(now, end): (Time, Time)| now >= end || (rule.action != Action::Deny && now < EARLIEST.into());
         Ok(Rule {
             action: rule.action,
+            options,
+            is_expired: now.zip(options.expires).is_some_and(is_over),
             is_ipv4: only_family(rule),
             protocol: rule.protocol.map(|protocol| protocol.number()),
             not_protocol: rule.not_protocol.map(|protocol| protocol.number()),
@@ -105,6 +116,9 @@ impl Rule {
 
     /// The first condition that is not true for the packet. `None` if the rule matches.
     pub(super) fn mismatch(&self, packet: &Seen) -> Option<Condition> {
+        if self.is_expired {
+            return Some(Condition::Expires);
+        }
         if self.is_ipv4.is_some_and(|is_ipv4| is_ipv4 != packet.source.is_ipv4()) {
             return Some(Condition::IpVersion);
         }
@@ -124,6 +138,48 @@ impl Rule {
         source.or_else(|| {
             self.destination.mismatch(packet.protocol, packet.destination).map(Condition::Destination)
         })
+    }
+
+    /// Whether the rule matches the connections to a port: `Some(true)` for all, `Some(false)` for some, `None` for none.
+    pub(super) fn matches_port(&self, protocol: u8, port: u16) -> Option<bool> {
+        let Entity { ports, not_ports, .. } = &self.destination;
+        let has_number = |ports: &Ports| ports.ranges.iter().any(|(min, max)| (*min..=*max).contains(&port));
+        let has_name = |ports: &Ports| {
+            ports
+                .named
+                .iter()
+                .flat_map(|named| &named.members)
+                .any(|member| (member.0, member.1) == (protocol, port))
+        };
+        if self.excludes_port(port)
+            || self.is_expired
+            || self.protocol.is_some_and(|only| only != protocol)
+            || self.not_protocol == Some(protocol)
+            || self.icmp.or(self.not_icmp).is_some()
+            || ports.as_ref().is_some_and(|ports| !has_number(ports) && !has_name(ports))
+            || not_ports.as_ref().is_some_and(has_number)
+        {
+            return None;
+        }
+        let has_all_addresses = |end: &Entity| {
+            end.nets.is_none()
+                && end.not_nets.is_none()
+                && end.selected.is_none()
+                && end.not_selected.is_none()
+        };
+        Some(
+            self.is_ipv4.is_none()
+                && has_all_addresses(&self.source)
+                && has_all_addresses(&self.destination)
+                && self.source.ports.is_none()
+                && self.source.not_ports.is_none()
+                && ports.as_ref().is_none_or(has_number)
+                && !not_ports.as_ref().is_some_and(has_name),
+        )
+    }
+
+    pub(super) fn is_expired(&self) -> bool {
+        self.is_expired
     }
 
     /// A region with all packets of one IP version that the rule matches. It can have others, too.

@@ -1,6 +1,8 @@
 //! Leads a packet through the stages on its path.
 
-use appliance_resources::packet::{ConnectionState, Packet, Path, TCP, UNPOLICED};
+use appliance_resources::always_open::NEIGHBOUR_DISCOVERY;
+use appliance_resources::packet::{ConnectionState, LOOPBACK, Packet, Path, TCP, UNPOLICED};
+use appliance_resources::protection::Bridge;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::stage::{
     AnyInterface, EndpointKind, InterfaceSide, OnAllow, PacketClass, Stage, StageInfo,
@@ -9,7 +11,7 @@ use appliance_resources::stage::{
 use super::Evaluator;
 use super::endpoint::Endpoint;
 use super::trace::{Evaluation, Reason, StageTrace, Steps};
-use super::visit::Visit;
+use super::visit::{Visit, is_dhcp};
 
 /// The endpoint whose policy applies in a stage.
 enum At<'a> {
@@ -23,10 +25,11 @@ enum At<'a> {
 impl Evaluator {
     /// Leads a packet through the host.
     pub fn evaluate(&self, packet: &Packet) -> Evaluation<'_> {
-        self.packet(packet.clone(), Steps::Recorded)
+        self.packet(packet.clone(), Steps::Recorded, false)
     }
 
-    pub(super) fn packet(&self, packet: Packet, steps: Steps) -> Evaluation<'_> {
+    /// `is_reply`: connection tracking knows that this host has seen the other direction first.
+    pub(super) fn packet(&self, packet: Packet, steps: Steps, is_reply: bool) -> Evaluation<'_> {
         let verdict = Verdict::Allow;
         let mut evaluation = Evaluation { packet, verdict, skips_tracking: false, stages: Vec::new() };
         if evaluation.packet.source.is_ipv6() && !self.settings.applies_to_ipv6 {
@@ -39,11 +42,11 @@ impl Evaluator {
             step += 1;
             for stage in Stage::ALL {
                 let info = stage.info();
-                if info.hook != *hook || !meets(&evaluation.packet, info.packets) {
+                if info.hook != *hook || !self.meets(&evaluation.packet, info.packets) {
                     continue;
                 }
-                if stage == Stage::Input && self.is_outside_cluster_access(&evaluation.packet) {
-                    let (verdict, reason) = (Verdict::Deny, Reason::ClusterAccess);
+                if let Some(reason) = self.denial_without_endpoint(stage, &evaluation.packet, is_reply) {
+                    let verdict = Verdict::Deny;
                     evaluation.verdict = verdict;
                     evaluation.stages.push(StageTrace {
                         stage,
@@ -53,6 +56,9 @@ impl Evaluator {
                         reason,
                     });
                     return evaluation;
+                }
+                if stage == Stage::Input && self.was_published(&evaluation.packet) {
+                    continue;
                 }
                 let is_accepted = info.endpoint == EndpointKind::Host && accepted == Some(info.interface);
                 if is_accepted && !self.is_closed(stage, &info, &evaluation.packet) {
@@ -74,6 +80,62 @@ impl Evaluator {
             }
         }
         evaluation
+    }
+
+    /// What denies the packet before the endpoint of a stage, on every host.
+    fn denial_without_endpoint(&self, stage: Stage, packet: &Packet, is_reply: bool) -> Option<Reason<'_>> {
+        match stage {
+            Stage::PreDnat if !is_reply || packet.connection == ConnectionState::Untracked => self
+                .blocks
+                .find(packet.source.ip())
+                .filter(|_| !self.is_never_blocked(packet))
+                .map(Reason::Blocked),
+            Stage::Input => self.is_outside_cluster_access(packet).then_some(Reason::ClusterAccess),
+            _ => None,
+        }
+    }
+
+    /// Whether the host needs an arriving packet to stay in its network and in its cluster.
+    fn is_never_blocked(&self, packet: &Packet) -> bool {
+        let open = &self.host.always_open;
+        let is_to_cluster =
+            open.inbound.contains(&packet.destination.port()) && self.is_to_own_address(packet);
+        let is_dhcp = is_dhcp(packet.protocol, packet.source, packet.destination, true);
+        packet.path == Path::Loopback
+            || (open.neighbour_discovery && (is_dhcp || packet.is_icmp_v6(NEIGHBOUR_DISCOVERY)))
+            || (packet.protocol == TCP && (is_to_cluster || open.outbound.contains(&packet.source)))
+    }
+
+    /// Whether the destination before NAT is an address of this host.
+    fn is_to_own_address(&self, packet: &Packet) -> bool {
+        let is_delivered = packet.translated_to.is_none() && matches!(packet.path, Path::In { .. });
+        is_delivered
+            || self.host.interfaces.values().flatten().any(|address| *address == packet.destination.ip())
+    }
+
+    /// Whether the packet meets stages for this class.
+    fn meets(&self, packet: &Packet, class: PacketClass) -> bool {
+        match class {
+            PacketClass::All => true,
+            PacketClass::NotTranslated => packet.translated_to.is_none(),
+            PacketClass::TranslatedFromHost => packet.translated_to.is_some() && packet.path.begins_here(),
+            PacketClass::Published => self.was_published(packet),
+        }
+    }
+
+    /// Whether the endpoint of a protected host decides about the packet before its translation.
+    fn was_published(&self, packet: &Packet) -> bool {
+        let from = packet.path.interface(InterfaceSide::Arriving).filter(|_| packet.translated_to.is_some());
+        from.is_some_and(|from| {
+            matches!(self.endpoint_at(from, Stage::Input, &Stage::Input.info()), At::Endpoint(endpoint) if endpoint.is_protected)
+                && self.bridge(from).is_none()
+                && self.is_to_own_address(packet)
+        })
+    }
+
+    /// The kind of an interface, if it is a bridge for guests without an endpoint of its own.
+    pub(super) fn bridge(&self, interface: &str) -> Option<Bridge> {
+        Bridge::of(interface).filter(|_| !self.interfaces.own.contains_key(interface))
     }
 
     /// Whether the packet goes to a port of the cluster, from a network that the ClusterAccess does not name.
@@ -178,6 +240,7 @@ impl Evaluator {
             AnyInterface::HostInterfaces if is_workload => None,
             _ => self.interfaces.any.as_ref().and_then(|key| self.endpoints.get(key)),
         };
+        let any = any.filter(|any| !(any.is_protected && interface == LOOPBACK));
         let has_policy = |endpoint: &&Endpoint| endpoint.has_policy(stage);
         let found = match info.any_interface {
             AnyInterface::WithoutPolicy => own.filter(has_policy).or(any.filter(has_policy)).or(own),
@@ -188,14 +251,5 @@ impl Evaluator {
             None if is_workload => At::Nothing,
             None => At::NoEndpoint,
         }
-    }
-}
-
-/// Whether the packet meets stages for this class.
-fn meets(packet: &Packet, class: PacketClass) -> bool {
-    match class {
-        PacketClass::All => true,
-        PacketClass::NotTranslated => packet.translated_to.is_none(),
-        PacketClass::TranslatedFromHost => packet.translated_to.is_some() && packet.path.begins_here(),
     }
 }

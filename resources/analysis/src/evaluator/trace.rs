@@ -3,6 +3,7 @@
 use std::fmt;
 
 use appliance_resources::packet::Packet;
+use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::stage::Stage;
 use appliance_resources::{Action, ResourceKey, TierAction};
@@ -69,6 +70,8 @@ pub struct RuleResult {
     pub index: usize,
     /// The action of the rule.
     pub action: Action,
+    /// Its reject, limit and expiry.
+    pub options: RuleOptions,
     /// The first condition that is not true. `None` if the rule matches.
     pub mismatch: Option<Condition>,
 }
@@ -94,6 +97,14 @@ pub enum Reason<'a> {
     ClusterConnection,
     /// The port is one of the cluster's, and the ClusterAccess does not name the source.
     ClusterAccess,
+    /// This block has the source address.
+    Blocked(&'a ResourceKey),
+    /// A container or virtual machine uses the DNS or DHCP server of a protected host.
+    BridgeService,
+    /// The packet goes to the address of a container of a protected host, and not to a published port.
+    ContainerAddress,
+    /// The source has exceeded the limit of the rule in the last step.
+    OverLimit,
     /// The port is a failsafe port.
     Failsafe,
     /// This object has an error, or fields that only a newer version knows. So the endpoint is closed.
@@ -120,6 +131,8 @@ pub enum Reason<'a> {
 /// A condition of a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Condition {
+    /// The rule has expired.
+    Expires,
     /// `ipVersion`, or the IP version of the protocol or the ranges.
     IpVersion,
     /// `protocol`.
@@ -174,6 +187,7 @@ impl<'a> Evaluation<'a> {
 impl fmt::Display for Condition {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Condition::Expires => formatter.write_str("time: it has expired"),
             Condition::IpVersion => formatter.write_str("ipVersion"),
             Condition::Protocol => formatter.write_str("protocol"),
             Condition::NotProtocol => formatter.write_str("notProtocol"),

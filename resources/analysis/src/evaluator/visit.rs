@@ -1,11 +1,14 @@
 //! What one stage does with a packet at one endpoint.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use appliance_resources::always_open::{DHCP, NEIGHBOUR_DISCOVERY};
-use appliance_resources::packet::{ConnectionState, IP_IN_IP, Packet, TCP, UDP};
+use appliance_resources::packet::{ConnectionState, IP_IN_IP, Packet, Path, TCP, UDP};
+use appliance_resources::protection::{BRIDGE_SERVICES, Bridge};
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::stage::{AtTheEnd, EndpointKind, Failsafes, OnAllow, PolicyClass, Stage, StageInfo};
+use appliance_resources::stage::{
+    AtTheEnd, EndpointKind, Failsafes, InterfaceSide, OnAllow, PolicyClass, Stage, StageInfo,
+};
 use appliance_resources::{Action, TierAction};
 
 use super::Evaluator;
@@ -25,6 +28,8 @@ pub(super) struct Visit<'a, 'p> {
     info: &'p StageInfo,
     packet: &'p Packet,
     seen: Seen,
+    /// Whether the rule that has decided has a limit.
+    is_limited: bool,
 }
 
 /// What the stage does with the packet, and why.
@@ -48,6 +53,7 @@ impl<'a, 'p> Visit<'a, 'p> {
             info,
             packet,
             seen,
+            is_limited: false,
         }
     }
 
@@ -56,7 +62,11 @@ impl<'a, 'p> Visit<'a, 'p> {
         if self.info.end == AtTheEnd::NextStage && !self.endpoint.has_policy(self.stage) {
             return undecided;
         }
-        let early = self.workload_checks().or_else(|| self.connection()).or_else(|| self.always_open());
+        let early = self
+            .workload_checks()
+            .or_else(|| self.bridge_service())
+            .or_else(|| self.connection())
+            .or_else(|| self.always_open());
         if let Some(decision) = early {
             return decision;
         }
@@ -65,8 +75,11 @@ impl<'a, 'p> Visit<'a, 'p> {
         }
         let decision = match self.tiers() {
             None if self.info.end == AtTheEnd::TiersAndProfiles => self.profiles(),
-            decision => decision.unwrap_or(undecided),
+            decision => decision.or_else(|| self.container_address()).unwrap_or(undecided),
         };
+        if self.is_limited && self.is_over_limit() {
+            return (Verdict::Deny, Reason::OverLimit);
+        }
         let is_closed = self.evaluator.settings.drops_workload_to_host;
         match decision.0 {
             Verdict::Allow if self.info.allow == OnAllow::EndpointToHostAction && is_closed => {
@@ -110,31 +123,72 @@ impl<'a, 'p> Visit<'a, 'p> {
     }
 
     /// Packets that no policy can deny at a HostEndpoint.
-    fn always_open(&self) -> Option<Decision<'a>> {
+    fn always_open(&mut self) -> Option<Decision<'a>> {
         if self.info.failsafes == Failsafes::None {
             return None;
         }
         let always_open = &self.evaluator.host.always_open;
+        let Seen { protocol, source, destination, .. } = self.seen;
         let reason = if always_open.neighbour_discovery && self.packet.is_icmp_v6(NEIGHBOUR_DISCOVERY) {
             Reason::NeighbourDiscovery
         } else if self.is_cluster_connection() {
             Reason::ClusterConnection
-        } else if self.is_failsafe() || (always_open.neighbour_discovery && self.is_dhcp()) {
+        } else if always_open.neighbour_discovery
+            && is_dhcp(protocol, source, destination, self.info.is_ingress())
+        {
             Reason::Failsafe
+        } else if self.is_failsafe() {
+            return self.failsafe_limit().or(Some((Verdict::Allow, Reason::Failsafe)));
         } else {
             return None;
         };
         Some((Verdict::Allow, reason))
     }
 
-    fn is_dhcp(&self) -> bool {
-        let (source, destination) = (self.seen.source, self.seen.destination);
-        self.seen.protocol == UDP
-            && DHCP.iter().any(|dhcp| {
-                (dhcp.is_ipv4, dhcp.is_ingress, dhcp.destination)
-                    == (source.is_ipv4(), self.info.is_ingress(), destination.port())
-                    && dhcp.source.is_none_or(|port| port == source.port())
-            })
+    /// The first matching rule with a limit applies to the failsafe ports of this host, wherever it stands.
+    fn failsafe_limit(&mut self) -> Option<Decision<'a>> {
+        let applies = matches!(self.stage, Stage::Input | Stage::Published)
+            && !self.endpoint.closed.contains_key(&self.stage);
+        let (policy, index, rule) =
+            self.endpoint.rules(self.stage).filter(|_| applies).find_map(|rules| {
+                let mut limited =
+                    rules.ingress.iter().enumerate().filter(|(_, rule)| rule.options.limit.is_some());
+                limited
+                    .find(|(_, rule)| rule.mismatch(&self.seen).is_none())
+                    .map(|(index, rule)| (&rules.key, index, rule))
+            })?;
+        let result = RuleResult { index, action: rule.action, options: rule.options, mismatch: None };
+        self.record(Step { tier: None, policy, rule: Some(result) });
+        self.is_over_limit().then_some((Verdict::Deny, Reason::OverLimit))
+    }
+
+    /// The kernel counts a connection when it sees its first packet. One that arrives at `lo` has left there before.
+    fn is_over_limit(&self) -> bool {
+        let has_left = self.packet.path == Path::Loopback && self.info.is_ingress();
+        self.evaluator.exceeds_limits && self.packet.connection == ConnectionState::New && !has_left
+    }
+
+    /// What a protected host does for its guests before any policy.
+    fn bridge_service(&self) -> Option<Decision<'a>> {
+        let is_service = self.endpoint.is_protected
+            && self.stage == Stage::Input
+            && BRIDGE_SERVICES.contains(&(self.seen.protocol, self.seen.destination.port()))
+            && self.bridge(InterfaceSide::Arriving).is_some();
+        is_service.then_some((Verdict::Allow, Reason::BridgeService))
+    }
+
+    /// What a protected host does with a packet for one of its containers if no policy decides.
+    fn container_address(&self) -> Option<Decision<'a>> {
+        let is_direct = self.endpoint.is_protected
+            && self.stage == Stage::ForwardIngress
+            && self.packet.translated_to.is_none()
+            && self.bridge(InterfaceSide::Leaving) == Some(Bridge::Containers)
+            && self.bridge(InterfaceSide::Arriving).is_none();
+        is_direct.then_some((Verdict::Deny, Reason::ContainerAddress))
+    }
+
+    fn bridge(&self, side: InterfaceSide) -> Option<Bridge> {
+        self.evaluator.bridge(self.packet.path.interface(side)?)
     }
 
     fn is_cluster_connection(&self) -> bool {
@@ -203,8 +257,13 @@ impl<'a, 'p> Visit<'a, 'p> {
                 continue;
             }
             let (action, mismatch) = (rule.action, rule.mismatch(&self.seen));
-            self.record(Step { tier, policy, rule: Some(RuleResult { index, action, mismatch }) });
+            self.record(Step {
+                tier,
+                policy,
+                rule: Some(RuleResult { index, action, options: rule.options, mismatch }),
+            });
             if mismatch.is_none() && action != Action::Log {
+                self.is_limited = rule.options.limit.is_some();
                 return Some(action);
             }
         }
@@ -222,4 +281,14 @@ impl<'a, 'p> Visit<'a, 'p> {
 fn is_unassigned(address: IpAddr) -> bool {
     let is_link_local = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
     is_link_local || address.is_unspecified()
+}
+
+/// Whether a packet in this direction belongs to the DHCP client of the host.
+pub(super) fn is_dhcp(protocol: u8, source: SocketAddr, destination: SocketAddr, is_ingress: bool) -> bool {
+    protocol == UDP
+        && DHCP.iter().any(|dhcp| {
+            (dhcp.is_ipv4, dhcp.is_ingress, dhcp.destination)
+                == (source.is_ipv4(), is_ingress, destination.port())
+                && dhcp.source.is_none_or(|port| port == source.port())
+        })
 }

@@ -37,7 +37,7 @@ impl Boundaries {
         Boundaries {
             ipv4: AddressClasses::new(&sets, true),
             ipv6: AddressClasses::new(&sets, false),
-            source_ports: objects().flat_map(rules).flat_map(source_ports).collect(),
+            source_ports: objects().flat_map(AnyResource::rules).flat_map(source_ports).collect(),
         }
     }
 
@@ -68,18 +68,10 @@ fn lists(object: &AnyResource) -> Vec<&[String]> {
             ports.flatten().map(|port| port.net.as_slice()).collect()
         }
         _ => {
-            let ends = rules(object).flat_map(|rule| [&rule.source, &rule.destination]);
+            let ends = object.rules().flat_map(|rule| [&rule.source, &rule.destination]);
             ends.flat_map(|end| [&end.nets[..], &end.not_nets]).filter(|nets| !nets.is_empty()).collect()
         }
     }
-}
-
-fn rules(object: &AnyResource) -> impl Iterator<Item = &Rule> {
-    let lists = match object {
-        AnyResource::Profile(profile) => Some([&profile.spec.ingress, &profile.spec.egress]),
-        _ => object.policy().map(|policy| [&policy.ingress, &policy.egress]),
-    };
-    lists.into_iter().flatten().flatten()
 }
 
 /// A port before each range of source ports, its first port, and the one after it.

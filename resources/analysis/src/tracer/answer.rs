@@ -82,7 +82,7 @@ pub struct Step {
     /// What happened to the packet. `None` if nothing matched.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub action: Option<Action>,
-    /// The reason if it is no matching rule.
+    /// The options of a matching rule, or else the reason.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
     /// The last change of the rule or the object, if the caller knows it.
@@ -119,7 +119,7 @@ pub(super) fn steps(trace: &StageTrace<'_>, each_rule: bool) -> Vec<Step> {
     let (info, last) = (trace.stage.info(), decision(trace));
     let passed_failsafes = !trace.steps.is_empty() || last.as_ref().is_some_and(|(is_policy, _)| *is_policy);
     let mut steps = Vec::new();
-    if info.failsafes != Failsafes::None && passed_failsafes {
+    if info.failsafes != Failsafes::None && passed_failsafes && trace.reason != Reason::Failsafe {
         steps.push(Step { check: Some("failsafe"), ..Step::default() });
     }
     for rules in trace.steps.chunk_by(|one, next| (one.tier, one.policy) == (next.tier, next.policy)) {
@@ -143,6 +143,7 @@ fn policy(rules: &[evaluator::Step<'_>], direction: PolicyType, each_rule: bool)
     let matched = |result: RuleResult| Step {
         rule: Some(result.index + 1),
         action: Some(result.action),
+        message: result.options.to_string(),
         origin: Some(Origin { key: first.policy.clone(), rule: Some((direction, result.index)) }),
         ..step.clone()
     };
@@ -203,6 +204,14 @@ fn decision(trace: &StageTrace<'_>) -> Option<(bool, Step)> {
             let key = ResourceKey::global(appliance_resources::Kind::ClusterAccess, CLUSTER_ACCESS);
             (false, of_object(key, "does not name the source"))
         }
+        Reason::Blocked(key) => (false, of_object(key.clone(), "blocks the source")),
+        Reason::BridgeService => {
+            (false, step(allow, "protected host", "guests can use its DNS and DHCP servers"))
+        }
+        Reason::ContainerAddress => {
+            (true, step(deny, "protected host", "containers are reachable only at published ports"))
+        }
+        Reason::OverLimit => (true, step(deny, "limit", "the source has opened too many connections")),
         Reason::NeighbourDiscovery => (false, step(allow, "neighbour discovery", "IPv6 needs this message")),
         Reason::Established => (false, step(allow, "connection tracking", "the connection is established")),
         Reason::Invalid => {

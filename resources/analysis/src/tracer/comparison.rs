@@ -66,8 +66,7 @@ impl<'t> Comparison<'t> {
         let may_continue = budget.may_continue;
         self.hosts.keys().take_while(move |_| may_continue()).flat_map(|node| {
             // A host can be unknown in one of the states.
-            let [before, after] =
-                [self.before, self.after].map(|state| state.evaluator_for(state.topology.host(node)));
+            let [before, after] = [self.before, self.after].map(|state| state.evaluator_of(node));
             evaluator::changed_verdicts(&before, &after, budget)
         })
     }

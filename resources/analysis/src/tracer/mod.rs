@@ -24,7 +24,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::OnceLock;
 
+use appliance_resources::expiry::Time;
 use appliance_resources::nat::NatRule;
+use appliance_resources::stage::Stage;
 
 pub(crate) use self::comparison::{AtAddress, Comparison};
 pub use self::{
@@ -77,7 +79,20 @@ impl Tracer {
 
     fn changed(&self, hosts: &Topology, mut changes: Changes) -> Tracer {
         changes.values_mut().flatten().for_each(|object| hosts.reported.complete(object));
-        let policy = self.policy.with_changes(changes);
+        Tracer::of(hosts, self.policy.with_changes(changes))
+    }
+
+    /// Whether the same rules and blocks are in force at this time.
+    pub fn is_at(&self, now: Time) -> bool {
+        self.policy.is_at(now)
+    }
+
+    /// The same cluster at this time. `None` if that makes no difference.
+    pub fn at(&self, now: Time) -> Option<Tracer> {
+        Some(Tracer::of(&self.topology, self.policy.at(now)?))
+    }
+
+    fn of(hosts: &Topology, policy: ClusterPolicy) -> Tracer {
         let topology = hosts.with_objects(&policy.objects);
         let evaluators = topology.nodes().map(|node| (node.to_owned(), OnceLock::new())).collect();
         Tracer { policy, topology, evaluators }
@@ -96,6 +111,11 @@ impl Tracer {
     /// The policy for a host whose interfaces the caller knows.
     pub fn evaluator_for(&self, host: Host) -> Evaluator {
         Evaluator::in_cluster(host, &self.policy)
+    }
+
+    /// The policy of a host, with the interfaces that the cluster knows.
+    pub(crate) fn evaluator_of(&self, node: &str) -> Evaluator {
+        self.evaluator_for(self.topology.host(node))
     }
 
     /// The same for a member, with these interfaces instead of those that the cluster knows.
@@ -208,7 +228,7 @@ impl Tracer {
     fn evaluator(&self, node: &str) -> &Evaluator {
         // `Topology` knows each node that a route can have.
         let prepared = self.evaluators.get(node).expect("the node is known");
-        prepared.get_or_init(|| self.evaluator_for(self.topology.host(node)))
+        prepared.get_or_init(|| self.evaluator_of(node))
     }
 
     /// The host that forwards the packet, if it exists.
@@ -326,7 +346,9 @@ fn nat_notes(hop: &Hop<'_>, verdict: Verdict) -> Vec<String> {
     let (node, packet) = (hop.node, &hop.evaluation.request.packet);
     let found = hop.nat.found.zip(packet.translated_to).map(|((table, _), to)| {
         let forwarded = match packet.path {
-            Path::Through { .. } => {
+            Path::Through { .. }
+                if !hop.evaluation.request.stages.iter().any(|met| met.stage == Stage::Published) =>
+            {
                 "; the packet is forwarded, so only policies with applyOnForward apply on this host"
             }
             _ => "",

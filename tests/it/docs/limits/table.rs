@@ -43,6 +43,7 @@ impl Limit {
 pub(super) const SECTIONS: &[(&str, &[Limit])] = &[
     ("Objects", OBJECTS),
     ("Network sets", SETS),
+    ("Protected hosts, limits and lists", PROTECTION),
     ("Requests and files", REQUESTS),
     ("Tests, trials and traces", CALCULATIONS),
     ("History", HISTORY),
@@ -75,6 +76,17 @@ const OBJECTS: &[Limit] = &[
 const SETS: &[Limit] = &[
     limit("networks in all sets together", "appliance/registry/src/policy_cache/set_budget.rs NETWORKS_MAX", Count, "join neighbouring networks, or delete a set"),
     limit("cost of all selectors that match sets, counted in networks", "appliance/registry/src/policy_cache/set_budget.rs SELECTOR_COST_MAX", Count, "use fewer rules or narrower selectors, or join sets"),
+];
+
+#[rustfmt::skip]
+const PROTECTION: &[Limit] = &[
+    limit("connections in the period of a `--limit`", "resources/src/rule/options.rs CONNECTIONS_MAX", Count, "choose a shorter period"),
+    limit("that period", "resources/src/rule/options.rs PERIOD_MAX", Seconds, "choose a shorter one"),
+    limit("addresses that a limit counts at once, for each IP version", "dataplane/src/nft/ruleset.rs SOURCES_MAX", Count, "further addresses are not limited"),
+    limit("file of a list", "cli/src/commands/firewall/list.rs FILE_BYTES_MAX", Bytes, "remove its comments, or divide it"),
+    limit("labels of a join token", "appliance/server/src/admin/tokens.rs LABELS_MAX", Count, "use fewer"),
+    limit("SSH ports that a host finds", "appliance/sockets/src/ssh.rs PORTS_MAX", Count, "the highest are closed, unless `--ssh-port` names them"),
+    limit("listening ports in `status`", "appliance/agent/src/services.rs SERVICES_MAX", Count, "the others are not shown"),
 ];
 
 #[rustfmt::skip]

@@ -9,7 +9,7 @@
 
 pub(crate) mod authors;
 pub(crate) mod live;
-pub(crate) mod state;
+pub(super) mod state;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -9,6 +9,7 @@ use appliance_registry::options::Freshness;
 use appliance_registry::policy_cache::changes;
 use appliance_registry::policy_cache::prepared::{Prepared, prefixes};
 use appliance_registry::registry::Registry;
+use appliance_resources::expiry::{EARLIEST, Time};
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
 use appliance_storage::Revision;
 use time::OffsetDateTime;
@@ -47,7 +48,14 @@ pub(crate) async fn at(registry: &Registry, revision: Revision) -> Result<Prepar
                 ListError::Fatal(error) => Status::internal(error),
             }
         })?;
-    queries::calculate(move |_| Prepared::new(revision, records, &current)).await
+    // Without the time of the revision, the rules that were stored then count as not expired.
+    let time = registry
+        .reader()
+        .author(revision)
+        .ok()
+        .flatten()
+        .map_or(EARLIEST.into(), |author| Time(author.time / 1_000));
+    queries::calculate(move |_| Prepared::new(revision, records, &current, time)).await
 }
 
 /// The name of the trial that was open at an earlier revision. The archive does not know it.

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_agent::trials::in_force::TrialInForce;
-use appliance_agent::trials::tcp_connections::{self, TcpConnection};
 use appliance_cluster::access::role::Role;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::records::record_store::Versioned;
@@ -18,6 +17,7 @@ use appliance_registry::open_trial::OpenTrial;
 use appliance_registry::options::Freshness;
 use appliance_resources::kinds::trial::AT_CONSOLE;
 use appliance_resources::{Kind, Status, Trial};
+use appliance_sockets::connections::{TcpConnection, established};
 use futures_util::future::select_ok;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -148,7 +148,7 @@ enum NoLogin {
 /// The open connection from another machine that the value of `SSH_CONNECTION` names.
 fn remote_login(ssh_connection: &str) -> Result<TcpConnection, NoLogin> {
     let session: TcpConnection = ssh_connection.parse().map_err(NoLogin::Disproved)?;
-    let why = match tcp_connections::established() {
+    let why = match established() {
         _ if session.is_internal() => {
             "This SSH session comes from the host itself. Log in from another machine."
         }

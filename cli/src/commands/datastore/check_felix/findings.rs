@@ -2,10 +2,14 @@
 //!
 //! * Felix reads profiles and workload endpoints from Kubernetes, so it sees none of ours. The profiles of an endpoint become one
 //!   policy in a tier after all others, and workload endpoints become network sets.
+//! * Felix knows no blocks, no protected hosts, and no options of rules.
 //! * In nftables mode, the kernel refuses a rule with both an ICMP type and a code, and a rule with `notICMP` and the number of
 //!   ICMP as protocol. Felix then loads no rules at all, so its host is open after a restart.
 
+use appliance_resources::expiry::EXPIRES;
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
+use appliance_resources::protection::PROTECTED;
+use appliance_resources::rule::options::{LIMIT, REJECT};
 use serde_json::{Map, Value, json};
 
 use crate::object::{self, array, text};
@@ -18,6 +22,8 @@ pub(super) struct Objects {
     pub(super) profiles: Vec<Value>,
     /// Policies of all kinds.
     pub(super) policies: Vec<Value>,
+    /// The GlobalNetworkSets that are blocks.
+    pub(super) blocks: Vec<Value>,
 }
 
 /// An object that Felix does not enforce as written.
@@ -41,7 +47,45 @@ const PROFILE_LABEL: &str = "profiles";
 pub(super) fn findings(objects: &Objects) -> Vec<Finding> {
     let policies = objects.policies.iter().filter_map(policy_with_icmp_fault);
     let workloads = objects.workload_endpoints.iter().map(workload_endpoint);
-    policies.chain(profiles(objects)).chain(workloads).collect()
+    let options = objects.policies.iter().chain(&objects.profiles).filter_map(with_options);
+    let protected =
+        objects.host_endpoints.iter().filter(|endpoint| !endpoint["metadata"]["labels"][PROTECTED].is_null());
+    let protected = protected.map(|endpoint| {
+        without_replacement(
+            endpoint,
+            "Felix applies it to lo too, and leaves the ports open that containers publish".to_owned(),
+        )
+    });
+    let blocks = objects.blocks.first().map(|first| {
+        without_replacement(
+            first,
+            format!(
+                "Felix enforces no block, and its selectors match their sets; there are {}",
+                objects.blocks.len()
+            ),
+        )
+    });
+    policies.chain(profiles(objects)).chain(workloads).chain(options).chain(protected).chain(blocks).collect()
+}
+
+/// Felix ignores the annotations of rules.
+fn with_options(object: &Value) -> Option<Finding> {
+    let mut effects = Vec::new();
+    for direction in ["ingress", "egress"] {
+        for (index, rule) in array(object, &format!("/spec/{direction}")).iter().enumerate() {
+            let ignored =
+                [(REJECT, "drops instead of rejecting"), (LIMIT, "has no limit"), (EXPIRES, "never expires")];
+            let ignored = ignored.into_iter().filter(|(key, _)| {
+                rule["metadata"]["annotations"][key].as_str().is_some_and(|value| value != "false")
+            });
+            effects.extend(ignored.map(|(_, effect)| format!("{direction}[{index}] {effect}")));
+        }
+    }
+    (!effects.is_empty()).then(|| without_replacement(object, format!("with Felix, {}", effects.join(", "))))
+}
+
+fn without_replacement(object: &Value, why: String) -> Finding {
+    Finding { object: name(object), why: format!("{why}. There is no replacement"), replacements: Vec::new() }
 }
 
 fn policy_with_icmp_fault(policy: &Value) -> Option<Finding> {

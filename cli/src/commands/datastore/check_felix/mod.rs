@@ -3,10 +3,11 @@
 
 mod findings;
 
+use appliance_resources::block::BLOCK;
 use appliance_resources::{Kind, yaml};
 
 use self::findings::{Objects, findings};
-use crate::api_path::collection_path;
+use crate::api_path::{collection_path, with_query};
 use crate::args::CheckFelix;
 use crate::client::Client;
 use crate::environment::Environment;
@@ -15,6 +16,8 @@ use crate::object;
 
 pub(super) async fn run(args: &CheckFelix, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
+    let blocks =
+        with_query(&collection_path(Kind::GlobalNetworkSet, None), &[("labelSelector", Some(BLOCK))]);
     let objects = Objects {
         host_endpoints: list(&client, Kind::HostEndpoint).await?,
         workload_endpoints: list(&client, Kind::WorkloadEndpoint).await?,
@@ -26,6 +29,7 @@ pub(super) async fn run(args: &CheckFelix, env: &mut Environment) -> Result<Exit
             list(&client, Kind::StagedNetworkPolicy).await?,
         ]
         .concat(),
+        blocks: object::items(&client.get(&blocks).await?).to_vec(),
     };
     let found = findings(&objects);
     if args.replacements {

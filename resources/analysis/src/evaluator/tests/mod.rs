@@ -87,7 +87,7 @@ fn trace(evaluation: &Evaluation<'_>) -> String {
             write!(text, "  {}/{}", step.tier.unwrap_or("profile"), step.policy.name).unwrap();
             match step.rule {
                 None => writeln!(text, " has no rules"),
-                Some(RuleResult { index, action, mismatch: None }) => writeln!(text, " {index} {action}"),
+                Some(RuleResult { index, action, mismatch: None, .. }) => writeln!(text, " {index} {action}"),
                 Some(RuleResult { index, mismatch: Some(field), .. }) => {
                     writeln!(text, " {index} differs in {field}")
                 }

@@ -1,22 +1,20 @@
-//! The established TCP connections of this host, from `/proc/net`.
+//! The established TCP connections of this host.
 //!
 //! They show whether an SSH session is newer than a trial.
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
-/// The files of the kernel, for IPv4 and IPv6.
-const TABLES: [&str; 2] = ["/proc/net/tcp", "/proc/net/tcp6"];
-
-/// The state of an established connection in these files.
-const ESTABLISHED: &str = "01";
+use crate::table::{self, Transport};
 
 /// A TCP connection. IPv4 addresses in IPv6 form are written as IPv4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TcpConnection {
+    /// The end on this host.
     pub local: SocketAddr,
+    /// The other end.
     pub remote: SocketAddr,
 }
 
@@ -50,45 +48,10 @@ impl FromStr for TcpConnection {
     }
 }
 
-/// Lists the established connections. A kernel without IPv6 has only the first file.
+/// Lists the established connections.
 pub fn established() -> io::Result<BTreeSet<TcpConnection>> {
-    let mut connections = parse(&std::fs::read_to_string(TABLES[0])?);
-    match std::fs::read_to_string(TABLES[1]) {
-        Ok(table) => connections.append(&mut parse(&table)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => return Err(error),
-    }
-    Ok(connections)
-}
-
-fn parse(table: &str) -> BTreeSet<TcpConnection> {
-    let connection = |line: &str| {
-        let mut words = line.split_whitespace().skip(1);
-        let (local, remote) = (address(words.next()?)?, address(words.next()?)?);
-        (words.next()? == ESTABLISHED).then_some(TcpConnection { local, remote })
-    };
-    table.lines().skip(1).filter_map(connection).collect()
-}
-
-/// Parses `0100007F:1F90`. The kernel prints each 32 bits of an address in the byte order of the host.
-fn address(text: &str) -> Option<SocketAddr> {
-    let (address, port) = text.split_once(':')?;
-    let word = |index: usize| {
-        let digits = address.get(8 * index..8 * index + 8)?;
-        Some(u32::from_str_radix(digits, 16).ok()?.to_ne_bytes())
-    };
-    let address = match address.len() {
-        8 => IpAddr::V4(Ipv4Addr::from(word(0)?)),
-        32 => {
-            let mut bytes = [0; 16];
-            for (index, part) in bytes.chunks_exact_mut(4).enumerate() {
-                part.copy_from_slice(&word(index)?);
-            }
-            IpAddr::V6(Ipv6Addr::from(bytes)).to_canonical()
-        }
-        _ => return None,
-    };
-    Some(SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?))
+    let rows = table::read(Transport::Tcp)?.into_iter().filter(|row| row.state == table::ESTABLISHED);
+    Ok(rows.map(|row| TcpConnection { local: row.local, remote: row.remote }).collect())
 }
 
 #[cfg(test)]
@@ -116,8 +79,5 @@ mod tests {
         for text in ["", "10.0.0.1 22", "10.0.0.1 x 10.0.0.2 22", "a 1 b 2", "10.0.0.1 1 10.0.0.2 22 5"] {
             assert!(text.parse::<TcpConnection>().is_err(), "{text}");
         }
-        assert_eq!(parse("header\n  0: 0100007F:1F90 zz 01\n\n 1: 00:1 00:1 01"), BTreeSet::new());
-        let mapped = address("0000000000000000FFFF00000100007F:0016").expect("an address");
-        assert_eq!(mapped, "127.0.0.1:22".parse().expect("an address"));
     }
 }

@@ -1,0 +1,94 @@
+//! Ends the TCP connections of newly blocked addresses. The kernel drops their packets already, but they would keep their sockets,
+//! and continue after the block.
+
+use std::io;
+use std::time::Duration;
+
+use appliance_analysis::evaluator::AddressSet;
+use appliance_dataplane::connections::{Connection, Connections};
+use appliance_dataplane::interfaces::Monitor;
+use appliance_registry::policy_cache::prepared;
+use appliance_registry::stored;
+use appliance_resources::expiry::Time;
+use appliance_resources::{EnforcementState, Kind, ResourceKey, parse_net};
+use appliance_sockets::connections::established;
+use appliance_storage::{Key, WatchClosed};
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use super::local::LocalConnections;
+
+/// After each search, so that many blocks cause few of them.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// How long the kernel may take to enforce a block. Before that, a client could connect again.
+const ENFORCED_WITHIN: Duration = Duration::from_secs(30);
+
+/// Runs until it is aborted, or the store stops.
+pub async fn run(mut local: LocalConnections) {
+    let (reader, prefix) =
+        (local.registry.reader().clone(), Key::from(ResourceKey::prefix(Kind::GlobalNetworkSet, None)));
+    let mut after = reader.revision();
+    loop {
+        let Ok(mut watcher) = reader.watch(&prefix, after) else {
+            after = reader.revision();
+            sleep(PAUSE).await;
+            continue;
+        };
+        let mut events = match watcher.next().await {
+            Ok(events) => events,
+            Err(WatchClosed::TooSlow { .. } | WatchClosed::Compacted { .. }) => continue,
+            Err(WatchClosed::Shutdown { .. } | WatchClosed::Fatal(_)) => return,
+        };
+        while let Ok(Ok(more)) = timeout(Duration::ZERO, watcher.next()).await {
+            events.extend(more);
+        }
+        after = watcher.progress();
+        drop(watcher);
+        let needed = events.iter().filter_map(|event| Some(event.after.as_ref()?.mod_revision.0)).max();
+        let enforced = local.report.wait_for(|report| Some(report.revision) >= needed);
+        if !matches!(timeout(ENFORCED_WITHIN, enforced).await, Ok(Ok(report)) if report.state == EnforcementState::Enforcing)
+        {
+            continue;
+        }
+        let (local, keys) = (local.clone(), events.into_iter().map(|event| event.key.clone()).collect());
+        match spawn_blocking(move || end_connections(&local, keys)).await {
+            Ok(Ok(0)) | Err(_) => {}
+            Ok(Ok(count)) => tracing::info!("ended {count} connections of blocked addresses"),
+            Ok(Err(error)) => tracing::warn!("cannot end the connections of blocked addresses: {error}"),
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Ends the connections of those of these sets that are blocks now. Returns their number.
+fn end_connections(local: &LocalConnections, sets: Vec<Key>) -> io::Result<usize> {
+    let (reader, mut nets) = (local.registry.reader(), Vec::new());
+    let now = prepared::now(reader);
+    for set in sets.iter().filter_map(|key| stored::with_block_label(key, &reader.get(key).ok()??.value)) {
+        let block =
+            set.block().filter(|block| Time::of(&block.metadata.annotations).is_none_or(|end| now < end));
+        nets.extend(block.into_iter().flat_map(|block| &block.spec.nets).filter_map(|net| parse_net(net)));
+    }
+    if nets.is_empty() {
+        return Ok(0);
+    }
+    let (blocked, open) = (AddressSet::from_iter(nets), local.always_open.borrow().clone());
+    let interfaces = Monitor::open()?.list()?;
+    let is_blocked = |connection: &Connection| {
+        let client = connection.client.ip();
+        connection.is_tcp()
+            && connection.is_client_known
+            && blocked.contains(client)
+            && !open.inbound.contains(&connection.server.port())
+            && !client.is_loopback()
+            && !interfaces.values().any(|interface| interface.addresses.contains(&client))
+    };
+    let mut kernel = Connections::open(interfaces.clone())?;
+    let connections =
+        kernel.list(established()?.into_iter().map(|socket| (socket.local, socket.remote)).collect())?;
+    Ok(connections
+        .iter()
+        .filter(|connection| is_blocked(connection) && kernel.sever(connection).is_ok())
+        .count())
+}

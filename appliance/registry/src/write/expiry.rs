@@ -1,0 +1,109 @@
+//! Deletes the blocks, and the policies of `ctl allow` and `ctl deny`, that have expired. The hosts do not need this, unless their
+//! clocks are not set. Other policies keep their expired rules, because their authors may keep them in files.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use appliance_cluster::clock;
+use appliance_cluster::records::author;
+use appliance_resources::expiry::{EXPIRES, Time};
+use appliance_resources::protection::COMMAND;
+use appliance_resources::{Kind, ResourceKey};
+use appliance_storage::{Key, Record, Revision};
+use time::OffsetDateTime;
+
+use super::Write;
+use super::plan::Refused;
+use super::transaction::{Action, Change};
+use crate::error::ApiError;
+use crate::options::{DeleteOptions, WriteOptions};
+use crate::registry::Registry;
+use crate::{open_trial, stored};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Objects in one transaction.
+const BATCH_MAX: usize = 1_000;
+
+/// The objects that can expire, at one revision.
+#[derive(Default)]
+struct Known {
+    revision: Revision,
+    /// The records have no values.
+    objects: BTreeMap<Key, (Record, Option<Time>)>,
+}
+
+/// Runs on every member until it is aborted; only the leader does anything.
+pub async fn run(registry: Registry, node_name: String) {
+    let mut known = Known::default();
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        if !registry.raft().status().is_leader() {
+            known = Known::default();
+        } else if let Err(error) = known.delete_expired(&registry, &node_name).await {
+            tracing::debug!("cannot delete expired objects, will try again: {error}");
+        }
+    }
+}
+
+impl Known {
+    async fn delete_expired(&mut self, registry: &Registry, node_name: &str) -> Result<(), ApiError> {
+        if registry.reader().revision() != self.revision {
+            self.update(registry)?;
+        }
+        let changes = self.deletions(registry)?;
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let write = Write::by_node(registry, author::node(node_name, "expired"));
+        write.transact(&changes, &WriteOptions::default()).await.map(drop).map_err(Refused::into_first)
+    }
+
+    /// An object on trial stays until the trial has ended.
+    fn deletions(&self, registry: &Registry) -> Result<Vec<Change>, ApiError> {
+        let now = Time::from(clock::for_expiry(registry.reader(), OffsetDateTime::now_utc()));
+        let mut expired =
+            self.objects.values().filter(|(_, end)| end.is_some_and(|end| end <= now)).peekable();
+        if expired.peek().is_none() {
+            return Ok(Vec::new());
+        }
+        let trial = open_trial::read(registry.reader())?;
+        let deletion = |(record, _): &(Record, _)| {
+            let is_on_trial = trial.as_ref().is_some_and(|trial| trial.value.changes(&record.key));
+            let options =
+                DeleteOptions { resource_version: Some(record.mod_revision.0), ..DeleteOptions::default() };
+            Some(Change { key: ResourceKey::parse(record.key.as_str()?)?, action: Action::Delete(options) })
+                .filter(|_| !is_on_trial)
+        };
+        Ok(expired.filter_map(deletion).take(BATCH_MAX).collect())
+    }
+
+    /// Decodes the objects that have changed.
+    fn update(&mut self, registry: &Registry) -> Result<(), ApiError> {
+        let prefixes = [Kind::GlobalNetworkPolicy, Kind::GlobalNetworkSet]
+            .map(|kind| Key::from(ResourceKey::prefix(kind, None)));
+        let (revision, records) =
+            registry.reader().list_again(&prefixes, |key| self.objects.get(key).map(|(record, _)| record))?;
+        let mut earlier = std::mem::take(&mut self.objects);
+        for record in records {
+            let known =
+                earlier.remove(&record.key).filter(|(known, _)| known.mod_revision == record.mod_revision);
+            let end = known.map_or_else(|| end(&record), |(_, end)| end);
+            self.objects.insert(record.key.clone(), (Record { value: Arc::default(), ..record }, end));
+        }
+        self.revision = revision;
+        Ok(())
+    }
+}
+
+/// When an object is deleted.
+fn end(record: &Record) -> Option<Time> {
+    str::from_utf8(&record.value).ok().filter(|text| text.contains(EXPIRES))?;
+    let object = stored::decode(&ResourceKey::parse(record.key.as_str()?)?, &record.value).ok()?;
+    let metadata = object.meta();
+    let is_temporary = object.block().is_some()
+        || (metadata.annotations.contains_key(COMMAND)
+            && object.rules().all(|rule| rule.options().expires.is_some()));
+    object.expiries().max().filter(|_| is_temporary && metadata.deletion_timestamp.is_none())
+}

@@ -1,0 +1,9 @@
+//! The TCP and UDP sockets of this host, from `/proc`: its [`connections`], the ports on which processes listen
+//! ([`listeners`]), and those of its [`ssh`] server.
+//!
+//! `ctl` as root sees which process has a socket. The node, which has few capabilities, often does not.
+
+pub mod connections;
+pub mod listeners;
+pub mod ssh;
+mod table;

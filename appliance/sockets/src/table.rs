@@ -1,0 +1,132 @@
+//! Reads the kernel's tables of sockets, and finds the processes that have them.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::{fs, io};
+
+pub(crate) const ESTABLISHED: u8 = 0x01;
+/// The state of a UDP socket without a peer.
+const UNCONNECTED: u8 = 0x07;
+const LISTENING: u8 = 0x0a;
+
+/// A protocol, with its number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Transport {
+    /// TCP.
+    Tcp = 6,
+    /// UDP.
+    Udp = 17,
+}
+
+/// One socket.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Row {
+    pub(crate) local: SocketAddr,
+    pub(crate) remote: SocketAddr,
+    pub(crate) state: u8,
+    pub(crate) user: u32,
+    pub(crate) inode: u64,
+}
+
+impl Row {
+    /// Whether the socket waits for clients on other hosts.
+    pub(crate) fn listens(&self, transport: Transport) -> bool {
+        self.state == if transport == Transport::Tcp { LISTENING } else { UNCONNECTED }
+            && !self.local.ip().is_loopback()
+    }
+}
+
+/// The sockets of both families. A kernel without IPv6 has only the first table.
+pub(crate) fn read(transport: Transport) -> io::Result<Vec<Row>> {
+    let path = if transport == Transport::Tcp { "/proc/net/tcp" } else { "/proc/net/udp" };
+    let mut rows = parse(&fs::read_to_string(path)?);
+    match fs::read_to_string(format!("{path}6")) {
+        Ok(table) => rows.extend(parse(&table)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) => return Err(error),
+    }
+    Ok(rows)
+}
+
+fn parse(table: &str) -> Vec<Row> {
+    let row = |line: &str| {
+        let [_, local, remote, state, _, _, _, user, _, inode, ..] =
+            line.split_whitespace().collect::<Vec<_>>()[..]
+        else {
+            return None;
+        };
+        let state = u8::from_str_radix(state, 16).ok()?;
+        Some(Row {
+            local: address(local)?,
+            remote: address(remote)?,
+            state,
+            user: user.parse().ok()?,
+            inode: inode.parse().ok()?,
+        })
+    };
+    table.lines().filter_map(row).collect()
+}
+
+/// Parses `0100007F:1F90`. The kernel prints each 32 bits of an address in the byte order of the host.
+fn address(text: &str) -> Option<SocketAddr> {
+    let (address, port) = text.split_once(':')?;
+    let word = |index: usize| {
+        let digits = address.get(8 * index..8 * index + 8)?;
+        Some(u32::from_str_radix(digits, 16).ok()?.to_ne_bytes())
+    };
+    let address = match address.len() {
+        8 => IpAddr::V4(Ipv4Addr::from(word(0)?)),
+        32 => {
+            let mut bytes = [0; 16];
+            for (index, part) in bytes.chunks_exact_mut(4).enumerate() {
+                part.copy_from_slice(&word(index)?);
+            }
+            IpAddr::V6(Ipv6Addr::from(bytes)).to_canonical()
+        }
+        _ => return None,
+    };
+    Some(SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?))
+}
+
+/// The name of a process for the inode of each socket, among the processes whose names pass `is_wanted` and that this one may look
+/// into. With socket activation, the service counts and not systemd.
+pub(crate) fn owners(is_wanted: impl Fn(&str) -> bool) -> BTreeMap<u64, String> {
+    let mut owners = BTreeMap::new();
+    for process in fs::read_dir("/proc").into_iter().flatten().flatten().map(|process| process.path()) {
+        let Some(name) =
+            fs::read_to_string(process.join("comm")).ok().filter(|name| is_wanted(name.trim_end()))
+        else {
+            continue;
+        };
+        let inode = |file: fs::DirEntry| {
+            fs::read_link(file.path())
+                .ok()?
+                .to_str()?
+                .strip_prefix("socket:[")?
+                .strip_suffix(']')?
+                .parse::<u64>()
+                .ok()
+        };
+        for inode in fs::read_dir(process.join("fd")).into_iter().flatten().flatten().filter_map(inode) {
+            if owners.get(&inode).is_none_or(|known| known == "systemd") {
+                owners.insert(inode, name.trim_end().to_owned());
+            }
+        }
+    }
+    owners
+}
+
+#[test]
+#[cfg(target_endian = "little")]
+fn rows_of_both_families_are_read() {
+    let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
+   0: 0100000A:0016 0900000A:C350 01 00000000:00000000 02:000A7214 00000000     0        0 4711 4 0000 20 4 31 10 -1
+   1: 0000000000000000FFFF00000100007F:1F90 000000FD000000000000000001000000:0000 0A 0:0 00:0 0 33 0 12 1
+   2: 00:1 00:1 01 0:0 00:0 0 0 0 1
+   3: cut off";
+    let rows: Vec<_> = parse(table)
+        .into_iter()
+        .map(|row| format!("{} {} {} {} {}", row.local, row.remote, row.state, row.user, row.inode))
+        .collect();
+    assert_eq!(rows, ["10.0.0.1:22 10.0.0.9:50000 1 0 4711", "127.0.0.1:8080 [fd00::1]:0 10 33 12"]);
+}

@@ -1,0 +1,257 @@
+//! The arguments and help texts of the commands that need no manifest: `protect`, `allow`, `deny`, `block` and `status`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use appliance_resources::rule::options::Limit;
+use appliance_resources::validate::name;
+use clap::{Args, ValueEnum};
+
+use super::cluster::OutputFlag;
+use super::label;
+use super::trial::{TRIAL_FLAGS, TrialFlags};
+use super::write::DryRun;
+use crate::duration;
+
+/// Upper limit for `--for`.
+const FOR_MAX: Duration = Duration::from_secs(3_650 * 24 * 60 * 60);
+
+/// Options of all these commands that write.
+#[derive(Debug, Args)]
+pub(crate) struct ChangeFlags {
+    /// Let the node check the change without making it
+    #[arg(long, value_name = "server", num_args = 0..=1, require_equals = true, default_missing_value = "server")]
+    #[arg(hide_possible_values = true, conflicts_with_all = TRIAL_FLAGS)]
+    pub(crate) dry_run: Option<DryRun>,
+    /// Print the objects that the command writes: yaml or json
+    #[arg(short = 'o', long, value_name = "FORMAT", hide_possible_values = true)]
+    pub(crate) output: Option<ObjectFormat>,
+    /// Wait until every node has reported that it enforces the change
+    #[arg(long, conflicts_with_all = TRIAL_FLAGS)]
+    pub(crate) wait: bool,
+    /// Time limit for --wait
+    #[arg(long, value_name = "DURATION", default_value = "1m", requires = "wait", value_parser = duration::parse_timeout)]
+    pub(crate) timeout: Duration,
+    #[command(flatten)]
+    pub(crate) trial: TrialFlags,
+}
+
+/// The formats of manifests.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum ObjectFormat {
+    Yaml,
+    Json,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    appliance ctl protect --allow https\n  \
+    appliance ctl protect web1 web2 --label role=web --allow http,https\n\n  \
+    # Only the office can reach SSH\n  appliance ctl protect --ssh-from 192.0.2.0/24\n\n\
+    The command shows what will close, and asks. SSH, ping, DHCP, the ports of the cluster and outgoing connections stay open.\n\
+    In an SSH session the change is a trial: it ends after two minutes, unless you log in again and confirm it.")]
+pub(crate) struct Protect {
+    /// Names of hosts [default: this host]
+    #[arg(value_name = "HOST")]
+    pub(crate) hosts: Vec<String>,
+    /// All hosts of the cluster
+    #[arg(long, conflicts_with = "hosts")]
+    pub(crate) all: bool,
+    /// A label for rules, such as role=web; can be repeated
+    #[arg(long = "label", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
+    pub(crate) labels: Vec<(String, String)>,
+    /// Open this port for everyone, as `allow` does; can be repeated
+    #[arg(long, value_name = "PORT")]
+    pub(crate) allow: Vec<String>,
+    /// Keep SSH open only for these addresses and networks; `any` opens it for everyone again
+    #[arg(long, value_name = "NETWORK", value_delimiter = ',')]
+    pub(crate) ssh_from: Vec<String>,
+    /// The port of SSH [default: those on which the host's SSH server listens]
+    #[arg(long, value_name = "PORT", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) ssh_port: Vec<u16>,
+    /// With `closed`, outgoing connections except DNS need `allow --out`
+    #[arg(long, value_name = "open|closed", value_parser = ["open", "closed"], hide_possible_values = true)]
+    pub(crate) outgoing: Option<String>,
+    /// Do not ask
+    #[arg(short = 'y', long)]
+    pub(crate) yes: bool,
+    /// No trial, also in an SSH session
+    #[arg(long, conflicts_with_all = TRIAL_FLAGS)]
+    pub(crate) now: bool,
+    #[command(flatten)]
+    pub(crate) change: ChangeFlags,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  appliance ctl unprotect\n  appliance ctl unprotect web1\n\n\
+    The labels of the host, and the rules of `allow` and `deny`, stay for the next `protect`. Blocks still apply.")]
+pub(crate) struct Unprotect {
+    /// Names of hosts [default: this host]
+    #[arg(value_name = "HOST")]
+    pub(crate) hosts: Vec<String>,
+    /// Accepted as for `protect`; this command does not ask
+    #[arg(short = 'y', long, hide = true)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) change: ChangeFlags,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    appliance ctl allow https\n  \
+    appliance ctl allow postgresql --from role=web --to role=db\n  \
+    appliance ctl allow 8000-8100/tcp --from 10.0.0.0/24,backup1 --for 2h\n  \
+    appliance ctl allow ssh --limit 6/30s --to all\n\n  \
+    # From the networks in a file, which become the list `cdn`\n  appliance ctl allow https -f ranges.txt --list cdn\n\n  \
+    appliance ctl allow https --remove\n\n\
+    Each port becomes a GlobalNetworkPolicy. `deny` and `block` win over `allow`.")]
+pub(crate) struct Allow {
+    #[command(flatten)]
+    pub(crate) rule: RuleFlags,
+    /// Drop the new connections of an address beyond this rate, such as 6/30s; also for SSH
+    #[arg(long, value_name = "COUNT/TIME")]
+    pub(crate) limit: Option<Limit>,
+    #[command(flatten)]
+    pub(crate) change: ChangeFlags,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    appliance ctl deny https --from 198.51.100.0/24\n  \
+    appliance ctl deny smtp --out --reject --from all\n  \
+    appliance ctl deny https --from 198.51.100.0/24 --remove\n\n\
+    No rule closes SSH. To keep an address from it, use `block`; to keep all but a few, `protect --ssh-from`.")]
+pub(crate) struct Deny {
+    #[command(flatten)]
+    pub(crate) rule: RuleFlags,
+    /// Answer with an error, so that clients need not wait
+    #[arg(long)]
+    pub(crate) reject: bool,
+    /// After the change, end the open connections that the policy denies
+    #[arg(long, conflicts_with = "dry_run", conflicts_with_all = TRIAL_FLAGS)]
+    pub(crate) sever: bool,
+    #[command(flatten)]
+    pub(crate) change: ChangeFlags,
+}
+
+/// What `allow` and `deny` share.
+#[derive(Debug, Args)]
+pub(crate) struct RuleFlags {
+    /// 443/tcp, 53 for TCP and UDP, 6000-6007, a service such as https, a list of these with commas, or `any`
+    #[arg(value_name = "PORT")]
+    pub(crate) ports: Vec<String>,
+    /// Clients: addresses, networks, hosts, lists, labels (role=web), or `all` for all protected hosts [default: anywhere; with --out,
+    /// this host]
+    #[arg(long, value_name = "WHO")]
+    pub(crate) from: Vec<String>,
+    /// Servers, in the same form [default: this host; with --out, anywhere]
+    #[arg(long, value_name = "WHO")]
+    pub(crate) to: Vec<String>,
+    /// The rule is for outgoing connections of the hosts in --from
+    #[arg(long)]
+    pub(crate) out: bool,
+    /// End the rule after this time: 30m, 2h, 7d
+    #[arg(long = "for", value_name = "DURATION", value_parser = lifetime)]
+    pub(crate) lifetime: Option<Duration>,
+    /// Take the rule back
+    #[arg(long, conflicts_with_all = ["lifetime", "filename"])]
+    pub(crate) remove: bool,
+    #[command(flatten)]
+    pub(crate) list: ListFlags,
+}
+
+/// A named list of addresses.
+#[derive(Debug, Args)]
+pub(crate) struct ListFlags {
+    /// Replace the list by the addresses in this file, or - for stdin
+    #[arg(short = 'f', long, value_name = "PATH", requires = "list")]
+    pub(crate) filename: Option<PathBuf>,
+    /// The name of a list of addresses
+    #[arg(long, value_name = "NAME", value_parser = list_name)]
+    pub(crate) list: Option<String>,
+    /// Leave out the private and reserved networks in the file
+    #[arg(long, requires = "filename")]
+    pub(crate) public_only: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    appliance ctl block 203.0.113.7 --for 1h\n  \
+    appliance ctl block 198.51.100.0/24 --reason 'ticket 88'\n  \
+    appliance ctl block -f drop.txt --list spamhaus\n\n\
+    A block applies to all hosts, also to those that are not protected, and ends open connections. The hosts can still connect to\n\
+    the address. Your own address and those of members are refused.")]
+pub(crate) struct Block {
+    /// Addresses, networks or ranges
+    #[arg(
+        value_name = "ADDRESS",
+        value_delimiter = ',',
+        required_unless_present = "filename",
+        conflicts_with = "list"
+    )]
+    pub(crate) addresses: Vec<String>,
+    /// End the block after this time: 10m, 1h, 7d, or a number of seconds
+    #[arg(long = "for", value_name = "DURATION", value_parser = lifetime)]
+    pub(crate) lifetime: Option<Duration>,
+    /// The program that blocks, so that its `unblock --by` leaves the blocks of others
+    #[arg(long, value_name = "NAME", conflicts_with = "list")]
+    pub(crate) by: Option<String>,
+    #[command(flatten)]
+    pub(crate) list: ListFlags,
+    #[command(flatten)]
+    pub(crate) change: ChangeFlags,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  appliance ctl unblock 203.0.113.7\n  appliance ctl unblock --list spamhaus"
+)]
+pub(crate) struct Unblock {
+    /// Addresses, networks or ranges, as they were blocked
+    #[arg(
+        value_name = "ADDRESS",
+        value_delimiter = ',',
+        required_unless_present = "list",
+        conflicts_with = "list"
+    )]
+    pub(crate) addresses: Vec<String>,
+    /// Delete this list
+    #[arg(long, value_name = "NAME", value_parser = list_name)]
+    pub(crate) list: Option<String>,
+    /// End only the block with this `--by`
+    #[arg(long, value_name = "NAME", conflicts_with = "list")]
+    pub(crate) by: Option<String>,
+    #[command(flatten)]
+    pub(crate) change: ChangeFlags,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  appliance ctl status\n  appliance ctl status db1 -o wide\n  appliance ctl status --all\n\n\
+    `-o wide` lists all rules and blocks. For the members and their quorum, see `cluster status`."
+)]
+pub(crate) struct Status {
+    /// Name of a host [default: this host]
+    #[arg(value_name = "HOST")]
+    pub(crate) host: Option<String>,
+    /// One line for each host, those with problems first
+    #[arg(long, conflicts_with = "host")]
+    pub(crate) all: bool,
+    #[command(flatten)]
+    pub(crate) format: OutputFlag,
+}
+
+fn list_name(text: &str) -> Result<String, String> {
+    let is_valid = !text.is_empty() && name::label_value(text).is_ok();
+    is_valid
+        .then(|| text.to_lowercase())
+        .ok_or_else(|| "must be a word of at most 63 letters, digits, '-', '_' and '.'".to_owned())
+}
+
+fn lifetime(text: &str) -> Result<Duration, String> {
+    let lifetime = text.parse().map(Duration::from_secs).or_else(|_| duration::parse(text))?;
+    let is_valid = (Duration::from_secs(1)..=FOR_MAX).contains(&lifetime);
+    is_valid
+        .then_some(lifetime)
+        .ok_or_else(|| "must be from 1s to 3650d; without --for, there is no end".to_owned())
+}

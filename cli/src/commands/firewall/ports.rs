@@ -1,0 +1,240 @@
+//! The ports of `allow` and `deny`: numbers, ranges, protocols and the names of services.
+
+use std::fmt;
+
+use appliance_resources::{Action, Port, Protocol, ProtocolName, Rule, parse_net};
+
+use crate::suggestion::closest;
+
+/// Names that mean the same on every host, with their ports. Others are looked up in [`SYSTEM_SERVICES`].
+const SERVICES: &str = "ssh openssh=22/tcp; http www=80/tcp; https=443/tcp; http3 quic=443/udp; dns domain=53; smtp=25/tcp; \
+    submission=587/tcp; submissions smtps=465/tcp; imap=143/tcp; imaps=993/tcp; pop3=110/tcp; pop3s=995/tcp; ftp=21/tcp; telnet=23/tcp; \
+    dhcp bootps=67/udp; tftp=69/udp; ntp=123/udp; snmp=161/udp; bgp=179/tcp; ldap=389/tcp; ldaps=636/tcp; smb samba=445/tcp; \
+    syslog=514/udp; ipp cups=631/tcp; rsync=873/tcp; openvpn=1194; mqtt=1883/tcp; mqtts=8883/tcp; nfs=2049; grafana=3000/tcp; \
+    mysql mariadb=3306/tcp; rdp=3389/tcp; mdns=5353/udp; postgresql postgres=5432/tcp; amqp=5672/tcp; redis=6379/tcp; \
+    prometheus=9090/tcp; node-exporter prometheus-node-exporter=9100/tcp; elasticsearch=9200/tcp; memcached=11211/tcp; \
+    mongodb=27017/tcp; wireguard=51820/udp; mosh=60000-61000/udp";
+
+const SYSTEM_SERVICES: &str = "/etc/services";
+
+/// Protocols that have no ports, with their numbers.
+const PROTOCOLS: [(&str, u8); 7] =
+    [("igmp", 2), ("ipip", 4), ("gre", 47), ("esp", 50), ("ah", 51), ("ospf", 89), ("vrrp", 112)];
+
+/// What one rule is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ports {
+    Any,
+    Ping,
+    /// One of [`PROTOCOLS`].
+    Protocol(&'static str, u8),
+    /// Without a protocol, TCP and UDP.
+    Range {
+        first: u16,
+        last: u16,
+        protocol: Option<ProtocolName>,
+    },
+}
+
+impl Ports {
+    /// Parses arguments, each of which can be a list. As in ufw, a protocol at the end of `80,443/tcp` is for all numbers.
+    pub(super) fn parse(arguments: &[String]) -> Result<Vec<Ports>, String> {
+        let mut all = Vec::new();
+        for argument in arguments.iter().map(|argument| argument.to_lowercase()) {
+            let items: Vec<&str> =
+                argument.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
+            let shared = items
+                .last()
+                .and_then(|last| last.split_once('/'))
+                .filter(|_| argument.matches('/').count() == 1);
+            for item in items {
+                let ports = match (range(item), shared.and_then(|(_, protocol)| transport(protocol))) {
+                    (Some(_), Some(protocol)) => {
+                        one(&format!("{item}/{}", protocol.as_str().to_lowercase()))?
+                    }
+                    _ => one(item)?,
+                };
+                all.extend((!all.contains(&ports)).then_some(ports));
+            }
+        }
+        Ok(all)
+    }
+
+    /// One rule for each protocol.
+    pub(super) fn rules(self, action: Action) -> Vec<Rule> {
+        let rule = |protocol| Rule { protocol: Some(protocol), ..Rule::new(action) };
+        match self {
+            Ports::Any => vec![Rule::new(action)],
+            Ports::Protocol(_, number) => vec![rule(Protocol::Number(number))],
+            Ports::Ping => Rule::ping(action).into(),
+            Ports::Range { first, last, protocol } => {
+                let with_ports = |name| {
+                    let mut rule = rule(Protocol::Name(name));
+                    rule.destination.ports = vec![Port::Range { min: first, max: last }];
+                    rule
+                };
+                protocol
+                    .map_or(vec![ProtocolName::Tcp, ProtocolName::Udp], |name| vec![name])
+                    .into_iter()
+                    .map(with_ports)
+                    .collect()
+            }
+        }
+    }
+
+    pub(super) fn has_tcp_port(self, port: u16) -> bool {
+        matches!(self, Ports::Range { first, last, protocol: None | Some(ProtocolName::Tcp) } if (first..=last).contains(&port))
+    }
+}
+
+impl fmt::Display for Ports {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Ports::Any => formatter.write_str("any"),
+            Ports::Ping => formatter.write_str("ping"),
+            Ports::Protocol(name, _) => formatter.write_str(name),
+            Ports::Range { first, last, protocol } => {
+                let end = if first == last { String::new() } else { format!("-{last}") };
+                let protocol =
+                    protocol.map(|name| format!("/{}", name.as_str().to_lowercase())).unwrap_or_default();
+                write!(formatter, "{first}{end}{protocol}")
+            }
+        }
+    }
+}
+
+/// The usual service at a port such as `22/tcp`.
+pub(super) fn service_at(port: &str) -> Option<&'static str> {
+    let number = port.split('/').next()?;
+    services().find(|(_, ports)| [port, number].contains(ports)).map(|(name, _)| name)
+}
+
+fn services() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let entries = SERVICES.split(';').filter_map(|entry| entry.split_once('='));
+    entries.flat_map(|(names, ports)| names.split_whitespace().map(move |name| (name, ports)))
+}
+
+fn one(text: &str) -> Result<Ports, String> {
+    let (name, protocol) =
+        match text.split_once('/').map(|(one, other)| (one, transport(one), other, transport(other))) {
+            _ if parse_net(text).is_some() => {
+                return Err(format!("{text} is an address, not a port; write --from {text}"));
+            }
+            None => (text, None),
+            Some((name, _, _, Some(protocol)) | (_, Some(protocol), name, _)) => (name, Some(protocol)),
+            Some((_, _, other, _)) => {
+                return Err(format!("{text}: the protocol must be tcp, udp or sctp, not {other:?}"));
+            }
+        };
+    let (first, last, usual) = match (range(name), name) {
+        (Some((first, last)), _) => (first, last, None),
+        (None, "any" | "all") if protocol.is_none() => return Ok(Ports::Any),
+        (None, "any" | "all") => (1, u16::MAX.into(), None),
+        (None, "ping" | "icmp") => return Ok(Ports::Ping),
+        (None, "from" | "to" | "port" | "proto" | "in" | "out" | "on") => {
+            return Err(format!(
+                "{name:?} is no port; write it like this: 5432/tcp --from 10.0.0.0/24 --to db1"
+            ));
+        }
+        (None, _) => match PROTOCOLS.into_iter().find(|(known, _)| *known == text) {
+            Some((name, number)) => return Ok(Ports::Protocol(name, number)),
+            None => service(name)?,
+        },
+    };
+    match (u16::try_from(first), u16::try_from(last)) {
+        (Ok(first @ 1..), Ok(last)) if first <= last => {
+            Ok(Ports::Range { first, last, protocol: protocol.or(usual) })
+        }
+        _ => Err(format!("{text}: ports are from 1 to 65535, and a range begins with its lower port")),
+    }
+}
+
+/// The first and the last port of a service, and its protocol if it has only one.
+fn service(name: &str) -> Result<(u64, u64, Option<ProtocolName>), String> {
+    let system;
+    let mut entries: Vec<&str> =
+        services().filter(|(known, _)| *known == name).map(|(_, ports)| ports).collect();
+    if entries.is_empty() {
+        system = std::fs::read_to_string(SYSTEM_SERVICES).unwrap_or_default();
+        entries = in_system(&system, name);
+    }
+    let found = entries.first().and_then(|first| {
+        let (ports, protocol) = first.split_once('/').unwrap_or((first, ""));
+        let (first, last) = range(ports)?;
+        let has_both =
+            ["tcp", "udp"].iter().all(|protocol| entries.contains(&format!("{ports}/{protocol}").as_str()));
+        Some((first, last, transport(protocol).filter(|_| !has_both)))
+    });
+    found.ok_or_else(|| {
+        let hint = closest(name, services().map(|(name, _)| name))
+            .map(|name| format!("did you mean {name}? Otherwise "))
+            .unwrap_or_default();
+        format!("{name:?} is no port and no known service; {hint}write the number, for example 8080/tcp")
+    })
+}
+
+/// The ports of a service in the text of [`SYSTEM_SERVICES`], such as `22/tcp`.
+fn in_system<'a>(services: &'a str, name: &str) -> Vec<&'a str> {
+    let entry = |line: &'a str| {
+        let words: Vec<&str> = line.split('#').next()?.split_whitespace().collect();
+        words.contains(&name).then(|| words.get(1).copied())?
+    };
+    services.lines().filter_map(entry).collect()
+}
+
+fn range(text: &str) -> Option<(u64, u64)> {
+    let (first, last) = text.split_once(['-', ':']).unwrap_or((text, text));
+    first.parse().ok().zip(last.parse().ok())
+}
+
+fn transport(name: &str) -> Option<ProtocolName> {
+    [ProtocolName::Tcp, ProtocolName::Udp, ProtocolName::Sctp]
+        .into_iter()
+        .find(|known| known.as_str().eq_ignore_ascii_case(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> String {
+        let arguments: Vec<String> = text.split('|').map(str::to_owned).collect();
+        Ports::parse(&arguments)
+            .map_or_else(|error| error, |all| all.iter().map(Ports::to_string).collect::<Vec<_>>().join(" "))
+    }
+
+    #[test]
+    fn ports_are_read_as_people_type_them() {
+        for (text, expected) in [
+            ("443|53/UDP|tcp/8080", "443 53/udp 8080/tcp"),
+            ("6000:6007/tcp|8000-8100", "6000-6007/tcp 8000-8100"),
+            ("80, 443,8000:8010/tcp,", "80/tcp 443/tcp 8000-8010/tcp"),
+            ("53,80/tcp,123/udp", "53 80/tcp 123/udp"),
+            ("https,443/tcp|OpenSSH|dns|dns/udp|mosh", "443/tcp 22/tcp 53 53/udp 60000-61000/udp"),
+            ("any|any/udp|ping|vrrp", "any 1-65535/udp ping vrrp"),
+        ] {
+            assert_eq!(read(text), expected);
+        }
+    }
+
+    #[test]
+    fn error_says_what_to_write() {
+        for (text, expected) in [
+            ("0", "ports are from 1 to 65535"),
+            ("65536", "ports are from 1 to 65535"),
+            ("90-80", "begins with its lower port"),
+            ("80/http", "must be tcp, udp or sctp"),
+            ("postgrsql", "did you mean postgresql?"),
+            ("10.0.0.0/8", "write --from 10.0.0.0/8"),
+            ("from|10.0.0.1", "write it like this"),
+        ] {
+            assert!(read(text).contains(expected), "{text}: {}", read(text));
+        }
+    }
+
+    #[test]
+    fn other_services_are_those_of_the_system() {
+        let services = "# kerberos 1/tcp\nkerberos\t88/tcp\t\tkrb5 # v5\nkerberos 88/udp krb5\n\nkrb5\n";
+        assert_eq!(in_system(services, "krb5"), ["88/tcp", "88/udp"]);
+    }
+}

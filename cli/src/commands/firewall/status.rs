@@ -1,0 +1,243 @@
+//! `status`, and the preview of `protect`.
+
+use appliance_analysis::exposure::{Block, ExposureStatus, HostExposure, Service};
+use appliance_resources::expiry::Time;
+use appliance_resources::protection::{HOST, PROTECTED};
+use appliance_resources::yaml;
+use appliance_sockets::listeners;
+use serde_json::{Value, json};
+
+use super::{ports, rule_table};
+use crate::args::cluster::OutputFormat;
+use crate::args::firewall::Status;
+use crate::client::Client;
+use crate::duration::humanize;
+use crate::environment::Environment;
+use crate::error::ClientError;
+use crate::exit::{CommandError, ExitStatus};
+use crate::output::table::Table;
+use crate::output::{self, first_names, printable};
+use crate::response::decode;
+
+const PATH: &str = "/apis/appliance/v1/exposures";
+
+/// What fits on one screen: rules, services in one line, and blocks.
+const RULES_MAX: usize = 15;
+const SERVICES_MAX: usize = 12;
+const BLOCKS_MAX: usize = 5;
+
+pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let client = env.client()?;
+    let status = ask(
+        &client,
+        json!({"hosts": Vec::from_iter(args.host.iter().map(|host| host.to_lowercase())), "all": args.all}),
+    )
+    .await?;
+    let limit = |limit| if args.format.output == OutputFormat::Wide { usize::MAX } else { limit };
+    let text = match (args.format.output, &status.hosts[..]) {
+        (OutputFormat::Json, _) => output::json::render(&json!(status)),
+        (OutputFormat::Yaml, _) => yaml::write(&json!(status)),
+        (_, [host]) if !args.all => {
+            one_host(host, limit) + &cluster(&status, env.now.into(), limit(BLOCKS_MAX))
+        }
+        (_, hosts) => {
+            all_hosts(hosts, limit(SERVICES_MAX / 2)) + &cluster(&status, env.now.into(), limit(BLOCKS_MAX))
+        }
+    };
+    env.console.out(&text);
+    Ok(ExitStatus::Success)
+}
+
+/// Creates an Exposure with this `spec`.
+pub(super) async fn ask(client: &Client, spec: Value) -> Result<ExposureStatus, CommandError> {
+    let answer = match client.create(PATH, &json!({"spec": spec})).await {
+        Err(ClientError::Api(error)) if error.code == 404 => {
+            return Err("the node is too old for this command; upgrade it".into());
+        }
+        answer => answer?,
+    };
+    let mut status: ExposureStatus = decode(&answer["status"])?;
+    // This process may look into more processes than the node.
+    let own = status.hosts.iter_mut().find(|host| client.is_local() && client.node() == Some(&host.name));
+    let mut unnamed: Vec<&mut Service> =
+        own.into_iter().flat_map(|host| &mut host.exposure.services).collect();
+    unnamed.retain(|service| service.process.is_empty() && service.published_as.is_none());
+    for ((transport, port), process) in
+        (!unnamed.is_empty()).then(listeners::list).into_iter().flatten().flatten()
+    {
+        if let Some(service) =
+            unnamed.iter_mut().find(|service| (service.protocol, service.port) == (transport as u8, port))
+        {
+            service.process = process;
+        }
+    }
+    Ok(status)
+}
+
+/// What `protect` will do with the services of a host.
+pub(super) fn preview(host: &HostExposure) -> String {
+    let ssh = host.exposure.failsafes.iter().map(|open| {
+        let from = open.net.as_ref().map(|net| format!(" from {net}")).unwrap_or_default();
+        rule_table::port(open.protocol, open.port) + &from
+    });
+    let mut lines =
+        vec![format!("{}:", host.name), format!("  SSH stays open at: {}", first_names(ssh, usize::MAX))];
+    if host.answered {
+        lines.push(format!("  Stays open:        {}", services(host, true, usize::MAX)));
+        lines.push(format!("  Will be closed:    {}", services(host, false, usize::MAX)));
+    }
+    lines.extend(problems(host).iter().map(|problem| format!("  Problem: {problem}")));
+    text(&lines)
+}
+
+fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
+    let (name, exposure) = (&host.name, &host.exposure);
+    let mut head = vec![match (exposure.endpoints.is_empty(), labels(host)) {
+        (true, _) => format!(
+            "{name} is NOT protected: all ports are open. To protect it: appliance ctl protect {name}"
+        ),
+        (false, labels) if labels.is_empty() => format!("{name} is {}.", state(host)),
+        (false, labels) => format!("{name} is {}. Labels: {labels}", state(host)),
+    }];
+    head.extend(problems(host).iter().map(|problem| format!("Problem: {problem}")));
+    let mut tables = String::new();
+    for endpoint in &exposure.endpoints {
+        if !endpoint.labels.contains_key(PROTECTED) || exposure.endpoints.len() > 1 {
+            let interface = if endpoint.interface.is_empty() {
+                String::new()
+            } else {
+                format!(", interface {}", endpoint.interface)
+            };
+            tables += &text(&[format!("HostEndpoint {}{interface}:", endpoint.name)]);
+        }
+        tables += &rule_table::render(exposure, endpoint, limit(RULES_MAX));
+    }
+    let mut tail = Vec::new();
+    if host.answered {
+        tail.push(format!("Listening, open:   {}", services(host, true, limit(SERVICES_MAX))));
+        tail.push(format!("Listening, closed: {}", services(host, false, limit(SERVICES_MAX))));
+    }
+    if !host.nat_addresses.is_empty() {
+        let addresses = first_names(host.nat_addresses.iter().map(ToString::to_string), usize::MAX);
+        tail.push(format!("Behind NAT:        other hosts see it as {addresses}; rules for its connections need that address"));
+    }
+    format!("{}\n{tables}{}", text(&head), text(&tail))
+}
+
+fn all_hosts(hosts: &[HostExposure], services_max: usize) -> String {
+    let (mut troubled, mut others) = (Vec::new(), Vec::new());
+    for host in hosts {
+        let (problems, labels) = (problems(host).join("; "), labels(host));
+        let open = host
+            .exposure
+            .services
+            .iter()
+            .filter(|service| service.is_open && !host.exposure.cluster_ports.contains(&service.port));
+        let open =
+            first_names(open.map(|service| rule_table::port(service.protocol, service.port)), services_max);
+        let rows = if problems.is_empty() && !host.exposure.endpoints.is_empty() {
+            &mut others
+        } else {
+            &mut troubled
+        };
+        let cells = [host.name.clone(), state(host).to_owned(), labels, open, problems];
+        rows.push(cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell }).into());
+    }
+    troubled.append(&mut others);
+    Table::new(&["HOST", "STATE", "LABELS", "LISTENING, OPEN", "PROBLEM"], troubled).render()
+}
+
+/// The blocks and the trial.
+fn cluster(status: &ExposureStatus, now: Time, blocks_max: usize) -> String {
+    let describe = |block: &Block| {
+        let what = if block.list {
+            format!("list {} ({} entries)", block.name, block.entries)
+        } else {
+            block.name.clone()
+        };
+        let end = block.expires.as_ref().and_then(|end| end.parse::<Time>().ok());
+        let left = |end: Time| {
+            format!(" until {end} ({} left)", humanize(end.0.saturating_sub(now.0).max(1) * 1_000))
+        };
+        what + &end.map(left).unwrap_or_default()
+    };
+    let mut blocks: Vec<String> = status.blocks.iter().take(blocks_max).map(describe).collect();
+    match status.blocks.len() - blocks.len() + status.more_blocks {
+        0 if blocks.is_empty() => blocks.push("nothing".to_owned()),
+        0 => {}
+        more => blocks.push(format!("and {more} more")),
+    }
+    let titles = std::iter::once("Blocked:").chain(std::iter::repeat(""));
+    let mut lines: Vec<String> =
+        titles.zip(blocks).map(|(title, block)| format!("{title:19}{block}")).collect();
+    lines.push(match &status.trial {
+        Some(trial) => format!(
+            "Trial:             {} is open and shown above; it ends within {}s unless it is confirmed",
+            trial.name, trial.seconds_left
+        ),
+        None => "Trial:             none".to_owned(),
+    });
+    text(&lines)
+}
+
+fn state(host: &HostExposure) -> &'static str {
+    match host {
+        _ if host.exposure.endpoints.is_empty() => "NOT protected",
+        HostExposure { answered: false, .. } => "not answering",
+        _ if !problems(host).is_empty() => "NOT fully protected",
+        _ => "protected",
+    }
+}
+
+fn problems(host: &HostExposure) -> Vec<String> {
+    let mut problems = host.problems.clone();
+    problems
+        .extend((!host.answered).then(|| "it does not answer, so it may have an older policy".to_owned()));
+    // The report of the host does not know the objects of a preview.
+    if host.exposure.endpoints.iter().all(|endpoint| endpoint.interface != "*") {
+        problems.extend(
+            host.open_interfaces
+                .iter()
+                .map(|name| format!("{name} has no endpoint, so all its ports are open")),
+        );
+    }
+    problems.extend(
+        (host.exposure.ignores_ipv6 && !host.exposure.endpoints.is_empty())
+            .then(|| "ipv6Support is false, so all ports are open for IPv6".to_owned()),
+    );
+    problems
+}
+
+/// The labels that users have chosen.
+fn labels(host: &HostExposure) -> String {
+    let labels = host.exposure.endpoints.iter().flat_map(|endpoint| &endpoint.labels);
+    let mut labels: Vec<String> = labels
+        .filter(|(key, _)| ![PROTECTED, HOST].contains(&key.as_str()))
+        .map(|(key, value)| format!("{key}={value}"))
+        .collect();
+    labels.sort_unstable();
+    labels.dedup();
+    labels.join(",")
+}
+
+fn services(host: &HostExposure, is_open: bool, limit: usize) -> String {
+    let describe = |service: &Service| {
+        let port = rule_table::port(service.protocol, service.port);
+        match (service.published_as, service.process.as_str(), ports::service_at(&port)) {
+            (Some(_), ..) => format!("{port} (published)"),
+            _ if host.exposure.cluster_ports.contains(&service.port) => format!("{port} (cluster)"),
+            (None, "", None) => port,
+            (None, "", Some(name)) | (None, name, _) => format!("{port} ({name})"),
+        }
+    };
+    let names = first_names(
+        host.exposure.services.iter().filter(|service| service.is_open == is_open).map(describe),
+        limit,
+    );
+    if names.is_empty() { "nothing".to_owned() } else { names }
+}
+
+/// Hosts choose the names of their processes.
+fn text(lines: &[String]) -> String {
+    lines.iter().map(|line| printable(line) + "\n").collect()
+}

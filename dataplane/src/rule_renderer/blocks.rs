@@ -1,0 +1,60 @@
+//! The base chain that drops the packets of blocked addresses. It needs no endpoint, and comes before the rule for known
+//! connections and before the failsafe ports.
+//!
+//! Replies pass, so a list of networks does not keep this host from connecting to them. So does what the host needs to stay in its
+//! network and in its cluster.
+
+use appliance_resources::packet::LOOPBACK;
+use appliance_resources::stage::Stage;
+
+use crate::nft::{Chain, Expr, Family, Op, Rule, Side};
+use crate::policy::desired::Blocked;
+use crate::rule_renderer::base_chains::{accept_ipv6, hook};
+use crate::rule_renderer::{Table, failsafe_chains, names};
+
+/// The name of the base chain.
+pub(crate) const CHAIN: &str = "blocks";
+/// For the addresses that were blocked for some time.
+const TIMED: &str = "blocks/timed";
+/// For the addresses that are blocked now.
+const BLOCKED: &str = "blocks/blocked";
+
+/// Adds the chains if there are blocks.
+pub(super) fn render(table: &mut Table<'_>) {
+    let structure = table.structure;
+    if structure.blocks.is_empty() {
+        return;
+    }
+    let (mut base, mut timed) = (accept_ipv6(table), Vec::new());
+    for (id, blocked) in &structure.blocks {
+        let Some(kinds) = structure.sets.get(id) else { continue };
+        let (rules, before, verdict) = match blocked {
+            Blocked::Always => (&mut base, None, Expr::goto(BLOCKED)),
+            Blocked::Timed => (&mut base, None, Expr::jump(TIMED)),
+            Blocked::Until(end) => (&mut timed, Some(Expr::Before(*end)), Expr::goto(BLOCKED)),
+        };
+        for family in Family::ALL {
+            let set = names::ip_set(id, *kinds.get(family));
+            let source =
+                [Expr::NfProto(family), Expr::AddressSet { side: Side::Source, op: Op::Eq, family, set }];
+            rules.push(Rule::new(
+                "blocked addresses",
+                source.into_iter().chain(before.clone()).chain([verdict.clone()]).collect(),
+            ));
+        }
+    }
+    let loopback = Expr::Interface { side: Side::Source, name: LOOPBACK.to_owned() };
+    let mut blocked = vec![
+        Rule::new("this host", vec![loopback, Expr::accept()]),
+        Rule::new("reply", vec![Expr::Reply, Expr::accept()]),
+    ];
+    blocked.extend(failsafe_chains::never_blocked(table));
+    blocked.push(Rule::new("blocked", vec![Expr::Counter, Expr::drop()]));
+    table.add_chain(BLOCKED, Chain::new(blocked));
+    if !timed.is_empty() {
+        table.add_chain(TIMED, Chain::new(timed));
+    }
+    let mut hook = hook(table, Stage::PreDnat);
+    hook.priority -= 1;
+    table.add_chain(CHAIN, Chain::base(hook, base));
+}

@@ -1,0 +1,255 @@
+//! What one host offers to the network: its rules for incoming connections, and which of its services they leave open.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use appliance_resources::expiry::Time;
+use appliance_resources::origin::Reference;
+use appliance_resources::{Action, AnyResource, Kind, Labels, PolicyType, Port, Rule, block};
+use serde::{Deserialize, Serialize};
+
+use crate::evaluator::{Evaluator, OpenPorts};
+use crate::tracer::Tracer;
+
+/// The exposure of one host.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Exposure {
+    /// Its HostEndpoints. Without one, all ports are open.
+    pub endpoints: Vec<EndpointExposure>,
+    /// The ports that no policy can close.
+    pub failsafes: Vec<FailsafePort>,
+    /// The API port and the peer port.
+    pub cluster_ports: Vec<u16>,
+    /// Whether a ClusterAccess limits who can reach these.
+    pub has_cluster_access: bool,
+    /// Whether `ipv6Support` is false, so that all ports are open for IPv6.
+    pub ignores_ipv6: bool,
+    /// The ports on which processes listen, and the published ones.
+    pub services: Vec<Service>,
+}
+
+/// Whether an [`Exposure`] lists the rules. Those of all hosts together can be millions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Detail {
+    /// It does.
+    WithRules,
+    /// It does not.
+    WithoutRules,
+}
+
+/// One HostEndpoint.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EndpointExposure {
+    /// Its name.
+    pub name: String,
+    /// Its `interfaceName`.
+    pub interface: String,
+    /// Its labels.
+    pub labels: Labels,
+    /// The rules that allow or deny incoming connections, in their order.
+    pub rules: Vec<RuleExposure>,
+    /// The same for outgoing connections.
+    pub outgoing: Vec<RuleExposure>,
+}
+
+/// One rule.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RuleExposure {
+    /// Its policy or profile.
+    pub policy: Reference,
+    /// Its position in `ingress` or `egress`. The first one is 1.
+    pub number: usize,
+    /// The rule as it is stored.
+    pub rule: Rule,
+    /// Whether it allows ports whose connections never reach it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_hidden: bool,
+}
+
+/// A failsafe port.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FailsafePort {
+    /// The protocol number.
+    pub protocol: u8,
+    /// The port.
+    pub port: u16,
+    /// The network of the clients. `None` for all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub net: Option<String>,
+}
+
+/// A port on which something waits for connections.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Service {
+    /// The protocol number.
+    pub protocol: u8,
+    /// The port of the host.
+    pub port: u16,
+    /// The name of the process, if it is known.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub process: String,
+    /// The port of the container or other host to which a DNAT rule forwards the connections.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub published_as: Option<u16>,
+    /// Whether any client can connect.
+    pub is_open: bool,
+}
+
+/// The status of an Exposure in the API.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ExposureStatus {
+    /// The revision of the policy.
+    pub revision: u64,
+    /// The hosts, by name.
+    pub hosts: Vec<HostExposure>,
+    /// The first blocks.
+    pub blocks: Vec<Block>,
+    /// The number of the other blocks.
+    pub more_blocks: usize,
+    /// The open trial, whose objects count as stored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trial: Option<OpenTrial>,
+}
+
+/// The open trial.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct OpenTrial {
+    /// Its name.
+    pub name: String,
+    /// The time until it ends.
+    pub seconds_left: u64,
+}
+
+/// One host.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct HostExposure {
+    /// The name of its node.
+    pub name: String,
+    /// What its policy says.
+    #[serde(flatten)]
+    pub exposure: Exposure,
+    /// Whether it has answered. If not, its services are not known.
+    pub answered: bool,
+    /// Why the kernel may not do what the policy says.
+    pub problems: Vec<String>,
+    /// The interfaces without an endpoint, if others have one.
+    pub open_interfaces: Vec<String>,
+    /// The ports of its SSH server, if the request asks for them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ssh_ports: Vec<u16>,
+    /// The addresses from which it connects to other members, if it does not have them itself.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub nat_addresses: Vec<IpAddr>,
+}
+
+/// A blocked address or list.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Block {
+    /// The name of the list, or else the first address.
+    pub name: String,
+    /// Whether it is a list.
+    pub list: bool,
+    /// The number of its addresses and networks.
+    pub entries: usize,
+    /// When it ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires: Option<String>,
+}
+
+impl Exposure {
+    /// Of two services with the same port, the later one counts.
+    pub fn new(tracer: &Tracer, node: &str, found: Vec<Service>, detail: Detail) -> Exposure {
+        let evaluator = tracer.evaluator_of(node);
+        let endpoints: Vec<OpenPorts<'_>> = evaluator.open_ports().collect();
+        let mut services = BTreeMap::new();
+        for service in found {
+            let Service { protocol, port, published_as, .. } = service;
+            let is_open = endpoints.is_empty()
+                || endpoints.iter().any(|open| open.is_open(protocol, port, published_as));
+            services.insert((port, protocol), Service { is_open, ..service });
+        }
+        Exposure {
+            endpoints: endpoints.iter().filter_map(|open| endpoint(tracer, open, detail)).collect(),
+            failsafes: failsafes(&evaluator),
+            cluster_ports: evaluator.cluster_ports().collect(),
+            has_cluster_access: evaluator.has_cluster_access(),
+            ignores_ipv6: !evaluator.filters_ipv6(),
+            services: services.into_values().collect(),
+        }
+    }
+}
+
+fn failsafes(evaluator: &Evaluator) -> Vec<FailsafePort> {
+    let ports = evaluator.failsafe_ports();
+    ports
+        .map(|(protocol, port, net)| FailsafePort { protocol, port, net: net.map(|net| net.to_string()) })
+        .collect()
+}
+
+fn endpoint(tracer: &Tracer, open: &OpenPorts<'_>, detail: Detail) -> Option<EndpointExposure> {
+    let AnyResource::HostEndpoint(stored) = tracer.objects().get(open.key())? else { return None };
+    let describe = |direction, (policy, index): (_, usize)| {
+        // Only the profile that allows everything can be missing.
+        let stored = tracer.objects().get(policy).and_then(|policy| policy.rules_for(direction).get(index));
+        let rule = stored.cloned().unwrap_or_else(|| Rule::new(Action::Allow));
+        let is_reached = |port: &Port| match (port, rule.protocol) {
+            (Port::Range { min, max }, Some(protocol)) if min == max => {
+                open.allowing(protocol.number(), *min).contains(&(policy, index))
+            }
+            _ => true,
+        };
+        let ports = &rule.destination.ports;
+        let is_hidden = direction == PolicyType::Ingress
+            && rule.action == Action::Allow
+            && !ports.is_empty()
+            && !ports.iter().any(is_reached);
+        RuleExposure { policy: policy.into(), number: index + 1, rule, is_hidden }
+    };
+    let rules = |direction| {
+        let listed = open.rules(direction).take_while(|_| detail == Detail::WithRules);
+        listed.map(|rule| describe(direction, rule)).collect()
+    };
+    Some(EndpointExposure {
+        name: stored.metadata.name.clone(),
+        interface: stored.spec.interface_name.clone(),
+        labels: stored.metadata.labels.clone(),
+        rules: rules(PolicyType::Ingress),
+        outgoing: rules(PolicyType::Egress),
+    })
+}
+
+/// The blocks that have not expired: first the lists, then the addresses that were blocked last.
+pub fn blocks(tracer: &Tracer, now: Time) -> Vec<Block> {
+    let (mut lists, mut single) = (BTreeMap::<&str, Block>::new(), Vec::new());
+    for set in tracer.objects().of_kind(Kind::GlobalNetworkSet).filter_map(|(_, object)| object.block()) {
+        let end = Time::of(&set.metadata.annotations);
+        if end.is_some_and(|end| end <= now) {
+            continue;
+        }
+        let (entries, expires) = (set.spec.nets.len(), end.map(|end| end.to_string()));
+        match (set.metadata.labels.get(block::LIST), &set.spec.nets[..]) {
+            (None, [only]) => single.push((
+                &set.metadata.creation_timestamp,
+                Block { name: only.clone(), list: false, entries, expires },
+            )),
+            (name, _) => {
+                let name = name.unwrap_or(&set.metadata.name);
+                lists
+                    .entry(name)
+                    .or_insert_with(|| Block { name: name.clone(), list: true, entries: 0, expires })
+                    .entries += entries;
+            }
+        }
+    }
+    single.sort_unstable_by(|one, other| other.0.cmp(one.0).then_with(|| one.1.name.cmp(&other.1.name)));
+    lists.into_values().chain(single.into_iter().map(|(_, block)| block)).collect()
+}

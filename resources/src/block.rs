@@ -1,0 +1,30 @@
+//! Blocks: GlobalNetworkSets whose addresses can open no connection to any host.
+//!
+//! Each `ctl block` writes a small object of its own, so that concurrent blocks do not conflict. No selector matches a block:
+//! otherwise a rule that allows `all()` would admit its addresses as soon as it has expired.
+
+use crate::ObjectMeta;
+use crate::expiry::{EXPIRES, Time};
+use crate::validate::Checker;
+
+/// The label that makes a GlobalNetworkSet a block. Its value is `true`.
+pub const BLOCK: &str = "appliance/block";
+/// The label of the sets that are the parts of a list, with its name.
+pub const LIST: &str = "appliance/list";
+
+/// Checks the metadata of a GlobalNetworkSet.
+pub(crate) fn check(checker: &mut Checker, metadata: &ObjectMeta) {
+    let label = metadata.labels.get(BLOCK);
+    if let Some(value) = label.filter(|value| *value != "true") {
+        let reason = "must be \"true\"; to end the block, delete the set";
+        checker.invalid(&format!("metadata.labels[{BLOCK}]"), value.as_str(), reason);
+    }
+    if let Some(value) = metadata.annotations.get(EXPIRES) {
+        checker.text(&format!("metadata.annotations[{EXPIRES}]"), value, |value| match label {
+            Some(_) => value.parse::<Time>().map(drop),
+            None => Err(format!(
+                "only a set with the label {BLOCK} can expire; annotate the rule that uses this set"
+            )),
+        });
+    }
+}

@@ -1,0 +1,121 @@
+//! What a rule can do here, but not in Calico: reject, limit new connections, and end at a time.
+//!
+//! These are annotations of the rule, so they survive a round trip through Calico's programs.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use crate::duration::parse_duration;
+use crate::expiry::{EXPIRES, Time};
+use crate::labels::Labels;
+use crate::rule::{Rule, RuleMetadata};
+
+/// The annotation of a Deny rule that answers with an ICMP error.
+pub const REJECT: &str = "appliance/reject";
+/// The annotation of an Allow rule with its [`Limit`].
+pub const LIMIT: &str = "appliance/limit";
+/// All annotations of a rule that have an effect.
+pub const ALL: [&str; 3] = [REJECT, LIMIT, EXPIRES];
+
+/// Upper limit for the connections in one period of a limit.
+const CONNECTIONS_MAX: u32 = 10_000;
+/// Upper limit for the period of a limit.
+const PERIOD_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The options of a rule.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RuleOptions {
+    /// A Deny rule answers instead of dropping the packet.
+    pub rejects: bool,
+    /// An Allow rule drops the new connections of a source beyond this limit.
+    pub limit: Option<Limit>,
+    /// From this time on, the rule matches no packet.
+    pub expires: Option<Time>,
+}
+
+/// A source can open `connections` at once, and regains them evenly within `seconds`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Limit {
+    /// At least 1.
+    pub connections: u32,
+    /// At least 1.
+    pub seconds: u32,
+}
+
+impl Rule {
+    /// Validation refuses invalid values; they count as missing.
+    pub fn options(&self) -> RuleOptions {
+        let Some(RuleMetadata { annotations }) = &self.metadata else { return RuleOptions::default() };
+        RuleOptions {
+            rejects: annotations.get(REJECT).is_some_and(|value| value == "true"),
+            limit: annotations.get(LIMIT).and_then(|value| value.parse().ok()),
+            expires: Time::of(annotations),
+        }
+    }
+}
+
+impl RuleOptions {
+    /// The metadata of a rule with these options.
+    pub fn metadata(self) -> Option<RuleMetadata> {
+        let mut annotations = Labels::new();
+        annotations.extend(self.rejects.then(|| (REJECT.to_owned(), "true".to_owned())));
+        annotations.extend(self.limit.map(|limit| (LIMIT.to_owned(), limit.to_string())));
+        annotations.extend(self.expires.map(|time| (EXPIRES.to_owned(), time.to_string())));
+        (!annotations.is_empty()).then_some(RuleMetadata { annotations })
+    }
+}
+
+/// `rejected, until 2027-03-01T18:00:00Z`. Empty without options.
+impl fmt::Display for RuleOptions {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut parts = Vec::from_iter(self.rejects.then(|| "rejected".to_owned()));
+        parts.extend(self.limit.map(|limit| format!("at most {limit} from each address")));
+        parts.extend(self.expires.map(|time| format!("until {time}")));
+        formatter.write_str(&parts.join(", "))
+    }
+}
+
+impl FromStr for Limit {
+    type Err = String;
+
+    /// Parses `6/30s`, `100/m` or `10/minute`.
+    fn from_str(text: &str) -> Result<Limit, String> {
+        let parts = text.split_once('/').and_then(|(connections, period)| {
+            let period = match period.trim() {
+                "s" | "second" => "1s",
+                "m" | "minute" => "1m",
+                "h" | "hour" => "1h",
+                "d" | "1d" | "day" => "24h",
+                period => period,
+            };
+            Some((connections.trim().parse().ok()?, parse_duration(period)?))
+        });
+        let (connections, period) =
+            parts.ok_or("must be a number of connections and a time, for example 6/30s")?;
+        if !(1..=CONNECTIONS_MAX).contains(&connections) {
+            return Err(format!("must allow 1 to {CONNECTIONS_MAX} connections"));
+        }
+        if period.is_zero() || period.subsec_nanos() > 0 || period > PERIOD_MAX {
+            return Err("the time must be whole seconds, from 1s to 24h".to_owned());
+        }
+        Ok(Limit { connections, seconds: period.as_secs() as u32 })
+    }
+}
+
+impl fmt::Display for Limit {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut units = [(3_600, 'h'), (60, 'm')].into_iter();
+        let (seconds, unit) =
+            units.find(|(seconds, _)| self.seconds.is_multiple_of(*seconds)).unwrap_or((1, 's'));
+        write!(formatter, "{}/{}{unit}", self.connections, self.seconds / seconds)
+    }
+}
+
+#[test]
+fn limit_has_one_canonical_form() {
+    let read = |text: &str| text.parse::<Limit>().map(|limit| limit.to_string()).unwrap_or_default();
+    let valid = ["6/30s", "10/minute", "5 / 120s", "1/d", "3/1m30s"];
+    assert_eq!(valid.map(read), ["6/30s", "10/1m", "5/2m", "1/24h", "3/90s"]);
+    assert_eq!(["6", "0/s", "10001/s", "6/0", "6/500ms", "6/25h", "-1/s", "6/30"].map(read), [""; 8]);
+}
