@@ -14,13 +14,13 @@ use appliance_resources::packet::{Packet, Path};
 use appliance_resources::stage::InterfaceSide;
 use serde_json::{Value, json};
 
-use super::enforce::{ruleset, verdicts};
+use super::enforce::{ruleset, verdicts, verdicts_with};
 use super::host::{TestHost, Verdict};
 use super::random_packets::{self, route};
 use super::recorded_verdicts::outcome;
 use super::reduction::reduce;
 use super::traces::{Traces, reported};
-use super::{large_sets, random_policy};
+use super::{extensions, large_sets, random_policy};
 use crate::netns::inside;
 use crate::recorded::{self, Scenario};
 use crate::rng::{Rng, seed};
@@ -29,6 +29,8 @@ const POLICIES: u64 = 2_000;
 const PACKETS: usize = 50;
 /// One of this number of policies has large network sets.
 const LARGE_SETS_EVERY: u64 = 5;
+/// One of this number of policies has what Calico does not have.
+const EXTENSIONS_EVERY: u64 = 3;
 /// Threads for each processor. The kernel needs some milliseconds to replace a ruleset, but no processor.
 const THREADS: usize = 2;
 /// The test ends after this number of differences.
@@ -126,6 +128,11 @@ pub(super) fn random_case(seed: u64) -> Value {
         large_sets::add(&mut rng, &mut resources);
         resources.retain(random_policy::is_accepted);
     }
+    let is_extended = seed.is_multiple_of(EXTENSIONS_EVERY);
+    if is_extended {
+        extensions::add(&mut rng, &mut resources);
+        resources.retain(random_policy::is_accepted);
+    }
     let probes = random_packets::packets(&mut rng, &resources, PACKETS);
     // The order of the updates must not matter.
     let middle = rng.below(resources.len() as u64) as usize;
@@ -141,6 +148,7 @@ pub(super) fn random_case(seed: u64) -> Value {
     });
     let always_open = rng.percent(50);
     json!({"scenario": seed, "alwaysOpen": always_open, "reportsAddresses": rng.percent(20), "host": host,
+        "overLimits": is_extended && rng.percent(40),
         "resources": resources, "probes": probes})
 }
 
@@ -148,12 +156,20 @@ pub(super) fn random_case(seed: u64) -> Value {
 /// read, because `reduce` creates such cases.
 fn difference(host: &mut TestHost, case: &Value) -> Option<String> {
     let scenario = read(case)?;
-    let evaluator = Evaluator::new(scenario.host.clone(), &scenario.objects);
-    let found = match verdicts(host, &scenario) {
+    let mut evaluator = Evaluator::at(extensions::NOW, scenario.host.clone(), &scenario.objects);
+    let (mut rules, is_over_limits) =
+        (ruleset(&scenario.host, &scenario.objects), case["overLimits"] == true);
+    if is_over_limits {
+        evaluator = evaluator.over_limits();
+        for rule in rules.chains.values_mut().flat_map(|chain| &mut chain.rules) {
+            rule.exprs.retain(|expr| !matches!(expr, Expr::OverLimit { .. }));
+        }
+    }
+    let found = match verdicts_with(host, &rules, &scenario) {
         Ok(found) => found,
         Err(error) => return Some(format!("the kernel refuses the rules: {error}")),
     };
-    let traces = (case["reportsAddresses"] == true).then(|| Traces::new(&scenario));
+    let traces = (case["reportsAddresses"] == true && !is_over_limits).then(|| Traces::new(&scenario));
     scenario.probes.iter().zip(found).find_map(|(probe, found)| {
         let (packet, found) = (&probe.packet, without_lost_answer(&probe.packet, found));
         let expected = without_lost_answer(packet, expected(&evaluator, packet));

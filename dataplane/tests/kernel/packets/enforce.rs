@@ -13,7 +13,16 @@ use crate::recorded::Scenario;
 
 /// Loads the rules of a scenario and sends its packets.
 pub(crate) fn verdicts(host: &mut TestHost, scenario: &Scenario) -> Result<Vec<Verdict>, String> {
-    host.load(&ruleset(&scenario.host, &scenario.objects))?;
+    verdicts_with(host, &ruleset(&scenario.host, &scenario.objects), scenario)
+}
+
+/// The same with other rules.
+pub(super) fn verdicts_with(
+    host: &mut TestHost,
+    rules: &Ruleset,
+    scenario: &Scenario,
+) -> Result<Vec<Verdict>, String> {
+    host.load(rules)?;
     let packets: Vec<_> = scenario.probes.iter().map(|probe| probe.packet.clone()).collect();
     Ok(host.send(&packets))
 }

@@ -11,6 +11,7 @@ use appliance_resources::stage::Stage;
 
 use super::comparison::{random_case, read};
 use super::enforce::{desired, ruleset};
+use super::extensions::NOW;
 use super::host::TestHost;
 use crate::netns::inside;
 use crate::rng::seed;
@@ -36,7 +37,7 @@ fn live_trace_names_the_rules_of_the_evaluator() {
             host.load(&rules).expect("rules that the kernel accepts");
             namespace.nft("add element inet appliance live/on { ipv4 timeout 10m, ipv6 timeout 10m }");
             let enforced = Enforced::new(1, &desired(&scenario.host, &scenario.objects).structure);
-            let evaluator = Evaluator::new(scenario.host.clone(), &scenario.objects);
+            let evaluator = Evaluator::at(NOW, scenario.host.clone(), &scenario.objects);
             for (id, packet) in (1..).zip(&packets) {
                 let mut recorder = Recorder::open(&rules.table).expect("a netlink socket");
                 let passed = host.passes(id, packet);
@@ -68,6 +69,17 @@ fn compare(traced: &live_trace::Packet, evaluation: &Evaluation<'_>, context: &s
     let matched =
         |step: live_trace::Step| Some((step.stage?, step.endpoint, step.policy?, step.rule?, step.action?));
     let mut found: Vec<Match> = traced.steps.iter().cloned().filter_map(matched).collect();
+    // The evaluator has this stage only for the packets that are translated afterwards.
+    let has_published = evaluation.stages.iter().any(|stage| stage.stage == Stage::Published);
+    let stage_of = |stage: &str| {
+        let other = match stage {
+            "published" if !has_published => Stage::Input,
+            "blocks" => Stage::PreDnat,
+            _ => return stage.to_owned(),
+        };
+        other.info().name.to_owned()
+    };
+    found.iter_mut().for_each(|found| found.0 = stage_of(&found.0));
     let mut expected: Vec<Match> = Vec::new();
     for stage in &evaluation.stages {
         expected.extend(stage.steps.iter().filter_map(|step| {
@@ -78,7 +90,8 @@ fn compare(traced: &live_trace::Packet, evaluation: &Evaluation<'_>, context: &s
     }
     // Stages with the same hook and priority have no fixed order in the kernel, and a dropped packet meets only some of them.
     let last = evaluation.stages.last().map(|stage| stage.stage.info());
-    let dropped_in = traced.steps.last().and_then(|step| step.stage.as_deref());
+    let dropped_in = traced.steps.last().and_then(|step| step.stage.as_deref()).map(stage_of);
+    let dropped_in = dropped_in.as_deref();
     if let Some(last) = last.filter(|_| evaluation.verdict == Verdict::Deny) {
         let infos = Stage::ALL.map(Stage::info).into_iter();
         let unordered: Vec<&str> = infos

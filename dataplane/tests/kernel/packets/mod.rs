@@ -11,6 +11,7 @@
 
 mod comparison;
 mod enforce;
+mod extensions;
 mod frame;
 mod host;
 mod large_sets;

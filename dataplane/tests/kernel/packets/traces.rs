@@ -11,6 +11,7 @@ use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::stage::InterfaceSide;
 use appliance_resources::{AnyResource, InterfaceAddresses, ReportedAddresses};
 
+use super::extensions::NOW;
 use super::random_packets::route;
 use crate::recorded::Scenario;
 
@@ -36,7 +37,7 @@ impl Traces<'_> {
             ..Member::default()
         };
         let tracer = Tracer::new(scenario.objects.clone(), &reported(scenario), vec![member]);
-        Traces { scenario, tracer }
+        Traces { scenario, tracer: tracer.at(NOW).unwrap_or(tracer) }
     }
 
     /// Whether the host allows the connection of this packet. `None` if the addresses alone do not lead to its path.
