@@ -6,6 +6,7 @@
 mod api;
 mod cluster;
 mod docs;
+mod firewall;
 mod interop;
 mod node;
 mod policy;

@@ -1,0 +1,49 @@
+//! The commands that need no manifest: `protect`, `allow`, `deny`, `block` and `status`.
+
+mod blocks;
+mod fleet;
+mod lists;
+mod protect;
+mod rules;
+
+use appliance_tests::ctl::CommandOutput;
+use appliance_tests::node::Node;
+use appliance_tests::testbed::Testbed;
+
+/// Runs a command whose arguments have no blanks.
+fn ctl(node: &Node, line: &str) -> CommandOutput {
+    node.ctl(&line.split(' ').collect::<Vec<_>>())
+}
+
+/// Runs a command that must succeed, and waits until the node enforces it.
+#[track_caller]
+fn change(node: &Node, line: &str) -> String {
+    let output = ctl(node, line).success();
+    node.wait_enforced();
+    output
+}
+
+/// The objects that the commands write, with their versions.
+fn objects(node: &Node) -> String {
+    let items = |kind| {
+        let list = node.ctl(&["get", kind, "-o", "json"]).success();
+        serde_json::from_str::<serde_json::Value>(&list).expect("a list")["items"].to_string()
+    };
+    ["gnp", "hep", "felixconfiguration", "tier"].map(items).concat()
+}
+
+/// h1 is protected, with SSH on port 22.
+fn protected() -> Testbed {
+    let testbed = Testbed::new();
+    change(&testbed.node, "protect --yes --ssh-port 22");
+    testbed
+}
+
+/// Compares without regard to the width of columns.
+#[track_caller]
+fn assert_has(text: &str, expected: &[&str]) {
+    let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    for expected in expected {
+        assert!(words.contains(expected), "no {expected:?} in:\n{text}");
+    }
+}

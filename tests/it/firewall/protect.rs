@@ -1,0 +1,155 @@
+//! `protect`, `unprotect` and `status` on one host.
+
+use std::io::Write;
+use std::net::{IpAddr, Ipv6Addr, TcpListener};
+use std::thread;
+
+use appliance_tests::containers::{IPTABLES, container};
+use appliance_tests::eventually::{eventually, eventually_true};
+use appliance_tests::netns::Lan;
+use appliance_tests::packet_checks::TestHosts;
+use appliance_tests::packets::{self, Listeners};
+use appliance_tests::testbed::{BARE, Testbed};
+
+use super::{assert_has, change, ctl, objects, protected};
+
+#[test]
+fn protect_closes_all_but_the_named_ports_and_unprotect_leaves_nothing() {
+    let testbed = Testbed::new();
+    let (node, hosts) = (&testbed.node, TestHosts::of(&testbed));
+    // Failsafe ports of Calico.
+    let _others = Listeners::new(&testbed.h1.namespace, &[179, 2379]);
+    assert_has(&ctl(node, "status").success(), &["h1 is NOT protected"]);
+    let asked = ctl(node, "protect --allow https --ssh-port 22");
+    assert_has(&asked.out, &["SSH stays open at: 22/tcp", "Will be closed: 22/udp"]);
+    assert_has(&asked.failure(), &["add --yes"]);
+    hosts.check("not confirmed", "x → h1:8055 ✔");
+
+    assert_has(&change(node, "protect --allow https --ssh-port 22 --yes"), &["Protected: h1"]);
+    hosts.check(
+        "protected",
+        "x → h1:443 ✔, x → h1/6:443 ✔, x → h1:22 ✔, x → h1/6:22 ✔, x → h1 ping ✔, x → h1/6 ping ✔, x → h1:8055 ✘, \
+         x → h1/6:8055 ✘, x → h1:53/udp ✘, x → h1:179 ✘, x → h1:2379 ✘, h1 → x:8055 ✔, h1 → x/6:53/udp ✔, \
+         h1 → lo:8055 ✔, h1 → lo/6:8055 ✔, h1 → h1:8055 ✔",
+    );
+    let status = ctl(node, "status").success();
+    assert_has(&status, &["h1 is protected", "Listening, closed: 22/udp", "Blocked: nothing", "Trial: none"]);
+    assert!(!status.contains("Calico"), "{status}");
+
+    let before = objects(node);
+    assert_has(&change(node, "protect --allow https --ssh-port 22"), &["Already protected: h1"]);
+    assert_eq!(objects(node), before);
+
+    change(node, "unprotect");
+    hosts.check("unprotected", "x → h1:8055 ✔, x → h1:179 ✔");
+    for kind in ["gnp", "hep", "felixconfiguration"] {
+        assert!(!node.ctl(&["get", kind, "-o", "yaml"]).success().contains("protect"), "{kind}");
+    }
+}
+
+#[test]
+fn later_interface_is_closed() {
+    let testbed = protected();
+    let lan = Lan::new();
+    let client = lan.host(7);
+    lan.plug(&testbed.h1.namespace, "wlan0", 2);
+    let _ = testbed.h1.namespace.shell("ip address add 192.0.2.1/24 dev wlan0");
+    let _ = client.namespace.shell("ip address add 192.0.2.7/24 dev eth0");
+    let reaches = |port| packets::tcp(&client.namespace, IpAddr::from([192, 0, 2, 1]), port);
+    assert_eq!([reaches(8055), reaches(22)], [false, true]);
+}
+
+#[test]
+fn ssh_server_on_another_port_stays_reachable() {
+    let testbed = Testbed::new();
+    let server =
+        testbed.h1.namespace.inside(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, 2222))).expect("a port");
+    // The node runs without the right to look into processes, as under systemd, so it reads the greeting.
+    thread::Builder::new()
+        .name("greeter".to_owned())
+        .spawn(move || {
+            server.incoming().flatten().for_each(|mut client| drop(client.write_all(b"SSH-2.0-test\r\n")))
+        })
+        .expect("a thread");
+    let mut testbed = testbed;
+    testbed.node.stop();
+    testbed.node.set_wrapper(&["setpriv", "--bounding-set=-sys_ptrace", "--inh-caps=-sys_ptrace"]);
+    testbed.node.run();
+    assert_has(&change(&testbed.node, "protect --yes"), &["SSH stays open at: 2222/tcp"]);
+    TestHosts::of(&testbed).check("other port", "x → h1:2222 ✔, x → h1:22 ✘");
+
+    change(&testbed.node, "protect --yes --ssh-from 172.17.0.3");
+    TestHosts::of(&testbed).check("one client", "x → h1:2222 ✘, h2 → h1:2222 ✔, h2 → h1/6:2222 ✘");
+}
+
+#[test]
+fn protect_in_an_ssh_session_is_a_trial_and_keeps_the_port_of_the_session() {
+    let testbed = Testbed::new();
+    let (node, hosts) = (&testbed.node, TestHosts::of(&testbed));
+    let login =
+        || packets::open(&testbed.x.namespace, IpAddr::V4(testbed.h1.ipv4), 8060).expect("a connection");
+    let _ = node.ctl_in_session(&login(), &["protect", "--yes"]).success();
+    hosts.check("on trial", "x → h1:8060 ✔, x → h1:8055 ✘");
+    assert_has(&ctl(node, "status").success(), &["h1 is protected", "is open and shown above"]);
+    change(node, "trial abort");
+    eventually_true("the host to be open", || testbed.reaches(8055));
+
+    let _ = node.ctl_in_session(&login(), &["protect", "--yes"]).success();
+    let _ = node.ctl_in_session(&login(), &["trial", "confirm"]).success();
+    assert_has(&ctl(node, "status").success(), &["h1 is protected", "Trial: none"]);
+}
+
+#[test]
+fn published_port_is_closed_until_it_is_allowed() {
+    let testbed = protected();
+    let (node, (container, _server)) = (&testbed.node, container(&testbed));
+    let _ = testbed
+        .h1
+        .namespace
+        .shell(&format!("set -e\n{IPTABLES}\nnat -A POSTROUTING -s 10.88.0.0/16 ! -o docker0 -j MASQUERADE"));
+    let _ = testbed.x.namespace.shell("ip route add 10.88.0.0/16 via 172.17.0.2");
+    let hosts =
+        TestHosts::new(&[("h1", &testbed.h1), ("x", &testbed.x), ("h2", &testbed.h2), ("c", &container)]);
+    let status = || ctl(node, "status -o wide").success();
+    let closed = |status: &String| {
+        status.lines().any(|line| line.contains("closed:") && line.contains("7001/tcp (published)"))
+    };
+    eventually("the published port", status, closed);
+    node.wait_enforced();
+    hosts.check(
+        "closed",
+        "x → h1:7001 ✘, x → h1:7003 ✘, x → c:80 ✘, h1 → c:80 ✔, c → x:8055 ✔, c → h1:53 ✔, c → h1:8055 ✘",
+    );
+    // The port of the container is not that of the host.
+    change(node, "allow 80");
+    hosts.check("inner port", "x → h1:7001 ✘, x → c:80 ✘");
+
+    change(node, "allow 7001/tcp --from 172.17.0.9");
+    hosts.check("allowed", "x → h1:7001 ✔, h2 → h1:7001 ✘, x → h1:7003 ✘, x → c:80 ✘");
+    assert!(!closed(&status()));
+    for (client, verdict) in [("172.17.0.9", "Allow"), ("172.17.0.3", "Deny")] {
+        let trace = ctl(node, &format!("trace --from {client} --to h1:7001/tcp")).out;
+        assert!(trace.starts_with(verdict), "{trace}");
+    }
+    change(node, "block 172.17.0.9");
+    hosts.check("blocked", "x → h1:7001 ✘");
+}
+
+#[test]
+fn closed_outgoing_connections_need_a_rule() {
+    let testbed = protected();
+    let (node, hosts) = (&testbed.node, TestHosts::of(&testbed));
+    change(node, "protect --yes --ssh-port 22 --outgoing closed");
+    change(node, "allow https --out --to 172.17.0.9");
+    hosts.check(
+        "closed",
+        "h1 → x:443 ✔, h1 → h2:443 ✘, h1 → x:8055 ✘, h1 → x:53/udp ✔, h1 → lo:8055 ✔, x → h1:22 ✔",
+    );
+}
+
+#[test]
+fn endpoint_of_the_user_is_not_replaced() {
+    let testbed = Testbed::enforcing(&BARE.replace(": eth0,", ": '*',"));
+    assert_has(&ctl(&testbed.node, "protect --yes").failure(), &["HostEndpoint(h1-eth0) is in the way"]);
+    assert_has(&ctl(&testbed.node, "protect h9 --yes").failure(), &["h9"]);
+}
