@@ -13,8 +13,8 @@ make_disk() (
 	rm -rf "$disk"
 	mkdir -p "$disk"
 	[ -e "$disks/key" ] || ssh-keygen -q -t ed25519 -N '' -f "$disks/key"
-	mmdebstrap --quiet --variant=apt --include=systemd-sysv,udev,dbus,linux-image-cloud-amd64,e2fsprogs,dropbear,nftables,podman,crun \
-		"$1" "$root" "$(debian_mirror)"
+	mmdebstrap --quiet --variant=apt --include=systemd-sysv,udev,dbus,linux-image-cloud-amd64,e2fsprogs,dropbear,nftables,fail2ban \
+		--include=podman,crun,netavark,aardvark-dns,iptables,busybox-static "$1" "$root" "$(debian_mirror)"
 	install -D -m 600 "$disks/key.pub" "$root/root/.ssh/authorized_keys"
 	# The kernel's command line names the host. apt has no network.
 	rm -f "$root/etc/hostname" "$root/etc/apt/sources.list" "$root/etc/systemd/system/timers.target.wants/"*
@@ -26,6 +26,7 @@ make_disk() (
 	printf '[Socket]\nListenStream=8055\nListenStream=8080\nAccept=yes\n[Install]\nWantedBy=sockets.target\n' >"$root/etc/systemd/system/echo.socket"
 	printf '[Service]\nExecStart=/bin/cat\nStandardInput=socket\n' >"$root/etc/systemd/system/echo@.service"
 	chroot "$root" systemctl --quiet enable systemd-networkd echo.socket
+	chroot "$root" systemctl --quiet disable fail2ban
 	cp "$root"/boot/vmlinuz-* "$disk/vmlinuz"
 	cp "$root"/boot/initrd.img-* "$disk/initrd"
 	mke2fs -q -t ext4 "$disk/data.img" 400M >/dev/null
