@@ -93,6 +93,7 @@ bench: setup-bench
 	$(ROOT) target/release/bench_api
 	$(ROOT) target/release/bench_policy_tests
 	$(ROOT) target/release/bench_large_sets
+	$(ROOT) target/release/bench_commands
 
 bench-fleet: NODES ?= 250
 bench-fleet: REPLICAS ?= 5000

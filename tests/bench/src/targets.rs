@@ -1,4 +1,9 @@
-//! Prints measured values with their targets.
+//! Measures times, and prints values with their targets.
+
+use std::time::Instant;
+
+/// The number of values for each median.
+const ROUNDS: usize = 21;
 
 /// Prints the heading of the columns.
 pub fn print_heading() {
@@ -15,4 +20,18 @@ pub fn print_row(name: &str, value: f64, target: Option<f64>) {
 /// Prints the value of another program in the same run, and the ratio of ours to it.
 pub fn print_ratio(other: &str, value: f64, ours: f64) {
     println!("{:<58} {value:>10.1} {:>10}  ratio {:.2}", format!("  {other}"), "", ours / value.max(1e-9));
+}
+
+/// The time that `work` takes.
+pub fn milliseconds(work: impl FnOnce()) -> f64 {
+    let start = Instant::now();
+    work();
+    start.elapsed().as_secs_f64() * 1e3
+}
+
+/// The median of the results of some rounds, which get their numbers.
+pub fn median(round: impl FnMut(usize) -> f64) -> f64 {
+    let mut times: Vec<f64> = (0..ROUNDS).map(round).collect();
+    times.sort_by(f64::total_cmp);
+    times[ROUNDS / 2]
 }

@@ -2,9 +2,9 @@
 //!
 //! Each write is compared with the same write without the tests.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use appliance_bench::targets::{print_heading, print_ratio, print_row};
+use appliance_bench::targets::{median, milliseconds, print_heading, print_ratio, print_row};
 use appliance_resources::{AnyResource, Unknown};
 use appliance_storage::StoreOptions;
 use appliance_tests::eventually::eventually_true;
@@ -30,9 +30,6 @@ const HISTORY: usize = 10_000;
 
 /// The policies that most of these changes concern.
 const OFTEN_CHANGED: usize = 100;
-
-/// The number of commands for each median.
-const ROUNDS: usize = 21;
 
 /// The time between the start of a node and its first request.
 const AFTER_START: Duration = Duration::from_millis(250);
@@ -247,16 +244,4 @@ fn role(number: usize) -> String {
 
 fn object(kind: &str, name: &str, role: &str, spec: &Value) -> Value {
     json!({"apiVersion": "projectcalico.org/v3", "kind": kind, "metadata": {"name": name, "labels": {"role": role}}, "spec": spec})
-}
-
-fn milliseconds(work: impl FnOnce()) -> f64 {
-    let start = Instant::now();
-    work();
-    start.elapsed().as_secs_f64() * 1e3
-}
-
-fn median(round: impl FnMut(usize) -> f64) -> f64 {
-    let mut times: Vec<f64> = (0..ROUNDS).map(round).collect();
-    times.sort_by(f64::total_cmp);
-    times[ROUNDS / 2]
 }
