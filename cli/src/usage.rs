@@ -7,6 +7,16 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::args::Calicoctl;
 
+/// The commands of ufw that have another name here.
+const UFW: [(&str, &str); 6] = [
+    ("enable", "protect"),
+    ("disable", "unprotect"),
+    ("reset", "unprotect"),
+    ("reject", "deny PORT --reject"),
+    ("limit", "allow PORT --limit 6/30s"),
+    ("show", "status"),
+];
+
 /// What to print when clap returns no arguments.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Usage {
@@ -40,7 +50,9 @@ pub(crate) fn describe(program: &str, error: &clap::Error) -> Usage {
         ErrorKind::UnknownArgument => unknown(context(ContextKind::InvalidArg).unwrap_or_default()),
         ErrorKind::InvalidSubcommand => {
             let word = context(ContextKind::InvalidSubcommand).unwrap_or_default();
-            let hint = context(ContextKind::SuggestedSubcommand)
+            let of_ufw = UFW.iter().find(|(theirs, _)| *theirs == word).map(|(_, ours)| *ours);
+            let hint = of_ufw
+                .or(context(ContextKind::SuggestedSubcommand))
                 .map(|suggestion| format!("\n\nDid you mean this?\n\t{suggestion}\n"))
                 .unwrap_or_default();
             format!("unknown command \"{word}\" for \"{program}\"{hint}")
@@ -88,6 +100,7 @@ mod tests {
         check(&["get", "hep", "--unknown-flag"], "unknown flag: --unknown-flag");
         check(&["get", "-m"], "unknown shorthand flag: 'm' in -m");
         check(&["foo"], "unknown command \"foo\" for \"calicoctl\"");
+        check(&["enable"], "unknown command \"enable\" for \"calicoctl\"\n\nDid you mean this?\n\tprotect\n");
         check(&["patch", "hep", "a"], "the following required arguments were not provided: --patch <JSON>");
         check(
             &["patch", "hep", "a", "-p", "{}", "-t", "x"],

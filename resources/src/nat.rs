@@ -80,6 +80,11 @@ impl NatRule {
         ports.flat_map(move |(port, to)| protocols.iter().map(move |protocol| (*protocol, port, to)))
     }
 
+    /// Whether the new destination is the host itself.
+    pub fn is_redirection(&self) -> bool {
+        self.target.as_ref().is_some_and(|target| target.interface.is_none())
+    }
+
     /// The lists of networks that the rule tells from other addresses.
     pub fn nets(&self) -> impl Iterator<Item = &[IpNet]> {
         self.conditions.iter().chain(self.unless.iter().flatten()).filter_map(NatCondition::nets)

@@ -15,7 +15,7 @@ use crate::Protocol;
 use crate::kinds::felix_configuration::NODE_PREFIX;
 use crate::kinds::host_endpoint::ANY_INTERFACE;
 pub use crate::kinds::host_endpoint::PROTECTED;
-use crate::node_configuration::NodeConfiguration;
+use crate::node_configuration::for_node;
 use crate::packet::{ECHO_REQUEST, ECHO_REQUEST_V6};
 use crate::packet::{TCP, UDP};
 use crate::rule::Icmp;
@@ -30,8 +30,12 @@ pub const HOST: &str = "appliance/host";
 pub const OUTGOING: &str = "appliance/outgoing";
 /// The annotation of a policy that `ctl allow` or `ctl deny` has written, with that command. The policy is deleted when it has expired.
 pub const COMMAND: &str = "appliance/command";
-/// The annotation of a FelixConfiguration with the settings that the protection has added, separated by commas. Also the label of the policies of `protect --allow`.
+/// The annotation of a FelixConfiguration with the settings that the protection has added, separated by commas.
 pub const ADDED: &str = "appliance/added-by-protect";
+
+/// Its annotations with the [`Ssh`] ports and clients.
+const SSH_PORTS: &str = "appliance/ssh-ports";
+const SSH_FROM: &str = "appliance/ssh-from";
 
 /// The names of the settings for failsafe ports.
 pub const FAILSAFE_SETTINGS: [&str; 2] = ["failsafeInboundHostPorts", "failsafeOutboundHostPorts"];
@@ -89,6 +93,16 @@ pub fn short_hash(text: &str) -> String {
 /// The key of the endpoint of a protected host.
 pub fn endpoint_key(node: &str) -> ResourceKey {
     ResourceKey::global(Kind::HostEndpoint, format!("protected-{}", host_label(node)))
+}
+
+/// Whether an endpoint keeps the endpoint of a protected host from applying, or has its name.
+pub fn is_in_the_way(endpoint: &HostEndpoint, node: &str) -> bool {
+    let (has_name, is_here) = (endpoint.metadata.name == endpoint_key(node).name, endpoint.spec.node == node);
+    if has_name {
+        !is_here || !endpoint.is_protected()
+    } else {
+        is_here && endpoint.spec.interface_name == ANY_INTERFACE
+    }
 }
 
 /// The key of the FelixConfiguration of one host.
@@ -149,55 +163,99 @@ pub fn policies() -> [AnyResource; 2] {
     ]
 }
 
-/// The FelixConfiguration of a host whose failsafe ports are its SSH ports and outgoing DNS. `own` is the stored one, and `merged`
-/// what applies to the host now. Failsafe ports that an administrator has chosen stay, also with their networks.
-pub fn configuration(
-    node: &str,
-    own: Option<FelixConfiguration>,
-    merged: &NodeConfiguration,
-    ssh: &BTreeSet<u16>,
-) -> FelixConfiguration {
-    let new = || FelixConfiguration {
-        metadata: ObjectMeta::named(configuration_key(node).name),
-        ..FelixConfiguration::default()
-    };
-    let mut own = own.unwrap_or_else(new);
-    let [inbound, outbound] = FAILSAFE_SETTINGS;
-    let is_chosen = |setting: &str| merged.sources.contains_key(setting);
-    let port = |protocol, port| ProtoPort { protocol, port, net: None };
-    let mut added: Vec<&str> =
-        FAILSAFE_SETTINGS.into_iter().filter(|setting| was_added(&own, setting)).collect();
+/// The SSH server of a protected host.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Ssh {
+    /// Its ports.
+    pub ports: BTreeSet<u16>,
+    /// The networks of its clients. Empty if the command has named none.
+    pub from: Vec<String>,
+}
 
-    let mut ports =
-        merged.spec.failsafe_inbound_host_ports.clone().filter(|_| is_chosen(inbound)).unwrap_or_default();
-    for ssh in ssh {
-        if !ports.iter().any(|open| (open.protocol.number(), open.port) == (TCP, *ssh)) {
-            ports.push(port(ProtocolName::Tcp, *ssh));
+impl Ssh {
+    /// What the last protection has written into the FelixConfiguration of a host.
+    pub fn of(own: &FelixConfiguration) -> Ssh {
+        let items = |key| own.metadata.annotations.get(key).into_iter().flat_map(|list| list.split(','));
+        Ssh {
+            ports: items(SSH_PORTS).filter_map(|port| port.parse().ok()).collect(),
+            from: items(SSH_FROM).map(str::to_owned).collect(),
         }
     }
-    added.extend(own.spec.failsafe_inbound_host_ports.replace(ports).is_none().then_some(inbound));
-    if !is_chosen(outbound) {
+
+    /// The failsafe ports that an administrator has chosen, with these. A new port is open to the same networks as port 22.
+    fn add_to(&self, chosen: &[ProtoPort]) -> Vec<ProtoPort> {
+        let is_at = |open: &ProtoPort, port: u16| (open.protocol.number(), open.port) == (TCP, port);
+        let mut nets: Vec<Option<String>> = self.from.iter().cloned().map(Some).collect();
+        let mut all = chosen.to_vec();
+        all.retain(|open| nets.is_empty() || !self.ports.iter().any(|port| is_at(open, *port)));
+        if nets.is_empty() {
+            nets.extend(chosen.iter().filter(|open| is_at(open, 22)).map(|open| open.net.clone()));
+        }
+        nets.extend(nets.is_empty().then_some(None));
+        for port in self.ports.iter().copied() {
+            if !all.iter().any(|open| is_at(open, port)) {
+                all.extend(nets.iter().cloned().map(|net| ProtoPort {
+                    protocol: ProtocolName::Tcp,
+                    port,
+                    net,
+                }));
+            }
+        }
+        all
+    }
+}
+
+/// The FelixConfiguration of a host whose failsafe ports are its SSH ports and outgoing DNS. `all` are the stored ones, and `labels`
+/// those of its Node. Failsafe ports that an administrator has chosen stay, and are copied only if they lack SSH.
+pub fn configuration(
+    node: &str,
+    labels: &Labels,
+    all: &[FelixConfiguration],
+    ssh: &Ssh,
+) -> FelixConfiguration {
+    let name = configuration_key(node).name;
+    let stored = all.iter().find(|stored| stored.metadata.name == name).cloned();
+    let mut own = stored
+        .unwrap_or_else(|| FelixConfiguration { metadata: ObjectMeta::named(&name), ..Default::default() });
+    remove_protection(&mut own);
+    let merged = for_node(node, labels, all.iter().filter(|other| other.metadata.name != name).chain([&own]));
+    let ([inbound, outbound], mut added) = (FAILSAFE_SETTINGS, Vec::new());
+
+    let chosen = merged.spec.failsafe_inbound_host_ports.filter(|_| merged.sources.contains_key(inbound));
+    let ports = ssh.add_to(chosen.as_deref().unwrap_or_default());
+    if chosen.as_ref() != Some(&ports) {
+        added.extend(own.spec.failsafe_inbound_host_ports.replace(ports).is_none().then_some(inbound));
+    }
+    if !merged.sources.contains_key(outbound) {
         // Members can have names.
-        own.spec.failsafe_outbound_host_ports = Some(vec![port(ProtocolName::Udp, 53)]);
+        own.spec.failsafe_outbound_host_ports =
+            Some(vec![ProtoPort { protocol: ProtocolName::Udp, port: 53, net: None }]);
         added.push(outbound);
     }
-    added.sort_unstable();
-    added.dedup();
-    own.metadata.annotations.extend((!added.is_empty()).then(|| (ADDED.to_owned(), added.join(","))));
+    let ports: Vec<String> = ssh.ports.iter().map(u16::to_string).collect();
+    for (key, list) in
+        [(ADDED, added.join(",")), (SSH_PORTS, ports.join(",")), (SSH_FROM, ssh.from.join(","))]
+    {
+        own.metadata.annotations.extend((!list.is_empty()).then(|| (key.to_owned(), list)));
+    }
     own
 }
 
 /// Removes the settings that [`configuration`] has added. `None` if nothing is left of the object.
 pub fn without_protection(mut own: FelixConfiguration) -> Option<FelixConfiguration> {
-    let [inbound, outbound] = FAILSAFE_SETTINGS.map(|setting| was_added(&own, setting));
-    own.spec.failsafe_inbound_host_ports.take_if(|_| inbound);
-    own.spec.failsafe_outbound_host_ports.take_if(|_| outbound);
-    let is_ours = own.metadata.annotations.remove(ADDED).is_some();
-    (!is_ours || own.spec != Default::default()).then_some(own)
+    let Ssh { ports, from } = Ssh::of(&own);
+    remove_protection(&mut own);
+    // The next protection must not open SSH to everybody.
+    own.metadata.annotations.extend((!from.is_empty()).then(|| (SSH_FROM.to_owned(), from.join(","))));
+    (ports.is_empty() || !from.is_empty() || own.spec != Default::default()).then_some(own)
 }
 
-fn was_added(own: &FelixConfiguration, setting: &str) -> bool {
-    own.metadata.annotations.get(ADDED).is_some_and(|added| added.split(',').any(|added| added == setting))
+fn remove_protection(own: &mut FelixConfiguration) {
+    let [added, ..] =
+        [ADDED, SSH_PORTS, SSH_FROM].map(|key| own.metadata.annotations.remove(key).unwrap_or_default());
+    let [inbound, outbound] = FAILSAFE_SETTINGS.map(|setting| added.split(',').any(|added| added == setting));
+    own.spec.failsafe_inbound_host_ports.take_if(|_| inbound);
+    own.spec.failsafe_outbound_host_ports.take_if(|_| outbound);
 }
 
 #[cfg(test)]
@@ -205,15 +263,18 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::node_configuration::for_node;
 
     fn stored(name: &str, spec: Value) -> FelixConfiguration {
         FelixConfiguration { metadata: ObjectMeta::named(name), spec: serde_json::from_value(spec).unwrap() }
     }
 
     fn protect(all: &[FelixConfiguration], ssh: &[u16]) -> FelixConfiguration {
-        let own = all.iter().find(|found| found.metadata.name == "node.h").cloned();
-        configuration("h", own, &for_node("h", &Labels::new(), all), &ssh.iter().copied().collect())
+        configuration(
+            "h",
+            &Labels::new(),
+            all,
+            &Ssh { ports: ssh.iter().copied().collect(), from: Vec::new() },
+        )
     }
 
     #[test]
@@ -247,9 +308,32 @@ mod tests {
         );
         assert_eq!(
             json!(own.spec)["failsafeInboundHostPorts"],
-            json!([office, {"protocol": "TCP", "port": 2222}])
+            json!([office, {"protocol": "TCP", "port": 2222, "net": "10.0.0.0/8"}])
         );
         assert_eq!(without_protection(own), Some(before));
+    }
+
+    #[test]
+    fn list_of_the_cluster_is_not_copied_if_it_has_ssh() {
+        let default = stored(
+            "default",
+            json!({"failsafeInboundHostPorts": [{"protocol": "TCP", "port": 22, "net": "10.0.0.0/8"}]}),
+        );
+        let earlier = protect(&[], &[22]);
+        assert_eq!(protect(&[default, earlier], &[22]).spec.failsafe_inbound_host_ports, None);
+    }
+
+    #[test]
+    fn moved_port_replaces_the_old_one() {
+        let at = |port, all: &[FelixConfiguration], from| {
+            configuration("h", &Labels::new(), all, &Ssh { ports: [port].into(), from })
+        };
+        let before = at(22, &[], vec!["10.0.0.0/8".to_owned()]);
+        let after = at(2222, std::slice::from_ref(&before), Ssh::of(&before).from);
+        assert_eq!(
+            json!(after.spec)["failsafeInboundHostPorts"],
+            json!([{"protocol": "TCP", "port": 2222, "net": "10.0.0.0/8"}])
+        );
     }
 
     #[test]

@@ -46,7 +46,11 @@ impl Reply {
     /// `None` if this node is busy with other such questions.
     pub async fn new(report: NodeReportStatus, ssh: bool) -> Option<Reply> {
         let permit = tokio::time::timeout(TIME_LIMIT, RUNNING.acquire()).await.ok()?.ok()?;
-        spawn_blocking(move || (Reply::read(&report, ssh), permit).0).await.ok()
+        let read = move || {
+            let _permit = permit;
+            Reply::read(&report, ssh)
+        };
+        spawn_blocking(read).await.ok()
     }
 
     fn read(report: &NodeReportStatus, ssh: bool) -> Reply {
@@ -61,12 +65,14 @@ impl Reply {
             ..Service::default()
         };
         let mut services: Vec<Service> = listening.into_iter().take(SERVICES_MAX).map(service).collect();
-        let published =
-            |(protocol, port, to)| Service { protocol, port, published_as: Some(to), ..Service::default() };
+        let translated = |rule: &NatRule, (protocol, port, to)| {
+            let (redirected_to, published_as) =
+                if rule.is_redirection() { (Some(to), None) } else { (None, Some(to)) };
+            Service { protocol, port, published_as, redirected_to, ..Service::default() }
+        };
         let rules = host::nat_rules();
-        let forwarding =
-            rules.iter().filter(|rule| rule.target.as_ref().is_some_and(|target| target.interface.is_some()));
-        services.extend(forwarding.flat_map(NatRule::published).take(SERVICES_MAX).map(published));
+        let translated = rules.iter().flat_map(|rule| rule.published().map(|ports| translated(rule, ports)));
+        services.extend(translated.take(SERVICES_MAX));
         Reply {
             services,
             problems,

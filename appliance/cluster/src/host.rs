@@ -7,6 +7,7 @@ use std::path::Path;
 use appliance_dataplane::interfaces::{Interfaces, Monitor};
 use appliance_dataplane::nat::NatReader;
 use appliance_resources::nat::NatRule;
+use appliance_resources::packet::TCP;
 use appliance_sockets::ssh;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -118,9 +119,15 @@ pub fn nat_rules() -> Vec<NatRule> {
     NatReader::open().and_then(|mut reader| reader.rules()).unwrap_or_default()
 }
 
-/// The ports of the SSH server: at least one. This blocks for up to two seconds.
+/// The ports of the SSH server, and those that are redirected to it: at least one. This blocks for up to two seconds.
 pub fn ssh_ports() -> BTreeSet<u16> {
-    ssh::find(&nat_rules().iter().flat_map(NatRule::published).map(|(_, port, _)| port).collect())
+    let (redirections, others): (Vec<_>, Vec<_>) = nat_rules().into_iter().partition(NatRule::is_redirection);
+    let own = ssh::find(&others.iter().flat_map(NatRule::published).map(|(_, port, _)| port).collect());
+    let outer = redirections
+        .iter()
+        .flat_map(NatRule::published)
+        .filter(|(protocol, _, to)| *protocol == TCP && own.contains(to));
+    own.iter().copied().chain(outer.map(|(_, port, _)| port)).take(ssh::PORTS_MAX).collect()
 }
 
 #[cfg(test)]

@@ -46,7 +46,7 @@ pub(crate) enum ObjectFormat {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     appliance ctl protect --allow https\n  \
-    appliance ctl protect web1 web2 --label role=web --allow http,https\n\n  \
+    appliance ctl protect web1 web2 --label role=web\n\n  \
     # Only the office can reach SSH\n  appliance ctl protect --ssh-from 192.0.2.0/24\n\n\
     The command shows what will close, and asks. SSH, ping, DHCP, the ports of the cluster and outgoing connections stay open.\n\
     In an SSH session the change is a trial: it ends after two minutes, unless you log in again and confirm it.")]

@@ -12,8 +12,8 @@ use crate::duration;
 /// Options of the commands that write.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct WriteFlags {
-    /// Only check: `client` without contacting a node, `server` with all checks of the node
-    #[arg(long, value_name = "WHERE", conflicts_with_all = trial::TRIAL_FLAGS)]
+    /// Only check: `client` without contacting a node, `server` (the default) with all checks of the node
+    #[arg(long, value_name = "WHERE", num_args = 0..=1, default_missing_value = "server", conflicts_with_all = trial::TRIAL_FLAGS)]
     pub(crate) dry_run: Option<DryRun>,
     /// One line per object: created, configured, unchanged, deleted or failed
     #[arg(short = 'v', long)]

@@ -27,6 +27,12 @@ pub(super) async fn run(args: &Label, env: &mut Environment) -> Result<ExitStatu
     let [kind_word, name, argument, ..] = args.words.as_slice() else {
         return Err(format!("requires at least 3 arg(s), only received {}", args.words.len()).into());
     };
+    if let Some(more) = args.words.get(3) {
+        return Err(format!(
+            "nothing was changed, because this command takes one label; repeat it for {more}"
+        )
+        .into());
+    }
     let (key, change) = match argument.split_once('=') {
         _ if args.remove => (argument.split('=').next().unwrap_or_default(), LabelChange::Remove),
         Some((key, value)) => (key, LabelChange::Set { value, overwrite: args.overwrite }),

@@ -135,6 +135,9 @@ async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus,
 /// Finds a kind by one of its aliases, in upper or lower case.
 fn kind(word: &str) -> Result<Kind, String> {
     Kind::from_alias(word).ok_or_else(|| {
+        if ["allow", "deny"].contains(&word) {
+            return format!("{word} is a command; to take its rule back: appliance ctl {word} PORT --remove");
+        }
         let names: Vec<String> = Kind::ALL.iter().map(|kind| kind.singular()).collect();
         let similar =
             closest(word, names.iter().map(String::as_str).chain(Kind::ALL.iter().map(|kind| kind.plural())));

@@ -5,10 +5,13 @@ use std::net::IpAddr;
 
 use appliance_resources::expiry::Time;
 use appliance_resources::origin::Reference;
-use appliance_resources::{Action, AnyResource, Kind, Labels, PolicyType, Port, Rule, block};
+use appliance_resources::{
+    Action, AnyResource, EntityRule, Kind, Labels, PolicyType, Port, ResourceKey, Rule, block,
+};
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::evaluator::{Evaluator, OpenPorts};
+use crate::evaluator::OpenPorts;
 use crate::tracer::Tracer;
 
 /// The exposure of one host.
@@ -80,6 +83,9 @@ pub struct FailsafePort {
     /// The network of the clients. `None` for all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub net: Option<String>,
+    /// The policy that opens it for all clients in spite of `net`.
+    #[serde(rename = "openedBy", skip_serializing_if = "Option::is_none")]
+    pub opened_by: Option<String>,
 }
 
 /// A port on which something waits for connections.
@@ -96,6 +102,9 @@ pub struct Service {
     /// The port of the container or other host to which a DNAT rule forwards the connections.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub published_as: Option<u16>,
+    /// The port of this host to which a DNAT rule redirects them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub redirected_to: Option<u16>,
     /// Whether any client can connect.
     pub is_open: bool,
 }
@@ -172,14 +181,16 @@ impl Exposure {
         let endpoints: Vec<OpenPorts<'_>> = evaluator.open_ports().collect();
         let mut services = BTreeMap::new();
         for service in found {
-            let Service { protocol, port, published_as, .. } = service;
             let is_open = endpoints.is_empty()
-                || endpoints.iter().any(|open| open.is_open(protocol, port, published_as));
-            services.insert((port, protocol), Service { is_open, ..service });
+                || endpoints.iter().any(|open| {
+                    let port = service.redirected_to.filter(|_| !open.is_protected()).unwrap_or(service.port);
+                    open.is_open(service.protocol, port, service.published_as)
+                });
+            services.insert((service.port, service.protocol), Service { is_open, ..service });
         }
         Exposure {
             endpoints: endpoints.iter().filter_map(|open| endpoint(tracer, open, detail)).collect(),
-            failsafes: failsafes(&evaluator),
+            failsafes: evaluator.failsafe_ports().map(|open| failsafe(tracer, &endpoints, open)).collect(),
             cluster_ports: evaluator.cluster_ports().collect(),
             has_cluster_access: evaluator.has_cluster_access(),
             ignores_ipv6: !evaluator.filters_ipv6(),
@@ -188,11 +199,19 @@ impl Exposure {
     }
 }
 
-fn failsafes(evaluator: &Evaluator) -> Vec<FailsafePort> {
-    let ports = evaluator.failsafe_ports();
-    ports
-        .map(|(protocol, port, net)| FailsafePort { protocol, port, net: net.map(|net| net.to_string()) })
-        .collect()
+fn failsafe(
+    tracer: &Tracer,
+    endpoints: &[OpenPorts<'_>],
+    (protocol, port, net): (u8, u16, Option<IpNet>),
+) -> FailsafePort {
+    let admits_all = |(policy, index): &(&ResourceKey, usize)| {
+        let rule = tracer.objects().get(policy).and_then(|policy| policy.rules().nth(*index));
+        rule.is_none_or(|rule| rule.source == EntityRule::default())
+    };
+    let mut allowing =
+        endpoints.iter().filter(|_| net.is_some()).flat_map(|open| open.allowing(protocol, port));
+    let opened_by = allowing.find(admits_all).map(|(policy, _)| policy.name.clone());
+    FailsafePort { protocol, port, net: net.map(|net| net.to_string()), opened_by }
 }
 
 fn endpoint(tracer: &Tracer, open: &OpenPorts<'_>, detail: Detail) -> Option<EndpointExposure> {

@@ -7,7 +7,7 @@ use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::packet_checks::TestHosts;
 use appliance_tests::packets::{self, Listeners};
 use appliance_tests::rng::seed;
-use appliance_tests::testbed::BARE;
+use appliance_tests::testbed::{BARE, object};
 
 use super::{assert_has, change, ctl};
 
@@ -91,4 +91,27 @@ fn host_is_protected_when_it_joins_and_cannot_change_its_labels() {
     assert_has(&ctl(&cluster.nodes[2], "label node h3 role=db --overwrite").failure(), &["restricted"]);
     assert_has(&ctl(&cluster.nodes[2], "status").success(), &["h3 is protected"]);
     assert_has(&ctl(&cluster.nodes[0], "token list").success(), &["role=web"]);
+}
+
+#[test]
+fn manifest_of_a_node_does_not_open_its_host() {
+    let (cluster, folder) = (cluster(1), tempfile::tempdir().expect("a folder"));
+    let node = &cluster.nodes[0];
+    change(node, "protect --yes --outgoing closed");
+    std::fs::write(folder.path().join("h1.yaml"), object("Node", "name: h1, labels: {repo: firewall}", ""))
+        .expect("a file");
+    for _ in 0..2 {
+        change(node, &format!("apply -f {} --prune -l repo=firewall --yes", folder.path().display()));
+    }
+    assert_eq!(node.object("hep", "protected-h1")["metadata"]["labels"]["appliance/outgoing"], "closed");
+}
+
+#[test]
+fn labelled_token_does_not_replace_a_prepared_endpoint() {
+    let mut cluster = cluster(1);
+    cluster.nodes[0].apply(&object("HostEndpoint", "name: web-all", "node: h2, interfaceName: '*'"));
+    let (number, token) = (cluster.add_host(), cluster.token(0, &["--label", "role=web"]));
+    cluster.begin_join_with(number, 0, &token);
+    let _ = cluster.nodes[number].logged("HostEndpoint(web-all)");
+    assert!(cluster.member_seen_by(0, number).is_none());
 }

@@ -14,7 +14,7 @@ use appliance_tests::testbed::{BARE, Testbed};
 use super::{assert_has, change, ctl, objects, protected};
 
 #[test]
-fn protect_closes_all_but_the_named_ports_and_unprotect_leaves_nothing() {
+fn protect_closes_all_but_the_named_ports_and_unprotect_opens_them() {
     let testbed = Testbed::new();
     let (node, hosts) = (&testbed.node, TestHosts::of(&testbed));
     // Failsafe ports of Calico.
@@ -45,6 +45,10 @@ fn protect_closes_all_but_the_named_ports_and_unprotect_leaves_nothing() {
     for kind in ["gnp", "hep", "felixconfiguration"] {
         assert!(!node.ctl(&["get", kind, "-o", "yaml"]).success().contains("protect"), "{kind}");
     }
+    change(node, "protect --yes --ssh-port 22 --ssh-from 172.17.0.3");
+    change(node, "unprotect");
+    change(node, "protect --yes --ssh-port 22");
+    hosts.check("protected again", "x → h1:443 ✔, x → h1:22 ✘, h2 → h1:22 ✔");
 }
 
 #[test]
@@ -80,6 +84,17 @@ fn ssh_server_on_another_port_stays_reachable() {
 
     change(&testbed.node, "protect --yes --ssh-from 172.17.0.3");
     TestHosts::of(&testbed).check("one client", "x → h1:2222 ✘, h2 → h1:2222 ✔, h2 → h1/6:2222 ✘");
+
+    let _ = testbed
+        .h1
+        .namespace
+        .shell("iptables-nft -t nat -A PREROUTING -p tcp --dport 7022 -j REDIRECT --to-ports 2222");
+    assert_has(&change(&testbed.node, "protect --yes"), &["7022/tcp (redirected)"]);
+    TestHosts::of(&testbed).check("redirected", "x → h1:7022 ✘, h2 → h1:7022 ✔");
+
+    assert_has(&ctl(&testbed.node, "allow 2222/tcp --limit 6/30s").err, &["opens SSH of h1 to everybody"]);
+    let preview = change(&testbed.node, "protect --yes --ssh-from 172.17.0.4");
+    assert_has(&preview, &["2222/tcp from anywhere, because of the rule allow-2222-tcp"]);
 }
 
 #[test]

@@ -41,6 +41,10 @@ fn rules_open_and_close_ports_and_deny_wins() {
         &ctl(node, "allow 8060 --remove").failure(),
         &["allow 8060 --from 172.17.0.8/29 --to h1 --remove"],
     );
+    assert_has(&change(node, "allow 8061 --to all"), &["Allowed"]);
+    assert_has(&ctl(node, "allow 8061 --remove").failure(), &["allow 8061 --to all --remove"]);
+    assert_has(&ctl(node, "deny any --from 192.0.2.1").err, &["no rule closes SSH", "ports of the cluster"]);
+    assert_has(&ctl(node, "label node h1 a=b c=d").failure(), &["takes one label"]);
     assert_has(&ctl(node, "allow 8060 --from example.org").failure(), &["Names in DNS are not resolved"]);
 }
 

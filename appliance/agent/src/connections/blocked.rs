@@ -10,7 +10,7 @@ use appliance_dataplane::interfaces::Monitor;
 use appliance_registry::policy_cache::prepared;
 use appliance_registry::stored;
 use appliance_resources::expiry::Time;
-use appliance_resources::{EnforcementState, Kind, ResourceKey, parse_net};
+use appliance_resources::{EnforcementState, Kind, NodeReportStatus, ResourceKey, parse_net};
 use appliance_sockets::connections::established;
 use appliance_storage::{Key, WatchClosed};
 use tokio::task::spawn_blocking;
@@ -20,9 +20,6 @@ use super::local::LocalConnections;
 
 /// After each search, so that many blocks cause few of them.
 const PAUSE: Duration = Duration::from_secs(1);
-
-/// How long the kernel may take to enforce a block. Before that, a client could connect again.
-const ENFORCED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Runs until it is aborted, or the store stops.
 pub async fn run(mut local: LocalConnections) {
@@ -46,10 +43,12 @@ pub async fn run(mut local: LocalConnections) {
         after = watcher.progress();
         drop(watcher);
         let needed = events.iter().filter_map(|event| Some(event.after.as_ref()?.mod_revision.0)).max();
-        let enforced = local.report.wait_for(|report| Some(report.revision) >= needed);
-        if !matches!(timeout(ENFORCED_WITHIN, enforced).await, Ok(Ok(report)) if report.state == EnforcementState::Enforcing)
-        {
-            continue;
+        // Before the kernel enforces a block, its client could connect again.
+        let is_enforced = |report: &NodeReportStatus| {
+            Some(report.revision) >= needed && report.state == EnforcementState::Enforcing
+        };
+        if local.report.wait_for(is_enforced).await.is_err() {
+            return;
         }
         let (local, keys) = (local.clone(), events.into_iter().map(|event| event.key.clone()).collect());
         match spawn_blocking(move || end_connections(&local, keys)).await {

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use appliance_resources::protection::{self, Ssh};
 use appliance_resources::{
     AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Node, NodeAddress, NodeSpec, ObjectMeta,
-    ResourceKey, node_configuration, protection,
+    ResourceKey,
 };
 use appliance_sockets::ssh;
 use appliance_storage::{Compare, Key, Op};
@@ -34,26 +35,26 @@ impl<'a> Protection<'a> {
             (Protection { records, compare: Vec::new(), then: Vec::new() }, &member.name);
         let stored = protection.read::<Node>(&ResourceKey::global(Kind::Node, name))?;
         let mut node = stored.unwrap_or_else(|| new_node(member));
-        node.metadata.labels.extend(labels.clone());
-
-        let key = protection::endpoint_key(name);
+        let endpoints = records.list_local::<HostEndpoint>(&ResourceKey::prefix(Kind::HostEndpoint, None))?;
+        if let Some(other) = endpoints.iter().find(|other| protection::is_in_the_way(&other.value, name)) {
+            return Err(JoinRefusal::EndpointInTheWay(other.value.metadata.name.clone()));
+        }
         let mut endpoint = protection::endpoint(name, labels.clone());
-        if let Some(stored) = protection.read::<HostEndpoint>(&key)? {
-            if stored.spec.node != *name {
-                return Err(JoinRefusal::NameReserved { name: name.clone(), object: key.to_string() });
-            }
+        if let Some(stored) = protection.read::<HostEndpoint>(&protection::endpoint_key(name))? {
+            node.metadata.labels.retain(|key, _| !stored.metadata.labels.contains_key(key));
             endpoint.metadata = ObjectMeta { labels: endpoint.metadata.labels, ..stored.metadata };
         }
+        node.metadata.labels.extend(labels.clone());
 
-        let own = protection.read(&protection::configuration_key(name))?;
+        let own: Option<FelixConfiguration> = protection.read(&protection::configuration_key(name))?;
         let all =
             records.list_local::<FelixConfiguration>(&ResourceKey::prefix(Kind::FelixConfiguration, None))?;
-        let merged =
-            node_configuration::for_node(name, &node.metadata.labels, all.iter().map(|stored| &stored.value));
+        let all: Vec<FelixConfiguration> = all.into_iter().map(|stored| stored.value).collect();
         // An older version reports no ports.
-        let ssh =
+        let ports =
             if ssh.is_empty() { [22].into() } else { ssh.iter().copied().take(ssh::PORTS_MAX).collect() };
-        let configuration = protection::configuration(name, own, &merged, &ssh);
+        let ssh = Ssh { ports, ..own.as_ref().map(Ssh::of).unwrap_or_default() };
+        let configuration = protection::configuration(name, &node.metadata.labels, &all, &ssh);
 
         let mut objects: Vec<AnyResource> = vec![node.into(), endpoint.into(), configuration.into()];
         for policy in protection::policies() {

@@ -90,6 +90,10 @@ pub enum JoinRefusal {
          appliance ctl token create --restricted --node-name {name}"
     )]
     NameReserved { name: String, object: String },
+    #[error(
+        "the token would protect this host, but HostEndpoint({0}) is in the way; delete it, or use a token without labels"
+    )]
+    EndpointInTheWay(String),
     #[error("this restricted host has replaced its data too often in the last hour; check its disk")]
     TooManyReplacements,
     #[error("too many nodes are joining now")]
@@ -117,6 +121,7 @@ impl JoinRefusal {
             | JoinRefusal::NoProof { .. }
             | JoinRefusal::OtherName { .. }
             | JoinRefusal::NameReserved { .. }
+            | JoinRefusal::EndpointInTheWay(_)
             | JoinRefusal::Removed { .. } => (403, Reason::Forbidden),
             JoinRefusal::Token(_) => (401, Reason::Unauthorized),
             JoinRefusal::OtherCluster { .. }

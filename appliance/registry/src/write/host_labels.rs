@@ -1,6 +1,6 @@
 //! Keeps the labels of a protected host equal on its Node and on its endpoint. So `label node` changes which policies apply.
 
-use appliance_resources::protection::{self, HOST, PROTECTED};
+use appliance_resources::protection::{self, HOST, OUTGOING, PROTECTED};
 use appliance_resources::{AnyResource, Kind, Labels, ResourceKey};
 use appliance_storage::{Key, Op, Reader, Record};
 
@@ -33,7 +33,9 @@ impl Plan {
         }
         let before = stored.map(|stored| Current::of(next.kind(), stored.clone())).transpose()?;
         let before = before.map(|before| before.resource.meta().labels.clone()).unwrap_or_default();
-        if repeat(&before, &next.meta().labels, &mut resource.meta_mut().labels) {
+        // A manifest of the Node that lacks these must not open the host.
+        let own: &[&str] = if other.kind == Kind::HostEndpoint { &[PROTECTED, HOST, OUTGOING] } else { &[] };
+        if repeat(&before, &next.meta().labels, &mut resource.meta_mut().labels, own) {
             resource.meta_mut().resource_version = None;
             self.compare.push(unchanged(&record));
             self.ops.push(Op::Put { key, value: encode(&resource)? });
@@ -47,11 +49,11 @@ fn is_of_protected_host(object: &AnyResource, node: &str) -> bool {
         && object.key() == protection::endpoint_key(node)
 }
 
-/// Makes the change from `before` to `after` in `other`. Returns whether that has an effect.
-fn repeat(before: &Labels, after: &Labels, other: &mut Labels) -> bool {
+/// Makes the change from `before` to `after` in `other`, which keeps the labels `own`. Returns whether that has an effect.
+fn repeat(before: &Labels, after: &Labels, other: &mut Labels, own: &[&str]) -> bool {
     let old = other.clone();
-    let is_own = |key: &str| [PROTECTED, HOST].contains(&key);
-    other.retain(|key, _| is_own(key) || after.contains_key(key) || !before.contains_key(key));
+    other
+        .retain(|key, _| own.contains(&key.as_str()) || after.contains_key(key) || !before.contains_key(key));
     let changed = after.iter().filter(|(key, value)| {
         before.get(*key) != Some(value) && protection::check_label(key, value).is_ok()
     });

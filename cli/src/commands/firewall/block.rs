@@ -70,7 +70,8 @@ pub(crate) async fn block(args: &Block, env: &mut Environment) -> Result<ExitSta
 }
 
 pub(crate) async fn unblock(args: &Unblock, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let (nets, client, mut plan) = (nets(&args.addresses)?, env.client()?, Plan::default());
+    let nets = nets(&args.addresses).map_err(|why| format!("{why}; for a list, write --list NAME"))?;
+    let (client, mut plan) = (env.client()?, Plan::default());
     if let Some(name) = &args.list {
         let parts = list::parts(&client, name, Purpose::Block { end: None }).await?;
         parts.iter().for_each(|part| plan.delete(part));

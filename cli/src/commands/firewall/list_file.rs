@@ -34,10 +34,14 @@ pub(crate) fn parse(text: &str) -> Result<Vec<IpNet>, (usize, String)> {
     if text.trim_start().starts_with(['{', '[']) {
         json(text, &mut nets)?;
     } else {
+        let mut has_header = false;
         // Some programs end lines with a carriage return alone.
         for (index, line) in text.lines().flat_map(|line| line.split('\r')).enumerate() {
-            add(&mut nets, columns(line.split(['#', ';']).next().unwrap_or_default()))
-                .map_err(|why| (index + 1, why))?;
+            let line = line.split(['#', ';']).next().unwrap_or_default();
+            match columns(line) {
+                Err(_) if nets.is_empty() && !has_header && is_header(line) => has_header = true,
+                entry => add(&mut nets, entry).map_err(|why| (index + 1, why))?,
+            }
         }
     }
     nets.sort_unstable();
@@ -100,6 +104,12 @@ fn columns(line: &str) -> Result<Vec<IpNet>, String> {
         [first, ..] => entry(first),
     };
     nets.ok_or_else(|| bad(line.trim()))
+}
+
+/// Whether a line has the names of several columns.
+fn is_header(line: &str) -> bool {
+    line.trim().contains([',', '\t'])
+        && line.chars().all(|letter| letter.is_alphanumeric() || " ,\t\"_-".contains(letter))
 }
 
 fn bad(text: &str) -> String {
@@ -183,6 +193,7 @@ mod tests {
                 "; list\r\n192.0.2.0/24 ; SBL1\r\n\r\n  198.51.100.7\t# x\r\n192.0.2.9/24",
                 "192.0.2.0/24 198.51.100.7",
             ),
+            ("# x\nip,score\n192.0.2.7,9\n", "192.0.2.7"),
             ("2001:DB8::1\r::ffff:192.0.2.1\r192.0.2.1/32\n", "192.0.2.1 2001:db8::1"),
             ("192.0.2.0-192.0.2.4\n2001:db8:: - 2001:db8::1", "192.0.2.0/30 192.0.2.4 2001:db8::/127"),
             ("192.0.2.7\t11\n\"198.51.100.0/24\",US,US-NY,,\n", "192.0.2.7 198.51.100.0/24"),

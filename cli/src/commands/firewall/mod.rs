@@ -16,6 +16,8 @@ mod plan;
 mod ports;
 pub(super) mod protect;
 pub(super) mod rule;
+pub(super) mod rule_id;
 mod rule_table;
+mod rule_warnings;
 pub(super) mod status;
 mod stored;

@@ -83,7 +83,8 @@ impl Ports {
     }
 
     pub(super) fn has_tcp_port(self, port: u16) -> bool {
-        matches!(self, Ports::Range { first, last, protocol: None | Some(ProtocolName::Tcp) } if (first..=last).contains(&port))
+        self == Ports::Any
+            || matches!(self, Ports::Range { first, last, protocol: None | Some(ProtocolName::Tcp) } if (first..=last).contains(&port))
     }
 }
 

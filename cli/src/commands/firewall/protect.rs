@@ -4,19 +4,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use appliance_analysis::exposure::HostExposure;
-use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
-use appliance_resources::protection::{self, ADDED, OUTGOING, host_label};
+use appliance_resources::packet::TCP;
+use appliance_resources::protection::{self, OUTGOING, Ssh};
 use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::{
-    Action, AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, ObjectMeta, PolicyType, ProtoPort,
-    ProtocolName, node_configuration,
+    Action, AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, ObjectMeta, PolicyType,
 };
 use serde_json::json;
 
 use super::peers::{Peers, Resolved};
 use super::plan::Plan;
 use super::ports::Ports;
-use super::rule::RuleId;
+use super::rule_id::RuleId;
 use super::{status, stored};
 use crate::args::firewall::{Protect, Unprotect};
 use crate::args::trial::TrialFlags;
@@ -44,7 +43,7 @@ pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<Exi
     let (client, mut plan) = (env.client()?, Plan::default());
     let stored = Stored::read(&client).await?;
     let names = if args.all { Vec::new() } else { hosts(&client, &args.hosts)? };
-    let hosts =
+    let mut hosts =
         status::ask(&client, json!({"hosts": names, "all": args.all, "ssh": args.ssh_port.is_empty()}))
             .await?
             .hosts;
@@ -55,37 +54,33 @@ pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<Exi
         }
     }
     for host in &hosts {
-        let ssh = ssh_ports(&client, host, &args.ssh_port)?;
-        stored.protect(
-            env,
-            &mut plan,
-            &host.name,
-            args,
-            &ssh,
-            (!args.ssh_from.is_empty()).then_some(&ssh_from),
-        )?;
+        let earlier = stored.configuration(&host.name).map(Ssh::of).unwrap_or_default();
+        let ports_of_ssh = ssh_ports(&client, host, &args.ssh_port, &earlier)?;
+        let from = match args.ssh_from.is_empty() {
+            true => earlier.from,
+            false => ssh_from.nets.iter().map(ToString::to_string).collect(),
+        };
+        stored.protect(env, &mut plan, &host.name, args, &Ssh { ports: ports_of_ssh, from })?;
         allow(&client, &mut plan, &host.name, &ports).await?;
     }
     if !plan.is_empty() {
-        let after = status::ask(
-            &client,
-            json!({"hosts": names, "all": args.all, "objects": plan.written().collect::<Vec<_>>()}),
-        )
-        .await?;
-        let mut preview: String = after.hosts.iter().map(status::preview).collect();
-        let asks = !args.yes && args.change.dry_run.is_none();
-        if asks && env.interactive {
-            (env.discard_typed)();
-            preview += "Continue? [y/N] ";
-        }
-        if args.change.output.is_some() {
-            env.console.err(&preview);
-        } else {
-            env.console.out(&preview);
-        }
-        if asks {
-            read_consent(env)?;
-        }
+        let objects: Vec<_> = plan.written().collect();
+        hosts =
+            status::ask(&client, json!({"hosts": names, "all": args.all, "objects": objects})).await?.hosts;
+    }
+    let mut preview: String = hosts.iter().map(status::preview).collect();
+    let asks = !plan.is_empty() && !args.yes && args.change.dry_run.is_none();
+    if asks && env.interactive {
+        (env.discard_typed)();
+        preview += "Continue? [y/N] ";
+    }
+    if args.change.output.is_some() {
+        env.console.err(&preview);
+    } else {
+        env.console.out(&preview);
+    }
+    if asks {
+        read_consent(env)?;
     }
     plan.can_close_ssh = true;
     let unused = protection::policies()
@@ -118,14 +113,16 @@ pub(crate) async fn unprotect(args: &Unprotect, env: &mut Environment) -> Result
                 None => plan.delete(&own.clone().into()),
             }
         }
-        let rules =
-            stored::list(&client, Kind::GlobalNetworkPolicy, Some(&format!("{ADDED}={}", host_label(host))))
-                .await?;
-        rules.iter().for_each(|rule| plan.delete(rule));
         plan.say(format!("Not protected any more: {host}"));
         env.console.warnings().ignore(std::iter::once(format!("host {host} accepts all traffic")));
     }
     let stays = |endpoint: &HostEndpoint| endpoint.is_protected() && !hosts.contains(&endpoint.spec.node);
+    if !plan.is_empty() && stored.endpoints.iter().any(stays) {
+        env.console.warn(&format!(
+            "rules for names and labels match only protected hosts, so other hosts may refuse {} now. To open a host for a while: appliance disarm",
+            hosts.join(", ")
+        ));
+    }
     for policy in protection::policies().into_iter().filter(|_| !stored.endpoints.iter().any(stays)) {
         // One that a user has changed stays.
         let unchanged =
@@ -179,8 +176,7 @@ impl Stored {
         plan: &mut Plan,
         host: &str,
         args: &Protect,
-        ssh: &BTreeSet<u16>,
-        ssh_from: Option<&Peers>,
+        ssh: &Ssh,
     ) -> Result<(), CommandError> {
         let old = self.endpoint(host);
         self.check_other_endpoints(env, host, old)?;
@@ -196,24 +192,8 @@ impl Stored {
         }
         labels.extend(args.labels.iter().cloned());
 
-        let (own, merged) =
-            (self.configuration(host), node_configuration::for_node(host, &labels, &self.configurations));
-        let mut configuration = protection::configuration(host, own.cloned(), &merged, ssh);
-        if let (Some(from), Some(ports)) = (ssh_from, &mut configuration.spec.failsafe_inbound_host_ports) {
-            let nets =
-                from.nets.iter().map(|net| Some(net.to_string())).chain(from.is_anywhere().then_some(None));
-            let others = std::mem::take(ports)
-                .into_iter()
-                .filter(|open| open.protocol != ProtocolName::Tcp || !ssh.contains(&open.port));
-            let of_ssh = |net: Option<String>| {
-                ssh.iter().map(move |port| ProtoPort {
-                    protocol: ProtocolName::Tcp,
-                    port: *port,
-                    net: net.clone(),
-                })
-            };
-            *ports = nets.flat_map(of_ssh).chain(others).collect();
-        }
+        let own = self.configuration(host);
+        let configuration = protection::configuration(host, &labels, &self.configurations, ssh);
         let is_changed = plan.put(configuration.into(), own.cloned().map(AnyResource::from).as_ref())
             | plan.put(endpoint.into(), old.cloned().map(AnyResource::from).as_ref());
         plan.say(format!("{}: {host}", if is_changed { "Protected" } else { "Already protected" }));
@@ -227,10 +207,9 @@ impl Stored {
         host: &str,
         own: Option<&HostEndpoint>,
     ) -> Result<(), CommandError> {
-        let key = protection::endpoint_key(host);
         for endpoint in self.endpoints.iter().filter(|endpoint| Some(*endpoint) != own) {
             let HostEndpoint { metadata: ObjectMeta { name, .. }, spec } = endpoint;
-            if *name == key.name || (spec.node == host && spec.interface_name == ANY_INTERFACE) {
+            if protection::is_in_the_way(endpoint, host) {
                 return Err(format!("HostEndpoint({name}) is in the way: it covers {} already. Delete it, or go on with its policies", spec.node).into());
             }
             if spec.node == host {
@@ -250,10 +229,20 @@ fn hosts(client: &Client, names: &[String]) -> Result<Vec<String>, CommandError>
     Ok(if names.is_empty() { vec![stored::this_host(client, NAME_THE_HOST)?] } else { names })
 }
 
-/// The ports that the user has named or the host has found, and that of the user's own session.
-fn ssh_ports(client: &Client, host: &HostExposure, named: &[u16]) -> Result<BTreeSet<u16>, CommandError> {
-    let mut ports: BTreeSet<u16> =
-        if named.is_empty() { &host.ssh_ports } else { named }.iter().copied().collect();
+/// The ports that the user has named or the host has found, and that of the user's own session. An earlier port stays while it is
+/// in use, because the host may not recognize its server.
+fn ssh_ports(
+    client: &Client,
+    host: &HostExposure,
+    named: &[u16],
+    earlier: &Ssh,
+) -> Result<BTreeSet<u16>, CommandError> {
+    let mut ports: BTreeSet<u16> = named.iter().copied().collect();
+    if named.is_empty() && !host.ssh_ports.is_empty() {
+        let in_use = host.exposure.services.iter().filter(|service| service.protocol == TCP);
+        ports.extend(in_use.map(|service| service.port).filter(|port| earlier.ports.contains(port)));
+        ports.extend(&host.ssh_ports);
+    }
     if ports.is_empty() {
         return Err(format!("nothing was changed, because {} does not answer, so its SSH port is not known; name it with --ssh-port", host.name).into());
     }
@@ -262,7 +251,7 @@ fn ssh_ports(client: &Client, host: &HostExposure, named: &[u16]) -> Result<BTre
     Ok(ports)
 }
 
-/// Plans the rules of `--allow`. They have a label, so that `unprotect` finds them.
+/// Plans the rules of `--allow`.
 async fn allow(client: &Client, plan: &mut Plan, host: &str, ports: &[Ports]) -> Result<(), CommandError> {
     let (own, anywhere) = (Peers::host(host.to_owned()), Peers::default());
     let ends = [
@@ -284,9 +273,7 @@ async fn allow(client: &Client, plan: &mut Plan, host: &str, ports: &[Ports]) ->
             plan.keep(&stored);
             continue;
         }
-        let mut policy = id.policy(&ends, RuleOptions::default())?;
-        policy.meta_mut().labels.insert(ADDED.to_owned(), host_label(host));
-        id.plan(client, plan, policy).await?;
+        id.plan(client, plan, id.policy(&ends, RuleOptions::default())?).await?;
     }
     Ok(())
 }

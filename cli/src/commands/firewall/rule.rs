@@ -1,19 +1,17 @@
 //! `allow` and `deny`.
-//!
-//! An Allow is a policy at the end of the tier `default`, so the Deny rules of other policies come before it. A Deny is in an
-//! earlier tier of its own, which passes all other packets on, so it closes nothing else.
 
-use appliance_resources::protection::{self, COMMAND, PROTECTED, short_hash};
+use appliance_resources::protection::COMMAND;
 use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::{
-    Action, AnyResource, EntityRule, GlobalNetworkPolicy, Kind, Labels, ObjectMeta, PolicySpec, PolicyType,
-    ResourceKey, Rule, Selector, Tier, TierAction, TierSpec,
+    Action, AnyResource, Kind, ObjectMeta, PolicyType, ResourceKey, Selector, Tier, TierAction, TierSpec,
 };
 
 use super::list::{self, Purpose};
-use super::peers::{self, Peers, Resolved};
-use super::plan::{self, Plan, lasts, slug};
+use super::peers::Peers;
+use super::plan::{self, Plan};
 use super::ports::Ports;
+use super::rule_id::{DENY_TIER, RuleId, selector};
+use super::rule_warnings::Written;
 use super::stored;
 use crate::args::firewall::{Allow, ChangeFlags, Deny, RuleFlags};
 use crate::client::Client;
@@ -21,26 +19,8 @@ use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::first_names;
 
-/// The tier of `deny`, and its order: before all built-in tiers.
-const DENY_TIER: (&str, f64) = ("ctl-deny", 100.0);
-
-/// An Allow with a limit comes before those without an order.
-const LIMIT_ORDER: f64 = 1_000_000.0;
-
 /// Hosts that a message names.
 const NAMED_MAX: usize = 5;
-
-/// What identifies a rule. Its options do not, so another command can change them.
-#[derive(Clone)]
-pub(super) struct RuleId<'a> {
-    pub(super) action: Action,
-    pub(super) direction: PolicyType,
-    pub(super) ports: Ports,
-    /// The hosts that enforce it.
-    pub(super) own: &'a Peers,
-    /// The other end.
-    pub(super) other: &'a Peers,
-}
 
 pub(crate) async fn allow(args: &Allow, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     run(
@@ -101,7 +81,7 @@ async fn run(
         .collect();
     plan.can_close_ssh = (action == Action::Deny) != args.remove;
     if args.remove {
-        remove(&client, &ids, &mut plan).await?;
+        remove(&client, &ids, &endpoints, &mut plan).await?;
         return plan.run(env, &client, change, &change.trial).await;
     }
     let new_list = args.list.filename.as_deref().zip(args.list.list.as_deref());
@@ -135,158 +115,24 @@ async fn run(
             ));
         }
     }
-    warn_of_hosts(env, &ids[0], &ends, &endpoints);
-    let repeated = ids.iter().flat_map(|id| {
-        ["the selector matches no", "spec.ingress[", "spec.egress["]
-            .map(|start| format!("{}: {start}", id.key()))
-    });
-    env.console.warnings().ignore(repeated);
-    let is_ssh = ports
-        .iter()
-        .any(|ports| ports.has_tcp_port(client.ssh_session().map_or(22, |session| session.local.port())));
-    let status = plan.run(env, &client, change, &change.trial).await?;
-    if is_ssh && !args.out && (action == Action::Deny || !other.is_anywhere()) {
-        env.console.err("Note: rules do not close the port of SSH. Use `block ADDRESS`, or `protect --ssh-from NETWORK`.\n");
-    }
-    Ok(status)
-}
-
-impl RuleId<'_> {
-    /// The policy. `ends` are the hosts that enforce it, and the other end.
-    pub(super) fn policy(
-        &self,
-        ends: &[Resolved; 2],
-        options: RuleOptions,
-    ) -> Result<AnyResource, CommandError> {
-        // Hosts that are named by their addresses are not known in advance, so all protected ones get the rule.
-        let own = if ends[0].selectors.is_empty() { ends[0].entities() } else { vec![EntityRule::default()] };
-        let mut rules = Vec::new();
-        for rule in self.ports.rules(self.action) {
-            for (own, other) in own
-                .iter()
-                .flat_map(|own| ends[1].entities().into_iter().map(move |other| (own.clone(), other)))
-            {
-                let (source, destination) =
-                    if self.direction == PolicyType::Ingress { (other, own) } else { (own, other) };
-                let destination = EntityRule { ports: rule.destination.ports.clone(), ..destination };
-                rules.push(Rule { source, destination, metadata: options.metadata(), ..rule.clone() });
-            }
-        }
-        rules.retain(has_one_family);
-        if rules.is_empty() {
-            return Err("--from and --to have no addresses of the same IP version".into());
-        }
-        let mut spec =
-            PolicySpec { selector: selector(&ends[0]), types: vec![self.direction], ..PolicySpec::default() };
-        *(if self.direction == PolicyType::Ingress { &mut spec.ingress } else { &mut spec.egress }) = rules;
-        spec.order = options.limit.map(|_| LIMIT_ORDER);
-        if self.action == Action::Deny {
-            DENY_TIER.0.clone_into(&mut spec.tier);
-        }
-        let metadata = ObjectMeta {
-            annotations: [(COMMAND.to_owned(), self.command())].into(),
-            ..ObjectMeta::named(self.key().name)
-        };
-        let mut policy = AnyResource::from(GlobalNetworkPolicy { metadata, spec });
-        policy.set_defaults();
-        Ok(policy)
-    }
-
-    /// Writes the policy, unless the stored one has the same effect.
-    pub(super) async fn plan(
-        &self,
-        client: &Client,
-        plan: &mut Plan,
-        mut policy: AnyResource,
-    ) -> Result<(), CommandError> {
-        let stored = stored::find(client, &self.key()).await?;
-        let options = |policy: &AnyResource| policy.rules().next().map(Rule::options).unwrap_or_default();
-        if let (Some(stored), AnyResource::GlobalNetworkPolicy(new)) =
-            (stored.as_ref().map(options), &mut policy)
-        {
-            for rule in new
-                .spec
-                .ingress
-                .iter_mut()
-                .chain(&mut new.spec.egress)
-                .filter(|rule| lasts(stored.expires, rule.options().expires))
-            {
-                rule.metadata = RuleOptions { expires: stored.expires, ..rule.options() }.metadata();
-            }
-        }
-        let verb = if self.action == Action::Allow { "allowed" } else { "denied" };
-        let text = match options(&policy).to_string() {
-            options if options.is_empty() => self.describe(),
-            options => format!("{}, {options}", self.describe()),
-        };
-        match stored.filter(|stored| stored.policy() == policy.policy()) {
-            Some(stored) => {
-                plan.keep(&stored);
-                plan.say(format!("Already {verb}: {text}"));
-            }
-            None => {
-                plan.put(policy, None);
-                plan.say(format!("{}{}: {text}", verb[..1].to_uppercase(), &verb[1..]));
-            }
-        }
-        Ok(())
-    }
-
-    fn ends(&self) -> (&Peers, &Peers) {
-        if self.direction == PolicyType::Ingress { (self.other, self.own) } else { (self.own, self.other) }
-    }
-
-    fn describe(&self) -> String {
-        let ((from, to), out) =
-            (self.ends(), if self.direction == PolicyType::Egress { "outgoing " } else { "" });
-        format!(
-            "{out}{}{} from {from} to {to}",
-            self.ports,
-            if self.ports == Ports::Any { " port" } else { "" }
-        )
-    }
-
-    /// The canonical command, without the options.
-    fn command(&self) -> String {
-        let ((from, to), out) =
-            (self.ends(), if self.direction == PolicyType::Egress { " --out" } else { "" });
-        format!(
-            "{} {}{out}{}{}",
-            self.action.as_str().to_lowercase(),
-            self.ports,
-            from.arguments("--from"),
-            to.arguments("--to")
-        )
-    }
-
-    pub(super) fn key(&self) -> ResourceKey {
-        let command = self.command();
-        ResourceKey::global(Kind::GlobalNetworkPolicy, format!("{}-{}", slug(&command), short_hash(&command)))
-    }
-
-    fn opposite(&self) -> RuleId<'_> {
-        RuleId {
-            action: if self.action == Action::Allow { Action::Deny } else { Action::Allow },
-            ..self.clone()
-        }
-    }
-}
-
-/// The selector of the policy.
-fn selector(own: &Resolved) -> String {
-    if own.selectors.is_empty() { format!("has({PROTECTED})") } else { own.selectors.join(" || ") }
-}
-
-fn has_one_family(rule: &Rule) -> bool {
-    let of_nets =
-        [&rule.source, &rule.destination].into_iter().filter_map(|end| Some(end.nets.first()?.contains(':')));
-    let of_protocol = rule.protocol.filter(|_| rule.icmp.is_some()).map(|protocol| protocol.is_icmp_v6());
-    let are_ipv6: Vec<bool> = of_nets.chain(of_protocol).collect();
-    are_ipv6.iter().all(|is_ipv6| *is_ipv6 == are_ipv6[0])
+    let written = Written {
+        ids: &ids,
+        options,
+        selector: parse(&selector(&ends[0]))?,
+        ends: &ends,
+        endpoints: &endpoints,
+    };
+    written.warn(env, &client).await?;
+    plan.run(env, &client, change, &change.trial).await
 }
 
 /// A rule that does not exist is no error, so that a script can be repeated. But a port that another rule keeps open is one.
-async fn remove(client: &Client, ids: &[RuleId<'_>], plan: &mut Plan) -> Result<(), CommandError> {
+async fn remove(
+    client: &Client,
+    ids: &[RuleId<'_>],
+    endpoints: &[AnyResource],
+    plan: &mut Plan,
+) -> Result<(), CommandError> {
     for id in ids {
         if let Some(stored) = stored::find(client, &id.key()).await? {
             plan.delete(&stored);
@@ -296,18 +142,20 @@ async fn remove(client: &Client, ids: &[RuleId<'_>], plan: &mut Plan) -> Result<
         let (command, policies) =
             (id.command(), stored::list(client, Kind::GlobalNetworkPolicy, None).await?);
         let (verb, ports) = (id.action.as_str().to_lowercase(), id.ports.to_string());
-        let is_similar = |other: &&String| {
-            let mut words = other.split([' ', '/']);
+        let own = parse(&selector(&id.own.resolve(client, None).await.unwrap_or_default()))?;
+        let hosts =
+            endpoints.iter().map(|endpoint| &endpoint.meta().labels).filter(|labels| own.matches(labels));
+        let is_similar = |policy: &&AnyResource| {
+            let mut words =
+                policy.meta().annotations.get(COMMAND).into_iter().flat_map(|other| other.split([' ', '/']));
+            let applies =
+                |theirs: Selector| theirs == own || hosts.clone().any(|labels| theirs.matches(labels));
             words.next() == Some(&verb)
                 && words.next() == ports.split('/').next()
-                && other.contains(&id.own.arguments(if id.direction == PolicyType::Ingress {
-                    "--to"
-                } else {
-                    "--from"
-                }))
+                && policy.policy().is_some_and(|spec| parse(&spec.selector).is_ok_and(applies))
         };
         let similar =
-            policies.iter().filter_map(|policy| policy.meta().annotations.get(COMMAND)).filter(is_similar);
+            policies.iter().filter(is_similar).filter_map(|policy| policy.meta().annotations.get(COMMAND));
         let similar: String =
             similar.take(NAMED_MAX).map(|other| format!("\n  appliance ctl {other} --remove")).collect();
         if !similar.is_empty() {
@@ -338,7 +186,7 @@ async fn add_tier(client: &Client, plan: &mut Plan) -> Result<(), CommandError> 
 
 /// With any policy in the tier `default`, the profiles of an endpoint do not decide any more.
 fn refuse_closing(endpoints: &[AnyResource], selector: &str) -> Result<(), CommandError> {
-    let selector: Selector = selector.parse().map_err(|error| format!("{selector}: {error}"))?;
+    let selector = parse(selector)?;
     let has_profiles = |endpoint: &&AnyResource| match endpoint {
         AnyResource::HostEndpoint(endpoint) => !endpoint.is_protected() && !endpoint.spec.profiles.is_empty(),
         AnyResource::WorkloadEndpoint(endpoint) => !endpoint.spec.profiles.is_empty(),
@@ -355,24 +203,6 @@ fn refuse_closing(endpoints: &[AnyResource], selector: &str) -> Result<(), Comma
     }
 }
 
-/// Says in the terms of the command why a rule has no effect yet. A host is named by the label of its endpoint, so a rule waits for
-/// `protect`.
-fn warn_of_hosts(env: &mut Environment, id: &RuleId<'_>, ends: &[Resolved; 2], endpoints: &[AnyResource]) {
-    let is_waiting =
-        |host: &&String| endpoints.iter().all(|endpoint| endpoint.key() != protection::endpoint_key(host));
-    for host in ends.iter().flat_map(|end| &end.hosts).filter(is_waiting) {
-        env.console.warn(&format!(
-            "{host} is not protected, so the rule has no effect for it until: appliance ctl protect {host}"
-        ));
-    }
-    let is_unused = |labels: &&Vec<(String, String)>| {
-        let has_them = |own: &Labels| labels.iter().all(|(key, value)| own.get(key) == Some(value));
-        !endpoints.iter().any(|endpoint| has_them(&endpoint.meta().labels))
-    };
-    for labels in id.own.labels.iter().chain(&id.other.labels).filter(is_unused) {
-        let labels = peers::together(labels);
-        env.console.warn(&format!(
-            "no protected host has {labels} yet; to label one: appliance ctl protect HOST --label {labels}"
-        ));
-    }
+fn parse(selector: &str) -> Result<Selector, String> {
+    selector.parse().map_err(|error| format!("{selector}: {error}"))
 }

@@ -1,8 +1,8 @@
 //! `status`, and the preview of `protect`.
 
-use appliance_analysis::exposure::{Block, ExposureStatus, HostExposure, Service};
+use appliance_analysis::exposure::{Block, EndpointExposure, ExposureStatus, HostExposure, Service};
 use appliance_resources::expiry::Time;
-use appliance_resources::protection::{HOST, PROTECTED};
+use appliance_resources::protection::{HOST, OUTGOING, PROTECTED};
 use appliance_resources::yaml;
 use appliance_sockets::listeners;
 use serde_json::{Value, json};
@@ -77,7 +77,10 @@ pub(super) async fn ask(client: &Client, spec: Value) -> Result<ExposureStatus, 
 /// What `protect` will do with the services of a host.
 pub(super) fn preview(host: &HostExposure) -> String {
     let ssh = host.exposure.failsafes.iter().map(|open| {
-        let from = open.net.as_ref().map(|net| format!(" from {net}")).unwrap_or_default();
+        let from = match (&open.net, &open.opened_by) {
+            (_, Some(policy)) => format!(" from anywhere, because of the rule {policy}"),
+            (net, None) => net.as_ref().map(|net| format!(" from {net}")).unwrap_or_default(),
+        };
         rule_table::port(open.protocol, open.port) + &from
     });
     let mut lines =
@@ -85,6 +88,13 @@ pub(super) fn preview(host: &HostExposure) -> String {
     if host.answered {
         lines.push(format!("  Stays open:        {}", services(host, true, usize::MAX)));
         lines.push(format!("  Will be closed:    {}", services(host, false, usize::MAX)));
+    }
+    let is_closed =
+        |endpoint: &EndpointExposure| endpoint.labels.get(OUTGOING).is_some_and(|value| value == "closed");
+    if host.exposure.endpoints.iter().any(is_closed) {
+        lines.push(
+            "  Outgoing:          closed, except DNS and `allow --out`; open for containers".to_owned(),
+        );
     }
     lines.extend(problems(host).iter().map(|problem| format!("  Problem: {problem}")));
     text(&lines)
@@ -225,6 +235,7 @@ fn services(host: &HostExposure, is_open: bool, limit: usize) -> String {
         let port = rule_table::port(service.protocol, service.port);
         match (service.published_as, service.process.as_str(), ports::service_at(&port)) {
             (Some(_), ..) => format!("{port} (published)"),
+            _ if service.redirected_to.is_some() => format!("{port} (redirected)"),
             _ if host.exposure.cluster_ports.contains(&service.port) => format!("{port} (cluster)"),
             (None, "", None) => port,
             (None, "", Some(name)) | (None, name, _) => format!("{port} ({name})"),

@@ -63,6 +63,10 @@ impl<'a> OpenPorts<'a> {
         &self.endpoint.key
     }
 
+    pub(crate) fn is_protected(&self) -> bool {
+        self.endpoint.is_protected
+    }
+
     /// The rules that allow or deny connections to the host, or those of the host, in their order.
     pub(crate) fn rules(&self, direction: PolicyType) -> impl Iterator<Item = RuleRef<'a>> {
         let (endpoint, is_ingress) = (self.endpoint, direction == PolicyType::Ingress);
