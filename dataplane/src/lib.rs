@@ -8,7 +8,7 @@
 //!
 //! `policy` selects what applies to this node. `rule_renderer` turns it into nftables rules. `nft` compares these
 //! with the kernel's table and changes it. `reconciler` is the loop around them, and `saved_ruleset` keeps the result
-//! for the next boot. `policy`, `rule_renderer` and most of `nft` are functions without clock, disk and network (see
+//! for the next boot. `traffic` reads what the rules do. `policy`, `rule_renderer` and most of `nft` are functions without clock, disk and network (see
 //! `clippy.toml`).
 //!
 //! Guarantees:
@@ -36,6 +36,7 @@ pub mod reconciler;
 pub mod report;
 pub mod rule_renderer;
 pub mod saved_ruleset;
+pub mod traffic;
 pub mod trial;
 
 pub use nft::features::{Feature, kernel_features};

@@ -56,6 +56,7 @@ pub mod rule;
 mod schema;
 pub mod selector;
 pub mod server_side_apply;
+pub mod services;
 pub mod stage;
 pub mod text;
 pub mod validate;

@@ -21,7 +21,7 @@ pub struct Change {
 }
 
 /// An object by its kind and name. A host with a newer version can name a kind that this one does not know.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Reference {
     /// The kind.

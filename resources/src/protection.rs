@@ -14,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 use crate::Protocol;
 use crate::kinds::felix_configuration::NODE_PREFIX;
 use crate::kinds::host_endpoint::ANY_INTERFACE;
-pub use crate::kinds::host_endpoint::PROTECTED;
+pub use crate::kinds::host_endpoint::{OBSERVE, PROTECTED};
 use crate::node_configuration::for_node;
 use crate::packet::{ECHO_REQUEST, ECHO_REQUEST_V6};
 use crate::packet::{TCP, UDP};

@@ -1,7 +1,7 @@
 //! What a node does for its own host.
 //!
 //! [`enforce`] passes the policy to the dataplane, and reports the result. The other members can ask [`questions`] about the open
-//! [`connections`], a [`live_trace`], and the [`trials`] in force.
+//! [`connections`], the [`traffic`], a [`live_trace`], and the [`trials`] in force.
 
 // The crate is a part of one program. Names and types explain many of its items.
 #![allow(missing_docs)]
@@ -9,6 +9,7 @@
 pub mod connections;
 pub mod disarm_reporter;
 pub mod enforce;
+mod keys;
 pub mod live_trace;
 pub mod questions;
 #[cfg(test)]
@@ -16,4 +17,5 @@ pub mod questions;
 #[allow(dead_code, unreachable_pub, reason = "the file belongs to the library of the end-to-end tests")]
 mod rng;
 pub mod services;
+pub mod traffic;
 pub mod trials;

@@ -114,6 +114,12 @@ pub fn raise_open_files() {
     }
 }
 
+/// The memory of this host.
+pub fn memory_bytes() -> u64 {
+    let system = rustix::system::sysinfo();
+    (system.totalram as u64).saturating_mul(system.mem_unit.into())
+}
+
 /// The DNAT rules of other programs. None if they cannot be read.
 pub fn nat_rules() -> Vec<NatRule> {
     NatReader::open().and_then(|mut reader| reader.rules()).unwrap_or_default()

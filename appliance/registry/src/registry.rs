@@ -14,6 +14,7 @@ use crate::history::History;
 use crate::open_trial::{self, TrialClock};
 use crate::options::Freshness;
 use crate::policy_cache::cache::PolicyCache;
+use crate::policy_cache::changes;
 use crate::policy_cache::prepared::Prepared;
 use crate::policy_cache::set_budget::SetBudget;
 use crate::policy_cache::test_runs::TestRuns;
@@ -103,6 +104,16 @@ impl Registry {
     /// The past of the replicated store.
     pub fn history(&self) -> &History {
         &self.history
+    }
+
+    /// What a trial changes.
+    pub fn trial_changes(&self, name: &str) -> Result<Changes, ApiError> {
+        let AnyResource::Trial(trial) = self.current(&ResourceKey::global(Kind::Trial, name))?.resource
+        else {
+            return Ok(Changes::new());
+        };
+        let objects: Vec<_> = trial.spec.put.into_iter().map(Into::into).collect();
+        changes::of_request(&objects, &trial.spec.delete)
     }
 
     pub fn raft(&self) -> &Raft {

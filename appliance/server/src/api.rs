@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use appliance_agent::traffic::Traffic;
 use appliance_agent::trials::in_force::TrialInForce;
 use appliance_cluster::access::caller::Caller;
 use appliance_cluster::access::role::Role;
@@ -49,6 +50,8 @@ pub struct ApiOptions {
     pub trial: tokio::sync::watch::Receiver<Option<Arc<TrialInForce>>>,
     /// What this host enforces.
     pub report: tokio::sync::watch::Receiver<NodeReportStatus>,
+    /// What this host has recorded.
+    pub traffic: Traffic,
     /// Ends the watches.
     pub shutdown: CancellationToken,
 }

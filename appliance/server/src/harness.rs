@@ -146,6 +146,7 @@ impl Harness {
             load: load.clone(),
             trial,
             report: watch::channel(Default::default()).1,
+            traffic: appliance_agent::traffic::Traffic::off("records no traffic"),
             shutdown: shutdown.clone(),
         };
         let identity = Identity::User { name: "root".to_owned(), role: Role::Admin };

@@ -17,7 +17,7 @@ use crate::api::{Answer, Api};
 use crate::auth::authenticate;
 use crate::call::Call;
 use crate::kubernetes::{core_v1, discovery, openapi, reviews};
-use crate::queries::{self, exposure, impact, test_run, trace};
+use crate::queries::{self, exposure, impact, rule_usage, test_run, trace, traffic};
 use crate::request::cluster_route::ClusterTarget;
 use crate::request::path::RouteError;
 use crate::request::{self, Scope, Target, Verb};
@@ -129,8 +129,20 @@ impl Api {
                 queries::authorise(call)?;
                 Box::pin(exposure::exposure(self, call, &body::read(body).await?)).await
             }
+            Target::Traffic => {
+                traffic::authorise(self, call)?;
+                Box::pin(traffic::flows(self, call, &body::read(body).await?)).await
+            }
+            Target::Suggestion => {
+                traffic::authorise(self, call)?;
+                Box::pin(traffic::suggestion(self, call, &body::read(body).await?)).await
+            }
+            Target::RuleUsage => {
+                queries::authorise(call)?;
+                Box::pin(rule_usage::rule_usage(self, call, &body::read(body).await?)).await
+            }
             Target::Sever => {
-                impact::authorise_sever(call)?;
+                queries::authorise_operator(call, "end connections")?;
                 Box::pin(impact::sever(self, call, &body::read(body).await?)).await
             }
             Target::Cluster(target) => Box::pin(admin::respond(self, call, target, body)).await,
@@ -197,6 +209,9 @@ fn labels(target: Result<&Target, &RouteError>) -> (&'static str, &'static str) 
         Ok(Target::TestRun) => ("create", "testruns"),
         Ok(Target::Impact) => ("create", "impacts"),
         Ok(Target::Exposure) => ("create", "exposures"),
+        Ok(Target::Traffic) => ("create", "traffics"),
+        Ok(Target::Suggestion) => ("create", "suggestions"),
+        Ok(Target::RuleUsage) => ("create", "ruleusages"),
         Ok(Target::Sever) => ("create", "severs"),
         Ok(Target::Core(target)) => (target.action.verb(), target.kind.plural()),
         Ok(Target::Cluster(target)) => (target.verb(), "cluster"),

@@ -12,10 +12,14 @@ pub(crate) mod table;
 mod values;
 
 use appliance_agent::enforce::enforcer::EnforcerSettings;
+use appliance_agent::traffic;
 use appliance_cluster::address::{Host, parse_node_name};
+use appliance_cluster::host;
 use appliance_cluster::join::switch::JoinSettings;
 use appliance_cluster::peers::own_addresses::OwnAddresses;
 use appliance_cluster::running::member::RaftSettings;
+
+use self::table::TRAFFIC_MB_MAX;
 
 pub(crate) use self::file::misread_name;
 use self::layers::Layers;
@@ -65,7 +69,14 @@ impl Config {
     }
 
     pub(crate) fn enforcer(&self) -> EnforcerSettings<'_> {
-        EnforcerSettings { enforce: !self.no_enforce, nft: &self.nft, data_dir: &self.data_dir }
+        let share = || {
+            usize::try_from(host::memory_bytes() / 100_000_000).unwrap_or(usize::MAX).clamp(2, TRAFFIC_MB_MAX)
+        };
+        let traffic = traffic::Settings {
+            bytes: self.traffic_memory.unwrap_or_else(share) * 1_000_000,
+            log_rate: self.log_drops,
+        };
+        EnforcerSettings { enforce: !self.no_enforce, nft: &self.nft, data_dir: &self.data_dir, traffic }
     }
 
     pub(crate) fn join_settings(&self, addresses: OwnAddresses) -> JoinSettings {

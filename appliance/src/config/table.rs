@@ -43,6 +43,8 @@ const WORKER_THREADS_MAX: usize = 64;
 
 const SNAPSHOTS_KEPT_MAX: usize = 1_000;
 
+pub(super) const TRAFFIC_MB_MAX: usize = 25;
+
 settings! {
     /// Directory for the store, keys, identity and the last enforced ruleset; created with mode 0700
     "data-dir", value("DIR", DATA_DIR) => data_dir: PathBuf = required(parse_path);
@@ -65,6 +67,10 @@ settings! {
     "no-enforce", SWITCH => no_enforce: bool = required(parse_switch);
     /// Do not tell the other hosts the addresses of this one; selectors in rules then find only the expectedIPs of its endpoints
     "no-report-addresses", SWITCH => no_report_addresses: bool = required(parse_switch);
+    /// Memory for the records of `ctl drops`, `flows` and `suggest`, up to 25; 0 records nothing [default: 1 % of the host's memory]
+    "traffic-memory", unset("MB") => traffic_memory: Option<usize> = optional(number(0..=TRAFFIC_MB_MAX));
+    /// Write up to this many denied flows in a second to the log, each at most once in a minute
+    "log-drops", value("LINES", "0") => log_drops: u32 = required(number(0..=1_000));
     /// Replace a voter by a learner after it has been unreachable for this time
     "replace-lost-voters-after", value("TIME|off", "10m")
         => replace_lost_voters_after: Option<Duration> = required(parse_time_or_off);

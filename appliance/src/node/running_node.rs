@@ -142,6 +142,7 @@ impl ApiServers {
             cluster: cluster.clone(),
             history: registry.history().clone(),
             report: enforcer.report(),
+            packets: enforcer.traffic.packets.clone(),
             load: load.clone(),
             start: SystemTime::now(),
         };
@@ -149,6 +150,7 @@ impl ApiServers {
         let options = ApiOptions {
             node_name: cluster.node_name.clone(),
             report: enforcer.report(),
+            traffic: enforcer.traffic.clone(),
             commit: COMMIT,
             join,
             default_objects,

@@ -102,7 +102,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     log_settings(&config);
     host::raise_open_files();
     let was_open = Enforcer::restore_last_ruleset(config.enforcer()).await;
-    Enforcer::check(config.enforcer())?;
+    let can_sample = Enforcer::check(config.enforcer())?;
 
     let (data_dir, mode) = open_data_dir(&config).await?;
     let mut listeners = Listeners::bind(&config, is_restricted(&data_dir)).await?;
@@ -137,6 +137,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         reports: &cluster.reports,
         alarms: &cluster.alarms,
         tracer: &tracer,
+        can_sample,
     };
     last_ruleset.release().await;
     let enforcer = Enforcer::start(&context, &registry);
@@ -149,10 +150,9 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         always_open: context.always_open.clone(),
         report: enforcer.report(),
     };
-    let mut tasks =
-        Vec::from_iter(member.questions.take().map(|asked| {
-            tokio::spawn(questions::run(asked, connections.clone(), tracer, enforcer.report()))
-        }));
+    let mut tasks = Vec::from_iter(member.questions.take().map(|asked| {
+        tokio::spawn(questions::run(asked, connections.clone(), tracer, enforcer.traffic.clone()))
+    }));
     if identity.has_log || identity.joined.is_some() {
         // An existing cluster may have no leader now, and the start does not wait for one.
         tasks.push(tokio::spawn(retry_default_objects(cluster.clone(), registry.clone(), objects.clone())));

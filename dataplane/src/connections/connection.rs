@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use appliance_resources::live_trace::Flow;
 use appliance_resources::packet::{IcmpMessage, Message, TCP};
 use rustix::net::AddressFamily;
 
@@ -24,6 +25,19 @@ pub struct Connection {
     pub(super) entry: Option<Entry>,
 }
 
+/// How far a tracked connection has come.
+#[derive(Clone, Copy, Debug)]
+pub struct Progress {
+    /// The number of its entry.
+    pub id: u32,
+    /// Whether it belongs to another one, so that policy has not decided about it.
+    pub is_related: bool,
+    /// Whether the server has answered. TCP needs the whole handshake.
+    pub is_answered: bool,
+    /// Whether policy has let it open, and it is still open.
+    pub is_open: bool,
+}
+
 /// The attributes of a conntrack entry that a change of it needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
@@ -42,6 +56,17 @@ impl Connection {
             protocol: TCP,
             icmp: None,
             entry: None,
+        }
+    }
+
+    /// The connection that a packet opens.
+    pub fn of_flow(flow: &Flow) -> Connection {
+        let icmp = flow.icmp_type.map(|r#type| IcmpMessage { r#type, code: 0 });
+        Connection {
+            is_client_known: true,
+            protocol: flow.protocol,
+            icmp,
+            ..Connection::of_socket(flow.destination, flow.source)
         }
     }
 

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use appliance_resources::packet::IcmpMessage;
 use rustix::net::netlink::NETFILTER;
 
-use super::connection::{Connection, Entry, encode};
+use super::connection::{Connection, Entry, Progress, encode};
 use crate::nft::netlink::Socket;
 use crate::nft::netlink::wire::{Message, NLM_F_ACK, NLM_F_DUMP, Writer, attribute, be32};
 use crate::nft::ruleset::{SEVERED, SEVERED_MASK};
@@ -20,6 +20,7 @@ const REPLY_TUPLE: u16 = 2;
 const STATUS: u16 = 3;
 const PROTOCOL_INFO: u16 = 4;
 const TIMEOUT: u16 = 7;
+const ID: u16 = 12;
 const ZONE: u16 = 18;
 
 const TUPLE_ADDRESSES: u16 = 1;
@@ -42,6 +43,9 @@ const TCP_OPEN: RangeInclusive<u8> = 2..=5;
 const TCP_WITHOUT_HANDSHAKE: u8 = 0x08;
 /// `IPS_EXPECTED`: the connection belongs to another one, as the data of FTP. Policy does not decide about it.
 const RELATED: u32 = 1;
+/// `IPS_SEEN_REPLY`, and `IPS_ASSURED`, which TCP has after its handshake.
+const SEEN_REPLY: u32 = 2;
+const ASSURED: u32 = 4;
 
 /// How long the mark of a TCP connection stays. Its keepalive packets give up earlier.
 const TCP_MARK_SECONDS: u32 = 3 * 60 * 60;
@@ -55,11 +59,11 @@ impl Conntrack {
         Socket::open(Some(NETFILTER)).map(Conntrack)
     }
 
-    /// Calls `each` for all entries, with whether policy has let the connection open and it is still open.
-    pub(super) fn list(&mut self, mut each: impl FnMut(Connection, bool)) -> io::Result<()> {
+    /// Calls `each` for all entries.
+    pub(super) fn list(&mut self, mut each: impl FnMut(Connection, Progress)) -> io::Result<()> {
         let read = |message: Message<'_>| {
-            if let Some((connection, is_open)) = connection(&message) {
-                each(connection, is_open);
+            if let Some((connection, progress)) = connection(&message) {
+                each(connection, progress);
             }
         };
         self.0.ask(GET_ENTRY, NLM_F_DUMP, |request| request.nfgen(0, 0), read).map(drop)
@@ -92,7 +96,7 @@ impl Conntrack {
     }
 }
 
-fn connection(message: &Message<'_>) -> Option<(Connection, bool)> {
+fn connection(message: &Message<'_>) -> Option<(Connection, Progress)> {
     let (original, reply) = (message.attribute(ORIGINAL_TUPLE)?, message.attribute(REPLY_TUPLE)?);
     let (protocol, status) = (attribute(original, TUPLE_PROTOCOL)?, be32(message.attribute(STATUS)?)?);
     let tcp = message.attribute(PROTOCOL_INFO).and_then(|info| attribute(info, INFO_TCP)).unwrap_or_default();
@@ -112,7 +116,13 @@ fn connection(message: &Message<'_>) -> Option<(Connection, bool)> {
     let is_open = status & RELATED == 0
         && status & SEVERED_MASK != SEVERED
         && byte(tcp, TCP_STATE).is_none_or(|state| TCP_OPEN.contains(&state));
-    Some((connection, is_open))
+    let progress = Progress {
+        id: message.attribute(ID).and_then(be32).unwrap_or(0),
+        is_related: status & RELATED != 0,
+        is_answered: status & if connection.is_tcp() { ASSURED } else { SEEN_REPLY } != 0,
+        is_open,
+    };
+    Some((connection, progress))
 }
 
 fn end(tuple: &[u8], [ipv4, ipv6]: [u16; 2], port: u16) -> Option<SocketAddr> {

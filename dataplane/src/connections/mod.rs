@@ -15,7 +15,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use appliance_resources::packet::{Packet, Path};
 
-pub use self::connection::Connection;
+pub use self::connection::{Connection, Progress};
 use self::conntrack::Conntrack;
 use self::routes::Routes;
 use crate::interfaces::Interfaces;
@@ -40,7 +40,7 @@ impl Connections {
     /// know untracked connections, and those without a packet since it was switched on.
     pub fn list(&mut self, mut sockets: BTreeSet<(SocketAddr, SocketAddr)>) -> io::Result<Vec<Connection>> {
         let mut connections = Vec::new();
-        self.conntrack.list(|connection, is_open| {
+        self.conntrack.list(|connection, Progress { is_open, .. }| {
             for socket in connection.sockets() {
                 sockets.remove(&socket);
             }
@@ -53,6 +53,11 @@ impl Connections {
             sockets.into_iter().take(room).map(|(local, remote)| Connection::of_socket(local, remote)),
         );
         Ok(connections.into_iter().map(with_client).collect())
+    }
+
+    /// Calls `each` for all tracked connections, also for those that have just ended.
+    pub fn for_each(&mut self, mut each: impl FnMut(Connection, Progress)) -> io::Result<()> {
+        self.conntrack.list(|connection, progress| each(with_client(connection), progress))
     }
 
     /// The packets with which the client could open the connection again, the most probable one first.

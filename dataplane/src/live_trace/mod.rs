@@ -6,7 +6,7 @@
 
 mod recorder;
 pub(crate) mod rules;
-mod steps;
+pub(crate) mod steps;
 
 pub use recorder::Recorder;
 pub use rules::add_rules;

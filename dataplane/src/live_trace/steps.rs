@@ -11,7 +11,7 @@ use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 use crate::nft::netlink::trace::{Outcome, TraceEvent};
 use crate::policy::Structure;
 use crate::rule_renderer::{
-    blocks, failsafe_chains, names, policy_chains, protected_host, shared_lookups, trial_rules,
+    blocks, failsafe_chains, names, policy_chains, protected_host, samples, shared_lookups, trial_rules,
 };
 
 /// Steps of one packet. Beyond it, policies without a match are omitted first.
@@ -96,7 +96,7 @@ impl Steps {
         comment: impl FnOnce() -> Option<String>,
     ) {
         // The end of our chains decides nothing.
-        if event.handle.is_none() {
+        if event.handle.is_none() || samples::denies(&event.chain) || samples::logs(&event.chain) {
             return;
         }
         let chain = event.chain.trim_start_matches(trial_rules::PREFIX);
@@ -107,6 +107,7 @@ impl Steps {
         }
         let considered = enforced.considered.get(&event.chain);
         let action = match &event.outcome {
+            Outcome::Enter(target) if samples::denies(target) => Action::Deny,
             Outcome::Enter(target) => {
                 self.met_trial |= target.starts_with(trial_rules::PREFIX);
                 if let Some(step) = enforced.considered.get(target) {
@@ -195,7 +196,7 @@ fn matched(considered: &Step, label: &str) -> Step {
 }
 
 /// A rule that belongs to no policy. The usual ones have the words of a calculated trace.
-fn built_in(label: &str) -> Step {
+pub(crate) fn built_in(label: &str) -> Step {
     let purpose = label.split_once(": ").map_or(label, |(_endpoint, purpose)| purpose);
     if let Some(tier) = purpose.strip_prefix("end of tier ") {
         return Step { tier: Some(tier.to_owned()), ..check("end of tier", "no rule matched") };

@@ -17,7 +17,7 @@ pub struct Feature {
     word: &'static str,
 }
 
-const FEATURES: [Feature; 5] = [
+const FEATURES: [Feature; 6] = [
     Feature { module: "nft_ct", needed_by: None, rule: "ct state established", word: " ct " },
     Feature { module: "nft_fib_inet", needed_by: None, rule: "fib saddr type local", word: " fib " },
     Feature { module: "nft_log", needed_by: Some("rules with the action Log"), rule: "log", word: " log " },
@@ -33,6 +33,7 @@ const FEATURES: [Feature; 5] = [
         rule: "reject",
         word: " reject ",
     },
+    Feature { module: "nfnetlink_log", needed_by: Some("`ctl drops`"), rule: "log group 1", word: " group " },
 ];
 
 /// Each feature, and whether the kernel has it. Empty if nft cannot check any rule. Nothing is changed.
@@ -62,6 +63,11 @@ pub(super) fn missing_for(nft: &Path, commands: &str) -> Option<String> {
 }
 
 impl Feature {
+    /// Whether the samples of denied packets need it.
+    pub fn is_for_samples(&self) -> bool {
+        ["nfnetlink_log", "nft_limit"].contains(&self.module)
+    }
+
     /// The message for a kernel without it.
     pub fn problem(&self) -> String {
         format!(

@@ -5,7 +5,8 @@
 use appliance_resources::rule::options::Limit;
 
 use crate::nft::ruleset::{
-    CtState, Expr, Family, Op, Per, PortRange, RateLimit, SEVERED, SEVERED_MASK, Side, Verdict,
+    CtState, Expr, Family, Op, Per, PortRange, RateLimit, SAMPLE_BYTES, SAMPLE_GROUP, SEVERED, SEVERED_MASK,
+    Side, Verdict,
 };
 
 /// The expressions of a rule without its comment.
@@ -61,11 +62,15 @@ fn expr(expr: &Expr) -> String {
         }
         Expr::MarkSet(mask) => format!("meta mark & {mask:#010x} != 0x00000000"),
         Expr::MarkClear(mask) => format!("meta mark & {mask:#010x} == 0x00000000"),
+        Expr::SetMark { keep: 0, set } => format!("meta mark set {set:#010x}"),
         Expr::SetMark { keep, set } => format!("meta mark set meta mark & {keep:#010x} | {set:#010x}"),
         Expr::Limit(RateLimit { rate, per, burst }) => {
             format!("limit rate {rate}/{} burst {burst} packets", self::per(*per))
         }
         Expr::Log(prefix) => format!("log prefix {} level info", quoted(prefix.as_str())),
+        Expr::Sample(prefix) => {
+            format!("log prefix {} group {SAMPLE_GROUP} snaplen {SAMPLE_BYTES}", quoted(prefix.as_str()))
+        }
         Expr::Counter => "counter".to_owned(),
         Expr::NoTrack => "notrack".to_owned(),
         Expr::TcpSyn => "tcp flags & (syn | ack) == syn".to_owned(),

@@ -31,6 +31,12 @@ pub use crate::nft::family::{ByFamily, Family};
 /// The addresses that one limit remembers in each family, with about 3 MB. Further addresses are not limited.
 pub(crate) const SOURCES_MAX: usize = 16_384;
 
+/// The NFLOG group of [`Expr::Sample`]. A group has only one reader, and other programs use small numbers.
+pub(crate) const SAMPLE_GROUP: u16 = 24_944;
+
+/// The bytes of a sample: enough for the ports after an IPv6 header.
+pub(crate) const SAMPLE_BYTES: u32 = 96;
+
 /// The kernel's limit for a log prefix, without the terminating zero.
 const LOG_PREFIX_BYTES: usize = 127;
 /// The kernel stores 128 bytes of comment. 17 of them are the fingerprint and a blank, one is the final zero.
@@ -436,6 +442,8 @@ pub enum Expr {
     Limit(RateLimit),
     /// `log prefix "…" level info`.
     Log(LogPrefix),
+    /// `log prefix "…" group N snaplen 96`: sends the headers of the packet to the node (`crate::traffic`).
+    Sample(LogPrefix),
     /// `counter`.
     Counter,
     /// `notrack`: connection tracking ignores the packet. Only before connection tracking.

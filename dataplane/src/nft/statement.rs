@@ -22,7 +22,9 @@ use nftables::types::RejectCode;
 use serde_json::{Value, json};
 
 use crate::nft::rule_text::{self, address_key, icmp, port_key};
-use crate::nft::ruleset::{Expr, Family, Op, PortRange, RateLimit, SEVERED, SEVERED_MASK, Side, Verdict};
+use crate::nft::ruleset::{
+    Expr, Family, Op, PortRange, RateLimit, SAMPLE_BYTES, SAMPLE_GROUP, SEVERED, SEVERED_MASK, Side, Verdict,
+};
 
 /// One expression as nft's JSON. `None` if that cannot express it in all versions of nft.
 pub(crate) fn to_json(expr: &Expr) -> Option<Value> {
@@ -99,6 +101,9 @@ fn statement(expr: &Expr) -> Option<Statement<'static>> {
         Expr::FirstPacket => compare(and(ct("status"), text("confirmed")), Op::Eq, number(0_u32)),
         Expr::MarkSet(mask) => compare(and(meta(MetaKey::Mark), number(*mask)), Op::NotEq, number(0_u32)),
         Expr::MarkClear(mask) => compare(and(meta(MetaKey::Mark), number(*mask)), Op::Eq, number(0_u32)),
+        Expr::SetMark { keep: 0, set } => {
+            Statement::Mangle(stmt::Mangle { key: meta(MetaKey::Mark), value: number(*set) })
+        }
         Expr::SetMark { keep, set } => Statement::Mangle(stmt::Mangle {
             key: meta(MetaKey::Mark),
             value: Expression::BinaryOperation(Box::new(BinaryOperation::OR(vec![
@@ -118,6 +123,11 @@ fn statement(expr: &Expr) -> Option<Statement<'static>> {
             prefix: Some(owned(prefix.as_str())),
             level: Some(stmt::LogLevel::Info),
             ..stmt::Log::new(None)
+        })),
+        Expr::Sample(prefix) => Statement::Log(Some(stmt::Log {
+            prefix: Some(owned(prefix.as_str())),
+            snaplen: Some(SAMPLE_BYTES),
+            ..stmt::Log::new(Some(SAMPLE_GROUP.into()))
         })),
         Expr::Counter => Statement::Counter(stmt::Counter::Anonymous(None)),
         Expr::NoTrack => Statement::Notrack,

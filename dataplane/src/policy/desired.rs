@@ -159,6 +159,8 @@ pub struct Endpoint {
     pub denied: BTreeSet<PolicyClass>,
     /// The source addresses that a workload may use.
     pub sources: Vec<IpNet>,
+    /// Whether it denies nothing.
+    pub is_observed: bool,
 }
 
 impl Endpoint {

@@ -66,7 +66,14 @@ pub(crate) fn resolve(
     let listed_profiles = profiles_of(endpoint);
     let refs: Vec<ProfileRef> = listed_profiles.iter().map(|profile| profiles.reference(profile)).collect();
     let mut resolved = ResolvedEndpoint {
-        endpoint: Endpoint { tiers, staged, replacing, sources: sources_of(endpoint), ..Endpoint::default() },
+        endpoint: Endpoint {
+            tiers,
+            staged,
+            replacing,
+            sources: sources_of(endpoint),
+            is_observed: matches!(endpoint, AnyResource::HostEndpoint(endpoint) if endpoint.is_observed()),
+            ..Endpoint::default()
+        },
         ingress,
         egress,
         profiles: listed_profiles,

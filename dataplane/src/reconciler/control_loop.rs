@@ -27,8 +27,9 @@ use crate::reconciler::staged_counts::StagedCounts;
 use crate::reconciler::trials::Trials;
 use crate::reconciler::{Input, Options};
 use crate::report::{Report, Reporter, format_time};
-use crate::rule_renderer::{RenderOptions, refresh, render};
+use crate::rule_renderer::{RenderOptions, refresh, render, samples};
 use crate::saved_ruleset::{Notes, RulesetWriter};
+use crate::traffic::RuleNames;
 
 /// Inputs that are read before the next calculation, so that a constant stream of them cannot delay policy forever.
 const INPUTS_MAX: usize = 10_000;
@@ -94,6 +95,7 @@ pub(crate) struct ControlLoop<N> {
     pub(super) wanted: Option<Wanted>,
     pub(super) trials: Trials,
     pub(super) live_trace: LiveTrace,
+    pub(super) rule_names: watch::Sender<RuleNames>,
     state: State,
     save_at: Option<Instant>,
     staged: StagedCounts,
@@ -117,7 +119,12 @@ impl<N: Nft> ControlLoop<N> {
         ControlLoop {
             calculator: Calculator::new(&options.node),
             enforcer: Enforcer::new(nft),
-            render: RenderOptions { table: options.table, always_open, ..RenderOptions::default() },
+            render: RenderOptions {
+                table: options.table,
+                always_open,
+                samples: options.samples,
+                ..RenderOptions::default()
+            },
             always_open: options.always_open,
             reporter: Reporter::new(report),
             writer: options.state_dir.as_deref().map(RulesetWriter::new),
@@ -125,6 +132,7 @@ impl<N: Nft> ControlLoop<N> {
             wanted: None,
             trials: Trials::default(),
             live_trace: LiveTrace::default(),
+            rule_names: options.rule_names,
             state: State::WaitingForSync,
             save_at: None,
             staged: StagedCounts::default(),
@@ -421,7 +429,7 @@ impl<N: Nft> ControlLoop<N> {
             let bindings = self.calculator.bindings().clone();
             let mut chains = self.enforcer.digests();
             // Those of a trial or a live trace are not saved.
-            chains.retain(|name, _| wanted.ruleset.chains.contains_key(name));
+            chains.retain(|name, _| wanted.ruleset.chains.contains_key(name) && !samples::logs(name));
             writer.save(&wanted.ruleset, Notes { bindings, chains });
         }
     }

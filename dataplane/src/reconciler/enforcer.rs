@@ -17,7 +17,7 @@ use crate::nft::summary::TableSummary;
 use crate::nft::transaction::changes_only_members;
 use crate::nft::{Elements, Nft, NftError, Operation, Ruleset, SetKind, Transaction};
 use crate::rule_renderer::disarm_rules::DISARMED;
-use crate::rule_renderer::trial_rules;
+use crate::rule_renderer::{samples, trial_rules};
 
 /// Attempts to change the table while other processes change it too.
 const ATTEMPTS_MAX: usize = 3;
@@ -138,6 +138,11 @@ impl<N: Nft> Enforcer<N> {
         // The last process may have ended during a trial or a live trace, which end by themselves.
         trial_rules::remove(&mut stored);
         live_trace::rules::remove(&mut stored);
+        stored
+            .chains
+            .iter_mut()
+            .filter(|(name, _)| samples::logs(name))
+            .for_each(|(_, chain)| chain.rules.clear());
         Some(TableSummary::of_actual(&stored))
     }
 

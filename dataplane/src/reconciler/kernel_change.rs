@@ -47,6 +47,9 @@ impl<N: Nft> ControlLoop<N> {
     async fn enforce_once(&mut self) -> Result<(), NftError> {
         let Some(wanted) = &self.wanted else { return Ok(()) };
         self.trials.before_change(&mut self.enforcer).await;
+        // Before the change, because the first sample of a new rule can arrive at once.
+        let trial = self.trials.rendered().map(|(structure, _)| structure);
+        self.rule_names.send_modify(|names| names.update(&wanted.rendered, trial));
         let ruleset = self.live_trace.beside(self.trials.beside(&wanted.ruleset));
         let interim_first = self.drift.is_pending() && interim::is_needed(&ruleset);
         let mode = if interim_first { LoadMode::InterimFirst } else { LoadMode::Direct };

@@ -35,6 +35,7 @@ use crate::policy::Update;
 use crate::reconciler::control_loop::ControlLoop;
 use crate::report::Report;
 use crate::rule_renderer::RenderOptions;
+use crate::traffic::RuleNames;
 use crate::trial::TrialChange;
 
 /// What the node sends.
@@ -78,6 +79,10 @@ pub struct Options {
     pub state_dir: Option<PathBuf>,
     /// Cluster connections that policy cannot close. They change when members join, leave or move.
     pub always_open: watch::Receiver<AlwaysOpen>,
+    /// Whether the rules send samples of the denied packets.
+    pub samples: bool,
+    /// Receives the policies to which the rules in the kernel belong.
+    pub rule_names: watch::Sender<RuleNames>,
 }
 
 impl Options {
@@ -90,6 +95,8 @@ impl Options {
             nft: PathBuf::from("nft"),
             state_dir: None,
             always_open: watch::channel(render.always_open).1,
+            samples: false,
+            rule_names: watch::Sender::default(),
         }
     }
 }

@@ -20,7 +20,7 @@ use crate::policy::prefix_set::outermost;
 use crate::rule_renderer::endpoint_stages::{decides, exists};
 use crate::rule_renderer::policy_chains::{self, RuleChain};
 use crate::rule_renderer::rule_matches::addresses;
-use crate::rule_renderer::{Table, failsafe_chains, names, protected_host, staged_chains};
+use crate::rule_renderer::{Table, failsafe_chains, names, protected_host, samples, staged_chains};
 
 const IP_IN_IP: u8 = 4;
 /// Link-local addresses and the unspecified one, which IPv6 needs before an interface has another address.
@@ -38,6 +38,18 @@ pub(crate) fn render(table: &mut Table<'_>, stage: Stage) {
         }
         let info = stage.info();
         let label = format!("{} {}", names::object(key), policy_chains::direction(info.direction()));
+        let is_watched =
+            info.end == AtTheEnd::TiersAndProfiles && (endpoint.is_observed || !endpoint.staged.is_empty());
+        let sample = is_watched.then(|| samples::of_new_connection(table)).flatten();
+        let sample = sample.map(|exprs| Rule::new(&format!("{label}: sample"), exprs));
+        if endpoint.is_observed {
+            let accept = Rule::new(&format!("{label}: observed"), vec![Expr::accept()]);
+            table.add_chain(
+                names::endpoint(stage, key),
+                Chain::new(sample.into_iter().chain([accept]).collect()),
+            );
+            continue;
+        }
         let staged = staged_chains::render(table, stage, key, endpoint);
         let decides = decides(table, stage, key);
         let mut chain = EndpointChain { table, info, label, rules: Vec::new(), pass_is_clear: false };
@@ -46,6 +58,7 @@ pub(crate) fn render(table: &mut Table<'_>, stage: Stage) {
             let failsafes = failsafe_chains::of_endpoint(chain.table, stage, key, endpoint);
             chain.push("failsafes", vec![Expr::jump(failsafes)]);
         }
+        chain.rules.extend(sample);
         if let Some(staged) = staged {
             chain.push("staged policies", vec![Expr::jump(staged)]);
         }

@@ -14,7 +14,8 @@
 //! Every stage of `appliance_resources::stage` has such chains. `base_chains` has the hooks and the maps from interface to
 //! endpoint chain. `endpoint_chains` calls `failsafe_chains` and `policy_chains`, and `rule_matches` translates the
 //! conditions of one rule, with `shared_lookups` for selectors that match large network sets. `blocks`, `cluster_access`
-//! and `protected_host` add the rules that belong to no policy. The result is one `inet` table as data; the same input always gives the same table.
+//! and `protected_host` add the rules that belong to no policy, and `samples` those that report to the node.
+//! The result is one `inet` table as data; the same input always gives the same table.
 //!
 //! Rules contain no anonymous interval sets, because the kernel fills those a moment after the rule is active. They use
 //! named sets, which `nft::plan` fills first.
@@ -34,6 +35,7 @@ pub(crate) mod names;
 pub(crate) mod policy_chains;
 pub(crate) mod protected_host;
 mod rule_matches;
+pub(crate) mod samples;
 pub(crate) mod shared_lookups;
 pub(crate) mod staged_chains;
 pub(crate) mod trial_rules;
@@ -60,12 +62,14 @@ pub struct RenderOptions {
     pub prefix: String,
     /// What policy cannot close: without it, the members of a cluster could be separated and never receive another change.
     pub always_open: AlwaysOpen,
+    /// Whether the node receives samples of the denied packets.
+    pub samples: bool,
 }
 
 impl Default for RenderOptions {
     fn default() -> RenderOptions {
         let always_open = AlwaysOpen::for_node(BTreeSet::new(), BTreeSet::new());
-        RenderOptions { table: TABLE.to_owned(), prefix: String::new(), always_open }
+        RenderOptions { table: TABLE.to_owned(), prefix: String::new(), always_open, samples: false }
     }
 }
 
@@ -78,6 +82,7 @@ pub fn render(desired: &Desired, options: &RenderOptions) -> Ruleset {
     blocks::render(&mut table);
     base_chains::render(&mut table);
     policy_chains::render(&mut table);
+    samples::render(&mut table);
     let mut ruleset = table.ruleset;
     if !options.prefix.is_empty() {
         return ruleset.with_prefix(&options.prefix);

@@ -98,7 +98,7 @@ pub(super) fn limit(
 }
 
 /// Direction and number are first, because a long label is cut at the end.
-pub(super) fn label(key: &ResourceKey, way: PolicyType, index: usize) -> String {
+pub(crate) fn label(key: &ResourceKey, way: PolicyType, index: usize) -> String {
     format!("{} {index} {}", direction(way), names::object(key))
 }
 

@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use crate::nft::{Ruleset, script};
+use crate::rule_renderer::samples;
 use crate::saved_ruleset::notes::Notes;
 use crate::saved_ruleset::revision_file::{self, RevisionRecord};
 use crate::saved_ruleset::script_files::{self, SavedScripts};
@@ -84,7 +85,13 @@ impl RulesetWriter {
 
     /// Starts to save `enforced`, the ruleset in the kernel.
     pub(crate) fn save(&self, enforced: &Ruleset, notes: Notes) {
-        self.ruleset.send_replace((self.change.borrow().number, enforced.clone(), notes));
+        let mut saved = enforced.clone();
+        saved
+            .chains
+            .iter_mut()
+            .filter(|(name, _)| samples::logs(name))
+            .for_each(|(_, chain)| chain.rules.clear());
+        self.ruleset.send_replace((self.change.borrow().number, saved, notes));
     }
 
     /// Reads the saved scripts.

@@ -109,6 +109,8 @@ fn every_statement() -> Vec<Expr> {
         Expr::SetMark { keep: 0x0000_ffff, set: 0x1000_0000 },
         Expr::SetMark { keep: 0xefff_ffff, set: 0 },
         Expr::SetMark { keep: u32::MAX, set: 0x2000_0000 },
+        Expr::SetMark { keep: 0, set: 0xfedc_ba98 },
+        Expr::Sample(LogPrefix::new("denied")),
         Expr::Counter,
         Expr::Reject,
         Expr::accept(),
@@ -165,6 +167,7 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
         Expr::SetMark { .. } => "set mark",
         Expr::Limit(_) => "limit",
         Expr::Log(_) => "log",
+        Expr::Sample(_) => "sample",
         Expr::Counter => "counter",
         Expr::Reject => "reject",
         Expr::Verdict(_) => "verdict",
@@ -172,7 +175,7 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
 }
 
 /// The number of variants above.
-pub(crate) const VARIANTS: usize = 33;
+pub(crate) const VARIANTS: usize = 34;
 
 /// A table with every kind of object.
 pub(crate) fn everything() -> Ruleset {

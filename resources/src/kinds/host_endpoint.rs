@@ -102,7 +102,15 @@ object! {
     }
 }
 
+/// With the value `true`, the endpoint of a protected host denies nothing, and its host records what it would deny.
+pub const OBSERVE: &str = "appliance/observe";
+
 impl HostEndpoint {
+    /// Whether it only records what it would deny.
+    pub fn is_observed(&self) -> bool {
+        self.is_protected() && self.metadata.labels.get(OBSERVE).is_some_and(|value| value == "true")
+    }
+
     /// Whether this is the endpoint of a protected host.
     pub fn is_protected(&self) -> bool {
         self.metadata.labels.contains_key(PROTECTED)

@@ -170,6 +170,19 @@ impl AnyResource {
         lists.map_or(&[], |[ingress, egress]| if direction == PolicyType::Ingress { ingress } else { egress })
     }
 
+    /// The policy that a staged one would become. `None` for other objects, and for those that hosts do not count.
+    pub fn as_enforced(&self) -> Option<AnyResource> {
+        let kind = self.kind().enforced_kind()?;
+        let staged = self.policy().filter(|spec| matches!(spec.staged_action.as_str(), "" | "Set"))?;
+        let spec = crate::PolicySpec { staged_action: String::new(), ..staged.clone() };
+        let ObjectMeta { name, namespace, labels, annotations, .. } = self.meta().clone();
+        let metadata = ObjectMeta { namespace, labels, annotations, ..ObjectMeta::named(name) };
+        Some(match kind {
+            Kind::NetworkPolicy => crate::kinds::network_policy::NetworkPolicy { metadata, spec }.into(),
+            _ => crate::GlobalNetworkPolicy { metadata, spec }.into(),
+        })
+    }
+
     /// The object, if it is a block.
     pub fn block(&self) -> Option<&crate::GlobalNetworkSet> {
         match self {

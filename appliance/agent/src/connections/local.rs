@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::denied;
 use super::messages::{Found, Purpose, Reply, Search};
-use crate::enforce::syncer::is_needed;
+use crate::keys::is_needed;
 
 /// Upper limit for the searches that run or wait.
 static SEARCHES: Semaphore = Semaphore::const_new(8);

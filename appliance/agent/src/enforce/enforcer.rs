@@ -15,6 +15,7 @@ use appliance_cluster::status::alarms::Alarms;
 use appliance_cluster::status::node_reports::NodeReports;
 use appliance_dataplane::nft::NftError;
 use appliance_dataplane::saved_ruleset::{self, Restored};
+use appliance_dataplane::traffic::RuleNames;
 use appliance_dataplane::{
     Options, ProbeError, StartError, TABLE, filtered_endpoints, kernel_features, probe, reconciler,
 };
@@ -26,10 +27,12 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::connections::local::LocalConnections;
 use crate::enforce::status_writer::StatusWriter;
 use crate::enforce::syncer::Syncer;
 use crate::enforce::translator::Refusals;
 use crate::live_trace::local::LocalTracer;
+use crate::traffic::{self, Traffic};
 use crate::trials::in_force::{self, TrialInForce};
 
 /// Messages between the syncer and the reconciler. Each message is a batch, and can have a large network set.
@@ -71,6 +74,7 @@ pub struct EnforcerSettings<'a> {
     /// The nft program.
     pub nft: &'a Path,
     pub data_dir: &'a Path,
+    pub traffic: traffic::Settings,
 }
 
 /// What the enforcer needs to know about the node.
@@ -85,6 +89,8 @@ pub struct EnforcerContext<'a> {
     pub reports: &'a NodeReports,
     pub alarms: &'a Alarms,
     pub tracer: &'a LocalTracer,
+    /// The result of [`Enforcer::check`].
+    pub can_sample: bool,
 }
 
 /// The running tasks.
@@ -92,6 +98,8 @@ pub struct Enforcer {
     tasks: Tasks,
     writer: JoinHandle<()>,
     report: watch::Receiver<NodeReportStatus>,
+    pub traffic: Traffic,
+    recorder: JoinHandle<()>,
     /// The trial that this host enforces.
     pub trial: watch::Receiver<Option<Arc<TrialInForce>>>,
 }
@@ -128,12 +136,14 @@ enum Tasks {
 }
 
 impl Enforcer {
-    /// Checks that nft works and may be used, unless enforcement is off.
-    pub fn check(settings: EnforcerSettings<'_>) -> Result<(), EnforcerError> {
+    /// Checks that nft works and may be used, unless enforcement is off. Returns whether the kernel can send samples of packets.
+    pub fn check(settings: EnforcerSettings<'_>) -> Result<bool, EnforcerError> {
+        let mut can_sample = true;
         if settings.enforce {
             let version = probe(settings.nft)?;
             tracing::info!("nft is {version}");
             for (feature, _) in kernel_features(settings.nft).into_iter().filter(|(_, is_there)| !is_there) {
+                can_sample &= !feature.is_for_samples();
                 match feature.needed_by {
                     None => return Err(EnforcerError::Kernel(feature.problem())),
                     Some(_) => tracing::warn!("{}", feature.problem()),
@@ -142,7 +152,7 @@ impl Enforcer {
         } else {
             tracing::warn!("enforcement is off (--no-enforce): the firewall of this host is not changed");
         }
-        Ok(())
+        Ok(can_sample)
     }
 
     /// Loads the last enforced ruleset if our table is missing or empty.
@@ -207,11 +217,21 @@ impl Enforcer {
     pub fn start(context: &EnforcerContext<'_>, registry: &Registry) -> Enforcer {
         let (report_sender, report) = watch::channel(NodeReportStatus::default());
         let (refusals_sender, refusals) = watch::channel(Refusals::new());
-        let tasks = if context.settings.enforce {
-            start_tasks(context, registry, report_sender, refusals_sender)
+        let (tasks, traffic) = if context.settings.enforce {
+            let local = LocalConnections {
+                registry: registry.clone(),
+                node_name: context.node_name.to_owned(),
+                always_open: context.always_open.clone(),
+                report: report.clone(),
+            };
+            let (names, file) =
+                (watch::Sender::default(), context.data_dir.join(layout::DATAPLANE).join(layout::TRAFFIC));
+            let traffic =
+                Traffic::open(context.settings.traffic, file, local, names.subscribe(), context.can_sample);
+            (start_tasks(context, registry, report_sender, refusals_sender, names), traffic)
         } else {
             report_sender.send_replace(switched_off());
-            Tasks::Off
+            (Tasks::Off, Traffic::off("records no traffic, because it runs with --no-enforce"))
         };
         let (trial_sender, trial) = watch::channel(None);
         let (counted_sender, counted) = watch::channel(report.borrow().clone());
@@ -230,7 +250,8 @@ impl Enforcer {
             reports: context.reports.clone(),
             alarms: context.alarms.clone(),
         };
-        Enforcer { tasks, writer: tokio::spawn(writer.run()), report, trial }
+        let recorder = tokio::spawn(traffic.clone().run());
+        Enforcer { tasks, writer: tokio::spawn(writer.run()), report, traffic, recorder, trial }
     }
 
     /// The current status of enforcement.
@@ -252,6 +273,9 @@ impl Enforcer {
     /// Stops all tasks. The kernel keeps its policy.
     pub async fn stop(self) {
         self.writer.abort();
+        self.recorder.abort();
+        let _ = self.recorder.await;
+        self.traffic.stop().await;
         if let Tasks::On { running, syncer, reconciler } = self.tasks {
             syncer.abort();
             drop(running);
@@ -268,6 +292,7 @@ fn start_tasks(
     registry: &Registry,
     report: watch::Sender<NodeReportStatus>,
     refusals: watch::Sender<Refusals>,
+    rule_names: watch::Sender<RuleNames>,
 ) -> Tasks {
     let (inputs, incoming) = mpsc::channel(INPUTS_MAX);
     context.tracer.connect(&inputs);
@@ -276,6 +301,8 @@ fn start_tasks(
         nft: context.settings.nft.to_owned(),
         state_dir: Some(context.data_dir.join(layout::DATAPLANE)),
         always_open: context.always_open.clone(),
+        samples: context.can_sample && context.settings.traffic.bytes > 0,
+        rule_names,
         ..Options::new(context.node_name)
     };
     let stop = shutdown.clone().cancelled_owned();

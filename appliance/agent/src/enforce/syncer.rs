@@ -16,8 +16,9 @@ use appliance_storage::{Fatal, Key, Reader, Revision, WatchClosed, Watcher};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::enforce::translator::{self, Refusals, Translator};
+use crate::enforce::translator::{Refusals, Translator};
 use crate::enforce::trial_events::TrialEvents;
+use crate::keys::is_needed;
 
 /// Pause between two requests for the leader's commit index.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
@@ -205,12 +206,6 @@ impl Syncer {
             tokio::time::sleep(LOG_INTERVAL).await;
         }
     }
-}
-
-/// Whether the dataplane gets the revision that changes this key. `ctl --wait` needs the revision of each object that a client writes.
-pub(crate) fn is_needed(key: &Key) -> bool {
-    let kind = || key.as_str().and_then(ResourceKey::parse).map(|key| key.kind);
-    translator::is_policy(key) || kind().is_some_and(Kind::is_stored)
 }
 
 /// Whether policy at `revision` may be enforced without a leader. If it is older than the last enforced policy, it

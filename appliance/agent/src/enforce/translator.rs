@@ -13,11 +13,6 @@ use appliance_registry::stored::{Unreadable, decode, is_enforced};
 use appliance_resources::{InterfaceAddresses, Refusal, ResourceKey};
 use appliance_storage::{Event, Key, Record};
 
-/// Whether the dataplane needs the record with this key: an object, or the addresses that a host reports.
-pub(crate) fn is_policy(key: &Key) -> bool {
-    is_enforced(key) || reported_addresses::node_of(key).is_some()
-}
-
 /// Objects that the dataplane did not receive, because they could not be decoded.
 pub(crate) type Refusals = BTreeMap<ResourceKey, Refusal>;
 
@@ -123,6 +118,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::keys::is_policy;
 
     fn record(name: &str, spec: serde_json::Value) -> Record {
         let value = json!({

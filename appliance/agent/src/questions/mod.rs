@@ -4,14 +4,14 @@ pub mod ask_nodes;
 pub mod trace_session;
 
 use appliance_consensus::transport::NodeQuestion;
-use appliance_resources::NodeReportStatus;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
 use crate::connections::local::LocalConnections;
 use crate::connections::messages::Search;
 use crate::live_trace::local::{LocalTracer, TraceRequest};
 use crate::services;
+use crate::traffic::{self, Traffic};
 use crate::trials::in_force;
 
 /// A question to every node.
@@ -28,6 +28,8 @@ pub enum Question {
     Trial(u64),
     /// What listens on the host?
     Services(services::Request),
+    /// What has the host recorded?
+    Traffic(traffic::Request),
 }
 
 impl Question {
@@ -42,8 +44,9 @@ pub async fn run(
     mut questions: mpsc::Receiver<NodeQuestion>,
     connections: LocalConnections,
     tracer: LocalTracer,
-    report: watch::Receiver<NodeReportStatus>,
+    traffic: Traffic,
 ) {
+    let report = &connections.report;
     while let Some(NodeQuestion { content, answer }) = questions.recv().await {
         match serde_json::from_slice(&content) {
             Ok(Question::Ping) => answer(Vec::new()),
@@ -59,7 +62,13 @@ pub async fn run(
                     reply.await.map(|reply| answer(serde_json::to_vec(&reply).unwrap_or_default()))
                 });
             }
-            Ok(Question::Services(_)) => {}
+            Ok(Question::Traffic(request)) if request.nodes.contains(&connections.node_name) => {
+                let traffic = traffic.clone();
+                tokio::spawn(async move {
+                    answer(serde_json::to_vec(&traffic.answer(request.subject).await).unwrap_or_default())
+                });
+            }
+            Ok(Question::Services(_) | Question::Traffic(_)) => {}
             Err(error) => tracing::debug!("this version does not know a question: {error}"),
         }
     }

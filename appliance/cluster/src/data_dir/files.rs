@@ -48,13 +48,13 @@ pub fn read_text(path: &Path) -> Result<Option<String>, FileError> {
 }
 
 /// Returns `None` if the file does not exist.
-pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, FileError> {
+pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, FileError> {
     let value = read(path)?.map(|bytes| serde_json::from_slice(&bytes)).transpose();
     value.map_err(|error| cannot("read", path)(error.into()))
 }
 
 /// Replaces the file atomically and durably.
-pub(crate) fn write(path: &Path, content: &[u8]) -> Result<(), FileError> {
+pub fn write(path: &Path, content: &[u8]) -> Result<(), FileError> {
     let temporary = path.with_extension("new");
     // A file that a crash left may have another mode.
     remove(&temporary)?;
@@ -86,7 +86,7 @@ pub(crate) fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<(), Fil
 }
 
 /// Removes a file durably. Returns whether it existed.
-pub(crate) fn remove(path: &Path) -> Result<bool, FileError> {
+pub fn remove(path: &Path) -> Result<bool, FileError> {
     let removed = if_exists(fs::remove_file(path)).map_err(cannot("remove", path))?;
     if removed.is_some() {
         sync_parent(path)?;

@@ -36,6 +36,9 @@ pub const DATAPLANE: &str = "dataplane";
 /// The record of each `appliance disarm` and `appliance arm`; below [`DATAPLANE`], because a recovery keeps this folder.
 pub const DISARMS: &str = "disarms.jsonl";
 
+/// In [`DATAPLANE`]: the flows of the last days, and the last match of each rule.
+pub const TRAFFIC: &str = "traffic.json";
+
 /// Addresses of all members.
 pub(crate) const PEERS: &str = "peers.json";
 

@@ -1,6 +1,6 @@
 //! Keeps the labels of a protected host equal on its Node and on its endpoint. So `label node` changes which policies apply.
 
-use appliance_resources::protection::{self, HOST, OUTGOING, PROTECTED};
+use appliance_resources::protection::{self, HOST, OBSERVE, OUTGOING, PROTECTED};
 use appliance_resources::{AnyResource, Kind, Labels, ResourceKey};
 use appliance_storage::{Key, Op, Reader, Record};
 
@@ -34,7 +34,8 @@ impl Plan {
         let before = stored.map(|stored| Current::of(next.kind(), stored.clone())).transpose()?;
         let before = before.map(|before| before.resource.meta().labels.clone()).unwrap_or_default();
         // A manifest of the Node that lacks these must not open the host.
-        let own: &[&str] = if other.kind == Kind::HostEndpoint { &[PROTECTED, HOST, OUTGOING] } else { &[] };
+        let own: &[&str] =
+            if other.kind == Kind::HostEndpoint { &[PROTECTED, HOST, OUTGOING, OBSERVE] } else { &[] };
         if repeat(&before, &next.meta().labels, &mut resource.meta_mut().labels, own) {
             resource.meta_mut().resource_version = None;
             self.compare.push(unchanged(&record));

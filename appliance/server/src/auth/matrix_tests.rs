@@ -45,6 +45,8 @@ fn actions() -> Vec<(&'static str, Vec<String>)> {
             "run `trace`, `test` and `diff --impact`",
             all("POST /apis/appliance/v1/traces; POST /apis/appliance/v1/testruns; POST /apis/appliance/v1/impacts; POST /apis/appliance/v1/exposures"),
         ),
+        ("see which rules are used", all("POST /apis/appliance/v1/ruleusages")),
+        ("see the traffic of hosts", all("POST /apis/appliance/v1/traffics; POST /apis/appliance/v1/suggestions")),
         ("ask all hosts to answer a ping", all("POST /cluster/ping")),
         ("pass other questions to hosts", all("POST /cluster/questions")),
         (

@@ -135,6 +135,9 @@ fn queries(group: &str) -> &'static [(&'static str, &'static str)] {
             ("Impact", "impacts"),
             ("Sever", "severs"),
             ("Exposure", "exposures"),
+            ("Traffic", "traffics"),
+            ("Suggestion", "suggestions"),
+            ("RuleUsage", "ruleusages"),
         ]
     } else {
         &[]

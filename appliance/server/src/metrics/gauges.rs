@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use appliance_agent::traffic::PolicyPackets;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::status::disk_space::DiskSpace;
 use appliance_consensus::{PeerStatus, Status};
@@ -22,6 +23,7 @@ pub struct NodeGauges {
     pub cluster: ClusterHandle,
     pub history: History,
     pub report: watch::Receiver<NodeReportStatus>,
+    pub packets: watch::Receiver<PolicyPackets>,
     pub load: Arc<Load>,
     pub start: SystemTime,
 }
@@ -54,6 +56,13 @@ impl Collector for NodeGauges {
         let help = "Changes by other programs to our table that were undone";
         let drift = encoder.encode_descriptor("drift_repairs", help, None, MetricType::Counter)?;
         ConstCounter::new(number(report.drift.repairs)).encode(drift)?;
+        let help = "Packets that a policy has allowed or denied; of an allowed connection, only the first";
+        let mut family = encoder.encode_descriptor("policy_packets", help, None, MetricType::Counter)?;
+        for ((policy, is_denied), packets) in self.packets.borrow().iter() {
+            let labels =
+                [("policy", policy.as_str()), ("verdict", if *is_denied { "deny" } else { "allow" })];
+            ConstCounter::new(number(*packets)).encode(family.encode_family(&labels)?)?;
+        }
         encode_peers(&mut encoder, &status, self.cluster.tick)
     }
 }

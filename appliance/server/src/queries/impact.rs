@@ -17,7 +17,7 @@ use appliance_protocol::queries::{Connections, UnknownNode};
 use appliance_registry::error::ApiError;
 use appliance_registry::options::Freshness;
 use appliance_registry::policy_cache::changes;
-use appliance_resources::{Kind, Status, TrialDeletion};
+use appliance_resources::{Status, TrialDeletion};
 use appliance_sockets::connections::TcpConnection;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,6 @@ use serde_json::{Value, json};
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::queries;
-use crate::request::{Scope, Verb};
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -44,21 +43,6 @@ struct NodeConnections {
     node: String,
     #[serde(flatten)]
     found: Found,
-}
-
-/// Only a caller who may change policy sees the addresses of connections, and can end them.
-fn may_change_policy(call: &Call<'_>) -> bool {
-    call.authorise(Verb::Update, &Scope { kind: Kind::GlobalNetworkPolicy, namespace: None, name: None })
-        .is_ok()
-}
-
-pub(crate) fn authorise_sever(call: &Call<'_>) -> Result<(), ApiError> {
-    if may_change_policy(call) {
-        return Ok(());
-    }
-    let message =
-        format!("User {:?} cannot end connections: this needs the role operator", call.caller.name());
-    Err(Status::forbidden_path(message).into())
 }
 
 pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
@@ -85,7 +69,7 @@ pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         async { Ok(calculation.await?.map_err(|error| Status::bad_request(error.to_string()))?) };
     let connections = ask_nodes(api, call, revision, Purpose::Preview { objects, delete });
     let ((rules, tests), mut connections) = tokio::try_join!(calculation, connections)?;
-    if !may_change_policy(call) {
+    if !queries::may_change_policy(call) {
         connections.nodes.iter_mut().for_each(|node| node.found.examples.clear());
     }
     let status = json!({"revision": revision, "rules": rules, "connections": connections, "tests": tests});

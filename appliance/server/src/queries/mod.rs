@@ -1,18 +1,20 @@
-//! What the kinds have in common that can only be created: `Trace`, `TestRun`, `Impact`, `Exposure` and `Sever`.
+//! What the kinds have in common that can only be created: `Trace`, `Impact`, `Traffic` and the others in this folder.
 //!
 //! Nothing is stored. The answer is the same object with a `status`, as for a SelfSubjectAccessReview.
 
 pub(crate) mod exposure;
 pub(crate) mod impact;
+pub(crate) mod rule_usage;
 pub(crate) mod test_run;
 pub(crate) mod trace;
+pub(crate) mod traffic;
 
 use std::time::Duration;
 
 use appliance_analysis::tracer::KINDS;
 use appliance_registry::error::{ApiError, unavailable};
 use appliance_registry::parallel::{self, MayContinue};
-use appliance_resources::Status;
+use appliance_resources::{Kind, Status};
 use bytes::Bytes;
 use http::StatusCode;
 use serde::de::DeserializeOwned;
@@ -46,6 +48,20 @@ pub(crate) struct EmptySpec {}
 pub(crate) fn authorise(call: &Call<'_>) -> Result<(), ApiError> {
     let scope = |kind| Scope { kind, namespace: None, name: None };
     KINDS.into_iter().try_for_each(|kind| call.authorise(Verb::List, &scope(kind)))
+}
+
+/// Only a caller who may change policy sees the addresses of connections, and can end them.
+fn may_change_policy(call: &Call<'_>) -> bool {
+    call.authorise(Verb::Update, &Scope { kind: Kind::GlobalNetworkPolicy, namespace: None, name: None })
+        .is_ok()
+}
+
+pub(crate) fn authorise_operator(call: &Call<'_>, action: &str) -> Result<(), ApiError> {
+    if may_change_policy(call) {
+        return Ok(());
+    }
+    let message = format!("User {:?} cannot {action}: this needs the role operator", call.caller.name());
+    Err(Status::forbidden_path(message).into())
 }
 
 pub(crate) fn read_spec<Spec: DeserializeOwned>(

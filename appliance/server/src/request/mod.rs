@@ -139,6 +139,12 @@ pub(crate) enum Target {
     Impact,
     /// `/apis/appliance/v1/exposures`
     Exposure,
+    /// `/apis/appliance/v1/traffics`
+    Traffic,
+    /// `/apis/appliance/v1/suggestions`
+    Suggestion,
+    /// `/apis/appliance/v1/ruleusages`
+    RuleUsage,
     /// `/apis/appliance/v1/severs`
     Sever,
     /// `/cluster/…`
@@ -152,7 +158,7 @@ pub(crate) enum Target {
 pub(crate) const GROUPS: [&str; 2] = ["projectcalico.org", "appliance"];
 
 /// Paths without a kind, and the method that each accepts.
-static FIXED: [(&str, Target, Method); 20] = [
+static FIXED: [(&str, Target, Method); 23] = [
     ("/healthz", Target::Probe(Probe::Healthz), Method::GET),
     ("/livez", Target::Probe(Probe::Livez), Method::GET),
     ("/readyz", Target::Probe(Probe::Readyz), Method::GET),
@@ -171,6 +177,9 @@ static FIXED: [(&str, Target, Method); 20] = [
     ("/apis/appliance/v1/testruns", Target::TestRun, Method::POST),
     ("/apis/appliance/v1/impacts", Target::Impact, Method::POST),
     ("/apis/appliance/v1/exposures", Target::Exposure, Method::POST),
+    ("/apis/appliance/v1/traffics", Target::Traffic, Method::POST),
+    ("/apis/appliance/v1/suggestions", Target::Suggestion, Method::POST),
+    ("/apis/appliance/v1/ruleusages", Target::RuleUsage, Method::POST),
     ("/apis/appliance/v1/severs", Target::Sever, Method::POST),
     // `kubectl auth whoami` 1.27 uses the beta version.
     (

@@ -7,17 +7,17 @@
 use std::io;
 use std::os::fd::OwnedFd;
 
-use rustix::net::{RecvFlags, SocketAddrAny, netlink, sockopt};
+use rustix::net::{RecvFlags, SocketAddrAny, netlink};
 use tokio::io::unix::AsyncFd;
 
 use crate::nft::netlink::elements::{INET, SUBSYSTEM};
 use crate::nft::netlink::wire::{Message, be32, messages, text};
 use crate::nft::netlink::{
-    DORMANT, GENERATION_ID, RECEIVE_BYTES, async_socket, from_kernel, socket, table_flags,
+    DORMANT, GENERATION_ID, RECEIVE_BYTES, async_socket, from_kernel, set_receive_buffer, socket, table_flags,
 };
 
 /// `NFNLGRP_NFTABLES`, as a bit.
-const GROUP: u32 = 1 << (7 - 1);
+pub(super) const GROUP: u32 = 1 << (7 - 1);
 /// Loading 100,000 prefixes causes 200,000 messages of about 100 bytes.
 const BUFFER_BYTES: usize = 16 * 1_024 * 1_024;
 /// Datagrams that one call of `drain` reads, in case other processes commit without end.
@@ -74,10 +74,7 @@ impl Events {
     /// Receives events of the network namespace of the calling thread. Changes of `table` are described.
     pub fn listen(table: &str) -> io::Result<Events> {
         let fd = socket(Some(netlink::NETFILTER), GROUP)?;
-        // Without the privilege, the buffer has the size that the system allows.
-        if sockopt::set_socket_recv_buffer_size_force(&fd, BUFFER_BYTES).is_err() {
-            let _ = sockopt::set_socket_recv_buffer_size(&fd, BUFFER_BYTES);
-        }
+        let _ = set_receive_buffer(&fd, BUFFER_BYTES);
         let buffer = vec![0; RECEIVE_BYTES];
         Ok(Events { socket: async_socket(fd)?, table: table.to_owned(), buffer, reader: Reader::default() })
     }

@@ -10,8 +10,8 @@ use crate::nft::netlink::other_tables::RULE_EXPRESSIONS;
 use crate::nft::netlink::wire::{Message, attribute, attributes, be64, text};
 use crate::nft::netlink::{GET_RULE, NEW_RULE, Netlink, RULE_CHAIN, RULE_HANDLE, name_table};
 
-const EXPRESSION_NAME: u16 = 1;
-const EXPRESSION_DATA: u16 = 2;
+pub(super) const EXPRESSION_NAME: u16 = 1;
+pub(super) const EXPRESSION_DATA: u16 = 2;
 
 impl Netlink {
     /// The handles of all rules of `table`, by chain, in order. The upper 32 bits are the hash.

@@ -7,6 +7,7 @@
 //! Calls block as long as the kernel works. Each message of a batch has its own sequence number, so an error names the
 //! set.
 
+pub(crate) mod counters;
 mod elements;
 pub mod events;
 mod handles;
@@ -14,6 +15,7 @@ mod members;
 mod nat_expressions;
 mod nat_rules;
 mod other_tables;
+pub(crate) mod samples;
 mod timed_set;
 pub(crate) mod trace;
 pub(crate) mod wire;
@@ -23,6 +25,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use rustix::io::Errno;
 use rustix::net::netlink::{self, SocketAddrNetlink};
 use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, sockopt};
 use tokio::io::unix::AsyncFd;
@@ -47,6 +50,7 @@ const TABLE_FLAGS: u16 = 2;
 const DORMANT: u32 = 1;
 const RULE_CHAIN: u16 = 2;
 const RULE_HANDLE: u16 = 3;
+const RULE_USER_DATA: u16 = 7;
 
 /// The kernel answers before the send call returns, so a longer wait is useless.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -292,6 +296,40 @@ impl Socket {
         }
         Ok(done)
     }
+}
+
+/// Enlarges the buffer of a socket. Without the privilege, it gets the size that the system allows.
+fn set_receive_buffer(socket: &OwnedFd, bytes: usize) -> io::Result<()> {
+    let forced = sockopt::set_socket_recv_buffer_size_force(socket, bytes);
+    Ok(forced.or_else(|_| sockopt::set_socket_recv_buffer_size(socket, bytes))?)
+}
+
+/// Calls `each` for the messages that have arrived, in at most `datagrams`. Returns whether the kernel has lost some.
+fn read_waiting(
+    socket: &OwnedFd,
+    buffer: &mut [u8],
+    datagrams: usize,
+    mut each: impl FnMut(Message<'_>),
+) -> bool {
+    let mut lost = false;
+    for _ in 0..datagrams {
+        match rustix::net::recvfrom(socket, &mut *buffer, RecvFlags::DONTWAIT) {
+            Ok((_, length, from)) if from_kernel(from.as_ref()) => {
+                messages(buffer.get(..length).unwrap_or_default()).for_each(&mut each);
+            }
+            Ok(_) | Err(Errno::INTR) => {}
+            Err(Errno::NOBUFS) => lost = true,
+            Err(error) => return lost || error != Errno::AGAIN,
+        }
+    }
+    lost
+}
+
+/// The comment of a rule.
+fn comment(rule: &Message<'_>) -> Option<String> {
+    // The type of a comment is 0.
+    let [0, length, rest @ ..] = rule.attribute(RULE_USER_DATA)? else { return None };
+    rest.get(..usize::from(*length)).map(wire::text)
 }
 
 /// Makes a socket asynchronous.

@@ -5,14 +5,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 
 use appliance_resources::live_trace::Flow;
-use rustix::io::Errno;
-use rustix::net::{RecvFlags, netdevice, netlink, sockopt};
+use rustix::net::{netdevice, netlink};
 
 use crate::nft::netlink::elements::SUBSYSTEM;
 use crate::nft::netlink::other_tables::family_name;
-use crate::nft::netlink::wire::{Message, Writer, attribute, be32, be64, messages, text};
+use crate::nft::netlink::wire::{Message, Writer, attribute, be32, be64, text};
 use crate::nft::netlink::{
-    GET_RULE, RECEIVE_BYTES, RULE_CHAIN, RULE_HANDLE, Socket, TABLE_NAME, from_kernel, socket,
+    GET_RULE, RECEIVE_BYTES, RULE_CHAIN, RULE_HANDLE, Socket, TABLE_NAME, comment, read_waiting,
+    set_receive_buffer, socket,
 };
 
 /// `NFNLGRP_NFTRACE`, as a bit.
@@ -35,9 +35,6 @@ const POLICY: u16 = 16;
 // `NFTA_VERDICT_*`.
 const VERDICT_CODE: u16 = 1;
 const VERDICT_CHAIN: u16 = 2;
-
-/// `NFTA_RULE_USERDATA`.
-const RULE_USER_DATA: u16 = 7;
 
 /// A packet causes two messages for each policy, and they wait for up to a second.
 const BUFFER_BYTES: usize = 16 * 1_024 * 1_024;
@@ -86,8 +83,7 @@ impl TraceSocket {
     /// Listens in the network namespace of the calling thread.
     pub(crate) fn open() -> io::Result<TraceSocket> {
         let events = socket(Some(netlink::NETFILTER), GROUP)?;
-        sockopt::set_socket_recv_buffer_size_force(&events, BUFFER_BYTES)
-            .or_else(|_| sockopt::set_socket_recv_buffer_size(&events, BUFFER_BYTES))?;
+        set_receive_buffer(&events, BUFFER_BYTES)?;
         Ok(TraceSocket {
             events,
             requests: Socket::open(Some(netlink::NETFILTER))?,
@@ -97,19 +93,11 @@ impl TraceSocket {
 
     /// Returns the events that have arrived, without waiting, and whether later ones were lost.
     pub(crate) fn read(&mut self) -> (Vec<TraceEvent>, bool) {
-        let (mut events, mut lost) = (Vec::new(), false);
-        for _ in 0..READ_MAX {
-            match rustix::net::recvfrom(&self.events, &mut self.buffer[..], RecvFlags::empty()) {
-                Ok((_, length, from)) if from_kernel(from.as_ref()) => {
-                    let datagram = self.buffer.get(..length).unwrap_or_default();
-                    events
-                        .extend(messages(datagram).filter(|message| message.kind == TRACE).filter_map(event));
-                }
-                Ok(_) | Err(Errno::INTR) => {}
-                Err(Errno::NOBUFS) => lost = true,
-                Err(error) => return (events, lost || error != Errno::AGAIN),
-            }
-        }
+        let mut events = Vec::new();
+        let each = |message: Message<'_>| {
+            events.extend(Some(message).filter(|message| message.kind == TRACE).and_then(event))
+        };
+        let lost = read_waiting(&self.events, &mut self.buffer, READ_MAX, each);
         (events, lost)
     }
 
@@ -122,13 +110,7 @@ impl TraceSocket {
             request.text(RULE_CHAIN, &event.chain);
             request.attribute(RULE_HANDLE, &handle.to_be_bytes());
         };
-        let each = |rule: Message<'_>| {
-            // The type of a comment is 0.
-            if let Some([0, length, rest @ ..]) = rule.attribute(RULE_USER_DATA) {
-                found = rest.get(..usize::from(*length)).map(text);
-            }
-        };
-        self.requests.ask(GET_RULE, 0, request, each).ok()?;
+        self.requests.ask(GET_RULE, 0, request, |rule| found = comment(&rule)).ok()?;
         found
     }
 
@@ -172,7 +154,7 @@ fn event(message: Message<'_>) -> Option<TraceEvent> {
 }
 
 /// Reads the headers. The kernel omits extension headers of IPv6, so the protocol of such a packet is the first of them.
-fn flow(network: &[u8], transport: &[u8]) -> Option<Flow> {
+pub(super) fn flow(network: &[u8], transport: &[u8]) -> Option<Flow> {
     let (protocol, source, destination): (u8, IpAddr, IpAddr) = match network.first()? >> 4 {
         4 => (*network.get(9)?, bytes::<4>(network, 12)?.into(), bytes::<4>(network, 16)?.into()),
         6 => (*network.get(6)?, bytes::<16>(network, 8)?.into(), bytes::<16>(network, 24)?.into()),

@@ -28,7 +28,8 @@ pub(super) fn verdicts_with(
 }
 
 pub(super) fn ruleset(host: &Host, objects: &[AnyResource]) -> Ruleset {
-    let options = RenderOptions { always_open: host.always_open.clone(), ..RenderOptions::default() };
+    let options =
+        RenderOptions { always_open: host.always_open.clone(), samples: true, ..RenderOptions::default() };
     render(&desired(host, objects), &options)
 }
 

@@ -2,7 +2,7 @@
 
 use appliance_resources::block::BLOCK;
 use appliance_resources::expiry::{EXPIRES, Time};
-use appliance_resources::protection::PROTECTED;
+use appliance_resources::protection::{OBSERVE, PROTECTED};
 use appliance_resources::rule::options::{LIMIT, REJECT};
 use serde_json::{Value, json};
 
@@ -32,6 +32,7 @@ pub(super) fn add(rng: &mut Rng, objects: &mut Vec<Value>) {
         if rng.percent(if endpoint["spec"]["interfaceName"] == "*" { 80 } else { 25 }) {
             endpoint["spec"]["interfaceName"] = json!("*");
             endpoint["metadata"]["labels"][PROTECTED] = json!("true");
+            endpoint["metadata"]["labels"][OBSERVE] = json!(rng.percent(20).to_string());
         }
     }
     for number in 0..rng.below(4) {

@@ -107,7 +107,7 @@ fn compare_endpoints<'a>(before: &'a Endpoint, after: &'a Endpoint, rules: &mut 
     };
     let outline = |endpoint| tiers(endpoint).map(|(stage, tier)| (stage, &tier.name, tier.default_action));
     let is_alike = before.sources == after.sources
-        && before.is_protected == after.is_protected
+        && (before.is_protected, before.is_observed) == (after.is_protected, after.is_observed)
         && before.closed.keys().eq(after.closed.keys())
         && before.profiles.len() == after.profiles.len()
         && outline(before).eq(outline(after));

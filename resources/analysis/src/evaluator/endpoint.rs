@@ -23,6 +23,8 @@ pub(super) struct Endpoint {
     pub(super) closed: BTreeMap<Stage, ResourceKey>,
     /// Whether it is the endpoint of a protected host.
     pub(super) is_protected: bool,
+    /// Whether it denies nothing.
+    pub(super) is_observed: bool,
     kind: EndpointKind,
 }
 
@@ -48,6 +50,7 @@ impl Endpoint {
         let mut endpoint = Endpoint {
             kind,
             is_protected: matches!(objects.get(&key)?, AnyResource::HostEndpoint(found) if found.is_protected()),
+            is_observed: matches!(objects.get(&key)?, AnyResource::HostEndpoint(found) if found.is_observed()),
             sources: AddressSet::parse(&nets).into(),
             tiers: BTreeMap::new(),
             profiles: Vec::new(),

@@ -82,6 +82,9 @@ impl<'a> OpenPorts<'a> {
 
     /// Whether any client can connect to a port. `published_as` is the port behind NAT, if the host forwards the connections.
     pub(crate) fn is_open(&self, protocol: u8, port: u16, published_as: Option<u16>) -> bool {
+        if self.endpoint.is_observed {
+            return true;
+        }
         let mut allowing = Vec::new();
         if let Some(translated) = published_as.filter(|_| !self.endpoint.is_protected) {
             let stages = [(Stage::PreDnat, port), (Stage::ForwardIngress, translated)];

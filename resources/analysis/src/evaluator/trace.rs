@@ -103,6 +103,8 @@ pub enum Reason<'a> {
     BridgeService,
     /// The packet goes to the address of a container of a protected host, and not to a published port.
     ContainerAddress,
+    /// The endpoint only records what it would deny.
+    Observed,
     /// The source has exceeded the limit of the rule in the last step.
     OverLimit,
     /// The port is a failsafe port.

@@ -62,6 +62,13 @@ impl<'a, 'p> Visit<'a, 'p> {
         if self.info.end == AtTheEnd::NextStage && !self.endpoint.has_policy(self.stage) {
             return undecided;
         }
+        if self.endpoint.is_observed {
+            return if self.info.end == AtTheEnd::TiersAndProfiles {
+                (Verdict::Allow, Reason::Observed)
+            } else {
+                undecided
+            };
+        }
         let early = self
             .workload_checks()
             .or_else(|| self.bridge_service())

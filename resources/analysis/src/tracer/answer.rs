@@ -85,6 +85,9 @@ pub struct Step {
     /// The options of a matching rule, or else the reason.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
+    /// The rule itself, if the question asks for each rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content: Option<Box<appliance_resources::Rule>>,
     /// The last change of the rule or the object, if the caller knows it.
     #[serde(flatten)]
     pub change: Option<Change>,
@@ -115,7 +118,7 @@ pub struct Choice<V = Verdict> {
 const CONDITIONS_MAX: usize = 4;
 
 /// What was considered in one stage, and what decided.
-pub(super) fn steps(trace: &StageTrace<'_>, each_rule: bool) -> Vec<Step> {
+pub(crate) fn steps(trace: &StageTrace<'_>, each_rule: bool) -> Vec<Step> {
     let (info, last) = (trace.stage.info(), decision(trace));
     let passed_failsafes = !trace.steps.is_empty() || last.as_ref().is_some_and(|(is_policy, _)| *is_policy);
     let mut steps = Vec::new();
@@ -152,7 +155,6 @@ fn policy(rules: &[evaluator::Step<'_>], direction: PolicyType, each_rule: bool)
             Some(condition) => Step {
                 rule: Some(result.index + 1),
                 message: format!("differs in {condition}"),
-                origin: None,
                 ..step.clone()
             },
             None => matched(result),
@@ -211,6 +213,7 @@ fn decision(trace: &StageTrace<'_>) -> Option<(bool, Step)> {
         Reason::ContainerAddress => {
             (true, step(deny, "protected host", "containers are reachable only at published ports"))
         }
+        Reason::Observed => (false, step(allow, "observed", "the host only records what it would deny")),
         Reason::OverLimit => (true, step(deny, "limit", "the source has opened too many connections")),
         Reason::NeighbourDiscovery => (false, step(allow, "neighbour discovery", "IPv6 needs this message")),
         Reason::Established => (false, step(allow, "connection tracking", "the connection is established")),

@@ -26,8 +26,10 @@ use std::sync::OnceLock;
 
 use appliance_resources::expiry::Time;
 use appliance_resources::nat::NatRule;
+use appliance_resources::protection::OBSERVE;
 use appliance_resources::stage::Stage;
 
+pub(crate) use self::answer::steps;
 pub(crate) use self::comparison::{AtAddress, Comparison};
 pub use self::{
     answer::{Answer, Choice, Half, Step, TraceStatus},
@@ -126,6 +128,46 @@ impl Tracer {
         protected: BTreeMap<String, String>,
     ) -> Evaluator {
         self.evaluator_for(Host { interfaces, protected, ..self.topology.host(node) })
+    }
+
+    /// The objects of a kind.
+    pub fn of_kind(&self, kind: Kind) -> impl Iterator<Item = &AnyResource> {
+        self.objects().of_kind(kind).map(|(_, object)| object)
+    }
+
+    /// The node of each endpoint, and the labels that selectors see.
+    pub fn endpoint_labels(&self) -> Vec<(&str, BTreeMap<&str, &str>)> {
+        let endpoints = self.of_kind(Kind::HostEndpoint).chain(self.of_kind(Kind::WorkloadEndpoint));
+        let labelled = endpoints.filter_map(|object| match object {
+            AnyResource::HostEndpoint(found) => {
+                Some((found.spec.node.as_str(), self.objects().host_endpoint_labels(found)))
+            }
+            AnyResource::WorkloadEndpoint(found) => {
+                Some((found.spec.node.as_str(), self.objects().workload_endpoint_labels(found)))
+            }
+            _ => None,
+        });
+        labelled.collect()
+    }
+
+    /// The hosts that have this address. A workload does not count as its host.
+    pub(crate) fn hosts_with(&self, address: IpAddr) -> impl Iterator<Item = &str> {
+        self.topology.with_address(address).filter(|site| !site.is_workload).map(|site| site.node.as_str())
+    }
+
+    /// The same cluster after the end of all observation, and with these staged policies enforced.
+    pub fn as_if_enforced(&self, staged: &[AnyResource]) -> Tracer {
+        let mut changes = Changes::new();
+        for (key, object) in self.objects().of_kind(Kind::HostEndpoint) {
+            let mut object = object.clone();
+            if object.meta_mut().labels.remove(OBSERVE).is_some() {
+                changes.insert(key.clone(), Some(object));
+            }
+        }
+        changes.extend(
+            staged.iter().filter_map(AnyResource::as_enforced).map(|policy| (policy.key(), Some(policy))),
+        );
+        self.with_changes(changes)
     }
 
     /// The name of the HostEndpoint that names this interface.
@@ -308,11 +350,12 @@ impl Tracer {
             return Answer { choices, ..Answer::default() };
         }
         // A route with policy explains more than one without.
-        let halves = routes
+        let mut halves = routes
             .iter()
             .map(|route| halves(route, question.each_rule))
             .find(|halves| !halves.is_empty())
             .unwrap_or_default();
+        halves.iter_mut().filter(|_| question.each_rule).for_each(|half| self.add_rules(half));
         let hops = routes.iter().flat_map(|route| &route.hops);
         let notes: BTreeSet<String> = hops.flat_map(|hop| nat_notes(hop, verdicts[0])).collect();
         let mut notes = [Vec::from_iter(notes), self.notes(verdicts[0], &halves)].concat();
@@ -323,6 +366,17 @@ impl Tracer {
             );
         }
         Answer { verdict: Some(verdicts[0]), halves, notes, choices: Vec::new() }
+    }
+
+    /// Gives each step the content of its rule.
+    fn add_rules(&self, half: &mut Half) {
+        for step in &mut half.steps {
+            let policy = step.origin.as_ref().and_then(|origin| self.objects().get(&origin.key));
+            let rule = policy
+                .zip(step.rule)
+                .and_then(|(policy, rule)| policy.rules_for(half.direction).get(rule - 1));
+            step.content = rule.cloned().map(Box::new);
+        }
     }
 
     fn notes(&self, verdict: Verdict, halves: &[Half]) -> Vec<String> {

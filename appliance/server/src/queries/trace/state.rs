@@ -6,11 +6,10 @@ use appliance_registry::error::ApiError;
 use appliance_registry::history::{History, ListError};
 use appliance_registry::open_trial::OpenTrial;
 use appliance_registry::options::Freshness;
-use appliance_registry::policy_cache::changes;
 use appliance_registry::policy_cache::prepared::{Prepared, prefixes};
 use appliance_registry::registry::Registry;
+use appliance_resources::Status;
 use appliance_resources::expiry::{EARLIEST, Time};
-use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
 use appliance_storage::Revision;
 use time::OffsetDateTime;
 
@@ -70,8 +69,5 @@ pub(crate) async fn trial_at(history: &History, revision: Revision) -> Option<St
 /// What the open trial changes.
 pub(crate) fn trial_changes(registry: &Registry) -> Result<Changes, ApiError> {
     let none = || Status::bad_request("spec.trial: no trial is open");
-    let key = ResourceKey::global(Kind::Trial, registry.open_trial_name()?.ok_or_else(none)?);
-    let AnyResource::Trial(trial) = registry.current(&key)?.resource else { return Err(none().into()) };
-    let objects: Vec<_> = trial.spec.put.into_iter().map(Into::into).collect();
-    changes::of_request(&objects, &trial.spec.delete)
+    registry.trial_changes(&registry.open_trial_name()?.ok_or_else(none)?)
 }

@@ -1,0 +1,248 @@
+//! Finds the rule that has allowed a connection, with the policy that the kernel had then.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use appliance_analysis::evaluator::{Changes, Evaluation, Evaluator, Host};
+use appliance_analysis::traffic::{Decision, Direction, Key as FlowKey, Outcome};
+use appliance_dataplane::connections::{Connection, Connections};
+use appliance_dataplane::interfaces::{Interfaces, Monitor};
+use appliance_dataplane::traffic::{RuleNames, rule_id};
+use appliance_registry::policy_cache::prepared::{self, Prepared, object_key};
+use appliance_registry::stored;
+use appliance_resources::block::BLOCK;
+use appliance_resources::packet::Path;
+use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::{AnyResource, Kind, ResourceKey, TrialState};
+use appliance_storage::{Key, Record, Revision};
+use tokio::runtime::Handle;
+
+use crate::connections::local::{LocalConnections, protected_interfaces};
+
+/// After this time without a new flow, the policy is released.
+const POLICY_KEPT: Duration = Duration::from_secs(120);
+
+/// The policy in the kernel.
+#[derive(Clone, Default, PartialEq, Eq)]
+struct InForce {
+    revision: u64,
+    trial: Option<String>,
+}
+
+/// What the policy says about a connection that the kernel has let pass.
+#[derive(Clone)]
+pub(super) struct Decided {
+    pub(super) direction: Direction,
+    /// `Deny` if the connection is older or newer than the policy.
+    pub(super) decision: Arc<Decision>,
+    /// The id of the rule.
+    pub(super) rule: Option<u32>,
+}
+
+/// The routes and the connections of this host at one time.
+pub(super) struct Network {
+    pub(super) kernel: Connections,
+    interfaces: Interfaces,
+}
+
+pub(super) struct Decider {
+    pub(super) local: LocalConnections,
+    in_force: InForce,
+    has_endpoints: bool,
+    has_preview: bool,
+    /// `None` for a flow inside of the host.
+    known: BTreeMap<FlowKey, Option<Decided>>,
+    known_max: usize,
+    /// Equal decisions share their memory.
+    decisions: Vec<Arc<Decision>>,
+    /// That of the kernel, and that after the end of observation and staging.
+    evaluators: Option<(Evaluator, Option<Evaluator>)>,
+    prepared: Prepared,
+    used: Instant,
+}
+
+impl Network {
+    pub(super) fn open() -> io::Result<Network> {
+        let interfaces = Monitor::open()?.list()?;
+        Ok(Network { kernel: Connections::open(interfaces.clone())?, interfaces })
+    }
+}
+
+impl Decider {
+    pub(super) fn new(local: LocalConnections, known_max: usize) -> Decider {
+        Decider {
+            local,
+            in_force: InForce::default(),
+            has_endpoints: false,
+            has_preview: false,
+            known: BTreeMap::new(),
+            known_max,
+            decisions: Vec::new(),
+            evaluators: None,
+            prepared: Prepared::default(),
+            used: Instant::now(),
+        }
+    }
+
+    fn reported(&self) -> InForce {
+        let report = self.local.report.borrow();
+        let trial = report.trial.as_ref().filter(|trial| matches!(trial.state, TrialState::InForce));
+        InForce { revision: report.revision, trial: trial.map(|trial| trial.name.clone()) }
+    }
+
+    /// Whether the kernel has another policy than this.
+    pub(super) fn is_behind(&self) -> bool {
+        self.in_force != self.reported()
+    }
+
+    /// Whether it has any policy yet.
+    pub(super) fn has_policy(&self) -> bool {
+        self.in_force.revision > 0
+    }
+
+    /// Continues with the policy that the kernel has now.
+    pub(super) fn follow(&mut self, names: &RuleNames) {
+        let has_expired = self.evaluators.is_some()
+            && !self.prepared.tracer.is_at(prepared::now(self.local.registry.reader()));
+        if self.is_behind() || has_expired {
+            (self.in_force, self.evaluators) = (self.reported(), None);
+            (self.has_endpoints, self.has_preview) = (names.has_endpoints(), names.has_preview());
+            self.known.clear();
+        }
+        if self.used.elapsed() > POLICY_KEPT {
+            (self.evaluators, self.prepared) = (None, Prepared::default());
+        }
+        self.decisions.retain(|decision| Arc::strong_count(decision) > 1);
+    }
+
+    /// `None` for a connection inside of the host, or without a route.
+    pub(super) fn decide(
+        &mut self,
+        key: FlowKey,
+        connection: &Connection,
+        network: &mut Network,
+    ) -> Option<Decided> {
+        if let Some(known) = self.known.get(&key) {
+            return known.clone();
+        }
+        if self.known.len() >= self.known_max {
+            self.known.clear();
+        }
+        let decided = self.evaluate(connection, network);
+        self.known.insert(key, decided.clone());
+        decided
+    }
+
+    fn evaluate(&mut self, connection: &Connection, network: &mut Network) -> Option<Decided> {
+        let packets = network.kernel.first_packets(connection).ok()?;
+        let is_own =
+            |address| network.interfaces.values().any(|interface| interface.addresses.contains(&address));
+        let direction = match packets.first()?.path {
+            Path::Loopback => return None,
+            Path::Out { .. } => Direction::Outgoing,
+            Path::Through { .. } if !is_own(connection.server.ip()) => Direction::Forwarded,
+            _ => Direction::Incoming,
+        };
+        if self.has_endpoints && self.evaluators.is_none() {
+            self.evaluators = self
+                .load(&network.interfaces)
+                .inspect_err(|error| tracing::debug!("cannot read the policy: {error}"))
+                .ok();
+        }
+        let Some((actual, preview)) = &self.evaluators else {
+            let decision =
+                Decision::by(Outcome::Allow, if self.has_endpoints { "unknown" } else { "no policy" });
+            return Some(Decided { direction, decision: self.share(decision), rule: None });
+        };
+        self.used = Instant::now();
+        let packet =
+            packets.iter().find(|packet| actual.verdict(packet) == Verdict::Allow).unwrap_or(&packets[0]);
+        let (now, later) =
+            (actual.evaluate(packet), preview.as_ref().map(|preview| preview.evaluate(packet)));
+        let decision = match (Decision::of(Outcome::Allow, &now), later) {
+            _ if now.verdict == Verdict::Deny => Decision::of(Outcome::Deny, &now),
+            (_, Some(later)) if later.verdict == Verdict::Deny => Decision::of(Outcome::WouldDeny, &later),
+            (decision, Some(later)) if decision.is("observed") => Decision::of(Outcome::Allow, &later),
+            (decision, _) => decision,
+        };
+        let rule = rule(&now);
+        Some(Decided { direction, decision: self.share(decision), rule })
+    }
+
+    pub(super) fn share(&mut self, decision: Decision) -> Arc<Decision> {
+        let at =
+            self.decisions.binary_search_by(|known| Decision::cmp(known, &decision)).unwrap_or_else(|at| {
+                self.decisions.insert(at, Arc::new(decision));
+                at
+            });
+        self.decisions[at].clone()
+    }
+
+    fn load(&mut self, interfaces: &Interfaces) -> Result<(Evaluator, Option<Evaluator>), String> {
+        let (records, reader) = (self.records()?, self.local.registry.reader());
+        let decode = |record: &Record| {
+            let key =
+                ResourceKey::parse(record.key.as_str()?).filter(|key| key.kind.enforced_kind().is_some())?;
+            stored::decode(&key, &record.value).ok()
+        };
+        let staged: Vec<AnyResource> = records.iter().filter_map(decode).collect();
+        self.prepared =
+            Prepared::new(Revision(self.in_force.revision), records, &self.prepared, prepared::now(reader));
+        let changes = match &self.in_force.trial {
+            Some(name) => self.local.registry.trial_changes(name).map_err(|error| error.to_string())?,
+            None => Changes::new(),
+        };
+        let mut host = Host {
+            name: self.local.node_name.clone(),
+            always_open: self.local.always_open.borrow().clone(),
+            ..Host::default()
+        };
+        host.protected = protected_interfaces(&self.local.report.borrow(), &changes);
+        host.interfaces.extend(
+            interfaces
+                .iter()
+                .map(|(name, interface)| (name.clone(), interface.addresses.iter().copied().collect())),
+        );
+        let tried = (!changes.is_empty()).then(|| self.prepared.tracer.with_changes(changes));
+        let tracer = tried.as_ref().unwrap_or(&self.prepared.tracer);
+        let preview = self.has_preview.then(|| tracer.as_if_enforced(&staged).evaluator_for(host.clone()));
+        Ok((tracer.evaluator_for(host), preview))
+    }
+
+    /// The policy of the revision in force. Blocks and tests allow nothing, and can be large.
+    fn records(&self) -> Result<Vec<Record>, String> {
+        let (registry, mut prefixes) = (&self.local.registry, prepared::prefixes());
+        let prefix = |kind| Key::from(ResourceKey::prefix(kind, None));
+        prefixes.retain(|other| *other != prefix(Kind::PolicyTest));
+        prefixes.extend([Kind::StagedGlobalNetworkPolicy, Kind::StagedNetworkPolicy].map(prefix));
+        let known = |key: &Key| self.prepared.records.get(&object_key(key)?);
+        let (revision, mut records) =
+            registry.reader().list_again(&prefixes, known).map_err(|error| error.to_string())?;
+        if revision.0 > self.in_force.revision {
+            let earlier = registry.history().rewind(
+                records.clone(),
+                prefixes,
+                |_| true,
+                Revision(self.in_force.revision),
+            );
+            records = Handle::current().block_on(earlier).unwrap_or(records);
+        }
+        let (sets, label) = (prefix(Kind::GlobalNetworkSet), format!("\"{BLOCK}\":"));
+        let is_block = |record: &Record| {
+            record.key.as_bytes().starts_with(sets.as_bytes())
+                && String::from_utf8_lossy(&record.value).contains(&label)
+        };
+        records.retain(|record| !is_block(record));
+        Ok(records)
+    }
+}
+
+/// The id of the rule that has decided.
+fn rule(evaluation: &Evaluation<'_>) -> Option<u32> {
+    let stage = evaluation.decided_by()?;
+    let step = stage.steps.last()?;
+    let rule = step.rule.filter(|rule| rule.mismatch.is_none())?;
+    Some(rule_id(step.policy, stage.stage.info().direction(), rule.index))
+}

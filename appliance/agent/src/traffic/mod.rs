@@ -1,0 +1,160 @@
+//! Records the traffic of this host. Nothing of it goes into the store.
+//!
+//! ```text
+//!   samples, counters ─────────────► recorder ──► recent    the last hour, in memory
+//!   conntrack ──► decider (policy) ──┘       └──► archive   flows and matches of rules over days, in a file
+//! ```
+
+mod archive;
+mod decider;
+mod recent;
+mod recorder;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use appliance_analysis::traffic::{Filter, HostTraffic, Observation};
+use appliance_dataplane::traffic::RuleNames;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Mutex, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+pub use self::archive::RuleUse;
+pub use self::recent::SECONDS_KEPT;
+use self::recorder::Recorder;
+use crate::connections::local::LocalConnections;
+
+/// How long the answers of the nodes may take.
+pub const TIME_LIMIT: Duration = Duration::from_secs(3);
+
+/// The pause after each step. The kernel sends its samples in this interval.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// What a node records.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Settings {
+    /// The limit for the records. 0 switches them off.
+    pub bytes: usize,
+    /// How many denied flows go to the log in a second.
+    pub log_rate: u32,
+}
+
+/// The question. Only the nodes that it names answer.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Request {
+    pub nodes: BTreeSet<String>,
+    pub subject: Subject,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Subject {
+    Flows(Filter),
+    /// The flows that were seen within this number of seconds.
+    Observation(u32),
+    /// The rules with these ids, or all.
+    Usage(Option<Vec<u32>>),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Reply {
+    Flows(HostTraffic),
+    Observation(Observation),
+    Usage(Vec<RuleUse>),
+    /// Why the node has no answer.
+    Problem(String),
+}
+
+/// The packets by policy and by whether they were denied, since the start of the node.
+pub type PolicyPackets = BTreeMap<(String, bool), u64>;
+
+/// The records of this host. Clones share them.
+#[derive(Clone)]
+pub struct Traffic {
+    /// The error says why nothing is recorded.
+    recorder: Arc<Mutex<Result<Recorder, String>>>,
+    pub packets: watch::Receiver<PolicyPackets>,
+}
+
+impl Traffic {
+    /// No records, for this reason.
+    pub fn off(reason: &str) -> Traffic {
+        Traffic {
+            recorder: Arc::new(Mutex::new(Err(reason.to_owned()))),
+            packets: watch::Sender::default().subscribe(),
+        }
+    }
+
+    /// Opens the sockets. `file` has the records of earlier processes.
+    pub(crate) fn open(
+        settings: Settings,
+        file: PathBuf,
+        local: LocalConnections,
+        names: watch::Receiver<RuleNames>,
+        has_samples: bool,
+    ) -> Traffic {
+        if settings.bytes == 0 {
+            archive::delete(&file);
+            return Traffic::off("records no traffic, because its traffic-memory is 0");
+        }
+        match Recorder::open(settings, file, local, names, has_samples) {
+            Ok(recorder) => Traffic {
+                packets: recorder.packets.subscribe(),
+                recorder: Arc::new(Mutex::new(Ok(recorder))),
+            },
+            Err(error) => {
+                tracing::warn!("cannot record the traffic: {error}");
+                Traffic::off(&format!("cannot record its traffic: {error}"))
+            }
+        }
+    }
+
+    /// Runs until it is aborted.
+    pub(crate) async fn run(self) {
+        let (samples, mut report) = match &*self.recorder.lock().await {
+            Ok(recorder) => (recorder.readiness(), recorder.report()),
+            Err(_) => return,
+        };
+        let mut next = Instant::now();
+        loop {
+            tokio::select! {
+                Some(Ok(mut ready)) = async { Some(samples.as_ref()?.readable().await) } => ready.clear_ready(),
+                Ok(()) = report.changed() => {}
+                () = sleep_until(next) => {}
+            }
+            let Ok(due) = self.with_recorder(Recorder::step).await else { return };
+            next = due.into();
+            sleep(PAUSE).await;
+        }
+    }
+
+    pub async fn answer(&self, subject: Subject) -> Reply {
+        let answer = timeout(TIME_LIMIT, self.with_recorder(move |recorder| recorder.answer(&subject))).await;
+        answer.unwrap_or_else(|_| Err("is too busy to answer".to_owned())).unwrap_or_else(Reply::Problem)
+    }
+
+    /// Saves the records, and closes the sockets for the next start.
+    pub(crate) async fn stop(&self) {
+        let stop = async {
+            let recorder = std::mem::replace(&mut *self.recorder.lock().await, Err("is stopping".to_owned()));
+            spawn_blocking(move || recorder.map(Recorder::finish)).await
+        };
+        if timeout(TIME_LIMIT, stop).await.is_err() {
+            tracing::warn!("the disk does not answer; the last traffic is not saved");
+        }
+    }
+
+    async fn with_recorder<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Recorder) -> T + Send + 'static,
+    ) -> Result<T, String> {
+        let mut recorder = self.recorder.clone().lock_owned().await;
+        let result =
+            spawn_blocking(move || recorder.as_mut().map(work).map_err(|reason| reason.clone())).await;
+        result.map_err(|error| format!("has failed: {error}"))?
+    }
+}

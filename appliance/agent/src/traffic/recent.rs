@@ -1,0 +1,313 @@
+//! The flows of the last hour, by minute. Each minute has its own limit, so a flood cannot remove the earlier ones.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use appliance_analysis::traffic::{
+    Decision, Direction, Filter, Flow, HostTraffic, Key, Outcome, SCAN_PORTS, Total,
+};
+
+/// For how long the flows are kept.
+pub const SECONDS_KEPT: u32 = 3_600;
+
+/// The minutes in [`Flow::per_minute`].
+const MINUTES_SHOWN: u32 = 15;
+
+/// So few flows of scans need no summary.
+const SCANS_LISTED_MAX: usize = 3;
+
+/// What the connections of one row have in common.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Row {
+    pub(super) key: Key,
+    pub(super) direction: Direction,
+    /// Whether the other end is in the internet, and no member.
+    pub(super) is_stranger: bool,
+    pub(super) decision: Arc<Decision>,
+}
+
+/// What was seen of a row.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Counts {
+    pub(super) samples: u32,
+    pub(super) connections: u32,
+    pub(super) answered: u32,
+}
+
+/// The counts of one minute, with the seconds of the first and the last.
+#[derive(Clone, Copy)]
+struct Entry {
+    counts: Counts,
+    seconds: [u8; 2],
+}
+
+#[derive(Default)]
+struct Minute {
+    number: u32,
+    /// Filled when the minute is over; a vector needs less memory than a map.
+    rows: Vec<(Row, Entry)>,
+    denied: u64,
+    sampled: u64,
+    omitted: u64,
+    totals: BTreeMap<Arc<Decision>, u64>,
+}
+
+/// Times are seconds of the recorder.
+pub(super) struct Recent {
+    minutes: VecDeque<Minute>,
+    /// The rows of the last minute.
+    current: BTreeMap<Row, Entry>,
+    /// The connections that were open at the last listing.
+    pub(super) open: BTreeMap<Row, u32>,
+    rows_max: usize,
+    start: u32,
+}
+
+impl Recent {
+    /// Records that need at most `bytes`.
+    pub(super) fn new(bytes: usize, now: u32) -> Recent {
+        // The two maps count as six minutes.
+        let rows_max = bytes / size_of::<(Row, Entry)>() / (SECONDS_KEPT as usize / 60 + 7);
+        Recent {
+            minutes: VecDeque::new(),
+            current: BTreeMap::new(),
+            open: BTreeMap::new(),
+            rows_max,
+            start: now,
+        }
+    }
+
+    /// Whether a list with this length can take another row. Strangers get only a half, so that they cannot hide the others.
+    pub(super) fn has_room(&self, length: usize, is_stranger: bool) -> bool {
+        length < if is_stranger { self.rows_max / 2 } else { self.rows_max }
+    }
+
+    fn minute(&mut self, now: u32) -> &mut Minute {
+        if self.minutes.back().is_none_or(|last| last.number != now / 60) {
+            if let Some(last) = self.minutes.back_mut() {
+                last.rows = std::mem::take(&mut self.current).into_iter().collect();
+            }
+            self.minutes.push_back(Minute { number: now / 60, ..Minute::default() });
+            self.expire(now);
+        }
+        let last = self.minutes.len() - 1;
+        &mut self.minutes[last]
+    }
+
+    /// Forgets what is older than an hour.
+    pub(super) fn expire(&mut self, now: u32) {
+        self.minutes.retain(|minute| (minute.number + 1) * 60 + SECONDS_KEPT > now);
+        if self.minutes.is_empty() {
+            self.current.clear();
+        }
+    }
+
+    /// Returns whether the row is new in this minute.
+    pub(super) fn add(&mut self, now: u32, row: &Row, counts: Counts) -> bool {
+        self.minute(now).sampled +=
+            u64::from(if row.decision.verdict == Outcome::Deny { counts.samples } else { 0 });
+        let second = (now % 60) as u8;
+        if let Some(entry) = self.current.get_mut(row) {
+            entry.counts.samples += counts.samples;
+            entry.counts.connections += counts.connections;
+            entry.counts.answered += counts.answered;
+            entry.seconds[1] = second;
+            return false;
+        }
+        let has_room = self.has_room(self.current.len(), row.is_stranger);
+        if has_room {
+            self.current.insert(row.clone(), Entry { counts, seconds: [second; 2] });
+        } else {
+            self.omit(now, counts.samples.max(counts.connections));
+        }
+        has_room
+    }
+
+    pub(super) fn omit(&mut self, now: u32, count: u32) {
+        self.minute(now).omitted += u64::from(count);
+    }
+
+    /// Adds denied packets: those of one rule, or those of all.
+    pub(super) fn count(&mut self, now: u32, rule: Option<&Arc<Decision>>, packets: u64) {
+        let (rows_max, minute) = (self.rows_max, self.minute(now));
+        match rule {
+            None => minute.denied += packets,
+            Some(rule) if minute.totals.len() < rows_max / 10 || minute.totals.contains_key(rule) => {
+                *minute.totals.entry(rule.clone()).or_default() += packets;
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// The wanted flows. `answered` returns the age of the last answer to a flow.
+    pub(super) fn select(
+        &self,
+        now: u32,
+        filter: &Filter,
+        answered: &dyn Fn(&Row) -> Option<u32>,
+    ) -> HostTraffic {
+        let first = now.saturating_sub(filter.seconds) / 60;
+        let mut traffic = HostTraffic { seconds: now - self.start.max(first * 60), ..HostTraffic::default() };
+        let mut entries: Vec<(&Row, u32, Option<&Entry>)> = Vec::new();
+        for minute in self.minutes.iter().filter(|minute| minute.number >= first) {
+            let current = self
+                .current
+                .iter()
+                .filter(|_| self.minutes.back().is_some_and(|last| last.number == minute.number));
+            let rows = minute.rows.iter().map(|(row, entry)| (row, entry)).chain(current);
+            entries.extend(rows.map(|(row, entry)| (row, minute.number, Some(entry))));
+            traffic.denied += minute.denied;
+            traffic.sampled += minute.sampled;
+            traffic.omitted += minute.omitted;
+            for (decision, packets) in &minute.totals {
+                traffic.add_total(Total { decision: Decision::clone(decision), packets: *packets });
+            }
+        }
+        entries.extend(self.open.keys().map(|row| (row, u32::MAX, None)));
+        entries.sort_unstable_by(|one, other| (one.0, one.1).cmp(&(other.0, other.1)));
+        let rows = || entries.chunk_by(|one, next| one.0 == next.0);
+        let scanners = scanners(rows().map(|entries| entries[0].0));
+        let is_scan = |row: &Row| {
+            is_denied_client(row)
+                && (row.is_stranger || scanners.contains(&row.key.source))
+                && answered(row).is_none()
+        };
+        let wanted = || rows().filter(|entries| filter.matches(&entries[0].0.key, &entries[0].0.decision));
+        let lists_scans = filter.lists_scans()
+            || wanted().filter(|entries| is_scan(entries[0].0)).count() <= SCANS_LISTED_MAX;
+        let mut last_scanner = None;
+        for entries in wanted() {
+            let row = entries[0].0;
+            let flow = Flow {
+                is_scan: is_scan(row),
+                answered_seconds_ago: answered(row),
+                ..self.flow(now, entries)
+            };
+            if flow.is_scan && !lists_scans {
+                traffic.scans.count += flow.count;
+                traffic.scans.addresses +=
+                    usize::from(last_scanner.replace(row.key.source) != Some(row.key.source));
+                *traffic.scans.ports.entry(row.key.service()).or_default() += flow.count;
+                continue;
+            }
+            traffic.flows.push(flow);
+            if traffic.flows.len() > 2 * filter.limit {
+                traffic.keep_first(filter.limit, &|_| false);
+            }
+        }
+        traffic.finish(filter.limit, &|_| false);
+        traffic
+    }
+
+    /// The sum of the entries of one row, which are sorted by their minutes.
+    fn flow(&self, now: u32, entries: &[(&Row, u32, Option<&Entry>)]) -> Flow {
+        let row = entries[0].0;
+        let mut flow = Flow::new(row.direction, row.key, Decision::clone(&row.decision));
+        flow.per_minute = vec![0; MINUTES_SHOWN as usize];
+        for (minute, Entry { counts, seconds }) in
+            entries.iter().filter_map(|(_, minute, entry)| Some((minute, (*entry)?)))
+        {
+            let (count, [first, last]) = (
+                counts.samples.max(counts.connections),
+                seconds.map(|second| now - (minute * 60 + u32::from(second))),
+            );
+            flow.count += u64::from(count);
+            flow.answered += u64::from(counts.answered);
+            (flow.first_seconds_ago, flow.last_seconds_ago) = (flow.first_seconds_ago.max(first), last);
+            if let Some(shown) = flow.per_minute.iter_mut().rev().nth((now / 60 - minute) as usize) {
+                *shown = count;
+            }
+        }
+        flow.open = self.open.get(row).copied().map_or(0, u64::from);
+        flow
+    }
+}
+
+fn is_denied_client(row: &Row) -> bool {
+    row.direction != Direction::Outgoing && row.decision.verdict != Outcome::Allow
+}
+
+/// The clients that have tried many closed ports. The rows are sorted.
+fn scanners<'a>(rows: impl Iterator<Item = &'a Row>) -> BTreeSet<IpAddr> {
+    let (mut scanners, mut run) = (BTreeSet::new(), (None, 0));
+    // Late packets of old connections have many ports too.
+    for row in rows
+        .filter(|row| is_denied_client(row) && !row.is_stranger && !row.decision.is("connection tracking"))
+    {
+        run = (Some(row.key.source), if run.0 == Some(row.key.source) { run.1 + 1 } else { 1 });
+        scanners.extend(run.0.filter(|_| run.1 == 2 * SCAN_PORTS));
+    }
+    scanners
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn denied(source: IpAddr, port: u16) -> Row {
+        let key = Key { source, destination: [10, 0, 0, 1].into(), protocol: 6, port };
+        let is_stranger = appliance_analysis::traffic::is_public(source);
+        Row {
+            key,
+            direction: Direction::Incoming,
+            is_stranger,
+            decision: Arc::new(Decision::by(Outcome::Deny, "end")),
+        }
+    }
+
+    fn select(recent: &Recent, now: u32, seconds: u32) -> HostTraffic {
+        recent.select(now, &Filter { seconds, limit: 10, ..Filter::default() }, &|_| None)
+    }
+
+    const ONE: Counts = Counts { samples: 1, connections: 0, answered: 0 };
+
+    #[test]
+    fn flood_stays_within_the_memory_and_hides_no_known_client() {
+        let (bytes, mut recent) = (200_000, Recent::new(200_000, 0));
+        for now in 0..2 * SECONDS_KEPT {
+            for number in 0..5 {
+                recent.add(
+                    now,
+                    &denied(std::net::Ipv4Addr::from_bits(0x2000_0000 + now * 5 + number).into(), 23),
+                    ONE,
+                );
+            }
+            if now % 60 == 59 {
+                recent.add(now, &denied([10, 0, 0, 2].into(), 5432), ONE);
+            }
+        }
+        let rows: usize = recent.minutes.iter().map(|minute| minute.rows.capacity()).sum();
+        assert!(rows * size_of::<(Row, Entry)>() < bytes, "{rows}");
+        let traffic = select(&recent, 2 * SECONDS_KEPT - 1, SECONDS_KEPT);
+        assert_eq!(
+            traffic.flows.iter().map(|flow| (flow.key.port, flow.count)).collect::<Vec<_>>(),
+            [(5432, 61)]
+        );
+        assert_eq!(traffic.scans.count + traffic.omitted + 61, traffic.sampled);
+    }
+
+    #[test]
+    fn counts_and_times_are_those_of_the_asked_minutes() {
+        let (mut recent, row) = (Recent::new(1_000_000, 0), denied([10, 0, 0, 2].into(), 80));
+        for now in [10, 50, 130, 200] {
+            recent.add(now, &row, ONE);
+            recent.count(now, None, 7);
+        }
+        let summary = |seconds| {
+            let traffic = select(&recent, 210, seconds);
+            let flow = &traffic.flows[0];
+            (
+                traffic.denied,
+                flow.count,
+                flow.first_seconds_ago,
+                flow.last_seconds_ago,
+                flow.per_minute[11..].to_vec(),
+            )
+        };
+        assert_eq!(summary(3_600), (28, 4, 200, 10, vec![2, 0, 1, 1]));
+        assert_eq!(summary(60), (14, 2, 80, 10, vec![0, 0, 1, 1]));
+        recent.expire(4_000);
+        assert!(select(&recent, 4_000, u32::MAX).flows.is_empty());
+    }
+}

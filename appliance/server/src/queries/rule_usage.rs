@@ -1,0 +1,194 @@
+//! `POST /apis/appliance/v1/ruleusages`: one page of the policies in their order, with the matches of each rule on all hosts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_agent::traffic::{Reply, RuleUse, Subject};
+use appliance_dataplane::policy::endpoint_selector;
+use appliance_dataplane::traffic::rule_id;
+use appliance_registry::error::ApiError;
+use appliance_registry::policy_cache::prepared::Prepared;
+use appliance_registry::stored;
+use appliance_resources::kinds::tier::DEFAULT_TIER_ORDER;
+use appliance_resources::{AnyResource, Kind, PolicySpec, PolicyType, ResourceKey, Rule};
+use appliance_storage::{Key, Reader};
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::api::{Answer, Api};
+use crate::call::Call;
+use crate::queries::{self, traffic};
+
+/// Upper limit for the policies in a response.
+const POLICIES_MAX: usize = 1_000;
+
+/// After this time without a match, a rule is marked as unused.
+const UNUSED_SECONDS: u32 = 30 * 24 * 60 * 60;
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+struct Spec {
+    /// A part of the name, the tier or the selector, or a port.
+    text: String,
+    /// Only the policies with a rule that has not matched for this time.
+    unused_seconds: Option<u32>,
+    only_staged: bool,
+    offset: usize,
+    limit: Option<usize>,
+}
+
+/// The matches of one rule on all hosts that have it.
+#[derive(Clone, Copy)]
+struct Usage {
+    packets: u64,
+    last: Option<u32>,
+    /// The shortest time for which a host has watched it.
+    watched: u32,
+}
+
+/// What the hosts have answered.
+#[derive(Default)]
+struct Answers {
+    rules: BTreeMap<u32, Usage>,
+    unknown: BTreeMap<String, String>,
+}
+
+pub(crate) async fn rule_usage(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+    let spec: Spec = queries::read_spec(call, "RuleUsage", body)?;
+    let (stored, reader) = (api.registry.policy().await?, api.registry.reader().clone());
+    let (staged, limit) = (staged(&reader)?, spec.limit.unwrap_or(POLICIES_MAX).min(POLICIES_MAX));
+    // Which policies are unused is known only from all rules.
+    let ids = spec.unused_seconds.is_none().then(|| {
+        let page = wanted(&stored, &staged, &spec).into_iter().skip(spec.offset).take(limit);
+        page.flat_map(|policy| rules(policy).map(|(id, ..)| id)).collect()
+    });
+    let answers = Answers::new(traffic::ask(api, traffic::members(api)?, Subject::Usage(ids)).await);
+    let status = queries::calculate(move |_| {
+        let mut policies = wanted(&stored, &staged, &spec);
+        if let Some(seconds) = spec.unused_seconds {
+            policies.retain(|policy| {
+                policy.kind().enforced_kind().is_none()
+                    && rules(policy).any(|(id, ..)| answers.is_unused(id, seconds))
+            });
+        }
+        let (endpoints, page) =
+            (stored.tracer.endpoint_labels(), policies.iter().skip(spec.offset).take(limit));
+        let page: Vec<Value> = page
+            .map(|policy| {
+                describe(policy, &endpoints, &reader, &answers, spec.unused_seconds.unwrap_or(UNUSED_SECONDS))
+            })
+            .collect();
+        let tiers: Vec<Value> = stored.tracer.of_kind(Kind::Tier).map(AnyResource::to_value).collect();
+        json!({"policies": page, "total": policies.len(), "staged": staged.len(), "tiers": tiers, "unknown": answers.unknown})
+    });
+    queries::created("RuleUsage", &json!({}), &status.await?)
+}
+
+impl Answers {
+    fn new(replies: BTreeMap<String, Reply>) -> Answers {
+        let mut answers = Answers::default();
+        for (host, reply) in replies {
+            let Reply::Usage(rules) = reply else {
+                answers.unknown.insert(host, traffic::problem(reply));
+                continue;
+            };
+            for RuleUse { id, packets, since, last, .. } in rules {
+                let sum = answers.rules.entry(id).or_insert(Usage { packets: 0, last, watched: since });
+                *sum = Usage {
+                    packets: sum.packets.saturating_add(packets),
+                    last: sum.last.into_iter().chain(last).min(),
+                    watched: sum.watched.min(since),
+                };
+            }
+        }
+        answers
+    }
+
+    /// A rule that no host has is unused too.
+    fn is_unused(&self, id: u32, seconds: u32) -> bool {
+        self.rules
+            .get(&id)
+            .is_none_or(|usage| usage.watched >= seconds && usage.last.is_none_or(|last| last >= seconds))
+    }
+}
+
+fn staged(reader: &Reader) -> Result<Vec<AnyResource>, ApiError> {
+    let prefixes = [Kind::StagedGlobalNetworkPolicy, Kind::StagedNetworkPolicy]
+        .map(|kind| Key::from(ResourceKey::prefix(kind, None)));
+    let (_, records) = reader.list_several(&prefixes)?;
+    Ok(records
+        .iter()
+        .filter_map(|record| stored::decode(&ResourceKey::parse(record.key.as_str()?)?, &record.value).ok())
+        .collect())
+}
+
+/// The policies that fit the filter, in the order in which a packet meets them.
+fn wanted<'a>(stored: &'a Prepared, staged: &'a [AnyResource], spec: &Spec) -> Vec<&'a AnyResource> {
+    let mut tiers = BTreeMap::new();
+    for object in stored.tracer.of_kind(Kind::Tier) {
+        let AnyResource::Tier(tier) = object else { continue };
+        tiers.insert(tier.metadata.name.as_str(), tier.spec.order.unwrap_or(DEFAULT_TIER_ORDER));
+    }
+    let kinds = [Kind::GlobalNetworkPolicy, Kind::NetworkPolicy].into_iter().filter(|_| !spec.only_staged);
+    let all = kinds.flat_map(|kind| stored.tracer.of_kind(kind)).chain(staged);
+    let mut all: Vec<(&AnyResource, &PolicySpec)> =
+        all.filter_map(|object| Some((object, object.policy()?))).collect();
+    all.retain(|(object, policy)| {
+        let mut ports = object.rules().flat_map(|rule| &rule.destination.ports);
+        [&object.meta().name, &policy.tier, &policy.selector].iter().any(|text| text.contains(&spec.text))
+            || ports.any(|port| port.to_string() == spec.text)
+    });
+    let place = |&(object, policy): &(&'a AnyResource, &'a PolicySpec)| {
+        (
+            tiers.get(policy.tier.as_str()).copied().unwrap_or(f64::MAX),
+            &policy.tier,
+            policy.order.unwrap_or(f64::MAX),
+            &object.meta().name,
+        )
+    };
+    all.sort_unstable_by(|one, other| {
+        place(one).partial_cmp(&place(other)).unwrap_or(std::cmp::Ordering::Equal)
+    });
+    all.into_iter().map(|(object, _)| object).collect()
+}
+
+/// Each rule with its id, its direction and its position.
+fn rules(policy: &AnyResource) -> impl Iterator<Item = (u32, PolicyType, usize, &Rule)> {
+    [PolicyType::Ingress, PolicyType::Egress].into_iter().flat_map(move |direction| {
+        let rules = policy.rules_for(direction).iter().enumerate();
+        rules.map(move |(index, rule)| (rule_id(&policy.key(), direction, index), direction, index, rule))
+    })
+}
+
+fn describe(
+    policy: &AnyResource,
+    all: &[(&str, BTreeMap<&str, &str>)],
+    reader: &Reader,
+    answers: &Answers,
+    unused_seconds: u32,
+) -> Value {
+    let (key, mut endpoints, mut hosts) = (policy.key(), 0, BTreeSet::new());
+    let selector = policy.policy().and_then(|spec| endpoint_selector(spec, key.namespace.as_deref()));
+    for (node, labels) in all {
+        if selector
+            .as_ref()
+            .is_some_and(|selector| selector.matches_with(&|label| labels.get(label).copied()))
+        {
+            endpoints += 1;
+            hosts.insert(*node);
+        }
+    }
+    let rule = |(id, direction, index, rule): (u32, PolicyType, usize, &Rule)| {
+        let usage = answers.rules.get(&id);
+        json!({"direction": direction, "number": index + 1, "rule": rule, "unused": answers.is_unused(id, unused_seconds),
+            "packets": usage.map(|usage| usage.packets),
+            "lastSecondsAgo": usage.and_then(|usage| usage.last), "watchedSeconds": usage.map(|usage| usage.watched)})
+    };
+    let revision = reader.get(&Key::from(key.path())).ok().flatten().map(|record| record.mod_revision);
+    let author = revision.and_then(|revision| reader.author(revision).ok()?).map(|author| author.name);
+    let silent: Vec<_> = hosts.iter().filter(|host| answers.unknown.contains_key(**host)).collect();
+    let spec = policy.policy();
+    json!({"kind": key.kind.name(), "namespace": key.namespace, "name": key.name, "tier": spec.map(|spec| &spec.tier),
+        "order": spec.and_then(|spec| spec.order), "selector": spec.map(|spec| &spec.selector), "revision": revision.map(|revision| revision.0),
+        "author": author, "endpoints": endpoints, "hosts": hosts.len(), "silentHosts": silent, "rules": rules(policy).map(rule).collect::<Vec<_>>()})
+}

@@ -1,0 +1,165 @@
+//! `POST /apis/appliance/v1/traffics` and `suggestions`: what hosts have recorded. They also work without a quorum.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use appliance_agent::questions::Question;
+use appliance_agent::questions::ask_nodes::AskNodes;
+use appliance_agent::traffic::{Reply, Request, SECONDS_KEPT, Subject, TIME_LIMIT};
+use appliance_analysis::traffic::{Filter, Names, Suggestion, TrafficStatus};
+use appliance_registry::error::ApiError;
+use appliance_resources::expiry::Time;
+use appliance_resources::protection::OUTGOING;
+use appliance_resources::{AnyResource, Kind, Selector, Status};
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::json;
+use time::OffsetDateTime;
+
+use crate::api::{Answer, Api};
+use crate::call::Call;
+use crate::queries;
+
+/// Upper limit for the flows in a response.
+const FLOWS_MAX: usize = 2_000;
+
+/// With many hosts, each sends its share of this number, or at least [`FLOWS_OF_HOST_MIN`].
+const FLOWS_OF_ALL_MAX: usize = 5_000;
+const FLOWS_OF_HOST_MIN: usize = 20;
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct TrafficSpec {
+    /// The names of members. Without any, all.
+    hosts: BTreeSet<String>,
+    filter: Filter,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct SuggestionSpec {
+    /// For the HostEndpoints.
+    selector: String,
+    /// Only the flows that were seen within this time.
+    seconds: u32,
+    /// Whether hosts whose outgoing connections are open get rules for them too.
+    outgoing: bool,
+}
+
+/// Root on a restricted host is only a viewer, but that host has no records except its own.
+pub(crate) fn authorise(api: &Api, call: &Call<'_>) -> Result<(), ApiError> {
+    if api.cluster().restricted && call.caller.is_at_socket() {
+        return Ok(());
+    }
+    queries::authorise_operator(call, "see the traffic")
+}
+
+pub(crate) async fn flows(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+    let TrafficSpec { mut hosts, mut filter } = queries::read_spec(call, "Traffic", body)?;
+    let members = members(api)?;
+    if let Some(unknown) = hosts.difference(&members).next() {
+        return Err(Status::bad_request(format!(
+            "no member has the name {unknown}; `appliance ctl status --all` lists them"
+        ))
+        .into());
+    }
+    if hosts.is_empty() {
+        hosts = members;
+        hosts.retain(|name| !api.cluster().restricted || *name == api.cluster().node_name);
+    }
+    let limit = if filter.limit == 0 { FLOWS_MAX } else { filter.limit.min(FLOWS_MAX) };
+    filter.limit = (FLOWS_OF_ALL_MAX / hosts.len().max(1)).max(FLOWS_OF_HOST_MIN).min(limit);
+    filter.seconds = if filter.seconds == 0 { SECONDS_KEPT } else { filter.seconds };
+    let (stored, replies) = tokio::join!(api.registry.policy(), ask(api, hosts, Subject::Flows(filter)));
+    let (stored, now) = (stored?, OffsetDateTime::now_utc());
+    let status = queries::calculate(move |_| {
+        let (mut status, names) = (TrafficStatus::default(), Names::new(&stored.tracer));
+        for (host, reply) in replies {
+            let Reply::Flows(mut traffic) = reply else {
+                status.unknown.insert(host, problem(reply));
+                continue;
+            };
+            traffic.flows.iter_mut().for_each(|flow| flow.host.clone_from(&host));
+            status.traffic.add(traffic);
+            status.hosts += 1;
+        }
+        status.traffic.finish(limit, &|flow| names.is_between_hosts(flow));
+        for flow in &mut status.traffic.flows {
+            flow.texts.clear();
+            for (name, age) in [("first", flow.first_seconds_ago), ("last", flow.last_seconds_ago)] {
+                flow.texts
+                    .insert(name.to_owned(), Time::from(now - Duration::from_secs(age.into())).to_string());
+            }
+            names.describe(flow);
+        }
+        status
+    });
+    queries::created("Traffic", &json!({}), &status.await?)
+}
+
+pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
+    let spec: SuggestionSpec = queries::read_spec(call, "Suggestion", body)?;
+    let selector: Selector =
+        spec.selector.parse().map_err(|error| Status::bad_request(format!("spec.selector: {error}")))?;
+    let (stored, mut hosts, mut outgoing) = (api.registry.policy().await?, BTreeSet::new(), spec.outgoing);
+    for object in
+        stored.tracer.of_kind(Kind::HostEndpoint).filter(|object| selector.matches(&object.meta().labels))
+    {
+        let AnyResource::HostEndpoint(endpoint) = object else { continue };
+        outgoing |= !endpoint.is_protected()
+            || endpoint.metadata.labels.get(OUTGOING).is_some_and(|value| value == "closed");
+        hosts.insert(endpoint.spec.node.clone());
+    }
+    if hosts.is_empty() {
+        let message = format!(
+            "no endpoint matches {selector}; to watch a host first: appliance ctl protect HOST --observe"
+        );
+        return Err(Status::bad_request(message).into());
+    }
+    let (mut observations, mut unknown) = (BTreeMap::new(), BTreeMap::new());
+    for (host, reply) in ask(api, hosts, Subject::Observation(spec.seconds)).await {
+        match reply {
+            Reply::Observation(observation) => drop(observations.insert(host, observation)),
+            other => drop(unknown.insert(host, problem(other))),
+        }
+    }
+    let suggestion = queries::calculate(move |_| Suggestion {
+        unknown,
+        ..Suggestion::new(&Names::new(&stored.tracer), &observations, outgoing)
+    });
+    queries::created("Suggestion", &json!({}), &suggestion.await?)
+}
+
+pub(super) fn members(api: &Api) -> Result<BTreeSet<String>, ApiError> {
+    Ok(api.cluster().records.members_local()?.into_iter().map(|member| member.name).collect())
+}
+
+/// A reply for each node. A restricted host can ask only itself.
+pub(super) async fn ask(api: &Api, mut nodes: BTreeSet<String>, subject: Subject) -> BTreeMap<String, Reply> {
+    let cluster = api.cluster();
+    let own = nodes.take(&cluster.node_name);
+    let own = async { Some((own?, api.options.traffic.answer(subject.clone()).await)) };
+    let others = async {
+        if nodes.is_empty() || cluster.restricted {
+            return BTreeMap::new();
+        }
+        let question = Question::Traffic(Request { nodes: nodes.clone(), subject: subject.clone() });
+        AskNodes { question, nodes: nodes.clone(), time_limit: TIME_LIMIT }
+            .send(cluster)
+            .await
+            .unwrap_or_default()
+    };
+    let (own, mut replies) = tokio::join!(own, others);
+    let reason =
+        if cluster.restricted { "was not asked, because this host is restricted" } else { "does not answer" };
+    for node in nodes {
+        replies.entry(node).or_insert_with(|| Reply::Problem(reason.to_owned()));
+    }
+    replies.extend(own);
+    replies
+}
+
+/// Why a node has not given the expected reply.
+pub(super) fn problem(reply: Reply) -> String {
+    if let Reply::Problem(reason) = reply { reason } else { "has answered another question".to_owned() }
+}

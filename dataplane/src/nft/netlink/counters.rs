@@ -1,0 +1,134 @@
+//! Reads the counters of the rules.
+//!
+//! A rule that is written again begins at zero. But the kernel announces its deletion with the last value, so no packet is lost
+//! between two listings, unless the socket for these announcements overflows.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::OwnedFd;
+
+use rustix::net::netlink::NETFILTER;
+
+use crate::nft::netlink::elements::{INET, SUBSYSTEM};
+use crate::nft::netlink::handles::{EXPRESSION_DATA, EXPRESSION_NAME};
+use crate::nft::netlink::other_tables::RULE_EXPRESSIONS;
+use crate::nft::netlink::wire::{Message, attribute, attributes, be64, text};
+use crate::nft::netlink::{
+    GET_RULE, Netlink, RULE_CHAIN, RULE_HANDLE, TABLE_NAME, comment, events, name_table, read_waiting,
+    set_receive_buffer, socket,
+};
+
+const DELETED_RULE: u16 = SUBSYSTEM << 8 | 8;
+const COUNTER_PACKETS: u16 = 2;
+/// The nested attributes of an immediate expression: data, verdict, chain.
+const VERDICT_CHAIN: [u16; 3] = [2, 2, 2];
+
+/// For the announcements of about 2,000 rules.
+const BUFFER_BYTES: usize = 1_024 * 1_024;
+/// Datagrams that one call reads, in case other processes commit without end.
+const READ_MAX: usize = 10_000;
+
+/// A rule with a counter.
+#[derive(Clone, Debug)]
+pub struct Count {
+    /// The name of its chain.
+    pub chain: String,
+    /// Its label.
+    pub label: String,
+    /// The hash of its content.
+    pub fingerprint: u64,
+    /// The packets since the last call.
+    pub packets: u64,
+    /// The chain to which it jumps or goes.
+    pub target: Option<String>,
+    /// Whether it is gone.
+    pub is_deleted: bool,
+    handle: u64,
+}
+
+/// The counters of one table.
+pub struct Counters {
+    table: String,
+    netlink: Netlink,
+    announcements: OwnedFd,
+    /// The values by handle and fingerprint: those of the last listing, and those that it did not have any more.
+    values: [BTreeMap<(u64, u64), u64>; 2],
+}
+
+impl Counters {
+    /// Opens the sockets in the network namespace of the calling thread.
+    pub fn open(table: &str) -> io::Result<Counters> {
+        let announcements = socket(Some(NETFILTER), events::GROUP)?;
+        set_receive_buffer(&announcements, BUFFER_BYTES)?;
+        Ok(Counters {
+            table: table.to_owned(),
+            netlink: Netlink::open()?,
+            announcements,
+            values: Default::default(),
+        })
+    }
+
+    /// All rules with a counter, and those that were deleted since the last call. The first call has their whole values.
+    pub fn read(&mut self) -> io::Result<Vec<Count>> {
+        let mut counts = Vec::new();
+        let each = |message: Message<'_>| {
+            counts.extend(
+                Some(message)
+                    .filter(|message| message.kind == DELETED_RULE)
+                    .and_then(|rule| count(&self.table, &rule)),
+            )
+        };
+        read_waiting(&self.announcements, &mut self.netlink.locked().buffer, READ_MAX, each);
+        for deleted in &mut counts {
+            let before = self
+                .values
+                .iter_mut()
+                .find_map(|values| values.remove(&(deleted.handle, deleted.fingerprint)));
+            deleted.packets = since(before, deleted.packets);
+        }
+        let listed = self.netlink.dump(
+            GET_RULE,
+            |request| name_table(request, &self.table),
+            |rule| count(&self.table, &rule),
+        )?;
+        // A rule that was deleted a moment ago is announced to the next call.
+        self.values = [BTreeMap::new(), std::mem::take(&mut self.values[0])];
+        for rule in listed {
+            let key = (rule.handle, rule.fingerprint);
+            self.values[0].insert(key, rule.packets);
+            counts.push(Count { packets: since(self.values[1].remove(&key), rule.packets), ..rule });
+        }
+        Ok(counts)
+    }
+}
+
+/// A smaller value was reset.
+fn since(before: Option<u64>, now: u64) -> u64 {
+    now.checked_sub(before.unwrap_or(0)).unwrap_or(now)
+}
+
+fn count(table: &str, rule: &Message<'_>) -> Option<Count> {
+    let named = |name: &'static [u8]| {
+        let expressions = attributes(rule.attribute(RULE_EXPRESSIONS).unwrap_or_default());
+        expressions.filter_map(move |(_, expression)| {
+            attribute(expression, EXPRESSION_DATA)
+                .filter(|_| attribute(expression, EXPRESSION_NAME) == Some(name))
+        })
+    };
+    let counter = named(b"counter\0").next()?;
+    let comment = comment(rule).filter(|_| {
+        rule.payload.first() == Some(&INET) && rule.attribute(TABLE_NAME).map(text).as_deref() == Some(table)
+    })?;
+    let (fingerprint, label) = comment.split_once(' ')?;
+    Some(Count {
+        chain: text(rule.attribute(RULE_CHAIN)?),
+        label: label.to_owned(),
+        fingerprint: u64::from_str_radix(fingerprint, 16).ok()?,
+        packets: be64(attribute(counter, COUNTER_PACKETS)?)?,
+        target: named(b"immediate\0")
+            .find_map(|data| VERDICT_CHAIN.into_iter().try_fold(data, attribute))
+            .map(text),
+        is_deleted: rule.kind == DELETED_RULE,
+        handle: be64(rule.attribute(RULE_HANDLE)?)?,
+    })
+}

@@ -1,0 +1,95 @@
+//! Sends samples of the denied packets to the node.
+//!
+//! ```text
+//!  … counter meta mark set ID goto denied ──► counter jump sample/denied ──► limit for each source, limit for all, log
+//!                                             drop
+//! ```
+//!
+//! The mark names the rule: a denied packet does not need it any more. The counter of `denied` has the exact total, because no
+//! change of policy writes that chain again. Endpoints that are observed or have staged policies also send their new connections.
+
+use appliance_resources::rule::options::Limit;
+use sha2::{Digest as _, Sha256};
+
+use crate::nft::{Chain, Expr, Family, LogPrefix, Per, RateLimit, Rule, Set, SetKind, Verdict};
+use crate::rule_renderer::{Table, names, trial_rules};
+
+/// The chains that end denied packets.
+const DENIED: &str = "denied";
+const REJECTED: &str = "rejected";
+
+/// The label of their counters.
+pub(crate) const TOTAL: &str = "all denied packets";
+
+/// The beginning of the chains that log.
+const SAMPLE: &str = "sample/";
+
+/// The prefixes of the samples, which `nft::netlink::samples` reads.
+const OF_DENIED: &str = "denied";
+const OF_NEW: &str = "new";
+
+/// One source must not use up the rate of all.
+const EACH_SOURCE: Limit = Limit { connections: 100, seconds: 5 };
+const ALL_SOURCES: RateLimit = RateLimit { rate: 1_000, per: Per::Second, burst: 1_000 };
+
+/// The number that stands for the rules with this label. Among 10,000 labels, two have the same with a probability of 1 %.
+pub(crate) fn id(label: &str) -> u32 {
+    Sha256::digest(label).first_chunk().copied().map_or(0, u32::from_be_bytes)
+}
+
+/// Whether this chain, also of a trial, ends denied packets.
+pub(crate) fn denies(chain: &str) -> bool {
+    [DENIED, REJECTED].contains(&chain.trim_start_matches(trial_rules::PREFIX))
+}
+
+/// Whether this chain only logs. It is saved without its rules, because the next kernel may lack their modules.
+pub(crate) fn logs(chain: &str) -> bool {
+    chain.trim_start_matches(trial_rules::PREFIX).starts_with(SAMPLE)
+}
+
+/// Leads all rules that deny through the chains that take samples.
+pub(super) fn render(table: &mut Table<'_>) {
+    if !table.options.samples {
+        return;
+    }
+    let (mut drops, mut rejects) = (false, false);
+    for rule in table.ruleset.chains.values_mut().flat_map(|chain| &mut chain.rules) {
+        let (is_used, chain) = match rule.exprs.last() {
+            Some(Expr::Verdict(Verdict::Drop)) => (&mut drops, DENIED),
+            Some(Expr::Reject) => (&mut rejects, REJECTED),
+            _ => continue,
+        };
+        *is_used = true;
+        let mark = Expr::SetMark { keep: 0, set: id(rule.label()) };
+        rule.exprs.pop();
+        rule.exprs.extend([mark, Expr::goto(chain)]);
+    }
+    // With `fwmark_reflect`, the answer would be routed by the mark.
+    let reject = vec![Expr::SetMark { keep: 0, set: 0 }, Expr::Reject];
+    for (is_used, name, end) in [(drops, DENIED, vec![Expr::drop()]), (rejects, REJECTED, reject)] {
+        if is_used {
+            let total = Rule::new(TOTAL, vec![Expr::Counter, logging_chain(table, OF_DENIED)]);
+            table.add_chain(name, Chain::new(vec![total, Rule::new(name, end)]));
+        }
+    }
+}
+
+/// The expressions that send a new connection to the node. Connection tracking forgets those to a closed port at once.
+pub(super) fn of_new_connection(table: &mut Table<'_>) -> Option<Vec<Expr>> {
+    table.options.samples.then(|| vec![Expr::FirstPacket, logging_chain(table, OF_NEW)])
+}
+
+/// Adds the chain, and returns the jump to it.
+fn logging_chain(table: &mut Table<'_>, prefix: &str) -> Expr {
+    let (name, mut rules) = (format!("{SAMPLE}{prefix}"), Vec::new());
+    for family in Family::ALL {
+        let set = names::sources(&name, EACH_SOURCE, family);
+        table.add_set(set.clone(), Set::timed(SetKind::Sources(family)));
+        let over = Expr::OverLimit { family, set, limit: EACH_SOURCE };
+        rules
+            .push(Rule::new("enough samples of this source", vec![Expr::NfProto(family), over, Expr::ret()]));
+    }
+    rules.push(Rule::new("sample", vec![Expr::Limit(ALL_SOURCES), Expr::Sample(LogPrefix::new(prefix))]));
+    table.add_chain(&name, Chain::new(rules));
+    Expr::jump(name)
+}

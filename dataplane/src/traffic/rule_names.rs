@@ -1,0 +1,109 @@
+//! Finds the tier, the policy and the rule for the label of a rule in the kernel.
+
+use std::sync::Arc;
+
+use appliance_resources::live_trace::Step;
+use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
+
+use crate::live_trace::steps::built_in;
+use crate::nft::Rule;
+use crate::nft::netlink::counters::Count;
+use crate::policy::Structure;
+use crate::rule_renderer::{names, policy_chains, samples, staged_chains, trial_rules};
+
+/// The policies in the kernel.
+#[derive(Clone, Debug, Default)]
+pub struct RuleNames {
+    /// Those of the trial, and then the stored ones.
+    structures: Vec<Arc<Structure>>,
+}
+
+impl RuleNames {
+    pub(crate) fn update(&mut self, stored: &Arc<Structure>, trial: Option<&Arc<Structure>>) {
+        self.structures = trial.into_iter().chain([stored]).cloned().collect();
+    }
+
+    /// Whether an endpoint is observed, or has staged policies.
+    pub fn has_preview(&self) -> bool {
+        let mut endpoints = self.structures.iter().flat_map(|structure| structure.endpoints.values());
+        endpoints.any(|endpoint| {
+            endpoint.is_observed || !endpoint.staged.is_empty() || !endpoint.replacing.is_empty()
+        })
+    }
+
+    /// Whether any endpoint is on this host.
+    pub fn has_endpoints(&self) -> bool {
+        self.structures.iter().any(|structure| !structure.endpoints.is_empty())
+    }
+
+    /// What a rule with a counter does, as a step of a trace. `None` if it decides nothing. A policy that is gone has no tier
+    /// and no action.
+    pub fn step(&self, label: &str) -> Option<Step> {
+        let Some((direction, index, mut key)) = parse(label) else {
+            let denies = label != samples::TOTAL && !label.starts_with(staged_chains::LABEL);
+            return denies.then(|| Step { action: Some(Action::Deny), ..built_in(label) });
+        };
+        let mut structures = self.structures.iter().map(|structure| &structure.rules);
+        let found = structures.find_map(|all| {
+            // The label of a long name is cut.
+            let is_cut = |other: &ResourceKey| {
+                other.name.starts_with(&key.name) && self::label(other, direction, index) == label
+            };
+            let longer = || all.range(&key..).next().filter(|(other, _)| is_cut(other));
+            all.get_key_value(&key).or_else(longer).filter(|(_, rules)| index < rules.rules(direction).len())
+        });
+        found.iter().for_each(|(whole, _)| key.clone_from(whole));
+        Some(Step {
+            tier: found.filter(|_| key.kind != Kind::Profile).map(|(_, rules)| rules.tier.clone()),
+            policy: Some((&key).into()),
+            rule: Some(index + 1),
+            action: found.map(|(_, rules)| rules.rules(direction)[index].action),
+            ..Step::default()
+        })
+    }
+}
+
+impl Count {
+    /// The number of all rules with its label, as samples have it.
+    pub fn id(&self) -> u32 {
+        samples::id(&self.label)
+    }
+
+    /// Whether it counts the denied packets of all rules.
+    pub fn is_total(&self) -> bool {
+        self.label == samples::TOTAL
+    }
+
+    /// Whether its packets are denied and sampled.
+    pub fn is_sampled(&self) -> bool {
+        self.target.as_deref().is_some_and(samples::denies)
+    }
+
+    /// Whether it belongs to a trial.
+    pub fn is_of_trial(&self) -> bool {
+        self.chain.starts_with(trial_rules::PREFIX)
+    }
+}
+
+/// The [`Count::id`] for a rule of a policy or profile.
+pub fn rule_id(key: &ResourceKey, direction: PolicyType, index: usize) -> u32 {
+    samples::id(&label(key, direction, index))
+}
+
+fn label(key: &ResourceKey, direction: PolicyType, index: usize) -> String {
+    Rule::new(&policy_chains::label(key, direction, index), Vec::new()).label().to_owned()
+}
+
+/// Reads `ingress 0 gnp/web`.
+fn parse(label: &str) -> Option<(PolicyType, usize, ResourceKey)> {
+    let mut words = label.splitn(3, ' ');
+    let (way, index, (short, name)) =
+        (words.next()?, words.next()?.parse().ok()?, words.next()?.split_once('/')?);
+    let direction = [PolicyType::Ingress, PolicyType::Egress]
+        .into_iter()
+        .find(|known| policy_chains::direction(*known) == way)?;
+    let kind = Kind::ALL.iter().copied().find(|kind| names::short_kind(*kind) == short)?;
+    let (namespace, name) =
+        name.split_once('/').map_or((None, name), |(namespace, name)| (Some(namespace.to_owned()), name));
+    Some((direction, index, ResourceKey { kind, namespace, name: name.to_owned() }))
+}

@@ -1,0 +1,385 @@
+//! The flows of the last hour, as hosts report them and as the API shows them. Hosts send ages in seconds, because their clocks differ.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+
+use appliance_resources::origin::Reference;
+use appliance_resources::packet::{ICMP, ICMP_V6};
+use appliance_resources::{ProtocolName, live_trace};
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use crate::evaluator::Evaluation;
+use crate::tracer::steps;
+
+/// What the connections of one flow have in common. The port of the client is left out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Key {
+    /// The client.
+    pub source: IpAddr,
+    /// The server, before NAT.
+    pub destination: IpAddr,
+    /// The protocol number.
+    pub protocol: u8,
+    /// The port of the server, or the type of an ICMP message.
+    pub port: u16,
+}
+
+/// Where a flow goes, seen from the host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Direction {
+    /// To the host, or to a port that it publishes.
+    Incoming,
+    /// From the host.
+    Outgoing,
+    /// Through the host.
+    Forwarded,
+}
+
+/// What happened to a flow.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Outcome {
+    /// It was dropped or rejected.
+    Deny,
+    /// It has passed, but an observed host or a staged policy would deny it.
+    WouldDeny,
+    /// It has passed.
+    #[default]
+    Allow,
+}
+
+/// What has decided, in the words of a trace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Decision {
+    /// The result.
+    pub verdict: Outcome,
+    /// The tier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tier: Option<String>,
+    /// The policy or profile.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policy: Option<Reference>,
+    /// Its rule. The first one is 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rule: Option<usize>,
+    /// What has decided instead of a rule, for example `end of tier`. Beside a rule, `limit`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub check: Option<String>,
+}
+
+/// One flow with one decision.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Flow {
+    /// The host that has seen it.
+    #[serde(default)]
+    pub host: String,
+    /// Where it goes.
+    pub direction: Direction,
+    /// Its addresses and its port.
+    #[serde(flatten)]
+    pub key: Key,
+    /// What has decided then.
+    #[serde(flatten)]
+    pub decision: Decision,
+    /// The sampled packets of a denied flow, and otherwise its new connections.
+    pub count: u64,
+    /// The connections that were answered.
+    pub answered: u64,
+    /// The connections that are open now.
+    pub open: u64,
+    /// `count` for each of the last 15 minutes, the oldest first.
+    pub per_minute: Vec<u32>,
+    /// When it was first seen in the time of the request.
+    pub first_seconds_ago: u32,
+    /// When it was last seen.
+    pub last_seconds_ago: u32,
+    /// For a denied flow: when it was last answered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub answered_seconds_ago: Option<u32>,
+    /// Whether it comes from the internet, or from a client that tries many ports.
+    pub is_scan: bool,
+    /// What the node that answers adds: `first` and `last` as times, `sourceName`, `destinationName`, `service` and `remedy`.
+    #[serde(flatten)]
+    pub texts: BTreeMap<String, String>,
+}
+
+/// Which flows a client wants.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Filter {
+    /// Only those of the last seconds. A host counts in whole minutes.
+    pub seconds: u32,
+    /// Without any, all.
+    pub verdicts: Vec<Outcome>,
+    /// One of the ends is in this network.
+    pub address: Option<IpNet>,
+    /// The port of the server.
+    pub port: Option<u16>,
+    /// A part of the text of the decision.
+    pub policy: Option<String>,
+    /// Whether scans are listed like other flows.
+    pub scans: bool,
+    /// The maximum number of flows.
+    pub limit: usize,
+}
+
+/// The scans that are not listed.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Scans {
+    /// Their sampled packets.
+    pub count: u64,
+    /// Their sources. Each host counts them for itself.
+    pub addresses: usize,
+    /// The most frequent ports, with their packets.
+    pub ports: BTreeMap<String, u64>,
+}
+
+/// The exact number of packets that one rule has denied.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Total {
+    /// The rule.
+    #[serde(flatten)]
+    pub decision: Decision,
+    /// The packets.
+    pub packets: u64,
+}
+
+/// The traffic of one host, or of several.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct HostTraffic {
+    /// The most important flows first.
+    pub flows: Vec<Flow>,
+    /// The number of the other flows.
+    pub more_flows: usize,
+    /// The scans that are not in `flows`.
+    pub scans: Scans,
+    /// The exact number of denied packets, whatever the filter says apart from the time.
+    pub denied: u64,
+    /// How many of them were sampled.
+    pub sampled: u64,
+    /// The denied packets by rule, the highest number first.
+    pub totals: Vec<Total>,
+    /// The connections and samples for which the host had no memory.
+    pub omitted: u64,
+    /// The time that the host has data for, if that is less than the filter asks.
+    pub seconds: u32,
+}
+
+/// The status of a Traffic in the API.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TrafficStatus {
+    /// The sum of the hosts.
+    #[serde(flatten)]
+    pub traffic: HostTraffic,
+    /// The number of hosts that have answered.
+    pub hosts: usize,
+    /// The others, with the reason.
+    pub unknown: BTreeMap<String, String>,
+}
+
+impl Key {
+    /// `443/tcp`, `icmp type 8` or `protocol 47`.
+    pub fn service(&self) -> String {
+        service(self.protocol, self.port)
+    }
+}
+
+pub(super) fn service(protocol: u8, port: u16) -> String {
+    match ProtocolName::ALL
+        .iter()
+        .find(|known| known.number() == protocol)
+        .map(|known| known.as_str().to_lowercase())
+    {
+        Some(name) if [ICMP, ICMP_V6].contains(&protocol) => format!("{name} type {port}"),
+        Some(name) => format!("{port}/{name}"),
+        None => format!("protocol {protocol}"),
+    }
+}
+
+/// Whether an address belongs to the internet.
+pub fn is_public(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(address) => {
+            let is_shared = matches!(address.octets(), [100, 64..=127, ..]);
+            !(address.is_private()
+                || is_shared
+                || address.is_link_local()
+                || address.is_loopback()
+                || address.is_unspecified())
+                && address.octets()[0] < 224
+        }
+        IpAddr::V6(address) => address.segments()[0] >> 13 == 1,
+    }
+}
+
+impl Decision {
+    /// What has decided in an evaluation.
+    pub fn of(verdict: Outcome, evaluation: &Evaluation<'_>) -> Decision {
+        match evaluation.decided_by().and_then(|stage| steps(stage, false).pop()) {
+            Some(step) => Decision {
+                verdict,
+                tier: step.tier,
+                policy: step.policy,
+                rule: step.rule,
+                check: step.check.map(str::to_owned),
+            },
+            None => Decision::by(verdict, "no policy"),
+        }
+    }
+
+    /// The decision of something that is no rule.
+    pub fn by(verdict: Outcome, check: &str) -> Decision {
+        Decision { verdict, check: Some(check.to_owned()), ..Decision::default() }
+    }
+
+    /// The decision of a rule in the kernel.
+    pub fn of_step(verdict: Outcome, step: live_trace::Step) -> Decision {
+        Decision { verdict, tier: step.tier, policy: step.policy, rule: step.rule, check: step.check }
+    }
+
+    /// Whether this has decided instead of a rule.
+    pub fn is(&self, check: &str) -> bool {
+        self.check.as_deref() == Some(check)
+    }
+}
+
+/// `default/web rule 1`, or `end of tier default`.
+impl fmt::Display for Decision {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(Reference { namespace, name, .. }) = &self.policy else {
+            let words: Vec<&str> =
+                [&self.check, &self.tier].into_iter().flatten().map(String::as_str).collect();
+            return formatter.write_str(&if self.is("end") {
+                "no policy or profile".to_owned()
+            } else {
+                words.join(" ")
+            });
+        };
+        [&self.tier, namespace].into_iter().flatten().try_for_each(|part| write!(formatter, "{part}/"))?;
+        formatter.write_str(name)?;
+        self.rule.iter().try_for_each(|rule| write!(formatter, " rule {rule}"))?;
+        self.check.iter().try_for_each(|check| write!(formatter, ", {check}"))
+    }
+}
+
+impl Flow {
+    /// A flow without any packet.
+    pub fn new(direction: Direction, key: Key, decision: Decision) -> Flow {
+        Flow {
+            host: String::new(),
+            direction,
+            key,
+            decision,
+            count: 0,
+            answered: 0,
+            open: 0,
+            per_minute: Vec::new(),
+            first_seconds_ago: 0,
+            last_seconds_ago: 0,
+            answered_seconds_ago: None,
+            is_scan: false,
+            texts: BTreeMap::new(),
+        }
+    }
+
+    /// A text that the node has added, or nothing.
+    pub fn text(&self, name: &str) -> &str {
+        self.texts.get(name).map_or("", String::as_str)
+    }
+
+    /// The place in a list: the denials of known clients first, and of those the ones that have worked before, and the new ones.
+    fn rank(&self, is_between_hosts: bool) -> impl Ord + use<> {
+        let is_denied = self.decision.verdict != Outcome::Allow;
+        let is_noise = self.decision.is("connection tracking")
+            || self.decision.is("cluster")
+            || self.key.destination.is_multicast();
+        let group = (
+            self.is_scan,
+            !is_denied,
+            is_noise,
+            is_denied && !is_between_hosts,
+            self.answered_seconds_ago.is_none(),
+        );
+        (
+            group,
+            if is_denied { self.first_seconds_ago / 60 } else { 0 },
+            Reverse(self.count.saturating_add(self.open)),
+            self.key,
+        )
+    }
+}
+
+impl Filter {
+    /// Whether a flow is wanted.
+    pub fn matches(&self, key: &Key, decision: &Decision) -> bool {
+        (self.verdicts.is_empty() || self.verdicts.contains(&decision.verdict))
+            && self.address.is_none_or(|net| net.contains(&key.source) || net.contains(&key.destination))
+            && self.port.is_none_or(|port| port == key.port && ![ICMP, ICMP_V6].contains(&key.protocol))
+            && self.policy.as_ref().is_none_or(|text| decision.to_string().contains(text))
+    }
+
+    /// Whether scans are listed. A user who asks for an address or a port wants all its flows.
+    pub fn lists_scans(&self) -> bool {
+        self.scans || self.address.is_some() || self.port.is_some()
+    }
+}
+
+impl HostTraffic {
+    /// Adds another host. Its numbers may be claims of a restricted host.
+    pub fn add(&mut self, other: HostTraffic) {
+        self.flows.extend(other.flows);
+        for (sum, value) in [
+            (&mut self.scans.count, other.scans.count),
+            (&mut self.denied, other.denied),
+            (&mut self.sampled, other.sampled),
+            (&mut self.omitted, other.omitted),
+        ] {
+            *sum = sum.saturating_add(value);
+        }
+        self.more_flows = self.more_flows.saturating_add(other.more_flows);
+        self.scans.addresses = self.scans.addresses.saturating_add(other.scans.addresses);
+        self.seconds = self.seconds.max(other.seconds);
+        for (port, count) in other.scans.ports {
+            let sum = self.scans.ports.entry(port).or_default();
+            *sum = sum.saturating_add(count);
+        }
+        other.totals.into_iter().for_each(|total| self.add_total(total));
+    }
+
+    /// Adds packets that one rule has denied.
+    pub fn add_total(&mut self, total: Total) {
+        match self.totals.binary_search_by(|known| known.decision.cmp(&total.decision)) {
+            Ok(at) => self.totals[at].packets = self.totals[at].packets.saturating_add(total.packets),
+            Err(at) => self.totals.insert(at, total),
+        }
+    }
+
+    /// Keeps the most important flows.
+    pub fn keep_first(&mut self, limit: usize, is_between_hosts: &dyn Fn(&Flow) -> bool) {
+        self.flows.sort_unstable_by_key(|flow| flow.rank(is_between_hosts(flow)));
+        self.more_flows =
+            self.more_flows.saturating_add(self.flows.drain(limit.min(self.flows.len())..).count());
+    }
+
+    /// Keeps the most important flows, totals and ports of scans. Nothing can be added afterwards.
+    pub fn finish(&mut self, limit: usize, is_between_hosts: &dyn Fn(&Flow) -> bool) {
+        /// The totals, and the ports of scans.
+        const LISTED_MAX: usize = 20;
+        self.keep_first(limit, is_between_hosts);
+        self.totals.sort_unstable_by_key(|total| Reverse(total.packets));
+        self.totals.truncate(LISTED_MAX);
+        let mut counts: Vec<u64> = self.scans.ports.values().copied().collect();
+        counts.sort_unstable();
+        let (least, mut room) = (counts.iter().rev().nth(LISTED_MAX - 1).copied().unwrap_or(0), LISTED_MAX);
+        self.scans.ports.retain(|_, count| {
+            *count > least || (*count == least && room.checked_sub(1).inspect(|left| room = *left).is_some())
+        });
+    }
+}

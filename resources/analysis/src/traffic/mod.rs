@@ -1,0 +1,13 @@
+//! The traffic that hosts have seen: its `flow`s, the `names` of their ends, and the policy that they `suggest`.
+
+mod flow;
+mod names;
+mod suggest;
+#[cfg(test)]
+mod tests;
+
+pub use self::flow::{
+    Decision, Direction, Filter, Flow, HostTraffic, Key, Outcome, Scans, Total, TrafficStatus, is_public,
+};
+pub use self::names::Names;
+pub use self::suggest::{Observation, Observed, SCAN_PORTS, SuggestedRule, Suggestion};

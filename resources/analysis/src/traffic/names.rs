@@ -1,0 +1,144 @@
+//! Gives flows the names of their hosts, sets and services, and the command that would admit them.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use appliance_resources::block::LIST;
+use appliance_resources::packet::{ECHO_REQUEST, ECHO_REQUEST_V6, ICMP, ICMP_V6, SCTP, TCP, UDP};
+use appliance_resources::protection::{self, COMMAND};
+use appliance_resources::services::service_at;
+use appliance_resources::{AnyResource, Kind, ResourceKey};
+
+use super::flow::{Direction, Flow, Key, Outcome};
+use crate::evaluator::AddressSet;
+use crate::tracer::Tracer;
+
+/// The objects that have addresses.
+pub struct Names<'a> {
+    tracer: &'a Tracer,
+    /// The endpoints, and then the sets.
+    pub(super) owners: Vec<(&'a AnyResource, &'a Arc<AddressSet>)>,
+}
+
+impl<'a> Names<'a> {
+    /// The names in the current policy.
+    pub fn new(tracer: &'a Tracer) -> Names<'a> {
+        let (objects, kinds) = (
+            tracer.objects(),
+            [Kind::HostEndpoint, Kind::WorkloadEndpoint, Kind::GlobalNetworkSet, Kind::NetworkSet],
+        );
+        let all = kinds.into_iter().flat_map(|kind| objects.of_kind(kind));
+        Names {
+            tracer,
+            owners: all.filter_map(|(key, object)| Some((object, objects.addresses(key)?))).collect(),
+        }
+    }
+
+    /// Whether the other end of a flow is a host of the cluster.
+    pub fn is_between_hosts(&self, flow: &Flow) -> bool {
+        let other =
+            if flow.direction == Direction::Outgoing { flow.key.destination } else { flow.key.source };
+        self.host(other).is_some()
+    }
+
+    /// The only host with this address. Many have the same one for their containers.
+    pub(super) fn host(&self, address: IpAddr) -> Option<&'a str> {
+        let mut hosts = self.tracer.hosts_with(address);
+        hosts.next().filter(|_| hosts.next().is_none())
+    }
+
+    /// Adds the texts.
+    pub fn describe(&self, flow: &mut Flow) {
+        let is_blocked = flow.decision.is("blocked");
+        let own = |direction| (flow.direction == direction).then(|| flow.host.clone());
+        let texts = [
+            ("sourceName", own(Direction::Outgoing).or_else(|| self.name(flow.key.source, is_blocked))),
+            ("destinationName", own(Direction::Incoming).or_else(|| self.name(flow.key.destination, false))),
+            ("service", service_at(&flow.key.service()).map(str::to_owned)),
+            ("remedy", self.remedy(flow).map(|command| format!("appliance ctl {command}"))),
+        ];
+        flow.texts.extend(texts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?))));
+    }
+
+    fn name(&self, address: IpAddr, is_blocked: bool) -> Option<String> {
+        self.host(address).map(str::to_owned).or_else(|| {
+            let metadata = self.owner(address, is_blocked)?.meta();
+            Some(metadata.labels.get(LIST).unwrap_or(&metadata.name).clone())
+        })
+    }
+
+    fn owner(&self, address: IpAddr, is_block: bool) -> Option<&'a AnyResource> {
+        let mut others = self.owners.iter().filter(|(object, _)| {
+            object.kind() != Kind::HostEndpoint && object.block().is_some() == is_block
+        });
+        others.find(|(_, addresses)| addresses.contains(address)).map(|(object, _)| *object)
+    }
+
+    /// The command that admits a denied flow, without the program.
+    fn remedy(&self, flow: &Flow) -> Option<String> {
+        let decision = Some(&flow.decision).filter(|decision| decision.verdict != Outcome::Allow)?;
+        if decision.is("blocked") {
+            let block = self.owner(flow.key.source, true)?.block()?;
+            return Some(match block.metadata.labels.get(LIST) {
+                Some(list) => format!("unblock --list {list}"),
+                None => {
+                    format!("unblock {}", block.spec.nets.first().filter(|_| block.spec.nets.len() == 1)?)
+                }
+            });
+        }
+        if let Some(policy) = decision.policy.as_ref().filter(|_| decision.check.is_none()) {
+            let stored =
+                self.tracer.objects().get(&ResourceKey::global(Kind::GlobalNetworkPolicy, &policy.name))?;
+            return Some(format!("{} --remove", stored.meta().annotations.get(COMMAND)?));
+        }
+        let is_at_the_end =
+            decision.is("end") || (decision.is("end of tier") && decision.tier.as_deref() == Some("default"));
+        let (port, own) = (port(&flow.key).filter(|_| is_at_the_end)?, self.own_hosts(&flow.host)?);
+        let other = |address: IpAddr| match self.host(address).filter(|host| self.is_protected(host)) {
+            Some(host) => host.to_owned(),
+            None => address.to_string(),
+        };
+        match flow.direction {
+            Direction::Incoming => Some(format!("allow {port} --from {} --to {own}", other(flow.key.source))),
+            Direction::Outgoing => {
+                Some(format!("allow {port} --out --from {own} --to {}", other(flow.key.destination)))
+            }
+            Direction::Forwarded => None,
+        }
+    }
+
+    fn is_protected(&self, host: &str) -> bool {
+        self.tracer.objects().get(&protection::endpoint_key(host)).is_some()
+    }
+
+    /// How `allow` names the endpoint of a host: by the host, or else by its labels.
+    fn own_hosts(&self, host: &str) -> Option<String> {
+        let mut endpoints = self.owners.iter().filter_map(|(object, _)| match object {
+            AnyResource::HostEndpoint(endpoint) if endpoint.spec.node == host && !endpoint.is_protected() => {
+                Some(endpoint)
+            }
+            _ => None,
+        });
+        match (self.is_protected(host), endpoints.next(), endpoints.next()) {
+            (true, None, _) => Some(host.to_owned()),
+            (false, Some(only), None) if !only.metadata.labels.is_empty() => Some(
+                only.metadata
+                    .labels
+                    .iter()
+                    .map(|(key, value)| format!("{key}={value}"))
+                    .collect::<Vec<_>>()
+                    .join(","),
+            ),
+            _ => None,
+        }
+    }
+}
+
+/// The port as `allow` takes it.
+fn port(key: &Key) -> Option<String> {
+    match (key.protocol, u8::try_from(key.port)) {
+        (ICMP, Ok(ECHO_REQUEST)) | (ICMP_V6, Ok(ECHO_REQUEST_V6)) => Some("ping".to_owned()),
+        (TCP | UDP | SCTP, _) if key.port != 0 => Some(key.service()),
+        _ => None,
+    }
+}

@@ -1,0 +1,328 @@
+//! Finds few rules that admit the flows that were answered, and no scan.
+//!
+//! The peers of each port are named by labels where most objects with a label were seen, and otherwise by their addresses. Ports
+//! with the same peers share a rule.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use appliance_resources::packet::{ICMP, ICMP_V6};
+use appliance_resources::protection::{OBSERVE, OUTGOING};
+use appliance_resources::rule::Icmp;
+use appliance_resources::{Action, EntityRule, Kind, Port, Protocol, ProtocolName, Rule};
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use super::flow::{is_public, service};
+use super::names::Names;
+
+/// A client is a scanner if it has tried this many ports of a host without an answer.
+pub const SCAN_PORTS: usize = 10;
+
+/// A scanner tries all ports equally often. It really uses a port that it has used this many times more.
+const USE_FACTOR: u64 = 3;
+
+/// With more addresses from the internet, a port counts as public.
+const PUBLIC_PEERS_MAX: usize = 16;
+
+/// So many addresses in a /24 or /64 stand for all of it.
+const NETWORK_PEERS_MIN: usize = 5;
+
+/// Networks and ports in one rule, alternatives in one selector, and notes of one kind.
+const ITEMS_MAX: usize = 200;
+const SELECTORS_MAX: usize = 8;
+const NOTES_MAX: usize = 10;
+
+/// What a host has seen over days.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Observation {
+    /// For how long it has recorded.
+    pub seconds: u32,
+    /// The flows.
+    pub flows: Vec<Observed>,
+    /// Whether answered flows are missing, because there were too many.
+    pub incomplete: bool,
+}
+
+/// One flow over days.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Observed {
+    /// Whether the host is the client.
+    #[serde(rename = "o", skip_serializing_if = "std::ops::Not::not")]
+    pub is_outgoing: bool,
+    /// The other end. `None` stands for the further addresses of the internet, if a port has very many.
+    #[serde(rename = "a")]
+    pub peer: Option<IpAddr>,
+    /// The protocol number.
+    #[serde(rename = "t")]
+    pub protocol: u8,
+    /// The port of the server, or the ICMP type.
+    #[serde(rename = "p")]
+    pub port: u16,
+    /// All attempts.
+    #[serde(rename = "n")]
+    pub attempts: u64,
+    /// Those with an answer.
+    #[serde(rename = "r")]
+    pub answered: u64,
+    /// When it was last seen; in an [`Observation`] as an age in seconds.
+    #[serde(rename = "l")]
+    pub last: u32,
+}
+
+/// The rules for some hosts.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Suggestion {
+    /// For incoming connections, the most needed first.
+    pub ingress: Vec<SuggestedRule>,
+    /// For outgoing connections. `None` if they were not asked for.
+    pub egress: Option<Vec<SuggestedRule>>,
+    /// The hosts, with the seconds for which each has data.
+    pub hosts: BTreeMap<String, u32>,
+    /// The hosts without data, with the reason.
+    pub unknown: BTreeMap<String, String>,
+    /// What has no rule, and what the reader should check.
+    pub notes: Vec<String>,
+}
+
+/// One rule, and how often it was needed.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct SuggestedRule {
+    /// The rule.
+    pub rule: Rule,
+    /// The connections that it would have admitted.
+    pub connections: u64,
+    /// The age of the last one.
+    pub last_seconds_ago: u32,
+}
+
+/// The peers of a rule: a selector, or networks of one IP version, or everybody.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Peers {
+    selector: String,
+    nets: Vec<IpNet>,
+}
+
+impl Suggestion {
+    /// The rules for the flows of these hosts.
+    pub fn new(names: &Names<'_>, hosts: &BTreeMap<String, Observation>, with_outgoing: bool) -> Suggestion {
+        let mut suggestion = Suggestion::default();
+        let scanners = scanners(hosts);
+        let (mut needed, mut unanswered) = (Vec::new(), BTreeSet::new());
+        for (name, observation) in hosts {
+            suggestion.hosts.insert(name.clone(), observation.seconds);
+            suggestion.notes.extend(
+                observation.incomplete.then(|| format!("{name} has seen too many flows; some have no rule")),
+            );
+            for flow in observation.flows.iter().filter(|flow| with_outgoing || !flow.is_outgoing) {
+                let usual = flow.peer.filter(|_| !flow.is_outgoing).and_then(|peer| scanners.get(&peer));
+                match usual {
+                    Some(usual) if flow.answered <= usual.saturating_mul(USE_FACTOR) => {}
+                    _ if flow.answered > 0 => needed.push(*flow),
+                    _ => unanswered.extend(flow.peer.and_then(|peer| names.host(peer)).map(|peer| {
+                        format!(
+                            "{} {} {peer}",
+                            service(flow.protocol, flow.port),
+                            if flow.is_outgoing { "to" } else { "from" }
+                        )
+                    })),
+                }
+            }
+        }
+        let name = |address: &IpAddr| names.host(*address).map_or(address.to_string(), str::to_owned);
+        suggestion.note("no rule for the scans of", scanners.keys().map(name).collect());
+        suggestion.note("no rule, because nothing was answered:", unanswered.into_iter().collect());
+        let scanners: Vec<IpAddr> = scanners.into_keys().collect();
+        let (outgoing, incoming): (Vec<_>, Vec<_>) = needed.into_iter().partition(|flow| flow.is_outgoing);
+        suggestion.ingress = rules(names, &incoming, &scanners);
+        suggestion.egress = with_outgoing.then(|| rules(names, &outgoing, &[]));
+        let public = suggestion.ingress.iter().filter(|open| open.rule.source == EntityRule::default());
+        let ports = public.flat_map(|open| &open.rule.destination.ports).map(ToString::to_string).collect();
+        suggestion.note("many addresses of the internet have connected, which can be scanners; check that these ports should be public:", ports);
+        suggestion
+    }
+
+    fn note(&mut self, text: &str, mut items: Vec<String>) {
+        if items.len() > NOTES_MAX {
+            let more = items.drain(NOTES_MAX..).count();
+            items.push(format!("and {more} more"));
+        }
+        self.notes.extend((!items.is_empty()).then(|| format!("{text} {}", items.join(", "))));
+    }
+}
+
+/// The scanners, each with its usual number of attempts at a port.
+fn scanners(hosts: &BTreeMap<String, Observation>) -> BTreeMap<IpAddr, u64> {
+    let mut scanners = BTreeMap::new();
+    for observation in hosts.values() {
+        let mut attempts = BTreeMap::<IpAddr, Vec<u64>>::new();
+        for flow in observation.flows.iter().filter(|flow| !flow.is_outgoing && flow.answered == 0) {
+            flow.peer.iter().for_each(|peer| attempts.entry(*peer).or_default().push(flow.attempts));
+        }
+        for (peer, mut attempts) in attempts.into_iter().filter(|(_, attempts)| attempts.len() >= SCAN_PORTS)
+        {
+            attempts.sort_unstable();
+            let usual = scanners.entry(peer).or_default();
+            *usual = attempts[attempts.len() / 2].max(*usual);
+        }
+    }
+    scanners
+}
+
+/// The rules for the flows of one direction.
+fn rules(names: &Names<'_>, flows: &[Observed], scanners: &[IpAddr]) -> Vec<SuggestedRule> {
+    let mut by_port = BTreeMap::<(u8, u16), Vec<&Observed>>::new();
+    flows.iter().for_each(|flow| by_port.entry((flow.protocol, flow.port)).or_default().push(flow));
+    // Each ICMP type needs a rule of its own.
+    let mut by_peers = BTreeMap::<(Peers, u8, Option<u16>), Vec<(u16, Vec<&Observed>)>>::new();
+    for ((protocol, port), flows) in by_port {
+        for (peers, flows) in group(names, flows, scanners) {
+            let r#type = [ICMP, ICMP_V6].contains(&protocol).then_some(port);
+            by_peers.entry((peers, protocol, r#type)).or_default().push((port, flows));
+        }
+    }
+    let mut rules = Vec::new();
+    for ((peers, protocol, r#type), ports) in &by_peers {
+        for ports in ports.chunks(ITEMS_MAX) {
+            let (name, flows) = (
+                ProtocolName::ALL.iter().find(|name| name.number() == *protocol),
+                ports.iter().flat_map(|(_, flows)| flows),
+            );
+            let mut rule = Rule::new(Action::Allow);
+            rule.protocol = Some(name.map_or(Protocol::Number(*protocol), |name| Protocol::Name(*name)));
+            rule.icmp = r#type.map(|r#type| Icmp { r#type: r#type.try_into().ok(), code: None });
+            let other = if flows.clone().any(|flow| flow.is_outgoing) {
+                &mut rule.destination
+            } else {
+                &mut rule.source
+            };
+            (other.selector, other.nets) =
+                (peers.selector.clone(), peers.nets.iter().map(IpNet::to_string).collect());
+            let ranges = ports
+                .chunk_by(|one, next| one.0 + 1 == next.0)
+                .filter(|range| r#type.is_none() && range[0].0 != 0);
+            rule.destination.ports =
+                ranges.map(|range| Port::Range { min: range[0].0, max: range[range.len() - 1].0 }).collect();
+            rules.push(SuggestedRule {
+                rule,
+                connections: flows.clone().fold(0, |sum, flow| flow.answered.saturating_add(sum)),
+                last_seconds_ago: flows.map(|flow| flow.last).min().unwrap_or(0),
+            });
+        }
+    }
+    rules.sort_by_key(|rule| std::cmp::Reverse(rule.connections));
+    rules
+}
+
+/// Divides the flows of one port among the peers of its rules.
+fn group<'f>(
+    names: &Names<'_>,
+    mut flows: Vec<&'f Observed>,
+    scanners: &[IpAddr],
+) -> Vec<(Peers, Vec<&'f Observed>)> {
+    let mut addresses = BTreeSet::new();
+    addresses.extend(flows.iter().filter_map(|flow| flow.peer));
+    let forbidden: Vec<IpAddr> =
+        scanners.iter().copied().filter(|scanner| !addresses.contains(scanner)).collect();
+    let mut left: Vec<IpAddr> = addresses.into_iter().collect();
+    let labels = labels(names, &mut left, &forbidden);
+    if flows.iter().any(|flow| flow.peer.is_none())
+        || left.iter().filter(|address| is_public(**address)).count() > PUBLIC_PEERS_MAX
+    {
+        return vec![(Peers::default(), flows)];
+    }
+    let mut take =
+        |has: &dyn Fn(IpAddr) -> bool| flows.extract_if(.., |flow| flow.peer.is_some_and(has)).collect();
+    let mut groups = Vec::new();
+    for labels in labels.chunks(SELECTORS_MAX) {
+        let mut terms: Vec<&str> = labels.iter().map(|(term, _)| term.as_str()).collect();
+        terms.sort_unstable();
+        let peers = Peers { selector: terms.join(" || "), nets: Vec::new() };
+        groups.push((peers, take(&|peer| labels.iter().any(|(_, addresses)| addresses.contains(&peer)))));
+    }
+    let nets = networks(&left, &forbidden);
+    for nets in nets
+        .chunk_by(|one, next| one.addr().is_ipv4() == next.addr().is_ipv4())
+        .flat_map(|nets| nets.chunks(ITEMS_MAX))
+    {
+        groups.push((
+            Peers { nets: nets.to_vec(), ..Peers::default() },
+            take(&|peer| nets.iter().any(|net| net.contains(&peer))),
+        ));
+    }
+    groups
+}
+
+/// What one label would admit.
+#[derive(Default)]
+struct Candidate {
+    objects: usize,
+    seen_objects: usize,
+    addresses: BTreeSet<IpAddr>,
+    has_set: bool,
+    has_scanner: bool,
+}
+
+/// Chooses labels, and removes their addresses from `left`. Each label is a term of a selector, with these addresses.
+fn labels(
+    names: &Names<'_>,
+    left: &mut Vec<IpAddr>,
+    forbidden: &[IpAddr],
+) -> Vec<(String, BTreeSet<IpAddr>)> {
+    let mut candidates = BTreeMap::<(&String, &String), Candidate>::new();
+    for (object, addresses) in names.owners.iter().filter(|(object, _)| object.block().is_none()) {
+        let seen: Vec<IpAddr> = left.iter().copied().filter(|address| addresses.contains(*address)).collect();
+        let has_scanner = forbidden.iter().any(|scanner| addresses.contains(*scanner));
+        for label in
+            object.meta().labels.iter().filter(|(key, _)| ![OBSERVE, OUTGOING].contains(&key.as_str()))
+        {
+            let candidate = candidates.entry(label).or_default();
+            candidate.objects += 1;
+            candidate.seen_objects += usize::from(!seen.is_empty());
+            candidate.addresses.extend(&seen);
+            candidate.has_set |= matches!(object.kind(), Kind::GlobalNetworkSet | Kind::NetworkSet);
+            candidate.has_scanner |= has_scanner;
+        }
+    }
+    candidates
+        .retain(|_, candidate| candidate.seen_objects * 2 > candidate.objects && !candidate.has_scanner);
+    let mut chosen = Vec::new();
+    loop {
+        // A set can have many more addresses than were seen. Of equal labels, that of the user reads better.
+        let merit = |((key, _), candidate): &(&(&String, &String), &Candidate)| {
+            let unseen = candidate.objects - candidate.seen_objects;
+            (!candidate.has_set, candidate.addresses.len(), std::cmp::Reverse(unseen), !key.contains('/'))
+        };
+        let Some(((key, value), best)) = candidates.iter().rev().max_by_key(merit) else { return chosen };
+        let addresses = best.addresses.clone();
+        chosen.push((format!("{key} == '{value}'"), addresses.clone()));
+        left.retain(|address| !addresses.contains(address));
+        candidates.retain(|_, candidate| {
+            candidate.addresses.retain(|address| !addresses.contains(address));
+            !candidate.addresses.is_empty()
+        });
+    }
+}
+
+/// The sorted addresses, and the private networks that have many of them and no scanner.
+fn networks(addresses: &[IpAddr], forbidden: &[IpAddr]) -> Vec<IpNet> {
+    let network =
+        |address: &IpAddr| IpNet::new_assert(*address, if address.is_ipv4() { 24 } else { 64 }).trunc();
+    let mut nets = Vec::new();
+    for group in addresses.chunk_by(|one, next| network(one) == network(next)) {
+        let whole = network(&group[0]);
+        if group.len() >= NETWORK_PEERS_MIN
+            && !is_public(group[0])
+            && !forbidden.iter().any(|scanner| whole.contains(scanner))
+        {
+            nets.push(whole);
+        } else {
+            nets.extend(group.iter().copied().map(IpNet::from));
+        }
+    }
+    nets
+}

@@ -1,0 +1,22 @@
+//! The names of services that mean the same on every host.
+
+/// The names, with their ports.
+const SERVICES: &str = "ssh openssh=22/tcp; http www=80/tcp; https=443/tcp; http3 quic=443/udp; dns domain=53; smtp=25/tcp; \
+    submission=587/tcp; submissions smtps=465/tcp; imap=143/tcp; imaps=993/tcp; pop3=110/tcp; pop3s=995/tcp; ftp=21/tcp; telnet=23/tcp; \
+    dhcp bootps=67/udp; tftp=69/udp; ntp=123/udp; snmp=161/udp; bgp=179/tcp; ldap=389/tcp; ldaps=636/tcp; smb samba=445/tcp; \
+    syslog=514/udp; ipp cups=631/tcp; rsync=873/tcp; openvpn=1194; mqtt=1883/tcp; mqtts=8883/tcp; nfs=2049; grafana=3000/tcp; \
+    mysql mariadb=3306/tcp; rdp=3389/tcp; mdns=5353/udp; postgresql postgres=5432/tcp; amqp=5672/tcp; redis=6379/tcp; \
+    prometheus=9090/tcp; node-exporter prometheus-node-exporter=9100/tcp; elasticsearch=9200/tcp; memcached=11211/tcp; \
+    mongodb=27017/tcp; wireguard=51820/udp; mosh=60000-61000/udp";
+
+/// The usual service at a port such as `22/tcp`.
+pub fn service_at(port: &str) -> Option<&'static str> {
+    let number = port.split('/').next()?;
+    services().find(|(_, ports)| [port, number].contains(ports)).map(|(name, _)| name)
+}
+
+/// Each name with its ports.
+pub fn services() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let entries = SERVICES.split(';').filter_map(|entry| entry.split_once('='));
+    entries.flat_map(|(names, ports)| names.split_whitespace().map(move |name| (name, ports)))
+}
