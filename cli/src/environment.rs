@@ -3,6 +3,7 @@
 //! Environment variables are read only here. No node is contacted before a command calls [`Environment::client`], so
 //! offline commands need neither a configuration nor a node.
 
+use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::Path;
 
@@ -176,6 +177,18 @@ impl Environment {
             self.console.warn(warning);
         }
         self.client_of(&resolved.connection)
+    }
+
+    /// The arguments with which another `ctl` uses the same node.
+    pub(crate) fn connection_arguments(&self) -> Vec<OsString> {
+        let ConnectionFlags { socket, kubeconfig, server, config } = self.flags.clone();
+        let flags = [
+            ("--socket", socket),
+            ("--kubeconfig", kubeconfig),
+            ("--server", server.map(Into::into)),
+            ("--config", config),
+        ];
+        flags.into_iter().filter_map(|(flag, value)| Some([flag.into(), value?.into()])).flatten().collect()
     }
 
     /// The client for this connection.

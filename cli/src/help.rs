@@ -4,8 +4,9 @@
 const COMMANDS: &str = "\nCommands:\n";
 
 /// Each heading with its commands.
-const GROUPS: [(&str, &str); 6] = [
+const GROUPS: [(&str, &str); 7] = [
     ("Protect hosts", "protect allow deny block status unblock unprotect"),
+    ("See the traffic", "drops flows suggest unused dashboard"),
     (
         "Write policy in YAML",
         "apply get describe diff edit label delete create replace patch validate explain",

@@ -8,13 +8,14 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use crate::args::Calicoctl;
 
 /// The commands of ufw that have another name here.
-const UFW: [(&str, &str); 6] = [
+const UFW: [(&str, &str); 7] = [
     ("enable", "protect"),
     ("disable", "unprotect"),
     ("reset", "unprotect"),
     ("reject", "deny PORT --reject"),
     ("limit", "allow PORT --limit 6/30s"),
     ("show", "status"),
+    ("logging", "drops"),
 ];
 
 /// What to print when clap returns no arguments.

@@ -12,3 +12,4 @@ mod node;
 mod policy;
 mod safety;
 mod source;
+mod traffic;

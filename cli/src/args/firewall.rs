@@ -72,6 +72,9 @@ pub(crate) struct Protect {
     /// With `closed`, outgoing connections except DNS need `allow --out`
     #[arg(long, value_name = "open|closed", value_parser = ["open", "closed"], hide_possible_values = true)]
     pub(crate) outgoing: Option<String>,
+    /// Close nothing yet, but record what would be denied, for `drops` and `suggest`
+    #[arg(long)]
+    pub(crate) observe: bool,
     /// Do not ask
     #[arg(short = 'y', long)]
     pub(crate) yes: bool,

@@ -8,6 +8,7 @@ mod datastore;
 pub(crate) mod firewall;
 mod history;
 mod read;
+pub(crate) mod traffic;
 pub(crate) mod trial;
 mod write;
 
@@ -123,6 +124,16 @@ pub(crate) enum Command {
     Unblock(firewall::Unblock),
     /// Show whether a host is protected, which ports are open, and what is blocked
     Status(firewall::Status),
+    /// Show what hosts have denied, and by which rule
+    Drops(traffic::Drops),
+    /// Show the allowed and the denied connections, each with its rule
+    Flows(traffic::Flows),
+    /// Write the policy that allows what hosts have seen
+    Suggest(traffic::Suggest),
+    /// List the rules that have not matched for a long time
+    Unused(traffic::Unused),
+    /// Serve a web page with the hosts, their traffic, the policy and its changes
+    Dashboard(traffic::Dashboard),
     /// Create resources from a file, directory or stdin; fails for those that exist
     #[command(after_help = "Examples:\n  \
         # Create the host endpoint in hep.yaml\n  appliance ctl create -f hep.yaml\n\n  \
@@ -439,6 +450,7 @@ impl Command {
             Command::Patch(_) | Command::Label(_) | Command::Edit(_) | Command::Diff(_) => true,
             Command::Protect(_) | Command::Unprotect(_) | Command::Allow(_) | Command::Deny(_) => true,
             Command::Block(_) | Command::Unblock(_) => true,
+            Command::Suggest(args) => args.enforce,
             Command::Rollback(_) | Command::Sever(_) | Command::Leave(_) => true,
             Command::Trial(verb) => !matches!(verb, trial::Trial::Status(_)),
             Command::Datastore(Datastore::Migrate(verb)) => !matches!(verb, Migrate::Export),

@@ -182,7 +182,7 @@ fn in_new_tier(manifest: &Manifest, all: &[Manifest], error: &ClientError) -> Op
 }
 
 /// The difference of two texts as `diff -u` prints it, or `None` if they are equal.
-fn unified_diff(before_name: &str, after_name: &str, before: &str, after: &str) -> Option<String> {
+pub(super) fn unified_diff(before_name: &str, after_name: &str, before: &str, after: &str) -> Option<String> {
     if before == after {
         return None;
     }

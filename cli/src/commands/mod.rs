@@ -10,6 +10,7 @@ mod blame;
 mod cluster;
 mod completion;
 mod convert;
+mod dashboard;
 mod datastore;
 mod delete;
 mod describe;
@@ -68,6 +69,11 @@ async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus,
         Command::Block(args) => firewall::block::block(&args, env).await,
         Command::Unblock(args) => firewall::block::unblock(&args, env).await,
         Command::Status(args) => firewall::status::run(&args, env).await,
+        Command::Drops(args) => firewall::flows::drops(&args.filter, env).await,
+        Command::Flows(args) => firewall::flows::flows(&args.filter, env).await,
+        Command::Suggest(args) => firewall::suggest::run(&args, env).await,
+        Command::Unused(args) => firewall::unused::run(&args, env).await,
+        Command::Dashboard(args) => dashboard::run(&args, env).await,
         Command::Create(args) => {
             batch::run(Verb::Create, &args.input, &args.write, &args.trial, args.skip_exists, env).await
         }

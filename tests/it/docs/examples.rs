@@ -31,7 +31,9 @@ const BEHIND: [(&str, &str, Ipv4Addr); 4] = [
 ];
 
 /// Commands that only read. They are repeated, because a node reports a change a moment after it.
-const READS: [&str; 7] = [
+const READS: [&str; 9] = [
+    "appliance ctl drops",
+    "appliance ctl flows",
     "appliance ctl get",
     "appliance ctl describe",
     "appliance ctl endpoint show",

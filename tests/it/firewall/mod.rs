@@ -11,13 +11,13 @@ use appliance_tests::node::Node;
 use appliance_tests::testbed::Testbed;
 
 /// Runs a command whose arguments have no blanks.
-fn ctl(node: &Node, line: &str) -> CommandOutput {
+pub(crate) fn ctl(node: &Node, line: &str) -> CommandOutput {
     node.ctl(&line.split(' ').collect::<Vec<_>>())
 }
 
 /// Runs a command that must succeed, and waits until the node enforces it.
 #[track_caller]
-fn change(node: &Node, line: &str) -> String {
+pub(crate) fn change(node: &Node, line: &str) -> String {
     let output = ctl(node, line).success();
     node.wait_enforced();
     output
@@ -33,7 +33,7 @@ fn objects(node: &Node) -> String {
 }
 
 /// h1 is protected, with SSH on port 22.
-fn protected() -> Testbed {
+pub(crate) fn protected() -> Testbed {
     let testbed = Testbed::new();
     change(&testbed.node, "protect --yes --ssh-port 22");
     testbed
@@ -41,7 +41,7 @@ fn protected() -> Testbed {
 
 /// Compares without regard to the width of columns.
 #[track_caller]
-fn assert_has(text: &str, expected: &[&str]) {
+pub(crate) fn assert_has(text: &str, expected: &[&str]) {
     let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
     for expected in expected {
         assert!(words.contains(expected), "no {expected:?} in:\n{text}");

@@ -9,6 +9,7 @@
 //! [`status`] only reads, and [`rule_table`] prints its rules. [`ports`], [`peers`] and [`list_file`] parse what the user has typed or downloaded.
 
 pub(super) mod block;
+pub(super) mod flows;
 mod list;
 pub(crate) mod list_file;
 mod peers;
@@ -21,3 +22,5 @@ mod rule_table;
 mod rule_warnings;
 pub(super) mod status;
 mod stored;
+pub(super) mod suggest;
+pub(super) mod unused;

@@ -74,9 +74,9 @@ impl Plan {
         flags: &ChangeFlags,
         trial: &TrialFlags,
     ) -> Result<ExitStatus, CommandError> {
-        if let Some(duration) = trial.confirm.filter(|_| !self.is_empty()) {
+        if trial.confirm.is_some() && !self.is_empty() {
             self.print(env, flags, " (on trial)");
-            return start::run(env, trial, duration, &self.changes).await;
+            return self.try_out(env, trial).await;
         }
         if self.can_close_ssh {
             let without_sets =
@@ -96,6 +96,15 @@ impl Plan {
         let waiting = WriteFlags { wait: flags.wait, timeout: flags.timeout, ..WriteFlags::default() };
         wait::until_enforced(client, &waiting, revision, &[]).await?;
         Ok(ExitStatus::Success)
+    }
+
+    /// Starts a trial with the changes.
+    pub(super) async fn try_out(
+        self,
+        env: &mut Environment,
+        trial: &TrialFlags,
+    ) -> Result<ExitStatus, CommandError> {
+        start::run(env, trial, trial.confirm.unwrap_or_default(), &self.changes).await
     }
 
     /// The changes for each transaction.
@@ -127,7 +136,7 @@ impl Plan {
 }
 
 /// The object as a user would write it.
-fn manifest(object: &AnyResource) -> Value {
+pub(super) fn manifest(object: &AnyResource) -> Value {
     let mut manifest = object::without_server_fields(object.to_value());
     object::take_version(&mut manifest);
     manifest

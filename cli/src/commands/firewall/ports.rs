@@ -2,19 +2,12 @@
 
 use std::fmt;
 
+use appliance_resources::services::services;
 use appliance_resources::{Action, Port, Protocol, ProtocolName, Rule, parse_net};
 
 use crate::suggestion::closest;
 
-/// Names that mean the same on every host, with their ports. Others are looked up in [`SYSTEM_SERVICES`].
-const SERVICES: &str = "ssh openssh=22/tcp; http www=80/tcp; https=443/tcp; http3 quic=443/udp; dns domain=53; smtp=25/tcp; \
-    submission=587/tcp; submissions smtps=465/tcp; imap=143/tcp; imaps=993/tcp; pop3=110/tcp; pop3s=995/tcp; ftp=21/tcp; telnet=23/tcp; \
-    dhcp bootps=67/udp; tftp=69/udp; ntp=123/udp; snmp=161/udp; bgp=179/tcp; ldap=389/tcp; ldaps=636/tcp; smb samba=445/tcp; \
-    syslog=514/udp; ipp cups=631/tcp; rsync=873/tcp; openvpn=1194; mqtt=1883/tcp; mqtts=8883/tcp; nfs=2049; grafana=3000/tcp; \
-    mysql mariadb=3306/tcp; rdp=3389/tcp; mdns=5353/udp; postgresql postgres=5432/tcp; amqp=5672/tcp; redis=6379/tcp; \
-    prometheus=9090/tcp; node-exporter prometheus-node-exporter=9100/tcp; elasticsearch=9200/tcp; memcached=11211/tcp; \
-    mongodb=27017/tcp; wireguard=51820/udp; mosh=60000-61000/udp";
-
+/// Has the names that `services` does not know.
 const SYSTEM_SERVICES: &str = "/etc/services";
 
 /// Protocols that have no ports, with their numbers.
@@ -102,17 +95,6 @@ impl fmt::Display for Ports {
             }
         }
     }
-}
-
-/// The usual service at a port such as `22/tcp`.
-pub(super) fn service_at(port: &str) -> Option<&'static str> {
-    let number = port.split('/').next()?;
-    services().find(|(_, ports)| [port, number].contains(ports)).map(|(name, _)| name)
-}
-
-fn services() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let entries = SERVICES.split(';').filter_map(|entry| entry.split_once('='));
-    entries.flat_map(|(names, ports)| names.split_whitespace().map(move |name| (name, ports)))
 }
 
 fn one(text: &str) -> Result<Ports, String> {

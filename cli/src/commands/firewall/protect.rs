@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use appliance_analysis::exposure::HostExposure;
 use appliance_resources::packet::TCP;
-use appliance_resources::protection::{self, OUTGOING, Ssh};
+use appliance_resources::protection::{self, OBSERVE, OUTGOING, Ssh};
 use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::{
     Action, AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, ObjectMeta, PolicyType,
@@ -87,7 +87,12 @@ pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<Exi
         .map(|policy| format!("{}: the selector matches no endpoint at present", policy.key()));
     env.console.warnings().ignore(unused.into_iter());
     let is_in_session = client.is_local() && client.session().is_some();
-    if is_in_session && !args.now && args.change.dry_run.is_none() && args.change.trial.confirm.is_none() {
+    if is_in_session
+        && !args.now
+        && !args.observe
+        && args.change.dry_run.is_none()
+        && args.change.trial.confirm.is_none()
+    {
         let trial = TrialFlags { confirm: Some(TRIAL), detach: !env.interactive, ..TrialFlags::default() };
         return plan.run(env, &client, &args.change, &trial).await;
     }
@@ -191,12 +196,21 @@ impl Stored {
                 .extend(outgoing.map(|closed| (OUTGOING.to_owned(), closed.to_owned()))),
         }
         labels.extend(args.labels.iter().cloned());
+        endpoint.metadata.labels.remove(OBSERVE);
+        if args.observe {
+            endpoint.metadata.labels.insert(OBSERVE.to_owned(), "true".to_owned());
+            if old.is_some_and(|old| !old.is_observed()) {
+                env.console.warn(&format!("{host} is protected now, and --observe opens all its ports"));
+            }
+        }
 
         let own = self.configuration(host);
         let configuration = protection::configuration(host, &labels, &self.configurations, ssh);
         let is_changed = plan.put(configuration.into(), own.cloned().map(AnyResource::from).as_ref())
             | plan.put(endpoint.into(), old.cloned().map(AnyResource::from).as_ref());
-        plan.say(format!("{}: {host}", if is_changed { "Protected" } else { "Already protected" }));
+        let state =
+            if args.observe { ["Observed", "Already observed"] } else { ["Protected", "Already protected"] };
+        plan.say(format!("{}: {host}", state[usize::from(!is_changed)]));
         Ok(())
     }
 

@@ -64,11 +64,20 @@ fn rule_row(
     RuleExposure { policy, rule, is_hidden, .. }: &RuleExposure,
     direction: PolicyType,
 ) -> Vec<String> {
+    let kind = if policy.kind == Kind::Profile.name() { "profile " } else { "" };
+    let note = if *is_hidden { " (no effect: an earlier rule decides)" } else { "" };
+    cells(rule, direction).into_iter().chain([format!("{kind}{}{note}", policy.name)]).collect()
+}
+
+/// The port, the action and the other end.
+pub(super) fn cells(rule: &Rule, direction: PolicyType) -> [String; 3] {
     let options = rule.options();
     let mut action = match rule.action {
         Action::Allow => "allow",
         _ if options.rejects => "reject",
-        _ => "deny",
+        Action::Deny => "deny",
+        Action::Pass => "pass",
+        Action::Log => "log",
     }
     .to_owned();
     let is_outgoing = direction == PolicyType::Egress;
@@ -84,9 +93,7 @@ fn rule_row(
         (!rule.source.ports.is_empty() || !rule.source.not_ports.is_empty()).then_some(", some ports"),
     );
     let to = peers(own).map(|to| format!(" at {to}")).unwrap_or_default();
-    let kind = if policy.kind == Kind::Profile.name() { "profile " } else { "" };
-    let note = if *is_hidden { " (no effect: an earlier rule decides)" } else { "" };
-    vec![ports(rule) + &to, action, from, format!("{kind}{}{note}", policy.name)]
+    [ports(rule) + &to, action, from]
 }
 
 fn ports(rule: &Rule) -> String {

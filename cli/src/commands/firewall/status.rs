@@ -2,24 +2,22 @@
 
 use appliance_analysis::exposure::{Block, EndpointExposure, ExposureStatus, HostExposure, Service};
 use appliance_resources::expiry::Time;
-use appliance_resources::protection::{HOST, OUTGOING, PROTECTED};
+use appliance_resources::protection::{HOST, OBSERVE, OUTGOING, PROTECTED};
+use appliance_resources::services::service_at;
 use appliance_resources::yaml;
 use appliance_sockets::listeners;
 use serde_json::{Value, json};
 
-use super::{ports, rule_table};
+use super::{rule_table, stored};
 use crate::args::cluster::OutputFormat;
 use crate::args::firewall::Status;
 use crate::client::Client;
 use crate::duration::humanize;
 use crate::environment::Environment;
-use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::table::Table;
 use crate::output::{self, first_names, printable};
 use crate::response::decode;
-
-const PATH: &str = "/apis/appliance/v1/exposures";
 
 /// What fits on one screen: rules, services in one line, and blocks.
 const RULES_MAX: usize = 15;
@@ -50,13 +48,7 @@ pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStat
 
 /// Creates an Exposure with this `spec`.
 pub(super) async fn ask(client: &Client, spec: Value) -> Result<ExposureStatus, CommandError> {
-    let answer = match client.create(PATH, &json!({"spec": spec})).await {
-        Err(ClientError::Api(error)) if error.code == 404 => {
-            return Err("the node is too old for this command; upgrade it".into());
-        }
-        answer => answer?,
-    };
-    let mut status: ExposureStatus = decode(&answer["status"])?;
+    let mut status: ExposureStatus = decode(&stored::query(client, "exposures", spec).await?)?;
     // This process may look into more processes than the node.
     let own = status.hosts.iter_mut().find(|host| client.is_local() && client.node() == Some(&host.name));
     let mut unnamed: Vec<&mut Service> =
@@ -110,6 +102,9 @@ fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
         (false, labels) => format!("{name} is {}. Labels: {labels}", state(host)),
     }];
     head.extend(problems(host).iter().map(|problem| format!("Problem: {problem}")));
+    head.extend(is_observed(host).then(|| {
+        "All ports are open. These rules apply after: appliance ctl protect".to_owned() + " " + name
+    }));
     let mut tables = String::new();
     for endpoint in &exposure.endpoints {
         if !endpoint.labels.contains_key(PROTECTED) || exposure.endpoints.len() > 1 {
@@ -145,7 +140,7 @@ fn all_hosts(hosts: &[HostExposure], services_max: usize) -> String {
             .filter(|service| service.is_open && !host.exposure.cluster_ports.contains(&service.port));
         let open =
             first_names(open.map(|service| rule_table::port(service.protocol, service.port)), services_max);
-        let rows = if problems.is_empty() && !host.exposure.endpoints.is_empty() {
+        let rows = if problems.is_empty() && !host.exposure.endpoints.is_empty() && !is_observed(host) {
             &mut others
         } else {
             &mut troubled
@@ -193,10 +188,18 @@ fn cluster(status: &ExposureStatus, now: Time, blocks_max: usize) -> String {
 fn state(host: &HostExposure) -> &'static str {
     match host {
         _ if host.exposure.endpoints.is_empty() => "NOT protected",
+        _ if is_observed(host) => "NOT protected, only observed",
         HostExposure { answered: false, .. } => "not answering",
         _ if !problems(host).is_empty() => "NOT fully protected",
         _ => "protected",
     }
+}
+
+fn is_observed(host: &HostExposure) -> bool {
+    host.exposure
+        .endpoints
+        .iter()
+        .any(|endpoint| endpoint.labels.get(OBSERVE).is_some_and(|value| value == "true"))
 }
 
 fn problems(host: &HostExposure) -> Vec<String> {
@@ -222,7 +225,7 @@ fn problems(host: &HostExposure) -> Vec<String> {
 fn labels(host: &HostExposure) -> String {
     let labels = host.exposure.endpoints.iter().flat_map(|endpoint| &endpoint.labels);
     let mut labels: Vec<String> = labels
-        .filter(|(key, _)| ![PROTECTED, HOST].contains(&key.as_str()))
+        .filter(|(key, _)| ![PROTECTED, HOST, OBSERVE].contains(&key.as_str()))
         .map(|(key, value)| format!("{key}={value}"))
         .collect();
     labels.sort_unstable();
@@ -233,7 +236,7 @@ fn labels(host: &HostExposure) -> String {
 fn services(host: &HostExposure, is_open: bool, limit: usize) -> String {
     let describe = |service: &Service| {
         let port = rule_table::port(service.protocol, service.port);
-        match (service.published_as, service.process.as_str(), ports::service_at(&port)) {
+        match (service.published_as, service.process.as_str(), service_at(&port)) {
             (Some(_), ..) => format!("{port} (published)"),
             _ if service.redirected_to.is_some() => format!("{port} (redirected)"),
             _ if host.exposure.cluster_ports.contains(&service.port) => format!("{port} (cluster)"),

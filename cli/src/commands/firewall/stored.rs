@@ -1,10 +1,11 @@
 //! Reads the stored objects that the commands build on.
 
 use appliance_resources::{AnyResource, Kind, ResourceKey, Unknown};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::api_path::{collection_path, object_path, with_query};
 use crate::client::Client;
+use crate::error::ClientError;
 use crate::exit::CommandError;
 
 /// `None` if the object does not exist.
@@ -25,6 +26,16 @@ pub(super) async fn list(
         client.get(&with_query(&collection_path(kind, None), &[("labelSelector", labels)])).await?;
     let items = list.get_mut("items").and_then(Value::as_array_mut).map(std::mem::take).unwrap_or_default();
     items.into_iter().map(|item| decode(kind, item)).collect()
+}
+
+/// Creates an object of a kind that is not stored, and returns its status.
+pub(super) async fn query(client: &Client, plural: &str, spec: Value) -> Result<Value, CommandError> {
+    match client.create(&format!("/apis/appliance/v1/{plural}"), &json!({"spec": spec})).await {
+        Err(ClientError::Api(error)) if error.code == 404 => {
+            Err("the node is too old for this command; upgrade it".into())
+        }
+        answer => Ok(answer?.get_mut("status").map(Value::take).unwrap_or_default()),
+    }
 }
 
 /// The name of the local node, after any request. With a kubeconfig, the user does not choose which node answers.

@@ -44,6 +44,7 @@ pub(super) const SECTIONS: &[(&str, &[Limit])] = &[
     ("Objects", OBJECTS),
     ("Network sets", SETS),
     ("Protected hosts, limits and lists", PROTECTION),
+    ("Traffic", TRAFFIC),
     ("Requests and files", REQUESTS),
     ("Tests, trials and traces", CALCULATIONS),
     ("History", HISTORY),
@@ -76,6 +77,13 @@ const OBJECTS: &[Limit] = &[
 const SETS: &[Limit] = &[
     limit("networks in all sets together", "appliance/registry/src/policy_cache/set_budget.rs NETWORKS_MAX", Count, "join neighbouring networks, or delete a set"),
     limit("cost of all selectors that match sets, counted in networks", "appliance/registry/src/policy_cache/set_budget.rs SELECTOR_COST_MAX", Count, "use fewer rules or narrower selectors, or join sets"),
+];
+
+#[rustfmt::skip]
+const TRAFFIC: &[Limit] = &[
+    limit("age of a flow in `drops` and `flows`", "appliance/agent/src/traffic/recent.rs SECONDS_KEPT", Seconds, "it is forgotten"),
+    limit("flows in one answer", "appliance/server/src/queries/traffic.rs FLOWS_MAX", Count, "use a filter"),
+    limit("policies with a metric of their own", "appliance/agent/src/traffic/recorder.rs POLICIES_MAX", Count, "the others count as `other`"),
 ];
 
 #[rustfmt::skip]

@@ -1,0 +1,154 @@
+//! The arguments and help texts of the commands that show traffic: `drops`, `flows`, `suggest`, `unused` and `dashboard`.
+
+use std::time::Duration;
+
+use appliance_resources::parse_net;
+use clap::{Args, ValueEnum};
+use ipnet::IpNet;
+
+use super::cluster::OutputFlag;
+use super::trial::TrialFlags;
+use crate::duration;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    appliance ctl drops\n  \
+    appliance ctl drops db1 --port 5432 --since 1h\n  \
+    appliance ctl drops --address 10.0.0.7 -w\n\n\
+    Each host keeps its last hour. The rows are samples of the denied packets; the totals are exact.")]
+pub(crate) struct Drops {
+    #[command(flatten)]
+    pub(crate) filter: FlowFlags,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    appliance ctl flows db1\n  \
+    appliance ctl flows --verdict allow --policy allow-5432 -o json\n\n\
+    Each host keeps its last hour. A flow has all connections of one client to one port.")]
+pub(crate) struct Flows {
+    #[command(flatten)]
+    pub(crate) filter: FlowFlags,
+}
+
+/// What `drops` and `flows` share.
+#[derive(Debug, Args)]
+pub(crate) struct FlowFlags {
+    /// The hosts that have seen the traffic [default: all]
+    #[arg(value_name = "HOST", value_delimiter = ',')]
+    pub(crate) hosts: Vec<String>,
+    /// The same as HOST
+    #[arg(long, value_name = "HOST", value_delimiter = ',', hide = true)]
+    pub(crate) host: Vec<String>,
+    /// Accepted as for `status`
+    #[arg(long, hide = true, conflicts_with_all = ["hosts", "host"])]
+    pub(crate) all: bool,
+    /// How far back to look, at most 1h
+    #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = last_hour)]
+    pub(crate) since: Duration,
+    /// Only flows from or to this address or network
+    #[arg(long, value_name = "ADDRESS", value_parser = address)]
+    pub(crate) address: Option<IpNet>,
+    /// Only flows to this port: 5432, or a service such as https
+    #[arg(long, value_name = "PORT", value_parser = port)]
+    pub(crate) port: Option<u16>,
+    /// Only flows with this verdict: allow, deny or would-deny
+    #[arg(
+        long,
+        value_name = "VERDICT",
+        value_delimiter = ',',
+        hide_possible_values = true,
+        ignore_case = true
+    )]
+    pub(crate) verdict: Vec<Verdict>,
+    /// Only flows whose tier, policy or rule has this text
+    #[arg(long, value_name = "NAME")]
+    pub(crate) policy: Option<String>,
+    /// List the scans too, instead of one line for all
+    #[arg(long)]
+    pub(crate) scans: bool,
+    /// The number of rows, at most 2000
+    #[arg(long, value_name = "COUNT", default_value = "30", value_parser = clap::value_parser!(u16).range(1..=2_000))]
+    pub(crate) limit: u16,
+    /// Go on, and print each flow again when it has new packets
+    #[arg(short = 'w', long)]
+    pub(crate) watch: bool,
+    #[command(flatten)]
+    pub(crate) format: OutputFlag,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum Verdict {
+    Allow,
+    Deny,
+    WouldDeny,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    appliance ctl protect db1 db2 --label role=db --observe\n\n  \
+    # A week later\n  appliance ctl suggest --to role=db --since 7d\n  \
+    appliance ctl suggest --to role=db --since 7d --enforce\n\n\
+    Scans and attempts without an answer get no rule. Read the policy: it also allows what should not have happened.")]
+pub(crate) struct Suggest {
+    /// The servers: hosts, labels (role=db), or `all` [default: this host]
+    #[arg(long, value_name = "WHO")]
+    pub(crate) to: Vec<String>,
+    /// Only the flows that were seen within this time, at most 35d
+    #[arg(long, value_name = "DURATION", default_value = "35d", value_parser = duration::parse)]
+    pub(crate) since: Duration,
+    /// Also rules for outgoing connections, although they are open
+    #[arg(long)]
+    pub(crate) out: bool,
+    /// Apply the policy and end the observation of these hosts, on trial [default: for 5m]
+    #[arg(long)]
+    pub(crate) enforce: bool,
+    #[command(flatten)]
+    pub(crate) trial: TrialFlags,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  appliance ctl unused\n  appliance ctl unused --since 7d\n\n\
+    A rule is listed if no host has seen a match for this time. The time begins again when the rule changes.")]
+pub(crate) struct Unused {
+    /// The time without a match
+    #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = duration::parse)]
+    pub(crate) since: Duration,
+    #[command(flatten)]
+    pub(crate) format: OutputFlag,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  appliance ctl dashboard\n\n  \
+    # On a host without a browser; then open the printed address at home\n  \
+    ssh -t -L 8800:127.0.0.1:8800 root@host appliance ctl dashboard --port 8800\n\n\
+    The page has your rights. Its address contains a secret, which is valid until this command ends.")]
+pub(crate) struct Dashboard {
+    /// The port on 127.0.0.1 [default: a free one]
+    #[arg(long, value_name = "PORT")]
+    pub(crate) port: Option<u16>,
+    /// Do not start a browser
+    #[arg(long)]
+    pub(crate) no_open: bool,
+}
+
+fn last_hour(text: &str) -> Result<Duration, String> {
+    let since = duration::parse(text)?;
+    let is_kept = (Duration::from_secs(1)..=Duration::from_secs(3_600)).contains(&since);
+    is_kept
+        .then_some(since)
+        .ok_or_else(|| "must be from 1s to 1h; `suggest` knows the allowed flows of the last days".to_owned())
+}
+
+fn address(text: &str) -> Result<IpNet, String> {
+    parse_net(text).map(|net| net.trunc()).ok_or_else(|| {
+        "must be an address or a network; for a host, write its name without --address".to_owned()
+    })
+}
+
+fn port(text: &str) -> Result<u16, String> {
+    let name = text.to_lowercase();
+    let known = appliance_resources::services::services().find(|(known, _)| *known == name);
+    let number = known.map_or(text, |(_, ports)| ports).split('/').next().unwrap_or_default();
+    number.parse().map_err(|_| "must be one port, such as 5432 or https".to_owned())
+}

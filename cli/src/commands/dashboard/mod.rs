@@ -1,0 +1,91 @@
+//! `dashboard`: serves the web page on loopback, with the rights of the caller.
+//!
+//! The files in `page` are the page. `requests` decides which requests are its own, and forwards those for the API. `changes` has
+//! what the API does not: the difference of a change, and the commands behind the buttons.
+
+mod changes;
+mod requests;
+
+use std::convert::Infallible;
+use std::net::Ipv4Addr;
+use std::process::{Command, Stdio};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio::task::{LocalSet, spawn_local};
+
+use self::requests::Server;
+use crate::args::traffic::Dashboard;
+use crate::environment::Environment;
+use crate::exit::{CommandError, ExitStatus};
+
+const CONNECTIONS_MAX: usize = 64;
+
+/// The pause after a connection could not be accepted.
+const RETRY: Duration = Duration::from_millis(100);
+
+pub(crate) async fn run(args: &Dashboard, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let client = env.client()?;
+    // A wrong socket or kubeconfig is easier to understand here than on the page.
+    client.get(appliance_protocol::path::STATUS).await?;
+    let port = args.port.unwrap_or(0);
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
+        .await
+        .and_then(|listener| Ok((listener.local_addr()?, listener)));
+    let (address, listener) = listener
+        .map_err(|error| format!("cannot listen on 127.0.0.1:{port}: {error}; choose another --port"))?;
+    let mut secret = [0; 16];
+    getrandom::fill(&mut secret).map_err(|error| format!("cannot make a secret: {error}"))?;
+    let secret = format!("{:032x}", u128::from_ne_bytes(secret));
+    let url = format!("http://{address}/#secret={secret}");
+    env.console.out(&format!("{url}\n"));
+    env.console.err("Open this address. It works until you press Ctrl-C.\n");
+    if !args.no_open {
+        open_browser(&url);
+    }
+
+    let (server, room) = (
+        Rc::new(Server { client, secret, connection: env.connection_arguments() }),
+        Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+    );
+    let serve = async {
+        while let Ok(permit) = room.clone().acquire_owned().await {
+            let Ok((stream, _)) = listener.accept().await else {
+                tokio::time::sleep(RETRY).await;
+                continue;
+            };
+            let server = server.clone();
+            spawn_local(async move {
+                let (_permit, server) = (permit, &server);
+                let service =
+                    service_fn(|request| async move { Ok::<_, Infallible>(server.respond(request).await) });
+                // An error means that the browser has closed the connection.
+                let _ = http1::Builder::new()
+                    .timer(TokioTimer::new())
+                    .serve_connection(TokioIo::new(stream), service)
+                    .await;
+            });
+        }
+    };
+    LocalSet::new().run_until(serve).await;
+    Ok(ExitStatus::Success)
+}
+
+/// Without a desktop, `xdg-open` would start a text browser in this terminal.
+fn open_browser(url: &str) {
+    if ["DISPLAY", "WAYLAND_DISPLAY"].into_iter().any(|name| std::env::var_os(name).is_some()) {
+        // The address is printed anyway.
+        let _ = Command::new("xdg-open")
+            .arg(url)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn();
+    }
+}

@@ -1,0 +1,111 @@
+// The requests to `appliance ctl dashboard`, which forwards them to a node, and the types of the responses.
+
+/** @typedef {{kind: string, namespace?: string | null, name: string}} Reference */
+/**
+ * @typedef {{name: string, id: string, role: string, leader: boolean, reachable: boolean, restricted: boolean, version?: string,
+ *   enforcement?: string, enforcedRevision?: number, reportedMs?: number, lastContactMs?: number, certificateExpires?: string}} Member
+ */
+/** @typedef {{quorum: boolean, revision?: number, node: string, members: Member[], alarms: string[]}} Cluster */
+/** @typedef {{metadata: {name: string, labels?: Record<string, string>}, spec: {node: string, interfaceName?: string}}} Endpoint */
+/** @typedef {{metadata: {name: string}, spec: {order?: number, defaultAction?: string}}} Tier */
+/** @typedef {{nets?: string[], notNets?: string[], selector?: string, notSelector?: string, namespaceSelector?: string, ports?: (string | number)[], notPorts?: (string | number)[]}} Entity */
+/** @typedef {{action: string, protocol?: string | number, icmp?: {type?: number}, source?: Entity, destination?: Entity, metadata?: {annotations?: Record<string, string>}}} Rule */
+/** @typedef {{verdict: string, tier?: string, policy?: Reference, rule?: number, check?: string}} Decision */
+/**
+ * @typedef {Decision & {host: string, direction: string, source: string, destination: string, protocol: number, port: number,
+ *   count: number, open: number, perMinute: number[], firstSecondsAgo: number, lastSecondsAgo: number, answeredSecondsAgo?: number,
+ *   isScan: boolean, sourceName?: string, destinationName?: string, service?: string, remedy?: string}} Flow
+ */
+/**
+ * @typedef {{flows: Flow[], moreFlows: number, scans: {count: number, addresses: number}, denied: number, sampled: number,
+ *   omitted: number, seconds: number, unknown: Record<string, string>}} Traffic
+ */
+/** @typedef {{direction: string, number: number, rule: Rule, unused: boolean, packets: number | null, lastSecondsAgo: number | null, watchedSeconds: number | null}} RuleUse */
+/**
+ * @typedef {Reference & {tier: string, order: number | null, selector: string, revision: number, author: string | null,
+ *   endpoints: number, hosts: number, silentHosts: string[], rules: RuleUse[]}} Policy
+ */
+/** @typedef {{policies: Policy[], total: number, staged: number, tiers: Tier[]}} RuleUsage */
+/**
+ * @typedef {{metadata: {name: string}, spec: {time: string, author: string, source?: string, reason?: string, action?: string,
+ *   changes?: (Reference & {operation: string})[]}}} Revision
+ */
+
+const KEY = 'secret';
+
+/** A response that is no success. */
+export class Refusal extends Error {
+  /**
+   * @param {number} status
+   * @param {string} message
+   */
+  constructor(status, message) {
+    super(message);
+    this.status = status;
+  }
+}
+
+/** Moves the secret from the address, where it could be seen or bookmarked, into the storage of this tab. */
+export function takeSecret() {
+  const secret = new URLSearchParams(location.hash.slice(1)).get(KEY);
+  if (secret === null) return;
+  sessionStorage.setItem(KEY, secret);
+  history.replaceState(null, '', '#overview');
+}
+
+/**
+ * A GET, or with a body a POST.
+ * @template T
+ * @param {string} path
+ * @param {object} [body]
+ * @returns {Promise<T>}
+ */
+export async function request(path, body) {
+  const headers = { 'appliance-secret': sessionStorage.getItem(KEY) ?? '' };
+  const response = await fetch(path, { method: body ? 'POST' : 'GET', headers, body: body && JSON.stringify(body) });
+  const answer = await response.json();
+  if (!response.ok) throw new Refusal(response.status, answer.message);
+  return answer;
+}
+
+/**
+ * Creates an object of a kind that is not stored.
+ * @template T
+ * @param {string} plural
+ * @param {object} spec
+ * @returns {Promise<T>} Its status.
+ */
+export async function query(plural, spec) {
+  /** @type {{status: T}} */
+  const answer = await request(`/apis/appliance/v1/${plural}`, { spec });
+  return answer.status;
+}
+
+/**
+ * Waits for a part of a view. Its failure must not hide the other parts.
+ * @template T
+ * @param {Promise<T>} response
+ * @returns {Promise<T | Error>}
+ */
+export const orError = response => response.catch(error => (error instanceof Error ? error : new Error(String(error))));
+
+/**
+ * The flows of the last 15 minutes.
+ * @param {string[]} hosts
+ * @param {{verdicts: string[], limit: number, scans?: boolean, address?: string, port?: number}} filter
+ * @returns {Promise<Traffic | Error>}
+ */
+export const traffic = (hosts, filter) => orError(query('traffics', { hosts, filter: { seconds: 900, ...filter } }));
+
+/**
+ * The newest changes of policy.
+ * @param {number} limit
+ * @param {string} [token] From the previous page.
+ * @returns {Promise<{items: Revision[], metadata: {continue?: string}}>}
+ */
+export async function revisions(limit, token = '') {
+  /** @type {{items: Revision[], metadata: {continue?: string}}} */
+  const list = await request(`/apis/appliance/v1/revisions?${new URLSearchParams({ limit: String(limit), continue: token })}`);
+  const isPolicy = (/** @type {Revision} */ { spec }) => spec.changes?.some(({ kind }) => !['Trial', 'NodeReport'].includes(kind));
+  return { ...list, items: list.items.filter(isPolicy) };
+}

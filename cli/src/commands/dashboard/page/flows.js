@@ -1,0 +1,88 @@
+// The parts of a flow that several views show.
+
+/** @import {Flow, Traffic} from './api.js' */
+
+import { code, h, link, row, svg, table } from './dom.js';
+import { ago, decisionText, many, number, some } from './format.js';
+import { state } from './frame.js';
+
+export const DENIED = ['Deny', 'WouldDeny'];
+
+/** @type {Record<number, string>} */
+const PROTOCOLS = { 1: 'ICMP', 6: 'TCP', 17: 'UDP', 58: 'ICMPv6', 132: 'SCTP' };
+
+/** @param {Flow} flow */
+const protocolOf = flow => PROTOCOLS[flow.protocol] ?? String(flow.protocol);
+
+/** @param {Flow} flow */
+export const service = flow => `${protocolOf(flow)} ${protocolOf(flow).startsWith('ICMP') ? 'type ' : ''}${flow.port}`;
+
+/**
+ * Whether a change has stopped a flow that worked.
+ * @param {Flow} flow
+ */
+export const isBroken = flow => flow.verdict === 'Deny' && flow.answeredSecondsAgo !== undefined && flow.check !== 'connection tracking';
+
+/**
+ * The name of a host says all. That of a set does not say which of its addresses is meant.
+ * @param {string} address
+ * @param {string} [name]
+ */
+const end = (address, name) => [code({ title: address }, name ?? address), name && !state.cluster.members.some(member => member.name === name) && h('code.dim', ` ${address}`)];
+
+/** @param {Flow} flow */
+export const ends = flow => [
+  end(flow.source, flow.sourceName),
+  h('span.arrow', h('span', { 'aria-hidden': 'true' }, ' → '), h('span.hide', ' to ')),
+  end(flow.destination, flow.destinationName),
+];
+
+/** @param {Flow} flow */
+export function tag(flow) {
+  if (flow.verdict === 'WouldDeny') return h('span.tag.t-staged', 'would be denied');
+  return isBroken(flow) && h('span.tag.t-trial', `worked until ${ago(Math.max(5, flow.answeredSecondsAgo ?? 0))}`);
+}
+
+/**
+ * The view that explains a flow.
+ * @param {Flow} flow
+ */
+export const tracePath = flow => ['trace', flow.source, flow.destination, protocolOf(flow), flow.port];
+
+/** @param {Flow} flow */
+export const why = flow => link(tracePath(flow), { 'aria-label': `Why: ${flow.source} to ${flow.destination}, ${service(flow)}` }, 'Why');
+
+/**
+ * One bar for each minute. The number beside it says the same for those who cannot see it.
+ * @param {Flow} flow
+ */
+export function spark({ perMinute, verdict }) {
+  const highest = Math.max(1, ...perMinute);
+  const bars = perMinute.map((count, minute) => `M${minute * 4 + 2} 16v-${count ? 4 + Math.round((11 * count) / highest) : 1}`);
+  const chart = svg('svg', { class: 'spark', viewBox: '0 0 60 16', 'aria-hidden': 'true' }, svg('path', { d: bars.join('') }));
+  return h(`td.only-wide.${{ Deny: 't-deny', WouldDeny: 't-staged' }[verdict] ?? 'dim'}`, chart);
+}
+
+/**
+ * The denied flows with their rules, and one row for the scans.
+ * @param {string} caption
+ * @param {Traffic | Error} traffic
+ */
+export function deniedTable(caption, traffic) {
+  if (traffic instanceof Error) return h('p.dim.lead', traffic.message);
+  const { flows, scans } = traffic;
+  if (flows.length === 0 && scans.count === 0) return [h('p.dim.lead', 'Nothing was denied in the last 15 minutes.'), missingHosts(traffic)];
+  const rows = flows.map(flow => {
+    const text = [ends(flow), ' ', h('span.nw', service(flow)), h('.dim', decisionText(flow), ' ', tag(flow))];
+    return row(h('td.num', number(flow.count)), spark(flow), text, why(flow));
+  });
+  const scanText = ['Scans', h('.dim', `From ${many(scans.addresses, 'address', 'addresses')}`)];
+  const scanRow = scans.count > 0 && row(h('td.num', number(scans.count)), h('td.only-wide'), scanText, link(['traffic', 'scans'], 'Show'));
+  return [table('.flows', caption, ['#Samples', 'Last 15 min', 'From → to, and what denies it', ''], [rows, scanRow]), missingHosts(traffic)];
+}
+
+/** @param {Traffic} traffic */
+export function missingHosts({ unknown }) {
+  const names = Object.keys(unknown);
+  return names.length > 0 && h('p.dim.foot', `Without ${some(names)}: ${names.length > 1 ? 'the first' : 'it'} ${unknown[names[0]]}.`);
+}

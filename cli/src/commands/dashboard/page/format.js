@@ -1,0 +1,91 @@
+// Numbers, times and rules as text.
+
+/** @import {Decision, Entity, Revision, Rule} from './api.js' */
+
+/** @param {number} value */
+export const number = value => value.toLocaleString('en');
+
+/**
+ * @param {number} count
+ * @param {string} one
+ * @param {string} [several]
+ */
+export const many = (count, one, several = `${one}s`) => `${number(count)} ${count === 1 ? one : several}`;
+
+/** @param {number} seconds */
+export function duration(seconds) {
+  if (seconds < 60) return `${Math.round(seconds)} s`;
+  if (seconds < 5400) return `${Math.round(seconds / 60)} min`;
+  return seconds < 172800 ? `${Math.round(seconds / 3600)} h` : `${Math.round(seconds / 86400)} d`;
+}
+
+/** @param {number} seconds */
+export const ago = seconds => (seconds < 5 ? 'now' : `${duration(seconds)} ago`);
+
+/**
+ * The time of day, with the date unless it is today.
+ * @param {Date} date
+ */
+export function time(date) {
+  const isToday = date.toDateString() === new Date().toDateString();
+  return isToday ? date.toLocaleTimeString('en-GB') : date.toLocaleString('en-GB', { dateStyle: 'medium', timeStyle: 'short' });
+}
+
+/**
+ * `a, b and 3 more`.
+ * @param {string[]} names
+ */
+export const some = names => names.slice(0, 4).join(', ') + (names.length > 4 ? ` and ${number(names.length - 4)} more` : '');
+
+/**
+ * A selector of `ctl allow` as it was typed.
+ * @param {string} text
+ */
+export const selector = text => text.replaceAll(/appliance\/host == '([^']*)'/g, '$1').replaceAll('has(appliance/protected)', 'protected hosts');
+
+/** @param {Entity} [entity] */
+function peers({ nets = [], notNets = [], selector: text = '', notSelector, namespaceSelector } = {}) {
+  const excluded = [some(notNets), notSelector].filter(Boolean).map(part => `not ${part}`);
+  return [some(nets), selector(text), namespaceSelector && `namespaces ${namespaceSelector}`, ...excluded].filter(Boolean).join(' and ');
+}
+
+/**
+ * `Allow TCP 5432 from role == 'web'`.
+ * @param {Rule} rule
+ */
+export function ruleText({ action, protocol, icmp, source, destination, metadata }) {
+  const options = metadata?.annotations ?? {};
+  const [from, to] = [peers(source), peers(destination)];
+  const parts = [
+    options['appliance/reject'] === 'true' ? 'Reject' : action,
+    protocol,
+    icmp?.type !== undefined && `type ${icmp.type}`,
+    destination?.ports?.join(', '),
+    destination?.notPorts && `except ${destination.notPorts.join(', ')}`,
+    from && `from ${from}`,
+    source?.ports && `from port ${source.ports.join(', ')}`,
+    to && `to ${to}`,
+    options['appliance/limit'] && `at most ${options['appliance/limit']}`,
+    options['appliance/expires'] && `until ${time(new Date(options['appliance/expires']))}`,
+  ];
+  return parts.filter(Boolean).join(' ');
+}
+
+/**
+ * `default › web › rule 1`.
+ * @param {Omit<Decision, 'verdict'>} decision
+ */
+export function decisionText({ tier, policy, rule, check }) {
+  const name = policy && [policy.namespace, policy.name].filter(Boolean).join('/');
+  return [tier, name, rule && `rule ${rule}`, check === 'end' ? 'no policy or profile' : check].filter(Boolean).join(' › ');
+}
+
+/**
+ * The reason of a change, or else its objects.
+ * @param {Revision} revision
+ */
+export function summary({ spec: { reason, changes = [] } }) {
+  const objects = changes.filter(change => change.kind !== 'Trial');
+  if (reason || objects.length === 0) return reason ?? '';
+  return `${objects[0].operation} ${objects[0].name}${objects.length > 1 ? ` and ${objects.length - 1} more` : ''}`;
+}

@@ -1,0 +1,202 @@
+// What all views share: the state of the cluster, the notices with the trial, the bottom line, and the commands behind buttons.
+
+/** @import {Cluster, Endpoint, Member, Revision} from './api.js' */
+/** @import {Content, Icon} from './dom.js' */
+
+import { Refusal, query, request } from './api.js';
+import { button, byId, h, icon, link, update } from './dom.js';
+import { duration, time } from './format.js';
+
+/** @typedef {{name: string, author: string, reason: string, seconds: number, ends: number}} Trial */
+
+/** After this time without a response, the page is marked as old. */
+const SILENCE_MS = 5000;
+const TOAST_MS = 6000;
+/** The seconds of a trial that a screen reader announces. */
+const ANNOUNCED = [60, 10];
+
+export const state = {
+  /** @type {Cluster} */
+  cluster: { quorum: true, node: '', members: [], alarms: [] },
+  /** @type {Map<string, Endpoint[]>} By host. */
+  endpoints: new Map(),
+  /** @type {Trial | undefined} */
+  trial: undefined,
+  user: { name: '', role: '' },
+  /** The time of the last response, and the last error since. */
+  answered: new Date(),
+  error: '',
+  /** Draws the view again. */
+  refresh: () => {},
+};
+
+/** Reads the cluster. What depends on its revision is read only after a change. */
+export async function readState() {
+  try {
+    /** @type {Cluster} */
+    const cluster = await request('/cluster/status');
+    if (!state.user.name) state.user = await readUser();
+    const isChanged = cluster.revision !== state.cluster.revision || state.cluster.members.length === 0;
+    if (isChanged) await Promise.all([readEndpoints(), readTrial()]);
+    Object.assign(state, { cluster, answered: new Date(), error: '' });
+    return isChanged;
+  } catch (error) {
+    state.error = error instanceof Refusal ? error.message : '`appliance ctl dashboard` has ended';
+    return false;
+  }
+}
+
+async function readUser() {
+  /** @type {{status: {userInfo: {username: string, groups: string[]}}}} */
+  const { status } = await request('/apis/authentication.k8s.io/v1/selfsubjectreviews', {});
+  const role = status.userInfo.groups.find(group => group.startsWith('appliance:')) ?? '';
+  return { name: status.userInfo.username, role: role.replace('appliance:', '') };
+}
+
+async function readEndpoints() {
+  /** @type {{items: Endpoint[]}} */
+  const { items } = await request('/apis/projectcalico.org/v3/hostendpoints?resourceVersion=0');
+  state.endpoints = new Map();
+  items.forEach(endpoint => state.endpoints.set(endpoint.spec.node, [...(state.endpoints.get(endpoint.spec.node) ?? []), endpoint]));
+}
+
+async function readTrial() {
+  /** @type {{trial?: {name: string, secondsLeft: number}}} */
+  const { trial } = await query('exposures', {});
+  if (!trial) return void (state.trial = undefined);
+  // The node sends the time that is left, because the clocks differ.
+  const ends = performance.now() + trial.secondsLeft * 1000;
+  if (trial.name === state.trial?.name) return void (state.trial.ends = ends);
+  /** @type {{metadata: {resourceVersion: string}, status: {startedBy: string}}} */
+  const { metadata, status } = await request(`/apis/appliance/v1/trials/${trial.name}?resourceVersion=0`);
+  /** @type {Revision | undefined} */
+  const start = await request(`/apis/appliance/v1/revisions/${metadata.resourceVersion}`).catch(() => undefined);
+  state.trial = { name: trial.name, author: status.startedBy, reason: start?.spec.reason ?? '', seconds: trial.secondsLeft, ends };
+}
+
+/**
+ * Whether a host is protected, as far as that is known.
+ * @param {Member} member
+ * @returns {{icon: Icon, text: string}}
+ */
+export function health({ name, reachable, enforcement, reportedMs, lastContactMs }) {
+  const [endpoints, silence] = [state.endpoints.get(name) ?? [], lastContactMs ?? reportedMs];
+  if (!reachable || !enforcement) return { icon: 'none', text: silence ? `silent for ${duration(silence / 1000)}` : 'not known' };
+  if (enforcement !== 'Enforcing') return { icon: 'deny', text: `not enforcing: ${enforcement}` };
+  if (endpoints.length === 0) return { icon: 'warn', text: 'not protected' };
+  const isObserved = endpoints.some(({ metadata }) => metadata.labels?.['appliance/observe'] === 'true');
+  return isObserved ? { icon: 'staged', text: 'only observed' } : { icon: 'ok', text: 'protected' };
+}
+
+/** The members, those with problems first. */
+export function hosts() {
+  const all = state.cluster.members.map(member => ({ ...member, ...health(member) }));
+  return all.sort((one, other) => Number(one.icon === 'ok') - Number(other.icon === 'ok') || one.name.localeCompare(other.name));
+}
+
+export function voters() {
+  const all = state.cluster.members.filter(member => member.role === 'voter');
+  const answering = all.filter(member => member.reachable).length;
+  return { short: `${answering} of ${all.length}`, long: `${answering} of ${all.length} voters answer, ${Math.floor(all.length / 2) + 1} needed` };
+}
+
+const isOld = () => Date.now() - state.answered.getTime() > SILENCE_MS;
+
+/** Why the buttons are disabled, or nothing. The node decides anyway. */
+export function obstacle() {
+  if (isOld()) return 'The node does not answer.';
+  if (!state.cluster.quorum) return 'This needs a quorum.';
+  return ['admin', 'operator'].includes(state.user.role) ? '' : `Your role, ${state.user.role}, cannot change policy.`;
+}
+
+let toastTimer = 0;
+
+/** @param {string} text */
+function say(text) {
+  byId('toast').textContent = text;
+  clearTimeout(toastTimer);
+  toastTimer = setTimeout(() => (byId('toast').textContent = ''), TOAST_MS);
+}
+
+/**
+ * @param {string} title
+ * @param {string} text
+ * @param {[label: string, run: () => unknown]} [choice]
+ */
+function showDialog(title, text, choice) {
+  const dialog = /** @type {HTMLDialogElement} */ (byId('dialog'));
+  const close = button(choice ? 'Cancel' : 'Close', () => dialog.close());
+  const choose = choice && button(choice[0], () => (dialog.close(), choice[1]()));
+  dialog.replaceChildren(h('h2', { id: 'dialog-title' }, title), h('p', text), h('.acts', close, choose));
+  dialog.showModal();
+}
+
+/**
+ * A button that runs a command of `ctl`.
+ * @param {string} label
+ * @param {string} action
+ * @param {{name: string, namespace?: string | null}} target
+ * @param {string} [question] Asked before.
+ */
+export function actionButton(label, action, target, question) {
+  const run = async () => {
+    /** @type {{done: boolean, text: string}} */
+    const { done, text } = await request(`/actions/${action}`, target).catch(error => ({ done: false, text: error.message }));
+    if (done) say(text.split('\n')[0]);
+    else showDialog('That did not work', text);
+    await readState();
+    state.refresh();
+  };
+  const ask = () => showDialog(`${label.replace('…', '')} ${target.name}?`, question ?? '', [label.replace('…', ''), run]);
+  return button(label, question ? ask : run, obstacle() !== '');
+}
+
+/** @returns {Content} */
+function fault() {
+  const node = state.cluster.members.find(member => member.id === state.cluster.node)?.name ?? 'The node';
+  const note = (/** @type {string} */ text) => h('section.note', { 'aria-label': 'Notice', role: 'alert' }, icon('deny'), h('p', text));
+  if (isOld()) return note(`${node} does not answer. What you see is from ${time(state.answered)}. ${state.error}`);
+  if (!state.cluster.quorum) {
+    return note(`No quorum: ${voters().long}. Each host keeps its policy, and ends a trial by itself. You see the copy of ${node}; changes are refused.`);
+  }
+  return obstacle() && state.user.name ? h('section.note.calm', { 'aria-label': 'Notice' }, icon('none'), h('p', obstacle())) : h('span');
+}
+
+/**
+ * @param {Trial} trial
+ * @param {number} left
+ */
+function trialNotice({ name, author, reason }, left) {
+  const clock = h('span.clock', { role: 'timer' }, `${Math.floor(left / 60)}:${String(left % 60).padStart(2, '0')}`);
+  return h(
+    'section.note.trial',
+    { 'aria-label': 'Change on trial' },
+    icon('trial'),
+    h('p', h('b', `${name} is on trial`), `${reason && `: ${reason}`} (${author}). It reverts by itself in `, clock, '.'),
+    h(
+      '.acts',
+      link(['changes', name], 'Review'),
+      actionButton('Revert now', 'revert', { name }),
+      actionButton('Keep…', 'keep', { name }, 'The change is then stored, and does not end by itself. “Review” shows what it denies.'),
+    ),
+  );
+}
+
+/** Draws the notices and the bottom line. It runs each second, so a page that has stopped does not look healthy. */
+export function drawFrame() {
+  const { cluster, user, trial } = state;
+  const left = trial ? Math.ceil((trial.ends - performance.now()) / 1000) : 0;
+  if (trial && left <= 0) {
+    say(`${trial.name} has ended, and is reverted`);
+    state.trial = undefined;
+  } else if (trial && ANNOUNCED.includes(left)) say(`${trial.name} reverts in ${left} seconds`);
+  update(byId('notices'), [fault(), state.trial && trialNotice(state.trial, left)]);
+  byId('notices').style.setProperty('--left', `${trial ? (100 * left) / trial.seconds : 0}%`);
+  document.body.classList.toggle('old', isOld());
+  byId('node').textContent = cluster.members.find(member => member.id === cluster.node)?.name ?? '';
+  byId('who').textContent = user.name && `${user.name}, ${user.role}`;
+  const live = [isOld() ? 'last answer' : 'live', time(state.answered)];
+  const parts = [['quorum', `${cluster.quorum ? '' : 'no, '}${voters().short}`], ['revision', `r${cluster.revision ?? 0}`], live];
+  update(byId('live'), parts.map(([name, value]) => h('span', `${name} `, h('b', value))));
+  document.querySelector('.top')?.setAttribute('data-live', live.join(' '));
+}

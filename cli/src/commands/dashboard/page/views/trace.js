@@ -1,0 +1,161 @@
+// Whether a new connection would pass, and for each rule on its way why it does not match.
+
+/** @import {Flow, Reference, Rule} from '../api.js' */
+/** @import {Page} from '../app.js' */
+/** @import {Content, Icon} from '../dom.js' */
+
+import { orError, query, traffic } from '../api.js';
+import { address, code, h, icon, link, select, station } from '../dom.js';
+import { DENIED, ends, service, tracePath } from '../flows.js';
+import { decisionText, ruleText } from '../format.js';
+import { state } from '../frame.js';
+
+/** @typedef {{tier?: string, policy?: Reference, check?: string, rule?: number, action?: string, message?: string, revision?: number, author?: string, reason?: string, content?: Rule}} Step */
+/** @typedef {{node: string, interface: string, direction: string, verdict: string, steps: Step[]}} Half */
+/** @typedef {{verdict?: string, halves: Half[], notes: string[], choices?: {from: string, to: string, interface?: string, verdict: string}[]}} Answer */
+/** @typedef {{from: string, to: string, protocol: string, port: string, policy: string}} Question */
+
+const PROTOCOLS = ['TCP', 'UDP', 'SCTP', 'ICMP', 'ICMPv6'];
+/** The last steps of one endpoint that are drawn. */
+const STEPS_MAX = 100;
+
+/** @returns {Promise<Page>} */
+export async function trace(from = '', to = '', protocol = 'TCP', port = '443', policy = 'now') {
+  const question = { from, to, protocol, port, policy };
+  const server = protocol.startsWith('ICMP') ? `${to}/${protocol.toLowerCase()}:${port}` : `${to.includes(':') ? `[${to}]` : to}:${port}/${protocol.toLowerCase()}`;
+  const onTrial = policy === 'now' && state.trial !== undefined;
+  /** @type {(trial: boolean) => Promise<Answer | Error>} */
+  const ask = trial => orError(query('traces', { from, to: server, trial, rules: true }));
+  const isAsked = from !== '' && to !== '';
+  const [answer, stored, denied] = await Promise.all([isAsked && ask(onTrial), isAsked && onTrial && ask(false), traffic([], { verdicts: DENIED, limit: 8 })]);
+  const flows = denied instanceof Error ? [] : denied.flows;
+  const flow = flows.find(known => address(tracePath(known)) === address(['trace', from, to, protocol, port]));
+  const result = h('', answer ? explain(question, answer, stored, flow) : verdict('none', 'Name a client and a server', h('p.dim', 'Each is a host of the cluster, or any address.')));
+  return {
+    content: h('.pair', form(question, flows), result),
+    command: `trace --rules --from ${from || 'CLIENT'} --to ${to ? server : 'SERVER:PORT'}${onTrial ? ' --trial' : ''}`,
+    announcement: result.querySelector('h2')?.textContent ?? '',
+  };
+}
+
+/**
+ * @param {Question} question
+ * @param {Flow[]} denied
+ */
+function form({ from, to, protocol, port, policy }, denied) {
+  const go = () => {
+    const fields = new FormData(/** @type {HTMLFormElement} */ (document.querySelector('form')));
+    location.hash = address(['trace', ...['from', 'to', 'protocol', 'port', 'policy'].map(name => String(fields.get(name)).trim())]);
+  };
+  const input = (/** @type {string} */ name, /** @type {string} */ value) => h('input.mono', { name, value, list: 'hosts', spellcheck: 'false', autocapitalize: 'off' });
+  /** @type {[string, string][]} */
+  const versions = state.trial ? [['now', 'the trial'], ['stored', 'stored']] : [['now', 'now']];
+  return h(
+    'form.form',
+    { onsubmit: event => (event.preventDefault(), go()) },
+    h('h1', { tabindex: -1 }, 'Trace'),
+    h('p.dim.only-wide', 'Would a new connection pass? It is calculated from the policy; no packet is sent.'),
+    h('.halves', h('label', 'From', input('from', from)), h('label', 'To', input('to', to))),
+    h('datalist', { id: 'hosts' }, state.cluster.members.map(({ name }) => h('option', { value: name }))),
+    h(
+      '.halves.three',
+      h('label', 'Protocol', select('protocol', protocol, PROTOCOLS.map(name => [name, name]), () => {})),
+      h('label', 'Port', h('input.mono', { name: 'port', value: port, inputmode: 'numeric' })),
+      h('label', 'Policy', select('policy', policy, versions, go)),
+    ),
+    h('button', 'Trace'),
+    denied.length > 0 && h('.only-wide', h('h2.lead', 'Denied now'), h('ul', [...new Map(denied.map(flow => [tracePath(flow).join(), flow])).values()].map(flow => h('li.lead', link(tracePath(flow), ends(flow), ` ${service(flow)}`))))),
+  );
+}
+
+/**
+ * @param {Icon} name
+ * @param {Content} title
+ * @param {Content[]} text
+ */
+const verdict = (name, title, ...text) => h('.verdict', icon(name), h('', h('h2.big', [title]), text));
+
+/** @param {Half} half */
+const deciding = half => half.steps.at(-1) ?? {};
+
+/**
+ * @param {Question} question
+ * @param {Answer | Error} answer
+ * @param {Answer | Error | false} stored The answer without the trial.
+ * @param {Flow | undefined} flow
+ * @returns {Content}
+ */
+function explain({ from, to, protocol, port }, answer, stored, flow) {
+  if (answer instanceof Error) return verdict('none', 'There is no answer', h('p', { role: 'alert' }, answer.message));
+  const notes = answer.notes.map(note => h('p.dim.foot', `Note: ${note}`));
+  if (!answer.verdict) {
+    const choices = answer.choices?.map(choice => h('li', code(`${choice.from} → ${choice.to}`), choice.interface && ` at ${choice.interface}`, `: ${choice.verdict}`));
+    return [verdict('none', 'It depends on the way', h('ul', choices)), notes];
+  }
+  const half = answer.halves.find(known => known.verdict === 'Deny') ?? answer.halves.at(-1);
+  const [step, isAllowed] = [half ? deciding(half) : {}, answer.verdict === 'Allow'];
+  const cause = step.check === 'end of tier' ? [': no rule of tier ', code(step.tier), ' matches'] : half ? [' by ', code(decisionText(step))] : ': no policy applies';
+  const before = stored && !(stored instanceof Error) && stored.verdict !== answer.verdict && stored.halves.at(-1);
+  return [
+    verdict(
+      isAllowed ? 'ok' : 'deny',
+      [isAllowed ? 'Allowed' : 'Denied', cause],
+      h('p', flow ? ends(flow) : [code(from), h('span.arrow', ' → '), code(to)], ` ${protocol} ${port}, new connection`),
+      step.policy && step.revision && h('p.dim', `It was last changed in r${step.revision} by ${step.author}${step.reason ? `: ${step.reason}` : '.'}`),
+    ),
+    before && state.trial && h('p.callout', `${isAllowed ? 'Denied' : 'Allowed'} without the trial, by `, code(decisionText(deciding(before))), '. ', link(['changes', state.trial.name], 'See the change')),
+    flow?.verdict === 'WouldDeny' && h('p.callout', 'This is not enforced yet. Then it would be denied by ', code(decisionText(flow)), '.'),
+    flow?.verdict === 'Deny' && isAllowed && h('p.callout', 'Its packets were denied by ', code(decisionText(flow)), '. A limit, or an earlier policy, does not show here.'),
+    flow?.remedy && (!isAllowed || flow.verdict === 'WouldDeny') && h('p.remedy', 'To admit it:', code(flow.remedy)),
+    h('.stack', answer.halves.map(known => hop(known, known === half))),
+    notes,
+  ];
+}
+
+/**
+ * @param {Half} half
+ * @param {boolean} isOpen
+ */
+function hop(half, isOpen) {
+  const [isAllowed, isIngress, omitted] = [half.verdict === 'Allow', half.direction === 'Ingress', Math.max(0, half.steps.length - STEPS_MAX)];
+  const groups = runs(half.steps.slice(omitted), step => step.tier ?? step.check ?? 'profiles');
+  const stations = groups.map((steps, index) => {
+    const [{ tier, check }, isLast] = [steps[0], index === groups.length - 1];
+    const title = tier ? ['Tier ', code(tier)] : check === 'failsafe' ? 'Failsafe ports' : (check ?? 'Other objects');
+    const parts = runs(steps, step => step.policy?.name ?? '').map(policySteps);
+    return station(isLast ? '.stop' : '', isLast ? (isAllowed ? 'ok' : 'deny') : 'pass', h('h3', title), parts);
+  });
+  const summary = [
+    icon(isAllowed ? 'ok' : 'deny'),
+    h('h2', isIngress ? ' Arrives at ' : ' Leaves ', code(half.node)),
+    half.interface !== '*' && [isIngress ? ' on ' : ' by ', code(half.interface)],
+    h('span.dim', `: ${isAllowed ? 'allowed' : 'denied'} by ${decisionText(deciding(half))}`),
+  ];
+  return h('section.sheet.hop', h('details', { open: isOpen }, h('summary', summary), omitted > 0 && h('p.dim', `${omitted} earlier rules do not match.`), h('ol.path', stations)));
+}
+
+/**
+ * @param {Step[]} steps Those of one policy, or a check.
+ */
+function policySteps(steps) {
+  const [{ policy, check, message, action }] = steps;
+  if (!policy) return h(action ? 'p' : 'p.dim', check === 'end of tier' ? ['No rule matches, and this tier ends with ', h('b', 'Deny'), '.'] : (message ?? 'The port is not one of them.'));
+  const rule = (/** @type {Step} */ step) => {
+    const classes = step.action ? (step.action === 'Deny' ? '.hit' : '.hit.ok') : '';
+    return h(`li${classes}`, h('span', step.rule), code(step.content ? ruleText(step.content) : step.action), h('span', step.action && step.rule ? 'matches' : step.message));
+  };
+  return h('', link(['policies', policy.name], code(policy.name)), h('ol.rules', steps.map(rule)));
+}
+
+/**
+ * Divides a list where the key changes.
+ * @template T
+ * @param {T[]} items
+ * @param {(item: T) => string} key
+ */
+function runs(items, key) {
+  /** @type {T[][]} */
+  const all = [];
+  items.forEach((item, index) => (index > 0 && key(items[index - 1]) === key(item) ? all[all.length - 1].push(item) : all.push([item])));
+  return all;
+}

@@ -1,0 +1,226 @@
+//! `drops` and `flows`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use appliance_analysis::traffic::{Decision, Filter, Flow, HostTraffic, Key, Outcome, TrafficStatus};
+use appliance_resources::yaml;
+use serde_json::{Value, json};
+
+use super::stored;
+use crate::args::cluster::OutputFormat;
+use crate::args::traffic::{FlowFlags, Verdict};
+use crate::client::Client;
+use crate::duration::humanize;
+use crate::environment::Environment;
+use crate::exit::{CommandError, ExitStatus};
+use crate::output::table::{self, Table};
+use crate::output::{self, first_names, printable};
+use crate::response::decode;
+
+const HEADINGS: [&str; 9] = ["FROM", "TO", "PORT", "VERDICT", "COUNT", "FIRST", "LAST", "HOST", "RULE"];
+
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The rows that a watch compares.
+const WATCHED_MAX: usize = 2_000;
+
+/// The commands, totals and ports of scans in the output, unless it is wide.
+const LISTED_MAX: usize = 3;
+
+pub(crate) async fn drops(args: &FlowFlags, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    run(args, vec![Outcome::Deny, Outcome::WouldDeny], env).await
+}
+
+pub(crate) async fn flows(args: &FlowFlags, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    run(args, Vec::new(), env).await
+}
+
+async fn run(
+    args: &FlowFlags,
+    usual: Vec<Outcome>,
+    env: &mut Environment,
+) -> Result<ExitStatus, CommandError> {
+    let outcome = |verdict: &Verdict| match verdict {
+        Verdict::Allow => Outcome::Allow,
+        Verdict::Deny => Outcome::Deny,
+        Verdict::WouldDeny => Outcome::WouldDeny,
+    };
+    let filter = Filter {
+        seconds: args.since.as_secs() as u32,
+        verdicts: if args.verdict.is_empty() { usual } else { args.verdict.iter().map(outcome).collect() },
+        address: args.address,
+        port: args.port,
+        policy: args.policy.clone(),
+        scans: args.scans,
+        limit: if args.watch { WATCHED_MAX } else { args.limit.into() },
+    };
+    let hosts: Vec<String> = args.hosts.iter().chain(&args.host).map(|host| host.to_lowercase()).collect();
+    let (client, spec) = (env.client()?, json!({"hosts": hosts, "filter": filter}));
+    if args.watch {
+        return watch(args, env, &client, &spec).await;
+    }
+    let answer = stored::query(&client, "traffics", spec).await?;
+    let status: TrafficStatus = decode(&answer)?;
+    env.console.out(&match args.format.output {
+        OutputFormat::Json => output::json::render(&answer),
+        OutputFormat::Yaml => yaml::write(&answer),
+        _ if status.hosts == 0 => String::new(),
+        format => report(&status.traffic, format == OutputFormat::Wide),
+    });
+    warn_of_unknown(env, &status.unknown);
+    Ok(if status.hosts == 0 { ExitStatus::Failure } else { ExitStatus::Success })
+}
+
+/// Names the hosts whose data is missing, those with the same reason together.
+pub(super) fn warn_of_unknown(env: &mut Environment, unknown: &BTreeMap<String, String>) {
+    let mut by_reason = BTreeMap::<&str, Vec<&str>>::new();
+    unknown.iter().for_each(|(host, reason)| by_reason.entry(reason).or_default().push(host));
+    for (reason, hosts) in by_reason {
+        env.console.warn(&printable(&format!("no data of {}: it {reason}", first_names(hosts, 20))));
+    }
+}
+
+/// Prints the flows whose count has risen. In JSON and YAML, each is a document of its own.
+async fn watch(
+    args: &FlowFlags,
+    env: &mut Environment,
+    client: &Client,
+    spec: &Value,
+) -> Result<ExitStatus, CommandError> {
+    let mut counts: Option<BTreeMap<(String, Key, Decision), (u64, u32)>> = None;
+    let (mut widths, mut unknown) = (Vec::new(), BTreeMap::new());
+    while !env.console.is_closed() {
+        let status: TrafficStatus = decode(&stored::query(client, "traffics", spec.clone()).await?)?;
+        let (known, now) = (counts.take(), counts.insert(BTreeMap::new()));
+        let mut changed = Vec::new();
+        for flow in status.traffic.flows {
+            let (id, state) =
+                ((flow.host.clone(), flow.key, flow.decision.clone()), (flow.count, flow.last_seconds_ago));
+            // The count also falls, when a minute leaves the time of --since.
+            let is_new = |(count, age): &(u64, u32)| flow.count > *count || flow.last_seconds_ago + 1 < *age;
+            let is_changed = known
+                .as_ref()
+                .map_or(changed.len() < args.limit.into(), |known| known.get(&id).is_none_or(is_new));
+            now.insert(id, state);
+            changed.extend(is_changed.then_some(flow));
+        }
+        let rows = || changed.iter().map(|flow| row(flow, true));
+        let text: String = match args.format.output {
+            OutputFormat::Json => changed.iter().map(|flow| format!("{}\n", json!(flow))).collect(),
+            OutputFormat::Yaml => {
+                changed.iter().map(|flow| format!("---\n{}", yaml::write(&json!(flow)))).collect()
+            }
+            _ if known.is_none() => {
+                let table = Table::new(&HEADINGS, rows().collect());
+                widths = table.widths();
+                table.render_without_end(&widths)
+            }
+            _ => {
+                rows().for_each(|row| table::widen(&mut widths, &row));
+                rows().map(|row| table::line(&row, &widths)).collect()
+            }
+        };
+        env.console.out(&text);
+        if unknown != status.unknown {
+            warn_of_unknown(env, &status.unknown);
+            env.console.print_warnings();
+            unknown = status.unknown;
+        }
+        tokio::time::sleep(WATCH_INTERVAL).await;
+    }
+    Ok(ExitStatus::Success)
+}
+
+fn report(traffic: &HostTraffic, is_wide: bool) -> String {
+    let (listed_max, time) = (if is_wide { usize::MAX } else { LISTED_MAX }, age(traffic.seconds.max(1)));
+    let mut text = match traffic.flows.is_empty() {
+        true if traffic.scans.count == 0 => format!("No such flow in the last {time}.\n"),
+        true => String::new(),
+        false => {
+            Table::new(&HEADINGS, traffic.flows.iter().map(|flow| row(flow, is_wide)).collect()).render()
+        }
+    };
+    let mut lines = Vec::new();
+    lines.extend(
+        (traffic.more_flows > 0)
+            .then(|| format!("There are {} more flows; use a filter or --limit.", traffic.more_flows)),
+    );
+    if traffic.scans.count > 0 {
+        let mut ports: Vec<(&String, &u64)> = traffic.scans.ports.iter().collect();
+        ports.sort_unstable_by(|one, other| other.1.cmp(one.1));
+        let ports: Vec<&str> = ports.iter().take(listed_max).map(|(port, _)| port.as_str()).collect();
+        let (count, addresses) = (traffic.scans.count, traffic.scans.addresses);
+        lines.push(format!(
+            "Scans: {count} samples from {addresses} addresses, mostly to {}. --scans lists them.",
+            ports.join(", ")
+        ));
+    }
+    if traffic.denied > 0 {
+        lines.push(format!(
+            "Denied in the last {time}: exactly {} packets. COUNT has the {} that were sampled.",
+            traffic.denied, traffic.sampled
+        ));
+        lines.extend(
+            traffic
+                .totals
+                .iter()
+                .take(listed_max)
+                .map(|total| format!("  {} by {}", total.packets, total.decision)),
+        );
+    }
+    lines.extend((traffic.omitted > 0).then(|| {
+        format!(
+            "{} connections and samples are missing: there were too many for the memory.",
+            traffic.omitted
+        )
+    }));
+    let mut known = BTreeSet::new();
+    let remedies = traffic
+        .flows
+        .iter()
+        .map(|flow| flow.text("remedy"))
+        .filter(|remedy| !remedy.is_empty() && known.insert(*remedy));
+    let remedies: Vec<String> = remedies.take(listed_max).map(|remedy| format!("  {remedy}")).collect();
+    lines.extend((!remedies.is_empty()).then(|| "To admit a flow:".to_owned()));
+    text.extend(lines.iter().chain(&remedies).map(|line| printable(line) + "\n"));
+    text
+}
+
+fn row(flow: &Flow, is_wide: bool) -> Vec<String> {
+    let end = |address: IpAddr, name: &str| match flow.text(name) {
+        "" => address.to_string(),
+        name if name == flow.host && !is_wide => name.to_owned(),
+        name => format!("{name} ({address})"),
+    };
+    let time = |name: &str, seconds: u32| {
+        if is_wide { flow.text(name).to_owned() } else { format!("{} ago", age(seconds)) }
+    };
+    let service = Some(flow.text("service")).filter(|name| !name.is_empty()).map(|name| format!(" ({name})"));
+    let verdict = match flow.decision.verdict {
+        Outcome::Allow if flow.answered + flow.open == 0 => "allow, no answer",
+        Outcome::Allow => "allow",
+        Outcome::Deny => "deny",
+        Outcome::WouldDeny => "would deny",
+    };
+    let open = (flow.open > 0).then(|| format!(" ({} open)", flow.open));
+    let earlier = flow.answered_seconds_ago.filter(|_| flow.decision.verdict == Outcome::Deny);
+    vec![
+        end(flow.key.source, "sourceName"),
+        end(flow.key.destination, "destinationName"),
+        flow.key.service() + &service.unwrap_or_default(),
+        verdict.to_owned(),
+        flow.count.to_string() + &open.unwrap_or_default(),
+        time("first", flow.first_seconds_ago),
+        time("last", flow.last_seconds_ago),
+        flow.host.clone(),
+        printable(&flow.decision.to_string())
+            + &earlier.map(|seconds| format!(" (it worked {} ago)", age(seconds))).unwrap_or_default(),
+    ]
+}
+
+/// `0s`, `90s` or `3d`.
+pub(super) fn age(seconds: u32) -> String {
+    if seconds == 0 { "0s".to_owned() } else { humanize(u64::from(seconds) * 1_000) }
+}

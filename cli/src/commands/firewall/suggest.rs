@@ -1,0 +1,110 @@
+//! `suggest`: prints the policy for the flows that hosts have seen, or tries it.
+
+use std::time::Duration;
+
+use appliance_analysis::traffic::{SuggestedRule, Suggestion};
+use appliance_resources::protection::{OBSERVE, short_hash};
+use appliance_resources::{
+    AnyResource, GlobalNetworkPolicy, Kind, ObjectMeta, PolicySpec, PolicyType, Selector, yaml,
+};
+use serde_json::json;
+
+use super::flows::{age, warn_of_unknown};
+use super::peers::Peers;
+use super::plan::{Plan, slug};
+use super::stored;
+use crate::args::traffic::Suggest;
+use crate::args::trial::TrialFlags;
+use crate::environment::Environment;
+use crate::exit::{CommandError, ExitStatus};
+use crate::output::{first_names, printable};
+use crate::response::decode;
+
+/// The time to check the services.
+const TRIAL: Duration = Duration::from_secs(300);
+
+/// Hosts that a comment names.
+const NAMED_MAX: usize = 10;
+
+pub(crate) async fn run(args: &Suggest, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let (mut to, client) = (Peers::parse("--to", &args.to)?, env.client()?);
+    if args.trial.confirm.is_some() && !args.enforce {
+        return Err("--confirm needs --enforce".into());
+    }
+    let endpoints = stored::list(&client, Kind::HostEndpoint, None).await?;
+    if args.to.is_empty() {
+        to = Peers::host(stored::this_host(&client, "name the hosts with --to")?);
+    }
+    let resolved = to.resolve(&client, None).await?;
+    if resolved.selectors.is_empty() || !resolved.nets.is_empty() || !resolved.lists.is_empty() {
+        return Err("--to takes hosts, labels such as role=db, or `all`".into());
+    }
+    let selector = resolved.selectors.join(" || ");
+    let spec = json!({"selector": selector, "seconds": u32::try_from(args.since.as_secs()).unwrap_or(u32::MAX), "outgoing": args.out});
+    let suggestion: Suggestion = decode(&stored::query(&client, "suggestions", spec).await?)?;
+    warn_of_unknown(env, &suggestion.unknown);
+    if suggestion.hosts.is_empty() || (args.enforce && !suggestion.unknown.is_empty()) {
+        return Err("there is no policy without the data of these hosts".into());
+    }
+    let policy = policy(&to.arguments("").replace(' ', ""), &selector, &suggestion);
+    env.console.out(&with_comments(&policy, &suggestion));
+    if !args.enforce {
+        return Ok(ExitStatus::Success);
+    }
+
+    let (mut plan, selector) =
+        (Plan::default(), selector.parse::<Selector>().map_err(|error| error.to_string())?);
+    let (policy, earlier) = (AnyResource::from(policy.clone()), AnyResource::from(policy).key());
+    plan.put(policy, stored::find(&client, &earlier).await?.as_ref());
+    for endpoint in endpoints.iter().filter(|endpoint| selector.matches(&endpoint.meta().labels)) {
+        let mut enforced = endpoint.clone();
+        enforced.meta_mut().labels.remove(OBSERVE);
+        plan.put(enforced, Some(endpoint));
+    }
+    let usual = TrialFlags { confirm: Some(TRIAL), detach: !env.interactive, ..TrialFlags::default() };
+    plan.try_out(env, if args.trial.confirm.is_some() { &args.trial } else { &usual }).await
+}
+
+fn policy(hosts: &str, selector: &str, suggestion: &Suggestion) -> GlobalNetworkPolicy {
+    let rules = |rules: &[SuggestedRule]| rules.iter().map(|suggested| suggested.rule.clone()).collect();
+    let spec = PolicySpec {
+        selector: selector.to_owned(),
+        types: [PolicyType::Ingress]
+            .into_iter()
+            .chain(suggestion.egress.as_ref().map(|_| PolicyType::Egress))
+            .collect(),
+        ingress: rules(&suggestion.ingress),
+        egress: rules(suggestion.egress.as_deref().unwrap_or_default()),
+        ..PolicySpec::default()
+    };
+    // Other hosts must not get the same name.
+    let name = if slug(hosts) == hosts.replace('=', "-") {
+        slug(hosts)
+    } else {
+        format!("{}-{}", slug(hosts), short_hash(hosts))
+    };
+    GlobalNetworkPolicy { metadata: ObjectMeta::named(format!("suggested-{name}")), spec }
+}
+
+/// The manifest, with the data of each rule before it.
+fn with_comments(policy: &GlobalNetworkPolicy, suggestion: &Suggestion) -> String {
+    let hosts =
+        suggestion.hosts.iter().map(|(host, seconds)| format!("{host} in the last {}", age(*seconds)));
+    let mut text = format!("# What was answered by {}.\n", first_names(hosts, NAMED_MAX));
+    text.extend(suggestion.notes.iter().map(|note| format!("# Note: {}\n", printable(note))));
+    let mut head = policy.clone();
+    (head.spec.ingress, head.spec.egress) = (Vec::new(), Vec::new());
+    text += &yaml::write(&super::plan::manifest(&head.into()));
+    for (direction, rules) in
+        [("ingress", &suggestion.ingress[..]), ("egress", suggestion.egress.as_deref().unwrap_or_default())]
+    {
+        text.extend((!rules.is_empty()).then(|| format!("  {direction}:\n")));
+        for SuggestedRule { rule, connections, last_seconds_ago } in rules {
+            let plural = if *connections == 1 { "" } else { "s" };
+            text +=
+                &format!("  # {connections} connection{plural}, the last {} ago\n", age(*last_seconds_ago));
+            text.extend(yaml::write(&json!([rule])).lines().map(|line| format!("  {line}\n")));
+        }
+    }
+    text
+}

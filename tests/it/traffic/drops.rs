@@ -1,0 +1,143 @@
+//! `drops` and `flows` name what has decided about real packets.
+
+use std::io::{BufRead, BufReader};
+use std::iter::repeat_n;
+use std::process::Stdio;
+use std::thread;
+
+use appliance_tests::eventually::{eventually, eventually_true};
+use appliance_tests::prerequisites;
+use appliance_tests::testbed::{BARE, Testbed, object, policy};
+use serde_json::{Value, json};
+
+use super::{json, send, shows};
+use crate::firewall::{assert_has, change, ctl, protected};
+
+/// The tier, the policy, the rule and the check of a flow or a step.
+fn decision(of: &Value) -> Value {
+    json!([of["tier"], of["policy"]["name"], of["rule"], of["check"]])
+}
+
+/// Connects from x during a live trace, and expects a flow with the decision of the kernel, which is returned.
+#[track_caller]
+fn agrees(bed: &Testbed, port: u16) -> Value {
+    let trace = thread::scope(|scope| {
+        let trace =
+            scope.spawn(|| ctl(&bed.node, &format!("trace --live --from 172.17.0.9 --to h1:{port} -o json")));
+        eventually_true("the trace to begin", || {
+            bed.h1.namespace.shell("nft list set inet appliance live/on 2>&1 || true").contains("expires")
+        });
+        bed.reaches(port);
+        trace.join().expect("a trace").out
+    });
+    let trace: Value = serde_json::from_str(&trace).expect("JSON");
+    let steps = trace["hosts"][0]["packets"][0]["steps"].as_array().unwrap_or_else(|| panic!("{trace:#}"));
+    let last = steps.iter().rfind(|step| step.get("action").is_some()).expect("a decision");
+    let expected = decision(last);
+    let flows =
+        || json(&bed.node, &format!("flows --port {port}"))["flows"].as_array().cloned().unwrap_or_default();
+    eventually(&format!("a flow with {expected}"), flows, |flows| {
+        flows.iter().any(|flow| decision(flow) == expected && flow["verdict"] == last["action"])
+    });
+    expected
+}
+
+#[test]
+fn flows_name_the_rule_of_a_live_trace_as_it_was_then() {
+    let rules = |first: &str, second: &str| {
+        let rule =
+            |action, port| format!("{{action: {action}, protocol: TCP, destination: {{ports: [{port}]}}}}");
+        format!("ingress: [{}, {}]", rule(first, 8055), rule(second, 8056))
+    };
+    let bed = Testbed::enforcing(BARE);
+    bed.node.apply(&policy("web", &rules("Allow", "Deny")));
+    assert_eq!(agrees(&bed, 8055), json!(["default", "web", 1, null]));
+    assert_eq!(agrees(&bed, 8056), json!(["default", "web", 2, null]));
+    assert_eq!(agrees(&bed, 8057), json!(["default", null, null, "end of tier"]));
+    assert_eq!(agrees(&bed, 22), json!([null, null, null, "failsafe"]));
+
+    bed.node.apply(&policy("first", &format!("order: 1, {}", rules("Deny", "Allow"))));
+    assert_eq!([8055, 8056].map(|port| agrees(&bed, port)[1].clone()), ["first", "first"]);
+    shows(&bed.node, "flows --port 8055", &["h1 default/web rule 1", "h1 default/first rule 1 (it worked"]);
+    shows(&bed.node, "drops --port 8056", &["h1 default/web rule 2"]);
+
+    let tried = policy("tried", &format!("order: 0, {}", rules("Allow", "Deny")));
+    let _ = bed.node.ctl_with(&["apply", "-f", "-", "--confirm", "5m", "--detach"], &tried).success();
+    bed.node.wait_enforced();
+    assert_eq!([8055, 8056].map(|port| agrees(&bed, port)[1].clone()), ["tried", "tried"]);
+}
+
+#[test]
+fn printed_command_admits_a_denied_flow() {
+    let bed = protected();
+    bed.node.apply(&object("GlobalNetworkSet", "name: office", "nets: [172.17.0.8/30]"));
+    assert!(!bed.reaches(443) && !bed.reaches6(443));
+    shows(
+        &bed.node,
+        "drops",
+        &["office (172.17.0.9) h1 443/tcp (https) deny", "end of tier default", "that were sampled"],
+    );
+    assert_has(&ctl(&bed.node, "drops --port 80").success(), &["No such flow"]);
+    assert_has(&ctl(&bed.node, "drops h7").failure(), &["h7"]);
+    let admit = |filter: &str| {
+        let flows = || json(&bed.node, &format!("drops {filter}"))["flows"].clone();
+        for flow in
+            eventually("a denied flow", flows, |flows| flows[0].is_object()).as_array().expect("flows")
+        {
+            change(&bed.node, &flow["remedy"].as_str().expect("a command")["appliance ctl ".len()..]);
+        }
+    };
+    admit("--port https");
+    assert!(bed.reaches(443) && bed.reaches6(443) && !bed.h2_reaches(443));
+
+    change(&bed.node, "block 172.17.0.9");
+    assert!(!bed.reaches(443));
+    admit("--policy blocked");
+    assert!(bed.reaches(443));
+}
+
+#[test]
+fn totals_are_exact_across_changes_and_a_scan_is_one_line() {
+    let bed = protected();
+    let denied = || json(&bed.node, "drops")["denied"].as_u64().expect("a number");
+    assert!(bed.pings());
+    let before = denied();
+    for round in 0..5 {
+        send(&bed.x, bed.h1.ipv4, repeat_n(9_000, 100));
+        change(&bed.node, &format!("deny {}/udp", 9_000 + round));
+    }
+    eventually("the totals", denied, |denied| *denied == before + 500);
+    let answer = json(&bed.node, "drops");
+    let totals = answer["totals"].as_array().expect("totals").iter();
+    assert_eq!(totals.filter_map(|total| total["packets"].as_u64()).sum::<u64>(), before + 500);
+    assert!(answer["sampled"].as_u64() < Some(500), "{answer:#}");
+
+    let mut ports = 100..;
+    eventually_true("the scan", || {
+        send(&bed.h2, bed.h1.ipv4, ports.by_ref().take(10));
+        ctl(&bed.node, "drops").out.contains("Scans: ")
+    });
+    let text = shows(&bed.node, "drops", &["172.17.0.9 h1 9000/udp deny"]);
+    assert!(!text.contains("172.17.0.3 h1"), "{text}");
+    shows(&bed.node, "drops --scans", &["172.17.0.3 h1 100/udp deny"]);
+}
+
+#[test]
+fn watch_prints_a_flow_again_when_it_has_new_packets() {
+    let bed = protected();
+    let mut command = std::process::Command::new("timeout");
+    command
+        .arg("60")
+        .arg(prerequisites::appliance())
+        .args(["ctl", "drops", "-w", "--port", "9000", "-o", "json", "--socket"]);
+    let mut watch = command.arg(bed.node.socket()).stdout(Stdio::piped()).spawn().expect("ctl");
+    let mut lines = BufReader::new(watch.stdout.take().expect("its output")).lines();
+    for count in 1..=2 {
+        send(&bed.x, bed.h1.ipv4, [9_000]);
+        let flow: Value = serde_json::from_str(&lines.next().expect("a line").expect("text")).expect("JSON");
+        assert_eq!(flow["count"], count);
+    }
+    drop(lines);
+    send(&bed.x, bed.h1.ipv4, [9_000]);
+    assert!(watch.wait().expect("its end").success());
+}

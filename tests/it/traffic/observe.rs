@@ -1,0 +1,75 @@
+//! Watching before a host is closed: `protect --observe`, staged policies, `suggest` and `unused`.
+
+use appliance_tests::eventually::eventually;
+use appliance_tests::packet_checks::TestHosts;
+use appliance_tests::testbed::{Testbed, object};
+
+use super::{send, shows};
+use crate::firewall::{assert_has, change, ctl, protected};
+
+#[test]
+fn observed_host_is_closed_to_all_but_what_it_has_answered() {
+    let mut bed = Testbed::new();
+    change(&bed.node, "protect --observe --label role=db --ssh-port 22 --yes");
+    assert_has(&ctl(&bed.node, "status").success(), &["observed"]);
+    TestHosts::of(&bed)
+        .check("observed", "h2 → h1:8055 ✔, h2 → h1:53/udp ✔, h2 → h1/6:8056 ✔, x → h1:8057 ✔");
+    send(&bed.x, bed.h1.ipv4, 100..115);
+    send(&bed.h2, bed.h1.ipv4, [9_000]);
+    shows(&bed.node, "drops", &["172.17.0.3 h1 8055/tcp would deny", "9000/udp would deny"]);
+
+    bed.node.stop();
+    bed.node.run();
+    let manifest = ctl(&bed.node, "suggest --to role=db --since 7d").success();
+    assert_has(
+        &manifest,
+        &[
+            "# What was answered by h1 in the last",
+            "no rule for the scans of 172.17.0.9",
+            "# 1 connection, the last",
+        ],
+    );
+    let _ = bed.node.ctl_with(&["apply", "-f", "-", "--dry-run=server"], &manifest).success();
+
+    change(&bed.node, "suggest --to role=db --since 7d --enforce");
+    let closed =
+        "h2 → h1:8055 ✔, h2 → h1:53/udp ✔, h2 → h1/6:8056 ✔, h2 → h1:8057 ✘, x → h1:8057 ✘, x → h1:22 ✔";
+    TestHosts::of(&bed).check("on trial", closed);
+    change(&bed.node, "trial confirm --at-console");
+    TestHosts::of(&bed).check("confirmed", closed);
+    assert_has(&ctl(&bed.node, "status").success(), &["h1 is protected"]);
+}
+
+#[test]
+fn observe_asks_before_it_opens_a_protected_host() {
+    let bed = protected();
+    assert_has(
+        &ctl(&bed.node, "protect --observe --ssh-port 22").failure(),
+        &["opens all its ports", "--yes"],
+    );
+    assert!(!bed.reaches(8055));
+}
+
+#[test]
+fn staged_policy_shows_what_it_would_deny() {
+    let bed = protected();
+    change(&bed.node, "allow 8055/tcp,8056/tcp");
+    let spec = "order: 1, ingress: [{action: Deny, protocol: TCP, destination: {ports: [8055]}}]";
+    bed.node.apply(&object("StagedGlobalNetworkPolicy", "name: next", spec));
+    assert!(bed.reaches(8055) && bed.reaches(8056));
+    let text = shows(&bed.node, "drops", &["8055/tcp would deny", "next rule 1"]);
+    assert!(!text.contains("8056"), "{text}");
+}
+
+#[test]
+fn unused_lists_the_rules_without_a_match() {
+    let bed = protected();
+    change(&bed.node, "allow 8055/tcp,8056/tcp");
+    assert!(!ctl(&bed.node, "unused").success().contains("allow-8056"));
+    let unused = || {
+        assert!(bed.reaches(8055));
+        ctl(&bed.node, "unused --since 4s").success()
+    };
+    let text = eventually("the unused rule", unused, |text| text.contains("allow-8056"));
+    assert!(!text.contains("allow-8055"), "{text}");
+}
