@@ -13,7 +13,7 @@ PACKAGES := --workspace --exclude appliance-bench
 export APPLIANCE_SEED ?= 1
 export PROPTEST_RNG_SEED ?= 1
 
-.PHONY: help run build package image quick test test-all test-rest test-random test-platforms test-boot check demo bench bench-fleet deny clean
+.PHONY: help run build package image quick test test-all test-rest test-random test-platforms test-boot test-web screenshots check demo bench bench-fleet deny clean
 .PHONY: setup setup-test setup-test-all setup-bench
 
 help:
@@ -26,10 +26,12 @@ help:
 	@echo 'make test-random     make test with new seeds'
 	@echo 'make test-platforms  the packet tests with nft 1.1, and on kernel 6.1 in a virtual machine'
 	@echo 'make test-boot       install, reboot, upgrade and purge the package, and run the image, in virtual machines'
+	@echo 'make test-web        the web page in Chromium (part of test-all)'
+	@echo 'make screenshots     its pictures in docs/images, from a real cluster'
 	@echo 'make demo      show allowed traffic before and after a policy, between two network namespaces'
 	@echo 'make bench     compare the speed with etcd, kubectl and nft (release build, some minutes)'
 	@echo 'make bench-fleet     measure 250 hosts, and 5000 replicas without a store (NODES=100 REPLICAS=1000 for other sizes)'
-	@echo 'make check     formatting, clippy and documentation, warnings denied'
+	@echo 'make check     formatting, linters, types and documentation, warnings denied'
 	@echo 'make deny      check licences and banned dependencies (needs cargo-deny)'
 
 run: setup
@@ -58,12 +60,17 @@ test: setup-test
 
 test-all: test test-rest
 
-test-rest: setup-test-all
+test-rest: setup-test-all test-web
 	@SUDO='$(ROOT)' tests/schedule long
 	cargo test $(PACKAGES) $(RUNNER) --test it -- --test-threads 4 interop::
 	SIM_SEEDS=2000 cargo test $(PACKAGES) --lib -- no_schedule_breaks_a_guarantee
 	SIM_SEEDS=10000 cargo test $(PACKAGES) --lib -- trial_simulation
 	tests/fuzz/run
+
+test-web screenshots:
+	@tests/setup web
+	cargo build $(PACKAGES) --bins --tests
+	$(ROOT) tests/web/run $(@:-web=) target/debug/appliance
 
 test-random:
 	@seed=$$(od -A n -N 4 -t u4 /dev/urandom | tr -d ' ') && set -x && \
@@ -94,6 +101,8 @@ bench: setup-bench
 	$(ROOT) target/release/bench_policy_tests
 	$(ROOT) target/release/bench_large_sets
 	$(ROOT) target/release/bench_commands
+	$(ROOT) target/release/bench_traffic
+	$(ROOT) tests/web/run speed target/release/appliance
 
 bench-fleet: NODES ?= 250
 bench-fleet: REPLICAS ?= 5000
@@ -103,8 +112,10 @@ bench-fleet: setup-bench
 	$(ROOT) target/release/bench_replicas --replicas $(REPLICAS)
 
 check:
+	@tests/setup lint
+	tests/web/run check
 	cargo fmt --all --check
-	shellcheck -x tests/platforms tests/schedule tests/boot/* images/package images/image images/container/nft images/debian/p*
+	shellcheck -x tests/platforms tests/schedule tests/web/run tests/boot/* images/package images/image images/container/nft images/debian/p*
 	cargo clippy --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --document-private-items
 
@@ -123,6 +134,7 @@ setup-test-all:
 
 setup-bench:
 	@tests/setup bench
+	@tests/setup web
 
 clean:
 	cargo clean

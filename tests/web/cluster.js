@@ -1,0 +1,135 @@
+// A real cluster in network namespaces, with servers and clients, and the page of its first host.
+
+const { execFileSync, spawn, spawnSync } = require('node:child_process');
+const { once } = require('node:events');
+const { mkdtempSync, rmSync } = require('node:fs');
+const { tmpdir } = require('node:os');
+const { setTimeout: sleep } = require('node:timers/promises');
+
+const { APPLIANCE } = process.env;
+const HOSTS = { web1: '10.0.1.11', web2: '10.0.1.12', db1: '10.0.1.21' };
+const OTHERS = { backup: '10.0.2.5', laptop: '10.0.9.7', internet: '203.0.113.9' };
+const ADDRESSES = { ...HOSTS, ...OTHERS };
+const SERVER = 'for (const port of [22, 443, 873, 5432, 9100]) net.createServer(client => client.on("error", () => {}).end()).listen(port)';
+
+const shell = line => execFileSync('sh', ['-ec', line]);
+
+/** Repeats until the result is true, and returns it. */
+async function eventually(what, ask) {
+  for (const end = Date.now() + 60_000; Date.now() < end; await sleep(200)) {
+    const result = await ask();
+    if (result) return result;
+  }
+  throw new Error(`waited in vain for ${what}`);
+}
+
+class Cluster {
+  folder = mkdtempSync(`${tmpdir()}/web-`);
+  /** By name. */
+  processes = {};
+
+  /** Three voters without any policy. */
+  static async form() {
+    const cluster = new Cluster();
+    process.on('exit', () => cluster.stop());
+    shell('ip link add lan type bridge; ip link set lan up');
+    for (const [name, address] of Object.entries(ADDRESSES)) {
+      shell(`ip netns add ${name}; ip link add ${name} master lan up type veth peer name eth0 netns ${name}`);
+      shell(`ip netns exec ${name} sh -ec 'ip address add ${address}/32 dev eth0; ip link set lo up; ip link set eth0 up; ip route add default dev eth0'`);
+    }
+    let join = [];
+    for (const [name, address] of Object.entries(HOSTS)) {
+      const folders = ['--data-dir', `${cluster.folder}/${name}`, '--run-dir', `${cluster.folder}/${name}-run`, '--config', '/dev/null'];
+      cluster.start(name, 'ip', ['netns', 'exec', name, APPLIANCE, 'run', ...folders, '--node-name', name, '--advertise-address', address, ...join]);
+      cluster.start(`${name} server`, 'ip', ['netns', 'exec', name, process.execPath, '-e', SERVER]);
+      const token = await eventually('a token', () => cluster.run(['token', 'create']).stdout.match(/at1\.[^\s'"]+/)?.[0]);
+      join = ['--join', `${HOSTS.web1}:6443`, '--token', token];
+    }
+    const voters = () => JSON.parse(cluster.ctl('cluster status -o json')).members.filter(member => member.role === 'voter' && member.enforcement);
+    await eventually('three voters', () => voters().length === 3 && cluster.run(['block', '192.0.2.1', '--dry-run']).status === 0);
+    return cluster;
+  }
+
+  start(name, program, parameters, stdout = 'ignore') {
+    return (this.processes[name] = spawn(program, parameters, { stdio: ['ignore', stdout, 'ignore'] }));
+  }
+
+  stop() {
+    Object.values(this.processes).forEach(child => child.kill('SIGKILL'));
+    rmSync(this.folder, { recursive: true, force: true, maxRetries: 5 });
+  }
+
+  /** Stops the processes of hosts while `during` runs. */
+  async without(hosts, during) {
+    hosts.forEach(name => this.processes[name].kill('SIGSTOP'));
+    try {
+      await during();
+    } finally {
+      hosts.forEach(name => this.processes[name].kill('SIGCONT'));
+    }
+    await eventually('a healthy cluster', () => this.run(['cluster', 'check']).status === 0);
+  }
+
+  get socket() {
+    return ['--socket', `${this.folder}/web1-run/appliance.sock`];
+  }
+
+  run(parameters, input = '') {
+    return spawnSync('ip', ['netns', 'exec', 'web1', APPLIANCE, 'ctl', ...this.socket, ...parameters], { input, encoding: 'utf8', maxBuffer: Infinity });
+  }
+
+  /** Runs a command that must succeed. `line` is divided at its blanks. */
+  ctl(line, { reason, input } = {}) {
+    const { status, stdout, stderr } = this.run([...line.split(' '), ...(reason ? ['--reason', reason] : [])], input);
+    if (status !== 0) throw new Error(`ctl ${line}: ${stderr}`);
+    return stdout;
+  }
+
+  /** Applies objects, each given as kind, name and spec. */
+  apply(objects, flags = '--wait', reason = '') {
+    const object = ([kind, name, spec]) => JSON.stringify({ apiVersion: 'projectcalico.org/v3', kind, metadata: { name, labels: { name } }, spec });
+    return this.ctl(`apply -f - ${flags}`, { reason, input: objects.map(object).join('\n---\n') });
+  }
+
+  /** Whether a new TCP connection is answered. */
+  async reaches(from, to, port) {
+    const [code] = await once(spawn('ip', ['netns', 'exec', from, 'timeout', '1.5', 'bash', '-c', `: </dev/tcp/${ADDRESSES[to] ?? to}/${port}`]), 'exit');
+    return code === 0;
+  }
+
+  /** Two web servers and a database with their usual policy. */
+  async protect() {
+    this.ctl('protect web1 web2 --label role=web --ssh-port 22 --yes', { reason: 'protect the web servers' });
+    this.ctl('protect db1 --label role=db --ssh-port 22 --yes', { reason: 'protect the database' });
+    this.apply([['GlobalNetworkSet', 'backup', { nets: ['10.0.2.0/24'] }], ['GlobalNetworkSet', 'office', { nets: ['10.0.9.0/24'] }]], '--wait', 'name the networks');
+    this.ctl('allow https --to role=web', { reason: 'publish the shop' });
+    this.ctl('allow postgresql --from role=web --to role=db', { reason: 'the shop needs its database' });
+    this.ctl('allow 873/tcp --from 10.0.2.0/24 --to role=db --wait', { reason: 'nightly backup' });
+    this.apply([['StagedGlobalNetworkPolicy', 'no-backup', deny(873)]], '--wait', 'backups move to the new server');
+    await this.send();
+  }
+
+  /** Connections that are allowed, connections that are denied, and a scan. */
+  async send() {
+    shell(`ip netns exec internet bash -c 'for port in $(seq 130 140); do echo >/dev/udp/${HOSTS.web1}/$port; done'`);
+    const flows = ['internet web1 443', 'web1 db1 5432', 'web2 db1 5432', 'backup db1 873', 'laptop db1 5432', 'db1 web2 9100'];
+    await Promise.all(flows.map(flow => this.reaches(...flow.split(' '))));
+  }
+
+  /** Starts a trial that cuts the web servers from the database. */
+  async startTrial(duration, reason = 'close the database') {
+    this.apply([['GlobalNetworkPolicy', 'db-lockdown', deny(5432)]], `--confirm ${duration} --detach`, reason);
+    await eventually('the trial', async () => !(await this.reaches('web1', 'db1', 5432)));
+  }
+
+  /** Starts `ctl dashboard`, and returns its address. */
+  async dashboard(connection = this.socket) {
+    const name = `dashboard ${Object.keys(this.processes).length}`;
+    const [line] = await once(this.start(name, APPLIANCE, ['ctl', ...connection, 'dashboard', '--no-open'], 'pipe').stdout, 'data');
+    return line.toString().trim();
+  }
+}
+
+const deny = port => ({ order: 10, selector: "role == 'db'", ingress: [{ action: 'Deny', protocol: 'TCP', destination: { ports: [port] } }] });
+
+module.exports = { Cluster, HOSTS, deny, eventually };
