@@ -29,8 +29,10 @@ const PAUSE: Duration = Duration::from_millis(250);
 pub struct Fleet {
     /// The nodes by number. They are dropped, and so killed, before the network.
     pub nodes: Vec<Node>,
-    hosts: Vec<Host>,
-    _lan: Lan,
+    /// Their hosts.
+    pub hosts: Vec<Host>,
+    /// The network.
+    pub lan: Lan,
 }
 
 /// Which nodes are in the Raft group, as one node reports it.
@@ -72,7 +74,7 @@ impl Fleet {
             Node::prepare(host, &name(number), &arguments)
         };
         let nodes = hosts.iter().enumerate().map(node).collect();
-        Fleet { nodes, hosts, _lan: lan }
+        Fleet { nodes, hosts, lan }
     }
 
     /// Starts all nodes. The first one makes a new cluster, and all others join it. With `restricted`, those after the Raft group do so as

@@ -4,13 +4,14 @@
 //! `--no-enforce` starts them without enforcement, and `--restricted` makes the replicas restricted hosts.
 
 use std::collections::BTreeMap;
+use std::net::UdpSocket;
 use std::process::ExitCode;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use appliance_bench::fleet::{Fleet, Roles, Usage};
-use appliance_bench::targets::{print_heading, print_row};
+use appliance_bench::targets::{median, milliseconds, print_heading, print_row};
 use appliance_tests::api::Api;
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;
@@ -95,12 +96,12 @@ fn run(nodes: u16, arguments: &[&str], restricted: bool) -> Result<(), String> {
     let mut fleet = Fleet::prepare(nodes, arguments);
     println!("created {nodes} hosts in {:.0?}\n", start.elapsed());
     print_heading();
-    let result = measure(&mut fleet, restricted);
+    let result = measure(&mut fleet, restricted, !arguments.contains(&"--no-enforce"));
     print_warnings(&fleet);
     result
 }
 
-fn measure(fleet: &mut Fleet, restricted: bool) -> Result<(), String> {
+fn measure(fleet: &mut Fleet, restricted: bool, enforces: bool) -> Result<(), String> {
     let start = Instant::now();
     fleet.start(restricted)?;
     print_row("all nodes have joined, s", start.elapsed().as_secs_f64(), Some(60.0));
@@ -111,8 +112,32 @@ fn measure(fleet: &mut Fleet, restricted: bool) -> Result<(), String> {
     let idle = idle(fleet, &roles);
     memory(fleet, &roles);
     policy_changes(fleet, &roles, idle)?;
+    if enforces {
+        drops(fleet);
+    }
+
     wait_quiet(fleet);
     lost_member(fleet, restricted)
+}
+
+/// Each host has denied packets to ten ports.
+fn drops(fleet: &Fleet) {
+    let (node, client) = (&fleet.nodes[0], fleet.lan.host(2_000));
+    let _ = node.ctl(&["protect", "--all", "--yes", "--ssh-port", "22", "--wait"]).success();
+    let socket = client.namespace.inside(|| UdpSocket::bind("0.0.0.0:0")).expect("a socket");
+    for (host, port) in fleet.hosts.iter().flat_map(|host| (9_000..9_010).map(move |port| (host, port))) {
+        socket.send_to(b"x", (host.ipv4, port)).expect("a sent packet");
+    }
+    wait_quiet(fleet);
+    let mut answer = String::new();
+    let time = median(|_| milliseconds(|| answer = node.ctl(&["drops", "-o", "json"]).success()));
+    let answer: serde_json::Value = serde_json::from_str(&answer).expect("JSON");
+    print_row("ctl drops of all hosts, ms", time, Some(2_000.0));
+    print_row(
+        "hosts without an answer",
+        fleet.nodes.len() as f64 - answer["hosts"].as_f64().unwrap_or(0.0),
+        Some(0.0),
+    );
 }
 
 /// Measures the idle cluster. Returns the CPU time that the Raft group uses in one second.
