@@ -11,7 +11,8 @@ use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 use crate::nft::netlink::trace::{Outcome, TraceEvent};
 use crate::policy::Structure;
 use crate::rule_renderer::{
-    blocks, failsafe_chains, names, policy_chains, protected_host, samples, shared_lookups, trial_rules,
+    blocks, failsafe_chains, index, names, policy_chains, protected_host, samples, shared_lookups,
+    trial_rules,
 };
 
 /// Steps of one packet. Beyond it, policies without a match are omitted first.
@@ -105,7 +106,7 @@ impl Steps {
         } else if let Some(endpoint) = enforced.endpoints.get(&event.chain) {
             self.endpoint = Some(endpoint.clone());
         }
-        let considered = enforced.considered.get(&event.chain);
+        let considered = enforced.considered.get(index::owner(&event.chain));
         let action = match &event.outcome {
             Outcome::Enter(target) if samples::denies(target) => Action::Deny,
             Outcome::Enter(target) => {

@@ -18,6 +18,7 @@ use crate::nft::{Chain, CtState, Expr, Family, Op, PortRange, Rule, Side};
 use crate::policy::desired::{Endpoint, EndpointTier, ProfileRef};
 use crate::policy::prefix_set::outermost;
 use crate::rule_renderer::endpoint_stages::{decides, exists};
+use crate::rule_renderer::index::{self, Item};
 use crate::rule_renderer::policy_chains::{self, RuleChain};
 use crate::rule_renderer::rule_matches::addresses;
 use crate::rule_renderer::{Table, failsafe_chains, names, protected_host, samples, staged_chains};
@@ -52,7 +53,14 @@ pub(crate) fn render(table: &mut Table<'_>, stage: Stage) {
         }
         let staged = staged_chains::render(table, stage, key, endpoint);
         let decides = decides(table, stage, key);
-        let mut chain = EndpointChain { table, info, label, rules: Vec::new(), pass_is_clear: false };
+        let mut chain = EndpointChain {
+            table,
+            name: names::endpoint(stage, key),
+            info,
+            label,
+            rules: Vec::new(),
+            pass_is_clear: false,
+        };
         chain.before_policy(endpoint, decides);
         if info.failsafes != Failsafes::None {
             let failsafes = failsafe_chains::of_endpoint(chain.table, stage, key, endpoint);
@@ -74,7 +82,9 @@ pub(crate) fn render(table: &mut Table<'_>, stage: Stage) {
 /// The chain of one endpoint under construction.
 struct EndpointChain<'a, 't> {
     table: &'t mut Table<'a>,
+    name: String,
     info: StageInfo,
+
     label: String,
     rules: Vec<Rule>,
     /// Whether the Pass bit is known to be clear. Other programs can set any mark, so at first it is not.
@@ -186,12 +196,16 @@ impl<'a> EndpointChain<'a, '_> {
         if tier_has_pass && !self.pass_is_clear {
             self.clear_pass(&format!("before tier {}", tier.name));
         }
-        let mut may_have_passed = false;
-        for key in policies {
-            let mut exprs = self.unless_passed(may_have_passed);
-            exprs.push(self.jump(key));
-            self.push(&format!("{}: {}", tier.name, names::object(key)), exprs);
-            may_have_passed |= passes(key);
+        if self.table.options.parts.divides(policies.len()) {
+            let list = (policies, direction, self.info.allow, self.info.deny);
+            let rules = self.table.divided.get(&list).cloned().unwrap_or_else(|| {
+                let items = self.jumps(tier, "", tier_has_pass);
+                index::divide(self.table, &self.name, items)
+            });
+            self.rules.extend_from_slice(self.table.divided.entry(list).or_insert(rules));
+        } else {
+            let items = self.jumps(tier, &format!("{}: ", self.label), tier_has_pass);
+            self.rules.extend(items.into_iter().flat_map(|item| item.rules));
         }
         if tier.default_action == TierAction::Deny && self.info.end != AtTheEnd::NextStage {
             let exprs = self.unless_passed(tier_has_pass);
@@ -204,6 +218,20 @@ impl<'a> EndpointChain<'a, '_> {
             self.clear_pass(&format!("after tier {}", tier.name));
         }
         TierResult::MayContinue
+    }
+
+    /// The jump to each policy of a tier.
+    fn jumps(&mut self, tier: &'a EndpointTier, label: &str, tier_has_pass: bool) -> Vec<Item<'a>> {
+        let (structure, direction, mut may_have_passed) =
+            (self.table.structure, self.info.direction(), false);
+        let item = |key| {
+            let (name, mut exprs) = (names::object(key), self.unless_passed(may_have_passed));
+            exprs.push(self.jump(key));
+            may_have_passed |= tier_has_pass && policy_chains::has_pass_rule(structure, direction, key);
+            let rules = vec![Rule::new(&format!("{label}{}: {name}", tier.name), exprs)];
+            Item { name, conditions: structure.rules.get(key).map(|rules| rules.rules(direction)), rules }
+        };
+        tier.policies(direction).iter().map(item).collect()
     }
 
     fn profiles(&mut self, profiles: &'a [ProfileRef]) {

@@ -14,7 +14,7 @@
 //! Every stage of `appliance_resources::stage` has such chains. `base_chains` has the hooks and the maps from interface to
 //! endpoint chain. `endpoint_chains` calls `failsafe_chains` and `policy_chains`, and `rule_matches` translates the
 //! conditions of one rule, with `shared_lookups` for selectors that match large network sets. `blocks`, `cluster_access`
-//! and `protected_host` add the rules that belong to no policy, and `samples` those that report to the node.
+//! and `protected_host` add the rules that belong to no policy, and `samples` those that report to the node. `index` divides long lists.
 //! The result is one `inet` table as data; the same input always gives the same table.
 //!
 //! Rules contain no anonymous interval sets, because the kernel fills those a moment after the rule is active. They use
@@ -31,6 +31,7 @@ pub(crate) mod failsafe_chains;
 mod golden;
 #[cfg(test)]
 pub(crate) mod golden_case;
+pub(crate) mod index;
 pub(crate) mod names;
 pub(crate) mod policy_chains;
 pub(crate) mod protected_host;
@@ -40,17 +41,19 @@ pub(crate) mod shared_lookups;
 pub(crate) mod staged_chains;
 pub(crate) mod trial_rules;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use appliance_resources::always_open::AlwaysOpen;
-use appliance_resources::stage::OnDeny;
+use appliance_resources::stage::{OnAllow, OnDeny};
+use appliance_resources::{PolicyType, ResourceKey};
 
 use crate::nft::ruleset::TABLE;
-use crate::nft::{Chain, Expr, Ruleset, Set};
+use crate::nft::{Chain, Expr, Rule, Ruleset, Set};
 use crate::policy::desired::{Desired, Rules, Structure};
 use crate::rule_renderer::policy_chains::RuleChain;
 
+pub use index::PartSizes;
 pub(crate) use names::staged_label;
 
 /// The input of `render` besides `Desired`.
@@ -64,12 +67,20 @@ pub struct RenderOptions {
     pub always_open: AlwaysOpen,
     /// Whether the node receives samples of the denied packets.
     pub samples: bool,
+    /// How long lists are divided.
+    pub parts: PartSizes,
 }
 
 impl Default for RenderOptions {
     fn default() -> RenderOptions {
         let always_open = AlwaysOpen::for_node(BTreeSet::new(), BTreeSet::new());
-        RenderOptions { table: TABLE.to_owned(), prefix: String::new(), always_open, samples: false }
+        RenderOptions {
+            table: TABLE.to_owned(),
+            prefix: String::new(),
+            always_open,
+            samples: false,
+            parts: PartSizes::USUAL,
+        }
     }
 }
 
@@ -77,7 +88,14 @@ impl Default for RenderOptions {
 pub fn render(desired: &Desired, options: &RenderOptions) -> Ruleset {
     let mut ruleset = Ruleset::new(options.table.clone());
     refresh(&mut ruleset, desired, "");
-    let mut table = Table { structure: &desired.structure, options, ruleset, used: BTreeSet::new() };
+    let mut table = Table {
+        structure: &desired.structure,
+        options,
+        ruleset,
+        used: BTreeSet::new(),
+        divided: BTreeMap::new(),
+        spent: index::Spent::default(),
+    };
     failsafe_chains::render(&mut table);
     blocks::render(&mut table);
     base_chains::render(&mut table);
@@ -108,6 +126,9 @@ pub(crate) struct Table<'a> {
     ruleset: Ruleset,
     /// The chains of policies and profiles that endpoint chains jump to.
     used: BTreeSet<RuleChain<'a>>,
+    /// The rules for each long list of policies, which all endpoints with that list share.
+    divided: BTreeMap<(&'a [ResourceKey], PolicyType, OnAllow, OnDeny), Vec<Rule>>,
+    spent: index::Spent,
 }
 
 impl Table<'_> {

@@ -10,7 +10,7 @@ use appliance_resources::{Kind, PolicyType, ResourceKey};
 use ipnet::IpNet;
 use sha2::{Digest as _, Sha256};
 
-use crate::nft::{Family, SetKind};
+use crate::nft::{Family, SetKind, Side};
 use crate::policy::desired::SetId;
 
 /// The kernel accepts 255 bytes, but shorter names are easier to read.
@@ -23,6 +23,9 @@ const SHARED: char = 'l';
 const LITERAL: char = 'n';
 /// The beginning of a set with blocked addresses.
 const BLOCKED: &str = "blocked";
+
+/// The last segment in the name of a part of a long list begins with this.
+pub(crate) const PART: &str = "part-";
 
 /// The map from interface to endpoint chain.
 pub(crate) fn dispatch(stage: Stage) -> String {
@@ -63,6 +66,16 @@ pub(crate) fn limit(key: &ResourceKey, direction: &str, index: usize) -> String 
 /// The set with the sources that a limit has seen. Each member has a copy of the limit, so another limit needs another set.
 pub(crate) fn sources(chain: &str, limit: Limit, family: Family) -> String {
     format!("limit{}_{}", digit(family), hash(&format!("{chain} {limit}")))
+}
+
+/// A part of a long list in the chain `owner`, which begins with the item `first`.
+pub(crate) fn part(owner: &str, level: usize, first: &str) -> String {
+    format!("{owner}/{PART}{level}-{}", hash(first))
+}
+
+/// The set with those keys of a part that have one kind.
+pub(crate) fn keys(part: &str, side: Side, kind: SetKind) -> String {
+    format!("part_{}", hash(&format!("{part} {side:?} {kind:?}")))
 }
 
 /// Another chain of an endpoint in one stage.

@@ -8,6 +8,7 @@ use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 
 use crate::nft::{Chain, Expr, Family, LogPrefix, Rule, Set, SetKind};
 use crate::policy::desired::{PolicyRule, Rules, Structure};
+use crate::rule_renderer::index::{Item, divide};
 use crate::rule_renderer::rule_matches::kernel_rules;
 use crate::rule_renderer::{Table, names};
 
@@ -58,16 +59,22 @@ pub(crate) fn direction(direction: PolicyType) -> &'static str {
 }
 
 fn rendered(table: &mut Table<'_>, chain: &RuleChain<'_>, rules: &Rules) -> Chain {
-    let mut rendered = Vec::new();
+    let mut items = Vec::new();
     for (index, rule) in rules.rules(chain.direction).iter().enumerate() {
         let label = label(chain.key, chain.direction, index);
         let mut actions = actions(table, chain, &rules.tier, rule);
         if let Some(to_limit) = limit(table, chain.key, chain.direction, index, rule, &actions) {
             actions = vec![to_limit];
         }
-        rendered.extend(kernel_rules(table, rule, &label, &actions));
+        // In a part, the `return` of a Pass rule would end only that part.
+        let conditions = (rule.action != Action::Pass).then(|| std::slice::from_ref(rule));
+        items.push(Item {
+            name: format!("rule {index}"),
+            conditions,
+            rules: kernel_rules(table, rule, &label, &actions),
+        });
     }
-    Chain::new(rendered)
+    Chain::new(divide(table, &chain.name(), items))
 }
 
 /// For a rule with a limit: adds a chain that drops the new connections of a source beyond it, and runs `accept` for the others.

@@ -171,16 +171,66 @@ fn no_packet_passes_while_network_sets_become_shared_and_copied() {
     let state = |number: u32| if number.is_multiple_of(2) { number / 32 } else { number / 2 % 16 };
     count_leaks(511, async |kernel, known, number| {
         let mut calculator = Calculator::new("here");
-        for mut object in with_network_sets(state(number)) {
-            object["apiVersion"] = "projectcalico.org/v3".into();
-            let mut object = AnyResource::from_value(object, Unknown::Refuse).unwrap();
-            object.set_defaults();
-            calculator.on_update(Update::Set(Box::new(object)));
-        }
+        with_network_sets(state(number)).into_iter().for_each(|object| put(&mut calculator, object));
         calculator.on_interfaces(&Interfaces::new());
         calculator.on_in_sync();
         let options = RenderOptions { table: TABLE.to_owned(), ..RenderOptions::default() };
         enforce(kernel, known, &render(&calculator.flush().unwrap(), &options)).await
+    });
+}
+
+fn put(calculator: &mut Calculator, mut object: Value) {
+    object["apiVersion"] = "projectcalico.org/v3".into();
+    let mut object = AnyResource::from_value(object, Unknown::Refuse).unwrap();
+    object.set_defaults();
+    calculator.on_update(Update::Set(Box::new(object)));
+}
+
+/// One of four policies denies the packets, each time at another place and with another key. The last policy would allow them.
+#[test]
+#[ignore = "long: make test-all runs it"]
+fn no_packet_passes_while_a_denial_moves_among_ten_thousand_policies() {
+    const POLICIES: u32 = 10_000;
+    let policy = |name: String, order: u32, rule: Value| json!({"kind": "GlobalNetworkPolicy", "metadata": {"name": name}, "spec": {"order": order, "ingress": [rule]}});
+    let rule = |action: &str, shape: u32, port: u32, net: &str| match shape % 3 {
+        0 => json!({"action": action, "protocol": "UDP", "destination": {"ports": [port]}}),
+        1 => json!({"action": action, "source": {"nets": [net]}}),
+        _ => json!({"action": action, "destination": {"nets": [net]}}),
+    };
+    let mut calculator = Calculator::new("here");
+    for number in 0..POLICIES {
+        let net = format!("11.{}.{}.0/24", number / 256, number % 256);
+        put(
+            &mut calculator,
+            policy(format!("p{number}"), number, rule("Allow", number % 2, 100 + number, &net)),
+        );
+    }
+    put(&mut calculator, policy("last".to_owned(), POLICIES, rule("Allow", 0, 9, "")));
+    put(
+        &mut calculator,
+        json!({"kind": "HostEndpoint", "metadata": {"name": "e"}, "spec": {"node": "here", "interfaceName": "flood"}}),
+    );
+    calculator.on_interfaces(&Interfaces::new());
+    calculator.on_in_sync();
+    let calculator = std::sync::Mutex::new(calculator);
+    count_leaks(24, async |kernel, known, number| {
+        let desired = {
+            let mut calculator = calculator.lock().unwrap();
+            for (step, port, net) in [(number + 3, 8, "10.8.0.0/24"), (number, 9, "10.9.0.0/24")] {
+                // Some stay in their part, and others move far.
+                put(
+                    &mut calculator,
+                    policy(
+                        format!("deny{}", step % 4),
+                        step / 2 * 3_571 % POLICIES,
+                        rule("Deny", step, port, net),
+                    ),
+                );
+            }
+            calculator.flush().unwrap()
+        };
+        let options = RenderOptions { table: TABLE.to_owned(), ..RenderOptions::default() };
+        enforce(kernel, known, &render(&desired, &options)).await
     });
 }
 

@@ -31,6 +31,8 @@ const PACKETS: usize = 50;
 const LARGE_SETS_EVERY: u64 = 5;
 /// One of this number of policies has what Calico does not have.
 const EXTENSIONS_EVERY: u64 = 3;
+/// One of this number of policies has long lists.
+const LONG_LISTS_EVERY: u64 = 23;
 /// Threads for each processor. The kernel needs some milliseconds to replace a ruleset, but no processor.
 const THREADS: usize = 2;
 /// The test ends after this number of differences.
@@ -127,6 +129,9 @@ pub(super) fn random_case(seed: u64) -> Value {
     if seed.is_multiple_of(LARGE_SETS_EVERY) {
         large_sets::add(&mut rng, &mut resources);
         resources.retain(random_policy::is_accepted);
+    }
+    if seed.is_multiple_of(LONG_LISTS_EVERY) {
+        random_policy::add_long_lists(&mut rng, &mut resources);
     }
     let is_extended = seed.is_multiple_of(EXTENSIONS_EVERY);
     if is_extended {

@@ -5,7 +5,7 @@ use appliance_dataplane::Update;
 use appliance_dataplane::interfaces::{Interface, Interfaces};
 use appliance_dataplane::nft::Ruleset;
 use appliance_dataplane::policy::{Calculator, Desired};
-use appliance_dataplane::rule_renderer::{RenderOptions, render};
+use appliance_dataplane::rule_renderer::{PartSizes, RenderOptions, render};
 use appliance_resources::AnyResource;
 
 use super::host::{TestHost, Verdict};
@@ -28,8 +28,18 @@ pub(super) fn verdicts_with(
 }
 
 pub(super) fn ruleset(host: &Host, objects: &[AnyResource]) -> Ruleset {
-    let options =
-        RenderOptions { always_open: host.always_open.clone(), samples: true, ..RenderOptions::default() };
+    // Few objects have short lists, which would never be divided. Many have the usual parts, and a quarter of the others none.
+    let parts = if objects.len() > 50 || objects.len().is_multiple_of(4) {
+        PartSizes::USUAL
+    } else {
+        PartSizes::SMALLEST
+    };
+    let options = RenderOptions {
+        always_open: host.always_open.clone(),
+        samples: true,
+        parts,
+        ..RenderOptions::default()
+    };
     render(&desired(host, objects), &options)
 }
 

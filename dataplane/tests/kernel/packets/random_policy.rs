@@ -105,6 +105,34 @@ pub(crate) fn objects(rng: &mut Rng) -> Vec<Value> {
     objects
 }
 
+/// Adds a long list of policies of one tier and class, one of them with a long list of rules. Few of the rules match every packet.
+pub(super) fn add_long_lists(rng: &mut Rng, objects: &mut Vec<Value>) {
+    let narrow = |rng: &mut Rng, count: u64| {
+        let all = std::iter::repeat_with(|| rules(rng, 1)).flatten().enumerate();
+        let has_key = |rule: &Value| {
+            [&rule["destination"]["ports"], &rule["source"]["nets"]].iter().any(|list| list[0] != Value::Null)
+        };
+        let wanted =
+            all.filter(|(number, rule)| rule["http"].is_null() && (has_key(rule) || number % 30 == 29));
+        wanted.map(|(_, rule)| rule).take(count as usize).collect::<Vec<_>>()
+    };
+    let model = policy(rng, 0);
+    for number in 0..60 + rng.below(200) {
+        let mut policy = model.clone();
+        policy["metadata"]["name"] = json!(format!("long-{number}"));
+        policy["spec"]["order"] = json!(rng.below(100) as f64 / 10.0);
+        policy["spec"]["selector"] = json!(if rng.percent(90) { "" } else { rng.choose(SELECTORS) });
+        for direction in ["ingress", "egress"]
+            .into_iter()
+            .filter(|way| *way == "ingress" || model["spec"]["preDNAT"].is_null())
+        {
+            let count = if number == 0 { 100 } else { 1 + u64::from(rng.percent(10)) };
+            policy["spec"][direction] = narrow(rng, count).into();
+        }
+        objects.extend(is_accepted(&policy).then_some(policy));
+    }
+}
+
 /// Whether the API accepts the object.
 pub(crate) fn is_accepted(object: &Value) -> bool {
     AnyResource::from_value(object.clone(), Unknown::Refuse).is_ok_and(|mut object| {

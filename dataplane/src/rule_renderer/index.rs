@@ -1,0 +1,215 @@
+//! Lets a packet skip the parts of a long list of policies or rules that cannot match it.
+//!
+//! ```text
+//!  hep/h1/input ──► protocol . port @part jump ──► part-2-… ──► saddr @part jump ──► part-1-… ──► jump gnp/a/ingress
+//!                   the next 400 policies                       the next 20                      jump gnp/b/ingress
+//! ```
+//!
+//! Each rule has a key: its ports, its sources or its destinations, whichever the fewest others have. A packet enters a part of
+//! the list only if it has one of the keys in it. Nothing is moved or copied, so the order, the counters and the traces stay as
+//! they are, and a key too many only costs time.
+//!
+//! The names of the items decide where parts end. So a new item changes one part, and adds members to two sets.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use ipnet::IpNet;
+
+use crate::nft::{Chain, Element, Expr, Family, Op, Rule, Set, SetKind, Side};
+use crate::policy::desired::PolicyRule;
+use crate::policy::prefix_set::{is_address, outermost};
+use crate::rule_renderer::{Table, names};
+
+/// The ports or networks in one key. A rule with more must have another key, or is never skipped.
+const KEY_MEMBERS_MAX: usize = 128;
+
+/// The parts and the members of their sets in one table. Beyond, lists stay plain. The kernel finds a set by a search of all.
+const PARTS_MAX: usize = 3_000;
+const MEMBERS_MAX: usize = 400_000;
+
+/// Parts of parts. Each level needs two of the 16 nested jumps that the kernel allows, in an endpoint and again in a policy.
+const LEVELS: usize = 2;
+
+/// When and how lists are divided.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PartSizes {
+    /// A shorter list stays as it is.
+    list_min: usize,
+    /// So many neighbours with keys, or parts, are worth another lookup.
+    run_min: usize,
+    /// The items that a part has at least, and the average number of further ones.
+    part_min: usize,
+    part_more: u32,
+}
+
+impl PartSizes {
+    /// Parts of about 20 items.
+    pub const USUAL: PartSizes = PartSizes { list_min: 32, run_min: 6, part_min: 12, part_more: 8 };
+    /// For tests: divides all lists.
+    pub const SMALLEST: PartSizes = PartSizes { list_min: 1, run_min: 1, part_min: 1, part_more: 2 };
+
+    pub(super) fn divides(self, items: usize) -> bool {
+        items >= self.list_min
+    }
+}
+
+/// What a table has spent on its parts.
+#[derive(Default)]
+pub(super) struct Spent {
+    parts: usize,
+    members: usize,
+}
+
+/// A policy in a tier, or a rule in a policy.
+pub(super) struct Item<'a> {
+    /// Stays the same when other items change.
+    pub(super) name: String,
+    /// A packet that matches none of these can skip the item. `None` if it must stay in its chain.
+    pub(super) conditions: Option<&'a [PolicyRule]>,
+    pub(super) rules: Vec<Rule>,
+}
+
+/// What a key is compared with.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Field {
+    Port,
+    Address(Side, Family),
+}
+
+type Member = (Field, Element);
+
+/// An item, or a part with the rules that enter it.
+struct Node {
+    name: String,
+    keys: Vec<Member>,
+    rules: Vec<Rule>,
+}
+
+/// The rules for the chain `owner`. The names of the new chains begin with its name.
+pub(super) fn divide(table: &mut Table<'_>, owner: &str, items: Vec<Item<'_>>) -> Vec<Rule> {
+    let sizes = table.options.parts;
+    if !sizes.divides(items.len()) {
+        return items.into_iter().flat_map(|item| item.rules).collect();
+    }
+    let mut uses = HashMap::<Member, usize>::new();
+    for key in items.iter().filter_map(|item| item.conditions).flatten().flat_map(possible_keys) {
+        *uses.entry(key[0]).or_default() += 1;
+    }
+    let rarest = |rule| possible_keys(rule).min_by_key(|key| uses.get(&key[0]));
+    let (mut rules, mut run) = (Vec::new(), Vec::new());
+    for Item { name, conditions, rules: own } in items {
+        let keys = conditions
+            .and_then(|rules| rules.iter().map(rarest).collect::<Option<Vec<_>>>())
+            .map(|keys| keys.concat());
+        let members = table.spent.members + LEVELS * keys.as_ref().map_or(0, Vec::len);
+        if let Some(keys) = keys.filter(|_| members <= MEMBERS_MAX) {
+            table.spent.members = members;
+            run.push(Node { name, keys, rules: own });
+        } else {
+            rules.extend(nest(table, owner, std::mem::take(&mut run)).chain(own));
+        }
+    }
+    rules.extend(nest(table, owner, run));
+    rules
+}
+
+/// The chain whose list has this part. Any other chain is its own owner.
+pub(crate) fn owner(chain: &str) -> &str {
+    chain.rsplit_once('/').filter(|(_, last)| last.starts_with(names::PART)).map_or(chain, |(owner, _)| owner)
+}
+
+/// Each key has members, and a packet that matches the rule has one of them.
+fn possible_keys(rule: &PolicyRule) -> impl Iterator<Item = Vec<Member>> {
+    let ports = rule.protocol.filter(|_| rule.destination.named_ports.is_empty()).map(|protocol| {
+        let ports = rule.destination.ports.iter().flat_map(|range| range.min..=range.max);
+        ports
+            .map(|port| (Field::Port, Element::ProtocolPort { protocol, port }))
+            .take(KEY_MEMBERS_MAX + 1)
+            .collect()
+    });
+    let nets = [(Side::Source, &rule.source.nets), (Side::Destination, &rule.destination.nets)].map(
+        |(side, nets)| {
+            let member = |net: &IpNet| (Field::Address(side, Family::of(net)), Element::Net(*net));
+            nets.iter()
+                .all(|net| net.prefix_len() > 0)
+                .then(|| nets.iter().map(member).take(KEY_MEMBERS_MAX + 1).collect())
+        },
+    );
+    [ports]
+        .into_iter()
+        .chain(nets)
+        .flatten()
+        .filter(|key: &Vec<Member>| (1..=KEY_MEMBERS_MAX).contains(&key.len()))
+}
+
+/// The rules for neighbours that all have keys.
+fn nest(table: &mut Table<'_>, owner: &str, mut nodes: Vec<Node>) -> impl Iterator<Item = Rule> + use<> {
+    let sizes = table.options.parts;
+    for level in 1..=LEVELS {
+        if nodes.len() < sizes.run_min || table.spent.parts + nodes.len() / sizes.part_min > PARTS_MAX {
+            break;
+        }
+        let (mut parts, mut part) = (Vec::new(), Vec::new());
+        for node in nodes {
+            if part.len() >= sizes.part_min && hash(&node.name, level).is_multiple_of(sizes.part_more) {
+                parts.push(add_part(table, owner, level, std::mem::take(&mut part)));
+            }
+            part.push(node);
+        }
+        parts.push(add_part(table, owner, level, part));
+        nodes = parts;
+    }
+    nodes.into_iter().flat_map(|node| node.rules)
+}
+
+/// FNV-1a, whose high bits are the better ones.
+fn hash(name: &str, level: usize) -> u32 {
+    let bytes = [level as u8].into_iter().chain(name.bytes()).chain([0]);
+    bytes.fold(0x811c_9dc5, |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)) >> 16
+}
+
+/// Adds the chain and the sets for at least one node.
+fn add_part(table: &mut Table<'_>, owner: &str, level: usize, nodes: Vec<Node>) -> Node {
+    let name = nodes[0].name.clone();
+    let (chain, label) = (names::part(owner, level, &name), format!("from {name}"));
+
+    let (mut keys, mut rules) = (BTreeSet::new(), Vec::new());
+    for node in nodes {
+        keys.extend(node.keys);
+        rules.extend(node.rules);
+    }
+    let mut by_field = BTreeMap::<Field, Vec<Element>>::new();
+    keys.iter().for_each(|(field, element)| by_field.entry(*field).or_default().push(*element));
+    let lookups: Vec<Vec<Expr>> =
+        by_field.into_iter().map(|(field, elements)| lookup(table, &chain, field, elements)).collect();
+    let with = |exprs: &[Expr], verdict: Expr| Rule::new(&label, [exprs, &[verdict]].concat());
+    let enter = match &lookups[..] {
+        [only] => with(only, Expr::jump(&chain)),
+        // A packet with two keys must not enter twice.
+        several => {
+            let keys = format!("{chain}-keys");
+            table.add_chain(
+                &keys,
+                Chain::new(several.iter().map(|exprs| with(exprs, Expr::goto(&chain))).collect()),
+            );
+            with(&[], Expr::jump(keys))
+        }
+    };
+    table.add_chain(chain, Chain::new(rules));
+    table.spent.parts += 1;
+    Node { name, keys: keys.into_iter().collect(), rules: vec![enter] }
+}
+
+/// Adds a set, and returns its match.
+fn lookup(table: &mut Table<'_>, chain: &str, field: Field, elements: Vec<Element>) -> Vec<Expr> {
+    let Field::Address(side, family) = field else {
+        let set = names::keys(chain, Side::Destination, SetKind::ProtocolPorts);
+        table.add_set(&set, Set::new(SetKind::ProtocolPorts, elements.into_iter().collect()));
+        return vec![Expr::ProtocolPortSet { side: Side::Destination, set }];
+    };
+    let nets = outermost(&elements.iter().filter_map(Element::net).collect::<Vec<_>>());
+    let kind = if nets.iter().all(is_address) { SetKind::Addresses(family) } else { SetKind::Nets(family) };
+    let set = names::keys(chain, side, kind);
+    table.add_set(&set, Set::new(kind, nets.into_iter().map(Element::Net).collect()));
+    vec![Expr::NfProto(family), Expr::AddressSet { side, op: Op::Eq, family, set }]
+}
