@@ -102,6 +102,7 @@ bench: setup-bench
 	$(ROOT) target/release/bench_large_sets
 	$(ROOT) target/release/bench_commands
 	$(ROOT) target/release/bench_traffic
+	$(ROOT) target/release/bench_policies
 	$(ROOT) tests/web/run speed target/release/appliance
 
 bench-fleet: NODES ?= 250

@@ -6,6 +6,7 @@
 pub mod appliance_clients;
 pub mod appliance_cluster;
 pub mod cluster;
+pub mod connections;
 pub mod disk;
 pub mod etcd_clients;
 pub mod etcd_cluster;

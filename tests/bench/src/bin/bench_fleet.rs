@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use appliance_bench::fleet::{Fleet, Roles, Usage};
-use appliance_bench::targets::{median, milliseconds, print_heading, print_row};
+use appliance_bench::targets::{self, median, print_heading, print_row};
 use appliance_tests::api::Api;
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;
@@ -130,7 +130,7 @@ fn drops(fleet: &Fleet) {
     }
     wait_quiet(fleet);
     let mut answer = String::new();
-    let time = median(|_| milliseconds(|| answer = node.ctl(&["drops", "-o", "json"]).success()));
+    let time = median(|_| targets::milliseconds(|| answer = node.ctl(&["drops", "-o", "json"]).success()));
     let answer: serde_json::Value = serde_json::from_str(&answer).expect("JSON");
     print_row("ctl drops of all hosts, ms", time, Some(2_000.0));
     print_row(

@@ -1,10 +1,11 @@
 //! `make bench`: what the records of traffic cost, for allowed connections and in a flood of denied packets.
 
-use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
+use std::net::{Ipv4Addr, UdpSocket};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use appliance_bench::targets::{milliseconds, print_heading, print_ratio, print_row};
+use appliance_bench::connections::{Server, burst};
+use appliance_bench::targets::{print_heading, print_ratio, print_row};
 use appliance_tests::netns::{Host, Lan};
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;
@@ -12,7 +13,7 @@ use appliance_tests::process::{cpu, rss};
 use serde_json::Value;
 
 /// Each host gets a burst of connections in each interval.
-const BURST: u32 = 100;
+
 const BURST_INTERVAL: Duration = Duration::from_millis(100);
 const BURSTS: u32 = 250;
 
@@ -46,25 +47,12 @@ fn paced(node: &Node, rounds: u32, interval: Duration, mut work: impl FnMut(u32)
     100.0 * cpu(pid).saturating_sub(used).div_duration_f64(start.elapsed())
 }
 
-/// The kernel handles both ends in the thread of the client, so its time is the whole cost.
 fn connections(client: &Host, hosts: &[Host; 2], recording: &Node) {
-    let servers = hosts
-        .each_ref()
-        .map(|host| host.namespace.inside(|| TcpListener::bind((host.ipv4, 443))).expect("a port"));
-    let mut times = [Vec::new(), Vec::new()];
-    let burst = |round: u32| {
-        // The first after a pause is slower.
-        for host in [round as usize % 2, (round as usize + 1) % 2] {
-            let connect = |_| {
-                let _client = TcpStream::connect((hosts[host].ipv4, 443)).expect("a connection");
-                servers[host].accept().expect("its other end");
-            };
-            times[host].push(milliseconds(|| (0..BURST).for_each(connect)) * 1e3 / f64::from(BURST));
-        }
-    };
-    let load = client.namespace.inside(|| paced(recording, BURSTS, BURST_INTERVAL, burst));
-    let [on, off] =
-        times.map(|mut times| *times.select_nth_unstable_by(BURSTS as usize / 2, f64::total_cmp).1);
+    let mut servers = hosts.each_ref().map(|host| Server::new(host, 443));
+    let load = client
+        .namespace
+        .inside(|| paced(recording, BURSTS, BURST_INTERVAL, |round| burst(&mut servers, round)));
+    let [on, off] = servers.map(Server::median);
     print_row("a new allowed connection with recording, µs", on, Some((off * 10.5).round() / 10.0));
     print_ratio("without recording, µs", off, on);
     print_row("node at 1,000 new connections a second, % of a core", load, None);

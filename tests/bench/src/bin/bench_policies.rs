@@ -1,0 +1,169 @@
+//! `make bench`: what 10,000 policies cost a packet, a change and the node. All select one endpoint, and the one that matches is the last.
+
+use std::fmt::Write as _;
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, UdpSocket};
+use std::time::Duration;
+
+use appliance_bench::connections::{Server, burst};
+use appliance_bench::targets::{median, milliseconds, print_heading, print_ratio, print_row};
+use appliance_tests::ctl::run;
+use appliance_tests::netns::{Host, Lan};
+use appliance_tests::node::Node;
+use appliance_tests::prerequisites;
+use appliance_tests::process::rss;
+use appliance_tests::testbed::object;
+
+const POLICIES: u32 = 10_000;
+const PORT: u16 = 443;
+const BURSTS: u32 = 31;
+
+/// The name of a shape, and the rule of its policy with a number. The numbers are in no order.
+type Shape = (&'static str, fn(u32) -> String);
+
+const SHAPES: [Shape; 5] = [
+    ("a port for each", |number| allow(&format!("{}", 2_000 + number), "{}")),
+    ("one port, many sources", |number| allow(&PORT.to_string(), &source(number))),
+    ("selectors", |number| {
+        allow(&format!("{}", 14_000 + number), &format!("{{selector: team == 't{}'}}", number % 50))
+    }),
+    ("port ranges", |number| allow(&format!("'{}:{}'", 25_000 + 4 * number, 25_003 + 4 * number), "{}")),
+    ("denials without a port", |number| format!("{{action: Deny, source: {}}}", source(POLICIES + number))),
+];
+
+fn allow(port: &str, source: &str) -> String {
+    format!("{{action: Allow, protocol: TCP, source: {source}, destination: {{ports: [{port}]}}}}")
+}
+
+fn source(number: u32) -> String {
+    format!("{{nets: [{}/24]}}", Ipv4Addr::from_bits(0x2000_0000 + (number << 9)))
+}
+
+fn policy(name: &str, order: u32, rules: &str) -> String {
+    object("GlobalNetworkPolicy", &format!("name: {name}"), &format!("order: {order}, ingress: [{rules}]"))
+}
+
+fn main() {
+    prerequisites::check();
+    let lan = Lan::new();
+    let [client, open, empty, full] = [9, 2, 3, 4].map(|number| lan.host(number));
+    let without = start(&empty, &[]);
+    print_heading();
+    for (name, rules, target) in SHAPES.iter().map(|(name, rule)| (*name, vec![*rule], 1.5)).chain([(
+        "a mix of all",
+        SHAPES.map(|shape| shape.1).into(),
+        2.0,
+    )]) {
+        let mut node = start(&full, &rules);
+        let [ours, none] = new_connections(&client, [&full, &empty]);
+        print_row(&format!("new connection, {name}: µs"), ours, Some((none * target).round()));
+        print_ratio("without policies, µs", none, ours);
+        if name == SHAPES[0].0 {
+            plain_list(&client, &open, ours);
+            throughput(&client, &full, &open);
+        }
+        if name == SHAPES[0].0 || rules.len() > 1 {
+            let [ours, none] =
+                [(&node, &full), (&without, &empty)].map(|(node, host)| change(&client, node, host));
+            print_row("one change until a packet passes, ms", ours, Some((none * 2.0).round()));
+            print_ratio("without policies, ms", none, ours);
+            print_row(
+                "memory of the node, MB",
+                rss(node.pid().expect("a running node")) as f64 / 1e6,
+                Some(120.0),
+            );
+            load(&mut node, &full);
+        }
+        drop(node);
+        let _ = full.namespace.shell("nft flush ruleset");
+    }
+}
+
+/// A node whose policies have these shapes in turn.
+fn start(host: &Host, shapes: &[fn(u32) -> String]) -> Node {
+    let node = Node::start(host, "h1");
+    let rules = (0..POLICIES)
+        .zip(shapes.iter().cycle())
+        .map(|(order, rule)| policy(&format!("p{order}"), order, &rule(order * 7_919 % POLICIES)));
+    for part in rules.collect::<Vec<_>>().chunks(1_000) {
+        let _ = node.ctl_with(&["apply", "--atomic", "-f", "-"], &part.concat()).success();
+    }
+    node.apply(&(last(PORT) + &object("HostEndpoint", "name: h1-eth0", "node: h1, interfaceName: eth0")));
+    node
+}
+
+fn last(port: u16) -> String {
+    policy("last", POLICIES, &allow(&port.to_string(), "{nets: [172.17.0.9/32]}"))
+}
+
+fn new_connections<const N: usize>(client: &Host, hosts: [&Host; N]) -> [f64; N] {
+    let mut servers = hosts.map(|host| Server::new(host, PORT));
+    client.namespace.inside(|| (0..BURSTS).for_each(|round| burst(&mut servers, round)));
+    servers.map(Server::median)
+}
+
+/// The rules of the first shape, as one would write them by hand.
+fn plain_list(client: &Host, host: &Host, ours: f64) {
+    let mut script =
+        "table inet plain {\nchain input {\ntype filter hook input priority 0\nct state established accept\n"
+            .to_owned();
+    for port in (2_000..2_000 + POLICIES).chain([PORT.into()]) {
+        let _ = writeln!(script, "tcp dport {port} counter accept");
+    }
+    let _ = run(host.namespace.command("nft").args(["-f", "-"]), &(script + "}\n}\n")).success();
+    print_ratio("the same rules as a plain nft list, µs", new_connections(client, [host])[0], ours);
+    let _ = host.namespace.shell("nft flush ruleset");
+}
+
+fn throughput(client: &Host, filtered: &Host, open: &Host) {
+    const BYTES: usize = 32 * 1_024;
+    const ROUNDS: usize = 200;
+    let mut ends = [filtered, open]
+        .map(|host| (client.namespace.inside(|| Server::new(host, PORT).connect()), Vec::new()));
+    let mut buffer = vec![0; BYTES];
+    for turn in 0..200 {
+        let ((sender, receiver), times) = &mut ends[turn % 2];
+        let mut pass =
+            || sender.write_all(&buffer).and_then(|()| receiver.read_exact(&mut buffer)).expect("data");
+        times.push(milliseconds(|| (0..ROUNDS).for_each(|_| pass())));
+    }
+    let [ours, none] = ends.map(|(_, mut times)| {
+        (BYTES * ROUNDS) as f64 / 1e3 / *times.select_nth_unstable_by(50, f64::total_cmp).1
+    });
+    print_row("an established connection, MB/s (at least 0.97 times)", ours, None);
+    print_ratio("without a firewall, MB/s", none, ours);
+}
+
+/// The time from the start of `ctl` until a packet passes that only the new policy allows.
+fn change(client: &Host, node: &Node, host: &Host) -> f64 {
+    let time = median(|round| {
+        let port = 1_000 + round as u16;
+        let server = host.namespace.inside(|| UdpSocket::bind((host.ipv4, port))).expect("a port");
+        let sender = client.namespace.inside(|| UdpSocket::bind("0.0.0.0:0")).expect("a socket");
+        server.set_read_timeout(Some(Duration::from_micros(500))).expect("a time limit");
+        // Saving the previous ruleset is no part of this change.
+        std::thread::sleep(Duration::from_secs(1));
+        milliseconds(|| {
+            let _ = node.ctl_with(&["apply", "-f", "-"], &last(port).replace("TCP", "UDP")).success();
+            while sender.send_to(b"x", (host.ipv4, port)).and_then(|_| server.recv(&mut [0])).is_err() {}
+        })
+    });
+    node.apply(&last(PORT));
+    time
+}
+
+/// A start with an empty kernel and without a saved ruleset.
+fn load(node: &mut Node, host: &Host) {
+    node.stop();
+    let saved = node.data_dir().join("dataplane");
+    let _ = host.namespace.shell("nft flush ruleset");
+    let script =
+        milliseconds(|| drop(host.namespace.shell(&format!("nft -f {}/ruleset.nft", saved.display()))));
+    let _ = host.namespace.shell(&format!("nft flush ruleset; rm -r {}", saved.display()));
+    let ours = milliseconds(|| {
+        node.run();
+        node.wait_enforced();
+    });
+    print_row("start of the node until it enforces, ms", ours, Some((script * 3.0).round()));
+    print_ratio("nft -f of the result, ms", script, ours);
+}
