@@ -112,7 +112,7 @@ pub fn configuration_key(node: &str) -> ResourceKey {
 
 /// Whether a user may choose this label for a host.
 pub fn check_label(key: &str, value: &str) -> Result<(), String> {
-    if [PROTECTED, HOST, crate::labels::NAMESPACE].contains(&key) {
+    if [PROTECTED, HOST, OBSERVE, crate::labels::NAMESPACE].contains(&key) {
         return Err(format!("the label {key} is reserved"));
     }
     let checked =

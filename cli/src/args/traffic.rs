@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use appliance_resources::parse_net;
+use appliance_resources::{ProtocolName, parse_net};
 use clap::{Args, ValueEnum};
 use ipnet::IpNet;
 
@@ -49,9 +49,9 @@ pub(crate) struct FlowFlags {
     /// Only flows from or to this address or network
     #[arg(long, value_name = "ADDRESS", value_parser = address)]
     pub(crate) address: Option<IpNet>,
-    /// Only flows to this port: 5432, or a service such as https
+    /// Only flows to this port: 5432, 53/udp, or a service such as https
     #[arg(long, value_name = "PORT", value_parser = port)]
-    pub(crate) port: Option<u16>,
+    pub(crate) port: Option<(u16, Option<u8>)>,
     /// Only flows with this verdict: allow, deny or would-deny
     #[arg(
         long,
@@ -103,6 +103,9 @@ pub(crate) struct Suggest {
     /// Apply the policy and end the observation of these hosts, on trial [default: for 5m]
     #[arg(long)]
     pub(crate) enforce: bool,
+    /// Do not ask, although a rule admits everybody or flows are missing
+    #[arg(short = 'y', long)]
+    pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) trial: TrialFlags,
 }
@@ -146,9 +149,20 @@ fn address(text: &str) -> Result<IpNet, String> {
     })
 }
 
-fn port(text: &str) -> Result<u16, String> {
-    let name = text.to_lowercase();
+/// The port, and the protocol if the user has written one.
+fn port(text: &str) -> Result<(u16, Option<u8>), String> {
+    let text = text.to_lowercase();
+    let (name, protocol) =
+        text.split_once('/').map_or((&text[..], None), |(name, protocol)| (name, Some(protocol)));
     let known = appliance_resources::services::services().find(|(known, _)| *known == name);
-    let number = known.map_or(text, |(_, ports)| ports).split('/').next().unwrap_or_default();
-    number.parse().map_err(|_| "must be one port, such as 5432 or https".to_owned())
+    let number = known.map_or(name, |(_, ports)| ports).split('/').next().unwrap_or_default().parse().ok();
+    let find = |text: &str| {
+        ProtocolName::ALL
+            .iter()
+            .find(|known| known.as_str().eq_ignore_ascii_case(text))
+            .map(|known| Some(known.number()))
+    };
+    number
+        .zip(protocol.map_or(Some(None), find))
+        .ok_or_else(|| "must be one port, such as 5432, 53/udp or https".to_owned())
 }

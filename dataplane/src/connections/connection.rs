@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use appliance_resources::live_trace::Flow;
-use appliance_resources::packet::{IcmpMessage, Message, TCP};
+use appliance_resources::packet::{ICMP, ICMP_V6, IcmpMessage, Message, TCP, WITH_PORTS};
 use rustix::net::AddressFamily;
 
 /// A connection of this host, or one that it forwards. Protocols without ports have the port 0.
@@ -68,6 +68,20 @@ impl Connection {
             icmp,
             ..Connection::of_socket(flow.destination, flow.source)
         }
+    }
+
+    /// A new connection from any port of the client. For ICMP, `port` is the type.
+    pub fn to_port(client: IpAddr, server: IpAddr, protocol: u8, port: u16) -> Connection {
+        /// One of the ports that Linux gives to clients.
+        const CLIENT_PORT: u16 = 50_000;
+        let icmp_type = u8::try_from(port).ok().filter(|_| [ICMP, ICMP_V6].contains(&protocol));
+        let [from, to] = if WITH_PORTS.contains(&protocol) { [CLIENT_PORT, port] } else { [0, 0] };
+        Connection::of_flow(&Flow {
+            source: (client, from).into(),
+            destination: (server, to).into(),
+            protocol,
+            icmp_type,
+        })
     }
 
     /// The same connection, as if the server had opened it.

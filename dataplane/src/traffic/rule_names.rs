@@ -38,12 +38,14 @@ impl RuleNames {
 
     /// What a rule with a counter does, as a step of a trace. `None` if it decides nothing. A policy that is gone has no tier
     /// and no action.
-    pub fn step(&self, label: &str) -> Option<Step> {
+    pub fn step(&self, count: &Count) -> Option<Step> {
+        let label = count.label.as_str();
         let Some((direction, index, mut key)) = parse(label) else {
             let denies = label != samples::TOTAL && !label.starts_with(staged_chains::LABEL);
             return denies.then(|| Step { action: Some(Action::Deny), ..built_in(label) });
         };
-        let mut structures = self.structures.iter().map(|structure| &structure.rules);
+        let of_trial = if count.is_of_trial() { 0 } else { self.structures.len().saturating_sub(1) };
+        let mut structures = self.structures.iter().skip(of_trial).map(|structure| &structure.rules);
         let found = structures.find_map(|all| {
             // The label of a long name is cut.
             let is_cut = |other: &ResourceKey| {

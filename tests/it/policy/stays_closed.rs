@@ -56,8 +56,8 @@ fn restart_keeps_a_correct_ruleset() {
 #[test]
 fn rules_that_were_replaced_with_the_same_handle_and_comment_are_repaired() {
     let mut testbed = Testbed::enforcing(BARE);
-    let replace = r#"nft -a list table inet appliance | awk '$1 == "chain" {chain = $2} / drop .*# handle/ {handle = $NF;
-        sub(/ # handle.*/, ""); sub(/ drop /, " accept "); print "replace rule inet appliance", chain, "handle", handle, $0}' | nft -f -"#;
+    let replace = r#"nft -a list table inet appliance | awk '$1 == "chain" {chain = $2} / goto denied .*# handle/ {handle = $NF;
+        sub(/ # handle.*/, ""); sub(/ goto denied /, " accept "); print "replace rule inet appliance", chain, "handle", handle, $0}' | nft -f -"#;
     assert_eq!(testbed.h1.namespace.shell(replace), "");
     eventually_true("the repair", || testbed.node.report()["status"]["drift"]["repairs"].as_u64() >= Some(1));
     assert!(!testbed.reaches_udp(8055));

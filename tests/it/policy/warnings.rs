@@ -116,7 +116,7 @@ fn connection_that_got_in_during_a_foreign_change_is_an_alarm_until_it_ends() {
 
 #[test]
 fn connection_that_got_in_while_the_node_was_stopped_is_an_alarm() {
-    let replace = "set -- $(nft -a list chain inet appliance hep/h1-eth0/input | sed -n 's/.*drop comment \"\\(.*no rule.*\\)\" # handle \\(.*\\)/\\2 \\1/p'); \
+    let replace = "set -- $(nft -a list chain inet appliance hep/h1-eth0/input | sed -n 's/.*goto denied comment \"\\(.*no rule.*\\)\" # handle \\(.*\\)/\\2 \\1/p'); \
                    handle=$1; shift; nft replace rule inet appliance hep/h1-eth0/input handle $handle accept comment \"\\\"$*\\\"\"";
     // The other table keeps connections tracked.
     let flush = "nft 'table inet other { chain c { type filter hook input priority 9; ct state new; }; }; delete table inet appliance'";

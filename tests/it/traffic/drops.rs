@@ -75,7 +75,7 @@ fn printed_command_admits_a_denied_flow() {
     shows(
         &bed.node,
         "drops",
-        &["office (172.17.0.9) h1 443/tcp (https) deny", "end of tier default", "that were sampled"],
+        &["office (172.17.0.9) h1 443/tcp (https) deny", "end of tier default", "were sampled"],
     );
     assert_has(&ctl(&bed.node, "drops --port 80").success(), &["No such flow"]);
     assert_has(&ctl(&bed.node, "drops h7").failure(), &["h7"]);
@@ -89,6 +89,11 @@ fn printed_command_admits_a_denied_flow() {
     };
     admit("--port https");
     assert!(bed.reaches(443) && bed.reaches6(443) && !bed.h2_reaches(443));
+    assert!(
+        !shows(&bed.node, "drops --address 172.17.0.9 --port 443/tcp", &["(allowed now)"])
+            .contains("To admit")
+    );
+    assert_has(&ctl(&bed.node, "drops --port 443/udp").success(), &["No such flow"]);
 
     change(&bed.node, "block 172.17.0.9");
     assert!(!bed.reaches(443));

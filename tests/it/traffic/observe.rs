@@ -26,6 +26,7 @@ fn observed_host_is_closed_to_all_but_what_it_has_answered() {
         &[
             "# What was answered by h1 in the last",
             "no rule for the scans of 172.17.0.9",
+            "9000/udp from 172.17.0.3",
             "# 1 connection, the last",
         ],
     );

@@ -11,10 +11,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use appliance_analysis::traffic::{Decision, Direction, Filter, Key, Outcome, is_public};
+use appliance_analysis::traffic::{Decision, Direction, Filter, Flow, Key, Outcome, is_public};
 use appliance_dataplane::TABLE;
 use appliance_dataplane::connections::{Connection, Progress};
 use appliance_dataplane::traffic::{Count, Counters, RuleNames, Sample, Samples};
+use appliance_resources::packet::TCP;
 use appliance_resources::stage::HookPoint;
 use appliance_resources::{Action, NodeReportStatus};
 use time::OffsetDateTime;
@@ -68,6 +69,9 @@ pub(super) struct Recorder {
     /// The rules that have denied packets, by id: under this policy, and under the one before.
     denying: [BTreeMap<u32, Arc<Decision>>; 2],
     decider: Decider,
+    /// When the policy in the kernel has last changed.
+    changed: u32,
+
     /// The sorted ids of the connections in the last listing. The lowest bit says whether one was answered.
     connections: Vec<u32>,
     connections_max: usize,
@@ -112,6 +116,7 @@ impl Recorder {
             earlier_names: None,
             denying: Default::default(),
             decider: Decider::new(local, tenth / 400),
+            changed: now,
             connections: Vec::new(),
             connections_max: tenth / (2 * size_of::<u32>()),
             open: BTreeMap::new(),
@@ -171,6 +176,10 @@ impl Recorder {
     }
 
     fn follow(&mut self) {
+        if self.decider.is_behind() {
+            self.changed = self.now();
+        }
+
         if self.decider.is_behind() && !self.denying[0].is_empty() {
             self.denying = [BTreeMap::new(), std::mem::take(&mut self.denying[0])];
         }
@@ -187,6 +196,7 @@ impl Recorder {
             self.read_connections();
         }
         self.read_samples();
+        self.follow();
         let now = self.now();
         match (subject, &self.samples) {
             (Subject::Flows(_), Err(problem)) if only_denied => Reply::Problem(problem.clone()),
@@ -194,10 +204,35 @@ impl Recorder {
                 let answered = |row: &Row| {
                     self.archive.answered(now, row).filter(|_| row.decision.verdict != Outcome::Allow)
                 };
-                Reply::Flows(self.recent.select(now, filter, &answered))
+                let mut traffic = self.recent.select(now, filter, &answered);
+                self.mark_allowed(now, &mut traffic.flows);
+                Reply::Flows(traffic)
             }
             (Subject::Observation(seconds), _) => Reply::Observation(self.archive.observation(now, *seconds)),
             (Subject::Usage(ids), _) => Reply::Usage(self.archive.usage(now, ids.as_deref())),
+        }
+    }
+
+    /// Finds the denied flows that a change of policy has allowed since. Limits and connection tracking do not depend on one packet.
+    fn mark_allowed(&mut self, now: u32, flows: &mut [Flow]) {
+        let (changed, mut network) = (self.changed, None);
+        for flow in flows.iter_mut().filter(|flow| now.saturating_sub(flow.last_seconds_ago) <= changed) {
+            if flow.decision.verdict == Outcome::Allow
+                || flow.decision.is("limit")
+                || flow.decision.is("connection tracking")
+            {
+                continue;
+            }
+            let Ok(network) = network.get_or_insert_with(Network::open) else { return };
+            let Key { source, destination, protocol, port } = flow.key;
+            let decided = self.decider.decide(
+                flow.key,
+                &Connection::to_port(source, destination, protocol, port),
+                network,
+            );
+            flow.allowed_now = decided.is_some_and(|decided| {
+                decided.decision.verdict == Outcome::Allow && !decided.decision.is("unknown")
+            });
         }
     }
 
@@ -244,9 +279,8 @@ impl Recorder {
                 continue;
             }
             let of_deleted =
-                earlier.as_ref().filter(|_| count.is_deleted).and_then(|names| names.step(&count.label));
-            let Some(step) =
-                of_deleted.filter(|step| step.action.is_some()).or_else(|| names.step(&count.label))
+                earlier.as_ref().filter(|_| count.is_deleted).and_then(|names| names.step(count));
+            let Some(step) = of_deleted.filter(|step| step.action.is_some()).or_else(|| names.step(count))
             else {
                 continue;
             };
@@ -323,8 +357,18 @@ impl Recorder {
         is_public(address) && !self.decider.local.always_open.borrow().sources.contains(&address)
     }
 
+    /// Such a flow needs no rule, although no rule has said so while the host was unprotected.
+    fn is_of_cluster(&self, Row { key, direction, .. }: &Row) -> bool {
+        let open = self.decider.local.always_open.borrow();
+        key.protocol == TCP
+            && match direction {
+                Direction::Outgoing => open.outbound.contains(&(key.destination, key.port).into()),
+                _ => open.inbound.contains(&key.port),
+            }
+    }
+
     fn add(&mut self, now: u32, row: &Row, counts: Counts) {
-        if row.decision.verdict != Outcome::Deny {
+        if row.decision.verdict != Outcome::Deny && !self.is_of_cluster(row) {
             self.archive.add(now, row, counts);
         }
         let is_new = self.recent.add(now, row, counts);
@@ -354,9 +398,16 @@ impl Recorder {
     /// The flows with new, newly answered or open connections.
     fn list(&mut self, network: &mut Network) -> io::Result<BTreeMap<Key, Seen>> {
         let (mut flows, mut ids, mut omitted) = (BTreeMap::<Key, Seen>::new(), Vec::new(), 0);
+        let mut is_lost = false;
         network.kernel.for_each(|connection, Progress { id, is_related, is_answered, is_open }| {
             let key = key(&connection);
-            if is_related || key.source.is_loopback() || ids.len() >= self.connections_max {
+            if is_related || key.source.is_loopback() {
+                return;
+            }
+            let is_stranger = self.is_stranger(key.source) || self.is_stranger(key.destination);
+            if ids.len() >= self.connections_max {
+                omitted += 1;
+                is_lost |= is_answered && !is_stranger;
                 return;
             }
             let was = |is_answered: bool| {
@@ -368,9 +419,9 @@ impl Recorder {
             if !is_new && !is_newly_answered && !is_open {
                 return;
             }
-            let is_stranger = self.is_stranger(key.source);
             if !flows.contains_key(&key) && !self.recent.has_room(flows.len(), is_stranger) {
                 omitted += u32::from(is_new);
+                is_lost |= is_newly_answered && !is_stranger;
                 return;
             }
             let seen = flows.entry(key).or_insert(Seen { connection, counts: Counts::default(), open: 0 });
@@ -380,6 +431,9 @@ impl Recorder {
         })?;
         ids.sort_unstable();
         self.connections = ids;
+        if is_lost {
+            self.archive.lost = Some(self.now());
+        }
         if omitted > 0 {
             self.recent.omit(self.now(), omitted);
         }

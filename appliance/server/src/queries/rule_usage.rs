@@ -9,6 +9,7 @@ use appliance_registry::error::ApiError;
 use appliance_registry::policy_cache::prepared::Prepared;
 use appliance_registry::stored;
 use appliance_resources::kinds::tier::DEFAULT_TIER_ORDER;
+use appliance_resources::protection::OBSERVE;
 use appliance_resources::{AnyResource, Kind, PolicySpec, PolicyType, ResourceKey, Rule};
 use appliance_storage::{Key, Reader};
 use bytes::Bytes;
@@ -167,7 +168,7 @@ fn describe(
     answers: &Answers,
     unused_seconds: u32,
 ) -> Value {
-    let (key, mut endpoints, mut hosts) = (policy.key(), 0, BTreeSet::new());
+    let (key, mut endpoints, mut hosts, mut silent) = (policy.key(), 0, BTreeSet::new(), BTreeSet::new());
     let selector = policy.policy().and_then(|spec| endpoint_selector(spec, key.namespace.as_deref()));
     for (node, labels) in all {
         if selector
@@ -176,6 +177,11 @@ fn describe(
         {
             endpoints += 1;
             hosts.insert(*node);
+            // An observed endpoint has no rules that could count.
+            silent.extend(
+                (answers.unknown.contains_key(*node) || labels.get(OBSERVE) == Some(&"true"))
+                    .then_some(*node),
+            );
         }
     }
     let rule = |(id, direction, index, rule): (u32, PolicyType, usize, &Rule)| {
@@ -186,7 +192,7 @@ fn describe(
     };
     let revision = reader.get(&Key::from(key.path())).ok().flatten().map(|record| record.mod_revision);
     let author = revision.and_then(|revision| reader.author(revision).ok()?).map(|author| author.name);
-    let silent: Vec<_> = hosts.iter().filter(|host| answers.unknown.contains_key(**host)).collect();
+
     let spec = policy.policy();
     json!({"kind": key.kind.name(), "namespace": key.namespace, "name": key.name, "tier": spec.map(|spec| &spec.tier),
         "order": spec.and_then(|spec| spec.order), "selector": spec.map(|spec| &spec.selector), "revision": revision.map(|revision| revision.0),

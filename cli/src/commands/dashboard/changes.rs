@@ -88,11 +88,17 @@ pub(super) async fn act(
                 Ok(changes) => changes,
                 Err(error) => return Some(Err(error)),
             };
-            let mut keys =
-                changes.into_iter().map(|change| change.key).filter(|key| is_policy(key.kind)).peekable();
-            arguments
-                .extend(keys.peek()?.namespace.iter().map(|namespace| format!("--namespace={namespace}")));
-            arguments.extend(keys.map(|key| format!("--only={}/{}", key.kind, key.name)));
+            let keys: Vec<ResourceKey> =
+                changes.into_iter().map(|change| change.key).filter(|key| is_policy(key.kind)).collect();
+            let namespaces = || keys.iter().filter_map(|key| key.namespace.as_ref());
+            if keys.is_empty() || namespaces().any(|other| Some(other) != namespaces().next()) {
+                let text = format!(
+                    "undo it with `appliance ctl rollback {before} --only KIND/NAME`, once for each namespace"
+                );
+                return Some(Ok(json!({"done": false, "text": text})));
+            }
+            arguments.extend(namespaces().next().map(|namespace| format!("--namespace={namespace}")));
+            arguments.extend(keys.iter().map(|key| format!("--only={}/{}", key.kind, key.name)));
             words(&["rollback", &before.to_string(), "--reason", &format!("undo revision {name}")])
         }
         "enforce" => {

@@ -51,7 +51,8 @@ async fn run(
         seconds: args.since.as_secs() as u32,
         verdicts: if args.verdict.is_empty() { usual } else { args.verdict.iter().map(outcome).collect() },
         address: args.address,
-        port: args.port,
+        port: args.port.map(|(port, _)| port),
+        protocol: args.port.and_then(|(_, protocol)| protocol),
         policy: args.policy.clone(),
         scans: args.scans,
         limit: if args.watch { WATCHED_MAX } else { args.limit.into() },
@@ -153,13 +154,14 @@ fn report(traffic: &HostTraffic, is_wide: bool) -> String {
         let ports: Vec<&str> = ports.iter().take(listed_max).map(|(port, _)| port.as_str()).collect();
         let (count, addresses) = (traffic.scans.count, traffic.scans.addresses);
         lines.push(format!(
-            "Scans: {count} samples from {addresses} addresses, mostly to {}. --scans lists them.",
+            "Scans: {count} samples from {addresses} address{}, mostly to {}. --scans lists them.",
+            if addresses == 1 { "" } else { "es" },
             ports.join(", ")
         ));
     }
     if traffic.denied > 0 {
         lines.push(format!(
-            "Denied in the last {time}: exactly {} packets. COUNT has the {} that were sampled.",
+            "Denied in the last {time}: exactly {} packets, of which {} were sampled for COUNT.",
             traffic.denied, traffic.sampled
         ));
         lines.extend(
@@ -205,7 +207,11 @@ fn row(flow: &Flow, is_wide: bool) -> Vec<String> {
         Outcome::WouldDeny => "would deny",
     };
     let open = (flow.open > 0).then(|| format!(" ({} open)", flow.open));
-    let earlier = flow.answered_seconds_ago.filter(|_| flow.decision.verdict == Outcome::Deny);
+    let remark = match flow.answered_seconds_ago.filter(|_| flow.decision.verdict == Outcome::Deny) {
+        _ if flow.allowed_now => " (allowed now)".to_owned(),
+        Some(seconds) => format!(" (it worked {} ago)", age(seconds)),
+        None => String::new(),
+    };
     vec![
         end(flow.key.source, "sourceName"),
         end(flow.key.destination, "destinationName"),
@@ -215,8 +221,7 @@ fn row(flow: &Flow, is_wide: bool) -> Vec<String> {
         time("first", flow.first_seconds_ago),
         time("last", flow.last_seconds_ago),
         flow.host.clone(),
-        printable(&flow.decision.to_string())
-            + &earlier.map(|seconds| format!(" (it worked {} ago)", age(seconds))).unwrap_or_default(),
+        printable(&flow.decision.to_string()) + &remark,
     ]
 }
 

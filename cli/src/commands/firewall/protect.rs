@@ -292,7 +292,7 @@ async fn allow(client: &Client, plan: &mut Plan, host: &str, ports: &[Ports]) ->
     Ok(())
 }
 
-fn read_consent(env: &mut Environment) -> Result<(), CommandError> {
+pub(super) fn read_consent(env: &mut Environment) -> Result<(), CommandError> {
     if !env.interactive {
         return Err("nothing was changed, because standard input is no terminal; add --yes".into());
     }

@@ -52,10 +52,24 @@ pub(crate) async fn run(args: &Suggest, env: &mut Environment) -> Result<ExitSta
         return Ok(ExitStatus::Success);
     }
 
+    let policy = AnyResource::from(policy);
+    let earlier = stored::find(&client, &policy.key()).await?;
+    if earlier.as_ref().and_then(AnyResource::policy).is_some_and(|spec| spec.selector != selector) {
+        return Err(format!(
+            "{} is for other hosts; save the output, change the name, and apply it",
+            policy.key()
+        )
+        .into());
+    }
+    if suggestion.needs_review && !args.yes {
+        if env.interactive {
+            env.console.err("Read the notes above. Continue? [y/N] ");
+        }
+        super::protect::read_consent(env)?;
+    }
     let (mut plan, selector) =
         (Plan::default(), selector.parse::<Selector>().map_err(|error| error.to_string())?);
-    let (policy, earlier) = (AnyResource::from(policy.clone()), AnyResource::from(policy).key());
-    plan.put(policy, stored::find(&client, &earlier).await?.as_ref());
+    plan.put(policy, earlier.as_ref());
     for endpoint in endpoints.iter().filter(|endpoint| selector.matches(&endpoint.meta().labels)) {
         let mut enforced = endpoint.clone();
         enforced.meta_mut().labels.remove(OBSERVE);

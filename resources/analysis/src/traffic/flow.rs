@@ -100,6 +100,9 @@ pub struct Flow {
     /// For a denied flow: when it was last answered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub answered_seconds_ago: Option<u32>,
+    /// For a denied flow: whether a later policy allows it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allowed_now: bool,
     /// Whether it comes from the internet, or from a client that tries many ports.
     pub is_scan: bool,
     /// What the node that answers adds: `first` and `last` as times, `sourceName`, `destinationName`, `service` and `remedy`.
@@ -119,6 +122,8 @@ pub struct Filter {
     pub address: Option<IpNet>,
     /// The port of the server.
     pub port: Option<u16>,
+    /// The protocol number.
+    pub protocol: Option<u8>,
     /// A part of the text of the decision.
     pub policy: Option<String>,
     /// Whether scans are listed like other flows.
@@ -284,6 +289,7 @@ impl Flow {
             first_seconds_ago: 0,
             last_seconds_ago: 0,
             answered_seconds_ago: None,
+            allowed_now: false,
             is_scan: false,
             texts: BTreeMap::new(),
         }
@@ -303,6 +309,7 @@ impl Flow {
         let group = (
             self.is_scan,
             !is_denied,
+            self.allowed_now,
             is_noise,
             is_denied && !is_between_hosts,
             self.answered_seconds_ago.is_none(),
@@ -322,6 +329,7 @@ impl Filter {
         (self.verdicts.is_empty() || self.verdicts.contains(&decision.verdict))
             && self.address.is_none_or(|net| net.contains(&key.source) || net.contains(&key.destination))
             && self.port.is_none_or(|port| port == key.port && ![ICMP, ICMP_V6].contains(&key.protocol))
+            && self.protocol.is_none_or(|protocol| protocol == key.protocol)
             && self.policy.as_ref().is_none_or(|text| decision.to_string().contains(text))
     }
 

@@ -10,4 +10,4 @@ pub use self::flow::{
     Decision, Direction, Filter, Flow, HostTraffic, Key, Outcome, Scans, Total, TrafficStatus, is_public,
 };
 pub use self::names::Names;
-pub use self::suggest::{Observation, Observed, SCAN_PORTS, SuggestedRule, Suggestion};
+pub use self::suggest::{Observation, Observed, PUBLIC_PEERS_MAX, SCAN_PORTS, SuggestedRule, Suggestion};

@@ -76,7 +76,8 @@ impl<'a> Names<'a> {
 
     /// The command that admits a denied flow, without the program.
     fn remedy(&self, flow: &Flow) -> Option<String> {
-        let decision = Some(&flow.decision).filter(|decision| decision.verdict != Outcome::Allow)?;
+        let decision = Some(&flow.decision)
+            .filter(|decision| decision.verdict != Outcome::Allow && !flow.allowed_now)?;
         if decision.is("blocked") {
             let block = self.owner(flow.key.source, true)?.block()?;
             return Some(match block.metadata.labels.get(LIST) {

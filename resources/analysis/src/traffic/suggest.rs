@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use appliance_resources::packet::{ICMP, ICMP_V6};
+use appliance_resources::packet::{ICMP, ICMP_V6, WITH_PORTS};
 use appliance_resources::protection::{OBSERVE, OUTGOING};
 use appliance_resources::rule::Icmp;
 use appliance_resources::{Action, EntityRule, Kind, Port, Protocol, ProtocolName, Rule};
@@ -23,7 +23,7 @@ pub const SCAN_PORTS: usize = 10;
 const USE_FACTOR: u64 = 3;
 
 /// With more addresses from the internet, a port counts as public.
-const PUBLIC_PEERS_MAX: usize = 16;
+pub const PUBLIC_PEERS_MAX: usize = 16;
 
 /// So many addresses in a /24 or /64 stand for all of it.
 const NETWORK_PEERS_MIN: usize = 5;
@@ -55,6 +55,9 @@ pub struct Observed {
     /// The other end. `None` stands for the further addresses of the internet, if a port has very many.
     #[serde(rename = "a")]
     pub peer: Option<IpAddr>,
+    /// Whether that is in the internet, and no member.
+    #[serde(rename = "s", skip_serializing_if = "std::ops::Not::not")]
+    pub is_stranger: bool,
     /// The protocol number.
     #[serde(rename = "t")]
     pub protocol: u8,
@@ -67,7 +70,7 @@ pub struct Observed {
     /// Those with an answer.
     #[serde(rename = "r")]
     pub answered: u64,
-    /// When it was last seen; in an [`Observation`] as an age in seconds.
+    /// When it was last answered, or else tried; in an [`Observation`] as an age in seconds.
     #[serde(rename = "l")]
     pub last: u32,
 }
@@ -86,6 +89,9 @@ pub struct Suggestion {
     pub unknown: BTreeMap<String, String>,
     /// What has no rule, and what the reader should check.
     pub notes: Vec<String>,
+    /// Whether a rule admits everybody, or flows are missing. The notes say which.
+    #[serde(rename = "needsReview")]
+    pub needs_review: bool,
 }
 
 /// One rule, and how often it was needed.
@@ -107,23 +113,42 @@ struct Peers {
     nets: Vec<IpNet>,
 }
 
+impl Observed {
+    /// For the flows of one peer at one host: its usual number of attempts at a port, if it is a scanner.
+    pub fn scan_attempts<'a>(flows: impl Iterator<Item = &'a Observed>) -> Option<u64> {
+        let unanswered = flows.filter(|flow| !flow.is_outgoing && flow.answered == 0);
+        let mut attempts: Vec<u64> = unanswered.map(|flow| flow.attempts).collect();
+        attempts.sort_unstable();
+        (attempts.len() >= SCAN_PORTS).then(|| attempts[attempts.len() / 2])
+    }
+
+    /// Whether it was answered, and is no part of a scan with this usual number of attempts.
+    pub fn is_needed(&self, scan_attempts: Option<u64>) -> bool {
+        // Without its port, a rule would admit all ports.
+        let lacks_port = self.port == 0 && WITH_PORTS.contains(&self.protocol);
+        self.answered > scan_attempts.unwrap_or(0).saturating_mul(USE_FACTOR) && !lacks_port
+    }
+}
+
 impl Suggestion {
     /// The rules for the flows of these hosts.
     pub fn new(names: &Names<'_>, hosts: &BTreeMap<String, Observation>, with_outgoing: bool) -> Suggestion {
         let mut suggestion = Suggestion::default();
         let scanners = scanners(hosts);
+        let name = |address: &IpAddr| names.host(*address).map_or(address.to_string(), str::to_owned);
         let (mut needed, mut unanswered) = (Vec::new(), BTreeSet::new());
-        for (name, observation) in hosts {
-            suggestion.hosts.insert(name.clone(), observation.seconds);
+        for (host, observation) in hosts {
+            suggestion.hosts.insert(host.clone(), observation.seconds);
             suggestion.notes.extend(
-                observation.incomplete.then(|| format!("{name} has seen too many flows; some have no rule")),
+                observation.incomplete.then(|| format!("{host} has seen too many flows; some have no rule")),
             );
             for flow in observation.flows.iter().filter(|flow| with_outgoing || !flow.is_outgoing) {
                 let usual = flow.peer.filter(|_| !flow.is_outgoing).and_then(|peer| scanners.get(&peer));
                 match usual {
-                    Some(usual) if flow.answered <= usual.saturating_mul(USE_FACTOR) => {}
-                    _ if flow.answered > 0 => needed.push(*flow),
-                    _ => unanswered.extend(flow.peer.and_then(|peer| names.host(peer)).map(|peer| {
+                    _ if flow.is_needed(usual.copied()) => needed.push(*flow),
+                    Some(_) => {}
+                    None => unanswered.extend(flow.peer.filter(|_| !flow.is_stranger).map(|peer| {
+                        let peer = name(&peer);
                         format!(
                             "{} {} {peer}",
                             service(flow.protocol, flow.port),
@@ -133,16 +158,35 @@ impl Suggestion {
                 }
             }
         }
-        let name = |address: &IpAddr| names.host(*address).map_or(address.to_string(), str::to_owned);
+
         suggestion.note("no rule for the scans of", scanners.keys().map(name).collect());
         suggestion.note("no rule, because nothing was answered:", unanswered.into_iter().collect());
         let scanners: Vec<IpAddr> = scanners.into_keys().collect();
         let (outgoing, incoming): (Vec<_>, Vec<_>) = needed.into_iter().partition(|flow| flow.is_outgoing);
         suggestion.ingress = rules(names, &incoming, &scanners);
         suggestion.egress = with_outgoing.then(|| rules(names, &outgoing, &[]));
-        let public = suggestion.ingress.iter().filter(|open| open.rule.source == EntityRule::default());
-        let ports = public.flat_map(|open| &open.rule.destination.ports).map(ToString::to_string).collect();
-        suggestion.note("many addresses of the internet have connected, which can be scanners; check that these ports should be public:", ports);
+        let (mut public, is_open) =
+            (Vec::new(), |peers: &EntityRule| peers.selector.is_empty() && peers.nets.is_empty());
+        for (rules, way) in
+            [(&suggestion.ingress[..], "from"), (suggestion.egress.as_deref().unwrap_or_default(), "to")]
+        {
+            for SuggestedRule { rule, .. } in
+                rules.iter().filter(|open| is_open(&open.rule.source) && is_open(&open.rule.destination))
+            {
+                let words = rule
+                    .protocol
+                    .iter()
+                    .map(ToString::to_string)
+                    .chain(rule.destination.ports.iter().map(ToString::to_string));
+                public.push(format!("{} {way} everybody", words.collect::<Vec<_>>().join(" ")));
+            }
+        }
+        suggestion.needs_review =
+            !public.is_empty() || hosts.values().any(|observation| observation.incomplete);
+        suggestion.note(
+            "many addresses of the internet were seen, which can be scanners; check that you want",
+            public,
+        );
         suggestion
     }
 
@@ -159,15 +203,14 @@ impl Suggestion {
 fn scanners(hosts: &BTreeMap<String, Observation>) -> BTreeMap<IpAddr, u64> {
     let mut scanners = BTreeMap::new();
     for observation in hosts.values() {
-        let mut attempts = BTreeMap::<IpAddr, Vec<u64>>::new();
-        for flow in observation.flows.iter().filter(|flow| !flow.is_outgoing && flow.answered == 0) {
-            flow.peer.iter().for_each(|peer| attempts.entry(*peer).or_default().push(flow.attempts));
+        let mut by_peer = BTreeMap::<IpAddr, Vec<&Observed>>::new();
+        for flow in &observation.flows {
+            flow.peer.iter().for_each(|peer| by_peer.entry(*peer).or_default().push(flow));
         }
-        for (peer, mut attempts) in attempts.into_iter().filter(|(_, attempts)| attempts.len() >= SCAN_PORTS)
-        {
-            attempts.sort_unstable();
+        for (peer, flows) in by_peer {
+            let Some(attempts) = Observed::scan_attempts(flows.into_iter()) else { continue };
             let usual = scanners.entry(peer).or_default();
-            *usual = attempts[attempts.len() / 2].max(*usual);
+            *usual = attempts.max(*usual);
         }
     }
     scanners

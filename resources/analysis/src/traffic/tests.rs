@@ -51,6 +51,11 @@ fn ports_with_the_same_peers_share_a_rule() {
 }
 
 #[test]
+fn port_0_gets_no_rule() {
+    assert_eq!(rules("10.1.0.1:0 10.1.0.2:0 10.1.0.2:1"), ["1 from 10.1.0.2/32"]);
+}
+
+#[test]
 fn each_ip_version_has_its_own_rule() {
     assert_eq!(rules("10.1.0.1:80 [fd00::1]:80"), ["80 from 10.1.0.1/32", "80 from fd00::1/128"]);
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 
-use appliance_analysis::traffic::{Direction, Observation, Observed, SCAN_PORTS};
+use appliance_analysis::traffic::{Direction, Observation, Observed, PUBLIC_PEERS_MAX, SCAN_PORTS};
 use appliance_cluster::data_dir::files;
 use appliance_resources::expiry::{EARLIEST, Time};
 use serde::{Deserialize, Serialize};
@@ -16,8 +16,11 @@ use super::recent::{Counts, Row};
 /// For how long a flow is kept after its last connection.
 const SECONDS_KEPT: u32 = 35 * 24 * 60 * 60;
 
-/// The addresses of the internet that one port keeps apart.
-const STRANGERS_MAX: usize = 64;
+/// One port keeps so many addresses of the internet apart, for each thousand flows that there is room for.
+const STRANGERS_PER_THOUSAND: usize = 16;
+
+/// After it was in vain, the next attempt to make room waits for this time.
+const FULL_SECONDS: u32 = 60;
 
 /// The memory of one flow, with its share of the tree and of the file while it is written.
 const FLOW_BYTES: usize = 250;
@@ -49,16 +52,16 @@ struct File {
     /// Its `seconds` are the time when it was saved.
     observation: Observation,
     rules: Vec<RuleUse>,
+    lost: Option<u32>,
 }
 
 #[derive(Default)]
 pub(super) struct Archive {
     flows: BTreeMap<FlowKey, Observed>,
-    /// The answered strangers of each direction, protocol and port.
-    strangers: BTreeMap<(bool, u8, u16), usize>,
-    unanswered: usize,
     flows_max: usize,
-    is_incomplete: bool,
+    full_until: u32,
+    /// When an answered flow was last omitted.
+    pub(super) lost: Option<u32>,
     rules: BTreeMap<u32, RuleUse>,
     /// Whether it differs from the file.
     pub(super) is_changed: bool,
@@ -69,7 +72,7 @@ impl Archive {
     pub(super) fn load(path: &Path, bytes: usize, clock: Time) -> (Archive, u32) {
         let read = files::read_json::<File>(path)
             .inspect_err(|error| tracing::warn!("the traffic of the last days is lost: {error}"));
-        let File { clock: saved, observation, rules } = read.ok().flatten().unwrap_or_default();
+        let File { clock: saved, observation, rules, lost } = read.ok().flatten().unwrap_or_default();
         let stopped = if Time(saved) < EARLIEST.into() {
             0
         } else {
@@ -77,9 +80,9 @@ impl Archive {
         };
         let (saved_at, mut archive) = (
             observation.seconds.min(u32::MAX / 2),
-            Archive { flows_max: bytes / FLOW_BYTES, ..Archive::default() },
+            Archive { flows_max: bytes / FLOW_BYTES, lost, ..Archive::default() },
         );
-        archive.is_incomplete = observation.incomplete;
+
         archive
             .flows
             .extend(observation.flows.into_iter().take(archive.flows_max).map(|flow| (key(&flow), flow)));
@@ -94,12 +97,14 @@ impl Archive {
 
     pub(super) fn save(&mut self, path: &Path, now: u32, clock: Time) {
         self.expire(now);
-        let observation = Observation {
-            seconds: now,
-            flows: self.flows.values().copied().collect(),
-            incomplete: self.is_incomplete,
+        let observation =
+            Observation { seconds: now, flows: self.flows.values().copied().collect(), incomplete: false };
+        let file = File {
+            clock: clock.0,
+            observation,
+            lost: self.lost,
+            rules: self.rules.values().copied().collect(),
         };
-        let file = File { clock: clock.0, observation, rules: self.rules.values().copied().collect() };
         match files::write(path, &serde_json::to_vec(&file).unwrap_or_default()) {
             Ok(()) => self.is_changed = false,
             Err(error) => tracing::warn!("cannot save the traffic of the last days: {error}"),
@@ -108,80 +113,83 @@ impl Archive {
 
     fn expire(&mut self, now: u32) {
         self.flows.retain(|_, flow| now.saturating_sub(flow.last) < SECONDS_KEPT);
-        self.unanswered = self.flows.values().filter(|flow| flow.answered == 0).count();
-        self.is_incomplete &= self.flows.len() - self.unanswered >= self.flows_max / 4;
-        self.strangers.clear();
-        for flow in self
-            .flows
-            .values()
-            .filter(|flow| flow.answered > 0 && flow.peer.is_some_and(appliance_analysis::traffic::is_public))
-        {
-            *self.strangers.entry((flow.is_outgoing, flow.protocol, flow.port)).or_default() += 1;
-        }
     }
 
     /// Adds what was seen of a flow. Without any count, its connections are still open.
     pub(super) fn add(&mut self, now: u32, row: &Row, counts: Counts) {
-        let Some(mut key) = key_of(row) else { return };
-        let (is_answered, known) = (counts.answered > 0, self.flows.get(&key).map(|flow| flow.answered > 0));
-        if is_answered && known != Some(true) {
-            let strangers = self.strangers.entry((key.0, key.2, key.3)).or_default();
-            if row.is_stranger && *strangers >= STRANGERS_MAX {
-                key.1 = None;
-            } else {
-                *strangers += usize::from(row.is_stranger);
-                self.unanswered -= usize::from(known.is_some());
+        let Some(key @ (is_outgoing, peer, protocol, port)) = key_of(row) else { return };
+        if !self.flows.contains_key(&key) {
+            let unanswered = || self.of_peer(is_outgoing, peer).filter(|flow| flow.answered == 0).count();
+            if counts.answered == 0 && unanswered() > SCAN_PORTS {
+                return;
+            }
+            if self.flows.len() >= self.flows_max && now >= self.full_until {
+                self.make_room();
+                let has_succeeded = self.flows.len() < self.flows_max * 7 / 8;
+                self.full_until = if has_succeeded { now } else { now + FULL_SECONDS };
+            }
+            if self.flows.len() >= self.flows_max {
+                self.lost = if counts.answered > 0 { Some(now) } else { self.lost };
+                return;
             }
         }
-        if !self.flows.contains_key(&key) && !self.make_room(now, key, is_answered) {
-            return;
-        }
-        let (is_outgoing, peer, protocol, port) = key;
-        let flow = self.flows.entry(key).or_insert(Observed {
+        let new = Observed {
             is_outgoing,
             peer,
+            is_stranger: row.is_stranger,
             protocol,
             port,
             ..Observed::default()
-        });
-        flow.attempts = flow.attempts.saturating_add(counts.samples.max(counts.connections).into());
-        flow.answered = flow.answered.saturating_add(counts.answered.into());
-        (flow.last, self.is_changed) = (now, true);
-    }
-
-    /// Whether a new flow can be added. Attempts get a half of the room, and the oldest of them leave.
-    fn make_room(&mut self, now: u32, (is_outgoing, peer, ..): FlowKey, is_answered: bool) -> bool {
-        if is_answered {
-            let has_room = self.flows.len() - self.unanswered < self.flows_max / 2;
-            self.is_incomplete |= !has_room;
-            return has_room;
-        }
-        let of_peer = self.flows.range((is_outgoing, peer, 0, 0)..=(is_outgoing, peer, u8::MAX, u16::MAX));
-        if of_peer.filter(|(_, flow)| flow.answered == 0).count() > SCAN_PORTS {
-            return false;
-        }
-        if self.unanswered >= self.flows_max / 2 {
-            self.forget_attempts(now);
-        }
-        self.unanswered += 1;
-        true
-    }
-
-    /// Forgets a half of the attempts. Those of a peer that was answered stay longer, because they show that it is a scanner.
-    fn forget_attempts(&mut self, now: u32) {
-        let was_answered = |peer| {
-            self.flows
-                .range((false, peer, 0, 0)..=(false, peer, u8::MAX, u16::MAX))
-                .any(|(_, flow)| flow.answered > 0)
         };
-        let attempts = self.flows.iter().filter(|(_, flow)| flow.answered == 0);
-        let mut attempts: Vec<_> =
-            attempts.map(|(key, flow)| (was_answered(flow.peer), flow.last, *key)).collect();
-        attempts.sort_unstable();
-        for (_, _, key) in &attempts[..attempts.len().div_ceil(2)] {
-            self.flows.remove(key);
+        let (flow, attempts) = (self.flows.entry(key).or_insert(new), counts.samples.max(counts.connections));
+        // A client that still tries a service that is gone must not keep its rule alive.
+        if flow.answered == 0 || counts.answered > 0 || attempts == 0 {
+            flow.last = now;
         }
-        self.expire(now);
+        flow.attempts = flow.attempts.saturating_add(attempts.into());
+        flow.answered = flow.answered.saturating_add(counts.answered.into());
+        self.is_changed = true;
+    }
+
+    fn of_peer(&self, is_outgoing: bool, peer: Option<IpAddr>) -> impl Iterator<Item = &Observed> {
+        self.flows
+            .range((is_outgoing, peer, 0, 0)..=(is_outgoing, peer, u8::MAX, u16::MAX))
+            .map(|(_, flow)| flow)
+    }
+
+    /// Forgets the scans and the attempts of the peers that were silent for the longest time. Each is judged as a whole, because only its
+    /// attempts show that it is a scanner. If a port has very many other strangers, they share one flow.
+    fn make_room(&mut self) {
+        let flows: Vec<Observed> = self.flows.values().copied().collect();
+        let mut peers: Vec<&[Observed]> = flows
+            .chunk_by(|one, next| (one.is_outgoing, one.peer) == (next.is_outgoing, next.peer))
+            .collect();
+        peers.retain(|flows| {
+            flows.iter().all(|flow| flow.peer.is_some() && (flow.is_stranger || flow.answered == 0))
+        });
+        peers.sort_unstable_by_key(|flows| flows.iter().map(|flow| flow.last).max());
+        let (mut kept, kept_max) = (
+            BTreeMap::<FlowKey, usize>::new(),
+            (self.flows_max * STRANGERS_PER_THOUSAND / 1_000).max(PUBLIC_PEERS_MAX),
+        );
+        // The newest can be in the middle of a scan.
+        for flows in &peers[..(peers.len() * 3).div_ceil(4)] {
+            let scan = Observed::scan_attempts(flows.iter());
+            for flow in *flows {
+                let shared = Observed { peer: None, attempts: 0, answered: 0, ..*flow };
+                if flow.is_needed(scan) {
+                    let count = kept.entry(key(&shared)).or_default();
+                    *count += 1;
+                    if *count <= kept_max {
+                        continue;
+                    }
+                    let sum = self.flows.entry(key(&shared)).or_insert(shared);
+                    (sum.answered, sum.last) =
+                        (sum.answered.saturating_add(flow.answered), sum.last.max(flow.last));
+                }
+                self.flows.remove(&key(flow));
+            }
+        }
     }
 
     /// The age of the last connection of a flow that was ever answered.
@@ -195,7 +203,12 @@ impl Archive {
     pub(super) fn observation(&self, now: u32, seconds: u32) -> Observation {
         let flows = self.flows.values().map(|flow| Observed { last: now.saturating_sub(flow.last), ..*flow });
         let flows = flows.filter(|flow| flow.last <= seconds).collect();
-        Observation { seconds: now.min(seconds).min(SECONDS_KEPT), flows, incomplete: self.is_incomplete }
+        let seconds = now.min(seconds).min(SECONDS_KEPT);
+        Observation {
+            seconds,
+            flows,
+            incomplete: self.lost.is_some_and(|lost| now.saturating_sub(lost) <= seconds),
+        }
     }
 
     /// Keeps only these rules, each with a hash of its content. One with another content begins again.

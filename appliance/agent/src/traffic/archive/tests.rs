@@ -131,10 +131,30 @@ fn damaged_file_counts_as_empty() {
 
 #[test]
 fn too_many_answered_flows_are_reported() {
-    let mut archive = Archive { flows_max: 10, ..Archive::default() };
+    let mut archive = Archive { flows_max: 5, ..Archive::default() };
     (1..=6).for_each(|port| archive.add(0, &row([10, 0, 0, 1], port), ANSWERED));
     let observation = archive.observation(0, DAY);
     assert_eq!((observation.flows.len(), observation.incomplete), (5, true));
+}
+
+#[test]
+fn clients_of_a_public_port_leave_room_for_others() {
+    let mut archive = Archive { flows_max: 200, ..Archive::default() };
+    (0..5_000).for_each(|now| archive.add(now, &row(Ipv4Addr::from_bits(0x2000_0000 + now), 443), ANSWERED));
+    archive.add(5_000, &row([10, 0, 0, 1], 873), ANSWERED);
+    let observation = archive.observation(5_000, DAY);
+    assert_eq!(
+        (observation.flows.iter().map(|flow| flow.answered).sum::<u64>(), observation.incomplete),
+        (5_001, false)
+    );
+}
+
+#[test]
+fn attempts_do_not_renew_an_old_answer() {
+    let mut archive = Archive { flows_max: 10, ..Archive::default() };
+    archive.add(0, &row([10, 0, 0, 1], 80), ANSWERED);
+    archive.add(DAY, &row([10, 0, 0, 1], 80), UNANSWERED);
+    assert_eq!(archive.observation(DAY, HOUR).flows, []);
 }
 
 #[test]

@@ -14,7 +14,7 @@
 /**
  * @typedef {Decision & {host: string, direction: string, source: string, destination: string, protocol: number, port: number,
  *   count: number, open: number, perMinute: number[], firstSecondsAgo: number, lastSecondsAgo: number, answeredSecondsAgo?: number,
- *   isScan: boolean, sourceName?: string, destinationName?: string, service?: string, remedy?: string}} Flow
+ *   allowedNow?: boolean, isScan: boolean, sourceName?: string, destinationName?: string, service?: string, remedy?: string}} Flow
  */
 /**
  * @typedef {{flows: Flow[], moreFlows: number, scans: {count: number, addresses: number}, denied: number, sampled: number,

@@ -21,7 +21,7 @@ export const service = flow => `${protocolOf(flow)} ${protocolOf(flow).startsWit
  * Whether a change has stopped a flow that worked.
  * @param {Flow} flow
  */
-export const isBroken = flow => flow.verdict === 'Deny' && flow.answeredSecondsAgo !== undefined && flow.check !== 'connection tracking';
+export const isBroken = flow => flow.verdict === 'Deny' && !flow.allowedNow && flow.answeredSecondsAgo !== undefined && flow.check !== 'connection tracking';
 
 /**
  * The name of a host says all. That of a set does not say which of its addresses is meant.
@@ -39,6 +39,7 @@ export const ends = flow => [
 
 /** @param {Flow} flow */
 export function tag(flow) {
+  if (flow.allowedNow) return h('span.tag.t-ok', 'allowed now');
   if (flow.verdict === 'WouldDeny') return h('span.tag.t-staged', 'would be denied');
   return isBroken(flow) && h('span.tag.t-trial', `worked until ${ago(Math.max(5, flow.answeredSecondsAgo ?? 0))}`);
 }

@@ -87,12 +87,12 @@ function item(policy) {
 }
 
 /**
- * The rules of a silent host are not unused, but not known.
+ * The rules of a silent or observed host are not unused, but not known.
  * @param {Policy} policy
  * @param {RuleUse} use
  */
 function matches({ silentHosts }, { packets, unused, lastSecondsAgo, watchedSeconds }) {
-  if (silentHosts.length > 0 && (unused || !packets)) return [h('span.num', h('span.dim', 'not known')), h('span', 'host is silent')];
+  if (silentHosts.length > 0 && (unused || !packets)) return [h('span.num', h('span.dim', 'not known')), h('span', 'a host has no data')];
   if (watchedSeconds === null) return [h('span.num', h('b.t-trial', 'unused')), h('span', 'on no host')];
   if (unused) return [h('span.num', h('b.t-trial', 'unused')), h('span', `for ${duration(lastSecondsAgo ?? watchedSeconds)}`)];
   return [h('span.num', number(packets ?? 0)), h('span', lastSecondsAgo === null ? `none in ${duration(watchedSeconds)}` : ago(lastSecondsAgo))];

@@ -27,9 +27,10 @@ export async function trace(from = '', to = '', protocol = 'TCP', port = '443', 
   /** @type {(trial: boolean) => Promise<Answer | Error>} */
   const ask = trial => orError(query('traces', { from, to: server, trial, rules: true }));
   const isAsked = from !== '' && to !== '';
-  const [answer, stored, denied] = await Promise.all([isAsked && ask(onTrial), isAsked && onTrial && ask(false), traffic([], { verdicts: DENIED, limit: 8 })]);
-  const flows = denied instanceof Error ? [] : denied.flows;
-  const flow = flows.find(known => address(tracePath(known)) === address(['trace', from, to, protocol, port]));
+  const denied = (/** @type {object} */ filter) => traffic([], { verdicts: DENIED, limit: 8, ...filter }).then(all => (all instanceof Error ? [] : all.flows.filter(flow => !flow.allowedNow)));
+  const own = /^[\d.]+$|:/.test(from) ? denied({ address: `${from}/${from.includes(':') ? 128 : 32}`, port: protocol.startsWith('ICMP') ? undefined : Number(port), limit: 100 }) : [];
+  const [answer, stored, flows, ofClient] = await Promise.all([isAsked && ask(onTrial), isAsked && onTrial && ask(false), denied({}), own]);
+  const flow = ofClient.find(known => address(tracePath(known)) === address(['trace', from, to, protocol, port]));
   const result = h('', answer ? explain(question, answer, stored, flow) : verdict('none', 'Name a client and a server', h('p.dim', 'Each is a host of the cluster, or any address.')));
   return {
     content: h('.pair', form(question, flows), result),

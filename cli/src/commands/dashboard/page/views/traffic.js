@@ -91,7 +91,7 @@ function flowTable(flows) {
  */
 function flowRow(flow, byRule) {
   const seenBy = ![flow.sourceName, flow.destinationName].includes(flow.host) || flow.direction === 'Outgoing' ? ` at ${flow.host}` : '';
-  const notes = [seenBy && h('span.dim', seenBy), flow.open > 0 && h('span.dim', `, ${number(flow.open)} open`), ' ', flow.verdict === 'Deny' && tag(flow)];
+  const notes = [seenBy && h('span.dim', seenBy), flow.open > 0 && h('span.dim', `, ${number(flow.open)} open`), ' ', (flow.verdict === 'Deny' || flow.allowedNow) && tag(flow)];
   return row(
     h('td.num', number(flow.count)),
     spark(flow),
