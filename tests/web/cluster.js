@@ -32,7 +32,7 @@ class Cluster {
   static async form() {
     const cluster = new Cluster();
     process.on('exit', () => cluster.stop());
-    shell('ip link add lan type bridge; ip link set lan up');
+    shell('ip link add lan type bridge; ip link set lan up; ip address add 10.0.9.8/8 dev lan');
     for (const [name, address] of Object.entries(ADDRESSES)) {
       shell(`ip netns add ${name}; ip link add ${name} master lan up type veth peer name eth0 netns ${name}`);
       shell(`ip netns exec ${name} sh -ec 'ip address add ${address}/32 dev eth0; ip link set lo up; ip link set eth0 up; ip route add default dev eth0'`);
@@ -122,8 +122,10 @@ class Cluster {
     await eventually('the trial', async () => !(await this.reaches('web1', 'db1', 5432)));
   }
 
-  /** Starts `ctl dashboard`, and returns its address. */
-  async dashboard(connection = this.socket) {
+  /** Starts `ctl dashboard`, and returns its address. With a role, it connects from another machine. */
+  async dashboard(role) {
+    const connection = role ? ['--kubeconfig', `${this.folder}/${role}`] : this.socket;
+    if (role) this.ctl(`kubeconfig --role ${role} -o ${connection[1]}`);
     const name = `dashboard ${Object.keys(this.processes).length}`;
     const [line] = await once(this.start(name, APPLIANCE, ['ctl', ...connection, 'dashboard', '--no-open'], 'pipe').stdout, 'data');
     return line.toString().trim();

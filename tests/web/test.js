@@ -13,7 +13,7 @@ let cluster, browser, url, page;
 const sees = (text, where = page) => where.getByText(text).locator('visible=true').first().waitFor({ timeout: 60_000 });
 const button = (name, where = page) => where.getByRole('button', { name, exact: true });
 const databaseIs = isOpen => eventually(`the database to be ${isOpen ? 'open' : 'closed'}`, async () => (await cluster.reaches('web1', 'db1', 5432)) === isOpen);
-const trialEnds = () => page.getByRole('timer').waitFor({ state: 'detached', timeout: 60_000 });
+const trialEnds = (where = page) => where.getByRole('timer').waitFor({ state: 'detached', timeout: 60_000 });
 
 /** What is shown has no violation, and does not scroll sideways. */
 async function assertAccessible(name, where = page) {
@@ -61,15 +61,15 @@ describe('the page', () => {
 
   it('explains each flow as the kernel has decided it', async () => {
     await show(page, 'traffic');
-    await page.getByRole('radio', { name: 'All' }).check();
+    await page.getByRole('radio', { name: 'All', exact: true }).check();
     for (const [from, source, to, port, isAllowed] of [['laptop', '10.0.9.7', 'db1', 5432, false], ['db1', HOSTS.db1, 'web2', 9100, false], ['web1', HOSTS.web1, 'db1', 5432, true], ['backup', '10.0.2.5', 'db1', 873, true]]) {
       await show(page, 'traffic');
       await page.getByRole('link', { name: `Why: ${source} to ${HOSTS[to]}, TCP ${port}` }).first().click();
       const verdict = await page.locator('.verdict h2').textContent();
       const { flows } = JSON.parse(cluster.ctl(`flows ${to} --address ${source} --port ${port} -o json`));
       const decided = flows.find(flow => flow.verdict !== 'WouldDeny');
-      if (decided) assert.ok(verdict.includes(decided.policy ? `${decided.policy.name} rule ${decided.rule}` : `tier ${decided.tier}`), verdict);
-      else await sees(`Then it would be denied by default/${flows[0].policy.name}`);
+      if (decided) assert.ok(verdict.includes(decided.policy ? `${decided.policy.name} › rule ${decided.rule}` : `tier ${decided.tier}`), verdict);
+      else await sees(`Then it would be denied by default › ${flows[0].policy.name}`);
       assert.deepEqual([verdict.startsWith('Allowed'), await cluster.reaches(from, to, port)], [isAllowed, isAllowed], verdict);
     }
   });
@@ -87,10 +87,7 @@ describe('the page', () => {
   });
 
   it('names the role of a viewer, and disables the buttons', async () => {
-    const kubeconfig = `${cluster.folder}/viewer`;
-    require('node:fs').writeFileSync(kubeconfig, cluster.ctl('kubeconfig --role viewer --user reader'));
-    require('node:child_process').execSync('ip address add 10.0.9.8/32 dev lan; ip route add 10.0.0.0/8 dev lan');
-    const viewer = await open(browser, await cluster.dashboard(['--kubeconfig', kubeconfig]));
+    const viewer = await open(browser, await cluster.dashboard('viewer'));
     await sees('Your role, viewer, cannot change policy', viewer);
     assert.ok(await button('Revert now', viewer).isDisabled());
     await assertAccessible('viewer', viewer);
@@ -108,22 +105,25 @@ describe('the page', () => {
     await Promise.all([trialEnds(), databaseIs(true)]);
   });
 
-  it('keeps a trial, and undoes it on trial', async () => {
+  it('keeps a trial only from another machine, and undoes it on trial', async () => {
+    const keep = where => button('Keep…', where).click().then(() => button('Keep', where).click());
     await cluster.startTrial('10m');
-    await button('Keep…').click();
+    await keep(page);
+    await sees('does not prove that you can log in');
     await assertAccessible('dialog');
-    await button('Keep').click();
-    await trialEnds();
-    assert.match(cluster.ctl('get gnp'), /db-lockdown/);
+    await button('Close').click();
 
-    await show(page, 'overview');
-    await show(page, 'changes');
-    await page.getByRole('button', { name: /^Undo r/ }).click();
+    const remote = await open(browser, await cluster.dashboard('admin'));
+    await keep(remote);
+    await trialEnds(remote);
+    assert.match(cluster.ctl('get gnp'), /db-lockdown/);
+    await show(remote, 'changes');
+    await remote.getByRole('button', { name: /^Undo r/ }).click();
     await databaseIs(true);
-    await button('Keep…').click();
-    await button('Keep').click();
-    await trialEnds();
+    await keep(remote);
+    await Promise.all([trialEnds(remote), trialEnds()]);
     assert.doesNotMatch(cluster.ctl('get gnp'), /db-lockdown/);
+    await remote.close();
   });
 
   it('enforces a staged policy on trial', async () => {
