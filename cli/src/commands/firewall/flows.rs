@@ -29,6 +29,9 @@ const WATCHED_MAX: usize = 2_000;
 /// The commands, totals and ports of scans in the output, unless it is wide.
 const LISTED_MAX: usize = 3;
 
+/// For each host and flow, its count and the age of its last packet.
+type Counts = BTreeMap<(String, Key, Decision), (u64, u32)>;
+
 pub(crate) async fn drops(args: &FlowFlags, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     run(args, vec![Outcome::Deny, Outcome::WouldDeny], env).await
 }
@@ -90,7 +93,7 @@ async fn watch(
     client: &Client,
     spec: &Value,
 ) -> Result<ExitStatus, CommandError> {
-    let mut counts: Option<BTreeMap<(String, Key, Decision), (u64, u32)>> = None;
+    let mut counts: Option<Counts> = None;
     let (mut widths, mut unknown) = (Vec::new(), BTreeMap::new());
     while !env.console.is_closed() {
         let status: TrafficStatus = decode(&stored::query(client, "traffics", spec.clone()).await?)?;

@@ -13,7 +13,6 @@ use appliance_tests::process::{cpu, rss};
 use serde_json::Value;
 
 /// Each host gets a burst of connections in each interval.
-
 const BURST_INTERVAL: Duration = Duration::from_millis(100);
 const BURSTS: u32 = 250;
 

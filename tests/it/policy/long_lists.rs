@@ -1,0 +1,56 @@
+//! Long lists are divided into parts in the kernel. Traces, drops and trials still name the rule.
+
+use appliance_tests::eventually::eventually;
+use appliance_tests::packet_checks::TestHosts;
+use appliance_tests::testbed::object;
+
+use crate::firewall::{change, ctl, protected};
+
+/// Enough for parts of parts.
+const ITEMS: u32 = 400;
+
+/// A rule that matches no packet of the test. Neighbours have different keys.
+fn other(number: u32) -> String {
+    match number % 2 {
+        0 => format!("{{action: Allow, protocol: TCP, destination: {{ports: [{}]}}}}", 10_000 + number),
+        _ => format!("{{action: Deny, source: {{nets: [11.{}.{}.0/24]}}}}", number / 256, number % 256),
+    }
+}
+
+/// These are the most nested chains that a node writes.
+#[test]
+fn limited_rule_of_a_long_policy_in_a_long_list_works_on_trial() {
+    let bed = protected();
+    let policy = |number: u32, rules: &str| {
+        object(
+            "GlobalNetworkPolicy",
+            &format!("name: p{number}"),
+            &format!("order: {number}, ingress: [{rules}]"),
+        )
+    };
+    bed.node.apply(&(0..ITEMS).map(|number| policy(number, &other(number))).collect::<String>());
+    let mut rules: Vec<String> = (ITEMS..2 * ITEMS).map(other).collect();
+    rules[70] =
+        "{action: Deny, protocol: TCP, source: {nets: [172.17.0.3/32]}, destination: {ports: [8055]}}"
+            .to_owned();
+    rules[90] = "{action: Allow, protocol: TCP, destination: {ports: [8055]}, metadata: {annotations: {appliance/limit: 9/30s}}}".to_owned();
+    let _ = bed
+        .node
+        .ctl_with(&["apply", "-f", "-", "--confirm", "5m", "--detach"], &policy(200, &rules.join(", ")))
+        .success();
+    bed.node.wait_enforced();
+    let table = bed.h1.namespace.shell("nft list table inet appliance");
+    assert!(
+        ["protected-h1/input/part-2-", "gnp/p200/ingress/part-2-"].iter().all(|part| table.contains(part))
+    );
+
+    TestHosts::of(&bed)
+        .check("on trial", "x → h1:8055 ✔, x → h1/6:8055 ✔, h2 → h1:8055 ✘, x → h1:8056 ✘, x → h1 ping ✔");
+    eventually(
+        "the rules",
+        || ctl(&bed.node, "flows").out,
+        |text| text.contains("default/p200 rule 71") && text.contains("default/p200 rule 91"),
+    );
+    change(&bed.node, "trial abort");
+    TestHosts::of(&bed).check("aborted", "x → h1:8055 ✘");
+}
