@@ -9,7 +9,7 @@
 //! the list only if it has one of the keys in it. Nothing is moved or copied, so the order, the counters and the traces stay as
 //! they are, and a key too many only costs time.
 //!
-//! The names of the items decide where parts end. So a new item changes one part, and adds members to two sets.
+//! The names of the items decide where parts end. So a new policy changes only its own part, and the keys above it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -17,7 +17,8 @@ use ipnet::IpNet;
 
 use crate::nft::{Chain, Element, Expr, Family, Op, Rule, Set, SetKind, Side};
 use crate::policy::desired::PolicyRule;
-use crate::policy::prefix_set::{is_address, outermost};
+use crate::policy::prefix_set::outermost;
+use crate::rule_renderer::rule_matches::addresses;
 use crate::rule_renderer::{Table, names};
 
 /// The ports or networks in one key. A rule with more must have another key, or is never skipped.
@@ -62,7 +63,7 @@ pub(super) struct Spent {
 
 /// A policy in a tier, or a rule in a policy.
 pub(super) struct Item<'a> {
-    /// Stays the same when other items change.
+    /// Unique in its list.
     pub(super) name: String,
     /// A packet that matches none of these can skip the item. `None` if it must stay in its chain.
     pub(super) conditions: Option<&'a [PolicyRule]>,
@@ -101,9 +102,7 @@ pub(super) fn divide(table: &mut Table<'_>, owner: &str, items: Vec<Item<'_>>) -
         let keys = conditions
             .and_then(|rules| rules.iter().map(rarest).collect::<Option<Vec<_>>>())
             .map(|keys| keys.concat());
-        let members = table.spent.members + LEVELS * keys.as_ref().map_or(0, Vec::len);
-        if let Some(keys) = keys.filter(|_| members <= MEMBERS_MAX) {
-            table.spent.members = members;
+        if let Some(keys) = keys {
             run.push(Node { name, keys, rules: own });
         } else {
             rules.extend(nest(table, owner, std::mem::take(&mut run)).chain(own));
@@ -146,9 +145,13 @@ fn possible_keys(rule: &PolicyRule) -> impl Iterator<Item = Vec<Member>> {
 fn nest(table: &mut Table<'_>, owner: &str, mut nodes: Vec<Node>) -> impl Iterator<Item = Rule> + use<> {
     let sizes = table.options.parts;
     for level in 1..=LEVELS {
-        if nodes.len() < sizes.run_min || table.spent.parts + nodes.len() / sizes.part_min > PARTS_MAX {
+        let members = table.spent.members + nodes.iter().map(|node| node.keys.len()).sum::<usize>();
+        let has_room =
+            members <= MEMBERS_MAX && table.spent.parts + nodes.len() / sizes.part_min <= PARTS_MAX;
+        if nodes.len() < sizes.run_min || !has_room {
             break;
         }
+        table.spent.members = members;
         let (mut parts, mut part) = (Vec::new(), Vec::new());
         for node in nodes {
             if part.len() >= sizes.part_min && hash(&node.name, level).is_multiple_of(sizes.part_more) {
@@ -203,13 +206,11 @@ fn add_part(table: &mut Table<'_>, owner: &str, level: usize, nodes: Vec<Node>) 
 /// Adds a set, and returns its match.
 fn lookup(table: &mut Table<'_>, chain: &str, field: Field, elements: Vec<Element>) -> Vec<Expr> {
     let Field::Address(side, family) = field else {
-        let set = names::keys(chain, Side::Destination, SetKind::ProtocolPorts);
+        let set = names::ports_of(chain);
         table.add_set(&set, Set::new(SetKind::ProtocolPorts, elements.into_iter().collect()));
         return vec![Expr::ProtocolPortSet { side: Side::Destination, set }];
     };
+    // Other networks make another set: a packet could miss both if a network replaced narrower ones in an interval set.
     let nets = outermost(&elements.iter().filter_map(Element::net).collect::<Vec<_>>());
-    let kind = if nets.iter().all(is_address) { SetKind::Addresses(family) } else { SetKind::Nets(family) };
-    let set = names::keys(chain, side, kind);
-    table.add_set(&set, Set::new(kind, nets.into_iter().map(Element::Net).collect()));
-    vec![Expr::NfProto(family), Expr::AddressSet { side, op: Op::Eq, family, set }]
+    [Expr::NfProto(family)].into_iter().chain(addresses(table, side, family, Op::Eq, &nets)).collect()
 }

@@ -10,7 +10,7 @@ use appliance_resources::{Kind, PolicyType, ResourceKey};
 use ipnet::IpNet;
 use sha2::{Digest as _, Sha256};
 
-use crate::nft::{Family, SetKind, Side};
+use crate::nft::{Family, SetKind};
 use crate::policy::desired::SetId;
 
 /// The kernel accepts 255 bytes, but shorter names are easier to read.
@@ -73,9 +73,9 @@ pub(crate) fn part(owner: &str, level: usize, first: &str) -> String {
     format!("{owner}/{PART}{level}-{}", hash(first))
 }
 
-/// The set with those keys of a part that have one kind.
-pub(crate) fn keys(part: &str, side: Side, kind: SetKind) -> String {
-    format!("part_{}", hash(&format!("{part} {side:?} {kind:?}")))
+/// The set with the ports of a part.
+pub(crate) fn ports_of(part: &str) -> String {
+    format!("ports_{}", hash(part))
 }
 
 /// Another chain of an endpoint in one stage.

@@ -227,6 +227,10 @@ fn no_packet_passes_while_a_denial_moves_among_ten_thousand_policies() {
                     ),
                 );
             }
+            // A wider network comes and goes beside the denial. Its rule matches no packet.
+            let net = if number % 4 < 2 { "10.0.0.0/8" } else { "12.0.0.0/8" };
+            let wider = json!({"action": "Allow", "notProtocol": "UDP", "source": {"nets": [net]}});
+            put(&mut calculator, policy("a-wider".to_owned(), number / 2 * 3_571 % POLICIES, wider));
             calculator.flush().unwrap()
         };
         let options = RenderOptions { table: TABLE.to_owned(), ..RenderOptions::default() };
