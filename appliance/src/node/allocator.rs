@@ -1,10 +1,11 @@
-//! Makes glibc return large buffers to the system.
+//! Makes glibc return free memory to the system.
 //!
 //! By default, glibc raises its threshold for `mmap` to the largest buffer that was freed. sled's buffers of 512 KiB and the copies of
 //! large objects then come from the heap, where small values between them keep their pages in use. With rewrites of an object of
 //! 1 MB, the heap of the store grew to three times its size with a fixed threshold.
 
 use std::ffi::c_int;
+use std::time::Duration;
 
 /// The parameters in `malloc.h`.
 const M_TRIM_THRESHOLD: c_int = -1;
@@ -16,14 +17,40 @@ const MAPPED_BYTES: c_int = 256 * 1024;
 /// The heap shrinks if so much is free at its end.
 const TRIMMED_BYTES: c_int = 1024 * 1024;
 
-// SAFETY: this is glibc's signature. The function takes no pointer, locks the allocator, and ignores invalid values.
+/// How often the node looks whether it has grown, and by how much at least. A search of the heap takes some milliseconds.
+const TRIM_INTERVAL: Duration = Duration::from_secs(3);
+const GROWTH_KILOBYTES: u64 = 4 * 1024;
+
+// SAFETY: these are glibc's signatures. The functions take no pointer, lock the allocator, and ignore invalid values.
 #[expect(unsafe_code, reason = "no safe crate has this function")]
 unsafe extern "C" {
     safe fn mallopt(parameter: c_int, value: c_int) -> c_int;
+    safe fn malloc_trim(kept_bytes: usize) -> c_int;
 }
 
 /// Fixes the thresholds for this process.
 pub(crate) fn configure() {
     mallopt(M_MMAP_THRESHOLD, MAPPED_BYTES);
     mallopt(M_TRIM_THRESHOLD, TRIMMED_BYTES);
+}
+
+/// Returns the free pages inside of the heap after each growth, such as by a listing of 10,000 rules. Runs until it is aborted.
+pub(super) async fn trim_after_growth() {
+    let (mut trimmed, mut was_growing) = (0, false);
+    loop {
+        tokio::time::sleep(TRIM_INTERVAL).await;
+        let is_growing = heap_kilobytes() > trimmed + GROWTH_KILOBYTES;
+        // The work that caused the growth may have ended only since the last time.
+        if is_growing || was_growing {
+            let _ = tokio::task::spawn_blocking(|| malloc_trim(0)).await;
+            trimmed = heap_kilobytes();
+        }
+        was_growing = is_growing;
+    }
+}
+
+fn heap_kilobytes() -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let value = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next());
+    value.and_then(|value| value.parse().ok()).unwrap_or(0)
 }

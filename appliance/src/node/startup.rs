@@ -172,6 +172,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     }
 
     tasks.push(tokio::spawn(startup_code::unmap_after_start(enforcer.report())));
+    tasks.push(tokio::spawn(super::allocator::trim_after_growth()));
 
     let listening = match &network {
         Some(network) => format!("{} and https://{}", socket.path().display(), network.address()),
