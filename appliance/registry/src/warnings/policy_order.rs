@@ -43,7 +43,7 @@ pub(super) fn check(
     comparer: &Comparer,
 ) -> Vec<String> {
     let is_written = KINDS.iter().any(|kind| written.of_kind(*kind).next().is_some());
-    if !is_written || KINDS.iter().map(|kind| objects.count(*kind)).sum::<usize>() > POLICIES_MAX {
+    if !is_written || KINDS.iter().any(|kind| objects.has_more(*kind, POLICIES_MAX)) {
         return Vec::new();
     }
     let stored =
