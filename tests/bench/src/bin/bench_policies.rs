@@ -1,4 +1,6 @@
 //! `make bench`: what 10,000 policies cost a packet, a change and the node. All select one endpoint, and the one that matches is the last.
+//!
+//! Arguments select sections: shapes mix cluster. Without arguments, all run.
 
 use std::fmt::Write as _;
 use std::io::{Read, Write};
@@ -15,8 +17,14 @@ use appliance_tests::process::rss;
 use appliance_tests::testbed::object;
 
 const POLICIES: u32 = 10_000;
+const ENDPOINTS: u32 = 100_000;
+const LOCAL_ENDPOINTS: u32 = 200;
 const PORT: u16 = 443;
 const BURSTS: u32 = 31;
+
+/// The smallest firewall with connection tracking in both directions.
+const TRACKING: &str = "table inet plain { chain input { type filter hook input priority 0; ct state established accept; }; \
+                        chain output { type filter hook output priority 0; ct state established accept; }; }";
 
 /// The name of a shape, and the rule of its policy with a number. The numbers are in no order.
 type Shape = (&'static str, fn(u32) -> String);
@@ -43,53 +51,119 @@ fn policy(name: &str, order: u32, rules: &str) -> String {
     object("GlobalNetworkPolicy", &format!("name: {name}"), &format!("order: {order}, ingress: [{rules}]"))
 }
 
+/// The hosts, and a node without policies.
+struct Bench {
+    client: Host,
+    open: Host,
+    empty: Host,
+    full: Host,
+    without: Node,
+}
+
 fn main() {
     prerequisites::check();
+    let wanted: Vec<String> = std::env::args().skip(1).collect();
+    let runs = |section: &str| wanted.is_empty() || wanted.iter().any(|word| word == section);
     let lan = Lan::new();
     let [client, open, empty, full] = [9, 2, 3, 4].map(|number| lan.host(number));
-    let without = start(&empty, &[]);
+    let bench = Bench { without: start(&empty, &[]), client, open, empty, full };
     print_heading();
-    for (name, rules, target) in SHAPES.iter().map(|(name, rule)| (*name, vec![*rule], 1.5)).chain([(
-        "a mix of all",
-        SHAPES.map(|shape| shape.1).into(),
-        2.0,
-    )]) {
-        let mut node = start(&full, &rules);
-        let [ours, none] = new_connections(&client, [&full, &empty]);
+    if runs("shapes") {
+        SHAPES.iter().for_each(|(name, rule)| bench.shape(name, &[*rule], 1.5));
+    }
+    if runs("mix") {
+        bench.shape("a mix of all", &SHAPES.map(|shape| shape.1), 2.0);
+    }
+    if runs("cluster") {
+        bench.large_cluster();
+    }
+}
+
+impl Bench {
+    fn shape(&self, name: &str, rules: &[fn(u32) -> String], target: f64) {
+        let mut node = start(&self.full, rules);
+        let [ours, none] = new_connections(&self.client, [&self.full, &self.empty]);
         print_row(&format!("new connection, {name}: µs"), ours, Some((none * target).round()));
         print_ratio("without policies, µs", none, ours);
         if name == SHAPES[0].0 {
-            plain_list(&client, &open, ours);
-            throughput(&client, &full, &open);
+            plain_list(&self.client, &self.open, ours);
+            throughput(&self.client, &self.full, &self.open);
         }
         if name == SHAPES[0].0 || rules.len() > 1 {
-            let [ours, none] =
-                [(&node, &full), (&without, &empty)].map(|(node, host)| change(&client, node, host));
-            print_row("one change until a packet passes, ms", ours, Some((none * 2.0).round()));
-            print_ratio("without policies, ms", none, ours);
-            print_row(
-                "memory of the node, MB",
-                rss(node.pid().expect("a running node")) as f64 / 1e6,
-                Some(120.0),
-            );
-            load(&mut node, &full);
+            self.changes(&node, "one change until a packet passes, ms");
+            print_row("memory of the node, MB", memory(&node) / 1e6, Some(120.0));
+            let each = (memory(&node) - memory(&self.without)) / f64::from(POLICIES);
+            print_row("memory for each policy, kB", each / 1e3, Some(10.0));
+            load(&mut node, &self.full);
         }
         drop(node);
-        let _ = full.namespace.shell("nft flush ruleset");
+        let _ = self.full.namespace.shell("nft flush ruleset");
+    }
+
+    fn changes(&self, node: &Node, name: &str) {
+        let [ours, none] = [(node, &self.full), (&self.without, &self.empty)]
+            .map(|(node, host)| change(&self.client, node, host));
+        print_row(name, ours, Some((none * 2.0).round()));
+        print_ratio("without policies, ms", none, ours);
+    }
+
+    /// All policies select all endpoints. The node without policies has none of them.
+    fn large_cluster(&self) {
+        let node = start(&self.full, &[SHAPES[0].1]);
+        let endpoint = |number: u32| {
+            let (host, address) = (1 + number / LOCAL_ENDPOINTS, Ipv4Addr::from_bits(0x0a00_0000 + number));
+            let spec = format!(
+                "node: h{host}, interfaceName: v{}, expectedIPs: [{address}]",
+                number % LOCAL_ENDPOINTS
+            );
+            object("HostEndpoint", &format!("name: e{number}, labels: {{team: t{}}}", number % 50), &spec)
+        };
+        apply_all(&node, (1..ENDPOINTS).map(endpoint));
+        node.apply(&last(PORT + 1));
+        self.changes(&node, "one change, 100,000 endpoints and 200 here, ms");
+        print_row("memory of the node, MB", memory(&node) / 1e6, None);
+        drop(node);
+        let _ = self.full.namespace.shell("nft flush ruleset");
+
+        let node = start(&self.full, &[]);
+        let elsewhere = |number| {
+            policy(&format!("p{number}"), number, &SHAPES[0].1(number))
+                .replace("order:", "selector: has(other), order:")
+        };
+        // The first ones fill the caches of the store, which have a limit.
+        let [before, after] = [0..4 * POLICIES, 4 * POLICIES..6 * POLICIES].map(|numbers| {
+            apply_all(&node, numbers.map(elsewhere));
+            std::thread::sleep(Duration::from_secs(10));
+            memory(&node)
+        });
+        print_row(
+            "memory for each further policy of other hosts, kB",
+            (after - before) / f64::from(2 * POLICIES) / 1e3,
+            Some(1.0),
+        );
     }
 }
 
 /// A node whose policies have these shapes in turn.
 fn start(host: &Host, shapes: &[fn(u32) -> String]) -> Node {
     let node = Node::start(host, "h1");
-    let rules = (0..POLICIES)
-        .zip(shapes.iter().cycle())
-        .map(|(order, rule)| policy(&format!("p{order}"), order, &rule(order * 7_919 % POLICIES)));
-    for part in rules.collect::<Vec<_>>().chunks(1_000) {
-        let _ = node.ctl_with(&["apply", "--atomic", "-f", "-"], &part.concat()).success();
-    }
+    let rules = (0..POLICIES).zip(shapes.iter().cycle());
+    apply_all(
+        &node,
+        rules.map(|(order, rule)| policy(&format!("p{order}"), order, &rule(order * 7_919 % POLICIES))),
+    );
     node.apply(&(last(PORT) + &object("HostEndpoint", "name: h1-eth0", "node: h1, interfaceName: eth0")));
     node
+}
+
+fn apply_all(node: &Node, objects: impl Iterator<Item = String>) {
+    for part in objects.collect::<Vec<_>>().chunks(1_000) {
+        let _ = node.ctl_with(&["apply", "--atomic", "-f", "-"], &part.concat()).success();
+    }
+}
+
+fn memory(node: &Node) -> f64 {
+    rss(node.pid().expect("a running node")) as f64
 }
 
 fn last(port: u16) -> String {
@@ -115,7 +189,15 @@ fn plain_list(client: &Host, host: &Host, ours: f64) {
     let _ = host.namespace.shell("nft flush ruleset");
 }
 
+/// The difference to a host that only tracks connections is what the policy costs.
 fn throughput(client: &Host, filtered: &Host, open: &Host) {
+    throughput_against(client, filtered, open, "without a firewall, MB/s");
+    let _ = open.namespace.shell(&format!("nft '{TRACKING}'"));
+    throughput_against(client, filtered, open, "with only `ct state established accept`, MB/s");
+    let _ = open.namespace.shell("nft flush ruleset");
+}
+
+fn throughput_against(client: &Host, filtered: &Host, open: &Host, other: &str) {
     const BYTES: usize = 32 * 1_024;
     const ROUNDS: usize = 200;
     let mut ends = [filtered, open]
@@ -131,7 +213,7 @@ fn throughput(client: &Host, filtered: &Host, open: &Host) {
         (BYTES * ROUNDS) as f64 / 1e3 / *times.select_nth_unstable_by(50, f64::total_cmp).1
     });
     print_row("an established connection, MB/s (at least 0.97 times)", ours, None);
-    print_ratio("without a firewall, MB/s", none, ours);
+    print_ratio(other, none, ours);
 }
 
 /// The time from the start of `ctl` until a packet passes that only the new policy allows.
@@ -141,8 +223,8 @@ fn change(client: &Host, node: &Node, host: &Host) -> f64 {
         let server = host.namespace.inside(|| UdpSocket::bind((host.ipv4, port))).expect("a port");
         let sender = client.namespace.inside(|| UdpSocket::bind("0.0.0.0:0")).expect("a socket");
         server.set_read_timeout(Some(Duration::from_micros(500))).expect("a time limit");
-        // Saving the previous ruleset is no part of this change.
-        std::thread::sleep(Duration::from_secs(1));
+        // Some rounds meet the saving of the ruleset.
+        std::thread::sleep(Duration::from_millis(300));
         milliseconds(|| {
             let _ = node.ctl_with(&["apply", "-f", "-"], &last(port).replace("TCP", "UDP")).success();
             while sender.send_to(b"x", (host.ipv4, port)).and_then(|_| server.recv(&mut [0])).is_err() {}
