@@ -108,7 +108,7 @@ impl Node {
             self.kernel.run(&transaction).await.expect("the kernel takes it");
             self.known.replay(&transaction);
         }
-        self.known.share_members(&self.ruleset);
+        self.known.share(&self.ruleset);
     }
 
     fn interval_set(&self) -> String {

@@ -59,7 +59,7 @@ impl Reporter {
         self.report.revision = revision;
         self.report.state = EnforcementState::Enforcing;
         self.report.message.clear();
-        self.report.endpoints.clone_from(&desired.endpoints);
+        self.report.endpoints = desired.endpoints();
         self.report.refusals.clone_from(&desired.refusals);
         self.report.uncovered.clone_from(&desired.uncovered);
         self.report.settings.clone_from(&desired.settings);

@@ -29,6 +29,8 @@ pub struct Enforced {
     endpoints: BTreeMap<String, Object>,
     /// For the chains of policies and failsafe ports: the step of a packet that matches no rule there.
     considered: BTreeMap<String, Step>,
+    /// The same for a rule in a part of a long list, by the prefix of its chain and the name of the policy in its label.
+    inlined: BTreeMap<String, Step>,
 }
 
 impl Enforced {
@@ -52,10 +54,12 @@ impl Enforced {
                 self.considered.insert(format!("{prefix}{chain}"), check("failsafe", ""));
             }
         }
-        for (key, rules) in &structure.rules {
+        for rules in &structure.rules {
+            let key = &*rules.key;
             let tier = (key.kind != Kind::Profile).then(|| rules.tier.clone());
             let step =
                 Step { tier, policy: Some(key.into()), trial: on_trial.contains(key), ..Step::default() };
+            self.inlined.insert(format!("{prefix}{}", names::object(key)), step.clone());
             for direction in [PolicyType::Ingress, PolicyType::Egress] {
                 let limited = rules
                     .rules(direction)
@@ -131,6 +135,8 @@ impl Steps {
         let comment = comment().unwrap_or_default();
         // The fingerprint is before the label.
         let label = comment.split_once(' ').map_or("a rule that was replaced since", |(_, label)| label);
+        let prefix = &event.chain[..event.chain.len() - chain.len()];
+        let inlined = || enforced.inlined.get(&format!("{prefix}{}", label.splitn(3, ' ').nth(2)?));
         let step = match considered {
             Some(_) if label.starts_with(shared_lookups::LABEL) => return,
             Some(step) => {
@@ -140,7 +146,7 @@ impl Steps {
             None if action == Action::Allow && OTHER_STAGE.iter().any(|other| label.starts_with(other)) => {
                 return;
             }
-            None => built_in(label),
+            None => inlined().map_or_else(|| built_in(label), |step| matched(step, label)),
         };
         self.push_own(Step { action: Some(action), ..step });
     }

@@ -93,6 +93,10 @@ impl ActualRule {
         }
     }
 
+    fn shares(&self, wanted: &Rule) -> bool {
+        matches!(self, ActualRule::Committed { rule, .. } if std::ptr::eq(&**rule, &**wanted))
+    }
+
     /// Its fingerprint, if it has one.
     pub(crate) fn fingerprint(&self) -> Option<Fingerprint> {
         match self {
@@ -240,8 +244,24 @@ impl Actual {
         self.chains.iter().map(|(name, chain)| (name.clone(), chain.rules.iter().fold(0, add))).collect()
     }
 
-    /// Shares the set members of `wanted`, which are equal, so that the next comparison is fast.
-    pub fn share_members(&mut self, wanted: &Ruleset) {
+    /// The chains with a committed rule whose handle is not known.
+    pub(crate) fn without_handles(&self) -> Vec<&str> {
+        let lacks = |rule: &ActualRule| matches!(rule, ActualRule::Committed { handle: None, .. });
+        self.chains
+            .iter()
+            .filter(|(_, chain)| chain.rules.iter().any(lacks))
+            .map(|(name, _)| &name[..])
+            .collect()
+    }
+
+    /// Shares the rules and set members of `wanted`, which are equal, so that the next comparison is fast.
+    pub fn share(&mut self, wanted: &Ruleset) {
+        for (name, chain) in &wanted.chains {
+            let known = self.chains.get_mut(name).into_iter().flat_map(|chain| &mut chain.rules);
+            for (known, rule) in known.zip(chain.rules.iter()).filter(|(known, rule)| !known.shares(rule)) {
+                *known = ActualRule::Committed { rule: rule.clone(), handle: known.handle() };
+            }
+        }
         for (name, set) in &wanted.sets {
             if let Some(ActualSet::Known(committed)) = self.sets.get_mut(name)
                 && !set.timed

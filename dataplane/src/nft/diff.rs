@@ -126,7 +126,7 @@ impl<'a> Changes<'a> {
             Some(chain) if chain.hook != wanted.hook.into() => self.wrong_type.push(name),
             Some(chain) => {
                 let same = chain.rules.len() == wanted.rules.len()
-                    && chain.rules.iter().zip(&wanted.rules).all(|(rule, wanted)| rule.is(wanted));
+                    && chain.rules.iter().zip(wanted.rules.iter()).all(|(rule, wanted)| rule.is(wanted));
                 if !same {
                     self.changed_chains.insert(name, wanted);
                 }

@@ -261,7 +261,7 @@ impl Nft for FakeNft {
         Ok(Some(self.generation))
     }
 
-    fn handles(&mut self) -> Result<Option<BTreeMap<String, Vec<u64>>>, NftError> {
+    fn handles(&mut self, _: &[&str]) -> Result<Option<BTreeMap<String, Vec<u64>>>, NftError> {
         Ok(Some(self.handles.clone()))
     }
 

@@ -6,6 +6,7 @@
 //! ruleset is loaded. It has no interval set, so one transaction can create and activate it.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use crate::nft::ruleset::{Chain, Expr, Rule, Ruleset, Set};
 
@@ -40,7 +41,7 @@ pub fn interim_ruleset(wanted: &Ruleset) -> Ruleset {
         }
         let cut = chain.hook.is_none() && kept.len() < chain.rules.len();
         let rules = kept.into_iter().cloned().chain(cut.then(drop_all)).collect();
-        interim.chains.insert(name.to_owned(), Chain { hook: chain.hook, rules });
+        interim.chains.insert(name.to_owned(), Chain { hook: chain.hook, rules: Arc::new(rules) });
     }
     interim
 }

@@ -192,7 +192,9 @@ impl Nft for Kernel {
             Some(actual) => actual,
             None => self.list_whole().await?,
         };
-        actual.set_listed_handles(&self.handles()?.unwrap_or_default());
+        let chains: Vec<&str> = actual.chains.keys().map(String::as_str).collect();
+        let handles = self.handles(&chains)?;
+        actual.set_listed_handles(&handles.unwrap_or_default());
         let members = |set: &ActualSet| if let ActualSet::Known(set) = set { set.elements.len() } else { 0 };
         self.members = Some(actual.sets.values().map(members).sum());
         Ok(actual)
@@ -246,8 +248,8 @@ impl Nft for Kernel {
         generation.map_err(|error| NftError::Unavailable(error.to_string()))
     }
 
-    fn handles(&mut self) -> Result<Option<BTreeMap<String, Vec<u64>>>, NftError> {
-        let handles = self.netlink.as_ref().map(|netlink| netlink.handles(&self.table)).transpose();
+    fn handles(&mut self, chains: &[&str]) -> Result<Option<BTreeMap<String, Vec<u64>>>, NftError> {
+        let handles = self.netlink.as_ref().map(|netlink| netlink.handles(&self.table, chains)).transpose();
         handles.map_err(|error| NftError::Unavailable(error.to_string()))
     }
 

@@ -61,8 +61,8 @@ pub trait Nft: Send {
     fn check(&mut self, transaction: &[Operation]) -> impl Future<Output = Result<(), NftError>> + Send;
     /// The generation of the ruleset, which changes with every commit of any process; `None` without netlink.
     fn generation(&mut self) -> Result<Option<u32>, NftError>;
-    /// The handles of all rules by chain, in order, with a hash of each rule in the upper 32 bits; `None` without netlink.
-    fn handles(&mut self) -> Result<Option<BTreeMap<String, Vec<u64>>>, NftError>;
+    /// The handles of the rules in at least these chains, in order, with a hash of each rule in the upper 32 bits; `None` without netlink.
+    fn handles(&mut self, chains: &[&str]) -> Result<Option<BTreeMap<String, Vec<u64>>>, NftError>;
     /// The time until the last member of a timed set expires. `None` if the set is empty, or without netlink.
     fn expires_in(&mut self, set: &str) -> Result<Option<Duration>, NftError>;
     /// Waits for commits of any process, including this one. Cancel-safe.

@@ -143,10 +143,10 @@ fn copied_sets<'a>(changes: &Changes<'a>, actual: &Actual) -> BTreeSet<&'a str> 
         .changed_chains
         .values()
         .chain(changes.new_chains.values())
-        .flat_map(|chain| &chain.rules)
+        .flat_map(|chain| chain.rules.iter())
         .collect();
     let replaced = changes.changed_chains.keys().chain(changes.stale_chains.iter().map(|(name, _)| name));
-    for rule in replaced.filter_map(|name| actual.chains.get(*name)).flat_map(|chain| &chain.rules) {
+    for rule in replaced.filter_map(|name| actual.chains.get(*name)).flat_map(|chain| chain.rules.iter()) {
         match rule {
             ActualRule::Committed { rule, .. } => rules.push(rule),
             // A listing does not tell which sets a rule uses.
@@ -263,7 +263,10 @@ fn temporary_name(set: &str) -> String {
 /// Replaces the names of copied sets by those of their temporary copies.
 fn with_temporary_sets(rule: &Rule, copied: &BTreeSet<&str>) -> Rule {
     let mut rule = rule.clone();
-    for expr in &mut rule.exprs {
+    if copied.is_empty() {
+        return rule;
+    }
+    for expr in rule.exprs_mut() {
         if let Expr::NfProtoSet { set }
         | Expr::AddressSet { set, .. }
         | Expr::AddressPortSet { set, .. }
@@ -392,7 +395,7 @@ mod tests {
     fn rule_that_changes_with_its_set_uses_a_temporary_set() {
         let from = ruleset("a", SetKind::Nets(Family::V4), &["10.0.0.0/8"]);
         let mut to = ruleset("a", SetKind::Nets(Family::V4), &["11.0.0.0/8"]);
-        to.chains.get_mut("ep").unwrap().rules[0].exprs[1] = Expr::drop();
+        to.chains.get_mut("ep").unwrap().rules_mut()[0].exprs_mut()[1] = Expr::drop();
         assert_eq!(
             between(&from, &to),
             [

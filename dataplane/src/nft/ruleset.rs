@@ -8,6 +8,8 @@
 //! matches addresses starts with [`Expr::NfProto`].
 
 use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::sync::Arc;
 
 use appliance_resources::expiry::Time;
 use appliance_resources::rule::options::Limit;
@@ -65,8 +67,7 @@ impl Ruleset {
     pub fn with_prefix(mut self, prefix: &str) -> Ruleset {
         let prefixed = |name: String| format!("{prefix}{name}");
         let verdicts = self.maps.values_mut().flat_map(VerdictMap::values_mut);
-        let exprs =
-            self.chains.values_mut().flat_map(|chain| &mut chain.rules).flat_map(|rule| &mut rule.exprs);
+        let exprs = self.chains.values_mut().flat_map(Chain::rules_mut).flat_map(Rule::exprs_mut);
         let used = verdicts.filter_map(Verdict::target_mut).chain(exprs.filter_map(Expr::used_name));
         for name in used {
             *name = prefixed(std::mem::take(name));
@@ -143,19 +144,24 @@ pub type VerdictMap = BTreeMap<String, Verdict>;
 pub struct Chain {
     /// The hook of a base chain.
     pub hook: Option<Hook>,
-    /// Its rules in order.
-    pub rules: Vec<Rule>,
+    /// Its rules in order. Clones share them.
+    pub rules: Arc<Vec<Rule>>,
 }
 
 impl Chain {
     /// A regular chain.
     pub fn new(rules: Vec<Rule>) -> Chain {
-        Chain { hook: None, rules }
+        Chain { hook: None, rules: Arc::new(rules) }
     }
 
     /// A base chain with policy accept.
     pub fn base(hook: Hook, rules: Vec<Rule>) -> Chain {
-        Chain { hook: Some(hook), rules }
+        Chain { hook: Some(hook), rules: Arc::new(rules) }
+    }
+
+    /// The rules, to change them in this clone only.
+    pub fn rules_mut(&mut self) -> &mut Vec<Rule> {
+        Arc::make_mut(&mut self.rules)
     }
 }
 
@@ -169,9 +175,14 @@ pub struct Hook {
     pub priority: i32,
 }
 
-/// A rule. Its expressions are evaluated from left to right until one does not match.
+/// A rule. Its expressions are evaluated from left to right until one does not match. Clones share the content, and are
+/// compared by their address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Rule {
+pub struct Rule(Arc<RuleContent>);
+
+/// What a [`Rule`] has.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct RuleContent {
     /// Matches, then statements, then at most one verdict.
     pub exprs: Vec<Expr>,
     /// Policy and rule number, for people. Private, because it must be printable and short.
@@ -181,13 +192,27 @@ pub struct Rule {
 impl Rule {
     /// A rule with a label for people. The label is cut to the maximum length, and characters that nft cannot print
     /// between quotes are replaced.
-    pub fn new(label: &str, exprs: Vec<Expr>) -> Rule {
-        Rule { exprs, label: quotable(label, LABEL_BYTES) }
+    pub fn new(label: &str, mut exprs: Vec<Expr>) -> Rule {
+        exprs.shrink_to_fit();
+        Rule(Arc::new(RuleContent { exprs, label: quotable(label, LABEL_BYTES) }))
+    }
+
+    /// The expressions, to change them in this clone only.
+    pub fn exprs_mut(&mut self) -> &mut Vec<Expr> {
+        &mut Arc::make_mut(&mut self.0).exprs
     }
 
     /// The label.
     pub fn label(&self) -> &str {
         &self.label
+    }
+}
+
+impl Deref for Rule {
+    type Target = RuleContent;
+
+    fn deref(&self) -> &RuleContent {
+        &self.0
     }
 }
 

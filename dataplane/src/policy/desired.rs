@@ -54,8 +54,8 @@ pub struct Structure {
     pub protected: Option<BTreeMap<String, Bridge>>,
     /// The sets with blocked addresses.
     pub blocks: BTreeMap<SetId, Blocked>,
-    /// The policies and existing profiles of those endpoints.
-    pub rules: BTreeMap<ResourceKey, Arc<Rules>>,
+    /// The policies and existing profiles of those endpoints, each once.
+    pub rules: Vec<Arc<Rules>>,
     /// The IP sets of those rules, and the kinds of their kernel sets.
     pub sets: BTreeMap<SetId, ByFamily<SetKind>>,
     /// For the IP set of a selector: the shared sets that have its other addresses. Empty ones are left out.
@@ -66,10 +66,12 @@ impl Structure {
     /// The IP set of each selector, as often as rules use it. An endpoint with staged policies repeats the rules of its tiers.
     pub(crate) fn address_sets(&self) -> impl Iterator<Item = &SetId> {
         let staged = self.endpoints.values().flat_map(|endpoint| endpoint.staged.values().flatten());
-        let repeated = staged
-            .flat_map(|tier| tier.ingress.iter().chain(&tier.egress))
-            .filter_map(|key| self.rules.get(key));
-        self.rules.values().chain(repeated).flat_map(|rules| rules.address_sets())
+        let repeated = staged.flat_map(|tier| tier.ingress.policies.iter().chain(&tier.egress.policies));
+        self.rules
+            .iter()
+            .chain(repeated)
+            .filter(|rules| rules.summary.has_address_sets)
+            .flat_map(|rules| rules.address_sets())
     }
 }
 
@@ -181,18 +183,41 @@ pub struct EndpointTier {
     /// What happens to a packet that no policy of the tier decided. It applies only in directions with a policy.
     pub default_action: TierAction,
     /// The policies for incoming packets, in order.
-    pub ingress: Vec<ResourceKey>,
+    pub ingress: Arc<PolicyList>,
     /// The policies for outgoing packets, in order.
-    pub egress: Vec<ResourceKey>,
+    pub egress: Arc<PolicyList>,
 }
 
 impl EndpointTier {
-    /// The policies for one direction, in order.
-    pub fn policies(&self, direction: PolicyType) -> &[ResourceKey] {
+    /// The list for one direction.
+    pub fn list(&self, direction: PolicyType) -> &Arc<PolicyList> {
         match direction {
             PolicyType::Ingress => &self.ingress,
             PolicyType::Egress => &self.egress,
         }
+    }
+
+    /// The policies for one direction, in order.
+    pub fn policies(&self, direction: PolicyType) -> &[Arc<Rules>] {
+        &self.list(direction).policies
+    }
+}
+
+/// Policies in order. Endpoints share the list, so what each of them needs to know about it is calculated once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PolicyList {
+    /// The policies.
+    pub policies: Vec<Arc<Rules>>,
+    /// Whether a rule in the direction of the list passes.
+    pub has_pass: bool,
+    /// Whether any rule has a limit.
+    pub has_limit: bool,
+}
+
+impl PolicyList {
+    pub(crate) fn new(policies: Vec<Arc<Rules>>, direction: PolicyType) -> PolicyList {
+        let has_pass = policies.iter().any(|policy| policy.has_pass(direction));
+        PolicyList { has_pass, has_limit: policies.iter().any(|policy| policy.summary.has_limit), policies }
     }
 }
 
@@ -200,29 +225,90 @@ impl EndpointTier {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProfileRef {
     /// It exists.
-    Present(ResourceKey),
+    Present(Arc<Rules>),
     /// It does not exist or cannot be enforced. Packets that reach it are denied.
     Missing(ResourceKey),
 }
 
+impl ProfileRef {
+    /// The rules, if the profile exists.
+    pub(crate) fn rules(&self) -> Option<&Arc<Rules>> {
+        match self {
+            ProfileRef::Present(rules) => Some(rules),
+            ProfileRef::Missing(_) => None,
+        }
+    }
+}
+
 /// The parsed rules of one policy or profile.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rules {
+    /// The policy or profile.
+    pub key: Arc<ResourceKey>,
     /// The policy's tier, or `profile` for a profile, for log lines.
     pub tier: String,
     /// For incoming packets.
     pub ingress: Vec<PolicyRule>,
     /// For outgoing packets.
     pub egress: Vec<PolicyRule>,
+    /// What each change asks about all policies. Reading their rules for it would take most of the time of a change.
+    pub(crate) summary: Summary,
+}
+
+/// Facts about a policy or profile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Summary {
+    pub(crate) is_staged: bool,
+    pub(crate) has_address_sets: bool,
+    pub(crate) has_reject: bool,
+    pub(crate) has_pass: bool,
+    pub(crate) has_limit: bool,
+    /// Decides where the sections of a long list end.
+    pub(crate) name_hash: u32,
+}
+
+/// A hash that is the same in all versions: FNV-1a, whose high bits are the better ones.
+pub(crate) fn name_hash(name: &str) -> u32 {
+    name.bytes()
+        .chain([0])
+        .fold(0x811c_9dc5, |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
+        >> 16
 }
 
 impl Rules {
+    pub(crate) fn new(
+        key: Arc<ResourceKey>,
+        tier: String,
+        ingress: Vec<PolicyRule>,
+        egress: Vec<PolicyRule>,
+    ) -> Rules {
+        let any = |is: fn(&PolicyRule) -> bool| ingress.iter().chain(&egress).any(is);
+        let summary = Summary {
+            is_staged: key.kind.enforced_kind().is_some(),
+            has_address_sets: any(|rule| {
+                [&rule.source, &rule.destination]
+                    .iter()
+                    .any(|side| side.set.is_some() || side.not_set.is_some())
+            }),
+            has_reject: any(|rule| rule.options.rejects),
+            has_pass: any(|rule| rule.action == Action::Pass),
+            has_limit: any(|rule| rule.options.limit.is_some()),
+            name_hash: name_hash(&key.name),
+        };
+        Rules { key, tier, ingress, egress, summary }
+    }
+
     /// The rules for one direction.
     pub fn rules(&self, direction: PolicyType) -> &[PolicyRule] {
         match direction {
             PolicyType::Ingress => &self.ingress,
             PolicyType::Egress => &self.egress,
         }
+    }
+
+    /// Whether a rule for one direction passes.
+    pub(crate) fn has_pass(&self, direction: PolicyType) -> bool {
+        self.summary.has_pass && self.rules(direction).iter().any(|rule| rule.action == Action::Pass)
     }
 
     /// The IP set of each selector in the rules, as often as it is used.
@@ -310,12 +396,39 @@ impl fmt::Display for SetId {
 /// The report for the operator.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DesiredReport {
-    /// Every endpoint of this node, sorted by kind, namespace and name.
+    /// Every endpoint of this node, sorted by kind, namespace and name. [`DesiredReport::endpoints`] adds their policies.
     pub endpoints: Vec<EndpointReport>,
+    /// For each endpoint, its policies for both directions. Their names are written only after the kernel has the change.
+    pub policies: Vec<Arc<[Vec<Arc<Rules>>; 2]>>,
     /// Resources that are not enforced as written, sorted by kind and name.
     pub refusals: Vec<Refusal>,
     /// The open interfaces of a host that has endpoints.
     pub uncovered: Vec<UncoveredInterface>,
     /// The effective settings.
     pub settings: Vec<SettingReport>,
+}
+
+/// The names of policies in one report, with about 500 kB. Further endpoints have only their number.
+const REPORTED_POLICIES_MAX: usize = 25_000;
+
+impl DesiredReport {
+    /// The endpoints, with `tier/policy` for each of their policies.
+    pub fn endpoints(&self) -> Vec<EndpointReport> {
+        let mut room = REPORTED_POLICIES_MAX;
+        let mut names = |policies: &Vec<Arc<Rules>>| match room.checked_sub(policies.len()) {
+            Some(left) => {
+                room = left;
+                policies
+                    .iter()
+                    .map(|policy| [&policy.tier[..], "/", &policy.key.full_name()].concat())
+                    .collect()
+            }
+            None => vec![format!("-/{} policies, too many to list", policies.len())],
+        };
+        let with_policies = |(endpoint, policies): (&EndpointReport, &Arc<[_; 2]>)| {
+            let [ingress_policies, egress_policies] = policies.each_ref().map(&mut names);
+            EndpointReport { ingress_policies, egress_policies, ..endpoint.clone() }
+        };
+        self.endpoints.iter().zip(&self.policies).map(with_policies).collect()
+    }
 }

@@ -10,6 +10,14 @@ use appliance_resources::{
     AnyResource, InterfaceAddresses, Kind, NodeStatus, ObjectMeta, Refusal, ResourceKey,
 };
 
+/// The kinds with a `PolicySpec`.
+pub(crate) const POLICIES: [Kind; 4] = [
+    Kind::GlobalNetworkPolicy,
+    Kind::NetworkPolicy,
+    Kind::StagedGlobalNetworkPolicy,
+    Kind::StagedNetworkPolicy,
+];
+
 /// The current state of one resource or host. An update may be repeated, and a newer one replaces all older ones.
 #[derive(Clone, Debug)]
 pub enum Update {
@@ -26,10 +34,12 @@ pub enum Update {
     },
 }
 
-/// All resources.
+/// All resources, except for the usable policies: `active_policies` has those in a smaller form.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inputs {
     resources: BTreeMap<Kind, BTreeMap<ResourceKey, StoredResource>>,
+    /// Those with a problem again, so that no calculation searches all endpoints of the cluster.
+    unusable: BTreeMap<ResourceKey, StoredResource>,
 }
 
 /// One resource and whether it is valid.
@@ -54,6 +64,14 @@ impl StoredResource {
         }
     }
 
+    /// Why it cannot be enforced as written.
+    pub(crate) fn problem(&self) -> Option<String> {
+        match self {
+            StoredResource::Valid(resource) => newer_fields(resource.meta()),
+            StoredResource::Invalid { reason, .. } => Some(reason.clone()),
+        }
+    }
+
     /// The resource, if it may be used.
     pub(crate) fn valid(&self) -> Option<&Arc<AnyResource>> {
         matches!(self, StoredResource::Valid(_)).then(|| self.resource())
@@ -64,7 +82,7 @@ impl StoredResource {
 #[derive(Clone, Debug)]
 pub(crate) struct ResourceChange {
     pub(crate) key: ResourceKey,
-    /// The state before; `None` if the resource did not exist.
+    /// The state before; `None` if the resource did not exist, or was a usable policy.
     pub(crate) before: Option<StoredResource>,
     /// The state now; `None` if the resource does not exist.
     pub(crate) now: Option<StoredResource>,
@@ -95,6 +113,13 @@ impl Inputs {
         if is_ignored || !has_effect {
             return None;
         }
+        let was_unusable = match now.as_ref().filter(|now| now.problem().is_some()) {
+            Some(now) => self.unusable.insert(key.clone(), now.clone()),
+            None => self.unusable.remove(&key),
+        };
+        if POLICIES.contains(&key.kind) {
+            return Some(ResourceChange { key, before: was_unusable, now });
+        }
         let known = self.resources.entry(key.kind).or_default();
         let before = match &now {
             Some(now) => known.insert(key.clone(), now.clone()),
@@ -111,10 +136,12 @@ impl Inputs {
 
     /// Why a resource cannot be enforced as written.
     pub(crate) fn problem(&self, key: &ResourceKey) -> Option<String> {
-        match self.resources.get(&key.kind)?.get(key)? {
-            StoredResource::Valid(resource) => newer_fields(resource.meta()),
-            StoredResource::Invalid { reason, .. } => Some(reason.clone()),
-        }
+        self.unusable.get(key)?.problem()
+    }
+
+    /// The resources with a problem.
+    pub(crate) fn unusable(&self) -> impl Iterator<Item = (&ResourceKey, &AnyResource)> {
+        self.unusable.iter().map(|(key, known)| (key, known.resource().as_ref()))
     }
 
     /// The number of resources of one kind, with the invalid ones.
@@ -124,7 +151,7 @@ impl Inputs {
 
     /// The invalid resources, by kind and name.
     pub(crate) fn refusals(&self) -> impl Iterator<Item = Refusal> {
-        self.resources.values().flatten().filter_map(|(key, known)| match known {
+        self.unusable.iter().filter_map(|(key, known)| match known {
             StoredResource::Valid(_) => None,
             StoredResource::Invalid { reason, .. } => Some(Refusal {
                 kind: key.kind.name().to_owned(),

@@ -249,7 +249,8 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
         }
     }
 
-    fn items_of(&self, id: &S) -> BTreeSet<I> {
+    /// The items that a selector matches.
+    pub(crate) fn items_of(&self, id: &S) -> BTreeSet<I> {
         let Some((_, required_label)) = self.selectors.get(id) else { return BTreeSet::new() };
         let mut items = self.candidates(required_label);
         items.retain(|item| self.items.get(item).is_some_and(|item| item.matched.contains(id)));
@@ -287,18 +288,25 @@ impl<S: Ord + Clone, I: Ord + Clone> LabelIndex<S, I> {
 
     fn unlink_selector(&mut self, id: &S) {
         let Some((_, required_label)) = self.selectors.remove(id) else { return };
-        let (RequiredLabel::Present(name) | RequiredLabel::Values(name, _)) = required_label else {
+        let (RequiredLabel::Present(name) | RequiredLabel::Values(name, _)) = &required_label else {
             self.selectors_without_label.remove(id);
             return;
         };
-        let Some(at) = self.selectors_by_label.get_mut(&name) else { return };
+        let Some(at) = self.selectors_by_label.get_mut(name) else { return };
         at.present.remove(id);
-        at.values.retain(|_, selectors| {
-            selectors.remove(id);
-            !selectors.is_empty()
-        });
+        if let RequiredLabel::Values(_, values) = &required_label {
+            for value in values {
+                if at
+                    .values
+                    .get_mut(value)
+                    .is_some_and(|selectors| selectors.remove(id) && selectors.is_empty())
+                {
+                    at.values.remove(value);
+                }
+            }
+        }
         if at.present.is_empty() && at.values.is_empty() {
-            self.selectors_by_label.remove(&name);
+            self.selectors_by_label.remove(name);
         }
     }
 }

@@ -15,8 +15,8 @@
 //! network sets that are blocked on all hosts.
 //!
 //! The result depends on the current resources, interfaces and `bindings` only, not on the order of the updates. Members of IP sets change
-//! incrementally, because a set can have 100,000. The endpoints of one node and their policies are few, so they are
-//! resolved again after every change.
+//! incrementally, because a set can have 100,000. A policy is parsed and sorted in when it changes, and costs nothing more
+//! if it selects no endpoint of this node.
 //!
 //! An invalid object never opens a host: the endpoints that depend on it deny everything (`inputs::newer_fields`).
 
@@ -55,7 +55,7 @@ use crate::policy::active_policies::ActivePolicies;
 use crate::policy::bindings::Bindings;
 use crate::policy::blocks::Blocks;
 use crate::policy::host_addresses::HostAddresses;
-use crate::policy::inputs::{Inputs, ResourceChange, StoredResource, newer_fields};
+use crate::policy::inputs::{Inputs, POLICIES, ResourceChange, StoredResource};
 use crate::policy::ip_sets::IpSets;
 use crate::policy::node_policy::{NodePolicy, NodePolicyInputs};
 use crate::policy::profiles::Profiles;
@@ -156,12 +156,12 @@ impl Calculator {
                 self.on_network_set(change);
                 Changed::Members
             }
-            Kind::GlobalNetworkPolicy
-            | Kind::NetworkPolicy
-            | Kind::StagedGlobalNetworkPolicy
-            | Kind::StagedNetworkPolicy => {
-                self.on_policy(change);
-                Changed::Structure
+            kind if POLICIES.contains(&kind) => {
+                if self.on_policy(change) {
+                    Changed::Structure
+                } else {
+                    Changed::Nothing
+                }
             }
             Kind::Profile => {
                 self.on_profile(&change.key.name, stored.as_deref(), usable.is_some());
@@ -172,11 +172,8 @@ impl Calculator {
             _ => Changed::Nothing,
         };
         // Refusals are in the report, and the report is made together with the structure.
-        let refused = |known: &Option<StoredResource>| match known {
-            Some(StoredResource::Invalid { .. }) => true,
-            Some(StoredResource::Valid(resource)) => newer_fields(resource.meta()).is_some(),
-            None => false,
-        };
+        let refused =
+            |known: &Option<StoredResource>| known.as_ref().and_then(StoredResource::problem).is_some();
         let changed =
             if refused(&change.before) || refused(&change.now) { Changed::Structure } else { changed };
         self.changed = self.changed.max(changed);
@@ -351,15 +348,14 @@ impl Calculator {
         }
     }
 
-    fn on_policy(&mut self, change: &ResourceChange) {
+    /// Returns whether this node is concerned.
+    fn on_policy(&mut self, change: &ResourceChange) -> bool {
         let (resource, refusal) = match &change.now {
             Some(StoredResource::Valid(resource)) => (resource, None),
             Some(StoredResource::Invalid { resource, reason }) => (resource, Some(reason.as_str())),
             None => return self.policies.remove_policy(&change.key),
         };
-        if let Some(spec) = resource.policy() {
-            self.policies.set_policy(&change.key, spec, refusal);
-        }
+        resource.policy().is_some_and(|spec| self.policies.set_policy(&change.key, spec, refusal))
     }
 
     fn on_profile(&mut self, name: &str, stored: Option<&AnyResource>, is_valid: bool) {

@@ -1,7 +1,8 @@
-//! Resolves everything that is small: settings, the endpoint of each interface, the policies of each endpoint, and the
-//! report. It is calculated anew after every change and keeps no state.
+//! Resolves settings, the endpoint of each interface, the policies of each endpoint, and the report. It keeps no state: after each
+//! change, it walks once through the parsed and sorted policies of all endpoints that match the same selectors.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use appliance_resources::protection::Bridge;
@@ -10,13 +11,14 @@ use appliance_resources::{
 };
 
 use crate::interfaces::Interfaces;
-use crate::policy::active_policies::{ActivePolicies, Policy, Prepared};
+use crate::policy::active_policies::{ActivePolicies, Policy};
 use crate::policy::bindings::Bindings;
-use crate::policy::desired::{DesiredReport, Endpoint, ProfileRef, SetId, Structure};
+use crate::policy::desired::{DesiredReport, SetId, Structure};
 use crate::policy::effective_labels::{labels_of, profiles_of};
 use crate::policy::inputs::Inputs;
+use crate::policy::ip_sets::is_network_set;
 use crate::policy::local_endpoints::{self, LocalEndpoints};
-use crate::policy::policy_resolver::{self, ResolvedEndpoint};
+use crate::policy::policy_resolver::{self, ResolvedEndpoint, Selected};
 use crate::policy::profiles::Profiles;
 use crate::policy::rule_scanner::SetSpec;
 use crate::policy::settings::{self, NodeSettings};
@@ -49,7 +51,7 @@ impl NodePolicyInputs<'_> {
         let NodeSettings { settings, exclude, report: reported_settings } = self.settings();
         let local_endpoints =
             local_endpoints::resolve(self.endpoints, self.interfaces, &settings, &exclude, self.bindings);
-        let resolved = self.resolve_endpoints();
+        let mut resolved = self.resolve_endpoints();
         let not_enforced = self.not_enforced(&resolved);
         let mut report = self.report(&local_endpoints, &resolved, &not_enforced);
         report.settings = reported_settings;
@@ -61,10 +63,10 @@ impl NodePolicyInputs<'_> {
             bindings: local_endpoints.bindings.clone(),
         };
         let in_use = local_endpoints.in_use();
-        for (key, resolved) in resolved.into_iter().filter(|(key, _)| in_use.contains(key)) {
-            self.add_rules(key, &resolved.endpoint, &mut node_policy);
-            node_policy.structure.endpoints.insert(key.clone(), resolved.endpoint);
-        }
+        resolved.retain(|key, _| in_use.contains(key));
+        self.add_rules(resolved.values(), &mut node_policy);
+        node_policy.structure.endpoints =
+            resolved.into_iter().map(|(key, resolved)| (key.clone(), resolved.endpoint)).collect();
         node_policy.structure.has_workloads = self.inputs.count(Kind::WorkloadEndpoint) > 0;
         node_policy.structure.settings = settings;
         node_policy.structure.cluster_access =
@@ -88,26 +90,29 @@ impl NodePolicyInputs<'_> {
         any.is_protected().then(|| names.filter_map(|name| Some((name.clone(), Bridge::of(name)?))).collect())
     }
 
-    fn resolve_endpoints(&self) -> BTreeMap<&ResourceKey, ResolvedEndpoint> {
+    fn resolve_endpoints(&self) -> BTreeMap<&ResourceKey, ResolvedEndpoint<'_>> {
         let tiers = self.tiers();
-        let sets = [Kind::GlobalNetworkSet, Kind::NetworkSet];
-        let unusable_sets: Vec<(&ResourceKey, Labels)> = sets
-            .into_iter()
-            .flat_map(|kind| self.inputs.of_kind(kind))
-            .filter(|(key, set)| set.block().is_none() && self.inputs.problem(key).is_some())
+        let unusable_sets: Vec<(&ResourceKey, Labels)> = self
+            .inputs
+            .unusable()
+            .filter(|(_, set)| is_network_set(set) && set.block().is_none())
             .map(|(key, set)| (key, self.with_inherited_labels(set)))
             .collect();
-        let resolve = |key: &ResourceKey, endpoint: &AnyResource| {
-            let policies = self.policies.selecting(key);
-            let mut resolved = policy_resolver::resolve(endpoint, &policies, &tiers, self.profiles);
-            let mut enforced = policies;
-            enforced.retain(|policy| policy.key.kind.enforced_kind().is_none());
-            if let Some(refusal) = self.unusable_object(key, &resolved.profiles, &enforced, &unusable_sets) {
+        let (mut shared, mut all) = (BTreeMap::new(), BTreeMap::new());
+        for (key, endpoint) in self.endpoints {
+            let alike = (self.policies.selectors_of(key), policy_resolver::is_any(endpoint));
+            let selected = shared.entry(alike).or_insert_with_key(|(selectors, is_any)| {
+                Rc::new(Selected::new(self.policies.with_selectors(selectors), *is_any, &tiers))
+            });
+            let mut resolved = policy_resolver::resolve(endpoint, selected, self.profiles);
+            if let Some(refusal) =
+                self.unusable_object(key, &resolved.profiles, &selected.policies, &unusable_sets)
+            {
                 resolved.deny(refusal);
             }
-            resolved
-        };
-        self.endpoints.iter().map(|(key, endpoint)| (key, resolve(key, endpoint))).collect()
+            all.insert(key, resolved);
+        }
+        all
     }
 
     /// The first object that an endpoint depends on, and that is invalid or has fields of a newer version. The resolver has handled such
@@ -119,11 +124,13 @@ impl NodePolicyInputs<'_> {
         policies: &[&Policy],
         unusable_sets: &[(&ResourceKey, Labels)],
     ) -> Option<Refusal> {
-        let tiers: BTreeSet<&str> = policies.iter().map(|policy| policy.tier.as_str()).collect();
+        // Usually there is none, and the policies need not be read.
+        self.inputs.unusable().next()?;
+        let policies = || policies.iter().filter(|policy| !policy.is_staged);
+        let tiers: BTreeSet<&str> = policies().map(|policy| &*policy.tier).collect();
         let tiers = tiers.into_iter().map(|tier| ResourceKey::global(Kind::Tier, tier));
         let rules = || {
-            policies
-                .iter()
+            policies()
                 .map(|policy| &policy.prepared)
                 .chain(profiles.iter().filter_map(|name| self.profiles.get(name)))
         };
@@ -178,24 +185,26 @@ impl NodePolicyInputs<'_> {
             .collect()
     }
 
-    /// Adds the policies, profiles and IP sets that an endpoint uses.
-    fn add_rules(&self, key: &ResourceKey, endpoint: &Endpoint, node_policy: &mut NodePolicy) {
-        let mut add = |key: &ResourceKey, prepared: &Prepared| {
-            if let Prepared::Ready { rules, sets } = prepared {
-                node_policy.structure.rules.insert(key.clone(), Arc::clone(rules));
-                node_policy.sets.extend(sets.clone());
-            }
-        };
-        let tiers = endpoint.tiers.values().chain(endpoint.staged.values()).flatten();
-        let used: BTreeSet<&ResourceKey> =
-            tiers.flat_map(|tier| tier.ingress.iter().chain(&tier.egress)).collect();
-        for policy in self.policies.selecting(key).into_iter().filter(|policy| used.contains(&policy.key)) {
-            add(&policy.key, &policy.prepared);
-        }
-        for profile in &endpoint.profiles {
-            let ProfileRef::Present(profile) = profile else { continue };
-            if let Some(prepared) = self.profiles.get(&profile.name) {
-                add(profile, prepared);
+    /// Adds the policies, profiles and IP sets that the endpoints use.
+    fn add_rules<'e>(
+        &self,
+        endpoints: impl Iterator<Item = &'e ResolvedEndpoint<'e>>,
+        node_policy: &mut NodePolicy,
+    ) {
+        let (mut added_lists, mut added) = (HashSet::new(), HashSet::new());
+        for ResolvedEndpoint { selected, profiles, .. } in endpoints {
+            let policies =
+                if added_lists.insert(Rc::as_ptr(selected)) { &selected.policies[..] } else { &[] };
+            added.reserve(policies.len());
+            let profiles = profiles.iter().filter_map(|name| self.profiles.get(name));
+            for prepared in policies.iter().map(|policy| &policy.prepared).chain(profiles) {
+                let Some(rules) = prepared.rules().filter(|rules| added.insert(Arc::as_ptr(rules))) else {
+                    continue;
+                };
+                node_policy.structure.rules.push(Arc::clone(rules));
+                for (id, spec) in prepared.sets() {
+                    node_policy.sets.entry(id.clone()).or_insert_with(|| spec.clone());
+                }
             }
         }
     }
@@ -203,7 +212,7 @@ impl NodePolicyInputs<'_> {
     fn report(
         &self,
         local_endpoints: &LocalEndpoints,
-        resolved: &BTreeMap<&ResourceKey, ResolvedEndpoint>,
+        resolved: &BTreeMap<&ResourceKey, ResolvedEndpoint<'_>>,
         not_enforced: &[Refusal],
     ) -> DesiredReport {
         let endpoints = resolved.iter().filter_map(|(key, resolved)| {
@@ -211,29 +220,33 @@ impl NodePolicyInputs<'_> {
             let reasons = [local.reason.as_str(), &resolved.problem];
             let reasons: Vec<&str> = reasons.into_iter().filter(|reason| !reason.is_empty()).collect();
             let denied = !resolved.endpoint.denied.is_empty();
-            Some(EndpointReport {
-                kind: key.kind.name().to_owned(),
-                name: key.name.clone(),
-                namespace: key.namespace.clone(),
-                interfaces: local.interfaces.clone(),
-                state: if denied { EndpointState::Error } else { local.state },
-                reason: reasons.join("; "),
-                ingress_policies: resolved.ingress.clone(),
-                egress_policies: resolved.egress.clone(),
-                profiles: resolved.profiles.clone(),
-            })
+            Some((
+                EndpointReport {
+                    kind: key.kind.name().to_owned(),
+                    name: key.name.clone(),
+                    namespace: key.namespace.clone(),
+                    interfaces: local.interfaces.clone(),
+                    state: if denied { EndpointState::Error } else { local.state },
+                    reason: reasons.join("; "),
+                    profiles: resolved.profiles.clone(),
+                    ..EndpointReport::default()
+                },
+                Arc::clone(&resolved.selected.listed),
+            ))
         });
+        let (endpoints, policies) = endpoints.unzip();
         let refusals = self.inputs.refusals().chain(not_enforced.iter().cloned());
         let refusals = sorted(refusals.collect());
         DesiredReport {
-            endpoints: endpoints.collect(),
+            endpoints,
+            policies,
             refusals,
             uncovered: local_endpoints.uncovered.clone(),
             settings: Vec::new(),
         }
     }
 
-    fn not_enforced(&self, resolved: &BTreeMap<&ResourceKey, ResolvedEndpoint>) -> Vec<Refusal> {
+    fn not_enforced(&self, resolved: &BTreeMap<&ResourceKey, ResolvedEndpoint<'_>>) -> Vec<Refusal> {
         let unusable = self.policies.problems().map(|(key, reason)| Refusal {
             kind: key.kind.name().to_owned(),
             name: key.full_name(),

@@ -3,7 +3,9 @@
 //! If a policy that selects the endpoint cannot be enforced, the endpoint denies everything except failsafe ports, and
 //! forwarded packets too if the policy has applyOnForward.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
 
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::stage::PolicyClass;
@@ -11,26 +13,71 @@ use appliance_resources::{AnyResource, Kind, PolicyType, Refusal, ResourceKey, T
 use ipnet::IpNet;
 
 use crate::policy::active_policies::Policy;
-use crate::policy::desired::{Endpoint, EndpointTier, ProfileRef};
+use crate::policy::desired::{Endpoint, EndpointTier, ProfileRef, Rules};
 use crate::policy::effective_labels::profiles_of;
-use crate::policy::policy_sorter::sort;
+use crate::policy::policy_sorter::{SortedTier, sort};
 use crate::policy::prefix_set::outermost;
 use crate::policy::profiles::Profiles;
 
+/// The policies that select an endpoint. All endpoints that match the same selectors share it.
+pub(crate) struct Selected<'a> {
+    /// Those that have an effect or would have one, by rank.
+    pub(crate) policies: Vec<&'a Policy>,
+    /// The enforced ones for each direction in the order of evaluation, for the operator.
+    pub(crate) listed: Arc<[Vec<Arc<Rules>>; 2]>,
+    without_effect: Vec<&'a Policy>,
+    /// The enforced ones with a problem, by key.
+    unusable: Vec<&'a Policy>,
+    /// With its tiers only.
+    endpoint: Endpoint,
+}
+
+impl<'a> Selected<'a> {
+    /// `policies` are sorted by rank. `is_any` is true for an endpoint that stands for all interfaces.
+    pub(crate) fn new(
+        mut policies: Vec<&'a Policy>,
+        is_any: bool,
+        tiers: &BTreeMap<&str, &Tier>,
+    ) -> Selected<'a> {
+        let is_without_effect = |policy: &mut &Policy| is_any && policy.is_in(PolicyClass::Untracked);
+        let without_effect = policies.extract_if(.., is_without_effect).collect();
+        let enforced = || policies.iter().copied().filter(|policy| !policy.is_staged);
+        let is_usable = |policy: &&Policy| policy.prepared.problem().is_none();
+        let mut unusable: Vec<&Policy> = enforced().filter(|policy| !is_usable(policy)).collect();
+        unusable.sort_unstable_by_key(|policy| &policy.key);
+        let all = by_class(&enforced().collect::<Vec<_>>(), tiers);
+        let listed = [PolicyType::Ingress, PolicyType::Egress].map(|direction| {
+            let listed = all.iter().filter(|(class, _)| **class != PolicyClass::Forward);
+            listed
+                .flat_map(|(_, tiers)| tiers)
+                .flat_map(|tier| tier.policies(direction))
+                .map(Policy::rules_or_none)
+                .collect()
+        });
+        let usable = if unusable.is_empty() {
+            all
+        } else {
+            by_class(&enforced().filter(is_usable).collect::<Vec<_>>(), tiers)
+        };
+        let mut endpoint = Endpoint { tiers: endpoint_tiers(usable), ..Endpoint::default() };
+        if policies.iter().any(|policy| policy.is_staged) {
+            add_staged(&mut endpoint, &policies.iter().copied().filter(is_usable).collect::<Vec<_>>(), tiers);
+        }
+        Selected { policies, listed: Arc::new(listed), without_effect, unusable, endpoint }
+    }
+}
+
 /// One endpoint with its policies, and the report about them.
-#[derive(Clone, Debug)]
-pub(crate) struct ResolvedEndpoint {
+pub(crate) struct ResolvedEndpoint<'a> {
     pub(crate) endpoint: Endpoint,
-    /// `tier/policy` in order, for the operator.
-    pub(crate) ingress: Vec<String>,
-    pub(crate) egress: Vec<String>,
+    pub(crate) selected: Rc<Selected<'a>>,
     pub(crate) profiles: Vec<String>,
     /// Why the endpoint, or a part of it, is denied; empty if it is enforced as written.
     pub(crate) problem: String,
     pub(crate) refusals: Vec<Refusal>,
 }
 
-impl ResolvedEndpoint {
+impl ResolvedEndpoint<'_> {
     /// Denies everything, because an object that the endpoint's policy depends on cannot be enforced.
     pub(crate) fn deny(&mut self, refusal: Refusal) {
         self.endpoint.deny();
@@ -43,45 +90,26 @@ impl ResolvedEndpoint {
 }
 
 /// Resolves one endpoint.
-pub(crate) fn resolve(
+pub(crate) fn resolve<'a>(
     endpoint: &AnyResource,
-    selecting: &[&Policy],
-    tiers: &BTreeMap<&str, &Tier>,
+    selected: &Rc<Selected<'a>>,
     profiles: &Profiles,
-) -> ResolvedEndpoint {
-    let (selecting, without_effect): (Vec<&Policy>, Vec<&Policy>) = selecting
-        .iter()
-        .copied()
-        .partition(|policy| !is_any(endpoint) || !policy.classes.contains(&PolicyClass::Untracked));
-    let is_staged = |policy: &&Policy| policy.key.kind.enforced_kind().is_some();
-    let (staged, selecting): (Vec<&Policy>, Vec<&Policy>) = selecting.into_iter().partition(is_staged);
-    let all = tiers_by_class(&selecting, tiers);
-    let is_usable = |policy: &&Policy| policy.prepared.problem().is_none();
-    let usable: Vec<&Policy> = selecting.iter().copied().filter(is_usable).collect();
-    let staged: Vec<&Policy> = staged.into_iter().filter(is_usable).collect();
-    let replacing = replacing(&usable, &staged);
-    let staged = with_staged(&usable, &staged, tiers);
-    let (ingress, egress) = (listed(&all, PolicyType::Ingress), listed(&all, PolicyType::Egress));
-    let tiers = if usable.len() == selecting.len() { all } else { tiers_by_class(&usable, tiers) };
+) -> ResolvedEndpoint<'a> {
     let listed_profiles = profiles_of(endpoint);
     let refs: Vec<ProfileRef> = listed_profiles.iter().map(|profile| profiles.reference(profile)).collect();
     let mut resolved = ResolvedEndpoint {
         endpoint: Endpoint {
-            tiers,
-            staged,
-            replacing,
             sources: sources_of(endpoint),
             is_observed: matches!(endpoint, AnyResource::HostEndpoint(endpoint) if endpoint.is_observed()),
-            ..Endpoint::default()
+            ..selected.endpoint.clone()
         },
-        ingress,
-        egress,
+        selected: Rc::clone(selected),
         profiles: listed_profiles,
         problem: String::new(),
         refusals: refs.iter().filter_map(|profile| missing(profile, &endpoint.key(), profiles)).collect(),
     };
-    resolved.refusals.extend(without_effect.into_iter().map(|policy| untracked_on_any(policy, endpoint)));
-    for policy in &selecting {
+    resolved.refusals.extend(selected.without_effect.iter().map(|policy| untracked_on_any(policy, endpoint)));
+    for policy in &selected.unusable {
         let Some(reason) = policy.prepared.problem() else { continue };
         let name = format!("{} {}", policy.key.kind, policy.key.full_name());
         if resolved.problem.is_empty() {
@@ -98,67 +126,50 @@ pub(crate) fn resolve(
     resolved
 }
 
-fn tiers_by_class(
-    selecting: &[&Policy],
+fn by_class<'a>(
+    policies: &[&'a Policy],
     tiers: &BTreeMap<&str, &Tier>,
-) -> BTreeMap<PolicyClass, Vec<EndpointTier>> {
-    let sorted = |class| {
-        let policies = selecting.iter().copied().filter(|policy| policy.classes.contains(&class));
-        sort(&policies.collect::<Vec<_>>(), tiers)
-    };
+) -> BTreeMap<PolicyClass, Vec<SortedTier<'a>>> {
+    let sorted = |class| sort(policies.iter().copied().filter(|policy| policy.is_in(class)), tiers);
     let by_class = PolicyClass::ALL.into_iter().map(|class| (class, sorted(class)));
     by_class.filter(|(_, tiers)| !tiers.is_empty()).collect()
 }
 
-/// The tiers as they would be if the staged policies were enforced. Each replaces the enforced policy with its name.
-/// Classes without a staged policy are left out.
-fn with_staged(
-    enforced: &[&Policy],
-    staged: &[&Policy],
-    tiers: &BTreeMap<&str, &Tier>,
+fn endpoint_tiers(
+    by_class: BTreeMap<PolicyClass, Vec<SortedTier<'_>>>,
 ) -> BTreeMap<PolicyClass, Vec<EndpointTier>> {
-    let enforced_key = |staged: &&Policy| {
-        let key = &staged.key;
-        Some(ResourceKey { kind: key.kind.enforced_kind()?, ..key.clone() })
-    };
-    let replaced: BTreeSet<ResourceKey> = staged.iter().filter_map(enforced_key).collect();
-    let kept = enforced.iter().filter(|policy| !replaced.contains(&policy.key));
-    let mut by_class = tiers_by_class(&kept.chain(staged).copied().collect::<Vec<_>>(), tiers);
-    by_class.retain(|class, _| staged.iter().any(|policy| policy.classes.contains(class)));
     by_class
+        .into_iter()
+        .map(|(class, tiers)| (class, tiers.iter().map(SortedTier::to_endpoint_tier).collect()))
+        .collect()
 }
 
-/// By direction, the staged policies with the name of an enforced one that applies in this direction.
-fn replacing(enforced: &[&Policy], staged: &[&Policy]) -> BTreeMap<PolicyType, Vec<ResourceKey>> {
-    let enforced: BTreeMap<&ResourceKey, &Policy> =
-        enforced.iter().map(|policy| (&policy.key, *policy)).collect();
-    let mut replacing: BTreeMap<PolicyType, Vec<ResourceKey>> = BTreeMap::new();
-    for policy in staged {
-        let Some(kind) = policy.key.kind.enforced_kind() else { continue };
-        let Some(replaced) = enforced.get(&ResourceKey { kind, ..policy.key.clone() }) else { continue };
+/// Adds the tiers as they would be if the staged policies were enforced. Each replaces the enforced policy with its name.
+fn add_staged(endpoint: &mut Endpoint, policies: &[&Policy], tiers: &BTreeMap<&str, &Tier>) {
+    let with_enforced_key = |policy: &&Policy| {
+        let key = &*policy.key;
+        Some((ResourceKey { kind: key.kind.enforced_kind()?, ..key.clone() }, key.clone()))
+    };
+    let staged: BTreeMap<ResourceKey, ResourceKey> = policies.iter().filter_map(with_enforced_key).collect();
+    let (mut replaced, kept): (Vec<&Policy>, Vec<&Policy>) =
+        policies.iter().partition(|policy| staged.contains_key(&policy.key));
+    let mut with_staged = by_class(&kept, tiers);
+    with_staged.retain(|class, _| kept.iter().any(|policy| policy.is_staged && policy.is_in(*class)));
+    endpoint.staged = endpoint_tiers(with_staged);
+    replaced.sort_unstable_by_key(|policy| &policy.key);
+    for policy in replaced.into_iter().filter(|policy| policy.is_in(PolicyClass::Normal)) {
         for (direction, applies) in
-            [(PolicyType::Ingress, replaced.ingress), (PolicyType::Egress, replaced.egress)]
+            [(PolicyType::Ingress, policy.ingress), (PolicyType::Egress, policy.egress)]
         {
-            if applies && replaced.classes.contains(&PolicyClass::Normal) {
-                replacing.entry(direction).or_default().push(policy.key.clone());
+            if applies {
+                endpoint.replacing.entry(direction).or_default().extend(staged.get(&policy.key).cloned());
             }
         }
     }
-    replacing
-}
-
-/// `tier/policy` for each policy that applies in one direction.
-fn listed(tiers: &BTreeMap<PolicyClass, Vec<EndpointTier>>, direction: PolicyType) -> Vec<String> {
-    let tiers =
-        tiers.iter().filter(|(class, _)| **class != PolicyClass::Forward).flat_map(|(_, tiers)| tiers);
-    let policies = |tier: &EndpointTier| -> Vec<String> {
-        tier.policies(direction).iter().map(|key| format!("{}/{}", tier.name, key.full_name())).collect()
-    };
-    tiers.flat_map(policies).collect()
 }
 
 /// Whether the endpoint stands for all interfaces.
-fn is_any(endpoint: &AnyResource) -> bool {
+pub(crate) fn is_any(endpoint: &AnyResource) -> bool {
     matches!(endpoint, AnyResource::HostEndpoint(endpoint) if endpoint.spec.interface_name == ANY_INTERFACE)
 }
 

@@ -1,19 +1,45 @@
-//! Sorts tiers, and the policies inside each tier, in Calico's order.
-//!
-//! Tiers: existing ones first, then by `order`, then by name. Policies: by `order`, then by the text
-//! `name/namespace/kind`, so `x-1` comes before `x`. Without an `order`, a tier or policy is last. Policies of a
-//! missing tier are evaluated after all others, and then the packet is denied.
+//! Sorts tiers in Calico's order: existing ones first, then by `order`, then by name. Policies of a missing tier are evaluated after all
+//! others, and then the packet is denied.
 
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use appliance_resources::{ResourceKey, Tier, TierAction, kinds::tier::built_in_values};
+use appliance_resources::{PolicyType, Tier, TierAction, kinds::tier::built_in_values};
 
-use crate::policy::active_policies::Policy;
-use crate::policy::desired::EndpointTier;
+use crate::policy::active_policies::{Policy, by_order};
+use crate::policy::desired::{EndpointTier, PolicyList};
 
-/// Groups policies by tier and sorts both.
-pub(crate) fn sort(policies: &[&Policy], tiers: &BTreeMap<&str, &Tier>) -> Vec<EndpointTier> {
+/// A tier with at least one policy.
+pub(crate) struct SortedTier<'a> {
+    name: &'a str,
+    default_action: TierAction,
+    policies: Vec<&'a Policy>,
+}
+
+impl<'a> SortedTier<'a> {
+    /// The policies for one direction.
+    pub(crate) fn policies(&self, direction: PolicyType) -> impl Iterator<Item = &'a Policy> {
+        let is_ingress = direction == PolicyType::Ingress;
+        self.policies
+            .iter()
+            .copied()
+            .filter(move |policy| if is_ingress { policy.ingress } else { policy.egress })
+    }
+
+    pub(crate) fn to_endpoint_tier(&self) -> EndpointTier {
+        let [ingress, egress] = [PolicyType::Ingress, PolicyType::Egress].map(|direction| {
+            let rules = self.policies(direction).filter_map(|policy| policy.prepared.rules().cloned());
+            Arc::new(PolicyList::new(rules.collect(), direction))
+        });
+        EndpointTier { name: self.name.to_owned(), default_action: self.default_action, ingress, egress }
+    }
+}
+
+/// Groups policies by tier. Inside a tier, they keep their order.
+pub(crate) fn sort<'a>(
+    policies: impl Iterator<Item = &'a Policy>,
+    tiers: &BTreeMap<&str, &Tier>,
+) -> Vec<SortedTier<'a>> {
     let order_and_action = |name: &str| match tiers.get(name) {
         Some(tier) => {
             Some((tier.spec.effective_order(), tier.spec.default_action.unwrap_or(TierAction::Deny)))
@@ -24,60 +50,34 @@ pub(crate) fn sort(policies: &[&Policy], tiers: &BTreeMap<&str, &Tier>) -> Vec<E
     for policy in policies {
         grouped.entry(&policy.tier).or_default().push(policy);
     }
-    let mut sorted: Vec<EndpointTier> = grouped
-        .into_iter()
-        .map(|(name, mut policies)| {
-            policies.sort_by(|left, right| {
-                by_order(left.order, right.order).then_with(|| tie_break(left).cmp(&tie_break(right)))
-            });
-            let names = |applies: fn(&Policy) -> bool| {
-                policies.iter().filter(|policy| applies(policy)).map(|policy| policy.key.clone()).collect()
-            };
-            EndpointTier {
-                name: name.to_owned(),
-                default_action: order_and_action(name).map_or(TierAction::Deny, |(_, action)| action),
-                ingress: names(|policy| policy.ingress),
-                egress: names(|policy| policy.egress),
-            }
-        })
-        .collect();
-    let rank = |name: &str| order_and_action(name).map(|(order, _)| Some(order));
-    sorted.sort_by(|left, right| {
-        let by_rank = match (rank(&left.name), rank(&right.name)) {
-            (Some(left), Some(right)) => by_order(left, right),
-            (left, right) => left.is_none().cmp(&right.is_none()),
-        };
-        by_rank.then_with(|| left.name.cmp(&right.name))
+    let tier = |(name, policies)| SortedTier {
+        name,
+        default_action: order_and_action(name).map_or(TierAction::Deny, |(_, action)| action),
+        policies,
+    };
+    let mut sorted: Vec<SortedTier<'a>> = grouped.into_iter().map(tier).collect();
+    let order = |name: &str| order_and_action(name).map(|(order, _)| order);
+    sorted.sort_unstable_by(|left, right| {
+        by_order(order(left.name), order(right.name)).then_with(|| left.name.cmp(right.name))
     });
     sorted
-}
-
-fn by_order(left: Option<f64>, right: Option<f64>) -> Ordering {
-    match (left, right) {
-        // Adding 0.0 turns -0.0 into 0.0. JSON has no NaN.
-        (Some(left), Some(right)) => (left + 0.0).total_cmp(&(right + 0.0)),
-        (left, right) => left.is_none().cmp(&right.is_none()),
-    }
-}
-
-fn tie_break(policy: &Policy) -> String {
-    let ResourceKey { kind, namespace, name } = &policy.key;
-    format!("{name}/{}/{kind}", namespace.as_deref().unwrap_or_default())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use appliance_resources::Kind;
+    use appliance_resources::{Kind, ResourceKey};
 
-    use crate::policy::active_policies::Prepared;
+    use crate::policy::active_policies::{Prepared, by_rank};
 
     fn policy(tier: &str, name: &str, order: Option<f64>) -> Policy {
         Policy {
-            key: ResourceKey::global(Kind::GlobalNetworkPolicy, name),
-            tier: tier.to_owned(),
+            key: ResourceKey::global(Kind::GlobalNetworkPolicy, name).into(),
+            selector: "all()".into(),
+            tier: tier.into(),
+            is_staged: false,
             order,
-            classes: Vec::new(),
+            classes: Default::default(),
             applies_on_forward: false,
             ingress: true,
             egress: true,
@@ -102,7 +102,7 @@ mod tests {
             ("unordered", tier(None, None)),
         ];
         let by_name: BTreeMap<&str, &Tier> = tiers.iter().map(|(name, tier)| (*name, tier)).collect();
-        let policies = [
+        let mut policies = [
             policy("missing-b", "p", Some(0.0)),
             policy("missing-a", "p", Some(0.0)),
             policy("unordered", "p", None),
@@ -115,11 +115,12 @@ mod tests {
             policy("default", "a", Some(0.0)),
             policy("first", "p", None),
         ];
-        let sorted = sort(&policies.iter().collect::<Vec<_>>(), &by_name);
+        policies.sort_by(by_rank);
+        let sorted = sort(policies.iter(), &by_name);
         let printed: Vec<String> = sorted
             .iter()
             .map(|tier| {
-                let names: Vec<&str> = tier.ingress.iter().map(|key| key.name.as_str()).collect();
+                let names: Vec<&str> = tier.policies.iter().map(|policy| policy.key.name.as_str()).collect();
                 format!("{} {:?}: {}", tier.name, tier.default_action, names.join(" "))
             })
             .collect();

@@ -3,6 +3,7 @@
 //! `projectcalico-default-allow` always exists, as in Calico: without it, every endpoint that lists it would deny all.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::{Action, Kind, Profile, ResourceKey, Rule};
@@ -45,8 +46,8 @@ impl Profiles {
 
     /// The reference for an endpoint that lists `name`.
     pub(crate) fn reference(&self, name: &str) -> ProfileRef {
-        match self.get(name) {
-            Some(_) => ProfileRef::Present(ResourceKey::global(Kind::Profile, name)),
+        match self.get(name).and_then(Prepared::rules) {
+            Some(rules) => ProfileRef::Present(Arc::clone(rules)),
             None => ProfileRef::Missing(ResourceKey::global(Kind::Profile, name)),
         }
     }

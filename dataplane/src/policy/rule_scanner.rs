@@ -76,11 +76,11 @@ pub(crate) fn scan(
     namespace: Option<&str>,
     sets: &mut BTreeMap<SetId, SetSpec>,
 ) -> Result<Vec<PolicyRule>, (usize, ScanError)> {
-    rules
-        .iter()
-        .enumerate()
-        .map(|(index, rule)| scan_rule(rule, namespace, sets).map_err(|error| (index, error)))
-        .collect()
+    let mut scanned = Vec::with_capacity(rules.len());
+    for (index, rule) in rules.iter().enumerate() {
+        scanned.push(scan_rule(rule, namespace, sets).map_err(|error| (index, error))?);
+    }
+    Ok(scanned)
 }
 
 fn scan_rule(

@@ -12,6 +12,7 @@ use crate::policy::desired::SetId;
 use crate::policy::effective_labels::{labels_of, profiles_of};
 use crate::policy::ip_sets::{addresses_of, is_network_set};
 use crate::policy::label_index::LabelIndex;
+use crate::policy::rule_scanner::SetSpec;
 use crate::policy::shared_sets::{self, Group, LOOKUP_COST};
 
 /// What one object contributes to the cost.
@@ -38,8 +39,7 @@ impl SetUse {
             let (labels, name) = (profile.spec.labels_to_apply.clone(), profile.metadata.name.clone());
             SetUse { labels, profile: Some(name), ..SetUse::of_rules(&prepare_profile(profile)) }
         } else if let Some(spec) = resource.policy() {
-            let namespace = resource.meta().namespace.as_deref();
-            SetUse::of_rules(&prepare(String::new(), namespace, &spec.ingress, &spec.egress))
+            SetUse::of_rules(&prepare(Arc::new(resource.key()), String::new(), &spec.ingress, &spec.egress))
         } else if let Some(block) = resource.block() {
             SetUse { blocked: block.spec.nets.len(), ..SetUse::default() }
         } else if is_network_set(resource) {
@@ -55,8 +55,8 @@ impl SetUse {
         let mut uses: BTreeMap<&SetId, usize> = BTreeMap::new();
         rules.address_sets().for_each(|id| *uses.entry(id).or_default() += 1);
         let selector =
-            |(id, uses): (&SetId, usize)| Some((id.clone(), sets.get(id)?.selector().clone(), uses));
-        SetUse { selectors: uses.into_iter().filter_map(selector).collect(), ..SetUse::default() }
+            |(id, spec): &(SetId, SetSpec)| Some((id.clone(), spec.selector().clone(), *uses.get(id)?));
+        SetUse { selectors: sets.iter().filter_map(selector).collect(), ..SetUse::default() }
     }
 }
 

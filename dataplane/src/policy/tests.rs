@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::interfaces::{Interface, Interfaces};
 use crate::nft::Element;
-use crate::rule_renderer::{RenderOptions, render};
+use crate::rule_renderer::{Cache, PartSizes, RenderOptions, render, render_again};
 
 /// Parses one resource and sets its defaults.
 fn resource(text: &str) -> AnyResource {
@@ -440,7 +440,17 @@ fn result_of(updates: &[Update], delivery: Delivery, before: &Interfaces, after:
     };
     let mut current = BTreeMap::new();
     let mut calculator = start(&current);
-    let mut last = None;
+    let (mut last, mut cache) = (None, Cache::default());
+    let options = RenderOptions { samples: true, parts: PartSizes::SMALLEST, ..RenderOptions::default() };
+    let mut flush = |calculator: &mut Calculator| {
+        calculator.flush().inspect(|desired| {
+            assert_eq!(
+                render_again(desired, &options, &mut cache),
+                render(desired, &options),
+                "with the cache"
+            )
+        })
+    };
     for (index, update) in updates.iter().enumerate() {
         calculator.on_update(update.clone());
         match update {
@@ -455,11 +465,11 @@ fn result_of(updates: &[Update], delivery: Delivery, before: &Interfaces, after:
             calculator = start(&current);
         }
         if (index + 1) % delivery.group == 0 {
-            last = calculator.flush().or(last);
+            last = flush(&mut calculator).or(last);
         }
     }
     calculator.on_interfaces(after);
-    last = calculator.flush().or(last);
+    last = flush(&mut calculator).or(last);
     Desired { notices: Vec::new(), ..last.expect("a result") }
 }
 

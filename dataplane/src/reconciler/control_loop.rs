@@ -27,12 +27,14 @@ use crate::reconciler::staged_counts::StagedCounts;
 use crate::reconciler::trials::Trials;
 use crate::reconciler::{Input, Options};
 use crate::report::{Report, Reporter, format_time};
-use crate::rule_renderer::{RenderOptions, refresh, render, samples};
+use crate::rule_renderer::{Cache, RenderOptions, refresh, render_again, samples};
 use crate::saved_ruleset::{Notes, RulesetWriter};
 use crate::traffic::RuleNames;
 
 /// Inputs that are read before the next calculation, so that a constant stream of them cannot delay policy forever.
 const INPUTS_MAX: usize = 10_000;
+/// The shortest time between two changes of the kernel for the store. A stream of writes is collected for so long.
+pub(super) const CHANGE_INTERVAL: Duration = Duration::from_millis(10);
 /// How often the generation is compared, in case an announcement of the kernel was lost. It takes microseconds.
 const GENERATION_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before the first retry. Each further delay is twice as long.
@@ -86,6 +88,7 @@ pub(super) struct Wanted {
 pub(crate) struct ControlLoop<N> {
     pub(super) calculator: Calculator,
     pub(super) render: RenderOptions,
+    rendered: Cache,
     always_open: watch::Receiver<AlwaysOpen>,
     pub(super) enforcer: Enforcer<N>,
     pub(super) reporter: Reporter,
@@ -97,6 +100,8 @@ pub(crate) struct ControlLoop<N> {
     pub(super) live_trace: LiveTrace,
     pub(super) rule_names: watch::Sender<RuleNames>,
     state: State,
+    /// When the next inputs are read at the earliest.
+    next_change: Instant,
     save_at: Option<Instant>,
     staged: StagedCounts,
     /// When the packets for staged policies are counted; `None` without such policies.
@@ -125,6 +130,7 @@ impl<N: Nft> ControlLoop<N> {
                 samples: options.samples,
                 ..RenderOptions::default()
             },
+            rendered: Cache::default(),
             always_open: options.always_open,
             reporter: Reporter::new(report),
             writer: options.state_dir.as_deref().map(RulesetWriter::new),
@@ -134,6 +140,7 @@ impl<N: Nft> ControlLoop<N> {
             live_trace: LiveTrace::default(),
             rule_names: options.rule_names,
             state: State::WaitingForSync,
+            next_change: Instant::now(),
             save_at: None,
             staged: StagedCounts::default(),
             count_at: None,
@@ -203,6 +210,9 @@ impl<N: Nft> ControlLoop<N> {
         match wake {
             Wake::Input(input) => {
                 self.on_input(input);
+                if self.next_change > Instant::now() {
+                    sleep_until(self.next_change).await;
+                }
                 for _ in 0..INPUTS_MAX {
                     let Ok(input) = inputs.try_recv() else { break };
                     self.on_input(input);
@@ -273,7 +283,7 @@ impl<N: Nft> ControlLoop<N> {
         self.render.always_open = always_open;
         let Some(wanted) = &mut self.wanted else { return };
         let desired = Desired { structure: Arc::clone(&wanted.rendered), ..wanted.desired.clone() };
-        wanted.ruleset = render(&desired, &self.render);
+        wanted.ruleset = render_again(&desired, &self.render, &mut self.rendered);
         self.trials.render_again(&self.render);
         self.record_revision().await;
         self.enforce().await;
@@ -284,6 +294,7 @@ impl<N: Nft> ControlLoop<N> {
         let desired = self.calculator.flush();
         let stored_changed = desired.is_some();
         if let Some(desired) = desired {
+            self.next_change = Instant::now() + CHANGE_INTERVAL;
             desired.notices.iter().for_each(|notice| warn!("{notice}"));
             self.set_wanted(desired);
         }
@@ -317,7 +328,7 @@ impl<N: Nft> ControlLoop<N> {
             }
             // The kernel may accept the changed policies, so no endpoint stays in quarantine.
             _ => {
-                let ruleset = render(&desired, &self.render);
+                let ruleset = render_again(&desired, &self.render, &mut self.rendered);
                 let rendered = Arc::clone(&desired.structure);
                 self.wanted = Some(Wanted { desired, rendered, ruleset, quarantined: BTreeMap::new() });
             }
@@ -436,7 +447,7 @@ impl<N: Nft> ControlLoop<N> {
 }
 
 fn has_staged(structure: &Structure) -> bool {
-    structure.rules.keys().any(|key| key.kind.enforced_kind().is_some())
+    structure.rules.iter().any(|rules| rules.summary.is_staged)
 }
 
 /// Waits until shutdown is requested and [`STOP_TIMEOUT`] has passed.

@@ -14,7 +14,6 @@ use crate::nft::commits::{CommitKind, Commits};
 use crate::nft::netlink::events::Event;
 use crate::nft::plan::{LoadMode, plan};
 use crate::nft::summary::TableSummary;
-use crate::nft::transaction::changes_only_members;
 use crate::nft::{Elements, Nft, NftError, Operation, Ruleset, SetKind, Transaction};
 use crate::rule_renderer::disarm_rules::DISARMED;
 use crate::rule_renderer::{samples, trial_rules};
@@ -61,9 +60,9 @@ impl<N: Nft> Enforcer<N> {
         for _ in 0..ATTEMPTS_MAX {
             let transactions = plan(self.cached_table().await?, wanted, mode);
             match self.run(transactions).await {
-                Ok(structure_changed) => {
+                Ok(()) => {
                     self.saved_digests.clear();
-                    self.update_cache(wanted, structure_changed);
+                    self.update_cache(wanted);
                     return Ok(());
                 }
                 Err(error @ NftError::Stale(_)) => {
@@ -98,7 +97,7 @@ impl<N: Nft> Enforcer<N> {
             Err(NftError::Interrupted(_)) => self.cache = TableCache::Empty,
             _ => {}
         }
-        filled.map(drop)
+        filled
     }
 
     /// Whether a timed set was filled since it was created. Its members may have expired.
@@ -275,26 +274,25 @@ impl<N: Nft> Enforcer<N> {
         }
     }
 
-    /// Commits the transactions in order. Returns whether any of them changed more than set members.
-    async fn run(&mut self, transactions: Vec<Transaction>) -> Result<bool, NftError> {
-        let mut structure_changed = false;
+    /// Commits the transactions in order.
+    async fn run(&mut self, transactions: Vec<Transaction>) -> Result<(), NftError> {
         for transaction in transactions {
             let committed = self.nft.run(&transaction).await?;
             self.commits.record(committed);
-            structure_changed |= !changes_only_members(&transaction);
+
             if let TableCache::Valid(actual) = &mut self.cache {
                 actual.replay(&transaction);
             }
         }
-        Ok(structure_changed)
+        Ok(())
     }
 
-    fn update_cache(&mut self, wanted: &Ruleset, structure_changed: bool) {
-        // Without handles, an audit still compares the fingerprints.
-        let handles = if structure_changed { self.nft.handles().ok().flatten() } else { None };
+    fn update_cache(&mut self, wanted: &Ruleset) {
         if let TableCache::Valid(actual) = &mut self.cache {
-            actual.share_members(wanted);
-            actual.set_handles(&handles.unwrap_or_default());
+            actual.share(wanted);
+            // Without handles, an audit still compares the fingerprints.
+            let handles = self.nft.handles(&actual.without_handles());
+            actual.set_handles(&handles.ok().flatten().unwrap_or_default());
         }
     }
 }

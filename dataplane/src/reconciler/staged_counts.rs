@@ -22,7 +22,8 @@ pub(super) struct StagedCounts {
 impl StagedCounts {
     /// Adds the counters in nft's text listing of the table. Policies that are not in `structure` any more are forgotten.
     pub(super) fn add(&mut self, listing: &str, structure: &Structure) {
-        let staged = structure.rules.keys().filter(|key| key.kind.enforced_kind().is_some());
+        let staged =
+            structure.rules.iter().map(|rules| &*rules.key).filter(|key| key.kind.enforced_kind().is_some());
         let by_label: BTreeMap<String, &ResourceKey> = staged.map(|key| (staged_label(key), key)).collect();
         let mut total: BTreeMap<ResourceKey, u64> = by_label
             .values()
@@ -93,7 +94,8 @@ mod tests {
     #[test]
     fn counts_of_all_rules_are_added_and_survive_a_rewritten_rule() {
         let key = ResourceKey::global(Kind::StagedGlobalNetworkPolicy, "web");
-        let structure = Structure { rules: [(key, Arc::default())].into(), ..Structure::default() };
+        let rules = crate::policy::desired::Rules::new(key.into(), String::new(), Vec::new(), Vec::new());
+        let structure = Structure { rules: vec![Arc::new(rules)], ..Structure::default() };
         let mut counts = StagedCounts::default();
         for (first, second, expected) in [(0, 0, 0), (2, 3, 5), (2, 4, 6), (1, 4, 7)] {
             counts.add(&listing(first, second), &structure);

@@ -72,8 +72,8 @@ impl Nft for Shared {
         self.with(FakeNft::generation)
     }
 
-    fn handles(&mut self) -> Result<Option<BTreeMap<String, Vec<u64>>>, NftError> {
-        self.with(FakeNft::handles)
+    fn handles(&mut self, chains: &[&str]) -> Result<Option<BTreeMap<String, Vec<u64>>>, NftError> {
+        self.with(|nft| nft.handles(chains))
     }
 
     fn expires_in(&mut self, set: &str) -> Result<Option<Duration>, NftError> {

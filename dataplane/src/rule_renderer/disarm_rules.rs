@@ -12,7 +12,7 @@ pub(crate) const DISARMED: &str = "disarmed";
 pub(super) fn add(ruleset: &mut Ruleset) {
     ruleset.sets.insert(DISARMED.to_owned(), Set::timed(SetKind::Families));
     for chain in ruleset.chains.values_mut().filter(|chain| chain.hook.is_some()) {
-        chain.rules.insert(0, rule());
+        chain.rules_mut().insert(0, rule());
     }
 }
 

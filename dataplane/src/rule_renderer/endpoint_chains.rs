@@ -7,19 +7,17 @@
 //! and returns; the rest of the tier is evaluated only if the bit is not set. Tiers without a Pass rule need no bit. A
 //! jump to the next tier is not possible, because all endpoints share the policy chains.
 
+use appliance_resources::TierAction;
 use appliance_resources::packet::UDP;
-use appliance_resources::stage::{
-    AtTheEnd, EndpointKind, Failsafes, OnAllow, OnDeny, PolicyClass, Stage, StageInfo,
-};
-use appliance_resources::{ResourceKey, TierAction};
+use appliance_resources::stage::{AtTheEnd, EndpointKind, Failsafes, OnAllow, PolicyClass, Stage, StageInfo};
 use ipnet::IpNet;
 
 use crate::nft::{Chain, CtState, Expr, Family, Op, PortRange, Rule, Side};
 use crate::policy::desired::{Endpoint, EndpointTier, ProfileRef};
 use crate::policy::prefix_set::outermost;
 use crate::rule_renderer::endpoint_stages::{decides, exists};
-use crate::rule_renderer::index::{self, Item};
 use crate::rule_renderer::policy_chains::{self, RuleChain};
+use crate::rule_renderer::policy_lists::List;
 use crate::rule_renderer::rule_matches::addresses;
 use crate::rule_renderer::{Table, failsafe_chains, names, protected_host, samples, staged_chains};
 
@@ -186,29 +184,19 @@ impl<'a> EndpointChain<'a, '_> {
     }
 
     fn tier(&mut self, tier: &'a EndpointTier) -> TierResult {
-        let policies = tier.policies(self.info.direction());
-        if policies.is_empty() {
+        let list = tier.list(self.info.direction());
+        if list.policies.is_empty() {
             return TierResult::MayContinue;
         }
-        let (structure, direction) = (self.table.structure, self.info.direction());
-        let passes = |key: &ResourceKey| policy_chains::has_pass_rule(structure, direction, key);
-        let tier_has_pass = policies.iter().any(passes);
+        let tier_has_pass = list.has_pass;
         if tier_has_pass && !self.pass_is_clear {
             self.clear_pass(&format!("before tier {}", tier.name));
         }
-        if self.table.options.parts.divides(policies.len()) {
-            let list = (policies, direction, self.info.allow, self.info.deny);
-            let rules = self.table.divided.get(&list).cloned().unwrap_or_else(|| {
-                let items = self.jumps(tier, "", tier_has_pass);
-                index::divide(self.table, &self.name, items)
-            });
-            self.rules.extend_from_slice(self.table.divided.entry(list).or_insert(rules));
-        } else {
-            let items = self.jumps(tier, &format!("{}: ", self.label), tier_has_pass);
-            self.rules.extend(items.into_iter().flat_map(|item| item.rules));
-        }
+        self.rules.extend(List::new(list, &self.info).render(self.table, &self.name, &self.label));
         if tier.default_action == TierAction::Deny && self.info.end != AtTheEnd::NextStage {
-            let exprs = self.unless_passed(tier_has_pass);
+            let exprs = Vec::from_iter(
+                tier_has_pass.then_some(Expr::MarkClear(self.table.structure.settings.marks.pass)),
+            );
             self.deny_if(&format!("end of tier {}", tier.name), exprs);
             if !tier_has_pass {
                 return TierResult::AlwaysDecided;
@@ -220,53 +208,24 @@ impl<'a> EndpointChain<'a, '_> {
         TierResult::MayContinue
     }
 
-    /// The jump to each policy of a tier.
-    fn jumps(&mut self, tier: &'a EndpointTier, label: &str, tier_has_pass: bool) -> Vec<Item<'a>> {
-        let (structure, direction, mut may_have_passed) =
-            (self.table.structure, self.info.direction(), false);
-        let item = |key| {
-            let (name, mut exprs) = (names::object(key), self.unless_passed(may_have_passed));
-            exprs.push(self.jump(key));
-            may_have_passed |= tier_has_pass && policy_chains::has_pass_rule(structure, direction, key);
-            let rules = vec![Rule::new(&format!("{label}{}: {name}", tier.name), exprs)];
-            Item { name, conditions: structure.rules.get(key).map(|rules| rules.rules(direction)), rules }
-        };
-        tier.policies(direction).iter().map(item).collect()
-    }
-
     fn profiles(&mut self, profiles: &'a [ProfileRef]) {
         for profile in profiles {
             match profile {
-                ProfileRef::Present(key) => {
-                    let exprs = vec![self.jump(key)];
-                    self.push(&format!("profile {}", key.name), exprs);
+                ProfileRef::Present(rules) => {
+                    let chain = RuleChain::new(
+                        self.table,
+                        rules,
+                        self.info.direction(),
+                        self.info.allow,
+                        self.info.deny,
+                    );
+                    let exprs = vec![chain.jump(self.table)];
+                    self.push(&format!("profile {}", rules.key.name), exprs);
                 }
                 ProfileRef::Missing(key) => return self.deny(&format!("no profile {}", key.name)),
             }
         }
         self.deny("no rule matched");
-    }
-
-    /// Jumps to the chain of a policy or profile.
-    fn jump(&mut self, key: &'a ResourceKey) -> Expr {
-        let rejects = self.table.rejects(self.table.structure.rules.get(key).into_iter());
-        let chain = RuleChain {
-            key,
-            direction: self.info.direction(),
-            allow: self.info.allow,
-            deny: if rejects { self.info.deny } else { OnDeny::Drop },
-        };
-        let target = Expr::jump(chain.name());
-        self.table.used.insert(chain);
-        target
-    }
-
-    fn unless_passed(&self, may_have_passed: bool) -> Vec<Expr> {
-        if may_have_passed {
-            vec![Expr::MarkClear(self.table.structure.settings.marks.pass)]
-        } else {
-            Vec::new()
-        }
     }
 
     fn clear_pass(&mut self, what: &str) {

@@ -77,13 +77,13 @@ pub(super) fn of_endpoint(
 
 /// The rules with a limit in all policies and profiles of an endpoint.
 fn limited_rules(table: &mut Table<'_>, endpoint: &Endpoint) -> Vec<Rule> {
-    let (structure, direction) = (table.structure, PolicyType::Ingress);
-    let policies =
-        endpoint.tiers.get(&PolicyClass::Normal).into_iter().flatten().flat_map(|tier| &tier.ingress);
-    let profiles = endpoint.profiles.iter().map(|(ProfileRef::Present(key) | ProfileRef::Missing(key))| key);
+    let direction = PolicyType::Ingress;
+    let lists = endpoint.tiers.get(&PolicyClass::Normal).into_iter().flatten().map(|tier| &tier.ingress);
+    let policies = lists.filter(|list| list.has_limit).flat_map(|list| &list.policies);
+    let profiles = endpoint.profiles.iter().filter_map(ProfileRef::rules);
     let mut limited = Vec::new();
-    for key in policies.chain(profiles).filter(|_| !endpoint.denied.contains(&PolicyClass::Normal)) {
-        let Some(rules) = structure.rules.get(key) else { continue };
+    for rules in policies.chain(profiles).filter(|_| !endpoint.denied.contains(&PolicyClass::Normal)) {
+        let key = &rules.key;
         for (index, rule) in rules.ingress.iter().enumerate() {
             let label = policy_chains::label(key, direction, index);
             if let Some(action) =
@@ -110,7 +110,7 @@ pub(super) fn never_blocked(table: &mut Table<'_>) -> Vec<Rule> {
     rules.extend(members(table, Side::Source));
     // A host behind this one can have the same ports.
     for rule in rules.iter_mut().filter(|rule| rule.label() == LOCAL_PORTS) {
-        rule.exprs.insert(0, Expr::OwnDestination);
+        rule.exprs_mut().insert(0, Expr::OwnDestination);
     }
     rules
 }

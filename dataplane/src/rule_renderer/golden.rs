@@ -16,7 +16,7 @@ fn printed(case: &Path) -> String {
     let script = script::ruleset(&render(&desired, &options(case)));
     let mut text: String = script.lines().map(|line| without_fingerprint(line) + "\n").collect();
     text.push('\n');
-    for endpoint in &desired.report.endpoints {
+    for endpoint in &desired.report.endpoints() {
         let state = match endpoint.state {
             EndpointState::Up => "up",
             EndpointState::Down => "down",
@@ -59,7 +59,8 @@ fn rendered_rulesets_match_the_golden_files() {
 fn tables_have_no_missing_and_no_unused_objects() {
     for case in cases() {
         let ruleset = render(&desired(&case), &options(&case));
-        let rules = || ruleset.chains.values().flat_map(|chain| &chain.rules).flat_map(|rule| &rule.exprs);
+        let rules =
+            || ruleset.chains.values().flat_map(|chain| chain.rules.iter()).flat_map(|rule| &rule.exprs);
         let mut sets: BTreeSet<&str> = rules().filter_map(Expr::set).collect();
         let verdicts = rules().filter_map(|expr| match expr {
             Expr::Verdict(verdict) => Some(verdict),
@@ -85,7 +86,8 @@ fn tables_have_no_missing_and_no_unused_objects() {
 fn rules_contain_no_anonymous_interval_set() {
     for case in cases() {
         let ruleset = render(&desired(&case), &options(&case));
-        for expr in ruleset.chains.values().flat_map(|chain| &chain.rules).flat_map(|rule| &rule.exprs) {
+        for expr in ruleset.chains.values().flat_map(|chain| chain.rules.iter()).flat_map(|rule| &rule.exprs)
+        {
             let atomic = match expr {
                 Expr::Port { ports, .. } => {
                     let single = ports.iter().all(|range| range.min == range.max);

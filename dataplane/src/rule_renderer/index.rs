@@ -2,21 +2,23 @@
 //!
 //! ```text
 //!  hep/h1/input ──► protocol . port @part jump ──► part-2-… ──► saddr @part jump ──► part-1-… ──► jump gnp/a/ingress
-//!                   the next 400 policies                       the next 20                      jump gnp/b/ingress
+//!                   a section: 400 policies                      the next 20                      jump gnp/b/ingress
 //! ```
 //!
-//! Each rule has a key: its ports, its sources or its destinations, whichever the fewest others have. A packet enters a part of
+//! Each rule has a key: its ports, its sources or its destinations, whichever the fewest others in its section have. A packet enters a part of
 //! the list only if it has one of the keys in it. Nothing is moved or copied, so the order, the counters and the traces stay as
 //! they are, and a key too many only costs time.
 //!
-//! The names of the items decide where parts end. So a new policy changes only its own part, and the keys above it.
+//! The names of the items decide where sections and parts end. So a new policy changes only its own part, and the keys above it.
+//! A section depends on no other one.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::{Add, Sub};
 
 use ipnet::IpNet;
 
 use crate::nft::{Chain, Element, Expr, Family, Op, Rule, Set, SetKind, Side};
-use crate::policy::desired::PolicyRule;
+use crate::policy::desired::{PolicyRule, name_hash};
 use crate::policy::prefix_set::outermost;
 use crate::rule_renderer::rule_matches::addresses;
 use crate::rule_renderer::{Table, names};
@@ -28,9 +30,6 @@ const KEY_MEMBERS_MAX: usize = 128;
 const PARTS_MAX: usize = 3_000;
 const MEMBERS_MAX: usize = 400_000;
 
-/// Parts of parts. Each level needs two of the 16 nested jumps that the kernel allows, in an endpoint and again in a policy.
-const LEVELS: usize = 2;
-
 /// When and how lists are divided.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartSizes {
@@ -41,24 +40,82 @@ pub struct PartSizes {
     /// The items that a part has at least, and the average number of further ones.
     part_min: usize,
     part_more: u32,
+    /// The same for a section.
+    section_min: usize,
+    section_more: u32,
+    /// From this length, a list has the rules of short policies instead of jumps to them.
+    inline_min: usize,
 }
 
 impl PartSizes {
-    /// Parts of about 20 items.
-    pub const USUAL: PartSizes = PartSizes { list_min: 32, run_min: 6, part_min: 12, part_more: 8 };
+    /// Parts of about 20 items, in sections of about 400.
+    pub const USUAL: PartSizes = PartSizes {
+        list_min: 32,
+        run_min: 6,
+        part_min: 12,
+        part_more: 8,
+        section_min: 200,
+        section_more: 200,
+        inline_min: 500,
+    };
     /// For tests: divides all lists.
-    pub const SMALLEST: PartSizes = PartSizes { list_min: 1, run_min: 1, part_min: 1, part_more: 2 };
+    pub const SMALLEST: PartSizes = PartSizes {
+        list_min: 1,
+        run_min: 1,
+        part_min: 1,
+        part_more: 2,
+        section_min: 2,
+        section_more: 3,
+        inline_min: 2,
+    };
 
     pub(super) fn divides(self, items: usize) -> bool {
         items >= self.list_min
     }
+
+    pub(super) fn inlines(self, policies: usize) -> bool {
+        policies >= self.inline_min
+    }
+
+    /// Splits a list into sections, of which none is empty. `hash` is that of the name of an item.
+    pub(super) fn sections<T>(self, items: &[T], hash: impl Fn(&T) -> u32) -> impl Iterator<Item = &[T]> {
+        let mut length = 0;
+        items.chunk_by(move |_, next| {
+            length += 1;
+            let ends = length >= self.section_min && hash(next).is_multiple_of(self.section_more);
+            length *= usize::from(!ends);
+            !ends
+        })
+    }
 }
 
 /// What a table has spent on its parts.
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Spent {
     parts: usize,
     members: usize,
+}
+
+impl Spent {
+    pub(super) fn has_room_for(self, more: Spent) -> bool {
+        self.parts + more.parts <= PARTS_MAX && self.members + more.members <= MEMBERS_MAX
+    }
+}
+
+impl Add for Spent {
+    type Output = Spent;
+
+    fn add(self, more: Spent) -> Spent {
+        Spent { parts: self.parts + more.parts, members: self.members + more.members }
+    }
+}
+
+impl Sub for Spent {
+    type Output = Spent;
+
+    fn sub(self, before: Spent) -> Spent {
+        Spent { parts: self.parts - before.parts, members: self.members - before.members }
+    }
 }
 
 /// A policy in a tier, or a rule in a policy.
@@ -86,12 +143,8 @@ struct Node {
     rules: Vec<Rule>,
 }
 
-/// The rules for the chain `owner`. The names of the new chains begin with its name.
+/// The rules of one section for the chain `owner`. The names of the new chains begin with its name.
 pub(super) fn divide(table: &mut Table<'_>, owner: &str, items: Vec<Item<'_>>) -> Vec<Rule> {
-    let sizes = table.options.parts;
-    if !sizes.divides(items.len()) {
-        return items.into_iter().flat_map(|item| item.rules).collect();
-    }
     let mut uses = HashMap::<Member, usize>::new();
     for key in items.iter().filter_map(|item| item.conditions).flatten().flat_map(possible_keys) {
         *uses.entry(key[0]).or_default() += 1;
@@ -144,17 +197,21 @@ fn possible_keys(rule: &PolicyRule) -> impl Iterator<Item = Vec<Member>> {
 /// The rules for neighbours that all have keys.
 fn nest(table: &mut Table<'_>, owner: &str, mut nodes: Vec<Node>) -> impl Iterator<Item = Rule> + use<> {
     let sizes = table.options.parts;
-    for level in 1..=LEVELS {
-        let members = table.spent.members + nodes.iter().map(|node| node.keys.len()).sum::<usize>();
-        let has_room =
-            members <= MEMBERS_MAX && table.spent.parts + nodes.len() / sizes.part_min <= PARTS_MAX;
-        if nodes.len() < sizes.run_min || !has_room {
+    // Each level needs two of the 16 nested jumps that the kernel allows, in an endpoint and again in a policy.
+    for level in [1, 2] {
+        let members = nodes.iter().map(|node| node.keys.len()).sum();
+        if nodes.len() < sizes.run_min
+            || !table.spent.has_room_for(Spent { parts: nodes.len().div_ceil(sizes.part_min), members })
+        {
             break;
         }
-        table.spent.members = members;
+        table.spent.members += members;
         let (mut parts, mut part) = (Vec::new(), Vec::new());
         for node in nodes {
-            if part.len() >= sizes.part_min && hash(&node.name, level).is_multiple_of(sizes.part_more) {
+            if level == 1
+                && part.len() >= sizes.part_min
+                && name_hash(&node.name).is_multiple_of(sizes.part_more)
+            {
                 parts.push(add_part(table, owner, level, std::mem::take(&mut part)));
             }
             part.push(node);
@@ -163,12 +220,6 @@ fn nest(table: &mut Table<'_>, owner: &str, mut nodes: Vec<Node>) -> impl Iterat
         nodes = parts;
     }
     nodes.into_iter().flat_map(|node| node.rules)
-}
-
-/// FNV-1a, whose high bits are the better ones.
-fn hash(name: &str, level: usize) -> u32 {
-    let bytes = [level as u8].into_iter().chain(name.bytes()).chain([0]);
-    bytes.fold(0x811c_9dc5, |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)) >> 16
 }
 
 /// Adds the chain and the sets for at least one node.

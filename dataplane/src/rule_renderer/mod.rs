@@ -14,7 +14,8 @@
 //! Every stage of `appliance_resources::stage` has such chains. `base_chains` has the hooks and the maps from interface to
 //! endpoint chain. `endpoint_chains` calls `failsafe_chains` and `policy_chains`, and `rule_matches` translates the
 //! conditions of one rule, with `shared_lookups` for selectors that match large network sets. `blocks`, `cluster_access`
-//! and `protected_host` add the rules that belong to no policy, and `samples` those that report to the node. `index` divides long lists.
+//! and `protected_host` add the rules that belong to no policy, and `samples` those that report to the node. `policy_lists` and `index` divide long lists,
+//! and `cache` keeps what a change does not touch.
 //! The result is one `inet` table as data; the same input always gives the same table.
 //!
 //! Rules contain no anonymous interval sets, because the kernel fills those a moment after the rule is active. They use
@@ -22,6 +23,7 @@
 
 mod base_chains;
 pub(crate) mod blocks;
+mod cache;
 mod cluster_access;
 pub(crate) mod disarm_rules;
 mod endpoint_chains;
@@ -34,6 +36,7 @@ pub(crate) mod golden_case;
 pub(crate) mod index;
 pub(crate) mod names;
 pub(crate) mod policy_chains;
+mod policy_lists;
 pub(crate) mod protected_host;
 mod rule_matches;
 pub(crate) mod samples;
@@ -45,14 +48,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use appliance_resources::always_open::AlwaysOpen;
-use appliance_resources::stage::{OnAllow, OnDeny};
-use appliance_resources::{PolicyType, ResourceKey};
+use appliance_resources::stage::OnDeny;
 
 use crate::nft::ruleset::TABLE;
 use crate::nft::{Chain, Expr, Rule, Ruleset, Set};
 use crate::policy::desired::{Desired, Rules, Structure};
 use crate::rule_renderer::policy_chains::RuleChain;
 
+pub use cache::Cache;
 pub use index::PartSizes;
 pub(crate) use names::staged_label;
 
@@ -86,21 +89,29 @@ impl Default for RenderOptions {
 
 /// Renders the whole table.
 pub fn render(desired: &Desired, options: &RenderOptions) -> Ruleset {
+    render_again(desired, options, &mut Cache::default())
+}
+
+/// The same, but the policies that `cache` has from the last call are not rendered again.
+pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cache) -> Ruleset {
     let mut ruleset = Ruleset::new(options.table.clone());
     refresh(&mut ruleset, desired, "");
+    cache.begin(&desired.structure, options);
     let mut table = Table {
         structure: &desired.structure,
         options,
         ruleset,
-        used: BTreeSet::new(),
-        divided: BTreeMap::new(),
+        used: BTreeMap::new(),
+        divided: Vec::new(),
         spent: index::Spent::default(),
+        cache,
     };
     failsafe_chains::render(&mut table);
     blocks::render(&mut table);
     base_chains::render(&mut table);
     policy_chains::render(&mut table);
     samples::render(&mut table);
+    table.cache.end();
     let mut ruleset = table.ruleset;
     if !options.prefix.is_empty() {
         return ruleset.with_prefix(&options.prefix);
@@ -125,14 +136,18 @@ pub(crate) struct Table<'a> {
     options: &'a RenderOptions,
     ruleset: Ruleset,
     /// The chains of policies and profiles that endpoint chains jump to.
-    used: BTreeSet<RuleChain<'a>>,
+    used: BTreeMap<String, RuleChain>,
     /// The rules for each long list of policies, which all endpoints with that list share.
-    divided: BTreeMap<(&'a [ResourceKey], PolicyType, OnAllow, OnDeny), Vec<Rule>>,
+    divided: Vec<(policy_lists::List<'a>, Vec<Rule>)>,
     spent: index::Spent,
+    cache: &'a mut Cache,
 }
 
 impl Table<'_> {
-    fn add_chain(&mut self, name: impl Into<String>, chain: Chain) {
+    fn add_chain(&mut self, name: impl Into<String>, mut chain: Chain) {
+        if self.options.samples {
+            chain.rules_mut().iter_mut().for_each(samples::redirect);
+        }
         self.ruleset.chains.insert(name.into(), chain);
     }
 
@@ -147,7 +162,7 @@ impl Table<'_> {
 
     /// Whether one of these policies can reject a packet.
     fn rejects<'r>(&self, mut policies: impl Iterator<Item = &'r Arc<Rules>>) -> bool {
-        self.structure.settings.reject || policies.any(|rules| policy_chains::has_reject_rule(rules))
+        self.structure.settings.reject || policies.any(|rules| rules.summary.has_reject)
     }
 
     /// Whether workload interfaces without an endpoint are closed.

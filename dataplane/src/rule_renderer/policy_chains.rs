@@ -3,51 +3,61 @@
 //! A rule becomes several kernel rules if it needs one for each family or for each kind of port match, and none if it
 //! cannot match. A packet that matches no rule returns to the endpoint chain.
 
+use std::sync::Arc;
+
 use appliance_resources::stage::{OnAllow, OnDeny};
 use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 
 use crate::nft::{Chain, Expr, Family, LogPrefix, Rule, Set, SetKind};
-use crate::policy::desired::{PolicyRule, Rules, Structure};
+use crate::policy::desired::{PolicyRule, Rules, name_hash};
 use crate::rule_renderer::index::{Item, divide};
 use crate::rule_renderer::rule_matches::kernel_rules;
 use crate::rule_renderer::{Table, names};
 
 /// The chain of a policy or profile that an endpoint chain jumps to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct RuleChain<'a> {
-    pub(crate) key: &'a ResourceKey,
-    pub(crate) direction: PolicyType,
+#[derive(Clone)]
+pub(super) struct RuleChain {
+    rules: Arc<Rules>,
+    direction: PolicyType,
     /// The same for all stages in which a policy applies.
-    pub(crate) allow: OnAllow,
-    pub(crate) deny: OnDeny,
+    allow: OnAllow,
+    deny: OnDeny,
 }
 
-impl RuleChain<'_> {
-    /// Its name in the table.
-    pub(crate) fn name(&self) -> String {
-        names::rules(self.key, self.direction, self.deny)
+impl RuleChain {
+    /// `allow` and `deny` are those of the stage.
+    pub(super) fn new(
+        table: &Table<'_>,
+        rules: &Arc<Rules>,
+        direction: PolicyType,
+        allow: OnAllow,
+        deny: OnDeny,
+    ) -> RuleChain {
+        let deny = if table.rejects([rules].into_iter()) { deny } else { OnDeny::Drop };
+        RuleChain { rules: Arc::clone(rules), direction, allow, deny }
+    }
+
+    /// The jump to this chain, which [`render`] adds later.
+    pub(super) fn jump(self, table: &mut Table<'_>) -> Expr {
+        let name = self.name();
+        table.used.insert(name.clone(), self);
+        Expr::jump(name)
+    }
+
+    fn name(&self) -> String {
+        names::rules(&self.rules.key, self.direction, self.deny)
     }
 }
 
 /// Adds the chains that endpoint chains jump to.
 pub(crate) fn render(table: &mut Table<'_>) {
-    let structure = table.structure;
-    for chain in std::mem::take(&mut table.used) {
-        let Some(rules) = structure.rules.get(chain.key) else { continue };
-        let rendered = rendered(table, &chain, rules);
-        table.add_chain(chain.name(), rendered);
+    for (name, chain) in std::mem::take(&mut table.used) {
+        table.cached(format!("{name} {:?}", chain.allow), std::slice::from_ref(&chain.rules), |table| {
+            let rules = divided(table, &chain);
+            table.add_chain(name, Chain::new(rules));
+            Vec::new()
+        });
     }
-}
-
-/// Whether a rule of a policy rejects packets, whatever the settings say.
-pub(crate) fn has_reject_rule(rules: &Rules) -> bool {
-    rules.ingress.iter().chain(&rules.egress).any(|rule| rule.options.rejects)
-}
-
-/// Whether a policy has a Pass rule.
-pub(crate) fn has_pass_rule(structure: &Structure, direction: PolicyType, key: &ResourceKey) -> bool {
-    let rules = structure.rules.get(key).map(|rules| rules.rules(direction));
-    rules.unwrap_or_default().iter().any(|rule| rule.action == Action::Pass)
 }
 
 /// The direction in Calico's words.
@@ -58,12 +68,13 @@ pub(crate) fn direction(direction: PolicyType) -> &'static str {
     }
 }
 
-fn rendered(table: &mut Table<'_>, chain: &RuleChain<'_>, rules: &Rules) -> Chain {
-    let mut items = Vec::new();
+/// The kernel rules for each rule of a policy or profile.
+pub(super) fn items<'a>(table: &mut Table<'_>, chain: &'a RuleChain) -> Vec<Item<'a>> {
+    let (rules, mut items) = (&chain.rules, Vec::new());
     for (index, rule) in rules.rules(chain.direction).iter().enumerate() {
-        let label = label(chain.key, chain.direction, index);
+        let label = label(&chain.rules.key, chain.direction, index);
         let mut actions = actions(table, chain, &rules.tier, rule);
-        if let Some(to_limit) = limit(table, chain.key, chain.direction, index, rule, &actions) {
+        if let Some(to_limit) = limit(table, &chain.rules.key, chain.direction, index, rule, &actions) {
             actions = vec![to_limit];
         }
         // In a part, the `return` of a Pass rule would end only that part.
@@ -74,7 +85,20 @@ fn rendered(table: &mut Table<'_>, chain: &RuleChain<'_>, rules: &Rules) -> Chai
             rules: kernel_rules(table, rule, &label, &actions),
         });
     }
-    Chain::new(divide(table, &chain.name(), items))
+    items
+}
+
+fn divided(table: &mut Table<'_>, chain: &RuleChain) -> Vec<Rule> {
+    let (items, sizes) = (items(table, chain), table.options.parts);
+    if !sizes.divides(items.len()) {
+        return items.into_iter().flat_map(|item| item.rules).collect();
+    }
+    let lengths: Vec<usize> = sizes.sections(&items, |item| name_hash(&item.name)).map(<[_]>::len).collect();
+    let (name, mut items) = (chain.name(), items.into_iter());
+    lengths
+        .into_iter()
+        .flat_map(|length| divide(table, &name, items.by_ref().take(length).collect()))
+        .collect()
 }
 
 /// For a rule with a limit: adds a chain that drops the new connections of a source beyond it, and runs `accept` for the others.
@@ -109,7 +133,7 @@ pub(crate) fn label(key: &ResourceKey, way: PolicyType, index: usize) -> String 
     format!("{} {index} {}", direction(way), names::object(key))
 }
 
-fn actions(table: &Table<'_>, chain: &RuleChain<'_>, tier: &str, rule: &PolicyRule) -> Vec<Expr> {
+fn actions(table: &Table<'_>, chain: &RuleChain, tier: &str, rule: &PolicyRule) -> Vec<Expr> {
     let settings = &table.structure.settings;
     let mut exprs = vec![Expr::Counter];
     match rule.action {
@@ -118,14 +142,14 @@ fn actions(table: &Table<'_>, chain: &RuleChain<'_>, tier: &str, rule: &PolicyRu
         Action::Deny => exprs.push(table.deny(chain.deny)),
         Action::Pass => {
             // In a policy, it skips the rest of the tier; in a profile, only the rest of the profile.
-            if chain.key.kind != Kind::Profile {
+            if chain.rules.key.kind != Kind::Profile {
                 exprs.push(Expr::SetMark { keep: u32::MAX, set: settings.marks.pass });
             }
             exprs.push(Expr::ret());
         }
         Action::Log => {
             exprs.extend(settings.log_rate.map(Expr::Limit));
-            exprs.push(Expr::Log(log_prefix(&settings.log_prefix, chain.key, tier)));
+            exprs.push(Expr::Log(log_prefix(&settings.log_prefix, &chain.rules.key, tier)));
         }
     }
     exprs

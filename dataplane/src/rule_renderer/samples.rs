@@ -47,29 +47,38 @@ pub(crate) fn logs(chain: &str) -> bool {
     chain.trim_start_matches(trial_rules::PREFIX).starts_with(SAMPLE)
 }
 
-/// Leads all rules that deny through the chains that take samples.
+/// Leads a rule that denies to the chain that takes samples.
+pub(super) fn redirect(rule: &mut Rule) {
+    let chain = match rule.exprs.last() {
+        Some(Expr::Verdict(Verdict::Drop)) => DENIED,
+        Some(Expr::Reject) => REJECTED,
+        _ => return,
+    };
+    let end = [Expr::SetMark { keep: 0, set: id(rule.label()) }, Expr::goto(chain)];
+    *rule = Rule::new(rule.label(), [&rule.exprs[..rule.exprs.len() - 1], &end].concat());
+}
+
+/// Adds the chains to which [`redirect`] has led rules.
 pub(super) fn render(table: &mut Table<'_>) {
-    if !table.options.samples {
-        return;
-    }
-    let (mut drops, mut rejects) = (false, false);
-    for rule in table.ruleset.chains.values_mut().flat_map(|chain| &mut chain.rules) {
-        let (is_used, chain) = match rule.exprs.last() {
-            Some(Expr::Verdict(Verdict::Drop)) => (&mut drops, DENIED),
-            Some(Expr::Reject) => (&mut rejects, REJECTED),
-            _ => continue,
-        };
-        *is_used = true;
-        let mark = Expr::SetMark { keep: 0, set: id(rule.label()) };
-        rule.exprs.pop();
-        rule.exprs.extend([mark, Expr::goto(chain)]);
-    }
+    let goes_to = |name: &str| {
+        let end = Expr::goto(name);
+        table
+            .ruleset
+            .chains
+            .values()
+            .flat_map(|chain| chain.rules.iter())
+            .any(|rule| rule.exprs.last() == Some(&end))
+    };
+    let (drops, rejects) =
+        (goes_to(DENIED), table.rejects(table.structure.rules.iter()) && goes_to(REJECTED));
+
     // With `fwmark_reflect`, the answer would be routed by the mark.
     let reject = vec![Expr::SetMark { keep: 0, set: 0 }, Expr::Reject];
     for (is_used, name, end) in [(drops, DENIED, vec![Expr::drop()]), (rejects, REJECTED, reject)] {
         if is_used {
             let total = Rule::new(TOTAL, vec![Expr::Counter, logging_chain(table, OF_DENIED)]);
-            table.add_chain(name, Chain::new(vec![total, Rule::new(name, end)]));
+            // `add_chain` would redirect the last rule too.
+            table.ruleset.chains.insert(name.to_owned(), Chain::new(vec![total, Rule::new(name, end)]));
         }
     }
 }

@@ -64,10 +64,9 @@ struct TierChain {
 
 impl TierChain {
     fn policies(&mut self, table: &mut Table<'_>, tier: &EndpointTier) {
-        let structure = table.structure;
-        for key in tier.policies(self.direction) {
-            let rules = structure.rules.get(key).map(|rules| rules.rules(self.direction));
-            for (index, rule) in rules.unwrap_or_default().iter().enumerate() {
+        for policy in tier.policies(self.direction) {
+            let key = &policy.key;
+            for (index, rule) in policy.rules(self.direction).iter().enumerate() {
                 let decision = match rule.action {
                     Action::Log => continue,
                     Action::Pass => self.next_tier(),
@@ -84,12 +83,9 @@ impl TierChain {
 
     /// What a profile decides is not the effect of a staged policy.
     fn profiles(&mut self, table: &mut Table<'_>, profiles: &[ProfileRef]) {
-        let structure = table.structure;
-        let present = profiles.iter().filter_map(|profile| match profile {
-            ProfileRef::Present(key) => structure.rules.get(key),
-            ProfileRef::Missing(_) => None,
-        });
-        for rule in present.flat_map(|rules| rules.rules(self.direction)) {
+        for rule in
+            profiles.iter().filter_map(ProfileRef::rules).flat_map(|rules| rules.rules(self.direction))
+        {
             if matches!(rule.action, Action::Allow | Action::Deny) {
                 self.rules.extend(kernel_rules(table, rule, "decided by a profile", &[Expr::ret()]));
             }
@@ -104,9 +100,9 @@ impl TierChain {
             return;
         }
         let policies = tier.policies(self.direction);
-        if policies.iter().all(is_staged) {
+        if policies.iter().all(|policy| is_staged(&policy.key)) {
             let end = format!("end of tier {}", tier.name);
-            policies.iter().for_each(|key| self.push(key, &end, vec![Expr::Counter]));
+            policies.iter().for_each(|policy| self.push(&policy.key, &end, vec![Expr::Counter]));
         }
     }
 

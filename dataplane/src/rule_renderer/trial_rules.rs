@@ -52,8 +52,8 @@ pub(crate) fn beside(stored: &Ruleset, trial: &Ruleset, own: &BTreeSet<String>) 
     both.sets.extend(trial.sets.clone().into_iter().filter(|(name, _)| !is_common(name)));
     both.maps.extend(trial.maps.clone());
     for (name, chain) in &trial.chains {
-        let mut rules = chain.rules.clone();
-        let used = rules.iter_mut().flat_map(|rule| &mut rule.exprs).filter_map(Expr::used_name);
+        let mut rules = chain.rules.to_vec();
+        let used = rules.iter_mut().flat_map(Rule::exprs_mut).filter_map(Expr::used_name);
         used.filter(|name| is_common(name)).for_each(|name| name.replace_range(..PREFIX.len(), ""));
         both.chains.insert(name.clone(), Chain::new(rules));
     }
@@ -69,7 +69,8 @@ pub(crate) fn beside(stored: &Ruleset, trial: &Ruleset, own: &BTreeSet<String>) 
         both.chains.entry(format!("{PREFIX}{stage}")).or_default();
         let switch = switch(&stage);
         let chain = both.chains.entry(stage).or_insert_with(|| Chain::base(hook, vec![disarm_rules::rule()]));
-        chain.rules.insert(SWITCH_PLACE.min(chain.rules.len()), switch);
+        let rules = chain.rules_mut();
+        rules.insert(SWITCH_PLACE.min(rules.len()), switch);
     }
     both
 }

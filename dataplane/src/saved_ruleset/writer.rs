@@ -90,7 +90,7 @@ impl RulesetWriter {
             .chains
             .iter_mut()
             .filter(|(name, _)| samples::logs(name))
-            .for_each(|(_, chain)| chain.rules.clear());
+            .for_each(|(_, chain)| chain.rules_mut().clear());
         self.ruleset.send_replace((self.change.borrow().number, saved, notes));
     }
 

@@ -1,6 +1,6 @@
 //! Finds the tier, the policy and the rule for the label of a rule in the kernel.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use appliance_resources::live_trace::Step;
 use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
@@ -9,6 +9,7 @@ use crate::live_trace::steps::built_in;
 use crate::nft::Rule;
 use crate::nft::netlink::counters::Count;
 use crate::policy::Structure;
+use crate::policy::desired::Rules;
 use crate::rule_renderer::{names, policy_chains, samples, staged_chains, trial_rules};
 
 /// The policies in the kernel.
@@ -16,11 +17,16 @@ use crate::rule_renderer::{names, policy_chains, samples, staged_chains, trial_r
 pub struct RuleNames {
     /// Those of the trial, and then the stored ones.
     structures: Vec<Arc<Structure>>,
+    /// The policies of each, sorted by key. Only the first question needs the time for that.
+    sorted: Arc<OnceLock<Vec<Vec<Arc<Rules>>>>>,
 }
 
 impl RuleNames {
     pub(crate) fn update(&mut self, stored: &Arc<Structure>, trial: Option<&Arc<Structure>>) {
-        self.structures = trial.into_iter().chain([stored]).cloned().collect();
+        let structures: Vec<_> = trial.into_iter().chain([stored]).cloned().collect();
+        if structures != self.structures {
+            *self = RuleNames { structures, sorted: Arc::default() };
+        }
     }
 
     /// Whether an endpoint is observed, or has staged policies.
@@ -45,23 +51,29 @@ impl RuleNames {
             return denies.then(|| Step { action: Some(Action::Deny), ..built_in(label) });
         };
         let of_trial = if count.is_of_trial() { 0 } else { self.structures.len().saturating_sub(1) };
-        let mut structures = self.structures.iter().skip(of_trial).map(|structure| &structure.rules);
-        let found = structures.find_map(|all| {
-            // The label of a long name is cut.
-            let is_cut = |other: &ResourceKey| {
-                other.name.starts_with(&key.name) && self::label(other, direction, index) == label
-            };
-            let longer = || all.range(&key..).next().filter(|(other, _)| is_cut(other));
-            all.get_key_value(&key).or_else(longer).filter(|(_, rules)| index < rules.rules(direction).len())
+        let found = self.sorted().iter().skip(of_trial).find_map(|all| {
+            // The label of a long name is cut, so the policy can be the next one.
+            let rules = all.get(all.partition_point(|rules| *rules.key < key))?;
+            (index < rules.rules(direction).len() && self::label(&rules.key, direction, index) == label)
+                .then_some(rules)
         });
-        found.iter().for_each(|(whole, _)| key.clone_from(whole));
+        found.iter().for_each(|rules| key.clone_from(&rules.key));
         Some(Step {
-            tier: found.filter(|_| key.kind != Kind::Profile).map(|(_, rules)| rules.tier.clone()),
+            tier: found.filter(|_| key.kind != Kind::Profile).map(|rules| rules.tier.clone()),
             policy: Some((&key).into()),
             rule: Some(index + 1),
-            action: found.map(|(_, rules)| rules.rules(direction)[index].action),
+            action: found.map(|rules| rules.rules(direction)[index].action),
             ..Step::default()
         })
+    }
+
+    fn sorted(&self) -> &[Vec<Arc<Rules>>] {
+        let sorted = |structure: &Arc<Structure>| {
+            let mut rules = structure.rules.clone();
+            rules.sort_unstable_by(|left, right| left.key.cmp(&right.key));
+            rules
+        };
+        self.sorted.get_or_init(|| self.structures.iter().map(sorted).collect())
     }
 }
 

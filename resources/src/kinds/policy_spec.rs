@@ -87,6 +87,9 @@ impl PolicySpec {
             self.types = self.default_types();
         }
         metadata.labels.insert(labels::TIER.to_owned(), self.tier.clone());
+        // Decoding leaves room for four rules, with about 3 kB, and nodes keep thousands of policies.
+        self.ingress.shrink_to_fit();
+        self.egress.shrink_to_fit();
     }
 
     /// Sets the action of a staged policy.

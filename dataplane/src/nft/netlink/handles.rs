@@ -7,20 +7,29 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 
 use crate::nft::netlink::other_tables::RULE_EXPRESSIONS;
-use crate::nft::netlink::wire::{Message, attribute, attributes, be64, text};
+use crate::nft::netlink::wire::{Message, Writer, attribute, attributes, be64, text};
 use crate::nft::netlink::{GET_RULE, NEW_RULE, Netlink, RULE_CHAIN, RULE_HANDLE, name_table};
 
 pub(super) const EXPRESSION_NAME: u16 = 1;
 pub(super) const EXPRESSION_DATA: u16 = 2;
 
+/// For more chains, one request for the whole table is faster.
+const CHAIN_REQUESTS_MAX: usize = 200;
+
 impl Netlink {
-    /// The handles of all rules of `table`, by chain, in order. The upper 32 bits are the hash.
-    pub fn handles(&self, table: &str) -> io::Result<BTreeMap<String, Vec<u64>>> {
+    /// The handles of the rules in at least these chains of `table`, in order. The upper 32 bits are the hash.
+    pub fn handles(&self, table: &str, chains: &[&str]) -> io::Result<BTreeMap<String, Vec<u64>>> {
+        let requests =
+            if chains.len() > CHAIN_REQUESTS_MAX { vec![None] } else { chains.iter().map(Some).collect() };
         let mut handles: BTreeMap<String, Vec<u64>> = BTreeMap::new();
-        for (chain, handle) in
-            self.dump(GET_RULE, |request| name_table(request, table), |answer| rule_handle(&answer))?
-        {
-            handles.entry(chain).or_default().push(handle);
+        for chain in requests {
+            let request = |request: &mut Writer| {
+                name_table(request, table);
+                chain.iter().for_each(|chain| request.text(RULE_CHAIN, chain));
+            };
+            for (chain, handle) in self.dump(GET_RULE, request, |answer| rule_handle(&answer))? {
+                handles.entry(chain).or_default().push(handle);
+            }
         }
         Ok(handles)
     }

@@ -88,7 +88,7 @@ fn trial_copies_only_the_large_sets_that_it_changes() {
         calculator.on_update(update);
         let trial = ruleset(&mut calculator, PREFIX);
         let both = beside(&stored, &trial, &own_lists(&stored, &trial).collect());
-        let mut used = both.chains.values().flat_map(|chain| &chain.rules).flat_map(|rule| &rule.exprs);
+        let mut used = both.chains.values().flat_map(|chain| chain.rules.iter()).flat_map(|rule| &rule.exprs);
         assert!(used.all(|expr| expr.set().is_none_or(|name| both.sets.contains_key(name))));
         networks(&both)
     };

@@ -99,8 +99,10 @@ fn evaluator_agrees_with_the_kernel() {
 fn random_policy_has_shared_sets_on_both_sides_of_rules() {
     let second_side = |seed| {
         let scenario = read(&random_case(seed * LARGE_SETS_EVERY)).expect("a scenario");
-        let rules =
-            ruleset(&scenario.host, &scenario.objects).chains.into_values().flat_map(|chain| chain.rules);
+        let rules = ruleset(&scenario.host, &scenario.objects)
+            .chains
+            .into_values()
+            .flat_map(|chain| chain.rules.to_vec());
         let lookups = rules.filter(|rule| rule.label().starts_with("lookup"));
         lookups.map(|rule| rule.exprs.iter().filter_map(Expr::set).count()).max().unwrap_or(0)
     };
@@ -166,8 +168,8 @@ fn difference(host: &mut TestHost, case: &Value) -> Option<String> {
         (ruleset(&scenario.host, &scenario.objects), case["overLimits"] == true);
     if is_over_limits {
         evaluator = evaluator.over_limits();
-        for rule in rules.chains.values_mut().flat_map(|chain| &mut chain.rules) {
-            rule.exprs.retain(|expr| !matches!(expr, Expr::OverLimit { .. }));
+        for rule in rules.chains.values_mut().flat_map(|chain| chain.rules_mut()) {
+            rule.exprs_mut().retain(|expr| !matches!(expr, Expr::OverLimit { .. }));
         }
     }
     let found = match verdicts_with(host, &rules, &scenario) {

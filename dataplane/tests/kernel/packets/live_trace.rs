@@ -31,8 +31,8 @@ fn live_trace_names_the_rules_of_the_evaluator() {
             let packets: Vec<Packet> = scenario.probes.iter().map(|probe| probe.packet.clone()).collect();
             let mut rules = ruleset(&scenario.host, &scenario.objects);
             add_rules(&mut rules, &packets.iter().map(flow).collect::<Vec<_>>());
-            for rule in rules.chains.values_mut().flat_map(|chain| &mut chain.rules) {
-                rule.exprs.retain(|expr| !matches!(expr, Expr::Limit(_)));
+            for rule in rules.chains.values_mut().flat_map(|chain| chain.rules_mut()) {
+                rule.exprs_mut().retain(|expr| !matches!(expr, Expr::Limit(_)));
             }
             host.load(&rules).expect("rules that the kernel accepts");
             namespace.nft("add element inet appliance live/on { ipv4 timeout 10m, ipv6 timeout 10m }");

@@ -161,7 +161,7 @@ impl Nft for Host {
         Ok(None)
     }
 
-    fn handles(&mut self) -> Result<Option<BTreeMap<String, Vec<u64>>>, NftError> {
+    fn handles(&mut self, _: &[&str]) -> Result<Option<BTreeMap<String, Vec<u64>>>, NftError> {
         Ok(None)
     }
 
