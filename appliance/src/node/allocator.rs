@@ -18,7 +18,7 @@ const MAPPED_BYTES: c_int = 256 * 1024;
 const TRIMMED_BYTES: c_int = 1024 * 1024;
 
 /// How often the node looks whether it has grown, and by how much at least. A search of the heap takes some milliseconds.
-const TRIM_INTERVAL: Duration = Duration::from_secs(3);
+const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 const GROWTH_KILOBYTES: u64 = 4 * 1024;
 
 // SAFETY: these are glibc's signatures. The functions take no pointer, lock the allocator, and ignore invalid values.

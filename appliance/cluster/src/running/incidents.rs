@@ -55,7 +55,10 @@ fn is_ahead(cluster: &ClusterHandle, voters: &[u64], now: OffsetDateTime) -> boo
         cluster.records.get_local::<MemberRecord>(&records::member_key(id)).ok()??.value.certificate_expires
     };
     // An end before the earliest possible time shows that the other clock is wrong.
-    others.filter_map(end).max().is_some_and(|last| (clock::EARLIEST..now).contains(&last))
+    let mut ends = others.filter_map(end);
+    // Usually the first record is enough.
+    let last = ends.try_fold(None, |last, end| (end < now).then_some(last.max(Some(end))));
+    last.flatten().is_some_and(|last| last >= clock::EARLIEST)
 }
 
 /// This node.
