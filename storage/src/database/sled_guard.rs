@@ -23,8 +23,8 @@ use crate::{
 /// database cannot be changed.
 const SEGMENT_BYTES: usize = 512 * 1024;
 
-/// sled's page cache. This is enough for the inner nodes of a million records. Current values have their own cache.
-const CACHE_BYTES: u64 = 16 * 1024 * 1024;
+/// sled's page cache. Current values have their own cache, and keys their index.
+const CACHE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Attempts to get sled's own lock, and the time between them: one second in total.
 const LOCK_ATTEMPTS: u32 = 20;

@@ -41,7 +41,12 @@ impl Rules {
         now: Option<Time>,
     ) -> Result<Rules, ResourceKey> {
         let prepare = |rules: &[appliance_resources::Rule]| -> Result<Vec<Rule>, ResourceKey> {
-            rules.iter().map(|rule| Rule::new(rule, key, members, now)).collect()
+            // `collect` would leave room for four rules.
+            let mut prepared = Vec::with_capacity(rules.len());
+            for rule in rules {
+                prepared.push(Rule::new(rule, key, members, now)?);
+            }
+            Ok(prepared)
         };
         Ok(Rules { key: key.clone(), order: None, ingress: prepare(ingress)?, egress: prepare(egress)? })
     }
