@@ -44,6 +44,7 @@ pub(crate) struct Entry {
     pub(crate) reason: String,
     pub(crate) ingress_policies: Vec<String>,
     pub(crate) egress_policies: Vec<String>,
+    pub(crate) unlisted_policies: Option<u64>,
     pub(crate) profiles: Vec<String>,
     pub(crate) packets: Option<u64>,
 }

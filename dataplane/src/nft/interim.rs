@@ -14,6 +14,8 @@ use crate::nft::ruleset::{Chain, Expr, Rule, Ruleset, Set};
 const LARGE: usize = 2_000;
 /// Rules of the interim ruleset, which load in less than 30 ms.
 const RULES_MAX: usize = 1_000;
+/// The beginning of the chain of an endpoint, with its known connections and its failsafe ports.
+const BEGINNING_RULES: usize = 16;
 /// Members of a set that the interim ruleset may contain, such as the failsafe ports.
 const SET_MAX: usize = 256;
 
@@ -46,14 +48,16 @@ pub fn interim_ruleset(wanted: &Ruleset) -> Ruleset {
     interim
 }
 
-/// The rules of `chain` before the first one that needs a large set; no rules if there are too many. A base chain loses
+/// The rules of `chain` before the first one that needs a large set; only the beginning if there are too many. A base chain loses
 /// only the rules with large sets, because a drop there would affect interfaces without an endpoint.
 fn kept<'a>(wanted: &Ruleset, chain: &'a Chain, left: usize) -> Vec<&'a Rule> {
     let small =
         |rule: &&Rule| !rule.exprs.iter().filter_map(Expr::set).any(|set| is_large(wanted.sets.get(set)));
     match chain.hook {
         Some(_) => chain.rules.iter().filter(small).collect(),
-        None if chain.rules.len() > left => Vec::new(),
+        None if chain.rules.len() > left => {
+            chain.rules.iter().take_while(small).take(left.min(BEGINNING_RULES)).collect()
+        }
         None => chain.rules.iter().take_while(small).collect(),
     }
 }

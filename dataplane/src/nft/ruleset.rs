@@ -175,8 +175,8 @@ pub struct Hook {
     pub priority: i32,
 }
 
-/// A rule. Its expressions are evaluated from left to right until one does not match. Clones share the content, and are
-/// compared by their address.
+/// A rule. Its expressions are evaluated from left to right until one does not match. Clones share the content, which
+/// makes their comparison fast.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Rule(Arc<RuleContent>);
 

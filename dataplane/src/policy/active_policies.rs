@@ -21,7 +21,7 @@ use crate::policy::rule_scanner::{ScanError, SetSpec, policy_selector, scan};
 /// Identifies a selector for endpoints.
 pub(crate) type SelectorText = Arc<str>;
 
-/// A parsed policy. Each change reads all that apply, so the usual questions need no other memory.
+/// A parsed policy. Each change reads all that apply, so the fields for that are not behind pointers.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Policy {
     pub(crate) key: Arc<ResourceKey>,

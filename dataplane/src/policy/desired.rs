@@ -251,7 +251,7 @@ pub struct Rules {
     pub ingress: Vec<PolicyRule>,
     /// For outgoing packets.
     pub egress: Vec<PolicyRule>,
-    /// What each change asks about all policies. Reading their rules for it would take most of the time of a change.
+    /// What each change reads of all policies. Reading their rules instead would take most of the time of a change.
     pub(crate) summary: Summary,
 }
 
@@ -303,6 +303,14 @@ impl Rules {
         match direction {
             PolicyType::Ingress => &self.ingress,
             PolicyType::Egress => &self.egress,
+        }
+    }
+
+    /// `tier/name`, or `tier/namespace/name`.
+    fn name_in_tier(&self) -> String {
+        match &self.key.namespace {
+            Some(namespace) => [&self.tier[..], "/", namespace, "/", &self.key.name].concat(),
+            None => [&self.tier[..], "/", &self.key.name].concat(),
         }
     }
 
@@ -415,18 +423,14 @@ impl DesiredReport {
     /// The endpoints, with `tier/policy` for each of their policies.
     pub fn endpoints(&self) -> Vec<EndpointReport> {
         let mut room = REPORTED_POLICIES_MAX;
-        let mut names = |policies: &Vec<Arc<Rules>>| match room.checked_sub(policies.len()) {
-            Some(left) => {
-                room = left;
-                policies
-                    .iter()
-                    .map(|policy| [&policy.tier[..], "/", &policy.key.full_name()].concat())
-                    .collect()
-            }
-            None => vec![format!("-/{} policies, too many to list", policies.len())],
-        };
-        let with_policies = |(endpoint, policies): (&EndpointReport, &Arc<[_; 2]>)| {
-            let [ingress_policies, egress_policies] = policies.each_ref().map(&mut names);
+        let with_policies = |(endpoint, policies): (&EndpointReport, &Arc<[Vec<Arc<Rules>>; 2]>)| {
+            let count: usize = policies.iter().map(Vec::len).sum();
+            let Some(left) = room.checked_sub(count) else {
+                return EndpointReport { unlisted_policies: Some(count as u64), ..endpoint.clone() };
+            };
+            room = left;
+            let [ingress_policies, egress_policies] =
+                policies.each_ref().map(|list| list.iter().map(|policy| policy.name_in_tier()).collect());
             EndpointReport { ingress_policies, egress_policies, ..endpoint.clone() }
         };
         self.endpoints.iter().zip(&self.policies).map(with_policies).collect()

@@ -1,6 +1,7 @@
 //! Tests of the whole calculation.
 
 mod large_sets;
+mod long_lists;
 
 use std::collections::BTreeMap;
 

@@ -33,7 +33,7 @@ use crate::traffic::RuleNames;
 
 /// Inputs that are read before the next calculation, so that a constant stream of them cannot delay policy forever.
 const INPUTS_MAX: usize = 10_000;
-/// The shortest time between two changes of the kernel for the store. A stream of writes is collected for so long.
+/// The shortest time between the starts of two changes for the store. A stream of writes is collected for so long.
 pub(super) const CHANGE_INTERVAL: Duration = Duration::from_millis(10);
 /// How often the generation is compared, in case an announcement of the kernel was lost. It takes microseconds.
 const GENERATION_INTERVAL: Duration = Duration::from_secs(1);
@@ -276,9 +276,12 @@ impl<N: Nft> ControlLoop<N> {
         if always_open == self.render.always_open {
             return;
         }
+        // All addresses would make the log grow with the square of the number of hosts.
+        let added: Vec<_> = always_open.outbound.difference(&self.render.always_open.outbound).collect();
         info!(
-            "policy cannot close the local ports {:?} and the member addresses {:?}",
-            always_open.inbound, always_open.outbound
+            "policy cannot close the local ports {:?} and {} member addresses; new are {added:?}",
+            always_open.inbound,
+            always_open.outbound.len()
         );
         self.render.always_open = always_open;
         let Some(wanted) = &mut self.wanted else { return };

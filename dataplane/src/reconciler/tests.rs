@@ -209,6 +209,21 @@ async fn kernel_is_not_changed_before_store_and_interfaces_are_known() {
     assert_eq!(running.fake.transactions(), 1, "no new interval set, so everything is one transaction");
 }
 
+#[tokio::test(start_paused = true)]
+async fn thousand_writes_in_a_second_are_about_a_hundred_transactions() {
+    let mut running = Running::enforcing(Shared::default()).await;
+    for port in 2..1_002 {
+        let policy = format!(
+            "{{apiVersion: projectcalico.org/v3, kind: GlobalNetworkPolicy, metadata: {{name: p}}, \
+                      spec: {{ingress: [{{action: Allow, protocol: TCP, destination: {{ports: [{port}]}}}}]}}}}"
+        );
+        running.inputs.send(input(port, &policy)).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    running.until(|report| report.revision == 1_001).await;
+    assert!((50..150).contains(&running.fake.transactions()), "{}", running.fake.transactions());
+}
+
 /// The ruleset that [`Running::enforcing`] enforces.
 fn enforced() -> Ruleset {
     let mut calculator = Calculator::new("here");

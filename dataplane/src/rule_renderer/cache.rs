@@ -7,6 +7,9 @@ use std::collections::BTreeMap;
 use std::mem::{replace, take};
 use std::sync::Arc;
 
+use appliance_resources::ResourceKey;
+use appliance_resources::stage::OnAllow;
+
 use crate::nft::{Chain, Rule, Set};
 use crate::policy::desired::{Rules, Structure};
 use crate::rule_renderer::index::Spent;
@@ -18,8 +21,17 @@ use crate::rule_renderer::{RenderOptions, Table};
 pub struct Cache {
     rendered_from: Option<(Arc<Structure>, RenderOptions)>,
     /// Those that the table under construction has not used yet.
-    earlier: BTreeMap<String, Piece>,
-    current: BTreeMap<String, Piece>,
+    earlier: BTreeMap<PieceId, Piece>,
+    current: BTreeMap<PieceId, Piece>,
+}
+
+/// What decides about the rules of a piece, besides its policies.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum PieceId {
+    /// The chain of a policy or profile. Its name has the direction and the action for denied packets.
+    Chain { name: String, allow: OnAllow },
+    /// A section of a list. The name of its owner has the stage.
+    Section { owner: String, first: Arc<ResourceKey>, is_after_pass: bool, inlines: bool },
 }
 
 /// The rules for some policies, and everything that they have added to the table.
@@ -60,10 +72,10 @@ impl Cache {
 }
 
 impl Table<'_> {
-    /// The result of `render`, which may depend only on `name`, `policies`, the settings and the IP sets of these policies.
+    /// The result of `render`, which may depend only on `id`, `policies`, the settings and the IP sets of these policies.
     pub(super) fn cached(
         &mut self,
-        name: String,
+        id: PieceId,
         policies: &[Arc<Rules>],
         render: impl FnOnce(&mut Self) -> Vec<Rule>,
     ) -> Vec<Rule> {
@@ -72,7 +84,7 @@ impl Table<'_> {
         let known = self
             .cache
             .earlier
-            .remove(&name)
+            .remove(&id)
             .filter(|piece| is_same(piece) && self.spent.has_room_for(piece.spent));
         let piece = known.unwrap_or_else(|| self.piece(policies, render));
         self.ruleset.chains.extend(piece.chains.iter().cloned());
@@ -80,7 +92,7 @@ impl Table<'_> {
         self.used.extend(piece.used.iter().cloned());
         self.spent = self.spent + piece.spent;
         let rules = piece.rules.clone();
-        self.cache.current.insert(name, piece);
+        self.cache.current.insert(id, piece);
         rules
     }
 

@@ -6,8 +6,7 @@
 //! ```
 //!
 //! Each rule has a key: its ports, its sources or its destinations, whichever the fewest others in its section have. A packet enters a part of
-//! the list only if it has one of the keys in it. Nothing is moved or copied, so the order, the counters and the traces stay as
-//! they are, and a key too many only costs time.
+//! the list only if it has one of the keys in it. The order stays as it is, so a key too many only costs time.
 //!
 //! The names of the items decide where sections and parts end. So a new policy changes only its own part, and the keys above it.
 //! A section depends on no other one.
@@ -94,11 +93,16 @@ impl PartSizes {
 pub(super) struct Spent {
     parts: usize,
     members: usize,
+    /// How often there was no room for parts.
+    refused: usize,
 }
 
 impl Spent {
+    /// False if `more` has lacked room itself, so that it is tried again.
     pub(super) fn has_room_for(self, more: Spent) -> bool {
-        self.parts + more.parts <= PARTS_MAX && self.members + more.members <= MEMBERS_MAX
+        more.refused == 0
+            && self.parts + more.parts <= PARTS_MAX
+            && self.members + more.members <= MEMBERS_MAX
     }
 }
 
@@ -106,7 +110,11 @@ impl Add for Spent {
     type Output = Spent;
 
     fn add(self, more: Spent) -> Spent {
-        Spent { parts: self.parts + more.parts, members: self.members + more.members }
+        Spent {
+            parts: self.parts + more.parts,
+            members: self.members + more.members,
+            refused: self.refused + more.refused,
+        }
     }
 }
 
@@ -114,7 +122,11 @@ impl Sub for Spent {
     type Output = Spent;
 
     fn sub(self, before: Spent) -> Spent {
-        Spent { parts: self.parts - before.parts, members: self.members - before.members }
+        Spent {
+            parts: self.parts - before.parts,
+            members: self.members - before.members,
+            refused: self.refused - before.refused,
+        }
     }
 }
 
@@ -124,7 +136,15 @@ pub(super) struct Item<'a> {
     pub(super) name: String,
     /// A packet that matches none of these can skip the item. `None` if it must stay in its chain.
     pub(super) conditions: Option<&'a [PolicyRule]>,
-    pub(super) rules: Vec<Rule>,
+}
+
+/// Where the rules of an item are.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Place {
+    /// In the chain that has the list, and in each other chain with the same list.
+    Owner,
+    /// In a part, which these chains share.
+    Part,
 }
 
 /// What a key is compared with.
@@ -143,25 +163,38 @@ struct Node {
     rules: Vec<Rule>,
 }
 
-/// The rules of one section for the chain `owner`. The names of the new chains begin with its name.
-pub(super) fn divide(table: &mut Table<'_>, owner: &str, items: Vec<Item<'_>>) -> Vec<Rule> {
+/// The rules of one section for the chain `owner`. The names of the new chains begin with its name. `render` is called once with the
+/// index of each item.
+pub(super) fn divide<'t>(
+    table: &mut Table<'t>,
+    owner: &str,
+    items: Vec<Item<'_>>,
+    mut render: impl FnMut(&mut Table<'t>, usize, Place) -> Vec<Rule>,
+) -> Vec<Rule> {
     let mut uses = HashMap::<Member, usize>::new();
     for key in items.iter().filter_map(|item| item.conditions).flatten().flat_map(possible_keys) {
         *uses.entry(key[0]).or_default() += 1;
     }
     let rarest = |rule| possible_keys(rule).min_by_key(|key| uses.get(&key[0]));
-    let (mut rules, mut run) = (Vec::new(), Vec::new());
-    for Item { name, conditions, rules: own } in items {
-        let keys = conditions
-            .and_then(|rules| rules.iter().map(rarest).collect::<Option<Vec<_>>>())
-            .map(|keys| keys.concat());
-        if let Some(keys) = keys {
-            run.push(Node { name, keys, rules: own });
+    let node = |(index, Item { name, conditions })| {
+        let keys = conditions.and_then(|rules| rules.iter().map(rarest).collect::<Option<Vec<_>>>());
+        (index, keys.map(|keys| Node { name, keys: keys.concat(), rules: Vec::new() }))
+    };
+    let mut nodes: Vec<(usize, Option<Node>)> = items.into_iter().enumerate().map(node).collect();
+    let mut rules = Vec::new();
+    for run in nodes.chunk_by_mut(|(_, left), (_, right)| left.is_some() && right.is_some()) {
+        let (indexes, mut nodes): (Vec<usize>, Vec<Node>) =
+            run.iter_mut().filter_map(|(index, node)| Some((*index, node.take()?))).unzip();
+        if reserve(table, &nodes) {
+            nodes
+                .iter_mut()
+                .zip(indexes)
+                .for_each(|(node, index)| node.rules = render(table, index, Place::Part));
+            rules.extend(nest(table, owner, nodes));
         } else {
-            rules.extend(nest(table, owner, std::mem::take(&mut run)).chain(own));
+            rules.extend(run.iter().flat_map(|(index, _)| render(table, *index, Place::Owner)));
         }
     }
-    rules.extend(nest(table, owner, run));
     rules
 }
 
@@ -194,32 +227,43 @@ fn possible_keys(rule: &PolicyRule) -> impl Iterator<Item = Vec<Member>> {
         .filter(|key: &Vec<Member>| (1..=KEY_MEMBERS_MAX).contains(&key.len()))
 }
 
-/// The rules for neighbours that all have keys.
-fn nest(table: &mut Table<'_>, owner: &str, mut nodes: Vec<Node>) -> impl Iterator<Item = Rule> + use<> {
+/// Whether neighbours that all have keys are worth parts, and the table has room for those.
+fn reserve(table: &mut Table<'_>, nodes: &[Node]) -> bool {
     let sizes = table.options.parts;
-    // Each level needs two of the 16 nested jumps that the kernel allows, in an endpoint and again in a policy.
-    for level in [1, 2] {
-        let members = nodes.iter().map(|node| node.keys.len()).sum();
-        if nodes.len() < sizes.run_min
-            || !table.spent.has_room_for(Spent { parts: nodes.len().div_ceil(sizes.part_min), members })
-        {
-            break;
-        }
-        table.spent.members += members;
-        let (mut parts, mut part) = (Vec::new(), Vec::new());
-        for node in nodes {
-            if level == 1
-                && part.len() >= sizes.part_min
-                && name_hash(&node.name).is_multiple_of(sizes.part_more)
-            {
-                parts.push(add_part(table, owner, level, std::mem::take(&mut part)));
-            }
-            part.push(node);
-        }
-        parts.push(add_part(table, owner, level, part));
-        nodes = parts;
+    if nodes.len() < sizes.run_min {
+        return false;
     }
-    nodes.into_iter().flat_map(|node| node.rules)
+    // Each key is in the sets of both levels.
+    let members = 2 * nodes.iter().map(|node| node.keys.len()).sum::<usize>();
+    let has_room = table.spent.has_room_for(Spent {
+        parts: nodes.len().div_ceil(sizes.part_min) + 1,
+        members,
+        refused: 0,
+    });
+    if has_room {
+        table.spent.members += members;
+    } else {
+        table.spent.refused += 1;
+    }
+    has_room
+}
+
+/// Puts the nodes into parts, and several parts into another one. Each level needs two of the 16 nested jumps that the kernel allows,
+/// in an endpoint and again in a policy.
+fn nest(table: &mut Table<'_>, owner: &str, nodes: Vec<Node>) -> Vec<Rule> {
+    let sizes = table.options.parts;
+    let (mut parts, mut part) = (Vec::new(), Vec::new());
+    for node in nodes {
+        if part.len() >= sizes.part_min && name_hash(&node.name).is_multiple_of(sizes.part_more) {
+            parts.push(add_part(table, owner, 1, std::mem::take(&mut part)));
+        }
+        part.push(node);
+    }
+    parts.push(add_part(table, owner, 1, part));
+    if parts.len() >= sizes.run_min {
+        return add_part(table, owner, 2, parts).rules;
+    }
+    parts.into_iter().flat_map(|part| part.rules).collect()
 }
 
 /// Adds the chain and the sets for at least one node.

@@ -10,6 +10,7 @@ use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 
 use crate::nft::{Chain, Expr, Family, LogPrefix, Rule, Set, SetKind};
 use crate::policy::desired::{PolicyRule, Rules, name_hash};
+use crate::rule_renderer::cache::PieceId;
 use crate::rule_renderer::index::{Item, divide};
 use crate::rule_renderer::rule_matches::kernel_rules;
 use crate::rule_renderer::{Table, names};
@@ -52,11 +53,15 @@ impl RuleChain {
 /// Adds the chains that endpoint chains jump to.
 pub(crate) fn render(table: &mut Table<'_>) {
     for (name, chain) in std::mem::take(&mut table.used) {
-        table.cached(format!("{name} {:?}", chain.allow), std::slice::from_ref(&chain.rules), |table| {
-            let rules = divided(table, &chain);
-            table.add_chain(name, Chain::new(rules));
-            Vec::new()
-        });
+        table.cached(
+            PieceId::Chain { name: name.clone(), allow: chain.allow },
+            std::slice::from_ref(&chain.rules),
+            |table| {
+                let rules = divided(table, &chain);
+                table.add_chain(name, Chain::new(rules));
+                Vec::new()
+            },
+        );
     }
 }
 
@@ -68,36 +73,40 @@ pub(crate) fn direction(direction: PolicyType) -> &'static str {
     }
 }
 
-/// The kernel rules for each rule of a policy or profile.
-pub(super) fn items<'a>(table: &mut Table<'_>, chain: &'a RuleChain) -> Vec<Item<'a>> {
-    let (rules, mut items) = (&chain.rules, Vec::new());
-    for (index, rule) in rules.rules(chain.direction).iter().enumerate() {
-        let label = label(&chain.rules.key, chain.direction, index);
-        let mut actions = actions(table, chain, &rules.tier, rule);
-        if let Some(to_limit) = limit(table, &chain.rules.key, chain.direction, index, rule, &actions) {
-            actions = vec![to_limit];
-        }
-        // In a part, the `return` of a Pass rule would end only that part.
-        let conditions = (rule.action != Action::Pass).then(|| std::slice::from_ref(rule));
-        items.push(Item {
-            name: format!("rule {index}"),
-            conditions,
-            rules: kernel_rules(table, rule, &label, &actions),
-        });
+/// The kernel rules for one rule of a policy or profile.
+fn rule(table: &mut Table<'_>, chain: &RuleChain, index: usize) -> Vec<Rule> {
+    let (rules, rule) = (&chain.rules, &chain.rules.rules(chain.direction)[index]);
+    let mut actions = actions(table, chain, &rules.tier, rule);
+    if let Some(to_limit) = limit(table, &rules.key, chain.direction, index, rule, &actions) {
+        actions = vec![to_limit];
     }
-    items
+    kernel_rules(table, rule, &label(&rules.key, chain.direction, index), &actions)
+}
+
+/// Those for all of its rules, without parts.
+pub(super) fn plain(table: &mut Table<'_>, chain: &RuleChain) -> Vec<Rule> {
+    (0..chain.rules.rules(chain.direction).len()).flat_map(|index| rule(table, chain, index)).collect()
 }
 
 fn divided(table: &mut Table<'_>, chain: &RuleChain) -> Vec<Rule> {
-    let (items, sizes) = (items(table, chain), table.options.parts);
-    if !sizes.divides(items.len()) {
-        return items.into_iter().flat_map(|item| item.rules).collect();
+    let (own, sizes) = (chain.rules.rules(chain.direction), table.options.parts);
+    if !sizes.divides(own.len()) {
+        return plain(table, chain);
     }
-    let lengths: Vec<usize> = sizes.sections(&items, |item| name_hash(&item.name)).map(<[_]>::len).collect();
-    let (name, mut items) = (chain.name(), items.into_iter());
-    lengths
-        .into_iter()
-        .flat_map(|length| divide(table, &name, items.by_ref().take(length).collect()))
+    let (owner, indexes, name) =
+        (chain.name(), Vec::from_iter(0..own.len()), |index: usize| format!("rule {index}"));
+    // In a part, the `return` of a Pass rule would end only that part.
+    let item = |&index: &usize| Item {
+        name: name(index),
+        conditions: (own[index].action != Action::Pass).then(|| &own[index..=index]),
+    };
+    let sections = sizes.sections(&indexes, |index| name_hash(&name(*index)));
+    sections
+        .flat_map(|section| {
+            divide(table, &owner, section.iter().map(item).collect(), |table, at, _| {
+                rule(table, chain, section[at])
+            })
+        })
         .collect()
 }
 

@@ -1,7 +1,7 @@
 //! The rules that lead a packet through the policies of one tier.
 //!
 //! Usually each policy has a chain, and the list has a jump to it. A long list is divided (`index`), and shared by all endpoints
-//! that have it. In a very long list, the rules of a short policy replace the jump: for each change, nft reads all chains of the table,
+//! that have it. In the parts of a very long list, the rules of a short policy replace the jump: for each change, nft reads all chains of the table,
 //! and the kernel checks all jumps.
 
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use appliance_resources::{Action, PolicyType};
 
 use crate::nft::{Expr, Rule};
 use crate::policy::desired::{PolicyList, Rules};
-use crate::rule_renderer::index::{self, Item};
+use crate::rule_renderer::cache::PieceId;
+use crate::rule_renderer::index::{self, Item, Place};
 use crate::rule_renderer::policy_chains::{self, RuleChain};
 use crate::rule_renderer::{Table, names};
 
@@ -39,56 +40,65 @@ impl<'a> List<'a> {
     pub(super) fn render(self, table: &mut Table<'a>, owner: &str, label: &str) -> Vec<Rule> {
         let (policies, sizes) = (&self.list.policies[..], table.options.parts);
         if !sizes.divides(policies.len()) {
-            return self
-                .items(table, policies, &format!("{label}: "), false)
-                .into_iter()
-                .flat_map(|item| item.rules)
+            let (label, passing) = (format!("{label}: "), self.first_with_pass(policies));
+            return policies
+                .iter()
+                .enumerate()
+                .map(|(at, policy)| self.jump(table, policy, &label, at > passing))
                 .collect();
         }
         if let Some((_, rules)) = table.divided.iter().find(|(list, _)| *list == self) {
             return rules.clone();
         }
-        let (mut rules, mut may_have_passed) = (Vec::new(), false);
+        let (mut rules, mut is_after_pass, inlines) = (Vec::new(), false, sizes.inlines(policies.len()));
         for section in sizes.sections(policies, |policy| policy.summary.name_hash) {
-            let name =
-                format!("{owner} {} {may_have_passed} {}", section[0].key, sizes.inlines(policies.len()));
-            rules.extend(table.cached(name, section, |table| {
-                let items = self.items(table, section, "", may_have_passed);
-                index::divide(table, owner, items)
+            let passing = self.first_with_pass(section);
+            let id = PieceId::Section {
+                owner: owner.to_owned(),
+                first: Arc::clone(&section[0].key),
+                is_after_pass,
+                inlines,
+            };
+            rules.extend(table.cached(id, section, |table| {
+                let item = |policy: &'a Arc<Rules>| Item {
+                    name: names::object(&policy.key),
+                    conditions: Some(policy.rules(self.direction)),
+                };
+                index::divide(table, owner, section.iter().map(item).collect(), |table, at, place| {
+                    let (policy, may_have_passed) = (&section[at], is_after_pass || at > passing);
+                    if inlines && place == Place::Part && !may_have_passed && self.is_short(policy) {
+                        return policy_chains::plain(table, &self.chain(table, policy));
+                    }
+                    vec![self.jump(table, policy, "", may_have_passed)]
+                })
             }));
-            may_have_passed |=
-                self.list.has_pass && section.iter().any(|policy| policy.has_pass(self.direction));
+            is_after_pass |= passing < section.len();
         }
         table.divided.push((self, rules.clone()));
         rules
     }
 
-    fn items(
-        self,
-        table: &mut Table<'_>,
-        policies: &'a [Arc<Rules>],
-        label: &str,
-        mut may_have_passed: bool,
-    ) -> Vec<Item<'a>> {
-        let inlines = table.options.parts.inlines(self.list.policies.len());
-        let item = |policy: &'a Arc<Rules>| {
-            let (name, own) = (names::object(&policy.key), policy.rules(self.direction));
-            let chain = RuleChain::new(table, policy, self.direction, self.allow, self.deny);
-            // A Pass rule needs a chain to return from, and all endpoints share the rate of a Log rule.
-            let is_simple = own.len() <= INLINED_RULES_MAX
-                && name.len() <= INLINED_NAME_BYTES_MAX
-                && own.iter().all(|rule| matches!(rule.action, Action::Allow | Action::Deny));
-            let rules = if inlines && is_simple && !may_have_passed {
-                policy_chains::items(table, &chain).into_iter().flat_map(|item| item.rules).collect()
-            } else {
-                let unless_passed =
-                    may_have_passed.then_some(Expr::MarkClear(table.structure.settings.marks.pass));
-                let exprs = unless_passed.into_iter().chain([chain.jump(table)]).collect();
-                vec![Rule::new(&format!("{label}{}: {name}", policy.tier), exprs)]
-            };
-            may_have_passed |= policy.has_pass(self.direction);
-            Item { name, conditions: Some(own), rules }
-        };
-        policies.iter().map(item).collect()
+    /// The index of the first policy with a Pass rule; beyond the end if there is none.
+    fn first_with_pass(self, policies: &[Arc<Rules>]) -> usize {
+        let position = || policies.iter().position(|policy| policy.has_pass(self.direction));
+        self.list.has_pass.then(position).flatten().unwrap_or(policies.len())
+    }
+
+    /// A Pass rule needs a chain to return from, and all endpoints share the rate of a Log rule.
+    fn is_short(self, policy: &Rules) -> bool {
+        let rules = policy.rules(self.direction);
+        rules.len() <= INLINED_RULES_MAX
+            && names::object(&policy.key).len() <= INLINED_NAME_BYTES_MAX
+            && rules.iter().all(|rule| matches!(rule.action, Action::Allow | Action::Deny))
+    }
+
+    fn jump(self, table: &mut Table<'_>, policy: &Arc<Rules>, label: &str, may_have_passed: bool) -> Rule {
+        let unless_passed = may_have_passed.then_some(Expr::MarkClear(table.structure.settings.marks.pass));
+        let exprs = unless_passed.into_iter().chain([self.chain(table, policy).jump(table)]).collect();
+        Rule::new(&format!("{label}{}: {}", policy.tier, names::object(&policy.key)), exprs)
+    }
+
+    fn chain(self, table: &Table<'_>, policy: &Arc<Rules>) -> RuleChain {
+        RuleChain::new(table, policy, self.direction, self.allow, self.deny)
     }
 }

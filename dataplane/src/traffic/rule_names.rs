@@ -17,7 +17,7 @@ use crate::rule_renderer::{names, policy_chains, samples, staged_chains, trial_r
 pub struct RuleNames {
     /// Those of the trial, and then the stored ones.
     structures: Vec<Arc<Structure>>,
-    /// The policies of each, sorted by key. Only the first question needs the time for that.
+    /// The policies of each, sorted by key. They are sorted at their first use.
     sorted: Arc<OnceLock<Vec<Vec<Arc<Rules>>>>>,
 }
 

@@ -12,7 +12,7 @@ use appliance_dataplane::nft::{
     Rule, Ruleset, Set, SetKind, Side, Verdict,
 };
 use appliance_dataplane::policy::Calculator;
-use appliance_dataplane::rule_renderer::{RenderOptions, render};
+use appliance_dataplane::rule_renderer::{RenderOptions, render, render_again};
 use appliance_resources::{AnyResource, Unknown};
 use serde_json::{Value, json};
 
@@ -212,7 +212,7 @@ fn no_packet_passes_while_a_denial_moves_among_ten_thousand_policies() {
     );
     calculator.on_interfaces(&Interfaces::new());
     calculator.on_in_sync();
-    let calculator = std::sync::Mutex::new(calculator);
+    let (calculator, cache) = (std::sync::Mutex::new(calculator), std::sync::Mutex::default());
     count_leaks(24, async |kernel, known, number| {
         let desired = {
             let mut calculator = calculator.lock().unwrap();
@@ -234,7 +234,8 @@ fn no_packet_passes_while_a_denial_moves_among_ten_thousand_policies() {
             calculator.flush().unwrap()
         };
         let options = RenderOptions { table: TABLE.to_owned(), ..RenderOptions::default() };
-        enforce(kernel, known, &render(&desired, &options)).await
+        let wanted = render_again(&desired, &options, &mut cache.lock().unwrap());
+        enforce(kernel, known, &wanted).await
     });
 }
 

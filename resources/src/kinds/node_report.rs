@@ -138,6 +138,8 @@ object! {
         "ingressPolicies" => ingress_policies: Vec<String>,
         /// The policies for packets from the endpoint in their order, as TIER/POLICY.
         "egressPolicies" => egress_policies: Vec<String>,
+        /// The number of policies, if both lists are left out because the report has too many.
+        "unlistedPolicies" => unlisted_policies: Option<u64>,
         /// The profiles of the endpoint in their order.
         "profiles" => profiles: Vec<String>,
     }

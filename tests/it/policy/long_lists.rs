@@ -54,3 +54,26 @@ fn limited_rule_of_a_long_policy_in_a_long_list_works_on_trial() {
     change(&bed.node, "trial abort");
     TestHosts::of(&bed).check("aborted", "x → h1:8055 ✘");
 }
+
+#[test]
+fn drops_name_a_rule_without_a_chain_of_its_own_also_after_its_part_was_written_again() {
+    let bed = protected();
+    let policy = |number: u32, rule: &str| {
+        object(
+            "GlobalNetworkPolicy",
+            &format!("name: p{number}"),
+            &format!("order: {number}, ingress: [{rule}]"),
+        )
+    };
+    let to_8055 =
+        |action: &str| format!("{{action: {action}, protocol: TCP, destination: {{ports: [8055]}}}}");
+    bed.node.apply(&(0..2 * ITEMS).map(|number| policy(number, &other(number))).collect::<String>());
+    bed.node.apply(&policy(300, &to_8055("Deny")));
+    let table = bed.h1.namespace.shell("nft list table inet appliance");
+    assert!(table.contains("ingress 0 gnp/p300") && !table.contains("chain gnp/p300/"));
+    TestHosts::of(&bed).check("denied", "x → h1:8055 ✘");
+    bed.node.apply(&(policy(299, &other(1_001)) + &policy(301, &to_8055("Allow"))));
+    eventually("the rule", || ctl(&bed.node, "drops").out, |text| text.contains("default/p300 rule 1"));
+    bed.node.apply(&policy(300, &other(300)));
+    TestHosts::of(&bed).check("allowed", "x → h1:8055 ✔, x → h1:8056 ✘");
+}

@@ -43,12 +43,9 @@ impl<'a> Objects<'a> {
         AnyResource::from_value(self.get(key)?, Unknown::Keep).ok()
     }
 
-    /// Whether more than `max` objects of a kind are stored or in a dry run. It reads no object.
-    pub(crate) fn has_more(&self, kind: Kind, max: usize) -> bool {
-        let prefix = Key::from(ResourceKey::prefix(kind, None));
-        self.reader.count(&prefix, max + 1)
-            + self.unstored.keys().filter(|key| key.starts_with(&prefix)).count()
-            > max
+    /// The number of stored objects of a kind, but at most one more than `max`. It reads no object.
+    pub(crate) fn count(&self, kind: Kind, max: usize) -> usize {
+        self.reader.count(&Key::from(ResourceKey::prefix(kind, None)), max + 1)
     }
 
     /// All objects of a kind, in the order of their names. `None` if there are too many, or if they cannot be read.
@@ -58,7 +55,7 @@ impl<'a> Objects<'a> {
 
     /// The same, but also `None` if the objects have more than `bytes_max` together.
     pub(crate) fn all_within<T: DeserializeOwned>(&self, kind: Kind, bytes_max: usize) -> Option<Vec<T>> {
-        if self.has_more(kind, OBJECTS_MAX) {
+        if self.count(kind, OBJECTS_MAX) > OBJECTS_MAX {
             return None;
         }
         let prefix = Key::from(ResourceKey::prefix(kind, None));
@@ -71,7 +68,7 @@ impl<'a> Objects<'a> {
                 None => values.remove(key),
             };
         }
-        if values.values().map(|value| value.len()).sum::<usize>() > bytes_max {
+        if values.len() > OBJECTS_MAX || values.values().map(|value| value.len()).sum::<usize>() > bytes_max {
             return None;
         }
         Some(values.into_values().filter_map(|value| serde_json::from_slice(value).ok()).collect())

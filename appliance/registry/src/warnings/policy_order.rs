@@ -42,8 +42,9 @@ pub(super) fn check(
     matcher: &Matcher<'_>,
     comparer: &Comparer,
 ) -> Vec<String> {
+    let count = |kind: &Kind| objects.count(*kind, POLICIES_MAX).max(written.of_kind(*kind).count());
     let is_written = KINDS.iter().any(|kind| written.of_kind(*kind).next().is_some());
-    if !is_written || KINDS.iter().any(|kind| objects.has_more(*kind, POLICIES_MAX)) {
+    if !is_written || KINDS.iter().map(count).sum::<usize>() > POLICIES_MAX {
         return Vec::new();
     }
     let stored =

@@ -53,7 +53,12 @@ impl Reports {
         });
         let rows: Vec<_> = rows.collect();
         lines += &match rows.is_empty() {
-            true => line("Policies", &["none".to_string()]),
+            true => line(
+                "Policies",
+                &[reported
+                    .unlisted_policies
+                    .map_or("none".to_owned(), |count| format!("{count}, too many to list"))],
+            ),
             false => {
                 block("Policies", &Table::new(&["DIRECTION", "TIER", "POLICY", "TRAFFIC"], rows).render())
             }
@@ -160,7 +165,7 @@ impl Enforcement {
     }
 }
 
-/// Whether a reported endpoint has the policy, as `TIER/POLICY`, or the profile.
+/// Whether a reported endpoint has the policy, as `TIER/POLICY`, or the profile. Without a list, its selector decides.
 fn applies(reported: &Entry, policy: &Value) -> bool {
     let name = object::name(policy);
     let tier = match text(policy, "/spec/tier") {
@@ -169,5 +174,6 @@ fn applies(reported: &Entry, policy: &Value) -> bool {
     };
     let names = [format!("{tier}/{name}"), format!("{tier}/{}/{name}", text(policy, "/metadata/namespace"))];
     reported.ingress_policies.iter().chain(&reported.egress_policies).any(|policy| names.contains(policy))
+        || reported.unlisted_policies.is_some()
         || reported.profiles.iter().any(|profile| profile == name)
 }

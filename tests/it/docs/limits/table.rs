@@ -164,6 +164,7 @@ const CLUSTER: &[Limit] = &[
     limit("one write of a restricted host", "consensus/src/transport/restricted.rs RESTRICTED_COMMAND_BYTES_MAX", Bytes, "its DNAT rules count as unknown"),
     limit("replacements of a restricted host's data in an hour", "appliance/cluster/src/join/attempt.rs REPLACEMENTS_PER_HOUR_MAX", Count, "check its disk"),
     limit("duration of `appliance disarm`", "appliance/src/disarm/args.rs DURATION_MAX", Seconds, "choose a shorter one"),
+    limit("names of policies in the report of a node", "dataplane/src/policy/desired.rs REPORTED_POLICIES_MAX", Count, "further endpoints have only the number of their policies"),
     limit("addresses that a host reports", "resources/src/reported_addresses.rs REPORTED_ADDRESSES_MAX", Count, "selectors find the others only by `expectedIPs`"),
     limit("advertised addresses of a node", "appliance/cluster/src/address.rs ADVERTISE_ADDRESSES_MAX", Count, "name fewer"),
     limit("connections of authenticated clients to a node", "appliance/server/src/listen/limits.rs AUTHENTICATED_MAX", Count, "use other members too"),

@@ -10,7 +10,7 @@ import { DENIED, deniedTable } from '../flows.js';
 import { ago, duration, many } from '../format.js';
 import { hosts, state } from '../frame.js';
 
-/** @typedef {{name: string, interfaces?: string[], reason?: string, ingressPolicies?: string[], egressPolicies?: string[], profiles?: string[]}} EndpointReport */
+/** @typedef {{name: string, interfaces?: string[], reason?: string, ingressPolicies?: string[], egressPolicies?: string[], unlistedPolicies?: number, profiles?: string[]}} EndpointReport */
 /** @typedef {{message?: string, endpoints?: EndpointReport[], settings?: {name: string, value: string}[], drift?: {lastRepair?: string, lastChange?: string}}} Report */
 
 const PAGE = 100;
@@ -87,7 +87,7 @@ function endpointSheet(host, endpoint, report, tiers) {
     [code(interfaces), ' ', h('code.dim', endpoint.name)],
     h('span.dim', labels.filter(([key]) => !key.startsWith('appliance/')).map(label => label.join('=')).join(', ')),
     endpoint.reason && h('p.callout', endpoint.reason),
-    h(
+    endpoint.unlistedPolicies ? h('p.dim', `${endpoint.unlistedPolicies} policies, too many to list`) : h(
       '.halves',
       h('', h('p.dim.lead', 'Ingress: packets that arrive'), path(failsafes('failsafeInboundHostPorts'), endpoint.ingressPolicies ?? [], endpoint.profiles ?? [], tiers)),
       h('', h('p.dim.lead', 'Egress: packets that leave'), path(failsafes('failsafeOutboundHostPorts'), endpoint.egressPolicies ?? [], endpoint.profiles ?? [], tiers)),
