@@ -109,7 +109,7 @@ pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cach
     failsafe_chains::render(&mut table);
     blocks::render(&mut table);
     base_chains::render(&mut table);
-    policy_chains::render(&mut table);
+    policy_lists::add_chains(&mut table);
     samples::render(&mut table);
     table.cache.end();
     let mut ruleset = table.ruleset;

@@ -10,7 +10,6 @@ use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 
 use crate::nft::{Chain, Expr, Family, LogPrefix, Rule, Set, SetKind};
 use crate::policy::desired::{PolicyRule, Rules, name_hash};
-use crate::rule_renderer::cache::PieceId;
 use crate::rule_renderer::index::{Item, divide};
 use crate::rule_renderer::rule_matches::kernel_rules;
 use crate::rule_renderer::{Table, names};
@@ -18,10 +17,10 @@ use crate::rule_renderer::{Table, names};
 /// The chain of a policy or profile that an endpoint chain jumps to.
 #[derive(Clone)]
 pub(super) struct RuleChain {
-    rules: Arc<Rules>,
+    pub(super) rules: Arc<Rules>,
     direction: PolicyType,
     /// The same for all stages in which a policy applies.
-    allow: OnAllow,
+    pub(super) allow: OnAllow,
     deny: OnDeny,
 }
 
@@ -38,7 +37,7 @@ impl RuleChain {
         RuleChain { rules: Arc::clone(rules), direction, allow, deny }
     }
 
-    /// The jump to this chain, which [`render`] adds later.
+    /// The jump to this chain, which `policy_lists` adds later.
     pub(super) fn jump(self, table: &mut Table<'_>) -> Expr {
         let name = self.name();
         table.used.insert(name.clone(), self);
@@ -47,21 +46,6 @@ impl RuleChain {
 
     fn name(&self) -> String {
         names::rules(&self.rules.key, self.direction, self.deny)
-    }
-}
-
-/// Adds the chains that endpoint chains jump to.
-pub(crate) fn render(table: &mut Table<'_>) {
-    for (name, chain) in std::mem::take(&mut table.used) {
-        table.cached(
-            PieceId::Chain { name: name.clone(), allow: chain.allow },
-            std::slice::from_ref(&chain.rules),
-            |table| {
-                let rules = divided(table, &chain);
-                table.add_chain(name, Chain::new(rules));
-                Vec::new()
-            },
-        );
     }
 }
 
@@ -88,7 +72,8 @@ pub(super) fn plain(table: &mut Table<'_>, chain: &RuleChain) -> Vec<Rule> {
     (0..chain.rules.rules(chain.direction).len()).flat_map(|index| rule(table, chain, index)).collect()
 }
 
-fn divided(table: &mut Table<'_>, chain: &RuleChain) -> Vec<Rule> {
+/// The same with parts, if there are many.
+pub(super) fn divided(table: &mut Table<'_>, chain: &RuleChain) -> Vec<Rule> {
     let (own, sizes) = (chain.rules.rules(chain.direction), table.options.parts);
     if !sizes.divides(own.len()) {
         return plain(table, chain);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use appliance_resources::stage::{OnAllow, OnDeny, StageInfo};
 use appliance_resources::{Action, PolicyType};
 
-use crate::nft::{Expr, Rule};
+use crate::nft::{Chain, Expr, Rule};
 use crate::policy::desired::{PolicyList, Rules};
 use crate::rule_renderer::cache::PieceId;
 use crate::rule_renderer::index::{self, Item, Place};
@@ -100,5 +100,20 @@ impl<'a> List<'a> {
 
     fn chain(self, table: &Table<'_>, policy: &Arc<Rules>) -> RuleChain {
         RuleChain::new(table, policy, self.direction, self.allow, self.deny)
+    }
+}
+
+/// Adds the chains of the policies and profiles that endpoints jump to.
+pub(super) fn add_chains(table: &mut Table<'_>) {
+    for (name, chain) in std::mem::take(&mut table.used) {
+        table.cached(
+            PieceId::Chain { name: name.clone(), allow: chain.allow },
+            std::slice::from_ref(&chain.rules),
+            |table| {
+                let rules = policy_chains::divided(table, &chain);
+                table.add_chain(name, Chain::new(rules));
+                Vec::new()
+            },
+        );
     }
 }
