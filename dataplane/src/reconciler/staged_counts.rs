@@ -22,8 +22,7 @@ pub(super) struct StagedCounts {
 impl StagedCounts {
     /// Adds the counters in nft's text listing of the table. Policies that are not in `structure` any more are forgotten.
     pub(super) fn add(&mut self, listing: &str, structure: &Structure) {
-        let staged =
-            structure.rules.iter().map(|rules| &*rules.key).filter(|key| key.kind.enforced_kind().is_some());
+        let staged = structure.rules.iter().filter(|rules| rules.summary.is_staged).map(|rules| &*rules.key);
         let by_label: BTreeMap<String, &ResourceKey> = staged.map(|key| (staged_label(key), key)).collect();
         let mut total: BTreeMap<ResourceKey, u64> = by_label
             .values()

@@ -194,9 +194,7 @@ impl<'a> EndpointChain<'a, '_> {
         }
         self.rules.extend(List::new(list, &self.info).render(self.table, &self.name, &self.label));
         if tier.default_action == TierAction::Deny && self.info.end != AtTheEnd::NextStage {
-            let exprs = Vec::from_iter(
-                tier_has_pass.then_some(Expr::MarkClear(self.table.structure.settings.marks.pass)),
-            );
+            let exprs = self.table.unless_passed(tier_has_pass);
             self.deny_if(&format!("end of tier {}", tier.name), exprs);
             if !tier_has_pass {
                 return TierResult::AlwaysDecided;

@@ -160,6 +160,11 @@ impl Table<'_> {
         if self.structure.settings.reject && deny == OnDeny::DenyAction { Expr::Reject } else { Expr::drop() }
     }
 
+    /// The match that skips a rule after a Pass rule, if one can have matched before it.
+    fn unless_passed(&self, may_have_passed: bool) -> Vec<Expr> {
+        Vec::from_iter(may_have_passed.then_some(Expr::MarkClear(self.structure.settings.marks.pass)))
+    }
+
     /// Whether one of these policies can reject a packet.
     fn rejects<'r>(&self, mut policies: impl Iterator<Item = &'r Arc<Rules>>) -> bool {
         self.structure.settings.reject || policies.any(|rules| rules.summary.has_reject)

@@ -60,7 +60,7 @@ pub(crate) fn direction(direction: PolicyType) -> &'static str {
 /// The kernel rules for one rule of a policy or profile.
 fn rule(table: &mut Table<'_>, chain: &RuleChain, index: usize) -> Vec<Rule> {
     let (rules, rule) = (&chain.rules, &chain.rules.rules(chain.direction)[index]);
-    let mut actions = actions(table, chain, &rules.tier, rule);
+    let mut actions = actions(table, chain, rule);
     if let Some(to_limit) = limit(table, &rules.key, chain.direction, index, rule, &actions) {
         actions = vec![to_limit];
     }
@@ -127,7 +127,7 @@ pub(crate) fn label(key: &ResourceKey, way: PolicyType, index: usize) -> String 
     format!("{} {index} {}", direction(way), names::object(key))
 }
 
-fn actions(table: &Table<'_>, chain: &RuleChain, tier: &str, rule: &PolicyRule) -> Vec<Expr> {
+fn actions(table: &Table<'_>, chain: &RuleChain, rule: &PolicyRule) -> Vec<Expr> {
     let settings = &table.structure.settings;
     let mut exprs = vec![Expr::Counter];
     match rule.action {
@@ -143,7 +143,7 @@ fn actions(table: &Table<'_>, chain: &RuleChain, tier: &str, rule: &PolicyRule) 
         }
         Action::Log => {
             exprs.extend(settings.log_rate.map(Expr::Limit));
-            exprs.push(Expr::Log(log_prefix(&settings.log_prefix, &chain.rules.key, tier)));
+            exprs.push(Expr::Log(log_prefix(&settings.log_prefix, &chain.rules.key, &chain.rules.tier)));
         }
     }
     exprs

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use appliance_resources::stage::{OnAllow, OnDeny, StageInfo};
 use appliance_resources::{Action, PolicyType};
 
-use crate::nft::{Chain, Expr, Rule};
+use crate::nft::{Chain, Rule};
 use crate::policy::desired::{PolicyList, Rules};
 use crate::rule_renderer::cache::PieceId;
 use crate::rule_renderer::index::{self, Item, Place};
@@ -93,8 +93,8 @@ impl<'a> List<'a> {
     }
 
     fn jump(self, table: &mut Table<'_>, policy: &Arc<Rules>, label: &str, may_have_passed: bool) -> Rule {
-        let unless_passed = may_have_passed.then_some(Expr::MarkClear(table.structure.settings.marks.pass));
-        let exprs = unless_passed.into_iter().chain([self.chain(table, policy).jump(table)]).collect();
+        let mut exprs = table.unless_passed(may_have_passed);
+        exprs.push(self.chain(table, policy).jump(table));
         Rule::new(&format!("{label}{}: {}", policy.tier, names::object(&policy.key)), exprs)
     }
 

@@ -17,17 +17,19 @@ fn other(number: u32) -> String {
     }
 }
 
+fn policy(number: u32, rules: &str) -> String {
+    object(
+        "GlobalNetworkPolicy",
+        &format!("name: p{number}"),
+        &format!("order: {number}, ingress: [{rules}]"),
+    )
+}
+
 /// These are the most nested chains that a node writes.
 #[test]
 fn limited_rule_of_a_long_policy_in_a_long_list_works_on_trial() {
     let bed = protected();
-    let policy = |number: u32, rules: &str| {
-        object(
-            "GlobalNetworkPolicy",
-            &format!("name: p{number}"),
-            &format!("order: {number}, ingress: [{rules}]"),
-        )
-    };
+
     bed.node.apply(&(0..ITEMS).map(|number| policy(number, &other(number))).collect::<String>());
     let mut rules: Vec<String> = (ITEMS..2 * ITEMS).map(other).collect();
     rules[70] =
@@ -58,13 +60,7 @@ fn limited_rule_of_a_long_policy_in_a_long_list_works_on_trial() {
 #[test]
 fn drops_name_a_rule_without_a_chain_of_its_own_also_after_its_part_was_written_again() {
     let bed = protected();
-    let policy = |number: u32, rule: &str| {
-        object(
-            "GlobalNetworkPolicy",
-            &format!("name: p{number}"),
-            &format!("order: {number}, ingress: [{rule}]"),
-        )
-    };
+
     let to_8055 =
         |action: &str| format!("{{action: {action}, protocol: TCP, destination: {{ports: [8055]}}}}");
     bed.node.apply(&(0..2 * ITEMS).map(|number| policy(number, &other(number))).collect::<String>());

@@ -52,7 +52,7 @@ pub(super) fn check(
     let policies =
         stored.iter().flat_map(|(kind, all)| all.iter().filter_map(|stored| Policy::new(*kind, stored)));
     let mut policies: Vec<Policy<'_>> = policies.collect();
-    // The order of evaluation, as in `policy_sorter` of the dataplane.
+    // The order of evaluation, as in `active_policies::by_rank` of the dataplane.
     policies.sort_by_cached_key(|Policy { key, .. }| {
         format!("{}/{}/{}", key.name, key.namespace.as_deref().unwrap_or_default(), key.kind)
     });
