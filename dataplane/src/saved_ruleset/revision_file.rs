@@ -2,8 +2,8 @@
 //!
 //! The file is written without `fsync`: a host that loses power also loses the table in the kernel.
 
-use std::fs;
-use std::io;
+use std::fs::{self, File};
+use std::io::{self, Write};
 use std::path::Path;
 
 use crate::saved_ruleset::checksum;
@@ -32,7 +32,8 @@ pub fn last_revision(directory: &Path) -> Option<u64> {
 
 pub(super) fn read(directory: &Path) -> Option<RevisionRecord> {
     let text = fs::read_to_string(directory.join(REVISION_FILE)).ok()?;
-    if let Some(words) = checksum::verify_line(&text) {
+    // After a crash, the end of a longer line can follow.
+    if let Some(words) = text.split_inclusive('\n').next().and_then(checksum::verify_line) {
         let (revision, saved) = words.split_once(' ')?;
         return Some(RevisionRecord { revision: revision.parse().ok()?, saved: saved == SAVED });
     }
@@ -47,5 +48,14 @@ pub(super) fn write(directory: &Path, record: RevisionRecord) -> io::Result<()> 
     let path = directory.join(REVISION_FILE);
     let saved = if record.saved { SAVED } else { UNSAVED };
     let line = checksum::append_to_line(&format!("{} {saved}", record.revision));
-    fs::write(&path, line).inspect_err(|_| drop(fs::remove_file(&path)))
+    // After a truncation to zero, ext4 writes the file out, and the next change would wait for the disk.
+    let overwrite =
+        |mut file: File| file.write_all(line.as_bytes()).and_then(|()| file.set_len(line.len() as u64));
+    File::options()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(&path)
+        .and_then(overwrite)
+        .inspect_err(|_| drop(fs::remove_file(&path)))
 }
