@@ -101,13 +101,9 @@ impl Kernel {
             listing::parse(&self.table, &self.command.list_all_terse(&["-j", "-n"]).await.ok()?).ok()?;
         for (name, listed) in &mut actual.sets {
             let ActualSet::Known(empty) = listed.clone() else { continue };
-            *listed = if matches!(empty.kind, SetKind::Addresses(_) | SetKind::Nets(_)) && !empty.timed {
+            *listed = if !matches!(empty.kind, SetKind::Families | SetKind::Sources(_)) && !empty.timed {
                 let (netlink, table, name) = (netlink.clone(), self.table.clone(), name.clone());
-                match on_thread(move || netlink.addresses(&table, &name, empty.kind.is_interval()))
-                    .await
-                    .ok()?
-                    .ok()?
-                {
+                match on_thread(move || netlink.members(&table, &name, empty.kind)).await.ok()?.ok()? {
                     Some(elements) => ActualSet::Known(Set { elements, ..empty }),
                     None => ActualSet::Unreadable(empty),
                 }

@@ -1,4 +1,4 @@
-//! Reads the members of address sets. To list them, nft needs more than 1 KB of memory for each.
+//! Reads the members of large sets. To list them, nft needs more than 1 KB of memory for each.
 
 use std::io;
 use std::net::IpAddr;
@@ -12,7 +12,7 @@ use crate::nft::netlink::elements::{
 use crate::nft::netlink::other_tables::GET_SETS;
 use crate::nft::netlink::wire::{Message, NLM_F_DUMP, Writer, attribute, attributes, be32, ip_address, text};
 use crate::nft::netlink::{Netlink, name_table};
-use crate::nft::ruleset::{Element, Elements};
+use crate::nft::ruleset::{Element, Elements, SetKind};
 
 /// `NFT_MSG_NEWSET`.
 const NEW_SET: u16 = SUBSYSTEM << 8 | 9;
@@ -40,21 +40,25 @@ impl Netlink {
         Ok(false)
     }
 
-    /// The members of a set of addresses or prefixes. `None` if it has other members, such as a range.
-    pub(crate) fn addresses(
+    /// The members of a set of addresses, prefixes or ports. `None` if it has other members, such as a range.
+    pub(crate) fn members(&self, table: &str, set: &str, kind: SetKind) -> io::Result<Option<Elements>> {
+        Ok(match kind {
+            SetKind::Nets(_) => self.parsed(table, set, edge)?.and_then(prefixes),
+            _ => self.parsed(table, set, |element| member(kind, key(element)?))?.map(Elements::from_iter),
+        })
+    }
+
+    fn parsed<T>(
         &self,
         table: &str,
         set: &str,
-        is_interval: bool,
-    ) -> io::Result<Option<Elements>> {
-        let mut edges = Vec::new();
-        if !self.each_element(table, set, |element| edges.push(edge(element)))? {
+        parse: impl Fn(&[u8]) -> Option<T>,
+    ) -> io::Result<Option<Vec<T>>> {
+        let mut all = Vec::new();
+        if !self.each_element(table, set, |element| all.push(parse(element)))? {
             return Err(io::Error::other("another process changed the ruleset during the listing"));
         }
-        Ok(edges.into_iter().collect::<Option<Vec<Edge>>>().and_then(|edges| match is_interval {
-            true => prefixes(edges),
-            false => Some(edges.into_iter().map(|(address, _)| Element::address(address)).collect()),
-        }))
+        Ok(all.into_iter().collect())
     }
 
     /// Calls `each` with the attributes of each element. Returns false if a change made the listing inconsistent.
@@ -80,9 +84,30 @@ fn flags(element: &[u8]) -> u32 {
     attribute(element, ELEMENT_FLAGS).and_then(be32).unwrap_or_default()
 }
 
+fn key(element: &[u8]) -> Option<&[u8]> {
+    attribute(attribute(element, ELEMENT_KEY)?, DATA_VALUE)
+}
+
+/// The kernel pads each part of a key to four bytes.
+fn member(kind: SetKind, key: &[u8]) -> Option<Element> {
+    match (kind, key) {
+        (SetKind::Addresses(_), _) => ip_address(key).map(Element::address),
+        (SetKind::ProtocolPorts, &[protocol, 0, 0, 0, high, low, 0, 0]) => {
+            Some(Element::ProtocolPort { protocol, port: u16::from_be_bytes([high, low]) })
+        }
+        (SetKind::AddressPorts(_), &[ref address @ .., protocol, 0, 0, 0, high, low, 0, 0]) => {
+            Some(Element::AddressPort {
+                address: ip_address(address)?,
+                protocol,
+                port: u16::from_be_bytes([high, low]),
+            })
+        }
+        _ => None,
+    }
+}
+
 fn edge(element: &[u8]) -> Option<Edge> {
-    let key = attribute(attribute(element, ELEMENT_KEY)?, DATA_VALUE)?;
-    Some((ip_address(key)?, flags(element) != INTERVAL_END))
+    Some((ip_address(key(element)?)?, flags(element) != INTERVAL_END))
 }
 
 /// A member that includes the last address of its family has no end, and nft adds an end before the first member.
