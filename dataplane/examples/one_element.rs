@@ -99,7 +99,7 @@ impl Node {
     async fn update(&mut self, update: Update) {
         self.calc.on_update(update);
         let desired = self.calc.flush().expect("a change");
-        refresh(&mut self.ruleset, &desired, "");
+        refresh(&mut self.ruleset, &desired, "", &mut Default::default());
         self.program().await;
     }
 

@@ -4,6 +4,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use appliance_resources::{
     EndpointReport, EndpointState, EnforcementState, NodeReportStatus, Refusal, ResourceKey, StagedReport,
@@ -29,6 +30,8 @@ pub fn format_time(time: OffsetDateTime) -> String {
 /// Updates the report and publishes it when it changes.
 pub(crate) struct Reporter {
     report: Report,
+    /// The source of its endpoints.
+    desired: Arc<DesiredReport>,
     /// When the kernel enforces the policy again, if an operator has disarmed this host.
     disarmed_until: Option<String>,
     sender: watch::Sender<Report>,
@@ -38,7 +41,7 @@ impl Reporter {
     pub(crate) fn new(sender: watch::Sender<Report>) -> Reporter {
         let report =
             Report { message: "waiting for the store and the interfaces".to_owned(), ..Report::default() };
-        let reporter = Reporter { report, disarmed_until: None, sender };
+        let reporter = Reporter { report, desired: Arc::default(), disarmed_until: None, sender };
         reporter.publish();
         reporter
     }
@@ -53,13 +56,15 @@ impl Reporter {
     pub(crate) fn enforced(
         &mut self,
         revision: u64,
-        desired: &DesiredReport,
+        desired: &Arc<DesiredReport>,
         quarantined: &BTreeMap<ResourceKey, String>,
     ) {
         self.report.revision = revision;
         self.report.state = EnforcementState::Enforcing;
         self.report.message.clear();
-        self.report.endpoints = desired.endpoints();
+        self.report.endpoints =
+            desired.endpoints_after(&self.desired, std::mem::take(&mut self.report.endpoints));
+        self.desired = Arc::clone(desired);
         self.report.refusals.clone_from(&desired.refusals);
         self.report.uncovered.clone_from(&desired.uncovered);
         self.report.settings.clone_from(&desired.settings);
@@ -67,6 +72,12 @@ impl Reporter {
             self.add_quarantined(key, reason);
         }
         self.publish();
+    }
+
+    /// Reports that a revision is in force which changes nothing on this node.
+    pub(crate) fn unchanged(&mut self, revision: u64) {
+        self.report.revision = revision;
+        self.sender.send_modify(|published| published.revision = revision);
     }
 
     /// Reports what staged policies would have denied.

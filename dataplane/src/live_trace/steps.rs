@@ -54,7 +54,7 @@ impl Enforced {
                 self.considered.insert(format!("{prefix}{chain}"), check("failsafe", ""));
             }
         }
-        for rules in &structure.rules {
+        for rules in structure.rules() {
             let key = &*rules.key;
             let tier = (key.kind != Kind::Profile).then(|| rules.tier.clone());
             let step =
@@ -128,7 +128,7 @@ impl Steps {
             }
             Outcome::Accept => Action::Allow,
             Outcome::Drop => Action::Deny,
-            Outcome::Return if considered.is_some() => Action::Pass,
+            Outcome::Return if considered.is_some() || index::owner(chain) != chain => Action::Pass,
             Outcome::Continue if considered.is_some() => Action::Log,
             _ => return,
         };
@@ -138,7 +138,7 @@ impl Steps {
         let prefix = &event.chain[..event.chain.len() - chain.len()];
         let inlined = || enforced.inlined.get(&format!("{prefix}{}", label.splitn(3, ' ').nth(2)?));
         let step = match considered {
-            Some(_) if label.starts_with(shared_lookups::LABEL) => return,
+            Some(_) if label.starts_with(shared_lookups::LABEL) || label == index::ENDED => return,
             Some(step) => {
                 self.list.pop_if(|last| last.action.is_none());
                 matched(step, label)
@@ -146,6 +146,7 @@ impl Steps {
             None if action == Action::Allow && OTHER_STAGE.iter().any(|other| label.starts_with(other)) => {
                 return;
             }
+            None if action == Action::Pass && inlined().is_none() => return,
             None => inlined().map_or_else(|| built_in(label), |step| matched(step, label)),
         };
         self.push_own(Step { action: Some(action), ..step });

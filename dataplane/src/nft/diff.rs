@@ -54,20 +54,14 @@ pub struct MapElement<'a> {
 /// Compares the table in the kernel with the wanted one.
 pub fn diff<'a>(actual: &'a Actual, wanted: &'a Ruleset) -> Changes<'a> {
     let mut changes = Changes { table_missing: !actual.table, ..Changes::default() };
-    for (name, set) in &wanted.sets {
-        changes.set(name, actual.sets.get(name), set);
-    }
-    for (name, map) in &wanted.maps {
-        changes.map(name, actual.maps.get(name), map);
-    }
-    for (name, chain) in &wanted.chains {
-        changes.chain(name, actual.chains.get(name), chain);
-    }
-    changes.stale_sets = stale(&actual.sets, &wanted.sets);
-    changes.stale_maps = stale(&actual.maps, &wanted.maps);
-    let stale_chains = actual.chains.iter().filter(|(name, _)| !wanted.chains.contains_key(*name));
+    changes.stale_sets =
+        each_wanted(&actual.sets, &wanted.sets, |name, actual, set| changes.set(name, actual, set));
+    changes.stale_maps =
+        each_wanted(&actual.maps, &wanted.maps, |name, actual, map| changes.map(name, actual, map));
+    let stale =
+        each_wanted(&actual.chains, &wanted.chains, |name, actual, chain| changes.chain(name, actual, chain));
     changes.stale_chains =
-        stale_chains.map(|(name, chain)| (&name[..], chain.hook != ActualHook::None)).collect();
+        stale.into_iter().map(|name| (name, actual.chains[name].hook != ActualHook::None)).collect();
     changes.foreign_objects =
         actual.foreign_objects.iter().map(|(kind, name)| (&kind[..], &name[..])).collect();
     changes
@@ -135,6 +129,16 @@ impl<'a> Changes<'a> {
     }
 }
 
-fn stale<'a, A, W>(actual: &'a BTreeMap<String, A>, wanted: &BTreeMap<String, W>) -> Vec<&'a str> {
-    actual.keys().filter(|name| !wanted.contains_key(*name)).map(String::as_str).collect()
+/// Calls `each` for each wanted object and the actual one with its name, in one pass. Returns the names of the other actual ones.
+fn each_wanted<'a, A, W>(
+    actual: &'a BTreeMap<String, A>,
+    wanted: &'a BTreeMap<String, W>,
+    mut each: impl FnMut(&'a str, Option<&'a A>, &'a W),
+) -> Vec<&'a str> {
+    let (mut actual, mut stale) = (actual.iter().peekable(), Vec::new());
+    for (name, wanted) in wanted {
+        stale.extend(std::iter::from_fn(|| actual.next_if(|(other, _)| *other < name)));
+        each(name, actual.next_if(|(other, _)| *other == name).map(|(_, actual)| actual), wanted);
+    }
+    stale.into_iter().chain(actual).map(|(name, _)| name.as_str()).collect()
 }

@@ -13,6 +13,7 @@ pub mod elements;
 pub(crate) mod fake;
 pub mod family;
 pub mod features;
+pub(crate) mod filters;
 pub mod fingerprint;
 pub mod interim;
 pub mod json;

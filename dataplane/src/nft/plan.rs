@@ -15,6 +15,8 @@
 //! If a rule and the members of its set change together, both orders are wrong. Then all rules with this set first use a
 //! temporary copy with the new members, and return to the set after that has changed. An unchanged chain that is
 //! reached for the first time can meet members that are removed a moment later.
+//!
+//! The sets of `filters` get their new members before all these steps, and lose their old ones after them.
 
 use std::collections::BTreeSet;
 
@@ -22,6 +24,7 @@ use ipnet::IpNet;
 
 use crate::nft::actual::{Actual, ActualRule};
 use crate::nft::diff::{Changes, diff};
+use crate::nft::filters::{UNION_MEMBERS_MAX, is_filter, is_union};
 use crate::nft::interim::interim_ruleset;
 use crate::nft::ruleset::{Chain, Delta, Element, Elements, Expr, Rule, Ruleset, Set, SetKind};
 use crate::nft::transaction::{Operation, Transaction};
@@ -69,7 +72,7 @@ fn interim_first(wanted: &Ruleset, before: Option<Operation>) -> Vec<Transaction
 }
 
 fn steps<'a>(mut changes: Changes<'a>, actual: &Actual, wanted: &'a Ruleset) -> Vec<Transaction> {
-    let copied = copied_sets(&changes, actual);
+    let copied = copied_sets(&changes, actual, wanted);
     // Otherwise a packet could meet the old members of a set in one chain, and the new ones in the next.
     for (name, chain) in wanted.chains.iter().filter(|(_, chain)| !copied.is_empty() && uses(chain, &copied))
     {
@@ -78,7 +81,10 @@ fn steps<'a>(mut changes: Changes<'a>, actual: &Actual, wanted: &'a Ruleset) -> 
         }
     }
     let changes = &changes;
-    let (copied_sets, other_sets) = changes.changed_sets.iter().partition(|(name, _)| copied.contains(*name));
+    let (copied_sets, other_sets): (_, Vec<_>) =
+        changes.changed_sets.iter().partition(|(name, _)| copied.contains(*name));
+    let (filters, other_sets) = other_sets.into_iter().partition(|(name, _)| is_filter(name));
+    let [wider_filters, narrower_filters] = additions_and_removals(filters);
     let [additions_first, removals_last] = additions_and_removals(other_sets);
     let copies = copied.iter().filter_map(|name| Some((temporary_name(name), wanted.sets.get(*name)?)));
     let new_sets = changes.new_sets.iter().map(|(name, set)| ((*name).to_owned(), *set)).chain(copies);
@@ -91,14 +97,19 @@ fn steps<'a>(mut changes: Changes<'a>, actual: &Actual, wanted: &'a Ruleset) -> 
         |(name, set): (&&str, &&Set)| Operation::RefillSet { name: (*name).to_owned(), set: (*set).clone() };
     let mut plan = vec![changes.refilled_sets.iter().map(refill).collect()];
     plan.extend(fill(&large, changes.table_missing));
-    plan.push(additions_first);
+    plan.extend([wider_filters, additions_first]);
     if separate {
         plan.extend([prepare, switch]);
     } else {
         plan.push([prepare, switch].concat());
     }
     plan.extend(additions_and_removals(copied_sets));
-    plan.extend([return_to_sets(changes, &copied), removals_last, clean_up(changes, actual)]);
+    plan.extend([
+        return_to_sets(changes, &copied),
+        removals_last,
+        narrower_filters,
+        clean_up(changes, actual),
+    ]);
     plan.retain(|transaction| !transaction.is_empty());
     plan
 }
@@ -137,8 +148,38 @@ fn reaches_new_chain(changes: &Changes<'_>) -> bool {
     !changes.table_missing && targets.any(|chain| changes.new_chains.contains_key(chain))
 }
 
+/// The changed sets that rules must not use while their members change.
+fn copied_sets<'a>(changes: &Changes<'a>, actual: &Actual, wanted: &Ruleset) -> BTreeSet<&'a str> {
+    let (filters, others): (Vec<_>, Vec<_>) =
+        changes.changed_sets.iter().partition(|(name, _)| is_filter(name));
+    // While a network replaces an overlapping one, a packet can miss both.
+    let overlaps = |delta| {
+        let [first, last] = split(delta);
+        !first.removed.is_empty() || !last.added.is_empty()
+    };
+    let mut copied: BTreeSet<&str> =
+        filters.into_iter().filter(|(_, (_, delta))| overlaps(delta)).map(|(name, _)| *name).collect();
+    // The rules before and after the switch have unions only for their own members of the sources.
+    let has_unions = || wanted.sets.keys().chain(actual.sets.keys()).any(|name| is_union(name));
+    let switches =
+        !(copied.is_empty() && changes.changed_chains.is_empty() && changes.map_elements.is_empty());
+    if switches && !others.is_empty() && has_unions() {
+        let may_be_source = |name: &str, delta: &Delta| {
+            wanted
+                .sets
+                .get(name)
+                .is_some_and(|set| set.elements.len() - delta.added.len() <= UNION_MEMBERS_MAX)
+        };
+        copied.extend(
+            others.into_iter().filter(|(name, (_, delta))| may_be_source(name, delta)).map(|(name, _)| *name),
+        );
+    }
+    copied.extend(changed_with_rules(changes, actual).into_iter().filter(|name| !is_filter(name)));
+    copied
+}
+
 /// The sets whose members change together with a chain that uses them, before or after its change.
-fn copied_sets<'a>(changes: &Changes<'a>, actual: &Actual) -> BTreeSet<&'a str> {
+fn changed_with_rules<'a>(changes: &Changes<'a>, actual: &Actual) -> BTreeSet<&'a str> {
     let mut rules: Vec<&Rule> = changes
         .changed_chains
         .values()

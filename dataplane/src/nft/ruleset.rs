@@ -7,7 +7,7 @@
 //! active, so use a named set of kind [`SetKind::Nets`] instead. The family of the table is `inet`, so a rule that
 //! matches addresses starts with [`Expr::NfProto`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -55,6 +55,17 @@ pub struct Ruleset {
     pub maps: BTreeMap<String, VerdictMap>,
     /// Base and regular chains by name.
     pub chains: BTreeMap<String, Chain>,
+    /// The sets whose members `filters` calculates from other sets, by name.
+    pub unions: BTreeMap<String, Union>,
+}
+
+/// A set with at least the addresses of other sets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Union {
+    /// The family of all these sets.
+    pub family: Family,
+    /// Their names.
+    pub sources: Arc<BTreeSet<String>>,
 }
 
 impl Ruleset {
@@ -72,8 +83,13 @@ impl Ruleset {
         for name in used {
             *name = prefixed(std::mem::take(name));
         }
+        let union = |Union { family, sources }| Union {
+            family,
+            sources: Arc::new(sources.iter().cloned().map(prefixed).collect()),
+        };
         Ruleset {
             table: self.table,
+            unions: self.unions.into_iter().map(|(name, of)| (prefixed(name), union(of))).collect(),
             sets: self.sets.into_iter().map(|(name, set)| (prefixed(name), set)).collect(),
             maps: self.maps.into_iter().map(|(name, map)| (prefixed(name), map)).collect(),
             chains: self.chains.into_iter().map(|(name, chain)| (prefixed(name), chain)).collect(),
@@ -538,6 +554,11 @@ impl Expr {
 
 /// Replaces characters that nft cannot print between quotes, and cuts the text to `max` bytes.
 fn quotable(text: &str, max: usize) -> String {
+    if text.len() <= max
+        && text.bytes().all(|byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\'))
+    {
+        return text.to_owned();
+    }
     let mut kept = String::with_capacity(text.len().min(max));
     for character in text.chars() {
         let character =

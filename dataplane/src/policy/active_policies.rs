@@ -1,108 +1,39 @@
-//! Parses policies and profiles, and finds the endpoints of this node that each policy selects.
+//! All policies, and the endpoints of this node that each of them selects.
 //!
-//! A policy is parsed when it changes, not when it is used. A policy that cannot be enforced is kept, so that the
-//! endpoints it selects can be denied. If its selector cannot be parsed, it could stand for every endpoint.
+//! Policies with the same selector are matched together, and endpoints that match the same selectors share their lists. So the
+//! memory does not depend on the product of policies and endpoints, and a change edits only the lists that have its policy.
 
-use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
-use appliance_resources::stage::PolicyClass;
-use appliance_resources::{
-    AnyResource, Kind, Labels, PolicySpec, PolicyType, Profile, ResourceKey, Rule, Selector,
-};
+use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::{AnyResource, Labels, PolicySpec, ResourceKey, Selector};
 
-use crate::policy::desired::{Rules, SetId};
 use crate::policy::effective_labels::{labels_of, profiles_of};
 use crate::policy::label_index::LabelIndex;
-use crate::policy::rule_scanner::{ScanError, SetSpec, policy_selector, scan};
+use crate::policy::parsed::{Policy, Prepared, Scope};
+use crate::policy::policy_list::Edit;
+use crate::policy::rule_scanner::policy_selector;
+use crate::policy::selected::{Selected, Used};
 
-/// Identifies a selector for endpoints.
-pub(crate) type SelectorText = Arc<str>;
+/// The scopes that have an effect on an endpoint.
+pub(crate) type Scopes = BTreeSet<Scope>;
 
-/// A parsed policy. Each change reads all that apply, so the fields for that are not behind pointers.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Policy {
-    pub(crate) key: Arc<ResourceKey>,
-    pub(crate) selector: SelectorText,
-    /// Shared with its neighbours in the same tier.
-    pub(crate) tier: Arc<str>,
-    pub(crate) is_staged: bool,
-    pub(crate) order: Option<f64>,
-    /// The classes to which it belongs.
-    pub(crate) classes: [Option<PolicyClass>; PolicyClass::ALL.len()],
-    pub(crate) applies_on_forward: bool,
-    /// Whether it applies to incoming packets.
-    pub(crate) ingress: bool,
-    /// Whether it applies to outgoing packets.
-    pub(crate) egress: bool,
-    pub(crate) prepared: Prepared,
-}
+/// The policies of each scope. No list is empty.
+type ByScope = BTreeMap<Scope, Vec<Arc<Policy>>>;
 
-impl Policy {
-    pub(crate) fn is_in(&self, class: PolicyClass) -> bool {
-        self.classes.contains(&Some(class))
-    }
-
-    /// Its rules; none if it cannot be enforced.
-    pub(crate) fn rules_or_none(&self) -> Arc<Rules> {
-        let none =
-            || Arc::new(Rules::new(Arc::clone(&self.key), self.tier.to_string(), Vec::new(), Vec::new()));
-        self.prepared.rules().cloned().unwrap_or_else(none)
-    }
-}
-
-/// The rules of a policy or profile, or the reason why they cannot be enforced.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Prepared {
-    Ready {
-        rules: Arc<Rules>,
-        sets: Vec<(SetId, SetSpec)>,
-    },
-    /// It is valid, but this version cannot enforce it.
-    Unsupported {
-        reason: String,
-    },
-    /// It is invalid.
-    Invalid {
-        reason: String,
-    },
-}
-
-impl Prepared {
-    /// Whether a rule has a selector for an object with these labels.
-    pub(crate) fn selects_addresses_of(&self, labels: &Labels) -> bool {
-        self.sets().iter().any(|(_, set)| set.selector().matches(labels))
-    }
-
-    /// The rules, if they can be enforced.
-    pub(crate) fn rules(&self) -> Option<&Arc<Rules>> {
-        if let Prepared::Ready { rules, .. } = self { Some(rules) } else { None }
-    }
-
-    /// The IP sets of the rules.
-    pub(crate) fn sets(&self) -> &[(SetId, SetSpec)] {
-        if let Prepared::Ready { sets, .. } = self { sets } else { &[] }
-    }
-
-    /// Why the rules cannot be enforced, if so.
-    pub(crate) fn problem(&self) -> Option<&str> {
-        match self {
-            Prepared::Ready { .. } => None,
-            Prepared::Unsupported { reason } | Prepared::Invalid { reason } => Some(reason),
-        }
-    }
-}
-
-/// All policies, matched against the endpoints of this node. Those with the same selector are matched together, so the memory does
-/// not depend on the product of policies and endpoints.
+/// Each of `selected` and `used` always has the current policies of its scopes. [`ActivePolicies::select`] chooses the scopes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ActivePolicies {
-    index: LabelIndex<SelectorText, ResourceKey>,
-    /// Sorted by [`by_rank`], and never empty.
-    by_selector: BTreeMap<SelectorText, Vec<Arc<Policy>>>,
+    index: LabelIndex<Arc<str>, ResourceKey>,
     policies: BTreeMap<Arc<ResourceKey>, Arc<Policy>>,
+    by_scope: ByScope,
+    /// Valid policies that cannot be enforced, with the reason.
+    unsupported: BTreeMap<Arc<ResourceKey>, String>,
+    scopes: BTreeMap<ResourceKey, Arc<Scopes>>,
+    selected: BTreeMap<Arc<Scopes>, Selected>,
+    used_scopes: Scopes,
+    used: Used,
 }
 
 impl ActivePolicies {
@@ -112,52 +43,70 @@ impl ActivePolicies {
         if key.kind.enforced_kind().is_some() && !matches!(spec.staged_action.as_str(), "" | "Set") {
             return self.remove_policy(key);
         }
-        let parsed = policy_selector(spec, key.namespace.as_deref());
-        let error = parsed.as_ref().err().filter(|_| refusal.is_none()).map(ToString::to_string);
-        // A selector with an error could stand for every endpoint of the policy's namespace.
-        let selector = parsed.or_else(|_| policy_selector(&PolicySpec::default(), key.namespace.as_deref()));
-        let selector = selector.unwrap_or_else(|_| Selector::all());
-        let mut policy = prepare_policy(key, selector.to_string().into(), spec, refusal);
-        if let Some(reason) = error {
-            policy.prepared = Prepared::Unsupported { reason };
-        }
+        let (selector, mut policy) = parse(key, spec, refusal);
         if self.policies.get(key).is_some_and(|known| **known == policy) {
             return false;
         }
         let was_concerned = self.remove_policy(key);
-        self.index.set_selector(Arc::clone(&policy.selector), selector);
+        self.index.set_selector(Arc::clone(&policy.scope.selector), selector);
+        if let Prepared::Unsupported { reason } = policy.prepared() {
+            self.unsupported.insert(Arc::clone(&policy.key), reason.clone());
+        }
         let is_concerned = self.is_concerned(&policy);
-        let sorted = self.by_selector.entry(Arc::clone(&policy.selector)).or_default();
-        let place = sorted.partition_point(|other| by_rank(other, &policy).is_lt());
-        if let Some(neighbour) = sorted.get(place.saturating_sub(1)) {
-            policy.selector = Arc::clone(&neighbour.selector);
-            if neighbour.tier == policy.tier {
-                policy.tier = Arc::clone(&neighbour.tier);
+        if !is_concerned {
+            policy.pack(spec);
+        }
+        self.add(policy);
+        was_concerned || is_concerned
+    }
+
+    fn add(&mut self, mut policy: Policy) {
+        let others = self.by_scope.entry(policy.scope.clone()).or_default();
+        // Equal texts share their memory.
+        if let Some(other) = others.last() {
+            policy.scope = other.scope.clone();
+            if other.tier == policy.tier {
+                policy.tier = Arc::clone(&other.tier);
             }
         }
         let policy = Arc::new(policy);
-        sorted.insert(place, Arc::clone(&policy));
+        others.push(Arc::clone(&policy));
+        self.edit_lists(Edit::Add, &policy);
         self.policies.insert(Arc::clone(&policy.key), policy);
-        was_concerned || is_concerned
     }
 
     /// Removes a policy. Returns whether this node is concerned.
     pub(crate) fn remove_policy(&mut self, key: &ResourceKey) -> bool {
         let Some(policy) = self.policies.remove(key) else { return false };
-        let is_concerned = self.is_concerned(&policy);
-        if let Some(sorted) = self.by_selector.get_mut(&policy.selector) {
-            sorted.retain(|other| !Arc::ptr_eq(other, &policy));
-            if sorted.is_empty() {
-                self.by_selector.remove(&policy.selector);
-                self.index.remove_selector(&policy.selector);
+        let (is_concerned, scope) = (self.is_concerned(&policy), &policy.scope);
+        self.unsupported.remove(key);
+        self.edit_lists(Edit::Remove, &policy);
+        if let Some(others) = self.by_scope.get_mut(scope) {
+            others.retain(|other| !Arc::ptr_eq(other, &policy));
+            if others.is_empty() {
+                self.by_scope.remove(scope);
             }
+        }
+        if self.scopes_with(&scope.selector).next().is_none() {
+            self.index.remove_selector(&scope.selector);
         }
         is_concerned
     }
 
+    fn edit_lists(&mut self, edit: Edit, policy: &Arc<Policy>) {
+        for (_, selected) in self.selected.iter_mut().filter(|(scopes, _)| scopes.contains(&policy.scope)) {
+            selected.edit(edit, policy);
+        }
+        if self.used_scopes.contains(&policy.scope) {
+            self.used.edit(edit, policy);
+        }
+    }
+
     /// Each node reports the policies that it cannot enforce, also those without an endpoint.
     fn is_concerned(&self, policy: &Policy) -> bool {
-        policy.prepared.problem().is_some() || !self.index.items_of(&policy.selector).is_empty()
+        policy.problem().is_some()
+            || self.used_scopes.contains(&policy.scope)
+            || !self.index.items_of(&policy.scope.selector).is_empty()
     }
 
     /// Adds, replaces or removes an endpoint of this node.
@@ -177,98 +126,112 @@ impl ActivePolicies {
         self.index.set_parent(name, labels);
     }
 
-    /// The selectors that match an endpoint.
-    pub(crate) fn selectors_of(&self, endpoint: &ResourceKey) -> Vec<&SelectorText> {
-        self.index.matched_by(endpoint).collect()
+    /// Updates the scopes of all endpoints of this node. Those `in_use` have an interface.
+    pub(crate) fn select(
+        &mut self,
+        endpoints: &BTreeMap<ResourceKey, Arc<AnyResource>>,
+        in_use: &BTreeSet<&ResourceKey>,
+    ) {
+        let (mut of_endpoints, mut selected, mut used) = (BTreeMap::new(), BTreeMap::new(), Scopes::new());
+        for (key, endpoint) in endpoints {
+            let scopes: Scopes = self.matching(key).filter(|scope| has_effect(scope, endpoint)).collect();
+            if in_use.contains(key) {
+                used.extend(scopes.iter().cloned());
+            }
+            let entry = selected.entry(Arc::new(scopes));
+            of_endpoints.insert(key.clone(), Arc::clone(entry.key()));
+            entry.or_insert_with_key(|scopes| self.select_again(key, scopes));
+        }
+        edits(&self.by_scope, &self.used_scopes, &used)
+            .for_each(|(edit, policy)| self.used.edit(edit, policy));
+        (self.scopes, self.selected, self.used_scopes) = (of_endpoints, selected, used);
     }
 
-    /// The policies with these selectors, sorted by [`by_rank`].
-    pub(crate) fn with_selectors(&self, selectors: &[&SelectorText]) -> Vec<&Policy> {
-        let lists = selectors.iter().filter_map(|selector| self.by_selector.get(*selector));
-        let mut policies: Vec<&Policy> = lists.flatten().map(Arc::as_ref).collect();
-        if selectors.len() > 1 {
-            // This sort merges the sorted lists.
-            policies.sort_by(|left, right| by_rank(left, right));
-        }
-        policies
+    /// The policies of these scopes. If no endpoint has had them, they are derived from the earlier ones of this endpoint.
+    fn select_again(&self, endpoint: &ResourceKey, scopes: &Scopes) -> Selected {
+        let none = (Scopes::new(), Selected::default());
+        let (earlier, selected) = match self.selected.get(scopes) {
+            Some(same) => (scopes, same),
+            None => self.of_endpoint(endpoint).unwrap_or((&none.0, &none.1)),
+        };
+        let mut selected = selected.clone();
+        edits(&self.by_scope, earlier, scopes).for_each(|(edit, policy)| selected.edit(edit, policy));
+        selected
+    }
+
+    /// The scopes and the policies of an endpoint, as of the last [`ActivePolicies::select`].
+    pub(crate) fn of_endpoint(&self, endpoint: &ResourceKey) -> Option<(&Scopes, &Selected)> {
+        let scopes = self.scopes.get(endpoint)?;
+        Some((scopes, self.selected.get(scopes)?))
+    }
+
+    /// The same for all endpoints that have an interface.
+    pub(crate) fn used(&self) -> &Used {
+        &self.used
+    }
+
+    pub(crate) fn get(&self, key: &ResourceKey) -> Option<&Policy> {
+        self.policies.get(key).map(Arc::as_ref)
+    }
+
+    pub(crate) fn of_scope<'a>(&'a self, scope: &Scope) -> impl Iterator<Item = &'a Policy> + use<'a> {
+        self.by_scope.get(scope).into_iter().flatten().map(Arc::as_ref)
+    }
+
+    /// The policies that select an endpoint, but have no effect on it.
+    pub(crate) fn without_effect(
+        &self,
+        key: &ResourceKey,
+        endpoint: &AnyResource,
+    ) -> impl Iterator<Item = &Policy> {
+        self.matching(key)
+            .filter(|scope| !has_effect(scope, endpoint))
+            .flat_map(|scope| self.of_scope(&scope))
     }
 
     /// Valid policies that cannot be enforced, with the reason.
     pub(crate) fn problems(&self) -> impl Iterator<Item = (&ResourceKey, &str)> {
-        self.policies.values().filter_map(|policy| match &policy.prepared {
-            Prepared::Unsupported { reason } => Some((&*policy.key, reason.as_str())),
-            Prepared::Ready { .. } | Prepared::Invalid { .. } => None,
-        })
+        self.unsupported.iter().map(|(key, reason)| (&**key, reason.as_str()))
+    }
+
+    fn matching(&self, endpoint: &ResourceKey) -> impl Iterator<Item = Scope> {
+        self.index.matched_by(endpoint).flat_map(|selector| self.scopes_with(selector))
+    }
+
+    fn scopes_with(&self, selector: &Arc<str>) -> impl Iterator<Item = Scope> {
+        let scopes = [false, true].map(|is_untracked| Scope { selector: Arc::clone(selector), is_untracked });
+        scopes.into_iter().filter(|scope| self.by_scope.contains_key(scope))
     }
 }
 
-/// The order of evaluation inside a tier, as in Calico: by `order`, then by the text `name/namespace/kind`, so `x-1` comes before `x`.
-pub(crate) fn by_rank(left: &Policy, right: &Policy) -> Ordering {
-    fn text(policy: &Policy) -> impl Iterator<Item = u8> {
-        let ResourceKey { kind, namespace, name } = &*policy.key;
-        [name, "/", namespace.as_deref().unwrap_or_default(), "/", kind.name()]
-            .into_iter()
-            .flat_map(str::bytes)
-    }
-    by_order(left.order, right.order).then_with(|| text(left).cmp(text(right)))
-}
-
-/// What has no `order` is last.
-pub(crate) fn by_order(left: Option<f64>, right: Option<f64>) -> Ordering {
-    match (left, right) {
-        // Adding 0.0 turns -0.0 into 0.0. JSON has no NaN.
-        (Some(left), Some(right)) => (left + 0.0).total_cmp(&(right + 0.0)),
-        (left, right) => left.is_none().cmp(&right.is_none()),
-    }
-}
-
-fn prepare_policy(
-    key: &ResourceKey,
-    selector: SelectorText,
-    spec: &PolicySpec,
-    refusal: Option<&str>,
-) -> Policy {
-    let key = Arc::new(key.clone());
-    // Stored policies always have types; without them a policy applies to both directions.
-    let applies_to = |direction| spec.types.is_empty() || spec.types.contains(&direction);
-    let tier = if spec.tier.is_empty() { DEFAULT_TIER.to_owned() } else { spec.tier.clone() };
-    let prepared = match refusal {
-        Some(reason) => Prepared::Invalid { reason: reason.to_owned() },
-        None => prepare(Arc::clone(&key), tier.clone(), &spec.ingress, &spec.egress),
+fn parse(key: &ResourceKey, spec: &PolicySpec, refusal: Option<&str>) -> (Selector, Policy) {
+    let parsed = policy_selector(spec, key.namespace.as_deref());
+    let problem = match (refusal, &parsed) {
+        (Some(reason), _) => Some(Prepared::Invalid { reason: reason.to_owned() }),
+        (None, Err(error)) => Some(Prepared::Unsupported { reason: error.to_string() }),
+        (None, Ok(_)) => None,
     };
-    Policy {
-        is_staged: key.kind.enforced_kind().is_some(),
-        key,
-        selector,
-        tier: tier.into(),
-        order: spec.order,
-        classes: PolicyClass::ALL.map(|class| class.contains(spec).then_some(class)),
-        applies_on_forward: spec.apply_on_forward,
-        ingress: applies_to(PolicyType::Ingress),
-        egress: applies_to(PolicyType::Egress),
-        prepared,
-    }
+    // A selector with an error could stand for every endpoint of the policy's namespace.
+    let selector = parsed.or_else(|_| policy_selector(&PolicySpec::default(), key.namespace.as_deref()));
+    let selector = selector.unwrap_or_else(|_| Selector::all());
+    let policy = Policy::new(key, selector.to_string().into(), spec, problem);
+    (selector, policy)
 }
 
-/// Parses the rules of a profile.
-pub(crate) fn prepare_profile(profile: &Profile) -> Prepared {
-    let key = Arc::new(ResourceKey::global(Kind::Profile, &profile.metadata.name));
-    prepare(key, "profile".to_owned(), &profile.spec.ingress, &profile.spec.egress)
+/// As in Calico, untracked policy needs an endpoint with an interface of its own.
+fn has_effect(scope: &Scope, endpoint: &AnyResource) -> bool {
+    let is_any = matches!(endpoint, AnyResource::HostEndpoint(endpoint) if endpoint.spec.interface_name == ANY_INTERFACE);
+    !(is_any && scope.is_untracked)
 }
 
-/// Parses the rules of a policy or profile.
-pub(crate) fn prepare(key: Arc<ResourceKey>, tier: String, ingress: &[Rule], egress: &[Rule]) -> Prepared {
-    let mut sets = BTreeMap::new();
-    let mut scanned = |direction: &str, rules| {
-        scan(rules, key.namespace.as_deref(), &mut sets)
-            .map_err(|(index, error): (usize, ScanError)| format!("spec.{direction}[{index}]: {error}"))
-    };
-    let (ingress, egress) = (scanned("ingress", ingress), scanned("egress", egress));
-    match (ingress, egress) {
-        (Ok(ingress), Ok(egress)) => Prepared::Ready {
-            rules: Arc::new(Rules::new(key, tier, ingress, egress)),
-            sets: sets.into_iter().collect(),
-        },
-        (Err(reason), _) | (_, Err(reason)) => Prepared::Unsupported { reason },
-    }
+/// What changes the policies of the scopes `before` to those of `after`.
+fn edits<'a>(
+    all: &'a ByScope,
+    before: &'a Scopes,
+    after: &'a Scopes,
+) -> impl Iterator<Item = (Edit, &'a Arc<Policy>)> {
+    let differences = [(Edit::Remove, before.difference(after)), (Edit::Add, after.difference(before))];
+    differences.into_iter().flat_map(move |(edit, scopes)| {
+        scopes.filter_map(|scope| all.get(scope)).flatten().map(move |policy| (edit, policy))
+    })
 }

@@ -4,20 +4,20 @@
 //! `Arc`, and no rule is rendered or compared.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::Bridge;
-use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::stage::PolicyClass;
-use appliance_resources::{
-    Action, EndpointReport, PolicyType, Refusal, ResourceKey, SettingReport, TierAction, UncoveredInterface,
-};
+use appliance_resources::{PolicyType, ResourceKey, TierAction};
 use ipnet::IpNet;
 
-use crate::nft::{ByFamily, Family, PortRange, RateLimit, Set, SetKind};
+use crate::nft::{ByFamily, RateLimit, Set, SetKind};
+
+pub use crate::policy::desired_report::DesiredReport;
+pub use crate::policy::policy_list::PolicyList;
+pub use crate::policy::rules::{EntityMatch, IcmpMatch, PolicyRule, Rules, SetId};
 
 /// What this node should enforce, and the report about it.
 #[derive(Clone, Debug, PartialEq)]
@@ -54,8 +54,10 @@ pub struct Structure {
     pub protected: Option<BTreeMap<String, Bridge>>,
     /// The sets with blocked addresses.
     pub blocks: BTreeMap<SetId, Blocked>,
-    /// The policies and existing profiles of those endpoints, each once.
-    pub rules: Vec<Arc<Rules>>,
+    /// The policies of those endpoints, each once.
+    pub policies: Arc<PolicyList>,
+    /// The same for their existing profiles.
+    pub profiles: Vec<Arc<Rules>>,
     /// The IP sets of those rules, and the kinds of their kernel sets.
     pub sets: BTreeMap<SetId, ByFamily<SetKind>>,
     /// For the IP set of a selector: the shared sets that have its other addresses. Empty ones are left out.
@@ -63,15 +65,16 @@ pub struct Structure {
 }
 
 impl Structure {
-    /// The IP set of each selector, as often as rules use it. An endpoint with staged policies repeats the rules of its tiers.
-    pub(crate) fn address_sets(&self) -> impl Iterator<Item = &SetId> {
-        let staged = self.endpoints.values().flat_map(|endpoint| endpoint.staged.values().flatten());
-        let repeated = staged.flat_map(|tier| tier.ingress.policies.iter().chain(&tier.egress.policies));
-        self.rules
-            .iter()
-            .chain(repeated)
-            .filter(|rules| rules.summary.has_address_sets)
-            .flat_map(|rules| rules.address_sets())
+    /// All policies and profiles.
+    pub(crate) fn rules(&self) -> impl Iterator<Item = &Arc<Rules>> {
+        self.policies.iter().chain(&self.profiles)
+    }
+
+    /// Whether any packet can be rejected instead of dropped.
+    pub(crate) fn rejects(&self) -> bool {
+        self.settings.reject
+            || self.policies.has_reject()
+            || self.profiles.iter().any(|rules| rules.has_reject())
     }
 }
 
@@ -199,25 +202,7 @@ impl EndpointTier {
 
     /// The policies for one direction, in order.
     pub fn policies(&self, direction: PolicyType) -> &[Arc<Rules>] {
-        &self.list(direction).policies
-    }
-}
-
-/// Policies in order. Endpoints share the list, so what each of them needs to know about it is calculated once.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PolicyList {
-    /// The policies.
-    pub policies: Vec<Arc<Rules>>,
-    /// Whether a rule in the direction of the list passes.
-    pub has_pass: bool,
-    /// Whether any rule has a limit.
-    pub has_limit: bool,
-}
-
-impl PolicyList {
-    pub(crate) fn new(policies: Vec<Arc<Rules>>, direction: PolicyType) -> PolicyList {
-        let has_pass = policies.iter().any(|policy| policy.has_pass(direction));
-        PolicyList { has_pass, has_limit: policies.iter().any(|policy| policy.summary.has_limit), policies }
+        self.list(direction)
     }
 }
 
@@ -237,202 +222,5 @@ impl ProfileRef {
             ProfileRef::Present(rules) => Some(rules),
             ProfileRef::Missing(_) => None,
         }
-    }
-}
-
-/// The parsed rules of one policy or profile.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rules {
-    /// The policy or profile.
-    pub key: Arc<ResourceKey>,
-    /// The policy's tier, or `profile` for a profile, for log lines.
-    pub tier: String,
-    /// For incoming packets.
-    pub ingress: Vec<PolicyRule>,
-    /// For outgoing packets.
-    pub egress: Vec<PolicyRule>,
-    /// What each change reads of all policies. Reading their rules instead would take most of the time of a change.
-    pub(crate) summary: Summary,
-}
-
-/// Facts about a policy or profile.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Summary {
-    pub(crate) is_staged: bool,
-    pub(crate) has_address_sets: bool,
-    pub(crate) has_reject: bool,
-    pub(crate) has_pass: bool,
-    pub(crate) has_limit: bool,
-    /// Decides where the sections of a long list end.
-    pub(crate) name_hash: u32,
-}
-
-/// A hash that is the same in all versions: FNV-1a, whose high bits are the better ones.
-pub(crate) fn name_hash(name: &str) -> u32 {
-    name.bytes()
-        .chain([0])
-        .fold(0x811c_9dc5, |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
-        >> 16
-}
-
-impl Rules {
-    pub(crate) fn new(
-        key: Arc<ResourceKey>,
-        tier: String,
-        ingress: Vec<PolicyRule>,
-        egress: Vec<PolicyRule>,
-    ) -> Rules {
-        let any = |is: fn(&PolicyRule) -> bool| ingress.iter().chain(&egress).any(is);
-        let summary = Summary {
-            is_staged: key.kind.enforced_kind().is_some(),
-            has_address_sets: any(|rule| {
-                [&rule.source, &rule.destination]
-                    .iter()
-                    .any(|side| side.set.is_some() || side.not_set.is_some())
-            }),
-            has_reject: any(|rule| rule.options.rejects),
-            has_pass: any(|rule| rule.action == Action::Pass),
-            has_limit: any(|rule| rule.options.limit.is_some()),
-            name_hash: name_hash(&key.name),
-        };
-        Rules { key, tier, ingress, egress, summary }
-    }
-
-    /// The rules for one direction.
-    pub fn rules(&self, direction: PolicyType) -> &[PolicyRule] {
-        match direction {
-            PolicyType::Ingress => &self.ingress,
-            PolicyType::Egress => &self.egress,
-        }
-    }
-
-    /// `tier/name`, or `tier/namespace/name`.
-    fn name_in_tier(&self) -> String {
-        match &self.key.namespace {
-            Some(namespace) => [&self.tier[..], "/", namespace, "/", &self.key.name].concat(),
-            None => [&self.tier[..], "/", &self.key.name].concat(),
-        }
-    }
-
-    /// Whether a rule for one direction passes.
-    pub(crate) fn has_pass(&self, direction: PolicyType) -> bool {
-        self.summary.has_pass && self.rules(direction).iter().any(|rule| rule.action == Action::Pass)
-    }
-
-    /// The IP set of each selector in the rules, as often as it is used.
-    pub(crate) fn address_sets(&self) -> impl Iterator<Item = &SetId> {
-        let sides =
-            self.ingress.iter().chain(&self.egress).flat_map(|rule| [&rule.source, &rule.destination]);
-        sides.flat_map(|side| side.set.iter().chain(&side.not_set))
-    }
-}
-
-/// One parsed rule. Its selectors have become IP sets.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PolicyRule {
-    /// What happens to a matching packet.
-    pub action: Action,
-    /// Reject, limit and expiry.
-    pub options: RuleOptions,
-    /// The only address family, if `ipVersion` or the name of an ICMP protocol restricts the rule to one.
-    pub family: Option<Family>,
-    /// The protocol's number.
-    pub protocol: Option<u8>,
-    /// Any protocol but this.
-    pub not_protocol: Option<u8>,
-    /// ICMP packets of this type and code.
-    pub icmp: Option<IcmpMatch>,
-    /// ICMP packets of other types and codes.
-    pub not_icmp: Option<IcmpMatch>,
-    /// Conditions on the source.
-    pub source: EntityMatch,
-    /// Conditions on the destination.
-    pub destination: EntityMatch,
-}
-
-/// An ICMP type and an optional code.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct IcmpMatch {
-    /// The type.
-    pub kind: u8,
-    /// The code; `None` for every code.
-    pub code: Option<u8>,
-}
-
-/// Conditions on the source or destination. All must hold. An empty list is no condition.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct EntityMatch {
-    /// The address is in one of these.
-    pub nets: Vec<IpNet>,
-    /// The address is in none of these.
-    pub not_nets: Vec<IpNet>,
-    /// The address is in this set.
-    pub set: Option<SetId>,
-    /// The address is not in this set.
-    pub not_set: Option<SetId>,
-    /// The port is one of these, or `named_ports` matches.
-    pub ports: Vec<PortRange>,
-    /// Address, protocol and port are in one of these sets, or `ports` matches.
-    pub named_ports: Vec<SetId>,
-    /// The port is none of these.
-    pub not_ports: Vec<PortRange>,
-    /// Address, protocol and port are in none of these sets.
-    pub not_named_ports: Vec<SetId>,
-}
-
-/// Identifies an IP set by its content, so equal selectors share one set. `s:…` for addresses, `n:…` for named ports,
-/// `l:…` for the network sets that selectors share, `b:…` for blocked addresses.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SetId(pub Arc<str>);
-
-impl SetId {
-    pub(crate) fn shared(hash: u128) -> SetId {
-        SetId(format!("l:{hash:x}").into())
-    }
-
-    pub(crate) fn is_shared(&self) -> bool {
-        self.0.starts_with("l:")
-    }
-}
-
-impl fmt::Display for SetId {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0)
-    }
-}
-
-/// The report for the operator.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct DesiredReport {
-    /// Every endpoint of this node, sorted by kind, namespace and name. [`DesiredReport::endpoints`] adds their policies.
-    pub endpoints: Vec<EndpointReport>,
-    /// For each endpoint, its policies for both directions. Their names are written only after the kernel has the change.
-    pub policies: Vec<Arc<[Vec<Arc<Rules>>; 2]>>,
-    /// Resources that are not enforced as written, sorted by kind and name.
-    pub refusals: Vec<Refusal>,
-    /// The open interfaces of a host that has endpoints.
-    pub uncovered: Vec<UncoveredInterface>,
-    /// The effective settings.
-    pub settings: Vec<SettingReport>,
-}
-
-/// The names of policies in one report, with about 500 kB. Further endpoints have only their number.
-const REPORTED_POLICIES_MAX: usize = 25_000;
-
-impl DesiredReport {
-    /// The endpoints, with `tier/policy` for each of their policies.
-    pub fn endpoints(&self) -> Vec<EndpointReport> {
-        let mut room = REPORTED_POLICIES_MAX;
-        let with_policies = |(endpoint, policies): (&EndpointReport, &Arc<[Vec<Arc<Rules>>; 2]>)| {
-            let count: usize = policies.iter().map(Vec::len).sum();
-            let Some(left) = room.checked_sub(count) else {
-                return EndpointReport { unlisted_policies: Some(count as u64), ..endpoint.clone() };
-            };
-            room = left;
-            let [ingress_policies, egress_policies] =
-                policies.each_ref().map(|list| list.iter().map(|policy| policy.name_in_tier()).collect());
-            EndpointReport { ingress_policies, egress_policies, ..endpoint.clone() }
-        };
-        self.endpoints.iter().zip(&self.policies).map(with_policies).collect()
     }
 }

@@ -17,6 +17,7 @@ use crate::policy::effective_labels::{labels_of, profiles_of};
 use crate::policy::label_index::{Change, LabelIndex};
 use crate::policy::prefix_set::{NetsChange, PrefixSet};
 use crate::policy::rule_scanner::SetSpec;
+use crate::policy::selected::{UsedSet, UsedSets};
 use crate::policy::shared_sets::{self, Group};
 
 const NETWORK_SETS: [Kind; 2] = [Kind::GlobalNetworkSet, Kind::NetworkSet];
@@ -110,14 +111,13 @@ impl IpSets {
         self.apply(changes);
     }
 
-    /// Keeps exactly the sets of `wanted`. `used` has each set of addresses once for each rule that uses it.
-    pub(crate) fn set_active<'a>(
-        &mut self,
-        wanted: &BTreeMap<SetId, SetSpec>,
-        used: impl Iterator<Item = &'a SetId>,
-    ) {
-        let mut uses = BTreeMap::new();
-        used.for_each(|id| *uses.entry(id.clone()).or_default() += 1);
+    /// Keeps exactly the sets of `wanted`.
+    pub(crate) fn set_active(&mut self, UsedSets(wanted): &UsedSets) {
+        let uses = wanted
+            .iter()
+            .filter(|(_, set)| set.lookups > 0)
+            .map(|(id, set)| (id.clone(), set.lookups))
+            .collect();
         self.is_outdated |= uses != self.uses;
         self.uses = uses;
         let unused: Vec<SetId> = self.sets.keys().filter(|id| !wanted.contains_key(*id)).cloned().collect();
@@ -125,11 +125,11 @@ impl IpSets {
             self.index.remove_selector(&id);
             self.sets.remove(&id);
         }
-        for (id, spec) in wanted {
+        for (id, UsedSet { spec, .. }) in wanted {
             if self.sets.contains_key(id) {
                 continue;
             }
-            self.sets.insert(id.clone(), ActiveSet::new(spec.clone()));
+            self.sets.insert(id.clone(), ActiveSet::new(SetSpec::clone(spec)));
             let changes = self.index.set_selector(id.clone(), spec.selector().clone());
             self.apply(changes);
         }
@@ -391,8 +391,8 @@ mod tests {
     }
 
     fn activate<const N: usize>(sets: &mut IpSets, wanted: [(SetId, SetSpec); N]) {
-        let wanted = BTreeMap::from(wanted);
-        sets.set_active(&wanted, wanted.keys());
+        let wanted = wanted.map(|(id, spec)| (id, UsedSet { spec: Arc::new(spec), owners: 1, lookups: 1 }));
+        sets.set_active(&UsedSets(wanted.into()));
     }
 
     fn members(sets: &mut IpSets, id: &str) -> Vec<String> {

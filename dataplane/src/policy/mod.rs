@@ -15,8 +15,8 @@
 //! network sets that are blocked on all hosts.
 //!
 //! The result depends on the current resources, interfaces and `bindings` only, not on the order of the updates. Members of IP sets change
-//! incrementally, because a set can have 100,000. A policy is parsed and sorted in when it changes, and costs nothing more
-//! if it selects no endpoint of this node.
+//! incrementally, because a set can have 100,000. A changed policy is parsed (`parsed`), and replaces its earlier version in the lists
+//! that have it (`selected`). It costs nothing more if it selects no endpoint of this node.
 //!
 //! An invalid object never opens a host: the endpoints that depend on it deny everything (`inputs::newer_fields`).
 
@@ -24,6 +24,7 @@ mod active_policies;
 pub(crate) mod bindings;
 mod blocks;
 pub mod desired;
+mod desired_report;
 mod effective_labels;
 mod host_addresses;
 mod inputs;
@@ -31,11 +32,15 @@ mod ip_sets;
 mod label_index;
 mod local_endpoints;
 mod node_policy;
+mod parsed;
+pub(crate) mod policy_list;
 mod policy_resolver;
 mod policy_sorter;
 pub(crate) mod prefix_set;
 mod profiles;
 mod rule_scanner;
+pub(crate) mod rules;
+mod selected;
 pub mod set_cost;
 mod settings;
 mod shared_sets;
@@ -63,6 +68,7 @@ use crate::policy::rule_scanner::{policy_selector, positive_selector};
 
 pub use crate::policy::desired::{Desired, DesiredReport, SetId, Settings, Structure};
 pub use crate::policy::inputs::Update;
+pub use crate::policy::rules::by_name;
 pub use crate::policy::settings::{NodeSettings, effective as effective_settings, with_default_settings};
 pub use crate::policy::shared_sets::LOOKUP_COST;
 
@@ -213,8 +219,7 @@ impl Calculator {
 
     /// Returns the result if it differs from the last one.
     pub fn flush(&mut self) -> Option<Desired> {
-        let interfaces = self.interfaces.as_ref().filter(|_| self.in_sync)?;
-        if self.changed == Changed::Nothing {
+        if !self.in_sync || self.changed == Changed::Nothing {
             return None;
         }
         let (structure, report) = match &self.last {
@@ -222,8 +227,8 @@ impl Calculator {
                 (Arc::clone(&last.structure), Arc::clone(&last.report))
             }
             _ => {
-                let node_policy = self.resolve(interfaces);
-                self.ip_sets.set_active(&node_policy.sets, node_policy.structure.address_sets());
+                let node_policy = self.resolve()?;
+                self.ip_sets.set_active(&node_policy.sets);
                 self.notices.extend(self.new_refusals(&node_policy.not_enforced));
                 self.found_bindings = node_policy.bindings;
                 (Arc::new(node_policy.structure), Arc::new(node_policy.report))
@@ -242,17 +247,18 @@ impl Calculator {
         self.last.as_ref()
     }
 
-    fn resolve(&self, interfaces: &Interfaces) -> NodePolicy {
+    /// `None` until the interfaces are known.
+    fn resolve(&mut self) -> Option<NodePolicy> {
         let inputs = NodePolicyInputs {
             node: &self.node,
             inputs: &self.inputs,
             endpoints: &self.endpoints,
-            policies: &self.policies,
+            policies: &mut self.policies,
             profiles: &self.profiles,
-            interfaces,
+            interfaces: self.interfaces.as_ref()?,
             bindings: &self.bindings,
         };
-        inputs.resolve()
+        Some(inputs.resolve())
     }
 
     /// A log line for each refusal that the last result did not have.

@@ -1,5 +1,4 @@
-//! Resolves settings, the endpoint of each interface, the policies of each endpoint, and the report. It keeps no state: after each
-//! change, it walks once through the parsed and sorted policies of all endpoints that match the same selectors.
+//! Resolves settings, the endpoint of each interface, the policies of each endpoint, and the report. It keeps no state.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::rc::Rc;
@@ -11,23 +10,24 @@ use appliance_resources::{
 };
 
 use crate::interfaces::Interfaces;
-use crate::policy::active_policies::{ActivePolicies, Policy};
+use crate::policy::active_policies::ActivePolicies;
 use crate::policy::bindings::Bindings;
-use crate::policy::desired::{DesiredReport, SetId, Structure};
+use crate::policy::desired::{DesiredReport, Structure};
 use crate::policy::effective_labels::{labels_of, profiles_of};
 use crate::policy::inputs::Inputs;
 use crate::policy::ip_sets::is_network_set;
 use crate::policy::local_endpoints::{self, LocalEndpoints};
-use crate::policy::policy_resolver::{self, ResolvedEndpoint, Selected};
+use crate::policy::policy_list::Edit;
+use crate::policy::policy_resolver::{self, ResolvedEndpoint, Tiered};
 use crate::policy::profiles::Profiles;
-use crate::policy::rule_scanner::SetSpec;
+use crate::policy::selected::UsedSets;
 use crate::policy::settings::{self, NodeSettings};
 
 /// The result.
 pub(crate) struct NodePolicy {
     pub(crate) structure: Structure,
     /// The IP sets that the rules use. Their kinds are not in `structure` yet.
-    pub(crate) sets: BTreeMap<SetId, SetSpec>,
+    pub(crate) sets: UsedSets,
     pub(crate) report: DesiredReport,
     /// Valid resources that are not enforced as written. Also in the report.
     pub(crate) not_enforced: Vec<Refusal>,
@@ -40,29 +40,30 @@ pub(crate) struct NodePolicyInputs<'a> {
     pub(crate) inputs: &'a Inputs,
     /// The endpoints of this node, of both kinds.
     pub(crate) endpoints: &'a BTreeMap<ResourceKey, Arc<AnyResource>>,
-    pub(crate) policies: &'a ActivePolicies,
+    pub(crate) policies: &'a mut ActivePolicies,
     pub(crate) profiles: &'a Profiles,
     pub(crate) interfaces: &'a Interfaces,
     pub(crate) bindings: &'a Bindings,
 }
 
 impl NodePolicyInputs<'_> {
-    pub(crate) fn resolve(&self) -> NodePolicy {
+    pub(crate) fn resolve(self) -> NodePolicy {
         let NodeSettings { settings, exclude, report: reported_settings } = self.settings();
         let local_endpoints =
             local_endpoints::resolve(self.endpoints, self.interfaces, &settings, &exclude, self.bindings);
+        let in_use = local_endpoints.in_use();
+        self.policies.select(self.endpoints, &in_use);
         let mut resolved = self.resolve_endpoints();
         let not_enforced = self.not_enforced(&resolved);
         let mut report = self.report(&local_endpoints, &resolved, &not_enforced);
         report.settings = reported_settings;
         let mut node_policy = NodePolicy {
             structure: Structure::default(),
-            sets: BTreeMap::new(),
+            sets: self.policies.used().sets.clone(),
             report,
             not_enforced,
             bindings: local_endpoints.bindings.clone(),
         };
-        let in_use = local_endpoints.in_use();
         resolved.retain(|key, _| in_use.contains(key));
         self.add_rules(resolved.values(), &mut node_policy);
         node_policy.structure.endpoints =
@@ -100,14 +101,12 @@ impl NodePolicyInputs<'_> {
             .collect();
         let (mut shared, mut all) = (BTreeMap::new(), BTreeMap::new());
         for (key, endpoint) in self.endpoints {
-            let alike = (self.policies.selectors_of(key), policy_resolver::is_any(endpoint));
-            let selected = shared.entry(alike).or_insert_with_key(|(selectors, is_any)| {
-                Rc::new(Selected::new(self.policies.with_selectors(selectors), *is_any, &tiers))
-            });
-            let mut resolved = policy_resolver::resolve(endpoint, selected, self.profiles);
-            if let Some(refusal) =
-                self.unusable_object(key, &resolved.profiles, &selected.policies, &unusable_sets)
-            {
+            let Some((scopes, selected)) = self.policies.of_endpoint(key) else { continue };
+            let tiered = shared
+                .entry(scopes)
+                .or_insert_with(|| Rc::new(Tiered::new(scopes, selected, self.policies, &tiers)));
+            let mut resolved = policy_resolver::resolve(endpoint, tiered, self.policies, self.profiles);
+            if let Some(refusal) = self.unusable_object(key, &resolved, &unusable_sets) {
                 resolved.deny(refusal);
             }
             all.insert(key, resolved);
@@ -120,18 +119,23 @@ impl NodePolicyInputs<'_> {
     fn unusable_object(
         &self,
         endpoint: &ResourceKey,
-        profiles: &[String],
-        policies: &[&Policy],
+        ResolvedEndpoint { tiered, profiles, .. }: &ResolvedEndpoint<'_>,
         unusable_sets: &[(&ResourceKey, Labels)],
     ) -> Option<Refusal> {
-        // Usually there is none, and the policies need not be read.
         self.inputs.unusable().next()?;
-        let policies = || policies.iter().filter(|policy| !policy.is_staged);
-        let tiers: BTreeSet<&str> = policies().map(|policy| &*policy.tier).collect();
+        let policies = || {
+            tiered
+                .scopes
+                .iter()
+                .flat_map(|scope| self.policies.of_scope(scope))
+                .filter(|policy| !policy.is_staged())
+        };
+        let tiers: BTreeSet<&str> =
+            tiered.listed.iter().flatten().filter_map(|list| Some(&*list.first()?.tier)).collect();
         let tiers = tiers.into_iter().map(|tier| ResourceKey::global(Kind::Tier, tier));
         let rules = || {
             policies()
-                .map(|policy| &policy.prepared)
+                .map(|policy| policy.prepared())
                 .chain(profiles.iter().filter_map(|name| self.profiles.get(name)))
         };
         let sets = unusable_sets
@@ -191,21 +195,21 @@ impl NodePolicyInputs<'_> {
         endpoints: impl Iterator<Item = &'e ResolvedEndpoint<'e>>,
         node_policy: &mut NodePolicy,
     ) {
-        let (mut added_lists, mut added) = (HashSet::new(), HashSet::new());
-        for ResolvedEndpoint { selected, profiles, .. } in endpoints {
-            let policies =
-                if added_lists.insert(Rc::as_ptr(selected)) { &selected.policies[..] } else { &[] };
-            added.reserve(policies.len());
-            let profiles = profiles.iter().filter_map(|name| self.profiles.get(name));
-            for prepared in policies.iter().map(|policy| &policy.prepared).chain(profiles) {
-                let Some(rules) = prepared.rules().filter(|rules| added.insert(Arc::as_ptr(rules))) else {
-                    continue;
-                };
-                node_policy.structure.rules.push(Arc::clone(rules));
-                for (id, spec) in prepared.sets() {
-                    node_policy.sets.entry(id.clone()).or_insert_with(|| spec.clone());
-                }
+        let NodePolicy { structure, sets, .. } = node_policy;
+        structure.policies = Arc::clone(&self.policies.used().policies);
+        let (mut profiles, mut counted) = (BTreeSet::new(), HashSet::new());
+        for resolved in endpoints {
+            profiles.extend(&resolved.profiles);
+            // The chains for staged policies repeat the rules of their tiers.
+            if !sets.0.is_empty() && counted.insert(Rc::as_ptr(&resolved.tiered)) {
+                let tiers = resolved.endpoint.staged.values().flatten();
+                let repeated = tiers.flat_map(|tier| tier.ingress.iter().chain(tier.egress.iter()));
+                sets.count_lookups(Edit::Add, repeated.flat_map(|rules| rules.address_sets()));
             }
+        }
+        for prepared in profiles.into_iter().filter_map(|name| self.profiles.get(name)) {
+            structure.profiles.extend(prepared.rules().cloned());
+            sets.edit(Edit::Add, prepared);
         }
     }
 
@@ -231,7 +235,7 @@ impl NodePolicyInputs<'_> {
                     profiles: resolved.profiles.clone(),
                     ..EndpointReport::default()
                 },
-                Arc::clone(&resolved.selected.listed),
+                resolved.tiered.listed.clone(),
             ))
         });
         let (endpoints, policies) = endpoints.unzip();

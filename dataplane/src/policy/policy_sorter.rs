@@ -4,85 +4,76 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use appliance_resources::stage::PolicyClass;
 use appliance_resources::{PolicyType, Tier, TierAction, kinds::tier::built_in_values};
 
-use crate::policy::active_policies::{Policy, by_order};
-use crate::policy::desired::{EndpointTier, PolicyList};
+use crate::policy::desired::EndpointTier;
+use crate::policy::parsed::Policy;
+use crate::policy::policy_list::{Edit, PolicyList};
+use crate::policy::rules::Order;
 
-/// A tier with at least one policy.
-pub(crate) struct SortedTier<'a> {
-    name: &'a str,
-    default_action: TierAction,
-    policies: Vec<&'a Policy>,
+/// Policies by class and tier. Each entry has at least one. Clones share the lists.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TierLists(BTreeMap<(PolicyClass, Arc<str>), Directions>);
+
+#[derive(Clone, Debug, Default)]
+struct Directions {
+    ingress: Arc<PolicyList>,
+    egress: Arc<PolicyList>,
 }
 
-impl<'a> SortedTier<'a> {
-    /// The policies for one direction.
-    pub(crate) fn policies(&self, direction: PolicyType) -> impl Iterator<Item = &'a Policy> {
-        let is_ingress = direction == PolicyType::Ingress;
-        self.policies
-            .iter()
-            .copied()
-            .filter(move |policy| if is_ingress { policy.ingress } else { policy.egress })
-    }
-
-    pub(crate) fn to_endpoint_tier(&self) -> EndpointTier {
-        let [ingress, egress] = [PolicyType::Ingress, PolicyType::Egress].map(|direction| {
-            let rules = self.policies(direction).filter_map(|policy| policy.prepared.rules().cloned());
-            Arc::new(PolicyList::new(rules.collect(), direction))
-        });
-        EndpointTier { name: self.name.to_owned(), default_action: self.default_action, ingress, egress }
-    }
-}
-
-/// Groups policies by tier. Inside a tier, they keep their order.
-pub(crate) fn sort<'a>(
-    policies: impl Iterator<Item = &'a Policy>,
-    tiers: &BTreeMap<&str, &Tier>,
-) -> Vec<SortedTier<'a>> {
-    let order_and_action = |name: &str| match tiers.get(name) {
-        Some(tier) => {
-            Some((tier.spec.effective_order(), tier.spec.default_action.unwrap_or(TierAction::Deny)))
+impl TierLists {
+    pub(crate) fn edit(&mut self, edit: Edit, policy: &Policy) {
+        let rules = policy.rules_or_none();
+        for key in policy.classes().map(|class| (class, Arc::clone(&policy.tier))) {
+            let lists = self.0.entry(key.clone()).or_default();
+            for direction in policy.directions() {
+                let list =
+                    if direction == PolicyType::Ingress { &mut lists.ingress } else { &mut lists.egress };
+                Arc::make_mut(list).edit(edit, &rules);
+            }
+            if lists.ingress.is_empty() && lists.egress.is_empty() {
+                self.0.remove(&key);
+            }
         }
-        None => built_in_values(name),
-    };
-    let mut grouped: BTreeMap<&str, Vec<&Policy>> = BTreeMap::new();
-    for policy in policies {
-        grouped.entry(&policy.tier).or_default().push(policy);
     }
-    let tier = |(name, policies)| SortedTier {
-        name,
-        default_action: order_and_action(name).map_or(TierAction::Deny, |(_, action)| action),
-        policies,
-    };
-    let mut sorted: Vec<SortedTier<'a>> = grouped.into_iter().map(tier).collect();
-    let order = |name: &str| order_and_action(name).map(|(order, _)| order);
-    sorted.sort_unstable_by(|left, right| {
-        by_order(order(left.name), order(right.name)).then_with(|| left.name.cmp(right.name))
-    });
-    sorted
+
+    /// For each class, its tiers in their order.
+    pub(crate) fn sorted(&self, tiers: &BTreeMap<&str, &Tier>) -> BTreeMap<PolicyClass, Vec<EndpointTier>> {
+        let order_and_action = |name: &str| match tiers.get(name) {
+            Some(tier) => {
+                Some((tier.spec.effective_order(), tier.spec.default_action.unwrap_or(TierAction::Deny)))
+            }
+            None => built_in_values(name),
+        };
+        let mut sorted = BTreeMap::<PolicyClass, Vec<EndpointTier>>::new();
+        for ((class, name), Directions { ingress, egress }) in self.0.clone() {
+            let default_action = order_and_action(&name).map_or(TierAction::Deny, |(_, action)| action);
+            sorted.entry(class).or_default().push(EndpointTier {
+                name: name.to_string(),
+                default_action,
+                ingress,
+                egress,
+            });
+        }
+        let order = |tier: &EndpointTier| Order::new(order_and_action(&tier.name).map(|(order, _)| order));
+        for tiers in sorted.values_mut() {
+            tiers.sort_unstable_by(|left, right| {
+                order(left).compare(order(right)).then_with(|| left.name.cmp(&right.name))
+            });
+        }
+        sorted
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use appliance_resources::{Kind, ResourceKey};
-
-    use crate::policy::active_policies::{Prepared, by_rank};
+    use appliance_resources::{Kind, PolicySpec, ResourceKey};
 
     fn policy(tier: &str, name: &str, order: Option<f64>) -> Policy {
-        Policy {
-            key: ResourceKey::global(Kind::GlobalNetworkPolicy, name).into(),
-            selector: "all()".into(),
-            tier: tier.into(),
-            is_staged: false,
-            order,
-            classes: Default::default(),
-            applies_on_forward: false,
-            ingress: true,
-            egress: true,
-            prepared: Prepared::Unsupported { reason: String::new() },
-        }
+        let spec = PolicySpec { tier: tier.to_owned(), order, ..PolicySpec::default() };
+        Policy::new(&ResourceKey::global(Kind::GlobalNetworkPolicy, name), "all()".into(), &spec, None)
     }
 
     fn tier(order: Option<f64>, action: Option<TierAction>) -> Tier {
@@ -102,7 +93,7 @@ mod tests {
             ("unordered", tier(None, None)),
         ];
         let by_name: BTreeMap<&str, &Tier> = tiers.iter().map(|(name, tier)| (*name, tier)).collect();
-        let mut policies = [
+        let policies = [
             policy("missing-b", "p", Some(0.0)),
             policy("missing-a", "p", Some(0.0)),
             policy("unordered", "p", None),
@@ -115,12 +106,12 @@ mod tests {
             policy("default", "a", Some(0.0)),
             policy("first", "p", None),
         ];
-        policies.sort_by(by_rank);
-        let sorted = sort(policies.iter(), &by_name);
-        let printed: Vec<String> = sorted
+        let mut lists = TierLists::default();
+        policies.iter().for_each(|policy| lists.edit(Edit::Add, policy));
+        let printed: Vec<String> = lists.sorted(&by_name)[&PolicyClass::Normal]
             .iter()
             .map(|tier| {
-                let names: Vec<&str> = tier.policies.iter().map(|policy| policy.key.name.as_str()).collect();
+                let names: Vec<&str> = tier.ingress.iter().map(|policy| policy.key.name.as_str()).collect();
                 format!("{} {:?}: {}", tier.name, tier.default_action, names.join(" "))
             })
             .collect();

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::{Action, Kind, Profile, ResourceKey, Rule};
 
-use crate::policy::active_policies::{Prepared, prepare_profile};
 use crate::policy::desired::ProfileRef;
+use crate::policy::parsed::{Prepared, prepare_profile};
 
 /// The existing profiles.
 #[derive(Clone, Debug)]

@@ -7,16 +7,16 @@ use std::sync::Arc;
 
 use appliance_resources::{AnyResource, Labels, Selector};
 
-use crate::policy::active_policies::{Prepared, prepare, prepare_profile};
 use crate::policy::desired::SetId;
 use crate::policy::effective_labels::{labels_of, profiles_of};
 use crate::policy::ip_sets::{addresses_of, is_network_set};
 use crate::policy::label_index::LabelIndex;
+use crate::policy::parsed::{Policy, Prepared, prepare_profile};
 use crate::policy::rule_scanner::SetSpec;
 use crate::policy::shared_sets::{self, Group, LOOKUP_COST};
 
 /// What one object contributes to the cost.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq)]
 pub struct SetUse {
     /// The networks of a network set.
     networks: Option<usize>,
@@ -39,7 +39,7 @@ impl SetUse {
             let (labels, name) = (profile.spec.labels_to_apply.clone(), profile.metadata.name.clone());
             SetUse { labels, profile: Some(name), ..SetUse::of_rules(&prepare_profile(profile)) }
         } else if let Some(spec) = resource.policy() {
-            SetUse::of_rules(&prepare(Arc::new(resource.key()), String::new(), &spec.ingress, &spec.egress))
+            SetUse::of_rules(Policy::new(&resource.key(), Arc::default(), spec, None).prepared())
         } else if let Some(block) = resource.block() {
             SetUse { blocked: block.spec.nets.len(), ..SetUse::default() }
         } else if is_network_set(resource) {
@@ -55,7 +55,7 @@ impl SetUse {
         let mut uses: BTreeMap<&SetId, usize> = BTreeMap::new();
         rules.address_sets().for_each(|id| *uses.entry(id).or_default() += 1);
         let selector =
-            |(id, spec): &(SetId, SetSpec)| Some((id.clone(), spec.selector().clone(), *uses.get(id)?));
+            |(id, spec): &(SetId, Arc<SetSpec>)| Some((id.clone(), spec.selector().clone(), *uses.get(id)?));
         SetUse { selectors: sets.iter().filter_map(selector).collect(), ..SetUse::default() }
     }
 }

@@ -443,8 +443,14 @@ fn result_of(updates: &[Update], delivery: Delivery, before: &Interfaces, after:
     let mut calculator = start(&current);
     let (mut last, mut cache) = (None, Cache::default());
     let options = RenderOptions { samples: true, parts: PartSizes::SMALLEST, ..RenderOptions::default() };
+    let mut report = Arc::<DesiredReport>::default();
     let mut flush = |calculator: &mut Calculator| {
         calculator.flush().inspect(|desired| {
+            assert_eq!(
+                desired.report.endpoints_after(&report, report.endpoints()),
+                desired.report.endpoints()
+            );
+            report = Arc::clone(&desired.report);
             assert_eq!(
                 render_again(desired, &options, &mut cache),
                 render(desired, &options),

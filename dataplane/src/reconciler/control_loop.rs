@@ -295,11 +295,11 @@ impl<N: Nft> ControlLoop<N> {
     /// Enforces the new policy, if the last changes led to one.
     async fn apply_changes(&mut self) {
         let desired = self.calculator.flush();
-        let stored_changed = desired.is_some();
+        let (stored_changed, mut replaced) = (desired.is_some(), None);
         if let Some(desired) = desired {
             self.next_change = Instant::now() + CHANGE_INTERVAL;
             desired.notices.iter().for_each(|notice| warn!("{notice}"));
-            self.set_wanted(desired);
+            replaced = self.set_wanted(desired);
         }
         // The bindings are saved with the ruleset.
         let is_unsaved = self.calculator.keep_bindings() || stored_changed;
@@ -312,12 +312,14 @@ impl<N: Nft> ControlLoop<N> {
         if is_unsaved || trial_changed || self.live_trace.is_changed() {
             self.enforce().await;
         } else if matches!(self.state, State::Enforced) && self.reporter.revision() != self.revision {
-            // A revision that changes nothing on this node is enforced as well.
-            self.report_enforced();
+            self.reporter.unchanged(self.revision);
         }
+        // Only now, because freeing a large table takes milliseconds.
+        drop(replaced);
     }
 
-    fn set_wanted(&mut self, desired: Desired) {
+    /// Returns the earlier table, if it is replaced.
+    fn set_wanted(&mut self, desired: Desired) -> Option<Wanted> {
         let refresh_interval = desired.structure.settings.refresh_interval;
         if refresh_interval != self.refresh_interval {
             self.refresh_interval = refresh_interval;
@@ -326,14 +328,15 @@ impl<N: Nft> ControlLoop<N> {
         match &mut self.wanted {
             Some(wanted) if Arc::ptr_eq(&wanted.desired.structure, &desired.structure) => {
                 let rendered = Desired { structure: Arc::clone(&wanted.rendered), ..desired.clone() };
-                refresh(&mut wanted.ruleset, &rendered, &self.render.prefix);
+                refresh(&mut wanted.ruleset, &rendered, &self.render.prefix, &mut self.rendered);
                 wanted.desired = desired;
+                None
             }
             // The kernel may accept the changed policies, so no endpoint stays in quarantine.
             _ => {
                 let ruleset = render_again(&desired, &self.render, &mut self.rendered);
                 let rendered = Arc::clone(&desired.structure);
-                self.wanted = Some(Wanted { desired, rendered, ruleset, quarantined: BTreeMap::new() });
+                self.wanted.replace(Wanted { desired, rendered, ruleset, quarantined: BTreeMap::new() })
             }
         }
     }
@@ -345,7 +348,7 @@ impl<N: Nft> ControlLoop<N> {
             self.save_at = Some(Instant::now() + SAVE_DELAY);
         }
         self.report_enforced();
-        let has_staged = self.wanted.as_ref().is_some_and(|wanted| has_staged(&wanted.rendered));
+        let has_staged = self.wanted.as_ref().is_some_and(|wanted| wanted.rendered.policies.has_staged());
         if has_staged && self.count_at.is_none() {
             self.count_at = Some(Instant::now() + COUNT_INTERVAL);
         }
@@ -428,7 +431,7 @@ impl<N: Nft> ControlLoop<N> {
             Err(error) => warn!("cannot count the packets for staged policies: {error}"),
         }
         self.reporter.staged(self.staged.report());
-        if has_staged(&wanted.rendered) {
+        if wanted.rendered.policies.has_staged() {
             self.count_at = Some(Instant::now() + COUNT_INTERVAL);
         }
     }
@@ -447,10 +450,6 @@ impl<N: Nft> ControlLoop<N> {
             writer.save(&wanted.ruleset, Notes { bindings, chains });
         }
     }
-}
-
-fn has_staged(structure: &Structure) -> bool {
-    structure.rules.iter().any(|rules| rules.summary.is_staged)
 }
 
 /// Waits until shutdown is requested and [`STOP_TIMEOUT`] has passed.

@@ -22,7 +22,7 @@ pub(super) struct StagedCounts {
 impl StagedCounts {
     /// Adds the counters in nft's text listing of the table. Policies that are not in `structure` any more are forgotten.
     pub(super) fn add(&mut self, listing: &str, structure: &Structure) {
-        let staged = structure.rules.iter().filter(|rules| rules.summary.is_staged).map(|rules| &*rules.key);
+        let staged = structure.policies.iter().filter(|rules| rules.is_staged()).map(|rules| &*rules.key);
         let by_label: BTreeMap<String, &ResourceKey> = staged.map(|key| (staged_label(key), key)).collect();
         let mut total: BTreeMap<ResourceKey, u64> = by_label
             .values()
@@ -75,6 +75,8 @@ mod tests {
     use appliance_resources::Kind;
 
     use super::*;
+    use crate::policy::policy_list::{Edit, PolicyList};
+    use crate::policy::rules::{Order, Rules};
 
     fn listing(first: u64, second: u64) -> String {
         let rule = |packets| {
@@ -93,8 +95,9 @@ mod tests {
     #[test]
     fn counts_of_all_rules_are_added_and_survive_a_rewritten_rule() {
         let key = ResourceKey::global(Kind::StagedGlobalNetworkPolicy, "web");
-        let rules = crate::policy::desired::Rules::new(key.into(), String::new(), Vec::new(), Vec::new());
-        let structure = Structure { rules: vec![Arc::new(rules)], ..Structure::default() };
+        let mut policies = PolicyList::default();
+        policies.edit(Edit::Add, &Arc::new(Rules::empty(key.into(), "", Order::new(None))));
+        let structure = Structure { policies: Arc::new(policies), ..Structure::default() };
         let mut counts = StagedCounts::default();
         for (first, second, expected) in [(0, 0, 0), (2, 3, 5), (2, 4, 6), (1, 4, 7)] {
             counts.add(&listing(first, second), &structure);

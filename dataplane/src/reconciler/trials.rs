@@ -26,7 +26,7 @@ use crate::nft::{Elements, Nft, NftError, Ruleset, SetKind};
 use crate::policy::{Calculator, Desired, Structure, Update};
 use crate::reconciler::enforcer::Enforcer;
 use crate::rule_renderer::trial_rules::{self, PREFIX, SWITCH};
-use crate::rule_renderer::{RenderOptions, refresh, render};
+use crate::rule_renderer::{Cache, RenderOptions, refresh, render};
 use crate::trial::{Trial, TrialChange};
 
 /// How long a confirmed trial stays in force at least, until the kernel has the new stored policy.
@@ -387,7 +387,7 @@ impl RunningTrial {
         let Some(desired) = self.calculator.last() else { return };
         match &mut self.rendered {
             Some((structure, ruleset)) if Arc::ptr_eq(structure, &desired.structure) => {
-                refresh(ruleset, desired, PREFIX);
+                refresh(ruleset, desired, PREFIX, &mut Cache::default());
             }
             None if desired.structure == stored.structure && desired.sets == stored.sets => {}
             rendered => {

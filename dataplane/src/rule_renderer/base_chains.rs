@@ -86,7 +86,7 @@ fn is_needed(table: &Table<'_>, stage: Stage) -> bool {
 /// packets are rejected, which the kernel supports only before routing.
 fn stage_with_chains(table: &Table<'_>, stage: Stage) -> Stage {
     match stage {
-        Stage::OutputTranslated if !table.rejects(table.structure.rules.iter()) => Stage::Output,
+        Stage::OutputTranslated if !table.structure.rejects() => Stage::Output,
         Stage::Published => Stage::Input,
         other => other,
     }

@@ -3,13 +3,15 @@
 //! A parsed policy never changes, so its address identifies it. The rules of a piece are shared with the table, so the
 //! comparison with the kernel finds them equal by their addresses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{replace, take};
 use std::sync::Arc;
 
-use appliance_resources::ResourceKey;
-use appliance_resources::stage::OnAllow;
+use appliance_resources::stage::{OnAllow, OnDeny};
+use appliance_resources::{PolicyType, ResourceKey};
 
+use crate::nft::filters::UnionCache;
+use crate::nft::ruleset::Union;
 use crate::nft::{Chain, Rule, Set};
 use crate::policy::desired::{Rules, Structure};
 use crate::rule_renderer::index::Spent;
@@ -23,6 +25,7 @@ pub struct Cache {
     /// Those that the table under construction has not used yet.
     earlier: BTreeMap<PieceId, Piece>,
     current: BTreeMap<PieceId, Piece>,
+    pub(super) unions: UnionCache,
 }
 
 /// What decides about the rules of a piece, besides its policies.
@@ -31,7 +34,23 @@ pub(super) enum PieceId {
     /// The chain of a policy or profile. Its name has the direction and the action for denied packets.
     Chain { name: String, allow: OnAllow },
     /// A section of a list. The name of its owner has the stage.
-    Section { owner: String, first: Arc<ResourceKey>, is_after_pass: bool, inlines: bool },
+    Section { owner: String, first: Arc<ResourceKey>, purpose: Purpose },
+}
+
+/// What the rules of a section do.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Purpose {
+    Enforce {
+        direction: PolicyType,
+        allow: OnAllow,
+        deny: OnDeny,
+        inlines: bool,
+    },
+    /// They count packets for staged policies. `on_pass` is the chain to which a Pass rule goes.
+    Count {
+        direction: PolicyType,
+        on_pass: Option<String>,
+    },
 }
 
 /// The rules for some policies, and everything that they have added to the table.
@@ -40,28 +59,34 @@ struct Piece {
     rules: Vec<Rule>,
     chains: Vec<(String, Chain)>,
     sets: Vec<(String, Set)>,
+    unions: Vec<(String, Union)>,
     used: Vec<(String, RuleChain)>,
     spent: Spent,
 }
 
 impl Cache {
-    /// Forgets all pieces if the same policies would become other rules.
+    /// Forgets the pieces whose policies would now become other rules.
     pub(super) fn begin(&mut self, structure: &Arc<Structure>, options: &RenderOptions) {
-        let last = self.rendered_from.replace((Arc::clone(structure), options.clone()));
-        let is_valid = last.is_some_and(|(last, last_options)| {
-            let is_same_set = |(id, kinds)| {
-                structure
-                    .sets
-                    .get(id)
-                    .is_none_or(|now| now == kinds && structure.shared.get(id) == last.shared.get(id))
-            };
-            (&last.settings, last_options.samples, last_options.parts)
-                == (&structure.settings, options.samples, options.parts)
-                && last.sets.iter().all(is_same_set)
-        });
-        self.earlier = take(&mut self.current);
-        if !is_valid {
-            self.earlier.clear();
+        let pieces = take(&mut self.current);
+        let Some((last, last_options)) = self.rendered_from.replace((Arc::clone(structure), options.clone()))
+        else {
+            return;
+        };
+        if (&last.settings, last_options.samples, last_options.parts)
+            != (&structure.settings, options.samples, options.parts)
+        {
+            return;
+        }
+        self.earlier = pieces;
+        let has_other_names = |id| {
+            let both = last.sets.get(id).zip(structure.sets.get(id));
+            both.is_some_and(|(before, now)| before != now || last.shared.get(id) != structure.shared.get(id))
+        };
+        let renamed: BTreeSet<_> = last.sets.keys().filter(|id| has_other_names(*id)).collect();
+        if !renamed.is_empty() {
+            self.earlier.retain(|_, piece| {
+                !piece.policies.iter().flat_map(|policy| policy.address_sets()).any(|id| renamed.contains(id))
+            });
         }
     }
 
@@ -89,6 +114,7 @@ impl Table<'_> {
         let piece = known.unwrap_or_else(|| self.piece(policies, render));
         self.ruleset.chains.extend(piece.chains.iter().cloned());
         self.ruleset.sets.extend(piece.sets.iter().cloned());
+        self.ruleset.unions.extend(piece.unions.iter().cloned());
         self.used.extend(piece.used.iter().cloned());
         self.spent = self.spent + piece.spent;
         let rules = piece.rules.clone();
@@ -100,11 +126,13 @@ impl Table<'_> {
     fn piece(&mut self, policies: &[Arc<Rules>], render: impl FnOnce(&mut Self) -> Vec<Rule>) -> Piece {
         let (chains, sets, used, spent) =
             (take(&mut self.ruleset.chains), take(&mut self.ruleset.sets), take(&mut self.used), self.spent);
+        let unions = take(&mut self.ruleset.unions);
         Piece {
             policies: policies.to_vec(),
             rules: render(self),
             chains: replace(&mut self.ruleset.chains, chains).into_iter().collect(),
             sets: replace(&mut self.ruleset.sets, sets).into_iter().collect(),
+            unions: replace(&mut self.ruleset.unions, unions).into_iter().collect(),
             used: replace(&mut self.used, used).into_iter().collect(),
             spent: replace(&mut self.spent, spent) - spent,
         }

@@ -19,6 +19,7 @@ use crate::rule_renderer::endpoint_stages::{decides, exists};
 use crate::rule_renderer::policy_chains::{self, RuleChain};
 use crate::rule_renderer::policy_lists::List;
 use crate::rule_renderer::rule_matches::addresses;
+use crate::rule_renderer::staged_chains::Staged;
 use crate::rule_renderer::{Table, failsafe_chains, names, protected_host, samples, staged_chains};
 
 const IP_IN_IP: u8 = 4;
@@ -66,7 +67,7 @@ pub(crate) fn render(table: &mut Table<'_>, stage: Stage) {
         }
         chain.rules.extend(sample);
         if let Some(staged) = staged {
-            chain.push("staged policies", vec![Expr::jump(staged)]);
+            chain.count_staged(staged);
         }
         chain.evaluate(endpoint);
         let mut rules = chain.rules;
@@ -164,6 +165,16 @@ impl<'a> EndpointChain<'a, '_> {
         }
     }
 
+    fn count_staged(&mut self, Staged { first, uses_pass_bit }: Staged) {
+        if uses_pass_bit {
+            self.clear_pass("before staged policies");
+        }
+        self.push("staged policies", vec![Expr::jump(first)]);
+        if uses_pass_bit {
+            self.clear_pass("after staged policies");
+        }
+    }
+
     fn evaluate(&mut self, endpoint: &'a Endpoint) {
         if endpoint.denied.contains(&self.info.policies) {
             return self.deny("a policy cannot be enforced");
@@ -185,14 +196,18 @@ impl<'a> EndpointChain<'a, '_> {
 
     fn tier(&mut self, tier: &'a EndpointTier) -> TierResult {
         let list = tier.list(self.info.direction());
-        if list.policies.is_empty() {
+        if list.is_empty() {
             return TierResult::MayContinue;
         }
-        let tier_has_pass = list.has_pass;
+        let tier_has_pass = list.has_pass(self.info.direction());
         if tier_has_pass && !self.pass_is_clear {
             self.clear_pass(&format!("before tier {}", tier.name));
         }
-        self.rules.extend(List::new(list, &self.info).render(self.table, &self.name, &self.label));
+        self.rules.extend(List { policies: list, stage: &self.info }.render(
+            self.table,
+            &self.name,
+            &self.label,
+        ));
         if tier.default_action == TierAction::Deny && self.info.end != AtTheEnd::NextStage {
             let exprs = self.table.unless_passed(tier_has_pass);
             self.deny_if(&format!("end of tier {}", tier.name), exprs);
@@ -243,6 +258,6 @@ impl<'a> EndpointChain<'a, '_> {
     }
 
     fn push(&mut self, what: &str, exprs: Vec<Expr>) {
-        self.rules.push(Rule::new(&format!("{}: {what}", self.label), exprs));
+        self.rules.push(Rule::new(&[&self.label, ": ", what].concat(), exprs));
     }
 }

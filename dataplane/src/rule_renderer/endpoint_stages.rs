@@ -13,15 +13,15 @@ pub(crate) fn exists(table: &Table<'_>, stage: Stage, key: &ResourceKey) -> bool
         EndpointKind::Workload => Kind::WorkloadEndpoint,
     };
     let has_staged = |endpoint: &Endpoint| has_policy(endpoint.staged.get(&stage.info().policies), stage);
-    let endpoint = table.structure.endpoints.get(key);
-    key.kind == kind && (decides(table, stage, key) || endpoint.is_some_and(has_staged))
+    let endpoint = || table.structure.endpoints.get(key);
+    key.kind == kind && (decides(table, stage, key) || endpoint().is_some_and(has_staged))
 }
 
 /// Whether the chain of an endpoint can decide about a packet. Otherwise it only counts packets for staged policies.
 pub(crate) fn decides(table: &Table<'_>, stage: Stage, key: &ResourceKey) -> bool {
-    let endpoint = table.structure.endpoints.get(key);
+    let endpoint = || table.structure.endpoints.get(key);
     let has_policy = |endpoint: &Endpoint| has_policy(endpoint.tiers.get(&stage.info().policies), stage);
-    stage.info().end != AtTheEnd::NextStage || endpoint.is_some_and(has_policy)
+    stage.info().end != AtTheEnd::NextStage || endpoint().is_some_and(has_policy)
 }
 
 fn has_policy(tiers: Option<&Vec<EndpointTier>>, stage: Stage) -> bool {

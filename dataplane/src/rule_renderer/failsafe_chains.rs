@@ -79,7 +79,7 @@ pub(super) fn of_endpoint(
 fn limited_rules(table: &mut Table<'_>, endpoint: &Endpoint) -> Vec<Rule> {
     let direction = PolicyType::Ingress;
     let lists = endpoint.tiers.get(&PolicyClass::Normal).into_iter().flatten().map(|tier| &tier.ingress);
-    let policies = lists.filter(|list| list.has_limit).flat_map(|list| &list.policies);
+    let policies = lists.filter(|list| list.has_limit()).flat_map(|list| list.iter());
     let profiles = endpoint.profiles.iter().filter_map(ProfileRef::rules);
     let mut limited = Vec::new();
     for rules in policies.chain(profiles).filter(|_| !endpoint.denied.contains(&PolicyClass::Normal)) {

@@ -111,6 +111,6 @@ fn refresh_and_render_give_the_same_ruleset_if_only_members_changed() {
         set.v4.elements.insert(crate::nft::Element::address("192.0.2.200".parse().expect("an address")));
     }
     assert_ne!(render(&changed, &options(&case)), refreshed);
-    refresh(&mut refreshed, &changed, "");
+    refresh(&mut refreshed, &changed, "", &mut Default::default());
     assert_eq!(render(&changed, &options(&case)), refreshed);
 }

@@ -2,28 +2,24 @@
 //!
 //! ```text
 //!  hep/h1/input ──► protocol . port @part jump ──► part-2-… ──► saddr @part jump ──► part-1-… ──► jump gnp/a/ingress
-//!                   a section: 400 policies                      the next 20                      jump gnp/b/ingress
+//!                   a section: 400 policies                      the next 40                      jump gnp/b/ingress
 //! ```
 //!
-//! Each rule has a key: its ports, its sources or its destinations, whichever the fewest others in its section have. A packet enters a part of
+//! Each rule has a key (`keys`): its ports or its addresses, whichever the fewest others in its section have. A packet enters a part of
 //! the list only if it has one of the keys in it. The order stays as it is, so a key too many only costs time.
 //!
 //! The names of the items decide where sections and parts end. So a new policy changes only its own part, and the keys above it.
 //! A section depends on no other one.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::{Add, Sub};
 
-use ipnet::IpNet;
-
-use crate::nft::{Chain, Element, Expr, Family, Op, Rule, Set, SetKind, Side};
-use crate::policy::desired::{PolicyRule, name_hash};
-use crate::policy::prefix_set::outermost;
-use crate::rule_renderer::rule_matches::addresses;
+use crate::nft::{Chain, Expr, Rule};
+use crate::policy::rules::{PolicyRule, name_hash};
+use crate::rule_renderer::keys::{Frequencies, Keys};
 use crate::rule_renderer::{Table, names};
 
-/// The ports or networks in one key. A rule with more must have another key, or is never skipped.
-const KEY_MEMBERS_MAX: usize = 128;
+/// The label of the rule that leaves a chain because a rule below it has ended the list.
+pub(crate) const ENDED: &str = "the list has ended";
 
 /// The parts and the members of their sets in one table. Beyond, lists stay plain. The kernel finds a set by a search of all.
 const PARTS_MAX: usize = 3_000;
@@ -47,12 +43,12 @@ pub struct PartSizes {
 }
 
 impl PartSizes {
-    /// Parts of about 20 items, in sections of about 400.
+    /// Parts of about 40 items, in sections of about 400. Smaller parts make each change slower, because nft reads all chains and sets.
     pub const USUAL: PartSizes = PartSizes {
         list_min: 32,
-        run_min: 6,
-        part_min: 12,
-        part_more: 8,
+        run_min: 4,
+        part_min: 24,
+        part_more: 16,
         section_min: 200,
         section_more: 200,
         inline_min: 500,
@@ -136,6 +132,8 @@ pub(super) struct Item<'a> {
     pub(super) name: String,
     /// A packet that matches none of these can skip the item. `None` if it must stay in its chain.
     pub(super) conditions: Option<&'a [PolicyRule]>,
+    /// Whether it can end the list without a verdict. In a part, it must then set the bit of Pass, and return.
+    pub(super) may_end: bool,
 }
 
 /// Where the rules of an item are.
@@ -147,49 +145,35 @@ pub(super) enum Place {
     Part,
 }
 
-/// What a key is compared with.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum Field {
-    Port,
-    Address(Side, Family),
-}
-
-type Member = (Field, Element);
-
 /// An item, or a part with the rules that enter it.
-struct Node {
+#[derive(Default)]
+struct Node<'a> {
     name: String,
-    keys: Vec<Member>,
+    keys: Keys<'a>,
+    may_end: bool,
     rules: Vec<Rule>,
 }
 
-/// The rules of one section for the chain `owner`. The names of the new chains begin with its name. `render` is called once with the
-/// index of each item.
+/// The rules of one section. The names of the new chains begin with `owner`. `render` is called once with the index of each item.
+/// [`return_if_ended`] follows each jump to a part that can end the list.
 pub(super) fn divide<'t>(
     table: &mut Table<'t>,
     owner: &str,
     items: Vec<Item<'_>>,
     mut render: impl FnMut(&mut Table<'t>, usize, Place) -> Vec<Rule>,
 ) -> Vec<Rule> {
-    let mut uses = HashMap::<Member, usize>::new();
-    for key in items.iter().filter_map(|item| item.conditions).flatten().flat_map(possible_keys) {
-        *uses.entry(key[0]).or_default() += 1;
-    }
-    let rarest = |rule| possible_keys(rule).min_by_key(|key| uses.get(&key[0]));
-    let node = |(index, Item { name, conditions })| {
-        let keys = conditions.and_then(|rules| rules.iter().map(rarest).collect::<Option<Vec<_>>>());
-        (index, keys.map(|keys| Node { name, keys: keys.concat(), rules: Vec::new() }))
+    let frequencies = Frequencies::new(items.iter().filter_map(|item| item.conditions).flatten());
+    let node = |Item { name, conditions, may_end }| {
+        Some(Node { name, keys: frequencies.rarest(conditions?)?, may_end, rules: Vec::new() })
     };
-    let mut nodes: Vec<(usize, Option<Node>)> = items.into_iter().enumerate().map(node).collect();
+    let mut nodes: Vec<(usize, Option<Node<'_>>)> = items.into_iter().map(node).enumerate().collect();
     let mut rules = Vec::new();
     for run in nodes.chunk_by_mut(|(_, left), (_, right)| left.is_some() && right.is_some()) {
-        let (indexes, mut nodes): (Vec<usize>, Vec<Node>) =
-            run.iter_mut().filter_map(|(index, node)| Some((*index, node.take()?))).unzip();
+        let mut nodes: Vec<Node<'_>> = run.iter_mut().filter_map(|(_, node)| node.take()).collect();
         if reserve(table, &nodes) {
-            nodes
-                .iter_mut()
-                .zip(indexes)
-                .for_each(|(node, index)| node.rules = render(table, index, Place::Part));
+            for (node, (index, _)) in nodes.iter_mut().zip(run) {
+                node.rules = render(table, *index, Place::Part);
+            }
             rules.extend(nest(table, owner, nodes));
         } else {
             rules.extend(run.iter().flat_map(|(index, _)| render(table, *index, Place::Owner)));
@@ -198,43 +182,24 @@ pub(super) fn divide<'t>(
     rules
 }
 
+/// A `return` leaves only one chain, so each chain above it needs this rule.
+pub(super) fn return_if_ended(table: &Table<'_>) -> Rule {
+    Rule::new(ENDED, vec![Expr::MarkSet(table.structure.settings.marks.pass), Expr::ret()])
+}
+
 /// The chain whose list has this part. Any other chain is its own owner.
 pub(crate) fn owner(chain: &str) -> &str {
     chain.rsplit_once('/').filter(|(_, last)| last.starts_with(names::PART)).map_or(chain, |(owner, _)| owner)
 }
 
-/// Each key has members, and a packet that matches the rule has one of them.
-fn possible_keys(rule: &PolicyRule) -> impl Iterator<Item = Vec<Member>> {
-    let ports = rule.protocol.filter(|_| rule.destination.named_ports.is_empty()).map(|protocol| {
-        let ports = rule.destination.ports.iter().flat_map(|range| range.min..=range.max);
-        ports
-            .map(|port| (Field::Port, Element::ProtocolPort { protocol, port }))
-            .take(KEY_MEMBERS_MAX + 1)
-            .collect()
-    });
-    let nets = [(Side::Source, &rule.source.nets), (Side::Destination, &rule.destination.nets)].map(
-        |(side, nets)| {
-            let member = |net: &IpNet| (Field::Address(side, Family::of(net)), Element::Net(*net));
-            nets.iter()
-                .all(|net| net.prefix_len() > 0)
-                .then(|| nets.iter().map(member).take(KEY_MEMBERS_MAX + 1).collect())
-        },
-    );
-    [ports]
-        .into_iter()
-        .chain(nets)
-        .flatten()
-        .filter(|key: &Vec<Member>| (1..=KEY_MEMBERS_MAX).contains(&key.len()))
-}
-
 /// Whether neighbours that all have keys are worth parts, and the table has room for those.
-fn reserve(table: &mut Table<'_>, nodes: &[Node]) -> bool {
+fn reserve(table: &mut Table<'_>, nodes: &[Node<'_>]) -> bool {
     let sizes = table.options.parts;
     if nodes.len() < sizes.run_min {
         return false;
     }
     // Each key is in the sets of both levels.
-    let members = 2 * nodes.iter().map(|node| node.keys.len()).sum::<usize>();
+    let members = 2 * nodes.iter().map(|node| node.keys.members()).sum::<usize>();
     let has_room = table.spent.has_room_for(Spent {
         parts: nodes.len().div_ceil(sizes.part_min) + 1,
         members,
@@ -250,7 +215,7 @@ fn reserve(table: &mut Table<'_>, nodes: &[Node]) -> bool {
 
 /// Puts the nodes into parts, and several parts into another one. Each level needs two of the 16 nested jumps that the kernel allows,
 /// in an endpoint and again in a policy.
-fn nest(table: &mut Table<'_>, owner: &str, nodes: Vec<Node>) -> Vec<Rule> {
+fn nest(table: &mut Table<'_>, owner: &str, nodes: Vec<Node<'_>>) -> Vec<Rule> {
     let sizes = table.options.parts;
     let (mut parts, mut part) = (Vec::new(), Vec::new());
     for node in nodes {
@@ -267,19 +232,15 @@ fn nest(table: &mut Table<'_>, owner: &str, nodes: Vec<Node>) -> Vec<Rule> {
 }
 
 /// Adds the chain and the sets for at least one node.
-fn add_part(table: &mut Table<'_>, owner: &str, level: usize, nodes: Vec<Node>) -> Node {
-    let name = nodes[0].name.clone();
-    let (chain, label) = (names::part(owner, level, &name), format!("from {name}"));
-
-    let (mut keys, mut rules) = (BTreeSet::new(), Vec::new());
+fn add_part<'a>(table: &mut Table<'_>, owner: &str, level: usize, nodes: Vec<Node<'a>>) -> Node<'a> {
+    let (mut part, mut rules) = (Node { name: nodes[0].name.clone(), ..Node::default() }, Vec::new());
+    let (chain, label) = (names::part(owner, level, &part.name), format!("from {}", part.name));
     for node in nodes {
-        keys.extend(node.keys);
+        part.keys.append(node.keys);
+        part.may_end |= node.may_end;
         rules.extend(node.rules);
     }
-    let mut by_field = BTreeMap::<Field, Vec<Element>>::new();
-    keys.iter().for_each(|(field, element)| by_field.entry(*field).or_default().push(*element));
-    let lookups: Vec<Vec<Expr>> =
-        by_field.into_iter().map(|(field, elements)| lookup(table, &chain, field, elements)).collect();
+    let lookups = part.keys.matches(table, &chain);
     let with = |exprs: &[Expr], verdict: Expr| Rule::new(&label, [exprs, &[verdict]].concat());
     let enter = match &lookups[..] {
         [only] => with(only, Expr::jump(&chain)),
@@ -295,17 +256,6 @@ fn add_part(table: &mut Table<'_>, owner: &str, level: usize, nodes: Vec<Node>) 
     };
     table.add_chain(chain, Chain::new(rules));
     table.spent.parts += 1;
-    Node { name, keys: keys.into_iter().collect(), rules: vec![enter] }
-}
-
-/// Adds a set, and returns its match.
-fn lookup(table: &mut Table<'_>, chain: &str, field: Field, elements: Vec<Element>) -> Vec<Expr> {
-    let Field::Address(side, family) = field else {
-        let set = names::ports_of(chain);
-        table.add_set(&set, Set::new(SetKind::ProtocolPorts, elements.into_iter().collect()));
-        return vec![Expr::ProtocolPortSet { side: Side::Destination, set }];
-    };
-    // Other networks make another set: a packet could miss both if a network replaced narrower ones in an interval set.
-    let nets = outermost(&elements.iter().filter_map(Element::net).collect::<Vec<_>>());
-    [Expr::NfProto(family)].into_iter().chain(addresses(table, side, family, Op::Eq, &nets)).collect()
+    part.rules = [enter].into_iter().chain(part.may_end.then(|| return_if_ended(table))).collect();
+    part
 }

@@ -14,8 +14,8 @@
 //! Every stage of `appliance_resources::stage` has such chains. `base_chains` has the hooks and the maps from interface to
 //! endpoint chain. `endpoint_chains` calls `failsafe_chains` and `policy_chains`, and `rule_matches` translates the
 //! conditions of one rule, with `shared_lookups` for selectors that match large network sets. `blocks`, `cluster_access`
-//! and `protected_host` add the rules that belong to no policy, and `samples` those that report to the node. `policy_lists` and `index` divide long lists,
-//! and `cache` keeps what a change does not touch.
+//! and `protected_host` add the rules that belong to no policy, and `samples` those that report to the node. `policy_lists`, `sections`, `index` and `keys`
+//! divide long lists, and `cache` keeps what a change does not touch.
 //! The result is one `inet` table as data; the same input always gives the same table.
 //!
 //! Rules contain no anonymous interval sets, because the kernel fills those a moment after the rule is active. They use
@@ -34,25 +34,26 @@ mod golden;
 #[cfg(test)]
 pub(crate) mod golden_case;
 pub(crate) mod index;
+mod keys;
 pub(crate) mod names;
 pub(crate) mod policy_chains;
 mod policy_lists;
 pub(crate) mod protected_host;
 mod rule_matches;
 pub(crate) mod samples;
+mod sections;
 pub(crate) mod shared_lookups;
 pub(crate) mod staged_chains;
 pub(crate) mod trial_rules;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::stage::OnDeny;
 
 use crate::nft::ruleset::TABLE;
-use crate::nft::{Chain, Expr, Rule, Ruleset, Set};
-use crate::policy::desired::{Desired, Rules, Structure};
+use crate::nft::{Chain, Expr, Ruleset, Set};
+use crate::policy::desired::{Desired, Structure};
 use crate::rule_renderer::policy_chains::RuleChain;
 
 pub use cache::Cache;
@@ -95,14 +96,14 @@ pub fn render(desired: &Desired, options: &RenderOptions) -> Ruleset {
 /// The same, but the policies that `cache` has from the last call are not rendered again.
 pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cache) -> Ruleset {
     let mut ruleset = Ruleset::new(options.table.clone());
-    refresh(&mut ruleset, desired, "");
+    add_ip_sets(&mut ruleset, desired, "");
     cache.begin(&desired.structure, options);
     let mut table = Table {
         structure: &desired.structure,
         options,
         ruleset,
         used: BTreeMap::new(),
-        divided: Vec::new(),
+        sections: sections::Sections::default(),
         spent: index::Spent::default(),
         cache,
     };
@@ -113,16 +114,23 @@ pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cach
     samples::render(&mut table);
     table.cache.end();
     let mut ruleset = table.ruleset;
-    if !options.prefix.is_empty() {
-        return ruleset.with_prefix(&options.prefix);
+    if options.prefix.is_empty() {
+        disarm_rules::add(&mut ruleset);
+    } else {
+        ruleset = ruleset.with_prefix(&options.prefix);
     }
-    disarm_rules::add(&mut ruleset);
+    cache.unions.fill(&mut ruleset);
     ruleset
 }
 
 /// Updates the members of all IP sets in a table that was rendered from the same structure with the same prefix. The cost
 /// does not depend on the number of members.
-pub fn refresh(ruleset: &mut Ruleset, desired: &Desired, prefix: &str) {
+pub fn refresh(ruleset: &mut Ruleset, desired: &Desired, prefix: &str, cache: &mut Cache) {
+    add_ip_sets(ruleset, desired, prefix);
+    cache.unions.fill(ruleset);
+}
+
+fn add_ip_sets(ruleset: &mut Ruleset, desired: &Desired, prefix: &str) {
     for (id, sets) in &desired.sets {
         for set in [&sets.v4, &sets.v6] {
             ruleset.sets.insert(format!("{prefix}{}", names::ip_set(id, set.kind)), set.clone());
@@ -137,8 +145,7 @@ pub(crate) struct Table<'a> {
     ruleset: Ruleset,
     /// The chains of policies and profiles that endpoint chains jump to.
     used: BTreeMap<String, RuleChain>,
-    /// The rules for each long list of policies, which all endpoints with that list share.
-    divided: Vec<(policy_lists::List<'a>, Vec<Rule>)>,
+    sections: sections::Sections<'a>,
     spent: index::Spent,
     cache: &'a mut Cache,
 }
@@ -163,11 +170,6 @@ impl Table<'_> {
     /// The match that skips a rule after a Pass rule, if one can have matched before it.
     fn unless_passed(&self, may_have_passed: bool) -> Vec<Expr> {
         Vec::from_iter(may_have_passed.then_some(Expr::MarkClear(self.structure.settings.marks.pass)))
-    }
-
-    /// Whether one of these policies can reject a packet.
-    fn rejects<'r>(&self, mut policies: impl Iterator<Item = &'r Arc<Rules>>) -> bool {
-        self.structure.settings.reject || policies.any(|rules| rules.summary.has_reject)
     }
 
     /// Whether workload interfaces without an endpoint are closed.

@@ -10,7 +10,8 @@ use appliance_resources::{Kind, PolicyType, ResourceKey};
 use ipnet::IpNet;
 use sha2::{Digest as _, Sha256};
 
-use crate::nft::{Family, SetKind};
+use crate::nft::filters::{FILTER, UNION};
+use crate::nft::{Family, SetKind, Side};
 use crate::policy::desired::SetId;
 
 /// The kernel accepts 255 bytes, but shorter names are easier to read.
@@ -75,7 +76,22 @@ pub(crate) fn part(owner: &str, level: usize, first: &str) -> String {
 
 /// The set with the ports of a part.
 pub(crate) fn ports_of(part: &str) -> String {
-    format!("ports_{}", hash(part))
+    format!("{FILTER}ports_{}", hash(part))
+}
+
+/// The set with the `nets` of a part.
+pub(crate) fn nets_of(part: &str, side: Side, family: Family) -> String {
+    format!("{FILTER}nets{}_{}", digit(family), hash(&format!("{part} {side:?}")))
+}
+
+/// The set with the addresses of the selectors in a part.
+pub(crate) fn selected_of(part: &str, side: Side, family: Family) -> String {
+    format!("{UNION}{}_{}", digit(family), hash(&format!("{part} {side:?}")))
+}
+
+/// The beginning of the names of the parts of a tier, which endpoints share.
+pub(crate) fn tier(name: &str, stage: &str) -> String {
+    bounded(&format!("tier/{name}"), &format!("/{stage}"))
 }
 
 /// Another chain of an endpoint in one stage.
@@ -157,8 +173,7 @@ fn bounded(name: &str, suffix: &str) -> String {
 
 fn hash(text: &str) -> String {
     let digest = Sha256::digest(text.as_bytes());
-    let hex: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
-    hex[..HASH_CHARACTERS].to_owned()
+    format!("{digest:.HASH_CHARACTERS$x}")
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use appliance_resources::stage::{OnAllow, OnDeny};
 use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 
 use crate::nft::{Chain, Expr, Family, LogPrefix, Rule, Set, SetKind};
-use crate::policy::desired::{PolicyRule, Rules, name_hash};
+use crate::policy::rules::{PolicyRule, Rules, name_hash};
 use crate::rule_renderer::index::{Item, divide};
 use crate::rule_renderer::rule_matches::kernel_rules;
 use crate::rule_renderer::{Table, names};
@@ -33,7 +33,7 @@ impl RuleChain {
         allow: OnAllow,
         deny: OnDeny,
     ) -> RuleChain {
-        let deny = if table.rejects([rules].into_iter()) { deny } else { OnDeny::Drop };
+        let deny = if table.structure.settings.reject || rules.has_reject() { deny } else { OnDeny::Drop };
         RuleChain { rules: Arc::clone(rules), direction, allow, deny }
     }
 
@@ -80,10 +80,11 @@ pub(super) fn divided(table: &mut Table<'_>, chain: &RuleChain) -> Vec<Rule> {
     }
     let (owner, indexes, name) =
         (chain.name(), Vec::from_iter(0..own.len()), |index: usize| format!("rule {index}"));
-    // In a part, the `return` of a Pass rule would end only that part.
-    let item = |&index: &usize| Item {
-        name: name(index),
-        conditions: (own[index].action != Action::Pass).then(|| &own[index..=index]),
+    let item = |&index: &usize| {
+        let may_end = own[index].action == Action::Pass;
+        // The Pass rule of a profile sets no bit, so its `return` would end only a part.
+        let stays = may_end && chain.rules.key.kind == Kind::Profile;
+        Item { name: name(index), conditions: (!stays).then(|| &own[index..=index]), may_end }
     };
     let sections = sizes.sections(&indexes, |index| name_hash(&name(*index)));
     sections

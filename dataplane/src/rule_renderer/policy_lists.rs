@@ -6,14 +6,15 @@
 
 use std::sync::Arc;
 
-use appliance_resources::stage::{OnAllow, OnDeny, StageInfo};
-use appliance_resources::{Action, PolicyType};
+use appliance_resources::Action;
+use appliance_resources::stage::StageInfo;
 
 use crate::nft::{Chain, Rule};
 use crate::policy::desired::{PolicyList, Rules};
-use crate::rule_renderer::cache::PieceId;
+use crate::rule_renderer::cache::{PieceId, Purpose};
 use crate::rule_renderer::index::{self, Item, Place};
 use crate::rule_renderer::policy_chains::{self, RuleChain};
+use crate::rule_renderer::sections::Owner;
 use crate::rule_renderer::{Table, names};
 
 /// A policy with more rules keeps its chain, because each list would have a copy of them.
@@ -22,85 +23,82 @@ const INLINED_RULES_MAX: usize = 4;
 /// A longer name would be cut in the label, which is all that identifies an inlined rule.
 const INLINED_NAME_BYTES_MAX: usize = 95;
 
-/// Policies in a stage.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct List<'a> {
-    direction: PolicyType,
-    allow: OnAllow,
-    deny: OnDeny,
-    list: &'a Arc<PolicyList>,
+/// The policies of a tier in a stage. There is at least one.
+#[derive(Clone, Copy)]
+pub(super) struct List<'a, 's> {
+    pub(super) policies: &'a PolicyList,
+    pub(super) stage: &'s StageInfo,
 }
 
-impl<'a> List<'a> {
-    pub(super) fn new(list: &'a Arc<PolicyList>, stage: &StageInfo) -> List<'a> {
-        List { direction: stage.direction(), allow: stage.allow, deny: stage.deny, list }
-    }
-
-    /// The rules for the chain `owner`. In a short list, their labels begin with `label`.
-    pub(super) fn render(self, table: &mut Table<'a>, owner: &str, label: &str) -> Vec<Rule> {
-        let (policies, sizes) = (&self.list.policies[..], table.options.parts);
+impl<'a> List<'a, '_> {
+    /// The rules for the chain `endpoint`. In a short list, their labels begin with `label`.
+    pub(super) fn render(self, table: &mut Table<'a>, endpoint: &str, label: &str) -> Vec<Rule> {
+        let (List { policies, stage }, sizes) = (self, table.options.parts);
         if !sizes.divides(policies.len()) {
-            let (label, passing) = (format!("{label}: "), self.first_with_pass(policies));
-            return policies
-                .iter()
-                .enumerate()
-                .map(|(at, policy)| self.jump(table, policy, &label, at > passing))
-                .collect();
+            let (label, mut may_have_passed, mut rules) = (format!("{label}: "), false, Vec::new());
+            for policy in policies.iter() {
+                let jump = self.jump(table, policy, &label);
+                rules.push(if may_have_passed { unless_passed(table, jump) } else { jump });
+                may_have_passed |= policy.has_pass(stage.direction());
+            }
+            return rules;
         }
-        if let Some((_, rules)) = table.divided.iter().find(|(list, _)| *list == self) {
-            return rules.clone();
+        let inlines = sizes.inlines(policies.len());
+        let purpose =
+            Purpose::Enforce { direction: stage.direction(), allow: stage.allow, deny: stage.deny, inlines };
+        let owner = Owner { tier: names::tier(&policies[0].tier, stage.name), endpoint };
+        let rules = table.in_sections(policies, &purpose, &owner, |table, owner, section| {
+            self.section(table, owner, section, inlines)
+        });
+        if !policies.has_pass(stage.direction()) {
+            return rules;
         }
-        let (mut rules, mut is_after_pass, inlines) = (Vec::new(), false, sizes.inlines(policies.len()));
-        for section in sizes.sections(policies, |policy| policy.summary.name_hash) {
-            let passing = self.first_with_pass(section);
-            let id = PieceId::Section {
-                owner: owner.to_owned(),
-                first: Arc::clone(&section[0].key),
-                is_after_pass,
-                inlines,
-            };
-            rules.extend(table.cached(id, section, |table| {
-                let item = |policy: &'a Arc<Rules>| Item {
-                    name: names::object(&policy.key),
-                    conditions: Some(policy.rules(self.direction)),
-                };
-                index::divide(table, owner, section.iter().map(item).collect(), |table, at, place| {
-                    let (policy, may_have_passed) = (&section[at], is_after_pass || at > passing);
-                    if inlines && place == Place::Part && !may_have_passed && self.is_short(policy) {
-                        return policy_chains::plain(table, &self.chain(table, policy));
-                    }
-                    vec![self.jump(table, policy, "", may_have_passed)]
-                })
-            }));
-            is_after_pass |= passing < section.len();
-        }
-        table.divided.push((self, rules.clone()));
+        // After a Pass, the chain of the endpoint must not return, but continue with the next tier.
         rules
+            .into_iter()
+            .filter(|rule| rule.label() != index::ENDED)
+            .map(|jump| unless_passed(table, jump))
+            .collect()
     }
 
-    /// The index of the first policy with a Pass rule; beyond the end if there is none.
-    fn first_with_pass(self, policies: &[Arc<Rules>]) -> usize {
-        let position = || policies.iter().position(|policy| policy.has_pass(self.direction));
-        self.list.has_pass.then(position).flatten().unwrap_or(policies.len())
+    fn section(self, table: &mut Table<'_>, owner: &str, section: &[Arc<Rules>], inlines: bool) -> Vec<Rule> {
+        let direction = self.stage.direction();
+        let items = section.iter().map(|policy| Item {
+            name: names::object(&policy.key),
+            conditions: Some(policy.rules(direction)),
+            may_end: policy.has_pass(direction),
+        });
+        index::divide(table, owner, items.collect(), |table, at, place| {
+            let policy = &section[at];
+            if inlines && place == Place::Part && self.is_short(policy) {
+                return policy_chains::plain(table, &self.chain(table, policy));
+            }
+            let ended = policy.has_pass(direction).then(|| index::return_if_ended(table));
+            [self.jump(table, policy, "")].into_iter().chain(ended).collect()
+        })
     }
 
-    /// A Pass rule needs a chain to return from, and all endpoints share the rate of a Log rule.
+    /// A Log rule keeps its chain, because all endpoints share its rate.
     fn is_short(self, policy: &Rules) -> bool {
-        let rules = policy.rules(self.direction);
+        let rules = policy.rules(self.stage.direction());
         rules.len() <= INLINED_RULES_MAX
             && names::object(&policy.key).len() <= INLINED_NAME_BYTES_MAX
-            && rules.iter().all(|rule| matches!(rule.action, Action::Allow | Action::Deny))
+            && rules.iter().all(|rule| rule.action != Action::Log)
     }
 
-    fn jump(self, table: &mut Table<'_>, policy: &Arc<Rules>, label: &str, may_have_passed: bool) -> Rule {
-        let mut exprs = table.unless_passed(may_have_passed);
-        exprs.push(self.chain(table, policy).jump(table));
-        Rule::new(&format!("{label}{}: {}", policy.tier, names::object(&policy.key)), exprs)
+    fn jump(self, table: &mut Table<'_>, policy: &Arc<Rules>, label: &str) -> Rule {
+        let jump = self.chain(table, policy).jump(table);
+        Rule::new(&format!("{label}{}: {}", policy.tier, names::object(&policy.key)), vec![jump])
     }
 
     fn chain(self, table: &Table<'_>, policy: &Arc<Rules>) -> RuleChain {
-        RuleChain::new(table, policy, self.direction, self.allow, self.deny)
+        RuleChain::new(table, policy, self.stage.direction(), self.stage.allow, self.stage.deny)
     }
+}
+
+fn unless_passed(table: &Table<'_>, mut rule: Rule) -> Rule {
+    rule.exprs_mut().splice(..0, table.unless_passed(true));
+    rule
 }
 
 /// Adds the chains of the policies and profiles that endpoints jump to.

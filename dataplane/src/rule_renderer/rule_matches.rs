@@ -87,9 +87,7 @@ fn for_family(
         tail.extend(addresses(table, side, family, Op::NotEq, &entity.not_nets));
         for (op, id) in [(Op::Eq, &entity.set), (Op::NotEq, &entity.not_set)] {
             let Some(id) = id else { continue };
-            let shared = table.structure.shared.get(id).into_iter().flat_map(|shared| shared.get(family));
-            let sets = [id].into_iter().chain(shared).map(|id| set_name(table, id, family)).collect();
-            let lookup = Lookup { side, op, family, sets };
+            let lookup = Lookup { side, op, family, sets: selector_sets(table, id, family) };
             match &lookup.sets[..] {
                 [only] => tail.push(lookup.expr(op, only)),
                 _ => lookups.push(lookup),
@@ -169,6 +167,12 @@ fn numeric(ports: &[PortRange]) -> Vec<Vec<PortRange>> {
 
 fn named_ports(table: &Table<'_>, side: Side, family: Family, op: Op, id: &SetId) -> Expr {
     Expr::AddressPortSet { side, op, family, set: set_name(table, id, family) }
+}
+
+/// The kernel sets that together have the addresses of a selector.
+pub(super) fn selector_sets(table: &Table<'_>, id: &SetId, family: Family) -> Vec<String> {
+    let shared = table.structure.shared.get(id).into_iter().flat_map(|shared| shared.get(family));
+    [id].into_iter().chain(shared).map(|id| set_name(table, id, family)).collect()
 }
 
 fn set_name(table: &Table<'_>, id: &SetId, family: Family) -> String {

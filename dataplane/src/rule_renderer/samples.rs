@@ -9,9 +9,9 @@
 //! change of policy writes that chain again. Endpoints that are observed or have staged policies also send their new connections.
 
 use appliance_resources::rule::options::Limit;
-use sha2::{Digest as _, Sha256};
 
 use crate::nft::{Chain, Expr, Family, LogPrefix, Per, RateLimit, Rule, Set, SetKind, Verdict};
+use crate::policy::rules::stable_hash;
 use crate::rule_renderer::{Table, names, trial_rules};
 
 /// The chains that end denied packets.
@@ -34,7 +34,7 @@ const ALL_SOURCES: RateLimit = RateLimit { rate: 1_000, per: Per::Second, burst:
 
 /// The number that stands for the rules with this label. Among 10,000 labels, two have the same with a probability of 1 %.
 pub(crate) fn id(label: &str) -> u32 {
-    Sha256::digest(label).first_chunk().copied().map_or(0, u32::from_be_bytes)
+    stable_hash(label)
 }
 
 /// Whether this chain, also of a trial, ends denied packets.
@@ -55,7 +55,10 @@ pub(super) fn redirect(rule: &mut Rule) {
         _ => return,
     };
     let end = [Expr::SetMark { keep: 0, set: id(rule.label()) }, Expr::goto(chain)];
-    *rule = Rule::new(rule.label(), [&rule.exprs[..rule.exprs.len() - 1], &end].concat());
+    let exprs = rule.exprs_mut();
+    exprs.pop();
+    exprs.reserve_exact(end.len());
+    exprs.extend(end);
 }
 
 /// Adds the chains to which [`redirect`] has led rules.
@@ -69,8 +72,7 @@ pub(super) fn render(table: &mut Table<'_>) {
             .flat_map(|chain| chain.rules.iter())
             .any(|rule| rule.exprs.last() == Some(&end))
     };
-    let (drops, rejects) =
-        (goes_to(DENIED), table.rejects(table.structure.rules.iter()) && goes_to(REJECTED));
+    let (drops, rejects) = (goes_to(DENIED), table.structure.rejects() && goes_to(REJECTED));
 
     // With `fwmark_reflect`, the answer would be routed by the mark.
     let reject = vec![Expr::SetMark { keep: 0, set: 0 }, Expr::Reject];

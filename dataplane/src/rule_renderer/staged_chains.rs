@@ -3,39 +3,65 @@
 //! Before the policies of an endpoint, a packet goes through these chains. They have the rules of all policies as if the
 //! staged ones were enforced, but a rule that decides only returns, and the rules of staged policies that deny count the
 //! packet. Each tier has a chain of its own, so that a Pass rule can go to the next one. So no verdict changes.
+//!
+//! A long tier is divided like an enforced one. There, a rule that decides sets the bit of Pass to leave all parts.
+
+use std::sync::Arc;
 
 use appliance_resources::stage::{AtTheEnd, Stage};
 use appliance_resources::{Action, PolicyType, ResourceKey, TierAction};
 
 use crate::nft::{Chain, Expr, Rule};
-use crate::policy::desired::{Endpoint, EndpointTier, ProfileRef};
+use crate::policy::desired::{Endpoint, EndpointTier, PolicyList, ProfileRef};
+use crate::policy::rules::{Rules, name_hash};
+use crate::rule_renderer::cache::Purpose;
+use crate::rule_renderer::index::{Item, Place, divide};
 use crate::rule_renderer::policy_chains::direction;
 use crate::rule_renderer::rule_matches::kernel_rules;
+use crate::rule_renderer::sections::Owner;
 use crate::rule_renderer::{Table, names};
 
 /// The label of a rule that counts begins with this word and the policy.
 pub(crate) const LABEL: &str = "staged";
 
-/// Adds the chains of one endpoint in one stage, and returns the name of the first. `None` without staged policies.
-pub(crate) fn render(
-    table: &mut Table<'_>,
+/// Later tiers are not divided: each tier before them takes one of the 16 nested jumps that the kernel allows.
+const DIVIDED_TIERS_MAX: usize = 7;
+
+/// The chains of one endpoint in one stage.
+pub(super) struct Staged {
+    pub(super) first: String,
+    /// Then the bit must be clear before them, and may be set afterwards.
+    pub(super) uses_pass_bit: bool,
+}
+
+/// Adds these chains. `None` without staged policies.
+pub(super) fn render<'a>(
+    table: &mut Table<'a>,
     stage: Stage,
     key: &ResourceKey,
-    endpoint: &Endpoint,
-) -> Option<String> {
+    endpoint: &'a Endpoint,
+) -> Option<Staged> {
     let info = stage.info();
     let applies = |tier: &&EndpointTier| !tier.policies(info.direction()).is_empty();
     let tiers = endpoint.staged.get(&info.policies).into_iter().flatten();
     let tiers: Vec<&EndpointTier> = tiers.filter(applies).collect();
+    let mut uses_pass_bit = false;
     for (index, tier) in tiers.iter().enumerate() {
         let next = (index + 1 < tiers.len()).then(|| names::staged(stage, key, index + 1));
         let mut chain = TierChain { direction: info.direction(), next, rules: Vec::new() };
-        chain.policies(table, tier);
+        let (name, list) = (names::staged(stage, key, index), tier.list(info.direction()));
+        if index < DIVIDED_TIERS_MAX && chain.is_long(table, list) {
+            let tier = names::tier(&tier.name, &format!("{}/{LABEL}", info.name));
+            chain.rules = chain.divided(table, list, &Owner { tier, endpoint: &name });
+            uses_pass_bit = true;
+        } else {
+            chain.rules =
+                chain.deciding(list).flat_map(|rule| chain.rule(table, rule, Place::Owner)).collect();
+        }
         if info.end != AtTheEnd::NextStage {
             chain.end_of_tier(tier);
         }
-        let rules = chain.rules;
-        table.add_chain(names::staged(stage, key, index), Chain::new(rules));
+        table.add_chain(name, Chain::new(chain.rules));
     }
     let has_profiles = info.end == AtTheEnd::TiersAndProfiles && tiers.is_empty();
     let replacing = endpoint.replacing.get(&info.direction()).filter(|_| has_profiles);
@@ -46,13 +72,12 @@ pub(crate) fn render(
         let rules = chain.rules;
         table.add_chain(names::staged(stage, key, 0), Chain::new(rules));
     }
-    (replacing.is_some() || !tiers.is_empty()).then(|| names::staged(stage, key, 0))
+    (replacing.is_some() || !tiers.is_empty())
+        .then(|| Staged { first: names::staged(stage, key, 0), uses_pass_bit })
 }
 
-/// Whether a policy is staged.
-fn is_staged(key: &ResourceKey) -> bool {
-    key.kind.enforced_kind().is_some()
-}
+/// A policy, and the index of one of its rules.
+type RuleOf<'a> = (&'a Rules, usize);
 
 /// The chain of one tier under construction.
 struct TierChain {
@@ -63,22 +88,53 @@ struct TierChain {
 }
 
 impl TierChain {
-    fn policies(&mut self, table: &mut Table<'_>, tier: &EndpointTier) {
-        for policy in tier.policies(self.direction) {
-            let key = &policy.key;
-            for (index, rule) in policy.rules(self.direction).iter().enumerate() {
-                let decision = match rule.action {
-                    Action::Log => continue,
-                    Action::Pass => self.next_tier(),
-                    Action::Allow | Action::Deny => Expr::ret(),
-                };
-                let counts = rule.action == Action::Deny && is_staged(key);
-                let action: Vec<Expr> =
-                    counts.then_some(Expr::Counter).into_iter().chain([decision]).collect();
-                let label = self.label(key, &index.to_string());
-                self.rules.extend(kernel_rules(table, rule, &label, &action));
-            }
+    fn deciding<'a>(&self, policies: &'a [Arc<Rules>]) -> impl Iterator<Item = RuleOf<'a>> {
+        policies.iter().flat_map(|policy| {
+            let rules = policy.rules(self.direction).iter().enumerate();
+            rules.filter(|(_, rule)| rule.action != Action::Log).map(|(index, _)| (&**policy, index))
+        })
+    }
+
+    fn is_long(&self, table: &Table<'_>, list: &PolicyList) -> bool {
+        (1..).zip(self.deciding(list)).any(|(count, _)| table.options.parts.divides(count))
+    }
+
+    fn divided<'a>(&self, table: &mut Table<'a>, list: &'a PolicyList, owner: &Owner<'_>) -> Vec<Rule> {
+        let name = |(policy, index): &RuleOf<'_>| format!("{} rule {index}", names::object(&policy.key));
+        let item = |of @ &(policy, index): &RuleOf<'a>| {
+            let rule = &policy.rules(self.direction)[index];
+            // From a part, the way to the next tier would need too many nested jumps.
+            let stays = rule.action == Action::Pass && self.next.is_some();
+            Item { name: name(of), conditions: (!stays).then_some(std::slice::from_ref(rule)), may_end: true }
+        };
+        let on_pass = self.next.clone().filter(|_| list.has_pass(self.direction));
+        table.in_sections(
+            list,
+            &Purpose::Count { direction: self.direction, on_pass },
+            owner,
+            |table, owner, policies| {
+                let (all, mut rules) = (Vec::from_iter(self.deciding(policies)), Vec::new());
+                // One policy can have thousands of rules.
+                for section in table.options.parts.sections(&all, |rule| name_hash(&name(rule))) {
+                    let items = section.iter().map(item).collect();
+                    rules.extend(divide(table, owner, items, |table, at, place| {
+                        self.rule(table, section[at], place)
+                    }));
+                }
+                rules
+            },
+        )
+    }
+
+    fn rule(&self, table: &mut Table<'_>, (policy, index): RuleOf<'_>, place: Place) -> Vec<Rule> {
+        let rule = &policy.rules(self.direction)[index];
+        let mut action =
+            Vec::from_iter((rule.action == Action::Deny && policy.is_staged()).then_some(Expr::Counter));
+        if place == Place::Part {
+            action.push(Expr::SetMark { keep: u32::MAX, set: table.structure.settings.marks.pass });
         }
+        action.push(if rule.action == Action::Pass { self.next_tier() } else { Expr::ret() });
+        kernel_rules(table, rule, &self.label(&policy.key, &index.to_string()), &action)
     }
 
     /// What a profile decides is not the effect of a staged policy.
@@ -100,7 +156,7 @@ impl TierChain {
             return;
         }
         let policies = tier.policies(self.direction);
-        if policies.iter().all(|policy| is_staged(&policy.key)) {
+        if policies.iter().all(|policy| policy.is_staged()) {
             let end = format!("end of tier {}", tier.name);
             policies.iter().for_each(|policy| self.push(&policy.key, &end, vec![Expr::Counter]));
         }

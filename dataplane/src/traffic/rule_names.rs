@@ -69,7 +69,7 @@ impl RuleNames {
 
     fn sorted(&self) -> &[Vec<Arc<Rules>>] {
         let sorted = |structure: &Arc<Structure>| {
-            let mut rules = structure.rules.clone();
+            let mut rules: Vec<_> = structure.rules().cloned().collect();
             rules.sort_unstable_by(|left, right| left.key.cmp(&right.key));
             rules
         };

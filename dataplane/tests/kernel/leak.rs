@@ -239,6 +239,49 @@ fn no_packet_passes_while_a_denial_moves_among_ten_thousand_policies() {
     });
 }
 
+/// A selector in a long list denies the sender, and the last policy would allow it. The selectors beside it gain and lose wider,
+/// narrower and adjacent networks, which changes the keys of its part.
+#[test]
+#[ignore = "long: make test-all runs it"]
+fn no_packet_passes_while_the_members_of_selectors_in_a_long_list_change() {
+    const TEAMS: u32 = 200;
+    let policy = |name: &str, order: u32, rules: Value| json!({"kind": "GlobalNetworkPolicy", "metadata": {"name": name}, "spec": {"order": order, "ingress": rules}});
+    let rule = |action: &str, team: u32| json!({"action": action, "source": {"selector": format!("team == 't{team}'")}});
+    let set = |name: &str, team: u32, net: &str| json!({"kind": "GlobalNetworkSet", "metadata": {"name": name, "labels": {"team": format!("t{team}")}}, "spec": {"nets": [net]}});
+    let mut calculator = Calculator::new("here");
+    for team in 0..TEAMS {
+        put(&mut calculator, set(&format!("t{team}"), team, &format!("11.{team}.0.0/24")));
+        put(&mut calculator, policy(&format!("p{team}"), 1 + team, json!([rule("Deny", team)])));
+    }
+    put(&mut calculator, set("sender", 0, "10.9.0.0/24"));
+    put(&mut calculator, policy("last", TEAMS + 1, json!([{"action": "Allow"}])));
+    put(
+        &mut calculator,
+        json!({"kind": "HostEndpoint", "metadata": {"name": "e"}, "spec": {"node": "here", "interfaceName": "flood"}}),
+    );
+    calculator.on_interfaces(&Interfaces::new());
+    calculator.on_in_sync();
+    let state = std::sync::Mutex::new((calculator, Default::default()));
+    count_leaks(120, async |kernel, known, number| {
+        let wanted = {
+            let (calculator, cache) = &mut *state.lock().unwrap();
+            put(
+                calculator,
+                set(
+                    "beside",
+                    1 + number / 4 % 2,
+                    ["10.9.1.0/24", "10.0.0.0/8", "10.8.255.0/24", "10.9.0.0/25"][number as usize % 4],
+                ),
+            );
+            // The first policy names the first part and its sets.
+            put(calculator, policy("first", number / 3 % 2 * TEAMS, json!([rule("Deny", 9)])));
+            let options = RenderOptions { table: TABLE.to_owned(), ..RenderOptions::default() };
+            render_again(&calculator.flush().unwrap(), &options, cache)
+        };
+        enforce(kernel, known, &wanted).await
+    });
+}
+
 async fn enforce(kernel: &mut Kernel, known: &mut Actual, wanted: &Ruleset) -> Result<(), NftError> {
     for transaction in plan(&known.clone(), wanted, LoadMode::Direct) {
         kernel.run(&transaction).await?;

@@ -43,7 +43,7 @@ fn limited_rule_of_a_long_policy_in_a_long_list_works_on_trial() {
     bed.node.wait_enforced();
     let table = bed.h1.namespace.shell("nft list table inet appliance");
     assert!(
-        ["protected-h1/input/part-2-", "gnp/p200/ingress/part-2-"].iter().all(|part| table.contains(part))
+        ["tier/default/input/part-2-", "gnp/p200/ingress/part-2-"].iter().all(|part| table.contains(part))
     );
 
     TestHosts::of(&bed)
@@ -72,4 +72,31 @@ fn drops_name_a_rule_without_a_chain_of_its_own_also_after_its_part_was_written_
     eventually("the rule", || ctl(&bed.node, "drops").out, |text| text.contains("default/p300 rule 1"));
     bed.node.apply(&policy(300, &other(300)));
     TestHosts::of(&bed).check("allowed", "x → h1:8055 ✔, x → h1:8056 ✘");
+}
+
+#[test]
+fn staged_policy_in_a_long_list_counts_only_the_packets_that_reach_it() {
+    let bed = protected();
+
+    let to = |action: &str, port: u16| {
+        format!("{{action: {action}, protocol: TCP, destination: {{ports: [{port}]}}}}")
+    };
+    let staged = |number, port| policy(number, &to("Deny", port)).replace("Global", "StagedGlobal");
+    bed.node.apply(&(0..ITEMS).map(|number| policy(number, &other(number))).collect::<String>());
+    bed.node.apply(
+        &[
+            policy(100, &to("Allow", 8055)),
+            staged(200, 8055),
+            staged(201, 8056),
+            policy(300, &to("Allow", 8056)),
+        ]
+        .concat(),
+    );
+    assert!(bed.h1.namespace.shell("nft list table inet appliance").contains("input/staged/part-2-"));
+    TestHosts::of(&bed).check("staged", "x → h1:8055 ✔, x → h1:8056 ✔");
+    let packets = || {
+        let report = bed.node.object("nodereport", "h1");
+        [0, 1].map(|at| report["status"]["staged"][at]["packets"].as_u64().unwrap_or(0))
+    };
+    assert_eq!(eventually("the counts", packets, |[_, reached]| *reached > 0)[0], 0);
 }

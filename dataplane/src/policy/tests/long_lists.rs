@@ -3,7 +3,8 @@
 use super::*;
 use crate::nft::interim::interim_ruleset;
 use crate::nft::plan::{LoadMode, plan};
-use crate::nft::{Actual, Operation, Rule, Ruleset};
+use crate::nft::{Actual, Element, Expr, Family, Op, Operation, Rule, Ruleset, Verdict};
+use crate::rule_renderer::refresh;
 
 const POLICIES: usize = 2_000;
 
@@ -65,13 +66,17 @@ fn policy_of_other_hosts_needs_no_calculation() {
         assert_eq!(calculator.changed, Changed::Nothing);
     }
     calculator.on_update(policy(0, "has(other)", &to_port(1)));
-    assert_eq!(calculator.flush().unwrap().structure.rules.len(), POLICIES - 1, "it no longer applies here");
+    assert_eq!(
+        calculator.flush().unwrap().structure.policies.len(),
+        POLICIES - 1,
+        "it no longer applies here"
+    );
 }
 
 #[test]
 fn endpoints_share_the_rules_with_and_without_keys() {
     let rule = |number| {
-        if number % 100 < 50 { to_port(1 + number) } else { "{action: Allow, protocol: UDP}".to_owned() }
+        if number % 100 < 50 { to_port(1 + number) } else { "{action: Allow, notProtocol: UDP}".to_owned() }
     };
     let ruleset = render(&calculator(3, rule).flush().unwrap(), &RenderOptions::default());
     assert_eq!(rules(&ruleset).filter(|rule| rule.label().starts_with("ingress 0 gnp/")).count(), POLICIES);
@@ -80,7 +85,7 @@ fn endpoints_share_the_rules_with_and_without_keys() {
 
 #[test]
 fn interim_ruleset_keeps_the_failsafe_ports_before_a_long_list() {
-    let desired = calculator(1, |_| "{action: Allow, protocol: UDP}".to_owned()).flush().unwrap();
+    let desired = calculator(1, |_| "{action: Allow, notProtocol: UDP}".to_owned()).flush().unwrap();
     let interim = interim_ruleset(&render(&desired, &RenderOptions::default()));
     let labels: Vec<&str> = interim.chains["hep/h1-eth0/input"].rules.iter().map(Rule::label).collect();
     assert!(labels.contains(&"hep/h1-eth0 ingress: failsafes"), "{labels:?}");
@@ -95,4 +100,120 @@ fn large_report_has_only_the_number_of_further_policies() {
         .map(|endpoint| (endpoint.ingress_policies.len(), endpoint.unlisted_policies))
         .collect();
     assert_eq!(counts[11..], [(POLICIES, None), (0, Some(POLICIES as u64))]);
+}
+
+fn from_team(number: usize) -> String {
+    format!(
+        "{{action: Allow, protocol: TCP, source: {{selector: team == 't{}'}}, destination: {{ports: [443]}}}}",
+        number % 500
+    )
+}
+
+fn team(number: usize, nets: &str) -> Update {
+    set(&format!(
+        "kind: GlobalNetworkSet\nmetadata: {{name: t{number}, labels: {{team: t{number}}}}}\nspec: {{nets: [{nets}]}}"
+    ))
+}
+
+/// The rules that a TCP packet from 192.0.2.1 meets at most. Other matches than those of keys count as true.
+fn rules_met(ruleset: &Ruleset, chain: &str, port: u16) -> usize {
+    let source: std::net::IpAddr = [192, 0, 2, 1].into();
+    let may_match = |expr: &Expr| match expr {
+        Expr::NfProto(family) => *family == Family::V4,
+        Expr::L4Proto { op: Op::Eq, protocol } => *protocol == 6,
+        Expr::Port { op: Op::Eq, ports, .. } => {
+            ports.iter().any(|range| (range.min..=range.max).contains(&port))
+        }
+        Expr::ProtocolPortSet { set, .. } => {
+            ruleset.sets[set].elements.contains(&Element::ProtocolPort { protocol: 6, port })
+        }
+        Expr::AddressSet { set, .. } => {
+            ruleset.sets[set].elements.iter().filter_map(Element::net).any(|net| net.contains(&source))
+        }
+        _ => true,
+    };
+    let below = |rule: &Rule| match rule.exprs.last() {
+        Some(Expr::Verdict(Verdict::Jump(next) | Verdict::Goto(next)))
+            if rule.exprs.iter().all(may_match) =>
+        {
+            rules_met(ruleset, next, port)
+        }
+        _ => 0,
+    };
+    ruleset.chains[chain].rules.iter().map(|rule| 1 + below(rule)).sum()
+}
+
+#[test]
+fn packet_meets_few_rules_of_each_shape() {
+    let passing = |number| to_port(1_000 + number).replace("Allow", "Pass");
+    let wide = |number| to_port(0).replace("[0]", &format!("['{}:{}']", 1_000 + number, 2_000 + number));
+    let staged =
+        set("kind: StagedGlobalNetworkPolicy\nmetadata: {name: s}\nspec: {ingress: [{action: Deny}]}");
+    let long_policy = policy(0, "all()", &(0..POLICIES).map(passing).collect::<Vec<_>>().join(", "));
+    for (name, mut calculator, update) in [
+        ("selectors", calculator(1, from_team), Some(team(7, "10.0.0.0/24"))),
+        ("wide ranges", calculator(1, wide), None),
+        ("protocols", calculator(1, |_| "{action: Allow, protocol: UDP}".to_owned()), None),
+        ("staged", calculator(1, passing), Some(staged)),
+        ("Pass rules of one policy", in_sync(vec![set(ENDPOINT)]), Some(long_policy)),
+    ] {
+        update.into_iter().for_each(|update| calculator.on_update(update));
+        let ruleset = render(&calculator.flush().unwrap(), &RenderOptions::default());
+        let (met, chains) = (rules_met(&ruleset, "hep/h1-eth0/input", 443), ruleset.chains.len());
+        assert!(met < 100 && chains < POLICIES / 10, "{name}: {met} rules, {chains} chains");
+    }
+}
+
+#[test]
+fn large_selector_lets_only_the_packets_for_its_port_into_parts() {
+    let mut calculator = calculator(1, from_team);
+    let nets: Vec<String> = (0..9_000).map(|at| format!("10.{}.{}.0/25", at / 256, at % 256)).collect();
+    calculator.on_update(team(7, &nets.join(",")));
+    let ruleset = render(&calculator.flush().unwrap(), &RenderOptions::default());
+    let [own, other] = [443, 80].map(|port| rules_met(&ruleset, "hep/h1-eth0/input", port));
+    assert!(own > other + 100 && other < 100, "{own} and {other} rules");
+    assert!(ruleset.unions.keys().all(|name| ruleset.sets[name].elements.len() <= 1));
+}
+
+#[test]
+fn keys_of_a_selector_gain_members_first_and_lose_them_last() {
+    let (mut calculator, mut cache, options) =
+        (calculator(1, from_team), Cache::default(), RenderOptions::default());
+    calculator.on_update(team(7, "10.0.0.0/24"));
+    let mut ruleset = render_again(&calculator.flush().unwrap(), &options, &mut cache);
+    let mut steps = |nets| {
+        let before = Actual::committed(&ruleset);
+        calculator.on_update(team(7, nets));
+        let desired = calculator.flush().unwrap();
+        refresh(&mut ruleset, &desired, "", &mut cache);
+        assert_eq!(ruleset, render(&desired, &options));
+        let word = |operation: &Operation| match operation {
+            Operation::ChangeSet { name, delta, .. } => {
+                format!("{}{}", if delta.added.is_empty() { '-' } else { '+' }, &name[..3])
+            }
+            Operation::AddSet { name, .. } => format!("copy {}", &name[..3]),
+            _ => "rules".to_owned(),
+        };
+        let words = |step: &Vec<Operation>| {
+            Vec::from_iter(step.iter().map(word).collect::<std::collections::BTreeSet<_>>()).join(", ")
+        };
+        plan(&before, &ruleset, LoadMode::Direct).iter().map(words).collect::<Vec<_>>()
+    };
+    assert_eq!(steps("10.0.1.0/24"), ["+key", "+s4n", "-s4n", "-key"]);
+    assert_eq!(
+        steps("10.0.0.0/16"),
+        ["copy key, copy s4n", "rules", "+key, +s4n", "rules"],
+        "overlapping networks"
+    );
+}
+
+#[test]
+fn new_endpoint_with_a_policy_of_its_own_shares_the_other_sections() {
+    let mut calculator = calculator(1, |number| to_port(1 + number));
+    let before = render(&calculator.flush().unwrap(), &RenderOptions::default());
+    calculator.on_update(set("kind: HostEndpoint\nmetadata: {name: a, labels: {ep: h1, own: x}}\nspec: {node: h1, interfaceName: eth1}"));
+    calculator.on_update(policy(POLICIES, "has(own)", &to_port(9_000)));
+    let after = render(&calculator.flush().unwrap(), &RenderOptions::default());
+    let operations = plan(&Actual::committed(&before), &after, LoadMode::Direct).concat().len();
+    assert!(operations < POLICIES / 2, "{operations} operations");
 }

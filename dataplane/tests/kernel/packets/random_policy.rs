@@ -111,6 +111,7 @@ pub(super) fn add_long_lists(rng: &mut Rng, objects: &mut Vec<Value>) {
         let all = std::iter::repeat_with(|| rules(rng, 1)).flatten().enumerate();
         let has_key = |rule: &Value| {
             [&rule["destination"]["ports"], &rule["source"]["nets"]].iter().any(|list| list[0] != Value::Null)
+                || rule["source"]["selector"].as_str().is_some_and(|selector| !selector.is_empty())
         };
         let wanted =
             all.filter(|(number, rule)| rule["http"].is_null() && (has_key(rule) || number % 30 == 29));

@@ -1,0 +1,106 @@
+//! Sets that only let a packet skip rules that cannot match it.
+//!
+//! A member too many in such a filter changes no verdict, but a missing one does. So `plan` adds their members before all
+//! other changes, and removes them after all others. A union is a filter with the members of other sets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+
+use crate::nft::ruleset::{Element, Elements, Family, Ruleset, Set, SetKind};
+
+/// The beginning of the name of a filter. A listing of the table tells nothing else about the purpose of a set.
+pub(crate) const FILTER: &str = "keys_";
+
+/// The same for a union.
+pub(crate) const UNION: &str = "keys_selected";
+
+/// The members of one union, and of all together. A union that would exceed them has all addresses instead.
+pub(crate) const UNION_MEMBERS_MAX: usize = 8_192;
+const ALL_MEMBERS_MAX: usize = 200_000;
+
+pub(super) fn is_filter(set: &str) -> bool {
+    without_prefix(set).starts_with(FILTER)
+}
+
+pub(super) fn is_union(set: &str) -> bool {
+    without_prefix(set).starts_with(UNION)
+}
+
+fn without_prefix(set: &str) -> &str {
+    set.rsplit_once('/').map_or(set, |(_, name)| name)
+}
+
+/// The last members of the unions of a table, so that only those with a changed source are calculated again.
+#[derive(Default)]
+pub(crate) struct UnionCache {
+    sets: BTreeMap<String, Set>,
+    unions: BTreeMap<String, Calculated>,
+}
+
+struct Calculated {
+    sources: Arc<BTreeSet<String>>,
+    /// The sum of the sizes of the sources.
+    size: usize,
+    /// `None` until the table has room for them.
+    members: Option<Elements>,
+}
+
+impl UnionCache {
+    /// Gives each union of the table the current members of its sources.
+    pub(crate) fn fill(&mut self, ruleset: &mut Ruleset) {
+        let mut earlier = std::mem::take(self);
+        if ruleset.unions.is_empty() {
+            return;
+        }
+        self.sets = ruleset
+            .sets
+            .iter()
+            .filter(|(name, _)| !is_filter(name))
+            .map(|(name, set)| (name.clone(), set.clone()))
+            .collect();
+        let changed = self.sets.iter().filter(|(name, set)| earlier.sets.get(*name) != Some(set));
+        let changed: BTreeSet<String> = changed.map(|(name, _)| name.clone()).collect();
+        let mut room = ALL_MEMBERS_MAX;
+        for (name, union) in &ruleset.unions {
+            let sources =
+                || union.sources.iter().filter_map(|source| self.sets.get(source)).map(|set| &set.elements);
+            let known = earlier
+                .unions
+                .remove(name)
+                .filter(|known| known.sources == union.sources && known.sources.is_disjoint(&changed));
+            let (size, mut members) = known.map_or_else(
+                || (sources().map(Elements::len).sum(), None),
+                |known| (known.size, known.members),
+            );
+            let elements = if size <= UNION_MEMBERS_MAX.min(room) {
+                room -= size;
+                members
+                    .get_or_insert_with(|| {
+                        covering(sources().flat_map(Elements::iter).filter_map(Element::net).collect())
+                    })
+                    .clone()
+            } else {
+                all_addresses(union.family)
+            };
+            ruleset.sets.insert(name.clone(), Set::new(SetKind::Nets(union.family), elements));
+            self.unions
+                .insert(name.clone(), Calculated { sources: Arc::clone(&union.sources), size, members });
+        }
+    }
+}
+
+/// The members of an interval set for networks that may overlap.
+pub(crate) fn covering(mut nets: Vec<IpNet>) -> Elements {
+    nets.sort_unstable();
+    nets.dedup_by(|next, kept| kept.contains(&*next));
+    nets.into_iter().map(Element::Net).collect()
+}
+
+fn all_addresses(family: Family) -> Elements {
+    covering(vec![match family {
+        Family::V4 => Ipv4Net::default().into(),
+        Family::V6 => Ipv6Net::default().into(),
+    }])
+}
