@@ -12,6 +12,7 @@ use crate::apply::outcome::Outcome;
 use crate::apply::requests::Requests;
 use crate::compaction::purge_queue::PurgeQueue;
 use crate::database::directory::Directory;
+use crate::database::identity;
 use crate::error::{Fatal, OpenError, SnapshotError};
 use crate::mvcc::chains::Chains;
 use crate::mvcc::history::purge_rows;
@@ -190,7 +191,8 @@ impl Store {
     fn replace_state(&mut self, stream: impl Read) -> Result<(), SnapshotError> {
         let cluster = self.options.cluster.or(self.cluster());
         let options = StoreOptions { cluster, ..self.options.clone() };
-        let (db, loaded) = build(&self.directory, stream, &options, self.applied_index())?;
+        let format = identity::read_format(&self.shared.read().db)?.unwrap_or(identity::DATABASE_FORMAT);
+        let (db, loaded) = build(&self.directory, stream, &options, self.applied_index(), format)?;
         let Loaded { cluster, state, history, requests } = loaded;
         let CheckedHistory { index, superseded, chains, sizes, .. } = history;
         let progress = progress(&state);
@@ -229,6 +231,41 @@ mod tests {
     fn put(value: u64) -> Option<Command> {
         let then = vec![Op::Put { key: Key::from("a"), value: value.to_string().into_bytes() }];
         Some(Command::Txn { author: Author::default(), compare: vec![], then, otherwise: vec![] })
+    }
+
+    #[test]
+    fn only_a_database_that_older_versions_refuse_is_compressed() {
+        for (format, is_compressed) in [(identity::FIRST_FORMAT, false), (identity::DATABASE_FORMAT, true)] {
+            let folder = tempfile::tempdir().unwrap();
+            let open = || {
+                Store::open(folder.path(), StoreOptions { ballast_bytes: 0, ..StoreOptions::default() })
+                    .unwrap()
+            };
+            open().shared.read().db.commit(&[identity::format_row(format)]).unwrap();
+            let (mut store, value) = (open(), b"repeated ".repeat(100));
+            let then = vec![Op::Put { key: Key::from("a"), value: value.clone() }];
+            let command =
+                Command::Txn { author: Author::default(), compare: vec![], then, otherwise: vec![] };
+            store.apply(&[(1, Some(command))]).unwrap();
+            let has_value =
+                |file: &Path| std::fs::read(file).unwrap().windows(value.len()).any(|bytes| bytes == value);
+            let export = store.export().unwrap();
+            assert_eq!([has_value(&export), has_value(&folder.path().join("db-1/db"))], [!is_compressed; 2]);
+
+            store.restore_from(&export).unwrap();
+            assert_eq!(
+                has_value(&folder.path().join("db-2/db")),
+                !is_compressed,
+                "after a snapshot of another member"
+            );
+            drop(store);
+            let store = open();
+            assert_eq!(
+                (store.repair(), identity::read_format(&store.shared.read().db).unwrap()),
+                (None, Some(format))
+            );
+            assert_eq!(*store.reader().get(&Key::from("a")).unwrap().unwrap().value, value);
+        }
     }
 
     #[test]

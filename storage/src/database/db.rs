@@ -18,6 +18,7 @@ use sled::IVec;
 use crate::{
     database::{
         chunk::{self, BlobReader},
+        compression::decompress,
         layout::{Row, Tree},
         sled_guard::SledGuard,
         writer::Writer,
@@ -61,12 +62,22 @@ impl Db {
         Ok(Db { writer, sled, main, durable: AtomicU64::new(0), _lock: lock })
     }
 
+    /// Compresses new rows and exports from now on. Only for a database that older versions refuse to open.
+    pub(crate) fn start_compression(&self) {
+        self.sled.compresses.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn compresses(&self) -> bool {
+        self.sled.compresses.load(Ordering::Relaxed)
+    }
+
     /// Reads one row.
     pub(crate) fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<IVec>, Fatal> {
         self.failure()?;
         // A row leaves the buffer only after it is in sled.
         let buffered = self.writer.read_buffer(|buffer| buffer.get(tree, key).cloned());
-        buffered.map_or_else(|| self.sled.call(|| self.sled.tree(tree).get(key)), Ok)
+        let stored = || Ok(self.sled.tree(tree).get(key)?.map(|row| decompress(tree, row)));
+        buffered.map_or_else(|| self.sled.call(stored), Ok)
     }
 
     /// Reads a blob from all of its rows. `None` if its first row does not exist.
@@ -112,7 +123,7 @@ impl Db {
             let Some((key, value)) = stored else { return Ok(()) };
             let value = match buffered.next_if(|(newer, _)| newer.as_slice() == key.as_ref()) {
                 Some((_, newer)) => newer,
-                None => Some(value),
+                None => Some(decompress(tree, value)),
             };
             let Some(value) = value else { continue };
             if !each(&key, &value)? {

@@ -16,10 +16,11 @@ const FORMAT_KEY: &[u8] = b"format";
 /// Key of the cluster id in `meta`.
 const CLUSTER_KEY: &[u8] = b"cluster";
 
-/// The format of a new database. An older version can open it, so a host can return to that version during an upgrade.
-const FIRST_FORMAT: u32 = 1;
+/// The format of a database that an older version has created. It stays, so that a host can return to that version during an upgrade.
+pub(crate) const FIRST_FORMAT: u32 = 1;
 
-/// The format that a database gets with its first delta. Older versions then refuse to open it, and do not take it for damaged.
+/// The format of a new database, and of an older one after its first delta. It may have deltas and compressed rows. Older versions
+/// refuse to open it, and do not take it for damaged.
 pub(crate) const DATABASE_FORMAT: u32 = 2;
 
 /// The row of the format.
@@ -30,8 +31,8 @@ pub(crate) fn format_row(format: u32) -> Row {
 }
 
 /// The rows of a new database.
-pub(crate) fn rows(cluster: Option<ClusterId>) -> Vec<Row> {
-    let mut rows = vec![format_row(FIRST_FORMAT)];
+pub(crate) fn rows(format: u32, cluster: Option<ClusterId>) -> Vec<Row> {
+    let mut rows = vec![format_row(format)];
     if let Some(ClusterId(id)) = cluster {
         rows.extend(chunk::put_rows(Tree::Meta, CLUSTER_KEY, &id));
     }

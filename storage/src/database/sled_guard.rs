@@ -7,14 +7,17 @@ use std::{
     io,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
-    sync::OnceLock,
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
 use sled::transaction::{ConflictableTransactionError, TransactionError, Transactional};
 
 use crate::{
-    database::{layout::Tree, write_buffer::BufferedRows},
+    database::{compression::compress, layout::Tree, write_buffer::BufferedRows},
     error::{Fatal, is_full},
 };
 
@@ -38,6 +41,8 @@ pub(super) struct SledGuard {
     /// In the order of [`Tree`].
     trees: [sled::Tree; 3],
     failed: OnceLock<Fatal>,
+    /// Whether new rows are compressed.
+    pub(super) compresses: AtomicBool,
 }
 
 impl SledGuard {
@@ -56,7 +61,13 @@ impl SledGuard {
             let trees = [sled.open_tree("meta")?, sled.open_tree("rev")?, sled.open_tree("sm")?];
             Ok((sled, trees))
         })?;
-        Ok(SledGuard { path: path.to_owned(), sled, trees, failed: OnceLock::new() })
+        Ok(SledGuard {
+            path: path.to_owned(),
+            sled,
+            trees,
+            failed: OnceLock::new(),
+            compresses: AtomicBool::new(false),
+        })
     }
 
     /// Calls sled. Every call goes through this function.
@@ -67,11 +78,19 @@ impl SledGuard {
 
     /// Writes rows to all trees in one transaction.
     pub(super) fn write(&self, rows: &BufferedRows) -> Result<(), Fatal> {
+        // Before the transaction, which blocks all readers.
+        let compresses = self.compresses.load(Ordering::Relaxed);
+        let stored =
+            |tree, value: &sled::IVec| if compresses { compress(tree, value) } else { value.clone() };
+        let rows: Vec<_> = rows
+            .iter()
+            .map(|((tree, key), value)| (*tree, key, value.as_ref().map(|value| stored(*tree, value))))
+            .collect();
         self.call(|| {
             self.trees
                 .as_slice()
                 .transaction(|trees| {
-                    for ((tree, key), value) in rows.iter() {
+                    for (tree, key, value) in &rows {
                         let tree = &trees[*tree as usize];
                         match value {
                             Some(value) => tree.insert(key.as_slice(), value.clone())?,

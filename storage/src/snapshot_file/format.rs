@@ -109,13 +109,12 @@ pub(crate) struct FrameReader<R> {
     stream: R,
     hasher: Sha256,
     rows: u64,
-    bytes: u64,
 }
 
 impl<R: Read> FrameReader<R> {
     /// Reads the head.
     pub(crate) fn new(stream: R) -> Result<(FrameReader<R>, SnapshotHead), SnapshotError> {
-        let mut frames = FrameReader { stream, hasher: Sha256::new(), rows: 0, bytes: 0 };
+        let mut frames = FrameReader { stream, hasher: Sha256::new(), rows: 0 };
         let mut magic = [0; MAGIC.len()];
         frames.read(&mut magic)?;
         if &magic != MAGIC {
@@ -154,11 +153,6 @@ impl<R: Read> FrameReader<R> {
         }
     }
 
-    /// The number of bytes that were read.
-    pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
     fn check_hash(&mut self) -> Result<Frame, SnapshotError> {
         let expected: [u8; HASH_BYTES] = self.hasher.clone().finalize().into();
         let mut found = [0; HASH_BYTES];
@@ -190,7 +184,6 @@ impl<R: Read> FrameReader<R> {
     fn read(&mut self, bytes: &mut [u8]) -> Result<(), SnapshotError> {
         self.stream.read_exact(bytes).map_err(|error| io_error("read snapshot", error))?;
         self.hasher.update(&*bytes);
-        self.bytes += bytes.len() as u64;
         Ok(())
     }
 }
@@ -205,6 +198,12 @@ fn verify_checksum(payload: &[u8]) -> Result<&[u8], SnapshotError> {
 fn io_error(what: &str, error: io::Error) -> SnapshotError {
     if error.kind() == io::ErrorKind::UnexpectedEof {
         return SnapshotError::Damaged("it is incomplete".to_owned());
+    }
+    // The errors of the decoder for gzip.
+    if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::InvalidData)
+        && error.raw_os_error().is_none()
+    {
+        return SnapshotError::Damaged(error.to_string());
     }
     SnapshotError::Io { what: what.to_owned(), error }
 }

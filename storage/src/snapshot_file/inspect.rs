@@ -5,8 +5,10 @@
 //! memory, but not the values.
 
 use std::fs::File;
-use std::io::BufReader;
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
+
+use flate2::bufread::GzDecoder;
 
 use crate::apply::requests::Requests;
 use crate::database::chunk::BlobReader;
@@ -20,6 +22,9 @@ use crate::snapshot_file::format::{Frame, FrameReader, SnapshotHead};
 
 /// Size of the read buffer.
 const READ_BYTES: usize = 256 * 1024;
+
+/// The first bytes of a gzip file.
+const GZIP: [u8; 2] = [0x1f, 0x8b];
 
 /// What a snapshot file contains.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,7 +68,7 @@ pub fn inspect(file: &Path) -> Result<SnapshotInfo, SnapshotError> {
 /// Reads only the head of a snapshot file, and verifies nothing else.
 pub fn inspect_head(file: &Path) -> Result<SnapshotInfo, SnapshotError> {
     let stream = open(file)?;
-    let length = stream.get_ref().metadata().map_err(|error| read_error(file, error))?.len();
+    let length = size(file)?;
     let (_, head) = FrameReader::new(stream)?;
     Ok(SnapshotInfo::new(&head, length))
 }
@@ -112,13 +117,34 @@ pub(crate) fn read_and_verify(file: &Path) -> Result<CheckedSnapshot, SnapshotEr
         history.finish()
     });
     let history = verified.map_err(SnapshotError::Damaged)?;
-    let bytes = frames.bytes();
+    let bytes = size(file)?;
     Ok(CheckedSnapshot { head, bytes, history })
 }
 
-pub(crate) fn open(file: &Path) -> Result<BufReader<File>, SnapshotError> {
-    let stream = File::open(file).map_err(|error| read_error(file, error))?;
-    Ok(BufReader::with_capacity(READ_BYTES, stream))
+/// Exports are compressed with gzip, and so are the backups of many operators.
+pub(crate) fn open(file: &Path) -> Result<Box<dyn Read>, SnapshotError> {
+    let failed = |error| read_error(file, error);
+    let mut stream = BufReader::with_capacity(READ_BYTES, File::open(file).map_err(failed)?);
+    Ok(match stream.fill_buf().map_err(failed)?.starts_with(&GZIP) {
+        true => Box::new(BufReader::with_capacity(READ_BYTES, Gzip(GzDecoder::new(stream)))),
+        false => Box::new(stream),
+    })
+}
+
+/// The content of a gzip file, and then the bytes after its end, so that they count as damage.
+struct Gzip(GzDecoder<BufReader<File>>);
+
+impl Read for Gzip {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self.0.read(buffer)? {
+            0 => self.0.get_mut().read(buffer),
+            length => Ok(length),
+        }
+    }
+}
+
+fn size(file: &Path) -> Result<u64, SnapshotError> {
+    Ok(file.metadata().map_err(|error| read_error(file, error))?.len())
 }
 
 fn read_error(file: &Path, error: std::io::Error) -> SnapshotError {

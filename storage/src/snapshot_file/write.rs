@@ -3,9 +3,12 @@
 //! Taking a snapshot is cheap. It can be written on any thread while the store continues, because entries of the
 //! history never change, and a pin protects those of the snapshot from being purged.
 
-use std::io::Write;
+use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
 
 use crate::compaction::pins::Pin;
 use crate::database::chunk;
@@ -92,7 +95,18 @@ impl Snapshot {
     /// data.
     pub fn export(&self) -> Result<PathBuf, SnapshotError> {
         self.db.sync_state(self.applied_index())?;
-        self.exports.write(self.applied_index(), |out| self.write_to(out), |file| self.verify(file))
+        self.exports.write(self.applied_index(), |out| self.write_export(out), |file| self.verify(file))
+    }
+
+    fn write_export(&self, out: &mut dyn Write) -> Result<(), SnapshotError> {
+        if !self.db.compresses() {
+            return self.write_to(out);
+        }
+        // The encoder is slow for small writes.
+        let mut out = BufWriter::new(GzEncoder::new(out, Compression::fast()));
+        self.write_to(&mut out)?;
+        out.into_inner().map_err(io::IntoInnerError::into_error)?.finish()?;
+        Ok(())
     }
 
     /// Verifies the file. A damaged database may lose rows silently, and a file without them still has a correct hash.

@@ -75,6 +75,9 @@ pub(crate) fn load(
         db.commit(&[identity::format_row(identity::DATABASE_FORMAT)])?;
         db.sync()?;
     }
+    if identity::read_format(db)? == Some(identity::DATABASE_FORMAT) {
+        db.start_compression();
+    }
     let mut requests = Requests::default();
     db.scan_blobs::<Fatal>(Tree::Sm, REQUESTS_KEY, |blob| Ok(requests.load(blob)?))?;
     Ok(Loaded { cluster, state, history, requests })
@@ -154,22 +157,22 @@ fn verify_range(db: &Db, state: &State, range: RevisionRange) -> Result<CheckedR
 
 /// Checks the format and the cluster. Writes them into an empty database, and into one that belongs to no cluster yet.
 fn identify(db: &Db, expect: Expect, expected: Option<ClusterId>) -> Result<Option<ClusterId>, OpenError> {
-    match identity::read_format(db)? {
-        Some(format) if !(1..=identity::DATABASE_FORMAT).contains(&format) => {
+    let format = match identity::read_format(db)? {
+        Some(format) if !(identity::FIRST_FORMAT..=identity::DATABASE_FORMAT).contains(&format) => {
             return Err(OpenError::Format(format));
         }
-        Some(_) => {}
+        Some(format) => format,
         None if expect == Expect::Store => return Err(Fatal::Damaged("it is empty".to_owned()).into()),
-        None if is_empty(db)? => {}
+        None if is_empty(db)? => identity::DATABASE_FORMAT,
         None => return Err(Fatal::Damaged("it has rows, but no format".to_owned()).into()),
-    }
+    };
     match (identity::read_cluster(db)?, expected) {
         (Some(found), Some(expected)) if found != expected => {
             Err(OpenError::ForeignCluster { found, expected })
         }
         (Some(found), _) => Ok(Some(found)),
         (None, expected) => {
-            db.commit(&identity::rows(expected))?;
+            db.commit(&identity::rows(format, expected))?;
             // Sync before CURRENT names the database, or a crash could leave an empty database there.
             db.sync()?;
             Ok(expected)
@@ -208,7 +211,7 @@ mod tests {
     fn filled(folder: &std::path::Path) -> (Db, State) {
         let lock = Arc::new(File::open(folder).unwrap());
         let db = Db::open(&folder.join("sled"), lock).unwrap();
-        db.commit(&identity::rows(None)).unwrap();
+        db.commit(&identity::rows(identity::FIRST_FORMAT, None)).unwrap();
         let (mut state, mut records) = (State::empty(), BTreeMap::<Key, Counters>::new());
         for number in 2..REVISIONS + 2 {
             let (revision, key) = (Revision(number), Key::from(format!("key-{}", number % 700)));

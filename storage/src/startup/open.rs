@@ -15,6 +15,7 @@ use crate::{
         db::Db,
         directory::{CurrentDatabase, Directory},
         durable_file::sync_files,
+        identity::DATABASE_FORMAT,
     },
     error::{Fatal, OpenError, SnapshotError},
     options::StoreOptions,
@@ -150,7 +151,7 @@ impl Opener<'_> {
     }
 
     fn build_from(&self, file: &Path) -> Result<(Db, Loaded), SnapshotError> {
-        build(&self.directory, inspect::open(file)?, self.options, 0)
+        build(&self.directory, inspect::open(file)?, self.options, 0, DATABASE_FORMAT)
     }
 
     fn load_database(&self, path: &Path, expect: Expect) -> Result<(Db, Loaded), OpenError> {
