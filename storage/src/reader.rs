@@ -52,13 +52,14 @@ impl Reader {
 
     /// Lists the records under several prefixes, all at the same revision.
     pub fn list_several(&self, prefixes: &[Key]) -> Result<(Revision, Vec<Record>), Fatal> {
-        self.list_again(prefixes, |_| None)
+        self.list_again(prefixes, |_| true, |_| None)
     }
 
-    /// The same for a caller that has an earlier list. Its records that are still current are not read from disk.
+    /// The same for the wanted keys, and a caller that has an earlier list. Its records that are still current are not read from disk.
     pub fn list_again<'a>(
         &self,
         prefixes: &[Key],
+        is_wanted: impl Fn(&Key) -> bool,
         earlier: impl Fn(&Key) -> Option<&'a Record>,
     ) -> Result<(Revision, Vec<Record>), Fatal> {
         let (revision, entries, db, _pin) = {
@@ -74,7 +75,7 @@ impl Reader {
                 Some(record) if record.mod_revision == entry.counters.at.revision => Ok(record.clone()),
                 _ => read_current(&db, key, entry),
             };
-        Ok((revision, entries.iter().map(read).collect::<Result<_, _>>()?))
+        Ok((revision, entries.iter().filter(|(key, _)| is_wanted(key)).map(read).collect::<Result<_, _>>()?))
     }
 
     /// Whether there is a record under a prefix. It reads only the index.
@@ -85,6 +86,21 @@ impl Reader {
     /// Lists the keys under a prefix. It reads only the index.
     pub fn keys(&self, prefix: &Key) -> Vec<Key> {
         self.shared.read().index.range(prefix).map(|(key, _)| key.clone()).collect()
+    }
+
+    /// The same for the keys that were written after a revision.
+    pub fn keys_after(&self, prefix: &Key, after: Revision) -> Vec<Key> {
+        let core = self.shared.read();
+        core.index
+            .range(prefix)
+            .filter(|(_, entry)| entry.counters.at.revision > after)
+            .map(|(key, _)| key.clone())
+            .collect()
+    }
+
+    /// Whether a record exists. It reads only the index.
+    pub fn contains(&self, key: &Key) -> bool {
+        self.shared.read().index.get(key).is_some()
     }
 
     /// Counts the keys under a prefix, but not beyond `max`. It reads only the index.
@@ -103,10 +119,12 @@ impl Reader {
 
     /// The size of all keys and values under a prefix. It reads only the index.
     pub fn bytes(&self, prefix: &Key) -> u64 {
-        let size = |(key, entry): (&Key, &IndexEntry)| {
-            key.as_bytes().len() as u64 + u64::from(entry.footprint.value_bytes)
-        };
-        self.shared.read().index.range(prefix).map(size).sum()
+        self.shared.read().index.range(prefix).map(|(key, entry)| entry.bytes(key)).sum()
+    }
+
+    /// The same for the whole store, without a search.
+    pub fn total_bytes(&self) -> u64 {
+        self.shared.read().index.bytes
     }
 
     /// Lists all records under a prefix as they were at an earlier revision. It reads the history since then, so it takes

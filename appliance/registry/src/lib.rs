@@ -11,6 +11,7 @@
 // The crate is a part of one program. Names and types explain many of its items.
 #![allow(missing_docs)]
 
+pub mod changed_keys;
 pub(crate) mod cluster_access;
 pub mod default_content;
 pub mod error;

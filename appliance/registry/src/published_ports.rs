@@ -30,6 +30,7 @@ pub async fn run(registry: Registry, alarms: Alarms) {
         {
             checked = Weak::new();
             alarms.clear(ALARM);
+            registry.raft().until_leader().await;
         } else if let Ok(policy) = registry.policy().await
             && !checked.ptr_eq(&Arc::downgrade(&policy.tracer))
         {

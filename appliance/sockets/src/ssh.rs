@@ -1,5 +1,6 @@
 //! Finds the ports on which the SSH server of this host listens.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
@@ -46,11 +47,14 @@ pub fn of_processes() -> BTreeSet<u16> {
 /// not listen yet; then its settings count.
 pub fn find(published: &BTreeSet<u16>) -> BTreeSet<u16> {
     let (mut ports, rows) = (of_processes(), table::read(Transport::Tcp).unwrap_or_default());
-    let owners = table::owners(|name| name != "systemd");
+    // Reading the sockets of all processes takes long, and is not needed for those of the node.
+    let own: BTreeSet<u64> = table::inodes(Path::new("/proc/self")).collect();
+    let owners = LazyCell::new(|| table::owners(|name| name != "systemd"));
     let is_unknown = |row: &&Row| {
         let port = row.local.port();
         row.listens(Transport::Tcp)
             && row.user == 0
+            && !own.contains(&row.inode)
             && !owners.contains_key(&row.inode)
             && !published.contains(&port)
     };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
 use std::{fs, io};
 
 pub(crate) const ESTABLISHED: u8 = 0x01;
@@ -98,22 +99,27 @@ pub(crate) fn owners(is_wanted: impl Fn(&str) -> bool) -> BTreeMap<u64, String> 
         else {
             continue;
         };
-        let inode = |file: fs::DirEntry| {
-            fs::read_link(file.path())
-                .ok()?
-                .to_str()?
-                .strip_prefix("socket:[")?
-                .strip_suffix(']')?
-                .parse::<u64>()
-                .ok()
-        };
-        for inode in fs::read_dir(process.join("fd")).into_iter().flatten().flatten().filter_map(inode) {
+        for inode in inodes(&process) {
             if owners.get(&inode).is_none_or(|known| known == "systemd") {
                 owners.insert(inode, name.trim_end().to_owned());
             }
         }
     }
     owners
+}
+
+/// The sockets of the process with this directory.
+pub(crate) fn inodes(process: &Path) -> impl Iterator<Item = u64> {
+    let inode = |file: fs::DirEntry| {
+        fs::read_link(file.path())
+            .ok()?
+            .to_str()?
+            .strip_prefix("socket:[")?
+            .strip_suffix(']')?
+            .parse::<u64>()
+            .ok()
+    };
+    fs::read_dir(process.join("fd")).into_iter().flatten().flatten().filter_map(inode)
 }
 
 #[test]

@@ -39,7 +39,10 @@ pub(super) async fn trim_after_growth() {
     let (mut trimmed, mut was_growing) = (0, false);
     loop {
         tokio::time::sleep(TRIM_INTERVAL).await;
-        let is_growing = heap_kilobytes() > trimmed + GROWTH_KILOBYTES;
+        let heap = heap_kilobytes();
+        // The heap can also shrink by itself.
+        trimmed = heap.min(trimmed);
+        let is_growing = heap > trimmed + GROWTH_KILOBYTES;
         // The work that caused the growth may have ended only since the last time.
         if is_growing || was_growing {
             let _ = tokio::task::spawn_blocking(|| malloc_trim(0)).await;

@@ -191,6 +191,14 @@ impl Raft {
         self.roles.clone()
     }
 
+    /// Waits until this member leads; forever if it stops before. Tasks of the leader need no timer on other nodes.
+    pub async fn until_leader(&self) {
+        let (mut roles, id) = (self.roles(), self.status.borrow().node_id);
+        if roles.wait_for(|roles| roles.leader == Some(id)).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
     /// Waits until the status satisfies a condition. Returns `None` if the member stops before. This checks the
     /// condition after every applied entry, so use it only for short waits, and otherwise [`Raft::roles`].
     pub async fn wait_status(&self, condition: impl FnMut(&Status) -> bool) -> Option<Status> {

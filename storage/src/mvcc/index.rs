@@ -24,6 +24,11 @@ pub(crate) struct IndexEntry {
 }
 
 impl IndexEntry {
+    /// The size of its key and its value.
+    pub(crate) fn bytes(&self, key: &Key) -> u64 {
+        key.as_bytes().len() as u64 + u64::from(self.footprint.value_bytes)
+    }
+
     /// The record, if its value is in memory.
     pub(crate) fn record(&self, key: &Key) -> Option<Record> {
         let Counters { create_revision, at, version } = self.counters;
@@ -36,6 +41,8 @@ impl IndexEntry {
 #[derive(Debug)]
 pub(crate) struct Index {
     entries: BTreeMap<Key, IndexEntry>,
+    /// The size of all keys and values.
+    pub(crate) bytes: u64,
     /// The keys whose value is in memory, oldest first. It may also name keys that were written again or deleted since.
     cached: VecDeque<(Key, Location)>,
     /// The size of all values in memory.
@@ -45,7 +52,13 @@ pub(crate) struct Index {
 
 impl Index {
     pub(crate) fn new(cache_bytes_max: usize) -> Index {
-        Index { entries: BTreeMap::new(), cached: VecDeque::new(), cached_bytes: 0, cache_bytes_max }
+        Index {
+            entries: BTreeMap::new(),
+            bytes: 0,
+            cached: VecDeque::new(),
+            cached_bytes: 0,
+            cache_bytes_max,
+        }
     }
 
     pub(crate) fn get(&self, key: &Key) -> Option<&IndexEntry> {
@@ -64,25 +77,31 @@ impl Index {
         let entry = IndexEntry { counters, footprint, value: Some(record.value.clone()) };
         self.cached_bytes += record.value.len();
         self.cached.push_back((record.key.clone(), at));
-        let replaced = self.entries.insert(record.key.clone(), entry);
-        self.uncache(replaced);
+        self.insert(&record.key, entry);
         self.evict();
     }
 
     /// Adds or replaces a record without its value.
     pub(crate) fn put_without_value(&mut self, key: Key, counters: Counters, footprint: Footprint) {
-        let replaced = self.entries.insert(key, IndexEntry { counters, footprint, value: None });
-        self.uncache(replaced);
+        self.insert(&key, IndexEntry { counters, footprint, value: None });
     }
 
     /// Removes a record.
     pub(crate) fn remove(&mut self, key: &Key) {
         let removed = self.entries.remove(key);
-        self.uncache(removed);
+        self.subtract(key, removed);
     }
 
-    fn uncache(&mut self, removed: Option<IndexEntry>) {
-        self.cached_bytes -= removed.and_then(|removed| removed.value).map_or(0, |value| value.len());
+    fn insert(&mut self, key: &Key, entry: IndexEntry) {
+        self.bytes += entry.bytes(key);
+        let replaced = self.entries.insert(key.clone(), entry);
+        self.subtract(key, replaced);
+    }
+
+    fn subtract(&mut self, key: &Key, removed: Option<IndexEntry>) {
+        let Some(removed) = removed else { return };
+        self.bytes -= removed.bytes(key);
+        self.cached_bytes -= removed.value.map_or(0, |value| value.len());
     }
 
     fn evict(&mut self) {

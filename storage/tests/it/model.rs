@@ -210,11 +210,13 @@ fn check(fixture: &Fixture, model: &Model) {
         events.extend(next.unwrap().iter().map(|event| show_event(event)));
     }
     assert_eq!(events, model.history());
+    assert_eq!(reader.total_bytes(), reader.bytes(&Key::all()));
     for (revision, expected) in model.lists.range(model.compacted.saturating_sub(1)..) {
         let past = now_or_never(reader.list_at(&Key::all(), Revision(*revision)));
         let past = past.expect("no wait").expect("the history is there");
         assert_eq!(&past.iter().map(show_record).collect::<Vec<_>>(), expected, "at revision {revision}");
-        let again = reader.list_again(&[Key::all()], |key| past.iter().find(|record| record.key == *key));
+        let again =
+            reader.list_again(&[Key::all()], |_| true, |key| past.iter().find(|record| record.key == *key));
         assert_eq!(again.unwrap().1, records, "with the list of revision {revision}");
     }
 }

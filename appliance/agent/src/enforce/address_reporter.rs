@@ -13,12 +13,13 @@ use appliance_cluster::records::record_store::{self, RecordStoreError, TxnResult
 use appliance_cluster::records::reported_addresses::{self, AddressRecord};
 use appliance_dataplane::interfaces::{self, Interfaces, Monitor};
 use appliance_dataplane::policy::{NodeSettings, effective_settings};
+use appliance_registry::changed_keys::changed_keys;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::{
     EndpointReport, EnforcementState, FelixConfiguration, HostEndpoint, InterfaceAddresses, Kind, Node,
     NodeReportStatus, ResourceKey,
 };
-use appliance_storage::{Fatal, Key, Op, Reader};
+use appliance_storage::{Fatal, Key, Op, Reader, Revision};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
@@ -67,10 +68,13 @@ async fn follow(
     drop(enforced.wait_for(|status| status.state != EnforcementState::WaitingForSync).await);
     let mut own = cluster.records.watch(records::member_key(cluster.member));
     let mut endpoints = cluster.records.watch(Key::from(ResourceKey::prefix(Kind::HostEndpoint, None)));
+    let mut silent = SilentEndpoints::default();
     loop {
         let current = interfaces.borrow_and_update().clone().unwrap_or_default();
         let protected = enforced.borrow().endpoints.clone();
-        match report(cluster, |reader| wanted(reader, &cluster.node_name, &current, &protected)).await {
+        match report(cluster, |reader| wanted(reader, &cluster.node_name, &current, &protected, &mut silent))
+            .await
+        {
             Ok(()) => tokio::select! {
                 () = endpoints.changed(CHECK_INTERVAL) => {}
                 () = own.changed(CHECK_INTERVAL), if cluster.restricted => {}
@@ -106,14 +110,14 @@ async fn other_interfaces(enforced: &mut watch::Receiver<NodeReportStatus>, know
 /// Writes or deletes the record of this host, if it differs from `wanted`.
 async fn report(
     cluster: &ClusterHandle,
-    wanted: impl Fn(&Reader) -> Result<InterfaceAddresses, Fatal>,
+    mut wanted: impl FnMut(&Reader) -> Result<InterfaceAddresses, Fatal>,
 ) -> Result<(), RecordStoreError> {
-    if change(cluster, &wanted)?.is_none() {
+    if change(cluster, &mut wanted)?.is_none() {
         return Ok(());
     }
     // This node may not have received the newest endpoints yet.
     cluster.records.catch_up().await?;
-    let Some(change) = change(cluster, &wanted)? else { return Ok(()) };
+    let Some(change) = change(cluster, &mut wanted)? else { return Ok(()) };
     match cluster.write_report(REASON, change).await? {
         TxnResult::Committed(_) => Ok(()),
         TxnResult::Conflict => Err(RecordStoreError::Removed),
@@ -123,7 +127,7 @@ async fn report(
 /// The operation that brings the record of this host up to date. `None` if it is.
 fn change(
     cluster: &ClusterHandle,
-    wanted: impl Fn(&Reader) -> Result<InterfaceAddresses, Fatal>,
+    mut wanted: impl FnMut(&Reader) -> Result<InterfaceAddresses, Fatal>,
 ) -> Result<Option<Op>, RecordStoreError> {
     let key = reported_addresses::key(&cluster.node_name);
     let interfaces = match (wanted(cluster.records.reader())?, cluster.own_record()?) {
@@ -149,12 +153,9 @@ fn wanted(
     node: &str,
     interfaces: &Interfaces,
     protected: &[EndpointReport],
+    silent: &mut SilentEndpoints,
 ) -> Result<InterfaceAddresses, Fatal> {
-    let endpoints = objects::<HostEndpoint>(reader, Kind::HostEndpoint)?.into_iter();
-    let silent =
-        endpoints.filter(|endpoint| endpoint.spec.node == node && endpoint.spec.expected_ips.is_empty());
-    let silent: BTreeMap<String, String> =
-        silent.map(|endpoint| (endpoint.metadata.name, endpoint.spec.interface_name)).collect();
+    let silent = silent.read(reader, node)?;
     let named: BTreeSet<&str> = silent.values().map(String::as_str).collect();
     if named.is_empty() {
         return Ok(InterfaceAddresses::default());
@@ -178,6 +179,36 @@ fn wanted(
         reported.entry(name.clone()).or_default().extend(addresses);
     }
     Ok(reported.into())
+}
+
+/// The endpoints of this host without `expectedIPs`. A cluster can have 100,000 others, so only the changed ones are read.
+#[derive(Default)]
+struct SilentEndpoints {
+    revision: Revision,
+    /// The name of each, and the name of its interface.
+    known: BTreeMap<Key, (String, String)>,
+}
+
+impl SilentEndpoints {
+    /// The name of the interface by the name of the endpoint.
+    fn read(&mut self, reader: &Reader, node: &str) -> Result<BTreeMap<String, String>, Fatal> {
+        let (revision, keys) = changed_keys(reader, &[Kind::HostEndpoint], self.revision, self.known.keys())?;
+        for key in keys {
+            let endpoint = reader
+                .get(&key)?
+                .and_then(|record| serde_json::from_slice::<HostEndpoint>(&record.value).ok());
+            match endpoint
+                .filter(|endpoint| endpoint.spec.node == node && endpoint.spec.expected_ips.is_empty())
+            {
+                Some(endpoint) => {
+                    self.known.insert(key, (endpoint.metadata.name, endpoint.spec.interface_name))
+                }
+                None => self.known.remove(&key),
+            };
+        }
+        self.revision = revision;
+        Ok(self.known.values().cloned().collect())
+    }
 }
 
 fn settings(reader: &Reader, node: &str) -> Result<NodeSettings, Fatal> {
@@ -241,7 +272,11 @@ mod tests {
 
     /// Reports, and returns what all hosts know then, and the revision of the store.
     async fn reported(local: &TestRegistry, interfaces: &Interfaces) -> (Value, Revision) {
-        report(&local.cluster, |reader| wanted(reader, "n1", interfaces, &[])).await.expect("reported");
+        report(&local.cluster, |reader| {
+            wanted(reader, "n1", interfaces, &[], &mut SilentEndpoints::default())
+        })
+        .await
+        .expect("reported");
         let reader = local.cluster.records.reader();
         (json!(reported_addresses::all(reader).expect("read")), reader.revision())
     }

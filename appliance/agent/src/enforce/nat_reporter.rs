@@ -38,7 +38,8 @@ pub async fn run(cluster: ClusterHandle, mut enforced: watch::Receiver<NodeRepor
     let mut reader = None;
     loop {
         let mut rules = Vec::new();
-        if !enforced.borrow().endpoints.is_empty() {
+        let has_endpoints = !enforced.borrow().endpoints.is_empty();
+        if has_endpoints {
             let Ok(read) = spawn_blocking(move || (read(&mut reader), reader)).await else { return };
             (rules, reader) = read;
         }
@@ -48,7 +49,8 @@ pub async fn run(cluster: ClusterHandle, mut enforced: watch::Receiver<NodeRepor
             real_interfaces(cluster.records.reader(), &enforced.borrow())
         };
         match report(&cluster, NatRecord { rules, interfaces }).await {
-            Ok(false) => {}
+            Ok(false) if has_endpoints => {}
+            Ok(false) => drop(enforced.wait_for(|status| !status.endpoints.is_empty()).await),
             Ok(true) => sleep(WRITE_PAUSE).await,
             Err(error) => {
                 tracing::debug!("cannot report the DNAT rules of this host, will try again: {error}")

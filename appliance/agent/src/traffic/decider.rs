@@ -15,10 +15,11 @@ use appliance_registry::stored;
 use appliance_resources::block::BLOCK;
 use appliance_resources::packet::Path;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{AnyResource, Kind, ResourceKey, TrialState};
+use appliance_resources::{AnyResource, Kind, NodeReportStatus, ResourceKey, TrialState};
 use appliance_storage::{Key, Record, Revision};
 use tokio::runtime::Handle;
 
+use super::own_policies::OwnPolicies;
 use crate::connections::local::{LocalConnections, protected_interfaces};
 
 /// After this time without a new flow, the policy is released.
@@ -50,6 +51,7 @@ pub(super) struct Network {
 pub(super) struct Decider {
     pub(super) local: LocalConnections,
     in_force: InForce,
+    own_policies: OwnPolicies,
     has_endpoints: bool,
     has_preview: bool,
     /// `None` for a flow inside of the host.
@@ -61,6 +63,13 @@ pub(super) struct Decider {
     evaluators: Option<(Evaluator, Option<Evaluator>)>,
     prepared: Prepared,
     used: Instant,
+}
+
+impl InForce {
+    fn of(report: &NodeReportStatus) -> InForce {
+        let trial = report.trial.as_ref().filter(|trial| matches!(trial.state, TrialState::InForce));
+        InForce { revision: report.revision, trial: trial.map(|trial| trial.name.clone()) }
+    }
 }
 
 impl Network {
@@ -75,6 +84,7 @@ impl Decider {
         Decider {
             local,
             in_force: InForce::default(),
+            own_policies: OwnPolicies::default(),
             has_endpoints: false,
             has_preview: false,
             known: BTreeMap::new(),
@@ -86,15 +96,9 @@ impl Decider {
         }
     }
 
-    fn reported(&self) -> InForce {
-        let report = self.local.report.borrow();
-        let trial = report.trial.as_ref().filter(|trial| matches!(trial.state, TrialState::InForce));
-        InForce { revision: report.revision, trial: trial.map(|trial| trial.name.clone()) }
-    }
-
     /// Whether the kernel has another policy than this.
     pub(super) fn is_behind(&self) -> bool {
-        self.in_force != self.reported()
+        self.in_force != InForce::of(&self.local.report.borrow())
     }
 
     /// Whether it has any policy yet.
@@ -107,7 +111,11 @@ impl Decider {
         let has_expired = self.evaluators.is_some()
             && !self.prepared.tracer.is_at(prepared::now(self.local.registry.reader()));
         if self.is_behind() || has_expired {
-            (self.in_force, self.evaluators) = (self.reported(), None);
+            let report = self.local.report.borrow();
+            (self.in_force, self.evaluators) = (InForce::of(&report), None);
+            // A trial can give an endpoint other labels.
+            self.own_policies =
+                if self.in_force.trial.is_some() { OwnPolicies::default() } else { OwnPolicies::of(&report) };
             (self.has_endpoints, self.has_preview) = (names.has_endpoints(), names.has_preview());
             self.known.clear();
         }
@@ -218,8 +226,9 @@ impl Decider {
         prefixes.retain(|other| *other != prefix(Kind::PolicyTest));
         prefixes.extend([Kind::StagedGlobalNetworkPolicy, Kind::StagedNetworkPolicy].map(prefix));
         let known = |key: &Key| self.prepared.records.get(&object_key(key)?);
+        let is_wanted = |key: &Key| !object_key(key).is_some_and(|key| self.own_policies.excludes(&key));
         let (revision, mut records) =
-            registry.reader().list_again(&prefixes, known).map_err(|error| error.to_string())?;
+            registry.reader().list_again(&prefixes, is_wanted, known).map_err(|error| error.to_string())?;
         if revision.0 > self.in_force.revision {
             let earlier = registry.history().rewind(
                 records.clone(),

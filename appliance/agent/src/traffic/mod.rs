@@ -7,6 +7,7 @@
 
 mod archive;
 mod decider;
+mod own_policies;
 mod recent;
 mod recorder;
 

@@ -48,6 +48,8 @@ pub(crate) async fn run(cluster: ClusterHandle) {
         if !cluster.records.raft().status().is_leader() {
             waiting.clear();
             cluster.alarms.clear(ALARM);
+            cluster.records.raft().until_leader().await;
+            ticks.reset();
             continue;
         }
         if let Err(error) = raise_feature_level::follow_members(&cluster).await {

@@ -15,8 +15,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Marks the reports while this node is the leader.
 pub async fn run(cluster: ClusterHandle) {
-    let mut roles = cluster.records.raft().roles();
-    while roles.wait_for(|roles| roles.leader == Some(cluster.member.0)).await.is_ok() {
+    loop {
+        cluster.records.raft().until_leader().await;
         mark(&cluster);
         tokio::time::sleep(CHECK_INTERVAL).await;
     }

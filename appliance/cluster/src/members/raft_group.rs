@@ -61,6 +61,8 @@ pub(crate) async fn run(cluster: ClusterHandle) {
         ticks.tick().await;
         if !cluster.records.raft().status().is_leader() {
             findings = Findings { handed_over: findings.handed_over, ..Findings::default() };
+            cluster.records.raft().until_leader().await;
+            ticks.reset();
         } else if let Err(error) = run_once(&cluster, &mut findings).await {
             tracing::debug!("cannot check the size of the Raft group: {error}");
         }

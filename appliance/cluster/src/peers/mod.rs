@@ -7,4 +7,5 @@ pub mod member_client;
 pub(crate) mod name_lookup;
 pub mod own_addresses;
 pub(crate) mod peer_directory;
+mod peer_records;
 pub mod peers_file;

@@ -4,18 +4,20 @@
 //! a member, so an outdated address here does no harm.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_resources::always_open::AlwaysOpen;
-use appliance_storage::{Event, Fatal, Key, Reader, Record, Revision, Watcher};
+use appliance_storage::{Event, Key, Reader, Record, Revision, Watcher};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::peers::name_lookup::{self, NameLookup, Resolver};
 use crate::peers::own_addresses::OwnAddresses;
+use crate::peers::peer_records::PeerRecords;
+pub(crate) use crate::peers::peer_records::Peers;
 use crate::peers::peers_file::{self, MemberAddresses};
 use crate::records::{self, MemberId, MemberRecord, feature_level};
 
@@ -36,28 +38,6 @@ pub(crate) type PeerAddresses = BTreeMap<u64, Vec<String>>;
 
 /// Raft ids of removed members.
 pub(crate) type RemovedMembers = BTreeSet<u64>;
-
-/// What the records say about the members, including this one.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Peers {
-    pub members: Vec<MemberAddresses>,
-    pub removed: BTreeSet<MemberId>,
-    /// Members that an operator demoted. They stay learners.
-    pub demoted: BTreeSet<MemberId>,
-    /// Members that are restricted. Their addresses in `members` are only their own claims.
-    pub restricted: BTreeSet<MemberId>,
-    /// The addresses from which the connections of members have come, and those of hosts that may return after a recovery.
-    pub seen: BTreeMap<MemberId, Vec<IpAddr>>,
-    /// The feature level of the cluster.
-    pub feature_level: u32,
-}
-
-impl Peers {
-    /// The members to which others connect.
-    fn trusted(&self) -> impl Iterator<Item = &MemberAddresses> {
-        self.members.iter().filter(|member| !self.restricted.contains(&member.id))
-    }
-}
 
 /// This member.
 #[derive(Clone, Debug)]
@@ -122,7 +102,7 @@ impl PeerDirectory {
 
     fn with_resolver(local: LocalMember, reader: Reader, resolver: Resolver) -> PeerDirectory {
         let mut publisher = Publisher::new(local, resolver);
-        let (revision, peers) = match read(&reader) {
+        let (revision, peers) = match publisher.records.read(&reader) {
             Ok((revision, peers)) if !peers.members.is_empty() => (revision, peers),
             _ => {
                 let members = peers_file::load(&publisher.local.data_dir, &publisher.local.cluster);
@@ -144,6 +124,7 @@ impl Drop for PeerDirectory {
 struct Publisher {
     local: LocalMember,
     names: NameLookup,
+    records: PeerRecords,
     published: PublishedPeers,
     /// The content of `peers.json`.
     saved: Vec<MemberAddresses>,
@@ -154,6 +135,7 @@ impl Publisher {
         Publisher {
             local,
             names: NameLookup::new(resolver),
+            records: PeerRecords::default(),
             published: PublishedPeers::default(),
             saved: Vec::new(),
         }
@@ -299,7 +281,7 @@ async fn follow(mut publisher: Publisher, reader: Reader, mut revision: Revision
                 }
             }
         }
-        match read(&reader) {
+        match publisher.records.read(&reader) {
             Ok((at, peers)) => {
                 revision = at;
                 // An empty store has fewer members than `peers.json`.
@@ -324,43 +306,6 @@ pub(crate) fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T)
         }
         changed
     })
-}
-
-fn read(reader: &Reader) -> Result<(Revision, Peers), Fatal> {
-    let (revision, found) = reader.list_several(
-        &[records::MEMBERS, records::ABSENT, records::REMOVED, records::FEATURE_LEVEL].map(Key::from),
-    )?;
-    Ok((revision, decode(&found)))
-}
-
-/// Skips records that this version cannot read.
-fn decode(found: &[Record]) -> Peers {
-    let (members, removed) = (Key::from(records::MEMBERS), Key::from(records::REMOVED));
-    let mut peers = Peers::default();
-    for record in found {
-        if record.key.starts_with(&members) {
-            match records::decode::<MemberRecord>(&record.value) {
-                Ok(member) => {
-                    peers.members.push(MemberAddresses::from(&member));
-                    peers.demoted.extend(member.demoted.then_some(member.id));
-                    peers.restricted.extend(member.restricted.then_some(member.id));
-                    peers.seen.extend((!member.seen.is_empty()).then_some((member.id, member.seen)));
-                }
-                Err(error) => tracing::warn!("the record {} {error}", record.key),
-            }
-        } else if record.key.starts_with(&Key::from(records::ABSENT)) {
-            peers.seen.extend(records::decode::<MemberRecord>(&record.value).map(|host| {
-                let advertised =
-                    host.socket_addresses().filter(|_| !host.restricted).map(|address| address.ip());
-                (host.id, advertised.chain(host.seen.iter().copied()).collect())
-            }));
-        } else if record.key.starts_with(&removed) {
-            peers.removed.extend(records::id_of(&record.key).and_then(|id| id.parse::<MemberId>().ok()));
-        } else if record.key.as_str() == Some(records::FEATURE_LEVEL) {
-            peers.feature_level = feature_level::level_of(&record.value);
-        }
-    }
-    peers
 }
 
 #[cfg(test)]
@@ -406,7 +351,7 @@ mod tests {
         let command =
             Command::Txn { author: Author::default(), compare: Vec::new(), then, otherwise: Vec::new() };
         store.apply(&[(1, Some(command))]).expect("applied");
-        let (_, peers) = read(&store.reader()).expect("read");
+        let (_, peers) = PeerRecords::default().read(&store.reader()).expect("read");
         assert_eq!(
             format!("{:?}", Vec::from_iter(peers.seen.values())),
             "[[10.0.0.2, 192.0.2.1], [192.0.2.1]]"

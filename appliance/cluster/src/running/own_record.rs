@@ -43,7 +43,8 @@ const FIRST_WRITE: Retry = Retry { timeout: Duration::from_secs(10), pause: Dura
 /// Writes the record of the first member before its API starts: the first kubeconfig and join command contain its
 /// address. After a failure, [`run`] tries again.
 pub async fn write_first(cluster: &ClusterHandle, addresses: &OwnAddresses) {
-    let _ = FIRST_WRITE.run(UpdateError::is_temporary, || update(cluster, addresses)).await;
+    let keys = || cluster.keyring.keys().borrow().summary();
+    let _ = FIRST_WRITE.run(UpdateError::is_temporary, || update(cluster, addresses, keys())).await;
 }
 
 /// Runs until it is aborted.
@@ -54,6 +55,8 @@ pub(crate) async fn run(
 ) {
     let mut record = cluster.records.watch(records::member_key(cluster.member));
     let mut keys = cluster.keyring.keys();
+    // Parsing the certificates would be most of the work of each check.
+    let mut summary = keys.borrow_and_update().summary();
     let (mut written, mut overwritten_pause) = (None, Duration::ZERO);
     loop {
         if let Some(hosts) = addresses.update_from_route() {
@@ -78,8 +81,10 @@ pub(crate) async fn run(
         let looked_up = open.borrow().outbound.clone();
         addresses.resolve_names(&looked_up);
         addresses.check_public();
-        keys.mark_unchanged();
-        let pause = match update(&cluster, &addresses).await {
+        if keys.has_changed().unwrap_or_default() {
+            summary = keys.borrow_and_update().summary();
+        }
+        let pause = match update(&cluster, &addresses, summary.clone()).await {
             Ok(()) => {
                 written = Some(addresses.peer().borrow().clone());
                 cluster.alarms.clear(ALARM);
@@ -93,7 +98,7 @@ pub(crate) async fn run(
         };
         tokio::select! {
             () = record.changed(pause) => {}
-            Ok(()) = keys.changed() => {}
+            Ok(()) = keys.changed() => keys.mark_changed(),
         }
     }
 }
@@ -125,9 +130,12 @@ impl UpdateError {
 }
 
 /// Writes the record if it is missing or outdated.
-async fn update(cluster: &ClusterHandle, addresses: &OwnAddresses) -> Result<(), UpdateError> {
+async fn update(
+    cluster: &ClusterHandle,
+    addresses: &OwnAddresses,
+    keys: Option<KeySummary>,
+) -> Result<(), UpdateError> {
     let key = records::member_key(cluster.member);
-    let keys = cluster.keyring.keys().borrow().summary();
     let Some(old) = cluster.records.get_local::<MemberRecord>(&key)? else {
         return create(cluster, addresses, key, keys).await;
     };

@@ -47,6 +47,9 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
 const HISTORY: HistoryBounds =
     HistoryBounds { age: Duration::from_secs(300), revisions: 1_000, revisions_max: 10_000 };
 
+/// The same in bytes, because the store is usually in memory. A report with 10,000 policies has 170 kB.
+const HISTORY_BYTES_MAX: u64 = 16 * 1024 * 1024;
+
 /// The first revision is the time in milliseconds, multiplied by this. So the revisions of two leaders differ, and a client that
 /// continues a watch on another leader must list again.
 const REVISIONS_PER_MILLISECOND: u64 = 1_000;
@@ -339,7 +342,10 @@ fn put(id: MemberId, report: &LatestReport, records: &Reader) -> Result<Option<O
 fn write(store: &mut Store, then: Vec<Op>) -> Result<(), ReportsError> {
     let author = author::node("", "reports of nodes");
     let mut commands = vec![Command::Txn { author, compare: Vec::new(), then, otherwise: Vec::new() }];
-    if let Some(before) = store.reader().compaction_due(author::now_ms())? {
+    let reader = store.reader();
+    let by_size = (reader.history_bytes(Revision::ZERO) > HISTORY_BYTES_MAX)
+        .then(|| reader.first_revision_within(HISTORY_BYTES_MAX / 2));
+    if let Some(before) = reader.compaction_due(author::now_ms())?.max(by_size) {
         commands.push(Command::Compact { before });
     }
     let first = store.applied_index() + 1;

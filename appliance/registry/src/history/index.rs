@@ -2,7 +2,7 @@
 //!
 //! The index is only in memory. It covers a range of revisions, and grows at both ends when a read needs more.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use appliance_storage::{Fatal, Key, KeyChange, Reader, Revision};
@@ -12,7 +12,8 @@ use super::retention::{Class, is_archive};
 
 #[derive(Default)]
 pub(crate) struct Index {
-    changes: BTreeMap<Key, BTreeSet<Revision>>,
+    /// The revisions are sorted. Most keys have only one.
+    changes: BTreeMap<Key, VecDeque<Revision>>,
     pub(crate) classes: BTreeMap<Revision, Class>,
     /// The index has all changes that the store and the archive have of these revisions.
     covered: Range<Revision>,
@@ -37,7 +38,7 @@ impl Index {
     pub(crate) fn under<'a>(
         &'a self,
         prefix: &'a Key,
-    ) -> impl Iterator<Item = (&'a Key, &'a BTreeSet<Revision>)> {
+    ) -> impl Iterator<Item = (&'a Key, &'a VecDeque<Revision>)> {
         self.changes.range(prefix..).take_while(move |(key, _)| key.starts_with(prefix))
     }
 
@@ -100,7 +101,10 @@ impl Index {
     fn add(&mut self, revision: Revision, changes: Vec<KeyChange>) {
         self.classes.extend(Class::of(&changes).map(|class| (revision, class)));
         for KeyChange { key, .. } in changes.into_iter().filter(|change| !is_archive(&change.key)) {
-            self.changes.entry(key).or_default().insert(revision);
+            let revisions = self.changes.entry(key).or_insert_with(|| [revision].into());
+            if let Err(place) = revisions.binary_search(&revision) {
+                revisions.insert(place, revision);
+            }
         }
     }
 }

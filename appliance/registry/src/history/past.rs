@@ -200,7 +200,7 @@ impl History {
         for (key, revisions) in
             prefixes.iter().flat_map(|prefix| index.under(prefix)).filter(|(key, _)| is_wanted(key))
         {
-            if let Some(changed) = revisions.range(first..).next() {
+            if let Some(changed) = revisions.get(revisions.partition_point(|changed| *changed < first)) {
                 undone.entry(*changed).or_default().insert(key.clone());
             }
         }

@@ -9,8 +9,9 @@ use appliance_analysis::evaluator::Changes;
 use appliance_dataplane::policy::LOOKUP_COST;
 use appliance_dataplane::policy::set_cost::{self, SetUse, Totals};
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
-use appliance_storage::{Fatal, Key, Op, Reader, Record, Revision};
+use appliance_storage::{Fatal, Key, Op, Reader, Revision};
 
+use crate::changed_keys::changed_keys;
 use crate::error::ApiError;
 use crate::parallel::{self, MayContinue};
 use crate::stored;
@@ -35,15 +36,12 @@ const WITH_RULES: [Kind; 5] = [
 #[derive(Clone, Default)]
 pub(crate) struct SetBudget(Arc<Mutex<Known>>);
 
-/// After more revisions, one list is faster than reading each of them.
-const FOLLOWED_MAX: u64 = 1_000;
-
 #[derive(Default)]
 struct Known {
-    /// All changes up to this revision are included. `None` before the first list.
-    revision: Option<Revision>,
-    /// The records have no values.
-    objects: BTreeMap<Key, (Record, Arc<SetUse>)>,
+    /// All changes up to this revision are included.
+    revision: Revision,
+    /// Those that cost anything.
+    objects: BTreeMap<Key, Arc<SetUse>>,
     totals: Totals,
 }
 
@@ -98,11 +96,13 @@ impl SetBudget {
             // Nearly all writes end here, so their cost does not depend on the number of objects.
             let totals =
                 changes.iter().fold(known.totals, |totals, (key, new)| totals.replace(known.cost(key), new));
-            if totals.networks <= NETWORKS_MAX && totals.overhead_at_most() <= SELECTOR_COST_MAX {
+            let is_same =
+                changes.iter().all(|(key, new)| **new == *known.cost(key).unwrap_or(&SetUse::default()));
+            if is_same || (totals.networks <= NETWORKS_MAX && totals.overhead_at_most() <= SELECTOR_COST_MAX)
+            {
                 return Ok(());
             }
-            let mut objects: BTreeMap<Key, Arc<SetUse>> =
-                known.objects.iter().map(|(key, (_, cost))| (key.clone(), Arc::clone(cost))).collect();
+            let mut objects = known.objects.clone();
             drop(known);
             let before: Vec<_> = objects.values().cloned().collect();
             objects.extend(changes);
@@ -116,54 +116,29 @@ impl SetBudget {
 
 impl Known {
     fn cost(&self, key: &Key) -> Option<&SetUse> {
-        self.objects.get(key).map(|(_, cost)| cost.as_ref())
+        self.objects.get(key).map(Arc::as_ref)
     }
 
     /// Reads the objects that have changed since the last call.
     fn update(&mut self, reader: &Reader) -> Result<(), Fatal> {
-        let newest = reader.revision();
-        let Some(known) = self.revision.filter(|known| newest.0.abs_diff(known.0) <= FOLLOWED_MAX) else {
-            return self.list(reader);
-        };
-        for revision in known.0 + 1..=newest.0 {
-            let Some(outline) = reader.outline(Revision(revision))? else { return self.list(reader) };
-            for change in outline.changes.iter().filter(|change| object_key(&change.key).is_some()) {
-                self.set(&change.key, reader.get(&change.key)?);
-            }
+        let (revision, keys) =
+            changed_keys(reader, &[&SETS[..], &WITH_RULES].concat(), self.revision, self.objects.keys())?;
+        for key in keys {
+            let cost =
+                reader.get(&key)?.zip(object_key(&key)).map(|(record, key)| decode(&key, &record.value));
+            self.set(key, cost.unwrap_or_default());
         }
-        self.revision = Some(newest);
+        self.revision = revision;
         Ok(())
     }
 
-    fn list(&mut self, reader: &Reader) -> Result<(), Fatal> {
-        let prefixes: Vec<Key> = SETS.iter().chain(&WITH_RULES).map(prefix).collect();
-        let (revision, records) =
-            reader.list_again(&prefixes, |key| self.objects.get(key).map(|(record, _)| record))?;
-        let mut all: BTreeMap<Key, Option<Record>> =
-            self.objects.keys().map(|key| (key.clone(), None)).collect();
-        all.extend(records.into_iter().map(|record| (record.key.clone(), Some(record))));
-        all.into_iter().for_each(|(key, record)| self.set(&key, record));
-        self.revision = Some(revision);
-        Ok(())
-    }
-
-    fn set(&mut self, key: &Key, record: Option<Record>) {
-        let earlier = self.objects.get(key).map(|(earlier, _)| earlier.mod_revision);
-        if earlier == record.as_ref().map(|record| record.mod_revision) {
-            return;
+    fn set(&mut self, key: Key, cost: SetUse) {
+        self.totals = self.totals.replace(self.cost(&key), &cost);
+        if cost == SetUse::default() {
+            self.objects.remove(&key);
+        } else {
+            self.objects.insert(key, Arc::new(cost));
         }
-        let cost = record
-            .as_ref()
-            .zip(object_key(key))
-            .map(|(record, key)| decode(&key, &record.value))
-            .unwrap_or_default();
-        self.totals = self.totals.replace(self.cost(key), &cost);
-        match record {
-            Some(record) => {
-                self.objects.insert(key.clone(), (Record { value: Arc::default(), ..record }, Arc::new(cost)))
-            }
-            None => self.objects.remove(key),
-        };
     }
 }
 
@@ -235,10 +210,10 @@ mod tests {
             )
             .await;
             let mut listed = Known::default();
-            followed.update(reader).and_then(|()| listed.list(reader)).unwrap();
+            followed.update(reader).and_then(|()| listed.update(reader)).unwrap();
             assert_eq!((followed.totals, followed.totals.networks), (listed.totals, all));
         }
-        followed.set(&Key::from(ResourceKey::global(Kind::GlobalNetworkSet, "b").path()), None);
+        followed.set(Key::from(ResourceKey::global(Kind::GlobalNetworkSet, "b").path()), SetUse::default());
         assert_eq!(followed.totals.networks, 1);
     }
 

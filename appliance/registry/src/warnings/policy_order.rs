@@ -5,7 +5,7 @@
 
 use std::cmp::Ordering;
 
-use appliance_dataplane::policy::endpoint_selector;
+use appliance_dataplane::policy::{by_name, endpoint_selector};
 use appliance_resources::rule::overlap::{Comparer, Conditions};
 use appliance_resources::{Action, Kind, PolicySpec, PolicyType, ResourceKey, Selector};
 use serde::Deserialize;
@@ -52,11 +52,9 @@ pub(super) fn check(
     let policies =
         stored.iter().flat_map(|(kind, all)| all.iter().filter_map(|stored| Policy::new(*kind, stored)));
     let mut policies: Vec<Policy<'_>> = policies.collect();
-    // The order of evaluation, as in `active_policies::by_rank` of the dataplane.
-    policies.sort_by_cached_key(|Policy { key, .. }| {
-        format!("{}/{}/{}", key.name, key.namespace.as_deref().unwrap_or_default(), key.kind)
+    policies.sort_unstable_by(|a, b| {
+        a.order().partial_cmp(&b.order()).unwrap_or(Ordering::Equal).then_with(|| by_name(&a.key, &b.key))
     });
-    policies.sort_by(|a, b| a.order().partial_cmp(&b.order()).unwrap_or(Ordering::Equal));
     let first_warning = |(index, later): (usize, &Policy<'_>)| {
         let is_new = |earlier: &&Policy<'_>| written.contains(&later.key) || written.contains(&earlier.key);
         let mut earlier =

@@ -16,6 +16,9 @@ use super::{WARNINGS_MAX, Written};
 /// Maximum number of comparisons of a selector with an object. They take about 0.1 seconds.
 const COMPARISONS_MAX: usize = 1_000_000;
 
+/// With more endpoints or network sets of a kind, reading them would take most of the time of each write of a policy.
+const COMPARED_OBJECTS_MAX: usize = 5_000;
+
 pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, matcher: &Matcher<'_>) -> Vec<String> {
     let of_kinds = |kinds: &'static [Kind]| kinds.iter().flat_map(|kind| written.of_kind(*kind));
     let policies = || of_kinds(&[Kind::GlobalNetworkPolicy, Kind::NetworkPolicy]);
@@ -164,6 +167,9 @@ impl<'a> Matcher<'a> {
     }
 
     fn read(&self, kinds: [Kind; 2], profiles: &BTreeMap<String, Labelled>) -> Option<Vec<Labelled>> {
+        if kinds.iter().any(|kind| self.objects.count(*kind, COMPARED_OBJECTS_MAX) > COMPARED_OBJECTS_MAX) {
+            return None;
+        }
         let found = kinds.into_iter().map(|kind| self.objects.all(kind)).collect::<Option<Vec<_>>>()?;
         Some(
             found

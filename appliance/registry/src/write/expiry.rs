@@ -2,7 +2,6 @@
 //! clocks are not set. Other policies keep their expired rules, because their authors may keep them in files.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_cluster::clock;
@@ -16,6 +15,7 @@ use time::OffsetDateTime;
 use super::Write;
 use super::plan::Refused;
 use super::transaction::{Action, Change};
+use crate::changed_keys::changed_keys;
 use crate::error::ApiError;
 use crate::options::{DeleteOptions, WriteOptions};
 use crate::registry::Registry;
@@ -30,8 +30,8 @@ const BATCH_MAX: usize = 1_000;
 #[derive(Default)]
 struct Known {
     revision: Revision,
-    /// The records have no values.
-    objects: BTreeMap<Key, (Record, Option<Time>)>,
+    /// The revision and the end of each.
+    objects: BTreeMap<Key, (Revision, Time)>,
 }
 
 /// Runs on every member until it is aborted; only the leader does anything.
@@ -41,6 +41,7 @@ pub async fn run(registry: Registry, node_name: String) {
         tokio::time::sleep(INTERVAL).await;
         if !registry.raft().status().is_leader() {
             known = Known::default();
+            registry.raft().until_leader().await;
         } else if let Err(error) = known.delete_expired(&registry, &node_name).await {
             tracing::debug!("cannot delete expired objects, will try again: {error}");
         }
@@ -63,17 +64,15 @@ impl Known {
     /// An object on trial stays until the trial has ended.
     fn deletions(&self, registry: &Registry) -> Result<Vec<Change>, ApiError> {
         let now = Time::from(clock::for_expiry(registry.reader(), OffsetDateTime::now_utc()));
-        let mut expired =
-            self.objects.values().filter(|(_, end)| end.is_some_and(|end| end <= now)).peekable();
+        let mut expired = self.objects.iter().filter(|(_, (_, end))| *end <= now).peekable();
         if expired.peek().is_none() {
             return Ok(Vec::new());
         }
         let trial = open_trial::read(registry.reader())?;
-        let deletion = |(record, _): &(Record, _)| {
-            let is_on_trial = trial.as_ref().is_some_and(|trial| trial.value.changes(&record.key));
-            let options =
-                DeleteOptions { resource_version: Some(record.mod_revision.0), ..DeleteOptions::default() };
-            Some(Change { key: ResourceKey::parse(record.key.as_str()?)?, action: Action::Delete(options) })
+        let deletion = |(key, (revision, _)): (&Key, &(Revision, _))| {
+            let is_on_trial = trial.as_ref().is_some_and(|trial| trial.value.changes(key));
+            let options = DeleteOptions { resource_version: Some(revision.0), ..DeleteOptions::default() };
+            Some(Change { key: ResourceKey::parse(key.as_str()?)?, action: Action::Delete(options) })
                 .filter(|_| !is_on_trial)
         };
         Ok(expired.filter_map(deletion).take(BATCH_MAX).collect())
@@ -81,16 +80,13 @@ impl Known {
 
     /// Decodes the objects that have changed.
     fn update(&mut self, registry: &Registry) -> Result<(), ApiError> {
-        let prefixes = [Kind::GlobalNetworkPolicy, Kind::GlobalNetworkSet]
-            .map(|kind| Key::from(ResourceKey::prefix(kind, None)));
-        let (revision, records) =
-            registry.reader().list_again(&prefixes, |key| self.objects.get(key).map(|(record, _)| record))?;
-        let mut earlier = std::mem::take(&mut self.objects);
-        for record in records {
-            let known =
-                earlier.remove(&record.key).filter(|(known, _)| known.mod_revision == record.mod_revision);
-            let end = known.map_or_else(|| end(&record), |(_, end)| end);
-            self.objects.insert(record.key.clone(), (Record { value: Arc::default(), ..record }, end));
+        let (reader, kinds) = (registry.reader(), [Kind::GlobalNetworkPolicy, Kind::GlobalNetworkSet]);
+        let (revision, keys) = changed_keys(reader, &kinds, self.revision, self.objects.keys())?;
+        for key in keys {
+            match reader.get(&key)?.and_then(|record| Some((record.mod_revision, end(&record)?))) {
+                Some(ending) => self.objects.insert(key, ending),
+                None => self.objects.remove(&key),
+            };
         }
         self.revision = revision;
         Ok(())

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use appliance_cluster::records::author;
-use appliance_cluster::records::record_store::Versioned;
+use appliance_cluster::records::record_store::{RecordStore, Versioned};
+use appliance_cluster::records::{OPEN_TRIAL, author};
 use appliance_resources::{AnyResource, Kind, ResourceKey, Trial, TrialPhase};
 use appliance_storage::{Author, Op};
 
@@ -17,6 +17,9 @@ use crate::registry::{Current, Registry};
 /// Between two looks at the open trial. The age of a trial is measured from the first one.
 const INTERVAL: Duration = Duration::from_secs(1);
 
+/// The same without a trial, in case its record could not be read.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+
 /// How long the leader waits after the time limit, for a confirmation that is on its way.
 const LEADER_DELAY: Duration = Duration::from_secs(5);
 
@@ -24,9 +27,14 @@ const LEADER_DELAY: Duration = Duration::from_secs(5);
 pub async fn run(registry: Registry, node_name: String) {
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut record =
+        RecordStore::new(registry.raft().clone(), registry.reader().clone()).watch(OPEN_TRIAL.into());
     loop {
         ticks.tick().await;
-        let Ok(Some(trial)) = open_trial::read(registry.reader()) else { continue };
+        let Ok(Some(trial)) = open_trial::read(registry.reader()) else {
+            record.changed(IDLE_INTERVAL).await;
+            continue;
+        };
         let is_over = registry.trial_clock().age(&trial) >= trial.value.time_limit() + LEADER_DELAY;
         if !is_over || !registry.raft().status().is_leader() {
             continue;

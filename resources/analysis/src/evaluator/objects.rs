@@ -22,6 +22,16 @@ struct Object {
     addresses: OnceLock<Arc<AddressSet>>,
 }
 
+impl Object {
+    fn new(mut resource: AnyResource) -> Object {
+        // This label only repeats `spec.tier`, and its map is a fifth of the memory of a short policy.
+        if resource.policy().is_some() && resource.meta().labels.keys().eq([labels::TIER]) {
+            resource.meta_mut().labels = Labels::new();
+        }
+        Object { resource, is_usable: OnceLock::new(), addresses: OnceLock::new() }
+    }
+}
+
 /// The new state of some objects. `None` stands for a deletion.
 pub type Changes = BTreeMap<ResourceKey, Option<AnyResource>>;
 
@@ -32,10 +42,7 @@ impl Objects {
     pub(super) fn change(&mut self, changes: Changes) {
         for (key, object) in changes {
             match object {
-                Some(resource) => self.0.insert(
-                    key,
-                    Arc::new(Object { resource, is_usable: OnceLock::new(), addresses: OnceLock::new() }),
-                ),
+                Some(resource) => self.0.insert(key, Arc::new(Object::new(resource))),
                 None => self.0.remove(&key),
             };
         }

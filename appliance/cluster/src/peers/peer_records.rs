@@ -1,0 +1,92 @@
+//! Reads what the records say about all members. Every node does that after each join, so it decodes only the changed records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use appliance_storage::{Fatal, Key, Reader, Record, Revision};
+
+use crate::peers::peers_file::MemberAddresses;
+use crate::records::{self, MemberId, MemberRecord, feature_level};
+
+/// What the records say about the members, including this one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Peers {
+    pub members: Vec<MemberAddresses>,
+    pub removed: BTreeSet<MemberId>,
+    /// Members that an operator demoted. They stay learners.
+    pub demoted: BTreeSet<MemberId>,
+    /// Members that are restricted. Their addresses in `members` are only their own claims.
+    pub restricted: BTreeSet<MemberId>,
+    /// The addresses from which the connections of members have come, and those of hosts that may return after a recovery.
+    pub seen: BTreeMap<MemberId, Vec<IpAddr>>,
+    /// The feature level of the cluster.
+    pub feature_level: u32,
+}
+
+impl Peers {
+    /// The members to which others connect.
+    pub(super) fn trusted(&self) -> impl Iterator<Item = &MemberAddresses> {
+        self.members.iter().filter(|member| !self.restricted.contains(&member.id))
+    }
+}
+
+/// The members of the last list.
+#[derive(Default)]
+pub(super) struct PeerRecords(BTreeMap<Key, Member>);
+
+/// What [`Peers`] needs of the record of a member.
+struct Member {
+    revision: Revision,
+    addresses: MemberAddresses,
+    demoted: bool,
+    restricted: bool,
+    seen: Vec<IpAddr>,
+}
+
+impl PeerRecords {
+    pub(super) fn read(&mut self, reader: &Reader) -> Result<(Revision, Peers), Fatal> {
+        let (revision, found) = reader.list_several(
+            &[records::MEMBERS, records::ABSENT, records::REMOVED, records::FEATURE_LEVEL].map(Key::from),
+        )?;
+        Ok((revision, self.decode(&found)))
+    }
+
+    /// Skips records that this version cannot read.
+    fn decode(&mut self, found: &[Record]) -> Peers {
+        let (members, removed) = (Key::from(records::MEMBERS), Key::from(records::REMOVED));
+        let (mut peers, mut earlier) = (Peers::default(), std::mem::take(&mut self.0));
+        for record in found {
+            if record.key.starts_with(&members) {
+                let known = earlier.remove(&record.key).filter(|known| known.revision == record.mod_revision);
+                let Some(member) = known.or_else(|| Member::decode(record)) else { continue };
+                let id = member.addresses.id;
+                peers.members.push(member.addresses.clone());
+                peers.demoted.extend(member.demoted.then_some(id));
+                peers.restricted.extend(member.restricted.then_some(id));
+                peers.seen.extend((!member.seen.is_empty()).then(|| (id, member.seen.clone())));
+                self.0.insert(record.key.clone(), member);
+            } else if record.key.starts_with(&Key::from(records::ABSENT)) {
+                peers.seen.extend(records::decode::<MemberRecord>(&record.value).map(|host| {
+                    let advertised =
+                        host.socket_addresses().filter(|_| !host.restricted).map(|address| address.ip());
+                    (host.id, advertised.chain(host.seen.iter().copied()).collect())
+                }));
+            } else if record.key.starts_with(&removed) {
+                peers.removed.extend(records::id_of(&record.key).and_then(|id| id.parse::<MemberId>().ok()));
+            } else if record.key.as_str() == Some(records::FEATURE_LEVEL) {
+                peers.feature_level = feature_level::level_of(&record.value);
+            }
+        }
+        peers
+    }
+}
+
+impl Member {
+    fn decode(record: &Record) -> Option<Member> {
+        let member = records::decode::<MemberRecord>(&record.value);
+        let member = member.inspect_err(|error| tracing::warn!("the record {} {error}", record.key)).ok()?;
+        let addresses = MemberAddresses::from(&member);
+        let MemberRecord { demoted, restricted, seen, .. } = member;
+        Some(Member { revision: record.mod_revision, addresses, demoted, restricted, seen })
+    }
+}
