@@ -30,7 +30,7 @@ help:
 	@echo 'make screenshots     its pictures in docs/images, from a real cluster'
 	@echo 'make demo      show allowed traffic before and after a policy, between two network namespaces'
 	@echo 'make bench     compare the speed with etcd, kubectl and nft (release build, some minutes)'
-	@echo 'make bench-fleet     measure 250 hosts, and 5000 replicas without a store (NODES=100 REPLICAS=1000 for other sizes)'
+	@echo 'make bench-fleet     measure 250 hosts, and 5000 replicas without a store (NODES=100 REPLICAS=1000 for other sizes, BASELINE=COMMIT to compare)'
 	@echo 'make check     formatting, linters, types and documentation, warnings denied'
 	@echo 'make deny      check licences and banned dependencies (needs cargo-deny)'
 
@@ -108,8 +108,10 @@ bench: setup-bench
 bench-fleet: NODES ?= 250
 bench-fleet: REPLICAS ?= 5000
 bench-fleet: setup-bench
+	$(if $(BASELINE),@tests/setup baseline $(BASELINE))
 	cargo build --release -p appliance -p appliance-bench
-	$(ROOT) target/release/bench_fleet --nodes $(NODES)
+	$(if $(BASELINE),BENCH_BINARY=$(CURDIR)/target/tools/baselines/$(BASELINE)/appliance $(ROOT) target/release/bench_fleet --nodes $(NODES) $(FLEET))
+	$(ROOT) target/release/bench_fleet --nodes $(NODES) $(FLEET)
 	$(ROOT) target/release/bench_replicas --replicas $(REPLICAS)
 
 check:

@@ -30,6 +30,10 @@ pub fn check() {
 /// # Panics
 /// If the path of the running program is unknown.
 pub fn appliance() -> PathBuf {
+    // For a benchmark of another commit.
+    if let Some(other) = std::env::var_os("BENCH_BINARY") {
+        return other.into();
+    }
     let mut directory = std::env::current_exe().expect("path of the running program");
     directory.pop();
     if directory.ends_with("deps") {

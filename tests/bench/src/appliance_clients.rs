@@ -1,9 +1,11 @@
 //! API clients for the benchmark. They create small network sets, with the administrator's certificate.
 
+use std::fmt::Write as _;
 use std::net::SocketAddr;
 
 use appliance_tests::h2::{Connection, Credentials, credentials};
 use appliance_tests::node::Node;
+use appliance_tests::rng::Rng;
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use http_body_util::Full;
@@ -89,14 +91,19 @@ fn create(number: u64, size: usize) -> Request<Full<Bytes>> {
     request.body(Full::new(Bytes::from(set(number, size)))).expect("a request")
 }
 
-/// A network set whose JSON has `size` bytes, like the values in etcd.
-fn set(number: u64, size: usize) -> String {
-    let text = |note: &str| {
-        format!(
-            "{{\"apiVersion\":\"projectcalico.org/v3\",\"kind\":\"GlobalNetworkSet\",\"metadata\":{{\"name\":\"set-{number:09}\",\
-             \"annotations\":{{\"note\":\"{note}\"}}}},\"spec\":{{\"nets\":[\"10.1.2.0/24\"]}}}}"
-        )
-    };
-    let bare = text("").len();
-    text(&"x".repeat(size.saturating_sub(bare)))
+/// A network set whose JSON has `size` bytes. A note with random networks fills it, so that it compresses no better than a real
+/// list. As members, the networks of all sets would exceed the limit of a cluster.
+pub(crate) fn set(number: u64, size: usize) -> String {
+    const END: &str = "\"10.1.2.0/24\"]}}";
+    let mut text = format!(
+        "{{\"apiVersion\":\"projectcalico.org/v3\",\"kind\":\"GlobalNetworkSet\",\"metadata\":{{\"name\":\"set-{number:09}\",\
+         \"annotations\":{{\"note\":\""
+    );
+    let (mut rng, middle) = (Rng::new(number), "\"}},\"spec\":{\"nets\":[");
+    let length = size.saturating_sub(middle.len() + END.len()).max(text.len());
+    while text.len() < length {
+        let _ = write!(text, "{}.{}.{}.0/24, ", rng.below(224), rng.below(256), rng.below(256));
+    }
+    text.truncate(length);
+    text + middle + END
 }

@@ -76,7 +76,7 @@ impl Target for EtcdClients {
         // PutRequest { 1: key, 2: value }
         let mut message = BytesMut::with_capacity(self.size + 64);
         field(&mut message, 1, format!("/bench/globalnetworksets/set-{number:09}").as_bytes());
-        field(&mut message, 2, &vec![b'x'; self.size]);
+        field(&mut message, 2, crate::appliance_clients::set(number, self.size).as_bytes());
         let request = grpc("/etcdserverpb.KV/Put", &self.token, &message);
         let answer = self.connections[client % self.connections.len()].send(request).await;
         answer.is_some_and(|answer| succeeded(&answer))

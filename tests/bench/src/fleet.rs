@@ -17,7 +17,7 @@ use appliance_tests::replicas::GROUP;
 use serde_json::Value;
 
 /// Nodes that join at the same time. A member refuses further ones, and they try again later.
-const JOINS_MAX: usize = 16;
+pub const JOINS_MAX: usize = 16;
 
 /// The time limit for one node to join.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(600);
@@ -77,7 +77,7 @@ impl Fleet {
         Fleet { nodes, hosts, lan }
     }
 
-    /// Starts all nodes. The first one makes a new cluster, and all others join it. With `restricted`, those after the Raft group do so as
+    /// Starts all nodes. The first one makes a new cluster, and all others join it, `at_once` at a time. With `restricted`, those after the Raft group do so as
     /// restricted hosts.
     ///
     /// # Errors
@@ -85,7 +85,7 @@ impl Fleet {
     ///
     /// # Panics
     /// If the first node does not start.
-    pub fn start(&mut self, restricted: bool) -> Result<(), String> {
+    pub fn start(&mut self, restricted: bool, at_once: usize) -> Result<(), String> {
         let Some((first, others)) = self.nodes.split_first_mut() else { return Ok(()) };
         first.run();
         let create = |more: &[&str]| {
@@ -109,7 +109,7 @@ impl Fleet {
             Ok(())
         };
         thread::scope(|scope| {
-            let threads: Vec<_> = (0..JOINS_MAX).map(|_| scope.spawn(join_some)).collect();
+            let threads: Vec<_> = (0..at_once).map(|_| scope.spawn(join_some)).collect();
             threads
                 .into_iter()
                 .try_for_each(|thread| thread.join().map_err(|_| "a join failed".to_owned())?)

@@ -37,8 +37,8 @@ const OBJECTS: u64 = 100_000;
 /// The size of an object in bytes.
 const OBJECT: usize = 1_024;
 
-/// The time after writing the objects, before a member is killed.
-const SETTLE: Duration = Duration::from_secs(5);
+/// The time after writing the objects, in which a started export ends and the log is compacted.
+const SETTLE: Duration = Duration::from_secs(30);
 
 /// The number of clients that write the objects.
 const LOADERS: usize = 64;
@@ -256,11 +256,13 @@ impl Bench {
         self.load(cluster, objects).await;
         let members = 0..cluster.size();
         let rss: Vec<u64> = members.clone().map(|number| cluster.rss(number)).collect();
-        let disk: Vec<u64> = members.clone().map(|number| cluster.disk(number)).collect();
+        let disk = || members.clone().map(|number| cluster.disk(number)).collect::<Vec<u64>>();
         println!("\n{}: {objects} objects of {OBJECT} bytes loaded in {:.0?}", S::NAME, begun.elapsed());
-        println!("  RSS {} MB, disk {} MB", megabytes(&rss), megabytes(&disk));
+        println!("  RSS {} MB, disk {} MB", megabytes(&rss), megabytes(&disk()));
         // The work after a load, such as exports and compaction, must not count for the start.
         tokio::time::sleep(SETTLE).await;
+        let disk = disk();
+        println!("  disk after {SETTLE:?}: {} MB", megabytes(&disk));
         let follower = members.clone().find(|number| *number != cluster.leader()).unwrap_or(0);
         cluster.kill(follower);
         let begun = Instant::now();

@@ -1,7 +1,8 @@
 //! `make bench-fleet`: measures a cluster of hundreds of hosts, and prints each value with its target.
 //!
 //! All hosts share the cores and the disk of this machine. `--nodes COUNT` sets the number of hosts (default 250),
-//! `--no-enforce` starts them without enforcement, and `--restricted` makes the replicas restricted hosts.
+//! `--no-enforce` starts them without enforcement, and `--restricted` makes the replicas restricted hosts. With `--one-by-one`, they
+//! join one after the other.
 
 use std::collections::BTreeMap;
 use std::net::UdpSocket;
@@ -10,7 +11,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use appliance_bench::fleet::{Fleet, Roles, Usage};
+use appliance_bench::fleet::{Fleet, JOINS_MAX, Roles, Usage};
 use appliance_bench::targets::{self, median, print_heading, print_row};
 use appliance_tests::api::Api;
 use appliance_tests::node::Node;
@@ -57,9 +58,17 @@ struct Received {
     at: Instant,
 }
 
+struct Options {
+    nodes: u16,
+    enforces: bool,
+    restricted: bool,
+    /// The nodes that join at the same time.
+    at_once: usize,
+}
+
 fn main() -> ExitCode {
     prerequisites::check();
-    match arguments().and_then(|(nodes, arguments, restricted)| run(nodes, &arguments, restricted)) {
+    match options().and_then(|options| run(&options)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("bench_fleet: {error}");
@@ -68,42 +77,45 @@ fn main() -> ExitCode {
     }
 }
 
-/// The number of nodes, the arguments for each of them, and whether the replicas are restricted.
-fn arguments() -> Result<(u16, Vec<&'static str>, bool), String> {
-    let (mut nodes, mut arguments, mut restricted) = (NODES, Vec::new(), false);
+fn options() -> Result<Options, String> {
+    let mut options = Options { nodes: NODES, enforces: true, restricted: false, at_once: JOINS_MAX };
     let mut words = std::env::args().skip(1);
     while let Some(word) = words.next() {
         match word.as_str() {
             "--nodes" => {
                 let count = words.next().and_then(|count| count.parse().ok());
-                nodes =
+                options.nodes =
                     count.filter(|count| (10..=1_000).contains(count)).ok_or("--nodes needs 10 to 1000")?;
             }
-            "--restricted" => restricted = true,
-            "--no-enforce" => arguments.push("--no-enforce"),
+            "--restricted" => options.restricted = true,
+            "--one-by-one" => options.at_once = 1,
+            "--no-enforce" => options.enforces = false,
             _ => {
                 return Err(format!(
-                    "unknown argument {word}; known are --nodes COUNT, --no-enforce and --restricted"
+                    "unknown argument {word}; known are --nodes COUNT, --no-enforce, --one-by-one and --restricted"
                 ));
             }
         }
     }
-    Ok((nodes, arguments, restricted))
+    Ok(options)
 }
 
-fn run(nodes: u16, arguments: &[&str], restricted: bool) -> Result<(), String> {
+fn run(options: &Options) -> Result<(), String> {
     let start = Instant::now();
-    let mut fleet = Fleet::prepare(nodes, arguments);
-    println!("created {nodes} hosts in {:.0?}\n", start.elapsed());
+    let mut fleet = Fleet::prepare(options.nodes, if options.enforces { &[] } else { &["--no-enforce"] });
+    println!("created {} hosts in {:.0?}\n", options.nodes, start.elapsed());
     print_heading();
-    let result = measure(&mut fleet, restricted, !arguments.contains(&"--no-enforce"));
+    let result = measure(&mut fleet, options);
     print_warnings(&fleet);
     result
 }
 
-fn measure(fleet: &mut Fleet, restricted: bool, enforces: bool) -> Result<(), String> {
+fn measure(
+    fleet: &mut Fleet,
+    &Options { enforces, restricted, at_once, .. }: &Options,
+) -> Result<(), String> {
     let start = Instant::now();
-    fleet.start(restricted)?;
+    fleet.start(restricted, at_once)?;
     print_row("all nodes have joined, s", start.elapsed().as_secs_f64(), Some(60.0));
     wait_quiet(fleet);
     thread::sleep(SETTLE);
@@ -112,7 +124,8 @@ fn measure(fleet: &mut Fleet, restricted: bool, enforces: bool) -> Result<(), St
     let idle = idle(fleet, &roles);
     memory(fleet, &roles);
     policy_changes(fleet, &roles, idle)?;
-    if enforces {
+    // An older commit may lack the command.
+    if enforces && fleet.nodes[0].ctl(&["drops", "--help"]).code == 0 {
         drops(fleet);
     }
 

@@ -1,6 +1,6 @@
 //! `make bench`: what 10,000 policies cost a packet, a change and the node. All select one endpoint, and the one that matches is the last.
 //!
-//! Arguments select sections: shapes mix cluster. Without arguments, all run.
+//! Arguments select sections: port shapes mix harder cluster elsewhere. Without arguments, all run.
 
 use std::fmt::Write as _;
 use std::io::{Read, Write};
@@ -19,6 +19,7 @@ use appliance_tests::testbed::object;
 const POLICIES: u32 = 10_000;
 const ENDPOINTS: u32 = 100_000;
 const LOCAL_ENDPOINTS: u32 = 200;
+const TEAMS: u32 = 1_000;
 const PORT: u16 = 443;
 const BURSTS: u32 = 31;
 
@@ -37,6 +38,17 @@ const SHAPES: [Shape; 5] = [
     }),
     ("port ranges", |number| allow(&format!("'{}:{}'", 25_000 + 4 * number, 25_003 + 4 * number), "{}")),
     ("denials without a port", |number| format!("{{action: Deny, source: {}}}", source(POLICIES + number))),
+];
+
+/// Shapes that single ports and `nets` cannot tell apart, or that end the tier.
+const HARDER: [Shape; 3] = [
+    ("one port, 1,000 selectors", |number| {
+        allow(&PORT.to_string(), &format!("{{selector: team == 't{}'}}", number % TEAMS))
+    }),
+    ("ranges of 1,000 ports", |number| {
+        allow(&format!("'{}:{}'", 2_000 + 5 * number, 2_999 + 5 * number), "{}")
+    }),
+    ("Pass rules", |number| SHAPES[0].1(number).replace("Allow", "Pass")),
 ];
 
 fn allow(port: &str, source: &str) -> String {
@@ -68,23 +80,30 @@ fn main() {
     let [client, open, empty, full] = [9, 2, 3, 4].map(|number| lan.host(number));
     let bench = Bench { without: start(&empty, &[]), client, open, empty, full };
     print_heading();
+    if runs("port") {
+        bench.shape(SHAPES[0].0, &[SHAPES[0].1], 1.5);
+    }
     if runs("shapes") {
-        SHAPES.iter().for_each(|(name, rule)| bench.shape(name, &[*rule], 1.5));
+        SHAPES[1..].iter().for_each(|(name, rule)| bench.shape(name, &[*rule], 1.5));
     }
     if runs("mix") {
         bench.shape("a mix of all", &SHAPES.map(|shape| shape.1), 2.0);
     }
+    if runs("harder") {
+        bench.harder();
+    }
     if runs("cluster") {
         bench.large_cluster();
+    }
+    if runs("elsewhere") {
+        bench.policies_of_other_hosts();
     }
 }
 
 impl Bench {
     fn shape(&self, name: &str, rules: &[fn(u32) -> String], target: f64) {
         let mut node = start(&self.full, rules);
-        let [ours, none] = new_connections(&self.client, [&self.full, &self.empty]);
-        print_row(&format!("new connection, {name}: µs"), ours, Some((none * target).round()));
-        print_ratio("without policies, µs", none, ours);
+        let ours = self.connections(name, target);
         if name == SHAPES[0].0 {
             plain_list(&self.client, &self.open, ours);
             throughput(&self.client, &self.full, &self.open);
@@ -96,13 +115,54 @@ impl Bench {
             print_row("memory for each policy, kB", each / 1e3, Some(10.0));
             load(&mut node, &self.full);
         }
+        self.remove(node);
+    }
+
+    fn connections(&self, name: &str, target: f64) -> f64 {
+        let [ours, none] = new_connections(&self.client, [&self.full, &self.empty]);
+        print_row(&format!("new connection, {name}: µs"), ours, Some((none * target).round()));
+        print_ratio("without policies, µs", none, ours);
+        ours
+    }
+
+    fn remove(&self, node: Node) {
         drop(node);
         let _ = self.full.namespace.shell("nft flush ruleset");
     }
 
+    fn harder(&self) {
+        for (name, rule) in HARDER {
+            let node = start(&self.full, &[rule]);
+            if name == HARDER[0].0 {
+                let team = |number| {
+                    object(
+                        "GlobalNetworkSet",
+                        &format!("name: t{number}, labels: {{team: t{number}}}"),
+                        source(number).trim_matches(['{', '}']),
+                    )
+                };
+                apply_all(&node, (0..TEAMS).map(team));
+                node.wait_enforced();
+            }
+            self.connections(name, 1.5);
+            self.changes(&node, "one change, ms");
+            self.remove(node);
+        }
+        let node = start(&self.full, &[SHAPES[0].1]);
+        node.apply(&last(PORT + 1).replace("GlobalNetworkPolicy", "StagedGlobalNetworkPolicy"));
+        self.connections("a port for each, one staged policy", 1.5);
+        self.remove(node);
+    }
+
+    /// The nodes take turns, because the speed of a machine varies.
     fn changes(&self, node: &Node, name: &str) {
-        let [ours, none] = [(node, &self.full), (&self.without, &self.empty)]
-            .map(|(node, host)| change(&self.client, node, host));
+        let mut without = Vec::new();
+        let ours = median(|round| {
+            without.push(change(&self.client, &self.without, &self.empty, round));
+            change(&self.client, node, &self.full, round)
+        });
+        let none = median(|round| without[round]);
+        [node, &self.without].iter().for_each(|node| node.apply(&last(PORT)));
         print_row(name, ours, Some((none * 2.0).round()));
         print_ratio("without policies, ms", none, ours);
     }
@@ -122,9 +182,10 @@ impl Bench {
         node.apply(&last(PORT + 1));
         self.changes(&node, "one change, 100,000 endpoints and 200 here, ms");
         print_row("memory of the node, MB", memory(&node) / 1e6, None);
-        drop(node);
-        let _ = self.full.namespace.shell("nft flush ruleset");
+        self.remove(node);
+    }
 
+    fn policies_of_other_hosts(&self) {
         let node = start(&self.full, &[]);
         let elsewhere = |number| {
             policy(&format!("p{number}"), number, &SHAPES[0].1(number))
@@ -133,7 +194,10 @@ impl Bench {
         // The first ones fill the caches of the store, which have a limit.
         let [before, after] = [0..4 * POLICIES, 4 * POLICIES..6 * POLICIES].map(|numbers| {
             apply_all(&node, numbers.map(elsewhere));
-            std::thread::sleep(Duration::from_secs(10));
+            // The node reads the policy to name the rule of a new connection.
+            new_connections(&self.client, [&self.full]);
+            // A voter indexes the history once a minute.
+            std::thread::sleep(Duration::from_secs(70));
             memory(&node)
         });
         print_row(
@@ -197,41 +261,44 @@ fn throughput(client: &Host, filtered: &Host, open: &Host) {
     let _ = open.namespace.shell("nft flush ruleset");
 }
 
+/// One TCP stream with a thread at each end, as with iperf.
 fn throughput_against(client: &Host, filtered: &Host, open: &Host, other: &str) {
-    const BYTES: usize = 32 * 1_024;
-    const ROUNDS: usize = 200;
+    const BYTES: usize = 128 * 1_024;
+    const WRITES: usize = 400;
     let mut ends = [filtered, open]
         .map(|host| (client.namespace.inside(|| Server::new(host, PORT).connect()), Vec::new()));
-    let mut buffer = vec![0; BYTES];
+    let (sent, mut received) = (vec![1; BYTES], vec![0; BYTES]);
     for turn in 0..200 {
         let ((sender, receiver), times) = &mut ends[turn % 2];
-        let mut pass =
-            || sender.write_all(&buffer).and_then(|()| receiver.read_exact(&mut buffer)).expect("data");
-        times.push(milliseconds(|| (0..ROUNDS).for_each(|_| pass())));
+        times.push(milliseconds(|| {
+            std::thread::scope(|scope| {
+                scope.spawn(|| (0..WRITES).for_each(|_| sender.write_all(&sent).expect("sent data")));
+                (0..WRITES).for_each(|_| receiver.read_exact(&mut received).expect("data"));
+            });
+        }));
     }
     let [ours, none] = ends.map(|(_, mut times)| {
-        (BYTES * ROUNDS) as f64 / 1e3 / *times.select_nth_unstable_by(50, f64::total_cmp).1
+        (BYTES * WRITES) as f64 / 1e3 / *times.select_nth_unstable_by(50, f64::total_cmp).1
     });
     print_row("an established connection, MB/s (at least 0.97 times)", ours, None);
     print_ratio(other, none, ours);
 }
 
 /// The time from the start of `ctl` until a packet passes that only the new policy allows.
-fn change(client: &Host, node: &Node, host: &Host) -> f64 {
-    let time = median(|round| {
-        let port = 1_000 + round as u16;
-        let server = host.namespace.inside(|| UdpSocket::bind((host.ipv4, port))).expect("a port");
-        let sender = client.namespace.inside(|| UdpSocket::bind("0.0.0.0:0")).expect("a socket");
-        server.set_read_timeout(Some(Duration::from_micros(500))).expect("a time limit");
-        // Some rounds meet the saving of the ruleset.
-        std::thread::sleep(Duration::from_millis(300));
-        milliseconds(|| {
-            let _ = node.ctl_with(&["apply", "-f", "-"], &last(port).replace("TCP", "UDP")).success();
-            while sender.send_to(b"x", (host.ipv4, port)).and_then(|_| server.recv(&mut [0])).is_err() {}
-        })
-    });
-    node.apply(&last(PORT));
-    time
+fn change(client: &Host, node: &Node, host: &Host, round: usize) -> f64 {
+    let port = 1_000 + round as u16;
+    let server = host.namespace.inside(|| UdpSocket::bind((host.ipv4, port))).expect("a port");
+    let sender = client.namespace.inside(|| UdpSocket::bind("0.0.0.0:0")).expect("a socket");
+    // The time limit of a socket has steps of up to 10 ms.
+    server.set_nonblocking(true).expect("a socket");
+    // Some rounds meet the saving of the ruleset.
+    std::thread::sleep(Duration::from_millis(300));
+    milliseconds(|| {
+        let _ = node.ctl_with(&["apply", "-f", "-"], &last(port).replace("TCP", "UDP")).success();
+        while sender.send_to(b"x", (host.ipv4, port)).and_then(|_| server.recv(&mut [0])).is_err() {
+            std::thread::sleep(Duration::from_micros(250));
+        }
+    })
 }
 
 /// A start with an empty kernel and without a saved ruleset.
