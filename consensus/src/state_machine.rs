@@ -7,7 +7,7 @@ use appliance_storage::{Command, Outcome, Revision, Store, inspect};
 use crate::{message::SnapshotBody, panics};
 
 /// Makes the state durable as it was when this was created. Then writes it to a file from which a member can repair a
-/// damaged state without its peers, and returns the size of the file in bytes.
+/// damaged state without its peers, and returns the size of the state in bytes.
 ///
 /// It runs on the export thread. On the raft thread a slow disk would make a leader miss its heartbeats.
 pub type Export = Box<dyn FnOnce() -> Result<u64, String> + Send>;
@@ -78,11 +78,9 @@ impl StateMachine for Store {
 
     fn export(&self) -> Export {
         let snapshot = or_stop("cannot take a snapshot for the export", Store::snapshot(self));
-        Box::new(move || {
-            let path = snapshot.export().map_err(|error| error.to_string())?;
-            let file = std::fs::metadata(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-            Ok(file.len())
-        })
+        // The work of an export depends on the state, and not on its compressed file.
+        let bytes = self.reader().total_bytes() + self.reader().history_bytes(Revision::ZERO);
+        Box::new(move || snapshot.export().map(|_| bytes).map_err(|error| error.to_string()))
     }
 
     fn log_may_be_compacted_to(&self) -> u64 {

@@ -55,7 +55,7 @@ pub(crate) struct Driver<M> {
     export: Option<ExportThread>,
 }
 
-/// The thread that makes the state durable and exports it. It returns the size of the file in bytes.
+/// The thread that makes the state durable and exports it. It returns the size of the state in bytes.
 type ExportThread = JoinHandle<Result<u64, String>>;
 
 /// What the loop does next.

@@ -56,7 +56,7 @@ impl Checkpoints {
         begins
     }
 
-    /// The checkpoint has ended. `export_bytes` is the size of the exported file, or `None` if the export failed.
+    /// The checkpoint has ended. `export_bytes` is the size of the exported state, or `None` if the export failed.
     pub(crate) fn finish(&mut self, export_bytes: Option<u64>) {
         self.in_progress = false;
         self.bytes_max = CHECKPOINT_BYTES.max(export_bytes.unwrap_or(0));

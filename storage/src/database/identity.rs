@@ -20,8 +20,8 @@ const CLUSTER_KEY: &[u8] = b"cluster";
 pub(crate) const FIRST_FORMAT: u32 = 1;
 
 /// The format of a new database, and of an older one after its first delta. It may have deltas and compressed rows. Older versions
-/// refuse to open it, and do not take it for damaged.
-pub(crate) const DATABASE_FORMAT: u32 = 2;
+/// refuse to open it, and do not take it for damaged. Format 2 has only deltas.
+pub(crate) const DATABASE_FORMAT: u32 = 3;
 
 /// The row of the format.
 pub(crate) fn format_row(format: u32) -> Row {
