@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::nft::fingerprint::Fingerprint;
-use crate::nft::ruleset::{Hook, Rule, Ruleset, Set, VerdictMap};
+use crate::nft::ruleset::{Hook, Rule, Ruleset, Set, Union, VerdictMap};
 use crate::nft::transaction::Operation;
 
 /// The table in the kernel.
@@ -22,6 +22,8 @@ pub struct Actual {
     pub chains: BTreeMap<String, ActualChain>,
     /// Kind and name of objects that this program never creates (`counter`, `quota`, …).
     pub foreign_objects: BTreeSet<(String, String)>,
+    /// The sources of the unions. They are not known after a listing, and until a change is complete.
+    pub unions: BTreeMap<String, Union>,
 }
 
 /// A named set in the kernel.
@@ -138,11 +140,13 @@ impl Actual {
             maps: ruleset.maps.iter().map(|(name, map)| (name.clone(), Some(map.clone()))).collect(),
             chains: ruleset.chains.iter().map(|(name, wanted)| (name.clone(), chain(wanted))).collect(),
             foreign_objects: BTreeSet::new(),
+            unions: ruleset.unions.clone(),
         }
     }
 
     /// Applies a committed transaction.
     pub fn replay(&mut self, transaction: &[Operation]) {
+        self.unions.clear();
         transaction.iter().for_each(|operation| self.replay_one(operation));
     }
 
@@ -256,6 +260,7 @@ impl Actual {
 
     /// Shares the rules and set members of `wanted`, which are equal, so that the next comparison is fast.
     pub fn share(&mut self, wanted: &Ruleset) {
+        self.unions.clone_from(&wanted.unions);
         for (name, chain) in &wanted.chains {
             let known = self.chains.get_mut(name).into_iter().flat_map(|chain| &mut chain.rules);
             for (known, rule) in known.zip(chain.rules.iter()).filter(|(known, rule)| !known.shares(rule)) {

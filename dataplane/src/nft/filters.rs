@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
+use crate::nft::actual::Actual;
 use crate::nft::ruleset::{Element, Elements, Family, Ruleset, Set, SetKind};
 
 /// The beginning of the name of a filter. A listing of the table tells nothing else about the purpose of a set.
@@ -17,15 +18,38 @@ pub(crate) const FILTER: &str = "keys_";
 pub(crate) const UNION: &str = "keys_selected";
 
 /// The members of one union, and of all together. A union that would exceed them has all addresses instead.
-pub(crate) const UNION_MEMBERS_MAX: usize = 8_192;
+const UNION_MEMBERS_MAX: usize = 8_192;
 const ALL_MEMBERS_MAX: usize = 200_000;
 
 pub(super) fn is_filter(set: &str) -> bool {
     without_prefix(set).starts_with(FILTER)
 }
 
-pub(super) fn is_union(set: &str) -> bool {
-    without_prefix(set).starts_with(UNION)
+/// The sources of the unions that a change creates, deletes, copies or gives other sources. Such a union has only the old members of
+/// its sources, or only the new ones. So these must change at the same moment as the rules.
+pub(super) struct SwitchedSources<'a>(Option<BTreeSet<&'a str>>);
+
+impl<'a> SwitchedSources<'a> {
+    pub(super) fn new(
+        actual: &'a Actual,
+        wanted: &'a Ruleset,
+        copied: &BTreeSet<&str>,
+    ) -> SwitchedSources<'a> {
+        let mut present = actual.sets.keys().filter(|name| without_prefix(name).starts_with(UNION));
+        let are_known = present.all(|name| actual.unions.contains_key(name));
+        let is_switched =
+            |name: &str| copied.contains(name) || actual.unions.get(name) != wanted.unions.get(name);
+        let switched = actual.unions.iter().chain(&wanted.unions).filter(|(name, _)| is_switched(name));
+        // A trial can use a set of the stored policy in place of its own.
+        let sources = switched.flat_map(|(_, union)| union.sources.iter()).map(|name| without_prefix(name));
+        SwitchedSources(are_known.then(|| sources.collect()))
+    }
+
+    /// `kept` is the number of members that the set has before and after the change. With many, its unions have all addresses.
+    pub(super) fn may_contain(&self, set: &str, kept: usize) -> bool {
+        kept <= UNION_MEMBERS_MAX
+            && self.0.as_ref().is_none_or(|sources| sources.contains(without_prefix(set)))
+    }
 }
 
 fn without_prefix(set: &str) -> &str {

@@ -19,6 +19,9 @@ const BEGINNING_RULES: usize = 16;
 /// Members of a set that the interim ruleset may contain, such as the failsafe ports.
 const SET_MAX: usize = 256;
 
+/// The end of the label of a jump to chains that decide nothing. It is left out, because a cut chain would drop packets.
+pub(crate) const ONLY_COUNTS: &str = "staged policies";
+
 /// Whether loading `wanted` into an empty table takes long enough for an interim ruleset.
 pub fn is_needed(wanted: &Ruleset) -> bool {
     let members: usize = wanted.sets.values().map(|set| set.elements.len()).sum();
@@ -35,13 +38,14 @@ pub fn interim_ruleset(wanted: &Ruleset) -> Ruleset {
     let mut left = RULES_MAX;
     while let Some(name) = waiting.pop_front() {
         let Some(chain) = wanted.chains.get(name) else { continue };
-        let kept = kept(wanted, chain, left);
+        let mut kept = kept(wanted, chain, left);
+        let cut = chain.hook.is_none() && kept.len() < chain.rules.len();
+        kept.retain(|rule| !rule.label().ends_with(ONLY_COUNTS));
         left = left.saturating_sub(kept.len());
         for rule in &kept {
             interim.copy_sets(wanted, rule);
             waiting.extend(targets(wanted, rule).into_iter().filter(|target| seen.insert(target)));
         }
-        let cut = chain.hook.is_none() && kept.len() < chain.rules.len();
         let rules = kept.into_iter().cloned().chain(cut.then(drop_all)).collect();
         interim.chains.insert(name.to_owned(), Chain { hook: chain.hook, rules: Arc::new(rules) });
     }

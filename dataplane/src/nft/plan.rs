@@ -24,7 +24,7 @@ use ipnet::IpNet;
 
 use crate::nft::actual::{Actual, ActualRule};
 use crate::nft::diff::{Changes, diff};
-use crate::nft::filters::{UNION_MEMBERS_MAX, is_filter, is_union};
+use crate::nft::filters::{SwitchedSources, is_filter};
 use crate::nft::interim::interim_ruleset;
 use crate::nft::ruleset::{Chain, Delta, Element, Elements, Expr, Rule, Ruleset, Set, SetKind};
 use crate::nft::transaction::{Operation, Transaction};
@@ -159,20 +159,12 @@ fn copied_sets<'a>(changes: &Changes<'a>, actual: &Actual, wanted: &Ruleset) -> 
     };
     let mut copied: BTreeSet<&str> =
         filters.into_iter().filter(|(_, (_, delta))| overlaps(delta)).map(|(name, _)| *name).collect();
-    // The rules before and after the switch have unions only for their own members of the sources.
-    let has_unions = || wanted.sets.keys().chain(actual.sets.keys()).any(|name| is_union(name));
-    let switches =
-        !(copied.is_empty() && changes.changed_chains.is_empty() && changes.map_elements.is_empty());
-    if switches && !others.is_empty() && has_unions() {
-        let may_be_source = |name: &str, delta: &Delta| {
-            wanted
-                .sets
-                .get(name)
-                .is_some_and(|set| set.elements.len() - delta.added.len() <= UNION_MEMBERS_MAX)
-        };
-        copied.extend(
-            others.into_iter().filter(|(name, (_, delta))| may_be_source(name, delta)).map(|(name, _)| *name),
-        );
+    if !others.is_empty() {
+        let sources = SwitchedSources::new(actual, wanted, &copied);
+        for (name, (_, delta)) in others {
+            let kept = wanted.sets[*name].elements.len() - delta.added.len();
+            copied.extend(sources.may_contain(name, kept).then_some(name));
+        }
     }
     copied.extend(changed_with_rules(changes, actual).into_iter().filter(|name| !is_filter(name)));
     copied

@@ -62,6 +62,7 @@ use crate::policy::blocks::Blocks;
 use crate::policy::host_addresses::HostAddresses;
 use crate::policy::inputs::{Inputs, POLICIES, ResourceChange, StoredResource};
 use crate::policy::ip_sets::IpSets;
+use crate::policy::local_endpoints::LocalEndpoints;
 use crate::policy::node_policy::{NodePolicy, NodePolicyInputs};
 use crate::policy::profiles::Profiles;
 use crate::policy::rule_scanner::{policy_selector, positive_selector};
@@ -100,6 +101,8 @@ pub struct Calculator {
     bindings: Bindings,
     /// The bindings of the last result.
     found_bindings: Bindings,
+    /// The interfaces of each endpoint in the last result, unless `bindings` have changed since.
+    local_endpoints: Option<Arc<LocalEndpoints>>,
     in_sync: bool,
     changed: Changed,
     notices: Vec<String>,
@@ -112,7 +115,9 @@ enum Changed {
     Nothing,
     /// Only members of IP sets.
     Members,
-    /// Endpoints, policies or settings.
+    /// Policies too.
+    Policies,
+    /// Endpoints or settings too.
     Structure,
 }
 
@@ -131,6 +136,7 @@ impl Calculator {
             interfaces: None,
             bindings: Bindings::new(),
             found_bindings: Bindings::new(),
+            local_endpoints: None,
             in_sync: false,
             changed: Changed::Structure,
             notices: Vec::new(),
@@ -164,7 +170,7 @@ impl Calculator {
             }
             kind if POLICIES.contains(&kind) => {
                 if self.on_policy(change) {
-                    Changed::Structure
+                    Changed::Policies
                 } else {
                     Changed::Nothing
                 }
@@ -202,7 +208,7 @@ impl Calculator {
     pub(crate) fn keep_bindings(&mut self) -> bool {
         let is_changed = self.bindings != self.found_bindings;
         if is_changed {
-            self.bindings = self.found_bindings.clone();
+            (self.bindings, self.local_endpoints) = (self.found_bindings.clone(), None);
         }
         is_changed
     }
@@ -230,7 +236,8 @@ impl Calculator {
                 let node_policy = self.resolve()?;
                 self.ip_sets.set_active(&node_policy.sets);
                 self.notices.extend(self.new_refusals(&node_policy.not_enforced));
-                self.found_bindings = node_policy.bindings;
+                self.found_bindings = node_policy.local_endpoints.bindings.clone();
+                self.local_endpoints = Some(node_policy.local_endpoints);
                 (Arc::new(node_policy.structure), Arc::new(node_policy.report))
             }
         };
@@ -257,6 +264,7 @@ impl Calculator {
             profiles: &self.profiles,
             interfaces: self.interfaces.as_ref()?,
             bindings: &self.bindings,
+            local_endpoints: self.local_endpoints.take().filter(|_| self.changed == Changed::Policies),
         };
         Some(inputs.resolve())
     }

@@ -31,7 +31,7 @@ pub(crate) struct NodePolicy {
     pub(crate) report: DesiredReport,
     /// Valid resources that are not enforced as written. Also in the report.
     pub(crate) not_enforced: Vec<Refusal>,
-    pub(crate) bindings: Bindings,
+    pub(crate) local_endpoints: Arc<LocalEndpoints>,
 }
 
 /// The input.
@@ -44,13 +44,22 @@ pub(crate) struct NodePolicyInputs<'a> {
     pub(crate) profiles: &'a Profiles,
     pub(crate) interfaces: &'a Interfaces,
     pub(crate) bindings: &'a Bindings,
+    /// Those of the last result, if only policies have changed since.
+    pub(crate) local_endpoints: Option<Arc<LocalEndpoints>>,
 }
 
 impl NodePolicyInputs<'_> {
     pub(crate) fn resolve(self) -> NodePolicy {
         let NodeSettings { settings, exclude, report: reported_settings } = self.settings();
-        let local_endpoints =
-            local_endpoints::resolve(self.endpoints, self.interfaces, &settings, &exclude, self.bindings);
+        let local_endpoints = self.local_endpoints.clone().unwrap_or_else(|| {
+            Arc::new(local_endpoints::resolve(
+                self.endpoints,
+                self.interfaces,
+                &settings,
+                &exclude,
+                self.bindings,
+            ))
+        });
         let in_use = local_endpoints.in_use();
         self.policies.select(self.endpoints, &in_use);
         let mut resolved = self.resolve_endpoints();
@@ -62,7 +71,7 @@ impl NodePolicyInputs<'_> {
             sets: self.policies.used().sets.clone(),
             report,
             not_enforced,
-            bindings: local_endpoints.bindings.clone(),
+            local_endpoints: Arc::clone(&local_endpoints),
         };
         resolved.retain(|key, _| in_use.contains(key));
         self.add_rules(resolved.values(), &mut node_policy);
@@ -76,9 +85,9 @@ impl NodePolicyInputs<'_> {
                 _ => None,
             });
         node_policy.structure.protected = self.protected(&local_endpoints);
-        node_policy.structure.interfaces = local_endpoints.interfaces;
-        node_policy.structure.vrfs = local_endpoints.vrfs;
-        node_policy.structure.any_interface = local_endpoints.any_interface;
+        node_policy.structure.interfaces = local_endpoints.interfaces.clone();
+        node_policy.structure.vrfs = local_endpoints.vrfs.clone();
+        node_policy.structure.any_interface = local_endpoints.any_interface.clone();
         node_policy
     }
 

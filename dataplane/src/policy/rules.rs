@@ -26,16 +26,12 @@ pub struct Rules {
     pub(crate) name_hash: u32,
 }
 
-/// A fast hash that is the same in all versions: FNV-1a.
-pub(crate) fn stable_hash(text: &str) -> u32 {
-    text.bytes()
+/// A hash that is the same in all versions: FNV-1a, whose high bits are the better ones.
+pub(crate) fn name_hash(name: &str) -> u32 {
+    name.bytes()
         .chain([0])
         .fold(0x811c_9dc5, |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
-}
-
-/// Its high bits, which are the better ones for a division.
-pub(crate) fn name_hash(name: &str) -> u32 {
-    stable_hash(name) >> 16
+        >> 16
 }
 
 impl Rules {

@@ -12,6 +12,7 @@ use appliance_resources::packet::UDP;
 use appliance_resources::stage::{AtTheEnd, EndpointKind, Failsafes, OnAllow, PolicyClass, Stage, StageInfo};
 use ipnet::IpNet;
 
+use crate::nft::interim::ONLY_COUNTS;
 use crate::nft::{Chain, CtState, Expr, Family, Op, PortRange, Rule, Side};
 use crate::policy::desired::{Endpoint, EndpointTier, ProfileRef};
 use crate::policy::prefix_set::outermost;
@@ -167,11 +168,11 @@ impl<'a> EndpointChain<'a, '_> {
 
     fn count_staged(&mut self, Staged { first, uses_pass_bit }: Staged) {
         if uses_pass_bit {
-            self.clear_pass("before staged policies");
+            self.clear_pass("before counting");
         }
-        self.push("staged policies", vec![Expr::jump(first)]);
+        self.push(ONLY_COUNTS, vec![Expr::jump(first)]);
         if uses_pass_bit {
-            self.clear_pass("after staged policies");
+            self.clear_pass("after counting");
         }
     }
 

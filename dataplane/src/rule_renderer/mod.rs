@@ -49,11 +49,11 @@ pub(crate) mod trial_rules;
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::always_open::AlwaysOpen;
-use appliance_resources::stage::OnDeny;
+use appliance_resources::stage::{OnDeny, Stage};
 
 use crate::nft::ruleset::TABLE;
 use crate::nft::{Chain, Expr, Ruleset, Set};
-use crate::policy::desired::{Desired, Structure};
+use crate::policy::desired::{Desired, EndpointTier, Structure};
 use crate::rule_renderer::policy_chains::RuleChain;
 
 pub use cache::Cache;
@@ -104,6 +104,7 @@ pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cach
         ruleset,
         used: BTreeMap::new(),
         sections: sections::Sections::default(),
+        staged: Vec::new(),
         spent: index::Spent::default(),
         cache,
     };
@@ -146,6 +147,8 @@ pub(crate) struct Table<'a> {
     /// The chains of policies and profiles that endpoint chains jump to.
     used: BTreeMap<String, RuleChain>,
     sections: sections::Sections<'a>,
+    /// The long lists with staged policies, whose chains endpoints share.
+    staged: Vec<(Stage, Vec<&'a EndpointTier>, staged_chains::Staged)>,
     spent: index::Spent,
     cache: &'a mut Cache,
 }

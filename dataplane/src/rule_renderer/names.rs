@@ -94,6 +94,11 @@ pub(crate) fn tier(name: &str, stage: &str) -> String {
     bounded(&format!("tier/{name}"), &format!("/{stage}"))
 }
 
+/// The same for a later section of the tier, which begins with the policy `first`.
+pub(crate) fn section(tier: &str, first: &ResourceKey) -> String {
+    format!("{tier}/{:.8}", hash(&object(first)))
+}
+
 /// Another chain of an endpoint in one stage.
 pub(crate) fn of_endpoint(stage: Stage, key: &ResourceKey, purpose: &str) -> String {
     bounded(&object(key), &format!("/{}/{purpose}", stage.info().name))

@@ -9,9 +9,9 @@
 //! change of policy writes that chain again. Endpoints that are observed or have staged policies also send their new connections.
 
 use appliance_resources::rule::options::Limit;
+use sha2::{Digest as _, Sha256};
 
 use crate::nft::{Chain, Expr, Family, LogPrefix, Per, RateLimit, Rule, Set, SetKind, Verdict};
-use crate::policy::rules::stable_hash;
 use crate::rule_renderer::{Table, names, trial_rules};
 
 /// The chains that end denied packets.
@@ -33,8 +33,9 @@ const EACH_SOURCE: Limit = Limit { connections: 100, seconds: 5 };
 const ALL_SOURCES: RateLimit = RateLimit { rate: 1_000, per: Per::Second, burst: 1_000 };
 
 /// The number that stands for the rules with this label. Among 10,000 labels, two have the same with a probability of 1 %.
+/// Hosts save and exchange these numbers, so all versions must calculate the same.
 pub(crate) fn id(label: &str) -> u32 {
-    stable_hash(label)
+    Sha256::digest(label).first_chunk().copied().map_or(0, u32::from_be_bytes)
 }
 
 /// Whether this chain, also of a trial, ends denied packets.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use crate::nft::Rule;
 use crate::policy::desired::{PolicyList, Rules};
-use crate::rule_renderer::Table;
 use crate::rule_renderer::cache::{PieceId, Purpose};
+use crate::rule_renderer::{Table, names};
 
 /// The long lists of the table under construction.
 #[derive(Default)]
@@ -24,9 +24,9 @@ struct Rendered<'a> {
 
 /// The possible beginnings of the names of the parts.
 pub(super) struct Owner<'a> {
-    /// For the first list of a tier. Its parts keep their names when endpoints come and go.
+    /// With it, the parts keep their names when endpoints come and go.
     pub(super) tier: String,
-    /// For the sections in which further lists differ.
+    /// For a section that begins like one of another list in the tier, but differs from it.
     pub(super) endpoint: &'a str,
 }
 
@@ -40,16 +40,17 @@ impl<'a> Table<'a> {
         render: impl Fn(&mut Self, &str, &'a [Arc<Rules>]) -> Vec<Rule>,
     ) -> Vec<Rule> {
         self.once(list, purpose, |table| {
-            let owner =
-                if table.sections.owners.insert(owner.tier.clone()) { &owner.tier } else { owner.endpoint };
             let mut rules = Vec::new();
-            for section in table.options.parts.sections(list, |policy| policy.name_hash) {
-                let id = PieceId::Section {
-                    owner: owner.to_owned(),
-                    first: Arc::clone(&section[0].key),
-                    purpose: purpose.clone(),
-                };
+            for (number, section) in table.options.parts.sections(list, |policy| policy.name_hash).enumerate()
+            {
                 rules.extend(table.once(section, purpose, |table| {
+                    let first = Arc::clone(&section[0].key);
+                    // Many new policies become the first of their list, which must not rename a section.
+                    let shared =
+                        if number == 0 { owner.tier.clone() } else { names::section(&owner.tier, &first) };
+                    let owner =
+                        if table.sections.owners.insert(shared.clone()) { &shared } else { owner.endpoint };
+                    let id = PieceId::Section { owner: owner.to_owned(), first, purpose: purpose.clone() };
                     table.cached(id, section, |table| render(table, owner, section))
                 }));
             }

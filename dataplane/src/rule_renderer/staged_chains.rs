@@ -28,6 +28,7 @@ pub(crate) const LABEL: &str = "staged";
 const DIVIDED_TIERS_MAX: usize = 7;
 
 /// The chains of one endpoint in one stage.
+#[derive(Clone)]
 pub(super) struct Staged {
     pub(super) first: String,
     /// Then the bit must be clear before them, and may be set afterwards.
@@ -45,6 +46,29 @@ pub(super) fn render<'a>(
     let applies = |tier: &&EndpointTier| !tier.policies(info.direction()).is_empty();
     let tiers = endpoint.staged.get(&info.policies).into_iter().flatten();
     let tiers: Vec<&EndpointTier> = tiers.filter(applies).collect();
+    if !tiers.is_empty() {
+        let known = table.staged.iter().find(|(of, known, _)| *of == stage && *known == tiers);
+        return known
+            .map(|(.., staged)| staged.clone())
+            .or_else(|| Some(tier_chains(table, stage, key, tiers)));
+    }
+    let replacing =
+        endpoint.replacing.get(&info.direction()).filter(|_| info.end == AtTheEnd::TiersAndProfiles)?;
+    let mut chain = TierChain { direction: info.direction(), next: None, rules: Vec::new() };
+    chain.profiles(table, &endpoint.profiles);
+    replacing.iter().for_each(|key| chain.push(key, "no rule matched", vec![Expr::Counter]));
+    let first = names::staged(stage, key, 0);
+    table.add_chain(&first, Chain::new(chain.rules));
+    Some(Staged { first, uses_pass_bit: false })
+}
+
+fn tier_chains<'a>(
+    table: &mut Table<'a>,
+    stage: Stage,
+    key: &ResourceKey,
+    tiers: Vec<&'a EndpointTier>,
+) -> Staged {
+    let info = stage.info();
     let mut uses_pass_bit = false;
     for (index, tier) in tiers.iter().enumerate() {
         let next = (index + 1 < tiers.len()).then(|| names::staged(stage, key, index + 1));
@@ -63,17 +87,9 @@ pub(super) fn render<'a>(
         }
         table.add_chain(name, Chain::new(chain.rules));
     }
-    let has_profiles = info.end == AtTheEnd::TiersAndProfiles && tiers.is_empty();
-    let replacing = endpoint.replacing.get(&info.direction()).filter(|_| has_profiles);
-    if let Some(replacing) = replacing {
-        let mut chain = TierChain { direction: info.direction(), next: None, rules: Vec::new() };
-        chain.profiles(table, &endpoint.profiles);
-        replacing.iter().for_each(|key| chain.push(key, "no rule matched", vec![Expr::Counter]));
-        let rules = chain.rules;
-        table.add_chain(names::staged(stage, key, 0), Chain::new(rules));
-    }
-    (replacing.is_some() || !tiers.is_empty())
-        .then(|| Staged { first: names::staged(stage, key, 0), uses_pass_bit })
+    let staged = Staged { first: names::staged(stage, key, 0), uses_pass_bit };
+    table.staged.extend(uses_pass_bit.then(|| (stage, tiers, staged.clone())));
+    staged
 }
 
 /// A policy, and the index of one of its rules.

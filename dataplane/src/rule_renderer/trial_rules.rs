@@ -51,6 +51,7 @@ pub(crate) fn beside(stored: &Ruleset, trial: &Ruleset, own: &BTreeSet<String>) 
     };
     both.sets.extend(trial.sets.clone().into_iter().filter(|(name, _)| !is_common(name)));
     both.maps.extend(trial.maps.clone());
+    both.unions.extend(trial.unions.clone());
     for (name, chain) in &trial.chains {
         let mut rules = chain.rules.to_vec();
         let used = rules.iter_mut().flat_map(Rule::exprs_mut).filter_map(Expr::used_name);

@@ -240,7 +240,7 @@ fn no_packet_passes_while_a_denial_moves_among_ten_thousand_policies() {
 }
 
 /// A selector in a long list denies the sender, and the last policy would allow it. The selectors beside it gain and lose wider,
-/// narrower and adjacent networks, which changes the keys of its part.
+/// narrower and adjacent networks, which changes the keys of its part. The sender also moves to another part and back.
 #[test]
 #[ignore = "long: make test-all runs it"]
 fn no_packet_passes_while_the_members_of_selectors_in_a_long_list_change() {
@@ -253,7 +253,6 @@ fn no_packet_passes_while_the_members_of_selectors_in_a_long_list_change() {
         put(&mut calculator, set(&format!("t{team}"), team, &format!("11.{team}.0.0/24")));
         put(&mut calculator, policy(&format!("p{team}"), 1 + team, json!([rule("Deny", team)])));
     }
-    put(&mut calculator, set("sender", 0, "10.9.0.0/24"));
     put(&mut calculator, policy("last", TEAMS + 1, json!([{"action": "Allow"}])));
     put(
         &mut calculator,
@@ -273,6 +272,7 @@ fn no_packet_passes_while_the_members_of_selectors_in_a_long_list_change() {
                     ["10.9.1.0/24", "10.0.0.0/8", "10.8.255.0/24", "10.9.0.0/25"][number as usize % 4],
                 ),
             );
+            put(calculator, set("sender", number / 5 % 2 * 150, "10.9.0.0/24"));
             // The first policy names the first part and its sets.
             put(calculator, policy("first", number / 3 % 2 * TEAMS, json!([rule("Deny", 9)])));
             let options = RenderOptions { table: TABLE.to_owned(), ..RenderOptions::default() };
@@ -287,6 +287,7 @@ async fn enforce(kernel: &mut Kernel, known: &mut Actual, wanted: &Ruleset) -> R
         kernel.run(&transaction).await?;
         known.replay(&transaction);
     }
+    known.share(wanted);
     Ok(())
 }
 

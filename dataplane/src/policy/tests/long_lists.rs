@@ -217,3 +217,35 @@ fn new_endpoint_with_a_policy_of_its_own_shares_the_other_sections() {
     let operations = plan(&Actual::committed(&before), &after, LoadMode::Direct).concat().len();
     assert!(operations < POLICIES / 2, "{operations} operations");
 }
+
+#[test]
+fn new_endpoint_with_other_policies_and_a_selected_address_keeps_most_parts() {
+    let from_web = |number| to_port(1_000 + number).replace("TCP,", "TCP, source: {selector: has(web)},");
+    let mut calculator =
+        calculator(1, |number| if number < 100 { from_team(number) } else { from_web(number) });
+    let before = render(&calculator.flush().unwrap(), &RenderOptions::default());
+    assert!(!before.unions.is_empty());
+    let mut operations = |updates: Vec<Update>, before: &Ruleset| {
+        updates.into_iter().for_each(|update| calculator.on_update(update));
+        let after = render(&calculator.flush().unwrap(), &RenderOptions::default());
+        (plan(&Actual::committed(before), &after, LoadMode::Direct).concat().len(), after)
+    };
+    let endpoint = set(
+        "kind: HostEndpoint\nmetadata: {name: a, labels: {web: x}}\nspec: {node: h1, interfaceName: eth1, expectedIPs: [10.0.0.1]}",
+    );
+    let (for_endpoint, before) = operations(vec![endpoint], &before);
+    let (for_list, _) = operations(
+        (1..50).map(|port| policy(POLICIES + port, "has(web)", &to_port(port))).collect(),
+        &before,
+    );
+    assert!(for_endpoint < 100 && for_list < POLICIES / 2, "{for_endpoint} and {for_list} operations");
+}
+
+#[test]
+fn endpoints_share_long_staged_lists_and_the_interim_ruleset_has_none() {
+    let mut calculator = calculator(3, |number| to_port(1 + number).replace("Allow", "Pass"));
+    calculator.on_update(set("kind: StagedGlobalNetworkPolicy\nmetadata: {name: s}\nspec: {tier: later, ingress: [{action: Deny}]}"));
+    let ruleset = render(&calculator.flush().unwrap(), &RenderOptions::default());
+    assert_eq!(rules(&ruleset).filter(|rule| rule.label().starts_with("staged gnp/")).count(), POLICIES);
+    assert!(!interim_ruleset(&ruleset).chains.keys().any(|name| name.contains("staged")));
+}

@@ -34,6 +34,10 @@ pub(super) fn ruleset(host: &Host, objects: &[AnyResource]) -> Ruleset {
     } else {
         PartSizes::SMALLEST
     };
+    with_parts(host, objects, parts)
+}
+
+pub(super) fn with_parts(host: &Host, objects: &[AnyResource], parts: PartSizes) -> Ruleset {
     let options = RenderOptions {
         always_open: host.always_open.clone(),
         samples: true,

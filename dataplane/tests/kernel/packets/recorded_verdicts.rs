@@ -8,10 +8,11 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
 use appliance_analysis::evaluator::{Evaluator, Reason};
+use appliance_dataplane::rule_renderer::PartSizes;
 use appliance_resources::stage::Stage;
 use flate2::read::GzDecoder;
 
-use super::enforce::verdicts;
+use super::enforce::{verdicts_with, with_parts};
 use super::frame::TCP;
 use super::host::{TestHost, Verdict};
 use crate::netns::inside;
@@ -27,8 +28,10 @@ fn rules_agree_with_calico() {
         let mut host = TestHost::new(namespace, 0);
         let (mut probes, mut found) = (0, Vec::new());
         for scenario in scenarios() {
-            probes += scenario.probes.len();
-            found.extend(differences(&mut host, &scenario));
+            for parts in [PartSizes::USUAL, PartSizes::SMALLEST] {
+                probes += scenario.probes.len();
+                found.extend(differences(&mut host, &scenario, parts));
+            }
         }
         eprintln!("{} agree, {} differ", probes - found.len(), found.len());
         assert!(found.is_empty(), "{}", found.join("\n"));
@@ -51,9 +54,10 @@ fn scenarios() -> Vec<Scenario> {
 }
 
 /// Describes each packet for which our rules do not agree.
-fn differences(host: &mut TestHost, scenario: &Scenario) -> Vec<String> {
+fn differences(host: &mut TestHost, scenario: &Scenario, parts: PartSizes) -> Vec<String> {
     let number = scenario.number;
-    let verdicts = verdicts(host, scenario).unwrap_or_else(|error| panic!("scenario {number}: {error}"));
+    let verdicts = verdicts_with(host, &with_parts(&scenario.host, &scenario.objects, parts), scenario)
+        .unwrap_or_else(|error| panic!("scenario {number}: {error}"));
     let outcomes =
         verdicts.into_iter().zip(&scenario.probes).map(|(verdict, probe)| (outcome(probe, verdict), probe));
     let different: Vec<_> = outcomes.filter(|(outcome, probe)| *outcome != probe.outcome).collect();
