@@ -10,6 +10,7 @@ use std::time::Duration;
 /// The parameters in `malloc.h`.
 const M_TRIM_THRESHOLD: c_int = -1;
 const M_MMAP_THRESHOLD: c_int = -3;
+const M_ARENA_MAX: c_int = -8;
 
 /// A buffer of this size has its own mapping.
 const MAPPED_BYTES: c_int = 256 * 1024;
@@ -32,6 +33,9 @@ unsafe extern "C" {
 pub(crate) fn configure() {
     mallopt(M_MMAP_THRESHOLD, MAPPED_BYTES);
     mallopt(M_TRIM_THRESHOLD, TRIMMED_BYTES);
+    // The default is eight heaps for each processor, and one heap cannot use the free memory of another.
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    mallopt(M_ARENA_MAX, processors.try_into().unwrap_or(c_int::MAX));
 }
 
 /// Returns the free pages inside of the heap after each growth, such as by a listing of 10,000 rules. Runs until it is aborted.

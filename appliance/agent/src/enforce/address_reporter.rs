@@ -270,39 +270,36 @@ mod tests {
         .into()
     }
 
-    /// Reports, and returns what all hosts know then, and the revision of the store.
-    async fn reported(local: &TestRegistry, interfaces: &Interfaces) -> (Value, Revision) {
-        report(&local.cluster, |reader| {
-            wanted(reader, "n1", interfaces, &[], &mut SilentEndpoints::default())
-        })
-        .await
-        .expect("reported");
-        let reader = local.cluster.records.reader();
-        (json!(reported_addresses::all(reader).expect("read")), reader.revision())
-    }
-
     #[tokio::test]
     async fn host_reports_what_its_endpoints_need() {
         let local = cluster().await;
         let endpoint = |name, spec| local.put("HostEndpoint", name, spec);
+        let (mut silent, reader) = (SilentEndpoints::default(), local.cluster.records.reader());
+        // Reports, and returns what all hosts know then, and the revision of the store.
+        let mut reported = async |interfaces: &Interfaces| -> (Value, Revision) {
+            report(&local.cluster, |reader| wanted(reader, "n1", interfaces, &[], &mut silent))
+                .await
+                .expect("reported");
+            (json!(reported_addresses::all(reader).expect("read")), reader.revision())
+        };
         let before = interfaces("10.0.0.1");
         endpoint("other", json!({"node": "n2", "interfaceName": "eth0"})).await;
         endpoint("a", json!({"node": "n1", "interfaceName": "eth1", "expectedIPs": ["10.9.0.1"]})).await;
         let revision = local.cluster.records.reader().revision();
-        assert_eq!(reported(&local, &before).await, (json!({}), revision), "nothing needs a report");
+        assert_eq!(reported(&before).await, (json!({}), revision), "nothing needs a report");
 
         endpoint("b", json!({"node": "n1", "interfaceName": "eth0"})).await;
-        let (found, revision) = reported(&local, &before).await;
+        let (found, revision) = reported(&before).await;
         assert_eq!(found, json!({"n1": {"eth0": ["10.0.0.1"]}}));
-        assert_eq!(reported(&local, &before).await, (found, revision), "nothing changed");
+        assert_eq!(reported(&before).await, (found, revision), "nothing changed");
         let after = interfaces("10.0.0.2");
-        assert_eq!(reported(&local, &after).await.0, json!({"n1": {"eth0": ["10.0.0.2"]}}));
+        assert_eq!(reported(&after).await.0, json!({"n1": {"eth0": ["10.0.0.2"]}}));
 
         endpoint("b", json!({"node": "n1", "interfaceName": "*"})).await;
         let all = json!({"n1": {"eth0": ["10.0.0.2"], "eth1": ["10.1.0.1"]}});
-        assert_eq!(reported(&local, &after).await.0, all, "not workloads and excluded interfaces");
+        assert_eq!(reported(&after).await.0, all, "not workloads and excluded interfaces");
         endpoint("b", json!({"node": "n2", "interfaceName": "*"})).await;
-        assert_eq!(reported(&local, &after).await.0, json!({}));
+        assert_eq!(reported(&after).await.0, json!({}));
     }
 
     #[tokio::test]

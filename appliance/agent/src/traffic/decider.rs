@@ -113,9 +113,12 @@ impl Decider {
         if self.is_behind() || has_expired {
             let report = self.local.report.borrow();
             (self.in_force, self.evaluators) = (InForce::of(&report), None);
-            // A trial can give an endpoint other labels.
-            self.own_policies =
-                if self.in_force.trial.is_some() { OwnPolicies::default() } else { OwnPolicies::of(&report) };
+            // A trial and the end of an observation give an endpoint other labels.
+            self.own_policies = if self.in_force.trial.is_some() || names.has_preview() {
+                OwnPolicies::default()
+            } else {
+                OwnPolicies::of(&report)
+            };
             (self.has_endpoints, self.has_preview) = (names.has_endpoints(), names.has_preview());
             self.known.clear();
         }

@@ -93,7 +93,8 @@ fn unknown_port(rule: &Rule, matcher: &Matcher<'_>) -> Option<String> {
     })
 }
 
-/// The failsafe ports of the hosts to which the object applies. Before the first endpoint exists, these are the ports for all hosts.
+/// The failsafe ports of the hosts to which the object applies. Before the first endpoint exists, and with too many endpoints, these
+/// are the ports for all hosts.
 fn failsafes(
     resource: &AnyResource,
     direction: PolicyType,
@@ -106,7 +107,7 @@ fn failsafes(
         Some(selector) => selector.matches(&endpoint.metadata.labels),
         None => endpoint.spec.profiles.contains(&name),
     };
-    let nodes: Vec<&str> = match (namespace, matcher.is_empty()) {
+    let nodes: Vec<&str> = match (namespace, matcher.endpoints().next().is_none()) {
         (Some(_), _) => Vec::new(),
         (None, true) => vec![""],
         (None, false) => {

@@ -169,7 +169,7 @@ const CLUSTER: &[Limit] = &[
     limit("ports and networks that lead into these parts", "dataplane/src/rule_renderer/index.rs MEMBERS_MAX", Count, "the same"),
     limit("addresses of the selectors in one part", "dataplane/src/nft/filters.rs UNION_MEMBERS_MAX", Count, "each packet for their ports meets its rules"),
     limit("the same in all parts on a host", "dataplane/src/nft/filters.rs ALL_MEMBERS_MAX", Count, "the same for further parts"),
-    limit("endpoints or network sets of a kind with which a write compares its selectors", "appliance/registry/src/warnings/selectors.rs COMPARED_OBJECTS_MAX", Count, "no warning about a selector that matches nothing"),
+    limit("endpoints or network sets of a kind with which a write compares its selectors", "appliance/registry/src/warnings/selectors.rs COMPARED_OBJECTS_MAX", Count, "no warning that depends on them, such as about a selector or a port name that matches nothing"),
     limit("addresses that a host reports", "resources/src/reported_addresses.rs REPORTED_ADDRESSES_MAX", Count, "selectors find the others only by `expectedIPs`"),
     limit("advertised addresses of a node", "appliance/cluster/src/address.rs ADVERTISE_ADDRESSES_MAX", Count, "name fewer"),
     limit("connections of authenticated clients to a node", "appliance/server/src/listen/limits.rs AUTHENTICATED_MAX", Count, "use other members too"),
