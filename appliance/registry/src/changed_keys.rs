@@ -64,7 +64,7 @@ mod tests {
             otherwise: Vec::new(),
         };
         let key = |name| Key::from(ResourceKey::global(Kind::Tier, name).path());
-        let put = |key| Op::Put { key, value: Vec::new() };
+        let put = |key| Op::Put { key, value: reader.revision().to_string().into() };
         let known = ["kept", "changed", "deleted"].map(key);
         apply(txn(known.clone().map(put).into()));
         let (after, all) = changed_keys(&reader, &[Kind::Tier], Revision::ZERO, [].iter()).unwrap();
