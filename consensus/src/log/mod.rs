@@ -224,6 +224,8 @@ impl Log {
 
     fn stage_records(&mut self) -> Result<(), WalError> {
         self.stage_hard_state()?;
+        let member: SnapshotMetadata = self.wal.require(Record::Member)?;
+        self.wal.stage(Record::Member, &member)?;
         self.wal.stage(Record::Compacted, &self.compacted)?;
         self.wal.stage(Record::Conf, &self.conf)
     }
@@ -387,6 +389,22 @@ mod tests {
         };
         log.check_against(1).unwrap();
         assert_eq!((log.last(), log.last_term(), log.term(7).unwrap(), log.term(5).unwrap()), (7, 3, 3, 2));
+    }
+
+    #[test]
+    fn first_compaction_deletes_the_files_of_its_entries() {
+        let (_folder, config) = written(9);
+        let config = Config { wal_file_bytes: 4_096, ..config };
+        let mut log = reopened(&config);
+        for index in 11..=200 {
+            let entry = Entry { index, term: 2, data: vec![0; 1_000].into(), ..Entry::default() };
+            log.wal.stage_entries(&[entry]).and_then(|()| log.wal.commit()).unwrap();
+        }
+        drop(log);
+        let mut log = reopened(&config);
+        let before = log.wal.size();
+        log.compact_to(100).unwrap();
+        assert!(log.wal.size() < before * 2 / 3, "{} of {before} bytes", log.wal.size());
     }
 
     #[test]
