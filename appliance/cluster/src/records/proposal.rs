@@ -59,7 +59,9 @@ where
     let last_deadline = deadline + timeout * (UNCERTAIN_FACTOR - 1);
     let mut uncertain = false;
     loop {
-        let error = match timeout_at(deadline, attempt()).await {
+        // The last attempt needs time too. Otherwise a refusal would arrive too late, and count as an unknown outcome.
+        let answer_by = (Instant::now() + timeout).clamp(deadline, last_deadline);
+        let error = match timeout_at(answer_by, attempt()).await {
             Ok(Ok(outcome)) => return Ok(outcome),
             Ok(Err(error)) => error,
             Err(_elapsed) => ProposeError::Uncertain,
@@ -150,6 +152,15 @@ mod tests {
         assert_eq!(no_leader.await, Err(ProposeError::NoLeader));
         let no_answer = repeat(Duration::ZERO, WhenBusy::Wait, std::future::pending);
         assert_eq!(no_answer.await, Err(ProposeError::Uncertain));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn refusal_after_the_timeout_is_not_uncertain() {
+        let slow_refusal = || async {
+            sleep(PROPOSE_TIMEOUT * 2 / 3).await;
+            Err(ProposeError::NoLeader)
+        };
+        assert_eq!(repeat(PROPOSE_TIMEOUT, WhenBusy::Wait, slow_refusal).await, Err(ProposeError::NoLeader));
     }
 
     #[test]
