@@ -13,6 +13,11 @@ const PORT: u16 = 8055;
 
 /// Sends numbered datagrams to a host. Returns the received numbers in their order.
 fn transmit(from: &Host, to: &Host, count: u32, pause: Duration) -> Vec<u32> {
+    arrivals(from, to, count, pause).into_iter().map(|(number, _)| number).collect()
+}
+
+/// The same with the time of each arrival.
+fn arrivals(from: &Host, to: &Host, count: u32, pause: Duration) -> Vec<(u32, Instant)> {
     let receiver = to.namespace.inside(|| UdpSocket::bind(("0.0.0.0", 0)).expect("a socket"));
     let port = receiver.local_addr().expect("an address").port();
     receiver.set_read_timeout(Some(Duration::from_millis(500))).expect("a time limit");
@@ -27,7 +32,7 @@ fn transmit(from: &Host, to: &Host, count: u32, pause: Duration) -> Vec<u32> {
         let mut received = Vec::new();
         let mut buffer = [0; 4];
         while receiver.recv(&mut buffer).is_ok() {
-            received.push(u32::from_be_bytes(buffer));
+            received.push((u32::from_be_bytes(buffer), Instant::now()));
         }
         received
     })
@@ -62,10 +67,11 @@ fn links_lose_duplicate_delay_and_reorder_packets_as_configured() {
     network.set(2, 3, Link { duplicate: 30, ..Link::default() });
     let received = transmit(&a, &b, 300, pause).len();
     assert!((330..450).contains(&received), "{received} of 300 arrived with 30 % duplicates");
-    network.set(2, 3, Link { delay: Duration::from_millis(60), ..Link::default() });
-    let asked = Instant::now();
-    assert_eq!(transmit(&a, &b, 20, pause).len(), 20);
-    assert!(asked.elapsed() >= Duration::from_millis(560), "the delay and the timeout of the receiver");
+    let delay = Duration::from_millis(60);
+    network.set(2, 3, Link { delay, ..Link::default() });
+    let (sent, delayed) = (Instant::now(), arrivals(&a, &b, 20, pause));
+    assert_eq!(delayed.len(), 20);
+    assert!(delayed[0].1 >= sent + delay, "the first arrived after {:?}", delayed[0].1 - sent);
     network.set(2, 3, Link { jitter: Duration::from_millis(20), ..Link::default() });
     let received = transmit(&a, &b, 300, pause);
     // On a busy machine the socket buffer may overflow.
