@@ -8,19 +8,16 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use crate::nft::ruleset::{Chain, Expr, Rule, Ruleset, Set};
+use crate::nft::ruleset::{Chain, Expr, Interim, Rule, Ruleset, Set};
 
 /// Rules and set members of a ruleset that takes 20 to 40 ms to load.
 const LARGE: usize = 2_000;
-/// Rules of the interim ruleset, which load in less than 30 ms.
+/// Rules of policies in the interim ruleset, which load in less than 30 ms.
 const RULES_MAX: usize = 1_000;
-/// The beginning of the chain of an endpoint, with its known connections and its failsafe ports.
+/// A chain that does not fit keeps only so many of them, and leaves the room to the chains that they jump to.
 const BEGINNING_RULES: usize = 16;
 /// Members of a set that the interim ruleset may contain, such as the failsafe ports.
 const SET_MAX: usize = 256;
-
-/// The end of the label of a jump to chains that decide nothing. It is left out, because a cut chain would drop packets.
-pub(crate) const ONLY_COUNTS: &str = "staged policies";
 
 /// Whether loading `wanted` into an empty table takes long enough for an interim ruleset.
 pub fn is_needed(wanted: &Ruleset) -> bool {
@@ -38,32 +35,33 @@ pub fn interim_ruleset(wanted: &Ruleset) -> Ruleset {
     let mut left = RULES_MAX;
     while let Some(name) = waiting.pop_front() {
         let Some(chain) = wanted.chains.get(name) else { continue };
-        let mut kept = kept(wanted, chain, left);
-        let cut = chain.hook.is_none() && kept.len() < chain.rules.len();
-        kept.retain(|rule| !rule.label().ends_with(ONLY_COUNTS));
-        left = left.saturating_sub(kept.len());
+        let kept = kept(wanted, chain, &mut left);
         for rule in &kept {
             interim.copy_sets(wanted, rule);
             waiting.extend(targets(wanted, rule).into_iter().filter(|target| seen.insert(target)));
         }
-        let rules = kept.into_iter().cloned().chain(cut.then(drop_all)).collect();
-        interim.chains.insert(name.to_owned(), Chain { hook: chain.hook, rules: Arc::new(rules) });
+        let is_cut =
+            !matches!(chain.interim, Interim::Whole | Interim::Empty) && kept.len() < chain.rules.len();
+        let rules = kept.into_iter().cloned().chain(is_cut.then(drop_all)).collect();
+        interim.chains.insert(name.to_owned(), Chain { rules: Arc::new(rules), ..*chain });
     }
     interim
 }
 
-/// The rules of `chain` before the first one that needs a large set; only the beginning if there are too many. A base chain loses
-/// only the rules with large sets, because a drop there would affect interfaces without an endpoint.
-fn kept<'a>(wanted: &Ruleset, chain: &'a Chain, left: usize) -> Vec<&'a Rule> {
+/// The rules that the interim ruleset has of `chain`. `left` is the room for them.
+fn kept<'a>(wanted: &Ruleset, chain: &'a Chain, left: &mut usize) -> Vec<&'a Rule> {
     let small =
         |rule: &&Rule| !rule.exprs.iter().filter_map(Expr::set).any(|set| is_large(wanted.sets.get(set)));
-    match chain.hook {
-        Some(_) => chain.rules.iter().filter(small).collect(),
-        None if chain.rules.len() > left => {
-            chain.rules.iter().take_while(small).take(left.min(BEGINNING_RULES)).collect()
-        }
-        None => chain.rules.iter().take_while(small).collect(),
-    }
+    let free = match chain.interim {
+        Interim::Empty => return Vec::new(),
+        Interim::Whole => return chain.rules.iter().filter(small).collect(),
+        Interim::AtLeast(rules) => rules,
+        Interim::Beginning => 0,
+    };
+    let room = if chain.rules.len() > free + *left { BEGINNING_RULES.min(*left) } else { *left };
+    let kept: Vec<&Rule> = chain.rules.iter().take(free + room).take_while(small).collect();
+    *left -= kept.len().saturating_sub(free);
+    kept
 }
 
 fn drop_all() -> Rule {
@@ -192,6 +190,6 @@ mod tests {
         let interim = interim_ruleset(&wanted);
         assert_eq!(interim.chains.len(), 301, "every chain that is jumped to exists");
         let rules: usize = interim.chains.values().map(|chain| chain.rules.len()).sum();
-        assert!(is_needed(&wanted) && rules < RULES_MAX + 301, "{rules}");
+        assert!(is_needed(&wanted) && rules < RULES_MAX + 2 * 300, "{rules}");
     }
 }

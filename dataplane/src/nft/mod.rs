@@ -37,8 +37,8 @@ pub use command::{NftVersion, ProbeError, probe};
 pub use kernel::Kernel;
 pub use netlink::events::{Commit, Event};
 pub use ruleset::{
-    ByFamily, Chain, CtState, Delta, Element, Elements, Expr, Family, Hook, HookPoint, LogPrefix, Op, Per,
-    PortRange, RateLimit, Rule, Ruleset, Set, SetKind, Side, Verdict, VerdictMap,
+    ByFamily, Chain, CtState, Delta, Element, Elements, Expr, Family, Hook, HookPoint, Interim, LogPrefix,
+    Op, Per, PortRange, RateLimit, Rule, Ruleset, Set, SetKind, Side, Verdict, VerdictMap,
 };
 pub use transaction::{Operation, Transaction};
 

@@ -162,17 +162,38 @@ pub struct Chain {
     pub hook: Option<Hook>,
     /// Its rules in order. Clones share them.
     pub rules: Arc<Vec<Rule>>,
+    /// What it has while a large table is loaded.
+    pub interim: Interim,
+}
+
+/// What the interim ruleset (`crate::nft::interim`) keeps of a chain.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Interim {
+    /// Its first rules, if there is room. A drop replaces the others.
+    #[default]
+    Beginning,
+    /// The same, but this number of rules needs no room.
+    AtLeast(usize),
+    /// All rules without a large set. A drop would close failsafe ports, or interfaces without an endpoint.
+    Whole,
+    /// No rule, because it only counts or logs.
+    Empty,
 }
 
 impl Chain {
     /// A regular chain.
     pub fn new(rules: Vec<Rule>) -> Chain {
-        Chain { hook: None, rules: Arc::new(rules) }
+        Chain { hook: None, rules: Arc::new(rules), interim: Interim::Beginning }
     }
 
     /// A base chain with policy accept.
     pub fn base(hook: Hook, rules: Vec<Rule>) -> Chain {
-        Chain { hook: Some(hook), rules: Arc::new(rules) }
+        Chain { hook: Some(hook), rules: Arc::new(rules), interim: Interim::Whole }
+    }
+
+    /// The same chain with another part in the interim ruleset.
+    pub fn with_interim(self, interim: Interim) -> Chain {
+        Chain { interim, ..self }
     }
 
     /// The rules, to change them in this clone only.

@@ -15,7 +15,7 @@ use appliance_resources::stage::{AnyInterface, AtTheEnd, EndpointKind, Interface
 use appliance_resources::{Kind, ResourceKey};
 
 use crate::nft::{
-    Chain, CtState, Expr, Family, Hook, HookPoint, Op, PortRange, Rule, Side, Verdict, VerdictMap,
+    Chain, CtState, Expr, Family, Hook, HookPoint, Interim, Op, PortRange, Rule, Side, Verdict, VerdictMap,
 };
 use crate::rule_renderer::{Table, cluster_access, endpoint_chains, endpoint_stages, names, protected_host};
 
@@ -57,7 +57,7 @@ pub(crate) fn render(table: &mut Table<'_>) {
 
 fn add_base_chain(table: &mut Table<'_>, stage: Stage, mut rules: Vec<Rule>) {
     if stage == Stage::OutputTranslated {
-        table.add_chain(TRANSLATED, Chain::new(rules));
+        table.add_chain(TRANSLATED, Chain::new(rules).with_interim(Interim::Whole));
         // Packets without a connection, such as neighbour discovery, match neither this test nor its opposite.
         rules = vec![Rule::new("destination changed by NAT", vec![Expr::Dnat, Expr::goto(TRANSLATED)])];
     }

@@ -7,7 +7,7 @@
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::stage::Stage;
 
-use crate::nft::{Chain, Expr, Family, Op, Rule, Side};
+use crate::nft::{Chain, Expr, Family, Interim, Op, Rule, Side};
 use crate::policy::desired::Blocked;
 use crate::rule_renderer::base_chains::{accept_ipv6, hook};
 use crate::rule_renderer::{Table, failsafe_chains, names};
@@ -50,9 +50,9 @@ pub(super) fn render(table: &mut Table<'_>) {
     ];
     blocked.extend(failsafe_chains::never_blocked(table));
     blocked.push(Rule::new("blocked", vec![Expr::Counter, Expr::drop()]));
-    table.add_chain(BLOCKED, Chain::new(blocked));
+    table.add_chain(BLOCKED, Chain::new(blocked).with_interim(Interim::Whole));
     if !timed.is_empty() {
-        table.add_chain(TIMED, Chain::new(timed));
+        table.add_chain(TIMED, Chain::new(timed).with_interim(Interim::Whole));
     }
     let mut hook = hook(table, Stage::PreDnat);
     hook.priority -= 1;

@@ -4,7 +4,7 @@
 use appliance_resources::packet::TCP;
 use ipnet::IpNet;
 
-use crate::nft::{Chain, Element, Expr, Family, Op, PortRange, Rule, Set, SetKind, Side, Verdict};
+use crate::nft::{Chain, Element, Expr, Family, Interim, Op, PortRange, Rule, Set, SetKind, Side, Verdict};
 use crate::policy::prefix_set::outermost;
 use crate::rule_renderer::Table;
 use crate::rule_renderer::rule_matches::addresses;
@@ -41,6 +41,7 @@ pub(super) fn rules(table: &mut Table<'_>) -> Vec<Rule> {
         exprs.extend([Expr::Counter, Expr::drop()]);
         rules.push(Rule::new("cluster access: other networks", exprs));
     }
-    table.add_chain(CHAIN, Chain::new(rules));
+    let interim = Interim::AtLeast(rules.len());
+    table.add_chain(CHAIN, Chain::new(rules).with_interim(interim));
     vec![Rule::new("API port and peer port", to_ports.into_iter().chain([Expr::jump(CHAIN)]).collect())]
 }

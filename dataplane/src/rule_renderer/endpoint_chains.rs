@@ -12,8 +12,7 @@ use appliance_resources::packet::UDP;
 use appliance_resources::stage::{AtTheEnd, EndpointKind, Failsafes, OnAllow, PolicyClass, Stage, StageInfo};
 use ipnet::IpNet;
 
-use crate::nft::interim::ONLY_COUNTS;
-use crate::nft::{Chain, CtState, Expr, Family, Op, PortRange, Rule, Side};
+use crate::nft::{Chain, CtState, Expr, Family, Interim, Op, PortRange, Rule, Side};
 use crate::policy::desired::{Endpoint, EndpointTier, ProfileRef};
 use crate::policy::prefix_set::outermost;
 use crate::rule_renderer::endpoint_stages::{decides, exists};
@@ -47,7 +46,7 @@ pub(crate) fn render(table: &mut Table<'_>, stage: Stage) {
             let accept = Rule::new(&format!("{label}: observed"), vec![Expr::accept()]);
             table.add_chain(
                 names::endpoint(stage, key),
-                Chain::new(sample.into_iter().chain([accept]).collect()),
+                Chain::new(sample.into_iter().chain([accept]).collect()).with_interim(Interim::Whole),
             );
             continue;
         }
@@ -70,12 +69,13 @@ pub(crate) fn render(table: &mut Table<'_>, stage: Stage) {
         if let Some(staged) = staged {
             chain.count_staged(staged);
         }
+        let interim = Interim::AtLeast(chain.rules.len());
         chain.evaluate(endpoint);
         let mut rules = chain.rules;
         if stage == Stage::ForwardIngress && structure.any_interface.as_ref() == Some(key) {
             rules.extend(protected_host::close_containers(table));
         }
-        table.add_chain(names::endpoint(stage, key), Chain::new(rules));
+        table.add_chain(names::endpoint(stage, key), Chain::new(rules).with_interim(interim));
     }
 }
 
@@ -170,7 +170,7 @@ impl<'a> EndpointChain<'a, '_> {
         if uses_pass_bit {
             self.clear_pass("before counting");
         }
-        self.push(ONLY_COUNTS, vec![Expr::jump(first)]);
+        self.push("staged policies", vec![Expr::jump(first)]);
         if uses_pass_bit {
             self.clear_pass("after counting");
         }

@@ -13,7 +13,7 @@ use appliance_resources::packet::{TCP, UDP};
 use appliance_resources::stage::{Failsafes, PolicyClass, Stage, StageInfo};
 use appliance_resources::{PolicyType, ResourceKey};
 
-use crate::nft::{Chain, Element, Elements, Expr, Family, Op, PortRange, Rule, Set, SetKind, Side};
+use crate::nft::{Chain, Element, Elements, Expr, Family, Interim, Op, PortRange, Rule, Set, SetKind, Side};
 use crate::policy::desired::{Endpoint, Failsafe, ProfileRef};
 use crate::rule_renderer::rule_matches::kernel_rules;
 use crate::rule_renderer::{Table, endpoint_stages, names, policy_chains};
@@ -51,7 +51,7 @@ pub(crate) fn render(table: &mut Table<'_>) {
             rules.extend(ports(table, opposite(direction), Side::Source));
         }
         rules.extend(DHCP.iter().filter_map(|packets| dhcp(table, direction, packets)));
-        table.add_chain(name, Chain::new(rules));
+        table.add_chain(name, Chain::new(rules).with_interim(Interim::Whole));
     }
 }
 
@@ -68,10 +68,10 @@ pub(super) fn of_endpoint(
     }
     let [name, limits] = OWN_CHAINS.map(|purpose| names::of_endpoint(stage, key, purpose));
     limited.push(Rule::new("failsafe ports", vec![Expr::accept()]));
-    table.add_chain(&limits, Chain::new(limited));
+    table.add_chain(&limits, Chain::new(limited).with_interim(Interim::Whole));
     let mut rules = always_open_inbound(table);
     rules.extend(configured_ports(table, PolicyType::Ingress, Side::Destination, &Expr::goto(limits)));
-    table.add_chain(&name, Chain::new(rules));
+    table.add_chain(&name, Chain::new(rules).with_interim(Interim::Whole));
     name
 }
 

@@ -8,7 +8,7 @@ use appliance_resources::packet::LOOPBACK;
 use appliance_resources::protection::{BRIDGE_SERVICES, Bridge};
 use appliance_resources::stage::{InterfaceSide, Stage};
 
-use crate::nft::{Chain, CtState, Element, Expr, Rule, Set, SetKind, Side};
+use crate::nft::{Chain, CtState, Element, Expr, Interim, Rule, Set, SetKind, Side};
 use crate::rule_renderer::Table;
 
 /// The label of the rules that leave a packet to another stage.
@@ -71,7 +71,7 @@ pub(super) fn close_containers(table: &mut Table<'_>) -> Vec<Rule> {
     let mut rules: Vec<Rule> = bridges.keys().map(from_guest).collect();
     rules.push(Rule::new("published port", vec![Expr::Dnat, Expr::accept()]));
     rules.push(Rule::new("address of a container", vec![Expr::Counter, Expr::drop()]));
-    table.add_chain(TO_CONTAINER, Chain::new(rules));
+    table.add_chain(TO_CONTAINER, Chain::new(rules).with_interim(Interim::Whole));
     let containers = bridges.iter().filter(|(_, bridge)| **bridge == Bridge::Containers);
     let to = |name: &String| {
         vec![Expr::Interface { side: Side::Destination, name: name.clone() }, Expr::goto(TO_CONTAINER)]

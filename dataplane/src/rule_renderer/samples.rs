@@ -11,7 +11,7 @@
 use appliance_resources::rule::options::Limit;
 use sha2::{Digest as _, Sha256};
 
-use crate::nft::{Chain, Expr, Family, LogPrefix, Per, RateLimit, Rule, Set, SetKind, Verdict};
+use crate::nft::{Chain, Expr, Family, Interim, LogPrefix, Per, RateLimit, Rule, Set, SetKind, Verdict};
 use crate::rule_renderer::{Table, names, trial_rules};
 
 /// The chains that end denied packets.
@@ -102,6 +102,6 @@ fn logging_chain(table: &mut Table<'_>, prefix: &str) -> Expr {
             .push(Rule::new("enough samples of this source", vec![Expr::NfProto(family), over, Expr::ret()]));
     }
     rules.push(Rule::new("sample", vec![Expr::Limit(ALL_SOURCES), Expr::Sample(LogPrefix::new(prefix))]));
-    table.add_chain(&name, Chain::new(rules));
+    table.add_chain(&name, Chain::new(rules).with_interim(Interim::Empty));
     Expr::jump(name)
 }

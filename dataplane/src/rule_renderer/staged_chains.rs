@@ -11,7 +11,7 @@ use std::sync::Arc;
 use appliance_resources::stage::{AtTheEnd, Stage};
 use appliance_resources::{Action, PolicyType, ResourceKey, TierAction};
 
-use crate::nft::{Chain, Expr, Rule};
+use crate::nft::{Chain, Expr, Interim, Rule};
 use crate::policy::desired::{Endpoint, EndpointTier, PolicyList, ProfileRef};
 use crate::policy::rules::{Rules, name_hash};
 use crate::rule_renderer::cache::Purpose;
@@ -58,7 +58,7 @@ pub(super) fn render<'a>(
     chain.profiles(table, &endpoint.profiles);
     replacing.iter().for_each(|key| chain.push(key, "no rule matched", vec![Expr::Counter]));
     let first = names::staged(stage, key, 0);
-    table.add_chain(&first, Chain::new(chain.rules));
+    table.add_chain(&first, Chain::new(chain.rules).with_interim(Interim::Empty));
     Some(Staged { first, uses_pass_bit: false })
 }
 
@@ -85,7 +85,7 @@ fn tier_chains<'a>(
         if info.end != AtTheEnd::NextStage {
             chain.end_of_tier(tier);
         }
-        table.add_chain(name, Chain::new(chain.rules));
+        table.add_chain(name, Chain::new(chain.rules).with_interim(Interim::Empty));
     }
     let staged = Staged { first: names::staged(stage, key, 0), uses_pass_bit };
     table.staged.extend(uses_pass_bit.then(|| (stage, tiers, staged.clone())));

@@ -56,7 +56,7 @@ pub(crate) fn beside(stored: &Ruleset, trial: &Ruleset, own: &BTreeSet<String>) 
         let mut rules = chain.rules.to_vec();
         let used = rules.iter_mut().flat_map(Rule::exprs_mut).filter_map(Expr::used_name);
         used.filter(|name| is_common(name)).for_each(|name| name.replace_range(..PREFIX.len(), ""));
-        both.chains.insert(name.clone(), Chain::new(rules));
+        both.chains.insert(name.clone(), Chain::new(rules).with_interim(chain.interim));
     }
     let hooks = |ruleset: &Ruleset, prefix: &str| -> BTreeMap<String, Hook> {
         let hook =

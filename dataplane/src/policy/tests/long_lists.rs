@@ -93,6 +93,17 @@ fn interim_ruleset_keeps_the_failsafe_ports_before_a_long_list() {
 }
 
 #[test]
+fn interim_ruleset_keeps_known_connections_and_failsafe_ports_of_many_endpoints() {
+    let wanted =
+        render(&calculator(300, |number| to_port(1 + number)).flush().unwrap(), &RenderOptions::default());
+    let interim = interim_ruleset(&wanted);
+    for end in [": known connections", ": failsafes", "failsafe ports", "DHCP"] {
+        let count = |ruleset| rules(ruleset).filter(|rule| rule.label().ends_with(end)).count();
+        assert!(count(&wanted) > 0 && count(&interim) == count(&wanted), "{end}: {}", count(&interim));
+    }
+}
+
+#[test]
 fn large_report_has_only_the_number_of_further_policies() {
     let endpoints = calculator(13, |number| to_port(1 + number)).flush().unwrap().report.endpoints();
     let counts: Vec<_> = endpoints
@@ -247,5 +258,7 @@ fn endpoints_share_long_staged_lists_and_the_interim_ruleset_has_none() {
     calculator.on_update(set("kind: StagedGlobalNetworkPolicy\nmetadata: {name: s}\nspec: {tier: later, ingress: [{action: Deny}]}"));
     let ruleset = render(&calculator.flush().unwrap(), &RenderOptions::default());
     assert_eq!(rules(&ruleset).filter(|rule| rule.label().starts_with("staged gnp/")).count(), POLICIES);
-    assert!(!interim_ruleset(&ruleset).chains.keys().any(|name| name.contains("staged")));
+    let mut interim = interim_ruleset(&ruleset);
+    interim.chains.retain(|name, _| name.contains("staged"));
+    assert_eq!((interim.chains.len(), rules(&interim).count()), (1, 0));
 }
