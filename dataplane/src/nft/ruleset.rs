@@ -280,6 +280,20 @@ pub struct PortRange {
     pub max: u16,
 }
 
+impl PortRange {
+    /// Sorts the ranges, and joins each with the one before if it begins at most `distance` after that one's end.
+    pub(crate) fn join(ranges: &mut Vec<PortRange>, distance: u16) {
+        ranges.sort_unstable();
+        ranges.dedup_by(|next, kept| {
+            let joins = next.min <= kept.max.saturating_add(distance);
+            if joins {
+                kept.max = kept.max.max(next.max);
+            }
+            joins
+        });
+    }
+}
+
 /// Connection tracking states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CtState {

@@ -267,15 +267,8 @@ fn ranges(ports: &[Port]) -> Vec<PortRange> {
             Port::Named(_) => None,
         })
         .collect();
-    ranges.sort_unstable();
-    let mut joined: Vec<PortRange> = Vec::with_capacity(ranges.len());
-    for range in ranges {
-        match joined.last_mut() {
-            Some(last) if range.min <= last.max.saturating_add(1) => last.max = last.max.max(range.max),
-            _ => joined.push(range),
-        }
-    }
-    joined
+    PortRange::join(&mut ranges, 1);
+    ranges
 }
 
 #[cfg(test)]

@@ -32,7 +32,6 @@ pub(crate) fn render(table: &mut Table<'_>) {
             continue;
         }
         let chains = stage_with_chains(table, stage);
-        let verdicts = endpoints(table, stage);
         let mut rules = accept_ipv6(table);
         if stage == Stage::Input {
             rules.extend(cluster_access::rules(table));
@@ -40,14 +39,14 @@ pub(crate) fn render(table: &mut Table<'_>) {
         rules.extend(protected_host::before_dispatch(table, stage));
         rules.extend(before_dispatch(table, stage));
         // Many hosts have no workloads, so their packets need no lookup.
-        let has_map = stage.info().endpoint == EndpointKind::Host || !verdicts.is_empty();
+        let has_map = stage.info().endpoint == EndpointKind::Host || table.stages.contains(&stage);
         rules.extend(has_map.then(|| dispatch(if stage == Stage::Published { stage } else { chains })));
         rules.extend(unknown_workloads(table, stage));
         rules.extend(any_interface(table, stage, chains));
         add_base_chain(table, stage, rules);
 
-        if chains == stage || stage == Stage::Published {
-            table.ruleset.maps.extend(has_map.then(|| (names::dispatch(stage), verdicts)));
+        if has_map && (chains == stage || stage == Stage::Published) {
+            table.ruleset.maps.insert(names::dispatch(stage), endpoints(table, stage));
         }
         if chains == stage {
             endpoint_chains::render(table, stage);
@@ -73,12 +72,11 @@ pub(super) fn hook(table: &Table<'_>, stage: Stage) -> Hook {
 /// Whether the stage can decide about a packet.
 fn is_needed(table: &Table<'_>, stage: Stage) -> bool {
     let info = stage.info();
-    let has_chain = || table.structure.endpoints.keys().any(|key| endpoint_stages::exists(table, stage, key));
     match info.endpoint {
         _ if stage == Stage::Published => table.structure.protected.is_some(),
         EndpointKind::Workload => table.closes_unknown_workloads(),
         // The usual stages always exist, so a new endpoint needs only new map elements.
-        EndpointKind::Host => info.end == AtTheEnd::TiersAndProfiles || has_chain(),
+        EndpointKind::Host => info.end == AtTheEnd::TiersAndProfiles || table.stages.contains(&stage),
     }
 }
 
@@ -165,14 +163,16 @@ fn endpoints(table: &Table<'_>, stage: Stage) -> VerdictMap {
     let interfaces = table.structure.interfaces.iter();
     interfaces
         .filter(|(interface, _)| !is_host_egress || !table.structure.vrfs.contains(*interface))
-        .filter(|(_, key)| endpoint_stages::exists(table, stage, key))
-        .map(|(interface, key)| {
+        .filter_map(|(interface, key)| {
+            Some((interface, key, endpoint_stages::find(table.structure, stage, key)?))
+        })
+        .map(|(interface, key, endpoint)| {
             if stage == Stage::Published {
                 return (interface.clone(), Verdict::Accept);
             }
             let chain = names::endpoint(stage, key);
             // After a chain that only counts packets, the `*` endpoint applies.
-            let decides = endpoint_stages::decides(table, stage, key);
+            let decides = endpoint_stages::decides(stage, endpoint);
             (interface.clone(), if decides { Verdict::Goto(chain) } else { Verdict::Jump(chain) })
         })
         .chain(vrfs.map(|vrf| (vrf.clone(), Verdict::Accept)))
@@ -247,7 +247,8 @@ fn any_interface(table: &mut Table<'_>, stage: Stage, chains: Stage) -> Vec<Rule
     let info = stage.info();
     let any = table.structure.any_interface.as_ref();
     let applies = info.any_interface != AnyInterface::Nowhere;
-    let Some(any) = any.filter(|any| applies && endpoint_stages::exists(table, stage, any)) else {
+    let Some(any) = any.filter(|any| applies && endpoint_stages::find(table.structure, stage, any).is_some())
+    else {
         return Vec::new();
     };
     let mut rules = Vec::new();

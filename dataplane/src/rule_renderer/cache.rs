@@ -1,9 +1,10 @@
-//! Keeps the rendered policies and sections of long lists, so that a change renders only those that it touches.
+//! Keeps the rendered policies, sections of long lists and chains of endpoints, so that a change renders only those that it touches.
 //!
 //! A parsed policy never changes, so its address identifies it. The rules of a piece are shared with the table, so the
 //! comparison with the kernel finds them equal by their addresses.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem::{replace, take};
 use std::sync::Arc;
 
@@ -12,11 +13,11 @@ use appliance_resources::{PolicyType, ResourceKey};
 
 use crate::nft::filters::UnionCache;
 use crate::nft::ruleset::Union;
-use crate::nft::{Chain, Rule, Set};
-use crate::policy::desired::{Rules, Structure};
+use crate::nft::{Chain, Expr, Interim, Rule, Set, SetKind};
+use crate::policy::desired::{Rules, SetId, Structure};
 use crate::rule_renderer::index::Spent;
 use crate::rule_renderer::policy_chains::RuleChain;
-use crate::rule_renderer::{RenderOptions, Table};
+use crate::rule_renderer::{RenderOptions, Table, names};
 
 /// The pieces of the last table.
 #[derive(Default)]
@@ -25,7 +26,20 @@ pub struct Cache {
     /// Those that the table under construction has not used yet.
     earlier: BTreeMap<PieceId, Piece>,
     current: BTreeMap<PieceId, Piece>,
+    /// The chains of endpoints by name, with the drafts that they were made from.
+    endpoints: HashMap<String, (Vec<Draft>, Chain)>,
+    /// Each name needs a hash.
+    set_names: HashMap<(SetId, SetKind), String>,
     pub(super) unions: UnionCache,
+}
+
+/// Rules for the chain of an endpoint. A draft is much cheaper than a rule, which needs its label and its number for samples.
+#[derive(PartialEq)]
+pub(super) enum Draft {
+    /// The end of the label, and the expressions.
+    Own(Cow<'static, str>, Vec<Expr>),
+    /// Rules that exist already, such as the jumps into a long list.
+    Rendered(Vec<Rule>),
 }
 
 /// What decides about the rules of a piece, besides its policies.
@@ -75,9 +89,13 @@ impl Cache {
         if (&last.settings, last_options.samples, last_options.parts)
             != (&structure.settings, options.samples, options.parts)
         {
-            return;
+            return self.endpoints.clear();
         }
         self.earlier = pieces;
+        if (&last.sets, &last.shared) == (&structure.sets, &structure.shared) {
+            return;
+        }
+        self.set_names.retain(|(id, _), _| structure.sets.contains_key(id));
         let has_other_names = |id| {
             let both = last.sets.get(id).zip(structure.sets.get(id));
             both.is_some_and(|(before, now)| before != now || last.shared.get(id) != structure.shared.get(id))
@@ -90,13 +108,41 @@ impl Cache {
         }
     }
 
-    /// Forgets the pieces that the table has not used.
-    pub(super) fn end(&mut self) {
+    /// Forgets what the table has not used.
+    pub(super) fn end(&mut self, chains: &BTreeMap<String, Chain>) {
         self.earlier.clear();
+        if self.endpoints.len() > chains.len() {
+            self.endpoints.retain(|name, _| chains.contains_key(name));
+        }
+    }
+
+    pub(super) fn set_name(&mut self, id: &SetId, kind: SetKind) -> &str {
+        self.set_names.entry((id.clone(), kind)).or_insert_with(|| names::ip_set(id, kind))
     }
 }
 
 impl Table<'_> {
+    /// Adds the chain of an endpoint. `label` is the beginning of the labels of its own rules, and may depend only on `name`.
+    pub(super) fn add_endpoint_chain(
+        &mut self,
+        name: String,
+        label: &str,
+        drafts: Vec<Draft>,
+        interim: Interim,
+    ) {
+        if let Some((_, chain)) = self.cache.endpoints.get(&name).filter(|(known, _)| *known == drafts) {
+            self.ruleset.chains.insert(name, chain.clone().with_interim(interim));
+            return;
+        }
+        let rules = drafts.iter().flat_map(|draft| match draft {
+            Draft::Own(what, exprs) => vec![Rule::new(&[label, ": ", what].concat(), exprs.clone())],
+            Draft::Rendered(rules) => rules.clone(),
+        });
+        self.add_chain(&name, Chain::new(rules.collect()).with_interim(interim));
+        let chain = self.ruleset.chains[&name].clone();
+        self.cache.endpoints.insert(name, (drafts, chain));
+    }
+
     /// The result of `render`, which may depend only on `id`, `policies`, the settings and the IP sets of these policies.
     pub(super) fn cached(
         &mut self,

@@ -7,14 +7,17 @@
 //! and returns; the rest of the tier is evaluated only if the bit is not set. Tiers without a Pass rule need no bit. A
 //! jump to the next tier is not possible, because all endpoints share the policy chains.
 
-use appliance_resources::TierAction;
+use std::borrow::Cow;
+
 use appliance_resources::packet::UDP;
 use appliance_resources::stage::{AtTheEnd, EndpointKind, Failsafes, OnAllow, PolicyClass, Stage, StageInfo};
+use appliance_resources::{ResourceKey, TierAction};
 use ipnet::IpNet;
 
-use crate::nft::{Chain, CtState, Expr, Family, Interim, Op, PortRange, Rule, Side};
+use crate::nft::{CtState, Expr, Family, Interim, Op, PortRange, Side};
 use crate::policy::desired::{Endpoint, EndpointTier, ProfileRef};
 use crate::policy::prefix_set::outermost;
+use crate::rule_renderer::cache::Draft;
 use crate::rule_renderer::endpoint_stages::{decides, exists};
 use crate::rule_renderer::policy_chains::{self, RuleChain};
 use crate::rule_renderer::policy_lists::List;
@@ -31,51 +34,19 @@ const COMPARED_SOURCES_MAX: usize = 16;
 
 /// Adds the chains of all endpoints in one stage.
 pub(crate) fn render(table: &mut Table<'_>, stage: Stage) {
-    let structure = table.structure;
-    for (key, endpoint) in &structure.endpoints {
-        if !exists(table, stage, key) {
-            continue;
-        }
-        let info = stage.info();
-        let label = format!("{} {}", names::object(key), policy_chains::direction(info.direction()));
-        let is_watched =
-            info.end == AtTheEnd::TiersAndProfiles && (endpoint.is_observed || !endpoint.staged.is_empty());
-        let sample = is_watched.then(|| samples::of_new_connection(table)).flatten();
-        let sample = sample.map(|exprs| Rule::new(&format!("{label}: sample"), exprs));
-        if endpoint.is_observed {
-            let accept = Rule::new(&format!("{label}: observed"), vec![Expr::accept()]);
-            table.add_chain(
-                names::endpoint(stage, key),
-                Chain::new(sample.into_iter().chain([accept]).collect()).with_interim(Interim::Whole),
-            );
-            continue;
-        }
-        let staged = staged_chains::render(table, stage, key, endpoint);
-        let decides = decides(table, stage, key);
+    let (structure, info) = (table.structure, stage.info());
+    for (key, endpoint) in structure.endpoints.iter().filter(|(key, endpoint)| exists(stage, key, endpoint)) {
         let mut chain = EndpointChain {
             table,
             name: names::endpoint(stage, key),
             info,
-            label,
+            label: [&names::object(key), " ", policy_chains::direction(info.direction())].concat(),
             rules: Vec::new(),
             pass_is_clear: false,
         };
-        chain.before_policy(endpoint, decides);
-        if info.failsafes != Failsafes::None {
-            let failsafes = failsafe_chains::of_endpoint(chain.table, stage, key, endpoint);
-            chain.push("failsafes", vec![Expr::jump(failsafes)]);
-        }
-        chain.rules.extend(sample);
-        if let Some(staged) = staged {
-            chain.count_staged(staged);
-        }
-        let interim = Interim::AtLeast(chain.rules.len());
-        chain.evaluate(endpoint);
-        let mut rules = chain.rules;
-        if stage == Stage::ForwardIngress && structure.any_interface.as_ref() == Some(key) {
-            rules.extend(protected_host::close_containers(table));
-        }
-        table.add_chain(names::endpoint(stage, key), Chain::new(rules).with_interim(interim));
+        let interim =
+            if endpoint.is_observed { chain.observe() } else { chain.enforce(stage, key, endpoint) };
+        chain.table.add_endpoint_chain(chain.name, &chain.label, chain.rules, interim);
     }
 }
 
@@ -84,9 +55,8 @@ struct EndpointChain<'a, 't> {
     table: &'t mut Table<'a>,
     name: String,
     info: StageInfo,
-
     label: String,
-    rules: Vec<Rule>,
+    rules: Vec<Draft>,
     /// Whether the Pass bit is known to be clear. Other programs can set any mark, so at first it is not.
     pass_is_clear: bool,
 }
@@ -99,6 +69,40 @@ enum TierResult {
 }
 
 impl<'a> EndpointChain<'a, '_> {
+    fn observe(&mut self) -> Interim {
+        self.sample();
+        self.push("observed", vec![Expr::accept()]);
+        Interim::Whole
+    }
+
+    fn enforce(&mut self, stage: Stage, key: &ResourceKey, endpoint: &'a Endpoint) -> Interim {
+        self.before_policy(endpoint, decides(stage, endpoint));
+        if self.info.failsafes != Failsafes::None {
+            let failsafes = failsafe_chains::of_endpoint(self.table, stage, key, endpoint);
+            self.push("failsafes", vec![Expr::jump(failsafes)]);
+        }
+        if !endpoint.staged.is_empty() {
+            self.sample();
+        }
+        if let Some(staged) = staged_chains::render(self.table, stage, key, endpoint) {
+            self.count_staged(staged);
+        }
+        let before_policy = self.rules.len();
+        self.evaluate(endpoint);
+        if stage == Stage::ForwardIngress && self.table.structure.any_interface.as_ref() == Some(key) {
+            self.rules.push(Draft::Rendered(protected_host::close_containers(self.table)));
+        }
+        Interim::AtLeast(before_policy)
+    }
+
+    fn sample(&mut self) {
+        if self.info.end == AtTheEnd::TiersAndProfiles
+            && let Some(exprs) = samples::of_new_connection(self.table)
+        {
+            self.push("sample", exprs);
+        }
+    }
+
     fn before_policy(&mut self, endpoint: &Endpoint, decides: bool) {
         let is_from_workload = self.info.endpoint == EndpointKind::Workload && !self.info.is_ingress();
         if is_from_workload {
@@ -202,22 +206,19 @@ impl<'a> EndpointChain<'a, '_> {
         }
         let tier_has_pass = list.has_pass(self.info.direction());
         if tier_has_pass && !self.pass_is_clear {
-            self.clear_pass(&format!("before tier {}", tier.name));
+            self.clear_pass(format!("before tier {}", tier.name));
         }
-        self.rules.extend(List { policies: list, stage: &self.info }.render(
-            self.table,
-            &self.name,
-            &self.label,
-        ));
+        let jumps = List { policies: list, stage: &self.info }.render(self.table, &self.name, &self.label);
+        self.rules.push(Draft::Rendered(jumps));
         if tier.default_action == TierAction::Deny && self.info.end != AtTheEnd::NextStage {
             let exprs = self.table.unless_passed(tier_has_pass);
-            self.deny_if(&format!("end of tier {}", tier.name), exprs);
+            self.deny_if(format!("end of tier {}", tier.name), exprs);
             if !tier_has_pass {
                 return TierResult::AlwaysDecided;
             }
         }
         if tier_has_pass {
-            self.clear_pass(&format!("after tier {}", tier.name));
+            self.clear_pass(format!("after tier {}", tier.name));
         }
         TierResult::MayContinue
     }
@@ -234,31 +235,31 @@ impl<'a> EndpointChain<'a, '_> {
                         self.info.deny,
                     );
                     let exprs = vec![chain.jump(self.table)];
-                    self.push(&format!("profile {}", rules.key.name), exprs);
+                    self.push(format!("profile {}", rules.key.name), exprs);
                 }
-                ProfileRef::Missing(key) => return self.deny(&format!("no profile {}", key.name)),
+                ProfileRef::Missing(key) => return self.deny(format!("no profile {}", key.name)),
             }
         }
         self.deny("no rule matched");
     }
 
-    fn clear_pass(&mut self, what: &str) {
+    fn clear_pass(&mut self, what: impl Into<Cow<'static, str>>) {
         let bit = self.table.structure.settings.marks.pass;
         self.push(what, vec![Expr::SetMark { keep: !bit, set: 0 }]);
         self.pass_is_clear = true;
     }
 
-    fn deny(&mut self, what: &str) {
+    fn deny(&mut self, what: impl Into<Cow<'static, str>>) {
         self.deny_if(what, Vec::new());
     }
 
     /// Denies and counts the packets that match.
-    fn deny_if(&mut self, what: &str, mut exprs: Vec<Expr>) {
+    fn deny_if(&mut self, what: impl Into<Cow<'static, str>>, mut exprs: Vec<Expr>) {
         exprs.extend([Expr::Counter, self.table.deny(self.info.deny)]);
         self.push(what, exprs);
     }
 
-    fn push(&mut self, what: &str, exprs: Vec<Expr>) {
-        self.rules.push(Rule::new(&[&self.label, ": ", what].concat(), exprs));
+    fn push(&mut self, what: impl Into<Cow<'static, str>>, exprs: Vec<Expr>) {
+        self.rules.push(Draft::Own(what.into(), exprs));
     }
 }

@@ -3,25 +3,33 @@
 use appliance_resources::stage::{AtTheEnd, EndpointKind, Stage};
 use appliance_resources::{Kind, ResourceKey};
 
-use crate::policy::desired::{Endpoint, EndpointTier};
-use crate::rule_renderer::Table;
+use crate::policy::desired::{Endpoint, EndpointTier, Structure};
+
+/// The stages in which any endpoint has a chain.
+pub(super) fn used(structure: &Structure) -> Vec<Stage> {
+    let is_used =
+        |stage: &Stage| structure.endpoints.iter().any(|(key, endpoint)| exists(*stage, key, endpoint));
+    Stage::ALL.into_iter().filter(is_used).collect()
+}
+
+/// The endpoint with this key, if it has a chain in this stage.
+pub(super) fn find<'a>(structure: &'a Structure, stage: Stage, key: &ResourceKey) -> Option<&'a Endpoint> {
+    structure.endpoints.get(key).filter(|endpoint| exists(stage, key, endpoint))
+}
 
 /// Whether an endpoint has a chain in this stage. A stage that decides only by rules needs a policy.
-pub(crate) fn exists(table: &Table<'_>, stage: Stage, key: &ResourceKey) -> bool {
+pub(super) fn exists(stage: Stage, key: &ResourceKey, endpoint: &Endpoint) -> bool {
     let kind = match stage.info().endpoint {
         EndpointKind::Host => Kind::HostEndpoint,
         EndpointKind::Workload => Kind::WorkloadEndpoint,
     };
-    let has_staged = |endpoint: &Endpoint| has_policy(endpoint.staged.get(&stage.info().policies), stage);
-    let endpoint = || table.structure.endpoints.get(key);
-    key.kind == kind && (decides(table, stage, key) || endpoint().is_some_and(has_staged))
+    key.kind == kind
+        && (decides(stage, endpoint) || has_policy(endpoint.staged.get(&stage.info().policies), stage))
 }
 
 /// Whether the chain of an endpoint can decide about a packet. Otherwise it only counts packets for staged policies.
-pub(crate) fn decides(table: &Table<'_>, stage: Stage, key: &ResourceKey) -> bool {
-    let endpoint = || table.structure.endpoints.get(key);
-    let has_policy = |endpoint: &Endpoint| has_policy(endpoint.tiers.get(&stage.info().policies), stage);
-    stage.info().end != AtTheEnd::NextStage || endpoint().is_some_and(has_policy)
+pub(super) fn decides(stage: Stage, endpoint: &Endpoint) -> bool {
+    stage.info().end != AtTheEnd::NextStage || has_policy(endpoint.tiers.get(&stage.info().policies), stage)
 }
 
 fn has_policy(tiers: Option<&Vec<EndpointTier>>, stage: Stage) -> bool {

@@ -16,7 +16,7 @@ use appliance_resources::{PolicyType, ResourceKey};
 use crate::nft::{Chain, Element, Elements, Expr, Family, Interim, Op, PortRange, Rule, Set, SetKind, Side};
 use crate::policy::desired::{Endpoint, Failsafe, ProfileRef};
 use crate::rule_renderer::rule_matches::kernel_rules;
-use crate::rule_renderer::{Table, endpoint_stages, names, policy_chains};
+use crate::rule_renderer::{Table, names, policy_chains};
 
 /// The chains of an endpoint with limits: one that finds the failsafe ports, and one with the rules that limit them.
 pub(crate) const OWN_CHAINS: [&str; 2] = ["failsafes", "failsafe-limits"];
@@ -35,11 +35,10 @@ pub(crate) fn chain(stage: &StageInfo) -> &'static str {
 
 /// Adds the chains that endpoints need, and their sets.
 pub(crate) fn render(table: &mut Table<'_>) {
-    let used: BTreeSet<(&str, PolicyType, bool)> = Stage::ALL
-        .into_iter()
-        .filter(|stage| {
-            table.structure.endpoints.keys().any(|key| endpoint_stages::exists(table, *stage, key))
-        })
+    let used: BTreeSet<(&str, PolicyType, bool)> = table
+        .stages
+        .iter()
+        .copied()
         .map(Stage::info)
         .filter(|info| info.failsafes != Failsafes::None)
         .map(|info| (chain(&info), info.direction(), info.failsafes == Failsafes::PortsAndReplies))

@@ -210,21 +210,11 @@ fn common_ports(rules: &[&PolicyRule]) -> Option<Vec<Expr>> {
 
 /// At most `count` ranges that include these, and leave out the widest gaps between them.
 fn joined(mut ranges: Vec<PortRange>, count: usize) -> Vec<PortRange> {
-    let join = |ranges: &mut Vec<PortRange>, gap: u16| {
-        ranges.dedup_by(|next, kept| {
-            let joins = next.min <= kept.max.saturating_add(gap);
-            if joins {
-                kept.max = kept.max.max(next.max);
-            }
-            joins
-        });
-    };
-    ranges.sort_unstable();
-    join(&mut ranges, 1);
+    PortRange::join(&mut ranges, 1);
     let mut gaps: Vec<u16> = ranges.windows(2).map(|pair| pair[1].min - pair[0].max).collect();
     gaps.sort_unstable();
     if let Some(gap) = gaps.iter().nth_back(count - 1) {
-        join(&mut ranges, *gap);
+        PortRange::join(&mut ranges, *gap);
     }
     ranges
 }

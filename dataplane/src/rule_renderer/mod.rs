@@ -96,12 +96,13 @@ pub fn render(desired: &Desired, options: &RenderOptions) -> Ruleset {
 /// The same, but the policies that `cache` has from the last call are not rendered again.
 pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cache) -> Ruleset {
     let mut ruleset = Ruleset::new(options.table.clone());
-    add_ip_sets(&mut ruleset, desired, "");
+    add_ip_sets(&mut ruleset, desired, "", cache);
     cache.begin(&desired.structure, options);
     let mut table = Table {
         structure: &desired.structure,
         options,
         ruleset,
+        stages: endpoint_stages::used(&desired.structure),
         used: BTreeMap::new(),
         sections: sections::Sections::default(),
         staged: Vec::new(),
@@ -113,7 +114,7 @@ pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cach
     base_chains::render(&mut table);
     policy_lists::add_chains(&mut table);
     samples::render(&mut table);
-    table.cache.end();
+    table.cache.end(&table.ruleset.chains);
     let mut ruleset = table.ruleset;
     if options.prefix.is_empty() {
         disarm_rules::add(&mut ruleset);
@@ -124,17 +125,17 @@ pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cach
     ruleset
 }
 
-/// Updates the members of all IP sets in a table that was rendered from the same structure with the same prefix. The cost
-/// does not depend on the number of members.
+/// Updates the members of all IP sets in a table that was rendered from the same structure with the same prefix. Members
+/// are shared, and copied only into the unions that have a changed source.
 pub fn refresh(ruleset: &mut Ruleset, desired: &Desired, prefix: &str, cache: &mut Cache) {
-    add_ip_sets(ruleset, desired, prefix);
+    add_ip_sets(ruleset, desired, prefix, cache);
     cache.unions.fill(ruleset);
 }
 
-fn add_ip_sets(ruleset: &mut Ruleset, desired: &Desired, prefix: &str) {
+fn add_ip_sets(ruleset: &mut Ruleset, desired: &Desired, prefix: &str, cache: &mut Cache) {
     for (id, sets) in &desired.sets {
         for set in [&sets.v4, &sets.v6] {
-            ruleset.sets.insert(format!("{prefix}{}", names::ip_set(id, set.kind)), set.clone());
+            ruleset.sets.insert([prefix, cache.set_name(id, set.kind)].concat(), set.clone());
         }
     }
 }
@@ -144,6 +145,8 @@ pub(crate) struct Table<'a> {
     structure: &'a Structure,
     options: &'a RenderOptions,
     ruleset: Ruleset,
+    /// The stages in which an endpoint has a chain.
+    stages: Vec<Stage>,
     /// The chains of policies and profiles that endpoint chains jump to.
     used: BTreeMap<String, RuleChain>,
     sections: sections::Sections<'a>,

@@ -35,7 +35,7 @@ pub(crate) fn dispatch(stage: Stage) -> String {
 
 /// The chain of one endpoint.
 pub(crate) fn endpoint(stage: Stage, key: &ResourceKey) -> String {
-    bounded(&object(key), &format!("/{}", stage.info().name))
+    bounded(&object(key), &["/", stage.info().name].concat())
 }
 
 /// The chain that counts what the staged policies of one tier would deny to an endpoint.
@@ -108,8 +108,8 @@ pub(crate) fn of_endpoint(stage: Stage, key: &ResourceKey, purpose: &str) -> Str
 pub(crate) fn object(key: &ResourceKey) -> String {
     let kind = short_kind(key.kind);
     match &key.namespace {
-        Some(namespace) => format!("{kind}/{namespace}/{}", key.name),
-        None => format!("{kind}/{}", key.name),
+        Some(namespace) => [kind, namespace, &key.name].join("/"),
+        None => [kind, &key.name].join("/"),
     }
 }
 
@@ -170,7 +170,7 @@ fn digit(family: Family) -> char {
 fn bounded(name: &str, suffix: &str) -> String {
     let room = NAME_BYTES - suffix.len();
     if name.len() < room {
-        return format!("{name}{suffix}");
+        return [name, suffix].concat();
     }
     let kept: String = name.chars().filter(char::is_ascii).take(room - HASH_CHARACTERS - 1).collect();
     format!("{kept}_{}{suffix}", hash(name))

@@ -54,11 +54,8 @@ impl<'a> List<'a, '_> {
             return rules;
         }
         // After a Pass, the chain of the endpoint must not return, but continue with the next tier.
-        rules
-            .into_iter()
-            .filter(|rule| rule.label() != index::ENDED)
-            .map(|jump| unless_passed(table, jump))
-            .collect()
+        let ended = index::return_if_ended(table);
+        rules.into_iter().filter(|rule| *rule != ended).map(|jump| unless_passed(table, jump)).collect()
     }
 
     fn section(self, table: &mut Table<'_>, owner: &str, section: &[Arc<Rules>], inlines: bool) -> Vec<Rule> {

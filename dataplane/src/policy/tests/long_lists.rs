@@ -55,6 +55,29 @@ fn change_renders_one_section_and_writes_few_rules() {
 }
 
 #[test]
+fn change_in_a_long_list_keeps_the_chains_of_the_endpoints() {
+    let (mut calculator, mut cache) = (calculator(3, |number| to_port(1 + number)), Cache::default());
+    let options = RenderOptions { samples: true, ..RenderOptions::default() };
+    let before = render_again(&calculator.flush().unwrap(), &options, &mut cache);
+    let mut new_chains = |update| {
+        calculator.on_update(update);
+        let desired = calculator.flush().unwrap();
+        let mut after = render_again(&desired, &options, &mut cache);
+        assert_eq!(after, render(&desired, &options));
+        after.chains.retain(|name, chain| {
+            name.starts_with("hep/") && !Arc::ptr_eq(&chain.rules, &before.chains[name].rules)
+        });
+        after.chains.len()
+    };
+    assert_eq!(new_chains(policy(700, "has(ep)", &to_port(9_000))), 0);
+    assert_eq!(
+        new_chains(policy(700, "has(ep)", "{action: Pass}")),
+        3,
+        "the end of the tier needs a condition"
+    );
+}
+
+#[test]
 fn policy_of_other_hosts_needs_no_calculation() {
     let mut calculator = calculator(1, |number| to_port(1 + number));
     calculator.flush();
