@@ -65,6 +65,7 @@ pub mod yaml;
 pub use self::labels::Labels;
 pub use self::managed_fields::ManagedFields;
 pub use self::object_meta::{OBJECT_BYTES_MAX, ObjectMeta, OwnerReference};
+pub use self::schema::shared_list::SharedList;
 pub use self::schema::unknown_fields::UnknownFields;
 pub use crate::decode::{DecodeError, Unknown};
 pub use crate::duration::parse_duration;

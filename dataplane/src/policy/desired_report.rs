@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use appliance_resources::{EndpointReport, Refusal, SettingReport, UncoveredInterface};
+use appliance_resources::{EndpointReport, Refusal, SettingReport, SharedList, UncoveredInterface};
 
 use crate::policy::policy_list::PolicyList;
 use crate::policy::rules::Rules;
@@ -58,16 +58,17 @@ impl DesiredReport {
 }
 
 /// The names of these policies. `known` has those of the `earlier` ones, or none.
-fn names(now: &[Arc<PolicyList>], earlier: &[Arc<PolicyList>], mut known: Vec<String>) -> Vec<String> {
+fn names(now: &[Arc<PolicyList>], earlier: &[Arc<PolicyList>], mut known: SharedList) -> SharedList {
     let [now, mut earlier] =
         [now, earlier].map(|lists| Vec::from_iter(lists.iter().flat_map(|list| list.iter())));
     earlier.truncate(known.len());
     let is_same = |(one, other): &(&&Arc<Rules>, &&Arc<Rules>)| Arc::ptr_eq(one, other);
     let start = now.iter().zip(&earlier).take_while(is_same).count();
     let end = now[start..].iter().rev().zip(earlier[start..].iter().rev()).take_while(is_same).count();
-    known.splice(
-        start..known.len() - end,
-        now[start..now.len() - end].iter().map(|policy| policy.name_in_tier()),
-    );
+    let replaced = start..known.len() - end;
+    let new = Vec::from_iter(now[start..now.len() - end].iter().map(|policy| policy.name_in_tier()));
+    if known[replaced.clone()] != new {
+        known.to_mut().splice(replaced, new);
+    }
     known
 }

@@ -25,8 +25,8 @@ fn printed(case: &Path) -> String {
         text.push_str(&format!("# {} {}: {state}", endpoint.kind, endpoint.name));
         for (word, list) in [
             ("on", &endpoint.interfaces),
-            ("ingress", &endpoint.ingress_policies),
-            ("egress", &endpoint.egress_policies),
+            ("ingress", &*endpoint.ingress_policies),
+            ("egress", &*endpoint.egress_policies),
             ("profiles", &endpoint.profiles),
         ] {
             if !list.is_empty() {

@@ -10,6 +10,7 @@ use super::{
     definition::{APPLIANCE, Cell, KindInfo, NAME, always, wide},
     kind,
 };
+use crate::schema::shared_list::SharedList;
 use crate::schema::{FieldType, Missing, Shape, object, string_enum};
 
 kind! {
@@ -135,9 +136,9 @@ object! {
         /// The reason if the state is not up.
         "reason" => reason: String,
         /// The policies for packets to the endpoint in their order, as TIER/POLICY.
-        "ingressPolicies" => ingress_policies: Vec<String>,
+        "ingressPolicies" => ingress_policies: SharedList,
         /// The policies for packets from the endpoint in their order, as TIER/POLICY.
-        "egressPolicies" => egress_policies: Vec<String>,
+        "egressPolicies" => egress_policies: SharedList,
         /// The number of policies, if both lists are left out because the report has too many.
         "unlistedPolicies" => unlisted_policies: Option<u64>,
         /// The profiles of the endpoint in their order.

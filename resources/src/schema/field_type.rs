@@ -3,6 +3,7 @@
 use serde_json::{Map, Value};
 
 use super::Shape;
+use super::shared_list::SharedList;
 use crate::labels::Labels;
 
 /// A type that a field of an object can have.
@@ -46,6 +47,7 @@ macro_rules! shapes {
 
 shapes! {
     String => Shape::String,
+    SharedList => Shape::List(&Shape::String),
     bool => Shape::Bool,
     Labels => Shape::StringMap,
     Map<String, Value> => Shape::AnyObject,

@@ -9,6 +9,7 @@
 
 pub(crate) mod field_path;
 mod field_type;
+pub(crate) mod shared_list;
 mod text_check;
 pub(crate) mod unknown_fields;
 

@@ -229,14 +229,15 @@ impl Decider {
         prefixes.retain(|other| *other != prefix(Kind::PolicyTest));
         prefixes.extend([Kind::StagedGlobalNetworkPolicy, Kind::StagedNetworkPolicy].map(prefix));
         let known = |key: &Key| self.prepared.records.get(&object_key(key)?);
-        let is_wanted = |key: &Key| !object_key(key).is_some_and(|key| self.own_policies.excludes(&key));
+        let is_excluded = self.own_policies.excludes();
+        let is_wanted = move |key: &Key| !object_key(key).is_some_and(|key| is_excluded(&key));
         let (revision, mut records) =
-            registry.reader().list_again(&prefixes, is_wanted, known).map_err(|error| error.to_string())?;
+            registry.reader().list_again(&prefixes, &is_wanted, known).map_err(|error| error.to_string())?;
         if revision.0 > self.in_force.revision {
             let earlier = registry.history().rewind(
                 records.clone(),
                 prefixes,
-                |_| true,
+                is_wanted,
                 Revision(self.in_force.revision),
             );
             records = Handle::current().block_on(earlier).unwrap_or(records);
