@@ -109,12 +109,14 @@ pub(crate) struct FrameReader<R> {
     stream: R,
     hasher: Sha256,
     rows: u64,
+    /// What was read so far.
+    pub(crate) bytes: u64,
 }
 
 impl<R: Read> FrameReader<R> {
     /// Reads the head.
     pub(crate) fn new(stream: R) -> Result<(FrameReader<R>, SnapshotHead), SnapshotError> {
-        let mut frames = FrameReader { stream, hasher: Sha256::new(), rows: 0 };
+        let mut frames = FrameReader { stream, hasher: Sha256::new(), rows: 0, bytes: 0 };
         let mut magic = [0; MAGIC.len()];
         frames.read(&mut magic)?;
         if &magic != MAGIC {
@@ -184,6 +186,7 @@ impl<R: Read> FrameReader<R> {
     fn read(&mut self, bytes: &mut [u8]) -> Result<(), SnapshotError> {
         self.stream.read_exact(bytes).map_err(|error| io_error("read snapshot", error))?;
         self.hasher.update(&*bytes);
+        self.bytes += bytes.len() as u64;
         Ok(())
     }
 }

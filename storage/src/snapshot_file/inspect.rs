@@ -117,7 +117,8 @@ pub(crate) fn read_and_verify(file: &Path) -> Result<CheckedSnapshot, SnapshotEr
         history.finish()
     });
     let history = verified.map_err(SnapshotError::Damaged)?;
-    let bytes = size(file)?;
+    // A pipe has no size.
+    let bytes = if file.is_file() { size(file)? } else { frames.bytes };
     Ok(CheckedSnapshot { head, bytes, history })
 }
 

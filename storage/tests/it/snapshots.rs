@@ -1,5 +1,8 @@
 //! Taking, exporting, verifying and restoring snapshots.
 
+use std::io::Write;
+use std::os::fd::AsRawFd;
+
 use appliance_storage::{
     ClusterId, Command, Key, OpenError, Record, Revision, RevisionHash, Snapshot, SnapshotError,
     SnapshotInfo, Store, StoreOptions, inspect, inspect_head,
@@ -367,4 +370,14 @@ proptest! {
         prop_assert_eq!(fixture.reader().history_hash(), before);
         fixture.apply(put_command("a", "new value"));
     }
+}
+
+#[test]
+fn snapshot_in_a_pipe_has_its_size() {
+    let bytes = to_bytes(&Fixture::new().reader().snapshot().unwrap());
+    let (pipe, mut writer) = std::io::pipe().unwrap();
+    writer.write_all(&bytes).unwrap();
+    drop(writer);
+    let info = inspect(format!("/proc/self/fd/{}", pipe.as_raw_fd()).as_ref()).unwrap();
+    assert_eq!(info.bytes, bytes.len() as u64);
 }
