@@ -22,8 +22,8 @@ pub const JOINS_MAX: usize = 16;
 /// The time limit for one node to join.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The time between two attempts.
-const PAUSE: Duration = Duration::from_millis(250);
+/// The time between two requests for the status of any joining node.
+const PAUSE: Duration = Duration::from_millis(16);
 
 /// The hosts and their nodes.
 pub struct Fleet {
@@ -104,7 +104,8 @@ impl Fleet {
                 node.set_argument("--join", &address);
                 node.set_argument("--token", if index + 1 < GROUP { &for_group } else { &for_replicas });
                 node.spawn();
-                wait_joined(node).map_err(|error| format!("{} {error}", name(index + 1)))?;
+                wait_joined(node, PAUSE * at_once as u32)
+                    .map_err(|error| format!("{} {error}", name(index + 1)))?;
             }
             Ok(())
         };
@@ -170,7 +171,7 @@ impl Sub for Usage {
 }
 
 /// Waits until the node itself reports a quorum and its role.
-fn wait_joined(node: &Node) -> Result<(), String> {
+fn wait_joined(node: &Node, pause: Duration) -> Result<(), String> {
     let deadline = Instant::now() + JOIN_TIMEOUT;
     while !has_joined(node) {
         if Instant::now() >= deadline {
@@ -179,7 +180,7 @@ fn wait_joined(node: &Node) -> Result<(), String> {
             let end: Vec<&str> = end.into_iter().rev().collect();
             return Err(format!("did not join in {JOIN_TIMEOUT:?}:\n{}", end.join("\n")));
         }
-        thread::sleep(PAUSE);
+        thread::sleep(pause);
     }
     Ok(())
 }

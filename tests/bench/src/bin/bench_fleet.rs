@@ -2,7 +2,7 @@
 //!
 //! All hosts share the cores and the disk of this machine. `--nodes COUNT` sets the number of hosts (default 250),
 //! `--no-enforce` starts them without enforcement, and `--restricted` makes the replicas restricted hosts. With `--one-by-one`, they
-//! join one after the other.
+//! join one after the other, and nothing else is measured.
 
 use std::collections::BTreeMap;
 use std::net::UdpSocket;
@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use appliance_bench::fleet::{Fleet, JOINS_MAX, Roles, Usage};
 use appliance_bench::targets::{self, median, print_heading, print_row};
 use appliance_tests::api::Api;
+use appliance_tests::eventually::eventually_true;
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;
 use appliance_tests::sets::{self, SETS};
@@ -117,6 +118,9 @@ fn measure(
     let start = Instant::now();
     fleet.start(restricted, at_once)?;
     print_row("all nodes have joined, s", start.elapsed().as_secs_f64(), Some(60.0));
+    if at_once == 1 {
+        return Ok(());
+    }
     wait_quiet(fleet);
     thread::sleep(SETTLE);
     let roles = fleet.roles(0)?;
@@ -142,8 +146,10 @@ fn drops(fleet: &Fleet) {
         socket.send_to(b"x", (host.ipv4, port)).expect("a sent packet");
     }
     wait_quiet(fleet);
+    // All hosts have loaded their rules at once on the cores of one machine, which can cause an election.
+    eventually_true("all hosts to answer", || node.ctl(&["cluster", "ping"]).code == 0);
     let mut answer = String::new();
-    let time = median(|_| targets::milliseconds(|| answer = node.ctl(&["drops", "-o", "json"]).success()));
+    let time = median(|_| targets::milliseconds(|| answer = node.ctl(&["drops", "-o", "json"]).out));
     let answer: serde_json::Value = serde_json::from_str(&answer).expect("JSON");
     print_row("ctl drops of all hosts, ms", time, Some(2_000.0));
     print_row(

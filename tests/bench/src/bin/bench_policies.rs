@@ -154,22 +154,26 @@ impl Bench {
         self.remove(node);
     }
 
-    /// The nodes take turns, because the speed of a machine varies.
     fn changes(&self, node: &Node, name: &str) {
-        let mut without = Vec::new();
-        let ours = median(|round| {
-            without.push(change(&self.client, &self.without, &self.empty, round));
-            change(&self.client, node, &self.full, round)
-        });
-        let none = median(|round| without[round]);
-        [node, &self.without].iter().for_each(|node| node.apply(&last(PORT)));
-        print_row(name, ours, Some((none * 2.0).round()));
-        print_ratio("without policies, ms", none, ours);
+        self.changes_against(node, name, (&self.without, &self.empty), "without policies, ms");
     }
 
-    /// All policies select all endpoints. The node without policies has none of them.
+    /// The nodes take turns, because the speed of a machine varies.
+    fn changes_against(&self, node: &Node, name: &str, (other, host): (&Node, &Host), other_name: &str) {
+        let mut others = Vec::new();
+        let ours = median(|round| {
+            others.push(change(&self.client, other, host, round));
+            change(&self.client, node, &self.full, round)
+        });
+        let theirs = median(|round| others[round]);
+        [node, other].iter().for_each(|node| node.apply(&last(PORT)));
+        print_row(name, ours, Some((theirs * 2.0).round()));
+        print_ratio(other_name, theirs, ours);
+    }
+
+    /// All policies select all endpoints.
     fn large_cluster(&self) {
-        let node = start(&self.full, &[SHAPES[0].1]);
+        let (node, other) = (start(&self.full, &[SHAPES[0].1]), start(&self.open, &[]));
         let endpoint = |number: u32| {
             let (host, address) = (1 + number / LOCAL_ENDPOINTS, Ipv4Addr::from_bits(0x0a00_0000 + number));
             let spec = format!(
@@ -178,9 +182,18 @@ impl Bench {
             );
             object("HostEndpoint", &format!("name: e{number}, labels: {{team: t{}}}", number % 50), &spec)
         };
-        apply_all(&node, (1..ENDPOINTS).map(endpoint));
-        node.apply(&last(PORT + 1));
-        self.changes(&node, "one change, 100,000 endpoints and 200 here, ms");
+        for node in [&node, &other] {
+            apply_all(node, (1..ENDPOINTS).map(endpoint));
+            node.apply(&last(PORT + 1));
+        }
+        let name = "one change, 100,000 endpoints and 200 here, ms";
+        self.changes_against(&node, name, (&other, &self.open), "with these endpoints, without policies, ms");
+        self.changes_against(
+            &node,
+            name,
+            (&self.without, &self.empty),
+            "with one endpoint, without policies, ms",
+        );
         print_row("memory of the node, MB", memory(&node) / 1e6, None);
         self.remove(node);
     }
