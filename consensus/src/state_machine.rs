@@ -79,7 +79,7 @@ impl StateMachine for Store {
     fn export(&self) -> Export {
         let snapshot = or_stop("cannot take a snapshot for the export", Store::snapshot(self));
         // The work of an export depends on the state, and not on its compressed file.
-        let bytes = self.reader().total_bytes() + self.reader().history_bytes(Revision::ZERO);
+        let bytes = self.reader().total_bytes();
         Box::new(move || snapshot.export().map(|_| bytes).map_err(|error| error.to_string()))
     }
 

@@ -64,6 +64,11 @@ pub fn is_specific(configuration: &FelixConfiguration, node: &str, labels: &Labe
     matches!(reach(configuration, node, labels), Some(Reach::OneNode | Reach::SelectedNodes))
 }
 
+/// Whether the name of an object shows that it does not apply to this node. Each protected host has such an object.
+pub fn is_for_other_node(name: &str, node: &str) -> bool {
+    name.strip_prefix(NODE_PREFIX).is_some_and(|other| other != node)
+}
+
 /// The nodes to which an object applies.
 enum Reach {
     OneNode,

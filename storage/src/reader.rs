@@ -21,6 +21,7 @@ use crate::revision::Revision;
 use crate::shared::Shared;
 use crate::snapshot_file::write::Snapshot;
 use crate::watch::watcher::{Compacted, WatchClosed, Watcher};
+use crate::watch_cache::EventsAfter;
 
 /// The read side of a store.
 #[derive(Clone, Debug)]
@@ -103,6 +104,22 @@ impl Reader {
         self.shared.read().index.get(key).is_some()
     }
 
+    /// The same key, in the memory of the index if a record has it. For callers that keep many keys.
+    pub fn shared_key(&self, key: Key) -> Key {
+        self.shared.read().index.key(&key).cloned().unwrap_or(key)
+    }
+
+    /// The newest revision, and the keys that were written or deleted after another one. `None` if the watch cache does not have all of these changes.
+    pub fn recent_keys(&self, mut after: Revision) -> Option<(Revision, Vec<Key>)> {
+        let (newest, mut keys) = (self.revision(), Vec::new());
+        while after < newest {
+            let EventsAfter::Cached(changes) = self.shared.watch_cache.after(after) else { return None };
+            after = changes.last()?.revision;
+            keys.extend(changes.iter().flat_map(|change| &change.events).map(|event| event.key.clone()));
+        }
+        Some((after, keys))
+    }
+
     /// Counts the keys under a prefix, but not beyond `max`. It reads only the index.
     pub fn count(&self, prefix: &Key, max: usize) -> usize {
         self.shared.read().index.range(prefix).take(max).count()
@@ -122,9 +139,10 @@ impl Reader {
         self.shared.read().index.range(prefix).map(|(key, entry)| entry.bytes(key)).sum()
     }
 
-    /// The same for the whole store, without a search.
+    /// The same for the whole store with its history, without a search.
     pub fn total_bytes(&self) -> u64 {
-        self.shared.read().index.bytes
+        let core = self.shared.read();
+        core.index.bytes + core.sizes.since(Revision::ZERO)
     }
 
     /// Lists all records under a prefix as they were at an earlier revision. It reads the history since then, so it takes
@@ -189,6 +207,11 @@ impl Reader {
             return Err(Compacted { after, compacted });
         }
         Ok(Watcher::new(self.shared.clone(), prefix.clone(), after))
+    }
+
+    /// The same after the current revision.
+    pub fn watch_from_now(&self, prefix: Key) -> Watcher {
+        Watcher::new(self.shared.clone(), prefix, self.revision())
     }
 
     /// The current revision and the hash over the history.

@@ -3,10 +3,7 @@
 use std::collections::BTreeSet;
 
 use appliance_resources::{Kind, ResourceKey};
-use appliance_storage::{Fatal, Key, Reader, Revision};
-
-/// After more revisions, a search of the index is faster than reading each of them.
-const FOLLOWED_MAX: u64 = 1_000;
+use appliance_storage::{Key, Reader, Revision};
 
 /// The newest revision, and at least the keys of these kinds that were written since the revision `after`, and those of `known` that
 /// were deleted.
@@ -15,33 +12,14 @@ pub fn changed_keys<'a>(
     kinds: &[Kind],
     after: Revision,
     known: impl Iterator<Item = &'a Key>,
-) -> Result<(Revision, BTreeSet<Key>), Fatal> {
+) -> (Revision, BTreeSet<Key>) {
     let prefixes: Vec<Key> = kinds.iter().map(|kind| Key::from(ResourceKey::prefix(*kind, None))).collect();
-    let newest = reader.revision();
-    let keys = from_history(reader, &prefixes, after, newest)?.unwrap_or_else(|| {
-        let deleted = known.filter(|key| !reader.contains(key)).cloned();
-        prefixes.iter().flat_map(|prefix| reader.keys_after(prefix, after)).chain(deleted).collect()
-    });
-    Ok((newest, keys))
-}
-
-/// `None` if there are too many revisions, or if the history does not have all of them.
-fn from_history(
-    reader: &Reader,
-    prefixes: &[Key],
-    after: Revision,
-    newest: Revision,
-) -> Result<Option<BTreeSet<Key>>, Fatal> {
-    if after == Revision::ZERO || newest.0.abs_diff(after.0) > FOLLOWED_MAX {
-        return Ok(None);
+    if let Some((newest, keys)) = reader.recent_keys(after) {
+        let has_kind = |key: &Key| prefixes.iter().any(|prefix| key.starts_with(prefix));
+        return (newest, keys.into_iter().filter(has_kind).collect());
     }
-    let mut keys = BTreeSet::new();
-    for revision in after.0 + 1..=newest.0 {
-        let Some(outline) = reader.outline(Revision(revision))? else { return Ok(None) };
-        let changed = outline.changes.into_iter().map(|change| change.key);
-        keys.extend(changed.filter(|key| prefixes.iter().any(|prefix| key.starts_with(prefix))));
-    }
-    Ok(Some(keys))
+    let (newest, deleted) = (reader.revision(), known.filter(|key| !reader.contains(key)).cloned());
+    (newest, prefixes.iter().flat_map(|prefix| reader.keys_after(prefix, after)).chain(deleted).collect())
 }
 
 #[cfg(test)]
@@ -52,9 +30,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn history_and_index_give_the_same_keys() {
+    fn watch_cache_and_index_give_the_same_keys() {
         let directory = tempfile::tempdir().unwrap();
-        let mut store = Store::open(directory.path(), StoreOptions::default()).unwrap();
+        let mut store =
+            Store::open(directory.path(), StoreOptions { watch_cache_events: 4, ..StoreOptions::default() })
+                .unwrap();
         let reader = store.reader();
         let mut apply = |command| drop(store.apply(&[(store.applied_index() + 1, Some(command))]).unwrap());
         let txn = |then| Command::Txn {
@@ -67,15 +47,16 @@ mod tests {
         let put = |key| Op::Put { key, value: reader.revision().to_string().into() };
         let known = ["kept", "changed", "deleted"].map(key);
         apply(txn(known.clone().map(put).into()));
-        let (after, all) = changed_keys(&reader, &[Kind::Tier], Revision::ZERO, [].iter()).unwrap();
+        let (after, all) = changed_keys(&reader, &[Kind::Tier], Revision::ZERO, [].iter());
         assert_eq!(all, known.clone().into());
 
         apply(txn(vec![put(key("changed")), put(key("new")), Op::Delete { key: key("deleted") }]));
         apply(txn(vec![put("/other".into())]));
-        let changed = || changed_keys(&reader, &[Kind::Tier], after, known.iter()).unwrap();
+        let changed = || changed_keys(&reader, &[Kind::Tier], after, known.iter());
         let expected = (reader.revision(), ["changed", "new", "deleted"].map(key).into());
         assert_eq!(changed(), expected);
-        apply(Command::Compact { before: reader.revision() });
-        assert_eq!(changed(), expected);
+        assert!(reader.recent_keys(after).is_some());
+        apply(txn(vec![put("/other".into())]));
+        assert_eq!((reader.recent_keys(after), changed()), (None, (reader.revision(), expected.1)));
     }
 }

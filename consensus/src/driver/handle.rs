@@ -193,8 +193,17 @@ impl Raft {
 
     /// Waits until this member leads; forever if it stops before. Tasks of the leader need no timer on other nodes.
     pub async fn until_leader(&self) {
-        let (mut roles, id) = (self.roles(), self.status.borrow().node_id);
-        if roles.wait_for(|roles| roles.leader == Some(id)).await.is_err() {
+        let id = self.status.borrow().node_id;
+        self.until(|roles| roles.leader == Some(id)).await;
+    }
+
+    /// The same until this member is a voter or a learner.
+    pub async fn until_in_group(&self) {
+        self.until(|roles| !roles.is_replica).await;
+    }
+
+    async fn until(&self, condition: impl FnMut(&Roles) -> bool) {
+        if self.roles().wait_for(condition).await.is_err() {
             std::future::pending::<()>().await;
         }
     }

@@ -6,7 +6,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::time::{interval, sleep};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::{backoff::random_fraction, shared::Shared};
 use crate::{
@@ -33,7 +33,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut roles = shared.raft.roles.clone();
     let mut used = route(&roles.borrow());
     let mut confirmation = interval(CONFIRMATION_INTERVAL);
+    confirmation.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
+        let is_replica = roles.borrow().is_replica;
         tokio::select! {
             Ok(()) = own_report.changed() => {
                 let report = own_report.borrow_and_update().clone();
@@ -52,7 +54,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 lock(&shared.report_queue).send_all();
             }
             () = shared.report_added.notified() => sleep(COLLECT).await,
-            _ = confirmation.tick() => lock(&shared.report_queue).tick(),
+            _ = confirmation.tick(), if !is_replica => lock(&shared.report_queue).tick(),
             () = shared.stopping() => return,
         }
         shared.send_reports();

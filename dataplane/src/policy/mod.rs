@@ -50,6 +50,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use appliance_resources::node_configuration::is_for_other_node;
 use appliance_resources::{
     AnyResource, EntityRule, InterfaceAddresses, Kind, PolicySpec, Refusal, ResourceKey, Selector,
 };
@@ -180,6 +181,7 @@ impl Calculator {
                 Changed::Structure
             }
             Kind::Node if change.key.name != self.node => Changed::Nothing,
+            Kind::FelixConfiguration if is_for_other_node(&change.key.name, &self.node) => Changed::Nothing,
             Kind::Node | Kind::Tier | Kind::FelixConfiguration | Kind::ClusterAccess => Changed::Structure,
             _ => Changed::Nothing,
         };

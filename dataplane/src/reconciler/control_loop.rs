@@ -114,6 +114,8 @@ pub(crate) struct ControlLoop<N> {
     pub(super) drift: Drift,
     /// When the kernel enforces the policy again, if an operator has disarmed this host.
     pub(super) disarmed_until: Option<OffsetDateTime>,
+    /// A generation of the kernel at which this host was not disarmed.
+    pub(super) armed_at: Option<u32>,
     /// Whether the table at the start was compared with the saved ruleset.
     pub(super) compared_with_disk: bool,
 }
@@ -149,6 +151,7 @@ impl<N: Nft> ControlLoop<N> {
             recheck_at: None,
             drift: Drift::default(),
             disarmed_until: None,
+            armed_at: None,
             compared_with_disk: false,
         }
     }
@@ -225,8 +228,9 @@ impl<N: Nft> ControlLoop<N> {
                 self.on_foreign_change(changed_by).await;
             }
             Wake::Generation => {
-                self.check_disarmed();
-                let changed_by = self.enforcer.check_generation();
+                let generation = self.enforcer.generation();
+                self.check_disarmed(generation);
+                let changed_by = generation.and_then(|generation| self.enforcer.check_generation(generation));
                 self.on_foreign_change(changed_by).await;
             }
             Wake::Audit => self.audit().await,

@@ -1,6 +1,6 @@
 //! Reports that an operator has disarmed this host.
 //!
-//! The command changes only the kernel, so the control loop reads the set every second.
+//! The command changes only the kernel, so the control loop reads the set after each commit, and every second while it has members.
 
 use std::time::Duration;
 
@@ -16,13 +16,17 @@ const SAME_END: Duration = Duration::from_secs(3);
 
 impl<N: Nft> ControlLoop<N> {
     /// Reads until when the kernel accepts all packets, and reports a change.
-    pub(super) fn check_disarmed(&mut self) {
+    pub(super) fn check_disarmed(&mut self, generation: Option<u32>) {
+        if generation.is_some() && generation == self.armed_at {
+            return;
+        }
         let ends = match self.enforcer.disarmed_for() {
             Ok(remaining) => {
                 remaining.and_then(|remaining| time_now().checked_add(remaining.try_into().ok()?))
             }
             Err(error) => return debug!("cannot read whether this host is disarmed: {error}"),
         };
+        self.armed_at = generation.filter(|_| ends.is_none());
         if is_same(self.disarmed_until, ends) {
             return;
         }

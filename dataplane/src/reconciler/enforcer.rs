@@ -248,9 +248,13 @@ impl<N: Nft> Enforcer<N> {
         }
     }
 
+    /// The number of the last commit to any table, if it can be read.
+    pub(crate) fn generation(&mut self) -> Option<u32> {
+        self.nft.generation().ok().flatten()
+    }
+
     /// Compares the generation with the announced commits, in case an announcement was lost.
-    pub(crate) fn check_generation(&mut self) -> Option<ChangedBy> {
-        let generation = self.nft.generation().ok().flatten()?;
+    pub(crate) fn check_generation(&mut self, generation: u32) -> Option<ChangedBy> {
         let events = self.nft.drain();
         let changed_by = self.foreign_change(&events);
         if changed_by.is_some() || self.commits.is_known(generation) {

@@ -65,6 +65,10 @@ impl Index {
         self.entries.get(key)
     }
 
+    pub(crate) fn key(&self, key: &Key) -> Option<&Key> {
+        self.entries.get_key_value(key).map(|(own, _)| own)
+    }
+
     /// The entries under a prefix, in key order.
     pub(crate) fn range<'a>(&'a self, prefix: &'a Key) -> impl Iterator<Item = (&'a Key, &'a IndexEntry)> {
         let from = (Bound::Included(prefix), Bound::Unbounded);

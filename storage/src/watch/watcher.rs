@@ -95,6 +95,7 @@ impl Watcher {
             let progress = *self.progress.borrow_and_update();
             match self.next_page()? {
                 Some(events) if !events.is_empty() => return Ok(events),
+                Some(_) if self.delivered >= progress.revision => {}
                 Some(_) => tokio::task::yield_now().await,
                 None if progress.stopped => return Err(WatchClosed::Shutdown { delivered: self.delivered }),
                 None => {
@@ -102,6 +103,23 @@ impl Watcher {
                     // `shared` owns the sender, so the channel cannot be closed.
                     let _ = self.progress.changed().await;
                 }
+            }
+        }
+    }
+
+    /// Waits until a record may have changed, for a caller that then reads the current ones. It never reads the history, which after
+    /// a snapshot can have 100,000 new revisions. It waits forever after the store has stopped. The future may be dropped.
+    pub async fn changed(&mut self) {
+        loop {
+            self.progress.mark_unchanged();
+            let is_changed = match self.shared.watch_cache.after(self.delivered) {
+                EventsAfter::UpToDate => self.progress.changed().await.is_err(),
+                EventsAfter::Cached(changes) => !self.deliver(&changes).is_empty(),
+                EventsAfter::NotCached { .. } => true,
+            };
+            if is_changed {
+                self.delivered = self.shared.watch_cache.newest();
+                return;
             }
         }
     }
@@ -141,10 +159,14 @@ impl Watcher {
             }
             EventsAfter::NotCached { until } => self.read_from_disk(until)?,
         };
+        Ok(Some(self.deliver(&changes)))
+    }
+
+    fn deliver(&mut self, changes: &[Arc<Change>]) -> Vec<Arc<Event>> {
         let last = changes.last().map(|change| change.revision);
         self.delivered = last.unwrap_or(self.delivered);
         let events = changes.iter().flat_map(|change| &change.events);
-        Ok(Some(events.filter(|event| event.key.starts_with(&self.prefix)).cloned().collect()))
+        events.filter(|event| event.key.starts_with(&self.prefix)).cloned().collect()
     }
 
     /// Reads the next changes from the history, up to revision `until`.

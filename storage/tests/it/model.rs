@@ -210,7 +210,7 @@ fn check(fixture: &Fixture, model: &Model) {
         events.extend(next.unwrap().iter().map(|event| show_event(event)));
     }
     assert_eq!(events, model.history());
-    assert_eq!(reader.total_bytes(), reader.bytes(&Key::all()));
+    assert_eq!(reader.total_bytes(), reader.bytes(&Key::all()) + reader.history_bytes(Revision::ZERO));
     for (revision, expected) in model.lists.range(model.compacted.saturating_sub(1)..) {
         let past = now_or_never(reader.list_at(&Key::all(), Revision(*revision)));
         let past = past.expect("no wait").expect("the history is there");

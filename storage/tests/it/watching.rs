@@ -73,6 +73,22 @@ fn wait_ends_when_the_entry_is_applied_or_the_store_is_closed() {
 }
 
 #[test]
+fn change_is_noticed_once_and_assumed_when_the_cache_lacks_revisions() {
+    let mut fixture = Fixture::new();
+    let mut watcher = fixture.reader().watch_from_now(Key::from("a"));
+    let mut value = 0;
+    for (keys, is_noticed) in
+        [("", false), ("bc", false), ("aba", true), ("", false), ("bbbbbbbbb", true), ("b", false)]
+    {
+        for key in keys.chars() {
+            value += 1;
+            fixture.apply(put_command(&key.to_string(), value.to_string()));
+        }
+        assert_eq!(now_or_never(watcher.changed()).is_some(), is_noticed, "after {keys:?}");
+    }
+}
+
+#[test]
 fn watch_of_a_closed_store_ends_after_the_last_event() {
     let mut fixture = Fixture::new();
     let mut watcher = fixture.reader().watch(&Key::all(), Revision(1)).unwrap();

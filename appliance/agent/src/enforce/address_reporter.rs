@@ -15,12 +15,12 @@ use appliance_dataplane::interfaces::{self, Interfaces, Monitor};
 use appliance_dataplane::policy::{NodeSettings, effective_settings};
 use appliance_registry::changed_keys::changed_keys;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::node_configuration::is_for_other_node;
 use appliance_resources::{
     EndpointReport, EnforcementState, FelixConfiguration, HostEndpoint, InterfaceAddresses, Kind, Node,
     NodeReportStatus, ResourceKey,
 };
 use appliance_storage::{Fatal, Key, Op, Reader, Revision};
-use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 /// From a change to its write, and so between two writes: a host writes at most 12 times in a minute. An address that is missing
@@ -192,7 +192,7 @@ struct SilentEndpoints {
 impl SilentEndpoints {
     /// The name of the interface by the name of the endpoint.
     fn read(&mut self, reader: &Reader, node: &str) -> Result<BTreeMap<String, String>, Fatal> {
-        let (revision, keys) = changed_keys(reader, &[Kind::HostEndpoint], self.revision, self.known.keys())?;
+        let (revision, keys) = changed_keys(reader, &[Kind::HostEndpoint], self.revision, self.known.keys());
         for key in keys {
             let endpoint = reader
                 .get(&key)?
@@ -212,7 +212,7 @@ impl SilentEndpoints {
 }
 
 fn settings(reader: &Reader, node: &str) -> Result<NodeSettings, Fatal> {
-    let configurations = objects::<FelixConfiguration>(reader, Kind::FelixConfiguration)?;
+    let configurations = configurations(reader, node)?;
     let configurations = configurations
         .iter()
         .map(|configuration| (configuration.metadata.name.clone(), configuration))
@@ -223,9 +223,11 @@ fn settings(reader: &Reader, node: &str) -> Result<NodeSettings, Fatal> {
     Ok(effective_settings(&configurations, node, &labels))
 }
 
-/// All objects of a kind that this version can read.
-fn objects<T: DeserializeOwned>(reader: &Reader, kind: Kind) -> Result<Vec<T>, Fatal> {
-    let (_, records) = reader.list(&Key::from(ResourceKey::prefix(kind, None)))?;
+/// The readable ones, without those for single other hosts.
+fn configurations(reader: &Reader, node: &str) -> Result<Vec<FelixConfiguration>, Fatal> {
+    let prefix = Key::from(ResourceKey::prefix(Kind::FelixConfiguration, None));
+    let may_apply = |key: &Key| !records::id_of(key).is_some_and(|name| is_for_other_node(name, node));
+    let (_, records) = reader.list_again(&[prefix], may_apply, |_| None)?;
     Ok(records.iter().filter_map(|record| serde_json::from_slice(&record.value).ok()).collect())
 }
 

@@ -19,7 +19,8 @@ pub(crate) type Refusals = BTreeMap<ResourceKey, Refusal>;
 /// Converts records to updates. Remembers the keys of the objects that the dataplane has, and the refused objects.
 #[derive(Default)]
 pub(crate) struct Translator {
-    passed_on: BTreeSet<ResourceKey>,
+    /// These keys share their memory with those of the store.
+    passed_on: BTreeSet<Key>,
     /// The nodes whose addresses the dataplane has.
     reporting: BTreeSet<String>,
     pub(crate) refusals: Refusals,
@@ -39,10 +40,10 @@ impl Translator {
                 continue;
             }
             let Some(key) = resource_key(&record.key) else { continue };
-            missing.remove(&key);
-            updates.push(self.set(key, &record.value));
+            missing.remove(&record.key);
+            updates.push(self.set(key, record));
         }
-        updates.extend(missing.into_iter().map(Update::Deleted));
+        updates.extend(missing.iter().filter_map(resource_key).map(Update::Deleted));
         updates.extend(silent.into_iter().map(no_addresses));
         updates
     }
@@ -59,10 +60,10 @@ impl Translator {
         }
         let key = resource_key(&event.key)?;
         Some(match &event.after {
-            Some(record) => self.set(key, &record.value),
+            Some(record) => self.set(key, record),
             None => {
                 self.refusals.remove(&key);
-                self.passed_on.remove(&key);
+                self.passed_on.remove(&event.key);
                 Update::Deleted(key)
             }
         })
@@ -74,11 +75,11 @@ impl Translator {
         Update::Addresses { node: node.to_owned(), interfaces }
     }
 
-    fn set(&mut self, key: ResourceKey, value: &[u8]) -> Update {
-        match decode(&key, value) {
+    fn set(&mut self, key: ResourceKey, record: &Record) -> Update {
+        match decode(&key, &record.value) {
             Ok(resource) => {
                 self.refusals.remove(&key);
-                self.passed_on.insert(key);
+                self.passed_on.insert(record.key.clone());
                 Update::Set(Box::new(resource))
             }
             Err(unreadable) => {
@@ -92,7 +93,7 @@ impl Translator {
                     }
                 }
                 let reason = unreadable.to_string();
-                self.passed_on.remove(&key);
+                self.passed_on.remove(&record.key);
                 let refusal = Refusal { kind: key.kind.name().to_owned(), name: key.name.clone(), reason };
                 self.refusals.insert(key.clone(), refusal);
                 Update::Deleted(key)

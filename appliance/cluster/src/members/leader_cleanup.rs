@@ -13,6 +13,7 @@ use appliance_storage::{Author, Key, Op};
 use time::OffsetDateTime;
 
 use crate::members::cluster_handle::ClusterHandle;
+use crate::members::member_list::MemberList;
 use crate::members::membership::{self, MemberRef};
 use crate::members::raise_feature_level;
 use crate::records::feature_level::{self, REPLICAS};
@@ -42,7 +43,7 @@ const ALARM: &str = "removal";
 pub(crate) async fn run(cluster: ClusterHandle) {
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut waiting = Waiting::new();
+    let (mut waiting, mut members) = (Waiting::new(), MemberList::default());
     loop {
         ticks.tick().await;
         if !cluster.records.raft().status().is_leader() {
@@ -55,7 +56,7 @@ pub(crate) async fn run(cluster: ClusterHandle) {
         if let Err(error) = raise_feature_level::follow_members(&cluster).await {
             tracing::debug!("cannot raise the feature level: {error}");
         }
-        if let Err(error) = finish_removals(&cluster, &mut waiting).await {
+        if let Err(error) = finish_removals(&cluster, &mut members, &mut waiting).await {
             tracing::debug!("cannot look for interrupted removals: {error}");
         }
         if let Err(error) = delete_stored_reports(&cluster).await {
@@ -70,10 +71,14 @@ pub(crate) async fn run(cluster: ClusterHandle) {
 /// Members that are still in Raft although they were removed, and the number of passes since then.
 type Waiting = BTreeMap<MemberId, u32>;
 
-async fn finish_removals(cluster: &ClusterHandle, waiting: &mut Waiting) -> Result<(), RecordStoreError> {
+async fn finish_removals(
+    cluster: &ClusterHandle,
+    members: &mut MemberList,
+    waiting: &mut Waiting,
+) -> Result<(), RecordStoreError> {
     let status = cluster.records.raft().status();
     let author = author::node(&cluster.node_name, "interrupted removal");
-    let leaving = cluster.records.members_local()?.into_iter().filter(|member| member.leaving);
+    let leaving = members.read(&cluster.records)?.iter().filter(|member| member.leaving).cloned();
     let (in_raft, not_in_raft): (Vec<_>, Vec<_>) =
         leaving.partition(|member| status.is_in_group(member.id.0));
     for MemberRecord { id, name, .. } in not_in_raft {
@@ -187,7 +192,7 @@ mod tests {
 
     async fn passes(local: &TestMember, waiting: &mut Waiting, count: u32) {
         for _ in 0..count {
-            finish_removals(&local.cluster, waiting).await.expect("a pass");
+            finish_removals(&local.cluster, &mut MemberList::default(), waiting).await.expect("a pass");
         }
     }
 

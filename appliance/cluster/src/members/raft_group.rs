@@ -12,6 +12,7 @@ use appliance_consensus::{ChangeError, GROUP_SIZE, MemberChange, Status};
 use futures_util::{StreamExt, stream};
 
 use crate::members::cluster_handle::ClusterHandle;
+use crate::members::member_list::MemberList;
 use crate::records::feature_level::{self, REPLICAS};
 use crate::records::record_store::RecordStoreError;
 use crate::records::{MemberId, MemberRecord, proposal};
@@ -50,6 +51,7 @@ struct Findings {
     one_way: BTreeMap<MemberId, u32>,
     /// When this member last gave up the leadership because it could not connect to a voter.
     handed_over: Option<Instant>,
+    members: MemberList,
 }
 
 /// Runs on every member; only the leader does anything.
@@ -91,10 +93,10 @@ async fn run_once(cluster: &ClusterHandle, findings: &mut Findings) -> Result<()
     if feature_level::of_cluster(cluster.records.reader())? < REPLICAS {
         return Ok(());
     }
-    let (status, records) = (cluster.records.raft().status(), cluster.records.members_local()?);
+    let (status, records) = (cluster.records.raft().status(), findings.members.read(&cluster.records)?);
     let connections = cluster.transport.connections();
     let lost_after = cluster.replace_after.map(|after| after.as_nanos() / cluster.tick.as_nanos().max(1));
-    let group = Group { status: &status, records: &records, connections: &connections, lost_after };
+    let group = Group { status: &status, records, connections: &connections, lost_after };
     if let Some(voter) = group.unwanted_voter() {
         change(cluster, MemberChange::Demote(voter.0)).await;
         return Ok(());

@@ -12,6 +12,9 @@ const ATTEMPTS: usize = 3;
 
 /// Raises the level to what all members support. The leader calls this every few seconds.
 pub async fn follow_members(cluster: &ClusterHandle) -> Result<(), RecordStoreError> {
+    if cluster.records.has_level(supported())? {
+        return Ok(());
+    }
     for _ in 0..ATTEMPTS {
         let members = Members::read(cluster)?;
         let level = members.common_level(|_| true);

@@ -234,8 +234,11 @@ async fn collect_changes(watcher: &mut Watcher, first: &[Arc<Event>], time_limit
             records::decode::<MemberRecord>(&record.value).is_ok_and(|member| member.restricted)
         };
         let restricts = || {
-            event.before.as_ref().is_some_and(|before| !is_restricted(before))
-                && event.after.as_ref().is_some_and(is_restricted)
+            event
+                .before
+                .as_ref()
+                .zip(event.after.as_ref())
+                .is_some_and(|(before, after)| is_restricted(after) && !is_restricted(before))
         };
         event.key == Key::from(records::FEATURE_LEVEL)
             || event.key.starts_with(&Key::from(records::REMOVED))

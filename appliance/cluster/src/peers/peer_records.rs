@@ -36,7 +36,7 @@ pub(super) struct PeerRecords(BTreeMap<Key, Member>);
 
 /// What [`Peers`] needs of the record of a member.
 struct Member {
-    revision: Revision,
+    record: Record,
     addresses: MemberAddresses,
     demoted: bool,
     restricted: bool,
@@ -45,8 +45,10 @@ struct Member {
 
 impl PeerRecords {
     pub(super) fn read(&mut self, reader: &Reader) -> Result<(Revision, Peers), Fatal> {
-        let (revision, found) = reader.list_several(
+        let (revision, found) = reader.list_again(
             &[records::MEMBERS, records::ABSENT, records::REMOVED, records::FEATURE_LEVEL].map(Key::from),
+            |_| true,
+            |key| Some(&self.0.get(key)?.record),
         )?;
         Ok((revision, self.decode(&found)))
     }
@@ -57,7 +59,9 @@ impl PeerRecords {
         let (mut peers, mut earlier) = (Peers::default(), std::mem::take(&mut self.0));
         for record in found {
             if record.key.starts_with(&members) {
-                let known = earlier.remove(&record.key).filter(|known| known.revision == record.mod_revision);
+                let known = earlier
+                    .remove(&record.key)
+                    .filter(|known| known.record.mod_revision == record.mod_revision);
                 let Some(member) = known.or_else(|| Member::decode(record)) else { continue };
                 let id = member.addresses.id;
                 peers.members.push(member.addresses.clone());
@@ -87,6 +91,6 @@ impl Member {
         let member = member.inspect_err(|error| tracing::warn!("the record {} {error}", record.key)).ok()?;
         let addresses = MemberAddresses::from(&member);
         let MemberRecord { demoted, restricted, seen, .. } = member;
-        Some(Member { revision: record.mod_revision, addresses, demoted, restricted, seen })
+        Some(Member { record: record.clone(), addresses, demoted, restricted, seen })
     }
 }

@@ -16,9 +16,6 @@ use serde::de::DeserializeOwned;
 use crate::records::proposal::{self, WhenBusy};
 use crate::records::{self, MemberId, MemberRecord, RecordError, feature_level};
 
-/// Before a closed watch is opened again.
-const REOPEN_PAUSE: Duration = Duration::from_secs(1);
-
 /// Why a record could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordStoreError {
@@ -144,8 +141,7 @@ impl RecordStore {
 
     /// Watches one record. Changes after this call are noticed.
     pub fn watch(&self, key: Key) -> RecordWatch {
-        let watcher = self.reader.watch(&key, self.reader.revision()).ok();
-        RecordWatch { reader: self.reader.clone(), key, watcher }
+        RecordWatch(self.reader.watch_from_now(key))
     }
 
     /// Reads the newest version of all records below a prefix, in key order. Needs a quorum.
@@ -225,26 +221,13 @@ impl RecordStore {
 }
 
 /// Notices changes of one record.
-pub struct RecordWatch {
-    reader: Reader,
-    key: Key,
-    /// `None` if the store has stopped.
-    watcher: Option<Watcher>,
-}
+pub struct RecordWatch(Watcher);
 
 impl RecordWatch {
     /// Waits until the record may have changed, but not longer than `timeout`. Cancel safe.
     pub async fn changed(&mut self, timeout: Duration) {
-        let change = async {
-            let Some(watcher) = &mut self.watcher else { return std::future::pending().await };
-            if watcher.next().await.is_err() {
-                // Closed because it was too slow, so a change may have been missed.
-                tokio::time::sleep(REOPEN_PAUSE).await;
-                self.watcher = self.reader.watch(&self.key, self.reader.revision()).ok();
-            }
-        };
         // After the timeout the caller checks the record anyway.
-        let _ = tokio::time::timeout(timeout, change).await;
+        let _ = tokio::time::timeout(timeout, self.0.changed()).await;
     }
 }
 

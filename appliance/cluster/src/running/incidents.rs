@@ -19,6 +19,7 @@ const COPY_REMEDY: &str = "run \"appliance reset\" there, and join it under its 
 
 /// Runs until it is aborted.
 pub(crate) async fn run(cluster: ClusterHandle) {
+    let mut valid_until = None;
     loop {
         let (now, incidents) = (OffsetDateTime::now_utc(), cluster.transport.incidents());
         let mut texts = Vec::new();
@@ -30,7 +31,11 @@ pub(crate) async fn run(cluster: ClusterHandle) {
             ));
         }
         let status = cluster.records.raft().status();
-        if status.has_quorum() && is_ahead(&cluster, &status.voters, now) {
+        if valid_until < Some(now) {
+            valid_until = last_expiry(&cluster, &status.voters);
+        }
+        // An end before the earliest possible time shows that the other clock is wrong.
+        if status.has_quorum() && valid_until.is_some_and(|end| (clock::EARLIEST..now).contains(&end)) {
             texts.push(format!(
                 "the clock of {} is wrong: it shows {}, when the certificates of the other voters have expired; set it",
                 cluster.node_name,
@@ -48,17 +53,13 @@ pub(crate) async fn run(cluster: ClusterHandle) {
     }
 }
 
-/// Whether the certificates of all other voters seem to have expired. Connections from before a jump of the clock go on working.
-fn is_ahead(cluster: &ClusterHandle, voters: &[u64], now: OffsetDateTime) -> bool {
+/// When the last certificate of the other voters expires. Connections from before a jump of the clock go on working.
+fn last_expiry(cluster: &ClusterHandle, voters: &[u64]) -> Option<OffsetDateTime> {
     let others = voters.iter().map(|id| MemberId(*id)).filter(|id| *id != cluster.member);
     let end = |id| {
         cluster.records.get_local::<MemberRecord>(&records::member_key(id)).ok()??.value.certificate_expires
     };
-    // An end before the earliest possible time shows that the other clock is wrong.
-    let mut ends = others.filter_map(end);
-    // Usually the first record is enough.
-    let last = ends.try_fold(None, |last, end| (end < now).then_some(last.max(Some(end))));
-    last.flatten().is_some_and(|last| last >= clock::EARLIEST)
+    others.filter_map(end).max()
 }
 
 /// This node.

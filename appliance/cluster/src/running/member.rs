@@ -307,7 +307,8 @@ async fn publish_group(raft: Raft, published: watch::Sender<RaftGroup>) {
             let roles = roles.borrow_and_update();
             RaftGroup {
                 members: roles.group.clone(),
-                follows_member: roles.source.is_some(),
+                // A new replica does not know the group yet, and needs all addresses.
+                follows_member: roles.source.is_some() && !roles.group.is_empty(),
                 has_leader: roles.leader.is_some(),
             }
         };

@@ -42,7 +42,15 @@ pub(crate) async fn run(
 ) {
     let (mut recorded, mut missing_since) = (Recorded::new(), None);
     let access = Key::from(ResourceKey::prefix(Kind::ClusterAccess, None));
+    let mut changes = cluster.records.reader().watch_from_now(access.clone());
     loop {
+        // A replica has nothing to do without a ClusterAccess.
+        if missing_since.is_none() && !cluster.records.reader().has_any(&access) {
+            tokio::select! {
+                () = cluster.records.raft().until_in_group() => {}
+                () = changes.changed() => {}
+            }
+        }
         tokio::time::sleep(INTERVAL).await;
         let result = record_sources(&cluster, &mut recorded).await;
         if let Err(error) = &result {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use appliance_protocol::OpenEnum;
 use time::OffsetDateTime;
+use tokio::time::sleep;
 
 use crate::join::client::renew_keys;
 use crate::members::cluster_handle::ClusterHandle;
@@ -26,6 +27,9 @@ use crate::records::{self, CaPhase, CaRecord, MemberRecord, author};
 /// Short, because an operator can correct the clock at any time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
+/// A replica without an alarm checks again when its clock shows another time by so much. Parsing the certificates is most of its idle work.
+const REPLICA_INTERVAL: Duration = Duration::from_secs(60);
+
 /// During a rotation, which waits for every member, and until this node has received the records.
 const SHORT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -40,16 +44,27 @@ const ALARM_SEAL: &str = "seal-key";
 
 /// Runs until it is aborted.
 pub(crate) async fn run(cluster: ClusterHandle) {
-    let mut record = cluster.records.watch(records::ca_key());
-    let mut own = cluster.records.watch(records::member_key(cluster.member));
+    let mut record = cluster.records.reader().watch_from_now(records::ca_key());
+    let mut own = cluster.records.reader().watch_from_now(records::member_key(cluster.member));
     let mut roles = cluster.records.raft().roles();
     loop {
-        let interval = check(&cluster).await;
+        let (checked, interval) = (OffsetDateTime::now_utc(), check(&cluster).await);
         let was_replica = roles.borrow_and_update().is_replica;
+        let is_idle = was_replica
+            && interval == CHECK_INTERVAL
+            && cluster.alarms.texts().is_empty()
+            && cluster.keyring.seal().is_none();
+        let due = async {
+            sleep(interval).await;
+            while is_idle && (OffsetDateTime::now_utc() - checked).abs() < REPLICA_INTERVAL {
+                sleep(interval).await;
+            }
+        };
         tokio::select! {
-            () = record.changed(interval) => {}
+            () = due => {}
+            () = record.changed() => {}
             // It has the rights of this node.
-            () = own.changed(interval) => {}
+            () = own.changed() => {}
             // A node that enters the Raft group needs the seal key.
             true = async { roles.wait_for(|roles| roles.is_replica != was_replica).await.is_ok() } => {}
         }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use appliance_storage::{Reader, Revision};
+use appliance_storage::Reader;
 
 /// What the Raft log can grow by before it is compacted, and a reserve.
 const LOG_BYTES: u64 = 192 * 1024 * 1024;
@@ -19,10 +19,9 @@ impl DiskSpace {
     /// `None` if the file system does not report its size.
     pub fn of(data_dir: &Path, reader: &Reader) -> Option<DiskSpace> {
         let system = rustix::fs::statvfs(data_dir).ok().filter(|system| system.f_blocks > 0)?;
-        let state = reader.total_bytes() + reader.history_bytes(Revision::ZERO);
         Some(DiskSpace {
             free: system.f_bavail.saturating_mul(system.f_frsize),
-            needed: LOG_BYTES + 2 * state,
+            needed: LOG_BYTES + 2 * reader.total_bytes(),
         })
     }
 

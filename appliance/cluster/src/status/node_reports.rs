@@ -215,12 +215,14 @@ impl NodeReports {
     ) {
         let mut led_term = None;
         let mut cleanup = tokio::time::interval(CLEANUP_INTERVAL);
+        cleanup.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut own = self.own.subscribe();
         let mut batch = Vec::new();
         loop {
             if peers.borrow_and_update().feature_level >= REPLICAS {
                 send_if_changed(&self.sent, own.borrow_and_update().clone());
             }
+            let is_replica = roles.borrow().is_replica;
             let stored = tokio::select! {
                 // The reports for a new term arrive after its beginning.
                 biased;
@@ -242,7 +244,7 @@ impl NodeReports {
                     0 => return,
                     _ => self.receive(std::mem::take(&mut batch), &records),
                 },
-                _ = cleanup.tick() => self.write_missing(&records).and_then(|()| self.delete_removed(&records)),
+                _ = cleanup.tick(), if !is_replica => self.write_missing(&records).and_then(|()| self.delete_removed(&records)),
             };
             if let Err(error) = stored {
                 tracing::warn!("cannot store the reports of the nodes: {error}");
@@ -302,7 +304,7 @@ impl NodeReports {
     fn delete_removed(&self, records: &Reader) -> Result<(), ReportsError> {
         let ReceivedReports { latest, objects, .. } = &mut *lock(&self.received);
         for id in latest.keys().copied().collect::<Vec<MemberId>>() {
-            if records.get(&records::member_key(id))?.is_none() {
+            if !records.contains(&records::member_key(id)) {
                 latest.remove(&id);
             }
         }
@@ -312,7 +314,7 @@ impl NodeReports {
         let mut deletions = Vec::new();
         for report in reports {
             let name = records::id_of(&report.key).unwrap_or_default();
-            if records.get(&records::name_key(name))?.is_none() {
+            if !records.contains(&records::name_key(name)) {
                 deletions.push(Op::Delete { key: report.key });
             }
         }

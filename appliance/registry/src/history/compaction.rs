@@ -36,6 +36,7 @@ pub async fn run(store: RecordStore, history: History, node_name: String) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let compactor = Compactor { store, history, node_name, kept: POLICY_CHANGES };
     for round in (0..INTERVALS_FOR_LENGTH).cycle() {
+        compactor.store.raft().until_in_group().await;
         ticks.tick().await;
         match compactor.compact_if_due(round == 0).await {
             Ok(()) => {}

@@ -66,7 +66,7 @@ impl Index {
         while self.covered.end < end {
             match reader.outline(self.covered.end)? {
                 Some(outline) => {
-                    self.add(self.covered.end, outline.changes);
+                    self.add(reader, self.covered.end, outline.changes);
                     self.covered.end = self.covered.end.next();
                 }
                 // The index is new, or the store has compacted revisions that the index has not read.
@@ -81,7 +81,7 @@ impl Index {
             && let Some(outline) = reader.outline(self.covered.start.previous())?
         {
             self.covered.start = self.covered.start.previous();
-            self.add(self.covered.start, outline.changes);
+            self.add(reader, self.covered.start, outline.changes);
         }
         let missing = first.max(archive::range(reader)?.start)..self.covered.start;
         if missing.is_empty() {
@@ -92,16 +92,16 @@ impl Index {
                 self.covered.start = revision.next();
                 return Ok(());
             };
-            self.add(revision, outline.changes);
+            self.add(reader, revision, outline.changes);
         }
         self.covered.start = missing.start;
         Ok(())
     }
 
-    fn add(&mut self, revision: Revision, changes: Vec<KeyChange>) {
+    fn add(&mut self, reader: &Reader, revision: Revision, changes: Vec<KeyChange>) {
         self.classes.extend(Class::of(&changes).map(|class| (revision, class)));
         for KeyChange { key, .. } in changes.into_iter().filter(|change| !is_archive(&change.key)) {
-            let revisions = self.changes.entry(key).or_insert_with(|| [revision].into());
+            let revisions = self.changes.entry(reader.shared_key(key)).or_insert_with(|| [revision].into());
             if let Err(place) = revisions.binary_search(&revision) {
                 revisions.insert(place, revision);
             }

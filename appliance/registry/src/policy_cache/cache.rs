@@ -69,8 +69,8 @@ impl PolicyCache {
     pub(crate) async fn prepare_for_writes(self, raft: Raft, reader: Reader) {
         let tests = Key::from(ResourceKey::prefix(Kind::PolicyTest, None));
         loop {
+            raft.until_in_group().await;
             if reader.has_any(&tests)
-                && !raft.status().is_replica
                 && let Ok(prepared) = self.current(&reader).await
             {
                 // After an error, the next write does the same, and reports it.

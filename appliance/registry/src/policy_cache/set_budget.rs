@@ -122,7 +122,7 @@ impl Known {
     /// Reads the objects that have changed since the last call.
     fn update(&mut self, reader: &Reader) -> Result<(), Fatal> {
         let (revision, keys) =
-            changed_keys(reader, &[&SETS[..], &WITH_RULES].concat(), self.revision, self.objects.keys())?;
+            changed_keys(reader, &[&SETS[..], &WITH_RULES].concat(), self.revision, self.objects.keys());
         for key in keys {
             let cost =
                 reader.get(&key)?.zip(object_key(&key)).map(|(record, key)| decode(&key, &record.value));

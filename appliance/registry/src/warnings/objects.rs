@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use appliance_cluster::records::{self, MEMBERS, MemberRecord, reported_addresses};
+use appliance_cluster::records::{self, reported_addresses};
 use appliance_resources::{
     AnyResource, EndpointPort, Kind, Labels, ReportedAddresses, ResourceKey, Unknown, labels,
 };
@@ -83,10 +83,7 @@ impl<'a> Objects<'a> {
 impl Objects<'_> {
     /// Whether the cluster has a member with this name, or an endpoint of a host with this name.
     pub(crate) fn has_host(&self, name: &str) -> bool {
-        let members = self.reader.list(&Key::from(MEMBERS)).map(|(_, members)| members).unwrap_or_default();
-        let mut members =
-            members.iter().filter_map(|member| records::decode::<MemberRecord>(&member.value).ok());
-        members.any(|member| member.name == name)
+        self.reader.contains(&records::name_key(name))
             || self
                 .all::<Labelled>(Kind::HostEndpoint)
                 .is_none_or(|endpoints| endpoints.iter().any(|endpoint| endpoint.spec.node == name))

@@ -81,7 +81,7 @@ impl Known {
     /// Decodes the objects that have changed.
     fn update(&mut self, registry: &Registry) -> Result<(), ApiError> {
         let (reader, kinds) = (registry.reader(), [Kind::GlobalNetworkPolicy, Kind::GlobalNetworkSet]);
-        let (revision, keys) = changed_keys(reader, &kinds, self.revision, self.objects.keys())?;
+        let (revision, keys) = changed_keys(reader, &kinds, self.revision, self.objects.keys());
         for key in keys {
             match reader.get(&key)?.and_then(|record| Some((record.mod_revision, end(&record)?))) {
                 Some(ending) => self.objects.insert(key, ending),

@@ -82,6 +82,7 @@ fn policy_of_other_hosts_needs_no_calculation() {
     let mut calculator = calculator(1, |number| to_port(1 + number));
     calculator.flush();
     for update in [
+        set("kind: FelixConfiguration\nmetadata: {name: node.h2}\nspec: {ipv6Support: false}"),
         policy(POLICIES, "has(other)", &to_port(1)),
         deleted(Kind::GlobalNetworkPolicy, &format!("p{POLICIES}")),
     ] {
