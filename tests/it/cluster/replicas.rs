@@ -109,3 +109,19 @@ fn replicas_follow_a_member_in_their_own_site() {
         assert_eq!(followed.as_deref(), member["id"].as_str());
     }
 }
+
+/// Each host applies each revision, so the joins of a fleet depend on their number.
+#[test]
+fn join_writes_no_report_to_the_store() {
+    let mut cluster = Cluster::form(1, seed());
+    let _ = cluster.nodes[0].logged("the feature level of the cluster is");
+    let replica = cluster.add_host();
+    cluster.nodes[replica].set_environment(REPLICA_ONLY, "true");
+    cluster.begin_join(replica, 0);
+    cluster.wait_role(replica, "replica");
+    let _ = cluster.nodes[replica].logged("created the default object Node(h2)");
+    let file = cluster.nodes[0].data_dir().join("with-history.snap");
+    let _ = cluster.ctl(0, &["snapshot", "save", &file.display().to_string()]).success();
+    let snapshot = String::from_utf8_lossy(&std::fs::read(file).expect("a snapshot")).into_owned();
+    assert!(snapshot.contains("/nodes/h2") && !snapshot.contains("/nodereports/h2"));
+}

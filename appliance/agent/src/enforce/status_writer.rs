@@ -7,7 +7,8 @@
 use std::time::Duration;
 
 use appliance_cluster::records::author;
-use appliance_cluster::records::feature_level::{self, REPLICAS};
+use appliance_cluster::records::feature_level::REPLICAS;
+use appliance_cluster::records::record_store::RecordStore;
 use appliance_cluster::status::alarms::Alarms;
 use appliance_cluster::status::node_reports::NodeReports;
 use appliance_registry::error::ApiError;
@@ -64,7 +65,12 @@ impl StatusWriter {
 
     async fn write(&self, status: &NodeReportStatus) -> Result<(), ApiError> {
         self.reports.set_own(status).map_err(Status::internal)?;
-        if feature_level::of_cluster(self.registry.reader()).map_err(Status::internal)? >= REPLICAS {
+        let records = RecordStore::new(self.registry.raft().clone(), self.registry.reader().clone());
+        if !records.has_level(REPLICAS)? {
+            // A node that has just joined does not know the level yet.
+            records.catch_up().await?;
+        }
+        if records.has_level(REPLICAS)? {
             return Ok(());
         }
         // If the stored report is the same, for example after a restart, the registry writes nothing.
