@@ -14,14 +14,27 @@ const PAUSE: Duration = Duration::from_millis(25);
 ///
 /// # Panics
 /// After [`TIMEOUT`]. The message has `what` and the last answer.
-pub fn eventually<T: Debug>(what: &str, mut ask: impl FnMut() -> T, accept: impl Fn(&T) -> bool) -> T {
-    let deadline = Instant::now() + TIMEOUT;
+pub fn eventually<T: Debug>(what: &str, ask: impl FnMut() -> T, accept: impl Fn(&T) -> bool) -> T {
+    within(TIMEOUT, what, ask, accept)
+}
+
+/// The same with another time limit, for work that takes seconds.
+///
+/// # Panics
+/// After `timeout`.
+pub fn within<T: Debug>(
+    timeout: Duration,
+    what: &str,
+    mut ask: impl FnMut() -> T,
+    accept: impl Fn(&T) -> bool,
+) -> T {
+    let deadline = Instant::now() + timeout;
     loop {
         let answer = ask();
         if accept(&answer) {
             return answer;
         }
-        assert!(Instant::now() < deadline, "waited {TIMEOUT:?} for {what}; the last answer was {answer:#?}");
+        assert!(Instant::now() < deadline, "waited {timeout:?} for {what}; the last answer was {answer:#?}");
         thread::sleep(PAUSE);
     }
 }

@@ -4,7 +4,7 @@ use std::net::Ipv6Addr;
 
 use appliance_tests::api::Api;
 use appliance_tests::cluster::{Cluster, Options};
-use appliance_tests::eventually::eventually;
+use appliance_tests::eventually::{TIMEOUT, eventually, within};
 use appliance_tests::log_lines::SNAPSHOT_RECEIVED;
 use appliance_tests::replicas::REPLICA_ONLY;
 use appliance_tests::rng::{Rng, seed};
@@ -89,11 +89,15 @@ fn history_stays_within_its_limit_and_keeps_small_changes() {
     let rewrites: Vec<u64> = (0..160).map(|_| rewrite("PATCH", &format!("{SETS}/block"))).collect();
 
     let status = || ctl("cluster status".to_owned()).out;
-    eventually("old versions to be removed", status, |status| {
+    // A debug build copies tens of megabytes to the archive.
+    let timeout = 5 * TIMEOUT;
+    within(timeout, "old versions to be removed", status, |status| {
         status.contains("of 32 MiB, since revision") && status.contains("large objects since")
     });
     let size = || api.metric("appliance_history_bytes").ok().flatten();
-    eventually("the size to fall", size, |bytes| bytes.is_some_and(|bytes| bytes <= f64::from(32 << 20)));
+    within(timeout, "the size to fall", size, |bytes| {
+        bytes.is_some_and(|bytes| bytes <= f64::from(32 << 20))
+    });
     let error = ctl(format!("rollback {old} --now")).failure();
     assert!(error.contains(&format!("does not have GlobalNetworkSet(block) at revision {old}")), "{error}");
     let _ = ctl(format!("get globalnetworkset block --at {}", rewrites[140])).success();

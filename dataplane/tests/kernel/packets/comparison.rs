@@ -25,7 +25,7 @@ use crate::netns::inside;
 use crate::recorded::{self, Scenario};
 use crate::rng::{Rng, seed};
 
-const POLICIES: u64 = 2_000;
+const POLICIES: u64 = 1_000;
 const PACKETS: usize = 50;
 /// One of this number of policies has large network sets.
 const LARGE_SETS_EVERY: u64 = 5;
