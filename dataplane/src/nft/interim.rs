@@ -4,6 +4,7 @@
 //! ruleset keeps the beginning of each chain up to the first rule that needs a large set; there, it drops. So known
 //! connections, failsafe ports and small policies work at once, and everything else is denied until the wanted
 //! ruleset is loaded. It has no interval set, so one transaction can create and activate it.
+//! docs/design/nftables.md 10 has the exceptions.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -14,10 +15,12 @@ use crate::nft::ruleset::{Chain, Expr, Interim, Rule, Ruleset, Set};
 const LARGE: usize = 2_000;
 /// Rules of policies in the interim ruleset, which load in less than 30 ms.
 const RULES_MAX: usize = 1_000;
-/// A chain that does not fit keeps only so many of them, and leaves the room to the chains that they jump to.
+/// A chain that does not fit keeps this number of rules, and leaves the room to the chains that they jump to.
 const BEGINNING_RULES: usize = 16;
-/// Members of a set that the interim ruleset may contain, such as the failsafe ports.
+/// Members of a set that a policy may use in the interim ruleset.
 const SET_MAX: usize = 256;
+/// The same for the few sets of whole chains, such as the addresses of the cluster's members.
+const WHOLE_SET_MAX: usize = 4_096;
 
 /// Whether loading `wanted` into an empty table takes long enough for an interim ruleset.
 pub fn is_needed(wanted: &Ruleset) -> bool {
@@ -40,8 +43,8 @@ pub fn interim_ruleset(wanted: &Ruleset) -> Ruleset {
             interim.copy_sets(wanted, rule);
             waiting.extend(targets(wanted, rule).into_iter().filter(|target| seen.insert(target)));
         }
-        let is_cut =
-            !matches!(chain.interim, Interim::Whole | Interim::Empty) && kept.len() < chain.rules.len();
+        let is_cut = matches!(chain.interim, Interim::Beginning | Interim::AtLeast(_))
+            && kept.len() < chain.rules.len();
         let rules = kept.into_iter().cloned().chain(is_cut.then(drop_all)).collect();
         interim.chains.insert(name.to_owned(), Chain { rules: Arc::new(rules), ..*chain });
     }
@@ -50,10 +53,13 @@ pub fn interim_ruleset(wanted: &Ruleset) -> Ruleset {
 
 /// The rules that the interim ruleset has of `chain`. `left` is the room for them.
 fn kept<'a>(wanted: &Ruleset, chain: &'a Chain, left: &mut usize) -> Vec<&'a Rule> {
-    let small =
-        |rule: &&Rule| !rule.exprs.iter().filter_map(Expr::set).any(|set| is_large(wanted.sets.get(set)));
+    let set_max = if chain.interim == Interim::Whole { WHOLE_SET_MAX } else { SET_MAX };
+    let small = |rule: &&Rule| {
+        !rule.exprs.iter().filter_map(Expr::set).any(|set| is_large(wanted.sets.get(set), set_max))
+    };
     let free = match chain.interim {
         Interim::Empty => return Vec::new(),
+        Interim::Last => return Vec::from_iter(chain.rules.last()),
         Interim::Whole => return chain.rules.iter().filter(small).collect(),
         Interim::AtLeast(rules) => rules,
         Interim::Beginning => 0,
@@ -68,8 +74,8 @@ fn drop_all() -> Rule {
     Rule::new("policy is being restored", vec![Expr::Counter, Expr::drop()])
 }
 
-fn is_large(set: Option<&Set>) -> bool {
-    set.is_none_or(|set| set.kind.is_interval() || set.elements.len() > SET_MAX)
+fn is_large(set: Option<&Set>, members_max: usize) -> bool {
+    set.is_none_or(|set| set.kind.is_interval() || set.elements.len() > members_max)
 }
 
 fn targets<'a>(wanted: &'a Ruleset, rule: &'a Rule) -> Vec<&'a str> {

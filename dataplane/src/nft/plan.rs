@@ -55,7 +55,7 @@ pub fn plan(actual: &Actual, wanted: &Ruleset, mode: LoadMode) -> Vec<Transactio
     if !changes.wrong_type.is_empty() {
         // `chainInsertMode` or another version has changed the priority of a base chain, or another process created an object
         // with one of our names. Only then the table is deleted. The interim ruleset replaces it in the same transaction; it
-        // has no interval set, so no packet passes by mistake.
+        // has no interval set, so no policy lets a packet pass by mistake.
         return interim_first(wanted, Some(Operation::DeleteTable));
     }
     if mode == LoadMode::InterimFirst && !actual.table {

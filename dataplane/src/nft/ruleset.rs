@@ -172,10 +172,12 @@ pub enum Interim {
     /// Its first rules, if there is room. A drop replaces the others.
     #[default]
     Beginning,
-    /// The same, but this number of rules needs no room.
+    /// The same, but this number of rules needs no room. A large set still ends them.
     AtLeast(usize),
     /// All rules without a large set. A drop would close failsafe ports, or interfaces without an endpoint.
     Whole,
+    /// Only its last rule.
+    Last,
     /// No rule, because it only counts or logs.
     Empty,
 }

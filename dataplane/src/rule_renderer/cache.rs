@@ -28,6 +28,8 @@ pub struct Cache {
     current: BTreeMap<PieceId, Piece>,
     /// The chains of endpoints by name, with the drafts that they were made from.
     endpoints: HashMap<String, (Vec<Draft>, Chain)>,
+    /// How many of them the table under construction has.
+    used_endpoints: usize,
     /// Each name needs a hash.
     set_names: HashMap<(SetId, SetKind), String>,
     pub(super) unions: UnionCache,
@@ -111,7 +113,7 @@ impl Cache {
     /// Forgets what the table has not used.
     pub(super) fn end(&mut self, chains: &BTreeMap<String, Chain>) {
         self.earlier.clear();
-        if self.endpoints.len() > chains.len() {
+        if self.endpoints.len() > take(&mut self.used_endpoints) {
             self.endpoints.retain(|name, _| chains.contains_key(name));
         }
     }
@@ -130,6 +132,7 @@ impl Table<'_> {
         drafts: Vec<Draft>,
         interim: Interim,
     ) {
+        self.cache.used_endpoints += 1;
         if let Some((_, chain)) = self.cache.endpoints.get(&name).filter(|(known, _)| *known == drafts) {
             self.ruleset.chains.insert(name, chain.clone().with_interim(interim));
             return;

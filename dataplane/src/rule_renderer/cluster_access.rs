@@ -41,7 +41,6 @@ pub(super) fn rules(table: &mut Table<'_>) -> Vec<Rule> {
         exprs.extend([Expr::Counter, Expr::drop()]);
         rules.push(Rule::new("cluster access: other networks", exprs));
     }
-    let interim = Interim::AtLeast(rules.len());
-    table.add_chain(CHAIN, Chain::new(rules).with_interim(interim));
+    table.add_chain(CHAIN, Chain::new(rules).with_interim(Interim::Whole));
     vec![Rule::new("API port and peer port", to_ports.into_iter().chain([Expr::jump(CHAIN)]).collect())]
 }

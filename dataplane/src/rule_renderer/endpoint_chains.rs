@@ -87,6 +87,7 @@ impl<'a> EndpointChain<'a, '_> {
         if let Some(staged) = staged_chains::render(self.table, stage, key, endpoint) {
             self.count_staged(staged);
         }
+        // So far, each draft is one rule.
         let before_policy = self.rules.len();
         self.evaluate(endpoint);
         if stage == Stage::ForwardIngress && self.table.structure.any_interface.as_ref() == Some(key) {

@@ -67,7 +67,7 @@ pub(super) fn of_endpoint(
     }
     let [name, limits] = OWN_CHAINS.map(|purpose| names::of_endpoint(stage, key, purpose));
     limited.push(Rule::new("failsafe ports", vec![Expr::accept()]));
-    table.add_chain(&limits, Chain::new(limited).with_interim(Interim::Whole));
+    table.add_chain(&limits, Chain::new(limited).with_interim(Interim::Last));
     let mut rules = always_open_inbound(table);
     rules.extend(configured_ports(table, PolicyType::Ingress, Side::Destination, &Expr::goto(limits)));
     table.add_chain(&name, Chain::new(rules).with_interim(Interim::Whole));

@@ -113,7 +113,10 @@ impl Watcher {
         loop {
             self.progress.mark_unchanged();
             let is_changed = match self.shared.watch_cache.after(self.delivered) {
-                EventsAfter::UpToDate => self.progress.changed().await.is_err(),
+                EventsAfter::UpToDate => {
+                    let _ = self.progress.changed().await;
+                    false
+                }
                 EventsAfter::Cached(changes) => !self.deliver(&changes).is_empty(),
                 EventsAfter::NotCached { .. } => true,
             };

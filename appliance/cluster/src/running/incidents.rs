@@ -12,6 +12,9 @@ use crate::records::{self, MemberId, MemberRecord};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
+/// While the certificates of the voters are valid, their records are read in one of this many intervals.
+const INTERVALS_FOR_EXPIRY: usize = 150;
+
 /// The name of the alarms.
 const ALARM: &str = "incidents";
 
@@ -20,7 +23,7 @@ const COPY_REMEDY: &str = "run \"appliance reset\" there, and join it under its 
 /// Runs until it is aborted.
 pub(crate) async fn run(cluster: ClusterHandle) {
     let mut valid_until = None;
-    loop {
+    for round in (0..INTERVALS_FOR_EXPIRY).cycle() {
         let (now, incidents) = (OffsetDateTime::now_utc(), cluster.transport.incidents());
         let mut texts = Vec::new();
         if now < clock::EARLIEST {
@@ -31,7 +34,7 @@ pub(crate) async fn run(cluster: ClusterHandle) {
             ));
         }
         let status = cluster.records.raft().status();
-        if valid_until < Some(now) {
+        if round == 0 || valid_until < Some(now) {
             valid_until = last_expiry(&cluster, &status.voters);
         }
         // An end before the earliest possible time shows that the other clock is wrong.

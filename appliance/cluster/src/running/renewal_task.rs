@@ -27,7 +27,7 @@ use crate::records::{self, CaPhase, CaRecord, MemberRecord, author};
 /// Short, because an operator can correct the clock at any time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A replica without an alarm checks again when its clock shows another time by so much. Parsing the certificates is most of its idle work.
+/// The interval of an idle replica, because parsing the certificates is slow. It is measured by the wall clock, so a correction ends it.
 const REPLICA_INTERVAL: Duration = Duration::from_secs(60);
 
 /// During a rotation, which waits for every member, and until this node has received the records.

@@ -1,5 +1,7 @@
 //! Long lists of policies: a change costs what it changes, and endpoints share them.
 
+use appliance_resources::always_open::AlwaysOpen;
+
 use super::*;
 use crate::nft::interim::interim_ruleset;
 use crate::nft::plan::{LoadMode, plan};
@@ -118,13 +120,31 @@ fn interim_ruleset_keeps_the_failsafe_ports_before_a_long_list() {
 
 #[test]
 fn interim_ruleset_keeps_known_connections_and_failsafe_ports_of_many_endpoints() {
-    let wanted =
-        render(&calculator(300, |number| to_port(1 + number)).flush().unwrap(), &RenderOptions::default());
+    let mut calculator = calculator(300, |number| to_port(1 + number));
+    let limited = to_port(22).replace("TCP,", "TCP, metadata: {annotations: {appliance/limit: 6/30s}},");
+    calculator.on_update(policy(0, "all()", &limited));
+    let mut desired = calculator.flush().unwrap();
+    Arc::make_mut(&mut desired.structure).cluster_access =
+        Some(["10.0.0.0/8", "192.0.2.0/24"].map(|net| net.parse().unwrap()).into());
+    let members = (1..500).map(|port| ([10, 0, 0, 1], port).into()).collect();
+    let always_open = AlwaysOpen::for_node([2380].into(), members);
+    let wanted = render(&desired, &RenderOptions { always_open, ..RenderOptions::default() });
     let interim = interim_ruleset(&wanted);
-    for end in [": known connections", ": failsafes", "failsafe ports", "DHCP"] {
+    for chain in ["hep/h1-eth99/input/failsafes", "failsafe_out", "cluster_access"] {
+        assert!(!is_cut(&interim, chain), "{chain}");
+    }
+    assert!(is_cut(&interim, "hep/h1-eth99/input"));
+    for end in [": known connections", ": failsafes", "members of the cluster"] {
         let count = |ruleset| rules(ruleset).filter(|rule| rule.label().ends_with(end)).count();
         assert!(count(&wanted) > 0 && count(&interim) == count(&wanted), "{end}: {}", count(&interim));
     }
+}
+
+fn is_cut(ruleset: &Ruleset, chain: &str) -> bool {
+    ruleset.chains[chain].rules.iter().any(|rule| match rule.exprs.last() {
+        Some(Expr::Verdict(Verdict::Jump(next) | Verdict::Goto(next))) => is_cut(ruleset, next),
+        _ => rule.label() == "policy is being restored",
+    })
 }
 
 #[test]
