@@ -121,6 +121,7 @@ async fn follow(shared: &Shared, peer: &Peer, leaderless: &mut Leaderless) -> Re
     shared.incidents.remove(&Incident::Superseded);
     connection.use_for_replica(keepalive);
     tracing::info!("following member {:016x} at {address}", peer.member);
+    peer.followed.send_replace(true);
     // Requests from before this connection have failed already.
     peer.clear_queue().report(&shared.raft, peer.member, &Refusal::NoLeader);
     peer.set_state(OutboundState::Connected { address });
@@ -131,6 +132,7 @@ async fn follow(shared: &Shared, peer: &Peer, leaderless: &mut Leaderless) -> Re
     };
     shared.raft.until_queued(|raft| raft.set_source(None)).await;
     peer.set_state(OutboundState::Connecting { failure: None });
+    peer.followed.send_replace(false);
     tracing::info!(
         "the connection to member {:016x}, which this replica followed, ended: {reason}",
         peer.member

@@ -73,7 +73,21 @@ pub(crate) enum Ended {
 }
 
 /// Sends to one peer until the transport stops. The task is aborted when the peer leaves the cluster.
+///
+/// It pauses while this node follows the peer. Both connections would take from one queue, and the peer serves a replica only after
+/// its status has arrived on the replica's own connection.
 pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
+    let mut followed = peer.followed.subscribe();
+    while followed.wait_for(|followed| !followed).await.is_ok() {
+        tokio::select! {
+            biased;
+            _ = followed.wait_for(|followed| *followed) => {}
+            () = keep_connected(&shared, &peer) => return,
+        }
+    }
+}
+
+async fn keep_connected(shared: &Shared, peer: &Peer) {
     let mut backoff = Backoff::new(CONNECT_MIN, CONNECT_MAX);
     let mut addresses = shared.addresses.clone();
     let mut learned = shared.options.learned.subscribe();
@@ -82,7 +96,7 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
         addresses.mark_unchanged();
         learned.mark_unchanged();
         tls.mark_unchanged();
-        let wait = match attempt(&shared, &peer).await {
+        let wait = match attempt(shared, peer).await {
             Attempt::Succeeded => {
                 backoff.reset();
                 RETRY_MIN

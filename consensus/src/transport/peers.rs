@@ -108,6 +108,8 @@ pub(crate) struct Peer {
     pub(crate) snapshot_queued: Notify,
     /// Notified when the peer has connected to this member, so that it is probably reachable now.
     pub(crate) peer_connected: Notify,
+    /// Whether this node follows the peer as a replica.
+    pub(crate) followed: watch::Sender<bool>,
     /// The process that speaks for the peer.
     process: Mutex<Option<Process>>,
     /// The incarnation of that process; 0 before its first hello.
@@ -127,6 +129,7 @@ impl Peer {
             snapshot: Mutex::default(),
             snapshot_queued: Notify::new(),
             peer_connected: Notify::new(),
+            followed: watch::Sender::new(false),
             incarnation: watch::Sender::new(0),
             process: Mutex::default(),
             clock: Mutex::default(),

@@ -211,3 +211,22 @@ async fn queued_messages_are_sent_before_the_transport_stops() {
     })
     .await;
 }
+
+/// The source still takes the replica for a member. Only a status on a connection between members reaches its raft thread.
+#[tokio::test(flavor = "multi_thread")]
+async fn node_that_has_left_the_group_sends_to_its_source_only_as_a_replica() {
+    let authority = Authority::new();
+    let roles = Roles { group: [2].into(), is_replica: true, ..Roles::default() };
+    let mut replica = Spec { roles, ..Spec::new(&authority, 1) }.start().await;
+    let mut source = Spec::new(&authority, 2).start().await;
+    source.set_addresses(&[(1, replica.address)]);
+    replica.set_addresses(&[(2, source.address)]);
+    replica.wait_for_input(|input| matches!(input, Input::SetSource(Some(2))).then_some(())).await;
+    replica.wait_until(2, |peer| peer.inbound).await;
+    for number in 1..100 {
+        replica.send(2, status_report(0));
+        replica.send(2, Payload::Propose { id: id(number), command: b"a=1".to_vec() });
+        let received = source.wait_for_payload(Some).await;
+        assert!(matches!(received, IncomingPayload::Propose { .. }), "{received:?}");
+    }
+}

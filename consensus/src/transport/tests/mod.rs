@@ -151,11 +151,12 @@ impl Spec {
         };
         let (send, new_transport) = super::new(options);
         let (sender, inputs) = input::queue(self.inputs_max);
+        let roles = watch::Sender::new(self.roles);
         let raft = Raft {
             inputs: sender,
             status: watch::channel(Status::default()).1,
             stopped: watch::channel(None).1,
-            roles: watch::channel(self.roles).1,
+            roles: roles.subscribe(),
             newest: watch::channel(Arc::default()).1,
             replicas: Arc::default(),
             check: |_| Ok(()),
@@ -170,6 +171,7 @@ impl Spec {
             send,
             transport,
             raft,
+            _roles: roles,
             inputs,
             tls,
             addresses,
@@ -203,6 +205,8 @@ struct Member {
     send: Sender,
     transport: TransportHandle,
     raft: Raft,
+    /// Without it, a replica would stop following.
+    _roles: watch::Sender<Roles>,
     inputs: InputReceiver,
     tls: watch::Sender<PeerTls>,
     addresses: watch::Sender<Addresses>,
