@@ -59,13 +59,13 @@ test: setup-test
 	@SUDO='$(ROOT)' tests/schedule test
 
 test-all: test test-rest
+	tests/fuzz/run
 
 test-rest: setup-test-all test-web
 	@SUDO='$(ROOT)' tests/schedule long
 	cargo test $(PACKAGES) $(RUNNER) --test it -- --test-threads 4 interop::
 	SIM_SEEDS=2000 cargo test $(PACKAGES) --lib -- no_schedule_breaks_a_guarantee
 	SIM_SEEDS=10000 cargo test $(PACKAGES) --lib -- trial_simulation
-	tests/fuzz/run
 
 test-web screenshots:
 	@tests/setup web
