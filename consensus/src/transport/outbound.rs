@@ -55,6 +55,8 @@ enum Attempt {
     Rejected,
     /// The connection was in use for some time.
     Succeeded,
+    /// This node has begun to follow the peer.
+    Paused,
     Stopping,
 }
 
@@ -73,21 +75,7 @@ pub(crate) enum Ended {
 }
 
 /// Sends to one peer until the transport stops. The task is aborted when the peer leaves the cluster.
-///
-/// It pauses while this node follows the peer. Both connections would take from one queue, and the peer serves a replica only after
-/// its status has arrived on the replica's own connection.
 pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
-    let mut followed = peer.followed.subscribe();
-    while followed.wait_for(|followed| !followed).await.is_ok() {
-        tokio::select! {
-            biased;
-            _ = followed.wait_for(|followed| *followed) => {}
-            () = keep_connected(&shared, &peer) => return,
-        }
-    }
-}
-
-async fn keep_connected(shared: &Shared, peer: &Peer) {
     let mut backoff = Backoff::new(CONNECT_MIN, CONNECT_MAX);
     let mut addresses = shared.addresses.clone();
     let mut learned = shared.options.learned.subscribe();
@@ -96,7 +84,7 @@ async fn keep_connected(shared: &Shared, peer: &Peer) {
         addresses.mark_unchanged();
         learned.mark_unchanged();
         tls.mark_unchanged();
-        let wait = match attempt(shared, peer).await {
+        let wait = match attempt(&shared, &peer).await {
             Attempt::Succeeded => {
                 backoff.reset();
                 RETRY_MIN
@@ -112,6 +100,7 @@ async fn keep_connected(shared: &Shared, peer: &Peer) {
                     () = shared.stopping() => return,
                 }
             }
+            Attempt::Paused => continue,
             Attempt::Stopping => return,
         };
         sleep(wait.min(RETRY_MIN)).await;
@@ -127,11 +116,27 @@ async fn keep_connected(shared: &Shared, peer: &Peer) {
 }
 
 /// Connects, and sends until the connection ends.
+///
+/// It pauses while this node follows the peer. Both connections would take from one queue, and the peer serves a replica only after
+/// its status has arrived on the replica's own connection. A handshake is completed first, because the peer warns about a broken one.
 async fn attempt(shared: &Shared, peer: &Peer) -> Attempt {
+    let mut followed = peer.followed.subscribe();
+    let connecting = async {
+        drop(followed.wait_for(|followed| !followed).await);
+        connect(shared, peer, Purpose::Raft).await
+    };
     let connected = tokio::select! {
-        connected = connect(shared, peer, Purpose::Raft) => connected,
+        connected = connecting => connected,
         () = shared.stopping() => return Attempt::Stopping,
     };
+    tokio::select! {
+        biased;
+        _ = followed.wait_for(|followed| *followed) => Attempt::Paused,
+        attempt = send_or_fail(shared, peer, connected) => attempt,
+    }
+}
+
+async fn send_or_fail(shared: &Shared, peer: &Peer, connected: Result<Established, ConnectError>) -> Attempt {
     let error = match connected {
         Ok(established) => return send(shared, peer, established).await,
         Err(error) => error,
