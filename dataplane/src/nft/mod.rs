@@ -9,6 +9,7 @@ pub mod command;
 pub mod commits;
 pub mod diff;
 pub mod elements;
+mod expr;
 #[cfg(test)]
 pub(crate) mod fake;
 pub mod family;
