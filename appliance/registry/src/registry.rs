@@ -179,7 +179,7 @@ impl Registry {
         }
         // The leader may already have the revision. If no member has it, the wait ends with the time limit.
         let arrives = async {
-            let mut changes = self.reader.watch(&Key::all(), self.reader.revision()).ok()?;
+            let mut changes = self.reader.watch_from_now(Key::all());
             while self.reader.revision() < revision {
                 changes.next().await.ok()?;
             }

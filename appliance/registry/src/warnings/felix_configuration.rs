@@ -1,6 +1,7 @@
 //! Settings that lock the administrator out or open hosts, and objects that apply to no host.
 
 use appliance_resources::kinds::felix_configuration::{DEFAULT_NAME, NODE_PREFIX};
+use appliance_resources::node_configuration::is_for_other_node;
 use appliance_resources::{
     FelixConfiguration, FelixConfigurationSpec, Kind, ProtocolName, parse_net, protection,
 };
@@ -31,8 +32,7 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, own: &SshPorts
         }
         let host = key.name.strip_prefix(NODE_PREFIX).filter(|name| !objects.has_host(name));
         warnings.extend(host.map(|name| format!("{key} applies to no host: there is no host {name}")));
-        let is_other_host = key.name.strip_prefix(NODE_PREFIX).is_some_and(|name| name != own.node);
-        let is_known = !is_other_host && !own.ports.is_empty();
+        let is_known = !is_for_other_node(&key.name, own.node) && !own.ports.is_empty();
         let ssh_ports = match spec.failsafe_inbound_host_ports.as_deref() {
             _ if is_known => own.ports.clone(),
             // The host itself has named its port.
