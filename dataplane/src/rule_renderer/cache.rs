@@ -30,7 +30,7 @@ pub struct Cache {
     endpoints: HashMap<String, (Vec<Draft>, Chain)>,
     /// How many of them the table under construction has.
     used_endpoints: usize,
-    /// Each name needs a hash.
+    /// The names of the IP sets in the kernel, because each costs a SHA-256 hash.
     set_names: HashMap<(SetId, SetKind), String>,
     pub(super) unions: UnionCache,
 }
@@ -91,7 +91,8 @@ impl Cache {
         if (&last.settings, last_options.samples, last_options.parts)
             != (&structure.settings, options.samples, options.parts)
         {
-            return self.endpoints.clear();
+            self.endpoints.clear();
+            return;
         }
         self.earlier = pieces;
         if (&last.sets, &last.shared) == (&structure.sets, &structure.shared) {
@@ -118,7 +119,7 @@ impl Cache {
         }
     }
 
-    pub(super) fn set_name(&mut self, id: &SetId, kind: SetKind) -> &str {
+    pub(super) fn name_of_set(&mut self, id: &SetId, kind: SetKind) -> &str {
         self.set_names.entry((id.clone(), kind)).or_insert_with(|| names::ip_set(id, kind))
     }
 }

@@ -135,7 +135,7 @@ pub fn refresh(ruleset: &mut Ruleset, desired: &Desired, prefix: &str, cache: &m
 fn add_ip_sets(ruleset: &mut Ruleset, desired: &Desired, prefix: &str, cache: &mut Cache) {
     for (id, sets) in &desired.sets {
         for set in [&sets.v4, &sets.v6] {
-            ruleset.sets.insert([prefix, cache.set_name(id, set.kind)].concat(), set.clone());
+            ruleset.sets.insert([prefix, cache.name_of_set(id, set.kind)].concat(), set.clone());
         }
     }
 }
