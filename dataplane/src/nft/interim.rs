@@ -196,6 +196,7 @@ mod tests {
         let interim = interim_ruleset(&wanted);
         assert_eq!(interim.chains.len(), 301, "every chain that is jumped to exists");
         let rules: usize = interim.chains.values().map(|chain| chain.rules.len()).sum();
-        assert!(is_needed(&wanted) && rules < RULES_MAX + 2 * 300, "{rules}");
+        assert!(is_needed(&wanted));
+        assert_eq!(rules, 300 + RULES_MAX + 200, "the jumps, 100 whole chains, and a drop in each other one");
     }
 }

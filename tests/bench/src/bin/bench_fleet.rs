@@ -149,7 +149,7 @@ fn drops(fleet: &Fleet) {
     // All hosts have loaded their rules at once on the cores of one machine, which can cause an election.
     eventually_true("all hosts to answer", || node.ctl(&["cluster", "ping"]).code == 0);
     let mut answer = String::new();
-    let time = median(|_| targets::milliseconds(|| answer = node.ctl(&["drops", "-o", "json"]).out));
+    let time = median(|_| targets::milliseconds(|| answer = node.ctl(&["drops", "-o", "json"]).success()));
     let answer: serde_json::Value = serde_json::from_str(&answer).expect("JSON");
     print_row("ctl drops of all hosts, ms", time, Some(2_000.0));
     print_row(
