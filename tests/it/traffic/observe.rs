@@ -1,8 +1,12 @@
 //! Watching before a host is closed: `protect --observe`, staged policies, `suggest` and `unused`.
 
+use std::fs;
+use std::process::Command;
+
+use appliance_tests::ctl::run;
 use appliance_tests::eventually::eventually;
 use appliance_tests::packet_checks::TestHosts;
-use appliance_tests::testbed::{Testbed, object};
+use appliance_tests::testbed::{BARE, Testbed, object, policy};
 
 use super::{send, shows};
 use crate::firewall::{assert_has, change, ctl, protected};
@@ -73,4 +77,23 @@ fn unused_lists_the_rules_without_a_match() {
     };
     let text = eventually("the unused rule", unused, |text| text.contains("allow-8056"));
     assert!(!text.contains("allow-8055"), "{text}");
+}
+
+#[test]
+fn rule_that_a_host_does_not_enforce_yet_is_not_called_unused() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let (nft, paused) = (folder.path().join("nft").display().to_string(), folder.path().join("nft.paused"));
+    let script = "#!/bin/sh\nwhile [ -e \"$0.paused\" ]; do sleep 0.05; done\nexec nft \"$@\"\n";
+    let _ = run(Command::new("sh").args(["-c", "cat >$0 && chmod +x $0", &nft]), script).success();
+    let bed = Testbed::with(&["--nft", &nft]);
+    bed.node.apply(BARE);
+
+    fs::write(&paused, "").expect("a file");
+    let _ = bed.node.ctl_with(&["apply", "-f", "-"], &policy("new", "ingress: [{action: Allow}]")).success();
+    let behind = ctl(&bed.node, "unused");
+    assert_has(&behind.out, &["not known, without h1"]);
+    assert_has(&behind.err, &["does not enforce revision"]);
+
+    fs::remove_file(&paused).expect("no file");
+    shows(&bed.node, "unused", &["No rule was watched for 30d without a match."]);
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use appliance_analysis::evaluator::{Changes, Host};
 use appliance_registry::options::Freshness;
@@ -52,7 +53,7 @@ impl LocalConnections {
         });
     }
 
-    pub async fn search(mut self, search: Search) -> Reply {
+    pub async fn search(self, search: Search) -> Reply {
         if self.report.borrow().state == EnforcementState::Disabled {
             return Ok(Found::default());
         }
@@ -91,17 +92,12 @@ impl LocalConnections {
     }
 
     /// Waits until the kernel enforces the stored policy. Otherwise a client could connect again, or lose an allowed connection.
-    async fn wait_enforced(&mut self, search: &Search) -> Result<(), String> {
+    async fn wait_enforced(&self, search: &Search) -> Result<(), String> {
         if let Some(trial) = self.registry.open_trial_name().map_err(|error| error.to_string())? {
             return Err(format!("enforces trial {trial}; confirm or abort it first"));
         }
-        // A report does not follow the revisions that have no effect on the kernel.
-        let reported = self.report.borrow().revision;
-        let needed = self.last_change(reported..=search.revision, is_needed).unwrap_or(reported);
-        let reached = self.report.wait_for(|report| report.revision >= needed);
-        let Ok(Ok(report)) = timeout(search.purpose.time_limit() / 2, reached).await else {
-            return Err(format!("does not enforce revision {needed} yet"));
-        };
+        self.wait_reported(search.revision, search.purpose.time_limit() / 2).await?;
+        let report = self.report.borrow();
         match (&report.state, &report.trial) {
             (_, Some(trial)) if trial.state == TrialState::InForce => {
                 Err(format!("enforces trial {}; confirm or abort it first", trial.name))
@@ -109,6 +105,20 @@ impl LocalConnections {
             (EnforcementState::Enforcing, _) => Ok(()),
             (state, _) => Err(format!("is in the state {state:?}")),
         }
+    }
+
+    /// Waits until the kernel has the policy of this revision, or a later one.
+    pub(crate) async fn wait_reported(&self, revision: u64, time_limit: Duration) -> Result<(), String> {
+        let (mut report, mut needed) = (self.report.clone(), revision);
+        let reached = async {
+            self.registry.wait_until_fresh(Freshness::NotOlderThan(revision)).await.ok()?;
+            // A report does not follow the revisions that have no effect on the kernel.
+            let reported = report.borrow().revision;
+            needed = self.last_change(reported..=revision, is_needed).unwrap_or(reported);
+            report.wait_for(|report| report.revision >= needed).await.ok().map(drop)
+        };
+        let reached = timeout(time_limit, reached).await.ok().flatten();
+        reached.ok_or_else(|| format!("does not enforce revision {needed} yet"))
     }
 
     /// The last of these revisions that changes a key of interest.

@@ -56,8 +56,11 @@ pub enum Subject {
     Flows(Filter),
     /// The flows that were seen within this number of seconds.
     Observation(u32),
-    /// The rules with these ids, or all.
-    Usage(Option<Vec<u32>>),
+    /// The rules with these ids, or all. The kernel must have this revision, because a rule that no host has counts as unused.
+    Usage {
+        ids: Option<Vec<u32>>,
+        revision: u64,
+    },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -117,7 +120,7 @@ impl Traffic {
     /// Runs until it is aborted.
     pub(crate) async fn run(self) {
         let (samples, mut report) = match &*self.recorder.lock().await {
-            Ok(recorder) => (recorder.readiness(), recorder.report()),
+            Ok(recorder) => (recorder.readiness(), recorder.local().report.clone()),
             Err(_) => return,
         };
         let mut next = Instant::now();
@@ -134,7 +137,14 @@ impl Traffic {
     }
 
     pub async fn answer(&self, subject: Subject) -> Reply {
-        let answer = timeout(TIME_LIMIT, self.with_recorder(move |recorder| recorder.answer(&subject))).await;
+        let answer = async {
+            if let Subject::Usage { revision, .. } = subject {
+                let local = self.recorder.lock().await.as_ref().map_err(String::clone)?.local().clone();
+                local.wait_reported(revision, TIME_LIMIT / 2).await?;
+            }
+            self.with_recorder(move |recorder| recorder.answer(&subject)).await
+        };
+        let answer = timeout(TIME_LIMIT, answer).await;
         answer.unwrap_or_else(|_| Err("is too busy to answer".to_owned())).unwrap_or_else(Reply::Problem)
     }
 

@@ -15,9 +15,9 @@ use appliance_analysis::traffic::{Decision, Direction, Filter, Flow, Key, Outcom
 use appliance_dataplane::TABLE;
 use appliance_dataplane::connections::{Connection, Progress};
 use appliance_dataplane::traffic::{Count, Counters, RuleNames, Sample, Samples};
+use appliance_resources::Action;
 use appliance_resources::packet::TCP;
 use appliance_resources::stage::HookPoint;
-use appliance_resources::{Action, NodeReportStatus};
 use time::OffsetDateTime;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::watch;
@@ -138,8 +138,8 @@ impl Recorder {
         self.samples.as_ref().ok()?.readiness().ok()
     }
 
-    pub(super) fn report(&self) -> watch::Receiver<NodeReportStatus> {
-        self.decider.local.report.clone()
+    pub(super) fn local(&self) -> &LocalConnections {
+        &self.decider.local
     }
 
     fn now(&self) -> u32 {
@@ -209,7 +209,7 @@ impl Recorder {
                 Reply::Flows(traffic)
             }
             (Subject::Observation(seconds), _) => Reply::Observation(self.archive.observation(now, *seconds)),
-            (Subject::Usage(ids), _) => Reply::Usage(self.archive.usage(now, ids.as_deref())),
+            (Subject::Usage { ids, .. }, _) => Reply::Usage(self.archive.usage(now, ids.as_deref())),
         }
     }
 

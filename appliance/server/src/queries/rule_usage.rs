@@ -63,7 +63,8 @@ pub(crate) async fn rule_usage(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
         let page = wanted(&stored, &staged, &spec).into_iter().skip(spec.offset).take(limit);
         page.flat_map(|policy| rules(policy).map(|(id, ..)| id)).collect()
     });
-    let answers = Answers::new(traffic::ask(api, traffic::members(api)?, Subject::Usage(ids)).await);
+    let subject = Subject::Usage { ids, revision: stored.revision.0 };
+    let answers = Answers::new(traffic::ask(api, traffic::members(api)?, subject).await);
     let status = queries::calculate(move |_| {
         let mut policies = wanted(&stored, &staged, &spec);
         if let Some(seconds) = spec.unused_seconds {
