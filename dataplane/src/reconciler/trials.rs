@@ -60,6 +60,8 @@ struct RunningTrial {
     calculator: Calculator,
     /// The structure and its rules; `None` as long as the trial changes nothing on this node.
     rendered: Option<(Arc<Structure>, Ruleset)>,
+    /// Only for changes of members. Its rules would be a second copy, because they have no prefix.
+    cache: Cache,
     /// The lists of networks that have differed from the stored ones. They stay separate, so that a confirmation changes no
     /// rule of the trial.
     own_lists: BTreeSet<String>,
@@ -372,6 +374,7 @@ impl RunningTrial {
             keys,
             calculator,
             rendered: None,
+            cache: Cache::default(),
             own_lists: BTreeSet::new(),
             failed_endpoint: None,
         }
@@ -387,7 +390,7 @@ impl RunningTrial {
         let Some(desired) = self.calculator.last() else { return };
         match &mut self.rendered {
             Some((structure, ruleset)) if Arc::ptr_eq(structure, &desired.structure) => {
-                refresh(ruleset, desired, PREFIX, &mut Cache::default());
+                refresh(ruleset, desired, PREFIX, &mut self.cache);
             }
             None if desired.structure == stored.structure && desired.sets == stored.sets => {}
             rendered => {
