@@ -9,7 +9,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use crate::nft::ruleset::{Chain, Expr, Interim, Rule, Ruleset, Set};
+use crate::nft::ruleset::{Chain, Expr, Interim, Rule, Ruleset, Set, SetKind};
 
 /// Rules and set members of a ruleset that takes 20 to 40 ms to load.
 const LARGE: usize = 2_000;
@@ -19,7 +19,7 @@ const RULES_MAX: usize = 1_000;
 const BEGINNING_RULES: usize = 16;
 /// Members of a set that a policy may use in the interim ruleset.
 const SET_MAX: usize = 256;
-/// The same for the few sets of whole chains, such as the addresses of the cluster's members.
+/// The same for the few sets of whole chains, such as those of blocks. The addresses of the cluster's members have no limit.
 const WHOLE_SET_MAX: usize = 4_096;
 
 /// Whether loading `wanted` into an empty table takes long enough for an interim ruleset.
@@ -53,9 +53,9 @@ pub fn interim_ruleset(wanted: &Ruleset) -> Ruleset {
 
 /// The rules that the interim ruleset has of `chain`. `left` is the room for them.
 fn kept<'a>(wanted: &Ruleset, chain: &'a Chain, left: &mut usize) -> Vec<&'a Rule> {
-    let set_max = if chain.interim == Interim::Whole { WHOLE_SET_MAX } else { SET_MAX };
     let small = |rule: &&Rule| {
-        !rule.exprs.iter().filter_map(Expr::set).any(|set| is_large(wanted.sets.get(set), set_max))
+        let mut sets = rule.exprs.iter().filter_map(Expr::set);
+        sets.all(|name| wanted.sets.get(name).is_some_and(|set| fits(set, chain.interim)))
     };
     let free = match chain.interim {
         Interim::Empty => return Vec::new(),
@@ -74,8 +74,13 @@ fn drop_all() -> Rule {
     Rule::new("policy is being restored", vec![Expr::Counter, Expr::drop()])
 }
 
-fn is_large(set: Option<&Set>, members_max: usize) -> bool {
-    set.is_none_or(|set| set.kind.is_interval() || set.elements.len() > members_max)
+fn fits(set: &Set, chain: Interim) -> bool {
+    match (chain, set.kind) {
+        (_, kind) if kind.is_interval() => false,
+        (Interim::Whole, SetKind::AddressPorts(_)) => true,
+        (Interim::Whole, _) => set.elements.len() <= WHOLE_SET_MAX,
+        _ => set.elements.len() <= SET_MAX,
+    }
 }
 
 fn targets<'a>(wanted: &'a Ruleset, rule: &'a Rule) -> Vec<&'a str> {
@@ -110,9 +115,7 @@ impl Ruleset {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nft::ruleset::{
-        CtState, Element, Elements, Family, Hook, HookPoint, Op, SetKind, Side, Verdict,
-    };
+    use crate::nft::ruleset::{CtState, Element, Elements, Family, Hook, HookPoint, Op, Side, Verdict};
     use crate::nft::script::ruleset;
     use crate::rule_renderer::golden_case::without_fingerprint;
 

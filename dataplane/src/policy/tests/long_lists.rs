@@ -126,7 +126,7 @@ fn interim_ruleset_keeps_known_connections_and_failsafe_ports_of_many_endpoints(
     let mut desired = calculator.flush().unwrap();
     Arc::make_mut(&mut desired.structure).cluster_access =
         Some(["10.0.0.0/8", "192.0.2.0/24"].map(|net| net.parse().unwrap()).into());
-    let members = (1..500).map(|port| ([10, 0, 0, 1], port).into()).collect();
+    let members = (1..10_000).map(|port| ([10, 0, 0, 1], port).into()).collect();
     let always_open = AlwaysOpen::for_node([2380].into(), members);
     let wanted = render(&desired, &RenderOptions { always_open, ..RenderOptions::default() });
     let interim = interim_ruleset(&wanted);
@@ -134,7 +134,7 @@ fn interim_ruleset_keeps_known_connections_and_failsafe_ports_of_many_endpoints(
         assert!(!is_cut(&interim, chain), "{chain}");
     }
     assert!(is_cut(&interim, "hep/h1-eth99/input"));
-    for end in [": known connections", ": failsafes", "members of the cluster"] {
+    for end in [": known connections", ": failsafes", "failsafe ports", "members of the cluster"] {
         let count = |ruleset| rules(ruleset).filter(|rule| rule.label().ends_with(end)).count();
         assert!(count(&wanted) > 0 && count(&interim) == count(&wanted), "{end}: {}", count(&interim));
     }
