@@ -14,6 +14,7 @@ use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::{EnforcementState, Kind, NodeReportStatus, ResourceKey, TrialState};
 use appliance_storage::{Key, Revision};
 use tokio::sync::{Mutex, Semaphore, watch};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::denied;
@@ -113,8 +114,9 @@ impl LocalConnections {
         let reached = async {
             self.registry.wait_until_fresh(Freshness::NotOlderThan(revision)).await.ok()?;
             // A report does not follow the revisions that have no effect on the kernel.
-            let reported = report.borrow().revision;
-            needed = self.last_change(reported..=revision, is_needed).unwrap_or(reported);
+            let (local, reported) = (self.clone(), report.borrow().revision);
+            let last = spawn_blocking(move || local.last_change(reported..=revision, is_needed));
+            needed = last.await.ok()?.unwrap_or(reported);
             report.wait_for(|report| report.revision >= needed).await.ok().map(drop)
         };
         let reached = timeout(time_limit, reached).await.ok().flatten();
