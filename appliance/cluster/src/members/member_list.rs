@@ -20,3 +20,29 @@ impl MemberList {
         Ok(&self.0.insert(current).1)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use appliance_storage::Op;
+    use time::OffsetDateTime;
+
+    use super::*;
+    use crate::records::{MemberId, author, member_key, record_store};
+    use crate::testing::TestMember;
+
+    #[tokio::test]
+    async fn list_follows_each_change_of_a_record() {
+        let node = TestMember::start().await;
+        let (store, id, mut list) = (&node.cluster.records, MemberId(7), MemberList::default());
+        for name in [Some("new"), Some("renamed"), None] {
+            let record = name.map(|name| MemberRecord::new(id, name, OffsetDateTime::UNIX_EPOCH));
+            let change = match &record {
+                Some(record) => record_store::put(member_key(id), record).expect("encodes"),
+                None => Op::Delete { key: member_key(id) },
+            };
+            store.txn(author::node("n1", "test"), Vec::new(), vec![change]).await.expect("written");
+            let listed = list.read(store).expect("a list").iter().find(|member| member.id == id);
+            assert_eq!(listed, record.as_ref());
+        }
+    }
+}
