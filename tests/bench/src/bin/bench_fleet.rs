@@ -14,11 +14,10 @@ use std::time::{Duration, Instant};
 use appliance_bench::fleet::{Fleet, JOINS_MAX, Roles, Usage};
 use appliance_bench::targets::{self, median, print_heading, print_row};
 use appliance_tests::api::Api;
-use appliance_tests::eventually::eventually_true;
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;
 use appliance_tests::sets::{self, SETS};
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// The default number of hosts.
 const NODES: u16 = 250;
@@ -139,24 +138,25 @@ fn measure(
 
 /// Each host has denied packets to ten ports.
 fn drops(fleet: &Fleet) {
-    let (node, client) = (&fleet.nodes[0], fleet.lan.host(2_000));
+    let (node, client, start) = (&fleet.nodes[0], fleet.lan.host(2_000), Instant::now());
     let _ = node.ctl(&["protect", "--all", "--yes", "--ssh-port", "22", "--wait"]).success();
     let socket = client.namespace.inside(|| UdpSocket::bind("0.0.0.0:0")).expect("a socket");
     for (host, port) in fleet.hosts.iter().flat_map(|host| (9_000..9_010).map(move |port| (host, port))) {
         socket.send_to(b"x", (host.ipv4, port)).expect("a sent packet");
     }
     wait_quiet(fleet);
-    // All hosts have loaded their rules at once on the cores of one machine, which can cause an election.
-    eventually_true("all hosts to answer", || node.ctl(&["cluster", "ping"]).code == 0);
-    let mut answer = String::new();
-    let time = median(|_| targets::milliseconds(|| answer = node.ctl(&["drops", "-o", "json"]).success()));
-    let answer: serde_json::Value = serde_json::from_str(&answer).expect("JSON");
+    let silent = || {
+        let answer =
+            serde_json::from_str::<Value>(&node.ctl(&["drops", "-o", "json"]).out).unwrap_or_default();
+        fleet.nodes.len() as f64 - answer["hosts"].as_f64().unwrap_or(0.0)
+    };
+    // For its first answer, each host reads the policy. All do that at once, on the cores of one machine.
+    while silent() > 0.0 && start.elapsed() < QUIET_TIMEOUT {}
+    print_row("from protect --all until all hosts answer, s", start.elapsed().as_secs_f64(), None);
+    let mut most = 0.0;
+    let time = median(|_| targets::milliseconds(|| most = silent().max(most)));
     print_row("ctl drops of all hosts, ms", time, Some(2_000.0));
-    print_row(
-        "hosts without an answer",
-        fleet.nodes.len() as f64 - answer["hosts"].as_f64().unwrap_or(0.0),
-        Some(0.0),
-    );
+    print_row("hosts without an answer, in the worst round", most, Some(0.0));
 }
 
 /// Measures the idle cluster. Returns the CPU time that the Raft group uses in one second.
