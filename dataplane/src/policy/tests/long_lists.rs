@@ -128,8 +128,10 @@ fn interim_ruleset_keeps_known_connections_and_failsafe_ports_of_many_endpoints(
         Some(["10.0.0.0/8", "192.0.2.0/24"].map(|net| net.parse().unwrap()).into());
     let members = (1..10_000).map(|port| ([10, 0, 0, 1], port).into()).collect();
     let always_open = AlwaysOpen::for_node([2380].into(), members);
-    let wanted = render(&desired, &RenderOptions { always_open, ..RenderOptions::default() });
+    let mut wanted = render(&desired, &RenderOptions { always_open, ..RenderOptions::default() });
     let interim = interim_ruleset(&wanted);
+    // With a limit, each endpoint has a chain of its own in place of this one.
+    wanted.chains.remove("failsafe_in").unwrap();
     for chain in ["hep/h1-eth99/input/failsafes", "failsafe_out", "cluster_access"] {
         assert!(!is_cut(&interim, chain), "{chain}");
     }
