@@ -13,7 +13,7 @@ PACKAGES := --workspace --exclude appliance-bench
 export APPLIANCE_SEED ?= 1
 export PROPTEST_RNG_SEED ?= 1
 
-.PHONY: help run build package image quick test test-all test-rest test-simulations test-random test-platforms test-boot test-web screenshots check demo bench bench-fleet deny clean
+.PHONY: help run build package image quick test test-all test-rest test-random test-platforms test-boot test-web screenshots check demo bench bench-fleet deny clean
 .PHONY: setup setup-test setup-test-all setup-bench
 
 help:
@@ -58,14 +58,12 @@ test: setup-test
 	@mkdir -p $(FUZZ_SEEDS)
 	@SUDO='$(ROOT)' tests/schedule test
 
-test-all: test test-rest test-simulations
+test-all: test test-rest
 	tests/fuzz/run
 
 test-rest: setup-test-all test-web
 	@SUDO='$(ROOT)' tests/schedule long
 	cargo test $(PACKAGES) $(RUNNER) --test it -- --test-threads 4 interop::
-
-test-simulations:
 	SIM_SEEDS=2000 cargo test $(PACKAGES) --lib -- no_schedule_breaks_a_guarantee
 	SIM_SEEDS=10000 cargo test $(PACKAGES) --lib -- trial_simulation
 
