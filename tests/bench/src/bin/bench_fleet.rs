@@ -145,16 +145,22 @@ fn drops(fleet: &Fleet) {
         socket.send_to(b"x", (host.ipv4, port)).expect("a sent packet");
     }
     wait_quiet(fleet);
-    let silent = || {
-        let answer =
-            serde_json::from_str::<Value>(&node.ctl(&["drops", "-o", "json"]).out).unwrap_or_default();
+    let ask = || node.ctl(&["drops", "-o", "json"]);
+    let silent = |answer: &str| {
+        let answer: Value = serde_json::from_str(answer).expect("JSON");
         fleet.nodes.len() as f64 - answer["hosts"].as_f64().unwrap_or(0.0)
     };
     // For its first answer, each host reads the policy. All do that at once, on the cores of one machine.
-    while silent() > 0.0 && start.elapsed() < QUIET_TIMEOUT {}
+    loop {
+        let answer = ask();
+        if answer.code == 0 && silent(&answer.out) == 0.0 {
+            break;
+        }
+        assert!(start.elapsed() < QUIET_TIMEOUT, "not all hosts answer: {}", answer.err);
+    }
     print_row("from protect --all until all hosts answer, s", start.elapsed().as_secs_f64(), None);
     let mut most = 0.0;
-    let time = median(|_| targets::milliseconds(|| most = silent().max(most)));
+    let time = median(|_| targets::milliseconds(|| most = silent(&ask().success()).max(most)));
     print_row("ctl drops of all hosts, ms", time, Some(2_000.0));
     print_row("hosts without an answer, in the worst round", most, Some(0.0));
 }
