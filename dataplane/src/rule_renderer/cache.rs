@@ -99,11 +99,14 @@ impl Cache {
             return;
         }
         self.set_names.retain(|(id, _), _| structure.sets.contains_key(id));
-        let has_other_names = |id| {
-            let both = last.sets.get(id).zip(structure.sets.get(id));
-            both.is_some_and(|(before, now)| before != now || last.shared.get(id) != structure.shared.get(id))
+        // The name of a kernel set depends on its kind, and a selector also has the names of its shared sets.
+        let has_other_names = |id: &&SetId| {
+            let shared = last.shared.get(*id);
+            let mut sets = shared.into_iter().flat_map(|shared| shared.v4.iter().chain(&shared.v6)).chain([*id]);
+            shared != structure.shared.get(*id) || sets.any(|set| last.sets.get(set) != structure.sets.get(set))
         };
-        let renamed: BTreeSet<_> = last.sets.keys().filter(|id| has_other_names(*id)).collect();
+        let renamed: BTreeSet<_> =
+            last.sets.keys().filter(|id| structure.sets.contains_key(*id)).filter(has_other_names).collect();
         if !renamed.is_empty() {
             self.earlier.retain(|_, piece| {
                 !piece.policies.iter().flat_map(|policy| policy.address_sets()).any(|id| renamed.contains(id))

@@ -96,6 +96,27 @@ fn trial_copies_only_the_large_sets_that_it_changes() {
     assert_eq!(with_trial(network_set(1, 0..20_001)), 50_001, "the IPv4 networks of one set");
 }
 
+#[test]
+fn cached_rules_follow_a_shared_set_that_gets_or_loses_its_only_prefix() {
+    let list = |more: &str| {
+        let addresses: String = (0..1_000).map(|at| format!("10.0.{}.{}/32, ", at / 256, at % 256)).collect();
+        set(&format!(
+            "kind: GlobalNetworkSet\nmetadata: {{name: list, labels: {{role: bad}}}}\nspec: {{nets: [{addresses}{more}]}}"
+        ))
+    };
+    for parts in [PartSizes::USUAL, PartSizes::SMALLEST] {
+        let (mut cache, options) = (Cache::default(), RenderOptions { parts, ..RenderOptions::default() });
+        let mut calculator = in_sync(vec![set(ENDPOINT), rules(0..2)]);
+        for (more, name) in [("", "l4_"), ("203.0.113.0/24", "l4n_"), ("", "l4_")] {
+            calculator.on_update(list(more));
+            let desired = calculator.flush().unwrap();
+            let cached = render_again(&desired, &options, &mut cache);
+            assert!(cached.sets.keys().any(|set| set.starts_with(name)), "{name}");
+            assert!(cached == render(&desired, &options), "{name}, {parts:?}");
+        }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
@@ -103,7 +124,7 @@ proptest! {
     #[test]
     fn shared_sets_do_not_depend_on_the_order_of_changes(steps in proptest::collection::vec((0usize..5, 0usize..4, 0usize..5), 1..12)) {
         let mut calculator = in_sync(vec![set(ENDPOINT)]);
-        let mut current = BTreeMap::new();
+        let (mut current, mut cache) = (BTreeMap::new(), Cache::default());
         for (object, first, size) in steps {
             let update = match (object, size) {
                 (3.., _) => rules(first..first + size),
@@ -113,7 +134,9 @@ proptest! {
             current.insert(object.min(3), update.clone());
             calculator.on_update(update);
             let mut fresh = in_sync(current.values().cloned().chain([set(ENDPOINT)]).collect());
-            prop_assert!(ruleset(&mut calculator, "") == ruleset(&mut fresh, ""));
+            calculator.flush();
+            let cached = render_again(calculator.last().unwrap(), &RenderOptions::default(), &mut cache);
+            prop_assert!(cached == ruleset(&mut fresh, ""));
         }
     }
 }
