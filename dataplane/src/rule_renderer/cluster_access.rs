@@ -5,9 +5,8 @@ use appliance_resources::packet::TCP;
 use ipnet::IpNet;
 
 use crate::nft::{Chain, Element, Expr, Family, Interim, Op, PortRange, Rule, Set, SetKind, Side, Verdict};
-use crate::policy::prefix_set::outermost;
 use crate::rule_renderer::Table;
-use crate::rule_renderer::rule_matches::addresses;
+use crate::rule_renderer::rule_matches::other_sources;
 
 const CHAIN: &str = "cluster_access";
 
@@ -36,7 +35,7 @@ pub(super) fn rules(table: &mut Table<'_>) -> Vec<Rule> {
             open.sources.iter().map(|address| IpNet::from(*address)).filter(|net| Family::of(net) == family);
         table.add_set(set, Set::new(SetKind::Addresses(family), members.map(Element::Net).collect()));
         let mut exprs = vec![Expr::NfProto(family)];
-        exprs.extend(addresses(table, Side::Source, family, Op::NotEq, &outermost(&nets)));
+        exprs.extend(other_sources(table, family, &nets));
         exprs.push(Expr::AddressSet { side: Side::Source, op: Op::NotEq, family, set: set.to_owned() });
         exprs.extend([Expr::Counter, Expr::drop()]);
         rules.push(Rule::new("cluster access: other networks", exprs));

@@ -16,21 +16,17 @@ use ipnet::IpNet;
 
 use crate::nft::{CtState, Expr, Family, Interim, Op, PortRange, Side};
 use crate::policy::desired::{Endpoint, EndpointTier, ProfileRef};
-use crate::policy::prefix_set::outermost;
 use crate::rule_renderer::cache::Draft;
 use crate::rule_renderer::endpoint_stages::{decides, exists};
 use crate::rule_renderer::policy_chains::{self, RuleChain};
 use crate::rule_renderer::policy_lists::List;
-use crate::rule_renderer::rule_matches::addresses;
+use crate::rule_renderer::rule_matches::other_sources;
 use crate::rule_renderer::staged_chains::Staged;
 use crate::rule_renderer::{Table, failsafe_chains, names, protected_host, samples, staged_chains};
 
 const IP_IN_IP: u8 = 4;
 /// Link-local addresses and the unspecified one, which IPv6 needs before an interface has another address.
 const UNCHECKED_SOURCES: [&str; 2] = ["fe80::/10", "::/128"];
-/// A workload with more source addresses gets a set of them. The kernel refuses rules with more than 128 expressions, and
-/// the comparison with a prefix needs three.
-const COMPARED_SOURCES_MAX: usize = 16;
 
 /// Adds the chains of all endpoints in one stage.
 pub(crate) fn render(table: &mut Table<'_>, stage: Stage) {
@@ -146,12 +142,7 @@ impl<'a> EndpointChain<'a, '_> {
             let allowed = sources.iter().copied().chain(link_local).filter(|net| Family::of(net) == family);
             let allowed: Vec<IpNet> = allowed.collect();
             let mut exprs = vec![Expr::NfProto(family)];
-            if allowed.len() > COMPARED_SOURCES_MAX {
-                exprs.extend(addresses(self.table, Side::Source, family, Op::NotEq, &outermost(&allowed)));
-            } else {
-                let differs = |net| Expr::Address { side: Side::Source, op: Op::NotEq, net };
-                exprs.extend(allowed.into_iter().map(differs));
-            }
+            exprs.extend(other_sources(self.table, family, &allowed));
             self.deny_if("wrong source address", exprs);
         }
     }

@@ -12,8 +12,12 @@ use ipnet::IpNet;
 
 use crate::nft::{Element, Expr, Family, Op, PortRange, Rule, Set, Side};
 use crate::policy::desired::{EntityMatch, PolicyRule, SetId};
+use crate::policy::prefix_set::outermost;
 use crate::rule_renderer::shared_lookups::{Alternatives, Lookup};
 use crate::rule_renderer::{Table, names};
+
+/// More networks get a set. The kernel refuses rules with more than 128 expressions, and the comparison with a prefix needs three.
+const COMPARED_SOURCES_MAX: usize = 16;
 
 /// The kernel rules that run `action` for the packets of a policy rule. Adds sets for address lists to the table.
 pub(crate) fn kernel_rules(
@@ -182,9 +186,17 @@ fn set_name(table: &Table<'_>, id: &SetId, family: Family) -> String {
     kinds.map_or_else(|| format!("missing_{id}"), |kinds| names::ip_set(id, *kinds.get(family)))
 }
 
+/// Matches the sources outside of `nets`, which are all of this family. A few need no set, so the interim ruleset has their rule.
+pub(super) fn other_sources(table: &mut Table<'_>, family: Family, nets: &[IpNet]) -> Vec<Expr> {
+    if nets.len() > COMPARED_SOURCES_MAX {
+        return Vec::from_iter(addresses(table, Side::Source, family, Op::NotEq, &outermost(nets)));
+    }
+    nets.iter().map(|net| Expr::Address { side: Side::Source, op: Op::NotEq, net: *net }).collect()
+}
+
 /// Matches a list of nets: by comparison if there is one net of this family, by a named set if there are several. No
 /// match is needed for the whole family.
-pub(crate) fn addresses(
+fn addresses(
     table: &mut Table<'_>,
     side: Side,
     family: Family,

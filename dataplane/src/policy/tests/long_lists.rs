@@ -136,7 +136,7 @@ fn interim_ruleset_keeps_known_connections_and_failsafe_ports_of_many_endpoints(
         assert!(!is_cut(&interim, chain), "{chain}");
     }
     assert!(is_cut(&interim, "hep/h1-eth99/input"));
-    for end in [": known connections", ": failsafes", "failsafe ports", "members of the cluster"] {
+    for end in [": known connections", ": failsafes", "failsafe ports", "members of the cluster", "other networks"] {
         let count = |ruleset| rules(ruleset).filter(|rule| rule.label().ends_with(end)).count();
         assert!(count(&wanted) > 0 && count(&interim) == count(&wanted), "{end}: {}", count(&interim));
     }
