@@ -26,6 +26,8 @@ impl Edit {
 /// Policies by rank. It counts those with certain rules, so that no change searches for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PolicyList {
+    /// The first field, so that a comparison of two lists rarely has to read their common beginning.
+    digest: u32,
     policies: Vec<Arc<Rules>>,
     passing_ingress: usize,
     passing_egress: usize,
@@ -41,6 +43,7 @@ impl PolicyList {
             (Edit::Remove, Ok(place)) => drop(self.policies.remove(place)),
             _ => return,
         }
+        self.digest ^= policy.name_hash;
         let counts = [
             (policy.has_pass(PolicyType::Ingress), &mut self.passing_ingress),
             (policy.has_pass(PolicyType::Egress), &mut self.passing_egress),
@@ -49,6 +52,11 @@ impl PolicyList {
             (policy.is_staged(), &mut self.staged),
         ];
         counts.into_iter().filter(|(applies, _)| *applies).for_each(|(_, count)| edit.count(count));
+    }
+
+    /// The exclusive or of the hashes of all names.
+    pub(crate) fn digest(&self) -> u32 {
+        self.digest
     }
 
     pub(crate) fn has_pass(&self, direction: PolicyType) -> bool {

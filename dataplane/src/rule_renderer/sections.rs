@@ -11,8 +11,8 @@ use crate::rule_renderer::{Table, names};
 /// The long lists of the table under construction.
 #[derive(Default)]
 pub(super) struct Sections<'a> {
-    /// Whole lists and their sections, by their first policy.
-    rendered: HashMap<*const Rules, Vec<Rendered<'a>>>,
+    /// Whole lists and their sections, by the [`digest`] of their policies.
+    rendered: HashMap<u32, Vec<Rendered<'a>>>,
     owners: BTreeSet<String>,
 }
 
@@ -39,11 +39,11 @@ impl<'a> Table<'a> {
         owner: &Owner<'_>,
         render: impl Fn(&mut Self, &str, &'a [Arc<Rules>]) -> Vec<Rule>,
     ) -> Vec<Rule> {
-        self.once(list, purpose, |table| {
+        self.once(list, list.digest(), purpose, |table| {
             let mut rules = Vec::new();
             for (number, section) in table.options.parts.sections(list, |policy| policy.name_hash).enumerate()
             {
-                rules.extend(table.once(section, purpose, |table| {
+                rules.extend(table.once(section, digest(section), purpose, |table| {
                     let first = Arc::clone(&section[0].key);
                     // Many new policies become the first of their list, which must not rename a section.
                     let shared =
@@ -62,23 +62,28 @@ impl<'a> Table<'a> {
     fn once(
         &mut self,
         policies: &'a [Arc<Rules>],
+        digest: u32,
         purpose: &Purpose,
         render: impl FnOnce(&mut Self) -> Vec<Rule>,
     ) -> Vec<Rule> {
-        let first = Arc::as_ptr(&policies[0]);
         let is_same = |known: &&Rendered<'_>| {
             known.purpose == *purpose
                 && (std::ptr::eq(known.policies, policies) || known.policies == policies)
         };
-        if let Some(known) = self.sections.rendered.get(&first).into_iter().flatten().find(is_same) {
+        if let Some(known) = self.sections.rendered.get(&digest).into_iter().flatten().find(is_same) {
             return known.rules.clone();
         }
         let rules = render(self);
-        self.sections.rendered.entry(first).or_default().push(Rendered {
+        self.sections.rendered.entry(digest).or_default().push(Rendered {
             purpose: purpose.clone(),
             policies,
             rules: rules.clone(),
         });
         rules
     }
+}
+
+/// As [`PolicyList::digest`].
+fn digest(policies: &[Arc<Rules>]) -> u32 {
+    policies.iter().fold(0, |sum, policy| sum ^ policy.name_hash)
 }
