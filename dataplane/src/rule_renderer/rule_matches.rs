@@ -196,13 +196,7 @@ pub(super) fn other_sources(table: &mut Table<'_>, family: Family, nets: &[IpNet
 
 /// Matches a list of nets: by comparison if there is one net of this family, by a named set if there are several. No
 /// match is needed for the whole family.
-fn addresses(
-    table: &mut Table<'_>,
-    side: Side,
-    family: Family,
-    op: Op,
-    nets: &[IpNet],
-) -> Option<Expr> {
+fn addresses(table: &mut Table<'_>, side: Side, family: Family, op: Op, nets: &[IpNet]) -> Option<Expr> {
     let nets: Vec<IpNet> = nets.iter().filter(|net| Family::of(net) == family).copied().collect();
     match nets.as_slice() {
         [] => None,
