@@ -62,10 +62,10 @@ pub(super) enum Purpose {
         deny: OnDeny,
         inlines: bool,
     },
-    /// They count packets for staged policies. `on_pass` is the chain to which a Pass rule goes.
+    /// They count packets for staged policies. `is_last`: no tier follows.
     Count {
         direction: PolicyType,
-        on_pass: Option<String>,
+        is_last: bool,
     },
 }
 
@@ -102,8 +102,10 @@ impl Cache {
         // The name of a kernel set depends on its kind, and a selector also has the names of its shared sets.
         let has_other_names = |id: &&SetId| {
             let shared = last.shared.get(*id);
-            let mut sets = shared.into_iter().flat_map(|shared| shared.v4.iter().chain(&shared.v6)).chain([*id]);
-            shared != structure.shared.get(*id) || sets.any(|set| last.sets.get(set) != structure.sets.get(set))
+            let mut sets =
+                shared.into_iter().flat_map(|shared| shared.v4.iter().chain(&shared.v6)).chain([*id]);
+            shared != structure.shared.get(*id)
+                || sets.any(|set| last.sets.get(set) != structure.sets.get(set))
         };
         let renamed: BTreeSet<_> =
             last.sets.keys().filter(|id| structure.sets.contains_key(*id)).filter(has_other_names).collect();

@@ -162,11 +162,15 @@ impl<'a> EndpointChain<'a, '_> {
         }
     }
 
-    fn count_staged(&mut self, Staged { first, uses_pass_bit }: Staged) {
+    fn count_staged(&mut self, Staged { chains, uses_pass_bit }: Staged) {
         if uses_pass_bit {
             self.clear_pass("before counting");
         }
-        self.push("staged policies", vec![Expr::jump(first)]);
+        for (index, chain) in chains.into_iter().enumerate() {
+            let mut exprs = self.table.unless_passed(index > 0);
+            exprs.push(Expr::jump(chain));
+            self.push("staged policies", exprs);
+        }
         if uses_pass_bit {
             self.clear_pass("after counting");
         }

@@ -2,9 +2,10 @@
 //!
 //! Before the policies of an endpoint, a packet goes through these chains. They have the rules of all policies as if the
 //! staged ones were enforced, but a rule that decides only returns, and the rules of staged policies that deny count the
-//! packet. Each tier has a chain of its own, so that a Pass rule can go to the next one. So no verdict changes.
+//! packet. So no verdict changes.
 //!
-//! A long tier is divided like an enforced one. There, a rule that decides sets the bit of Pass to leave all parts.
+//! The endpoint jumps to the chain of each tier in turn, because the kernel allows only 16 nested chains. Here, the bit of Pass
+//! means that the packet is decided: it skips the later tiers, and leaves all parts of a long tier.
 
 use std::sync::Arc;
 
@@ -24,13 +25,11 @@ use crate::rule_renderer::{Table, names};
 /// The label of a rule that counts begins with this word and the policy.
 pub(crate) const LABEL: &str = "staged";
 
-/// Later tiers are not divided: each tier before them takes one of the 16 nested jumps that the kernel allows.
-const DIVIDED_TIERS_MAX: usize = 7;
-
 /// The chains of one endpoint in one stage.
 #[derive(Clone)]
 pub(super) struct Staged {
-    pub(super) first: String,
+    /// In the order of their tiers.
+    pub(super) chains: Vec<String>,
     /// Then the bit must be clear before them, and may be set afterwards.
     pub(super) uses_pass_bit: bool,
 }
@@ -54,12 +53,12 @@ pub(super) fn render<'a>(
     }
     let replacing =
         endpoint.replacing.get(&info.direction()).filter(|_| info.end == AtTheEnd::TiersAndProfiles)?;
-    let mut chain = TierChain { direction: info.direction(), next: None, rules: Vec::new() };
+    let mut chain = TierChain { direction: info.direction(), is_last: true, rules: Vec::new() };
     chain.profiles(table, &endpoint.profiles);
     replacing.iter().for_each(|key| chain.push(key, "no rule matched", vec![Expr::Counter]));
-    let first = names::staged(stage, key, 0);
-    table.add_chain(&first, Chain::new(chain.rules).with_interim(Interim::Empty));
-    Some(Staged { first, uses_pass_bit: false })
+    let name = names::staged(stage, key, 0);
+    table.add_chain(&name, Chain::new(chain.rules).with_interim(Interim::Empty));
+    Some(Staged { chains: vec![name], uses_pass_bit: false })
 }
 
 fn tier_chains<'a>(
@@ -69,26 +68,27 @@ fn tier_chains<'a>(
     tiers: Vec<&'a EndpointTier>,
 ) -> Staged {
     let info = stage.info();
-    let mut uses_pass_bit = false;
+    let (mut chains, mut is_divided) = (Vec::new(), false);
     for (index, tier) in tiers.iter().enumerate() {
-        let next = (index + 1 < tiers.len()).then(|| names::staged(stage, key, index + 1));
-        let mut chain = TierChain { direction: info.direction(), next, rules: Vec::new() };
+        let is_last = index + 1 == tiers.len();
+        let mut chain = TierChain { direction: info.direction(), is_last, rules: Vec::new() };
         let (name, list) = (names::staged(stage, key, index), tier.list(info.direction()));
-        if index < DIVIDED_TIERS_MAX && chain.is_long(table, list) {
+        if chain.is_long(table, list) {
             let tier = names::tier(&tier.name, &format!("{}/{LABEL}", info.name));
             chain.rules = chain.divided(table, list, &Owner { tier, endpoint: &name });
-            uses_pass_bit = true;
+            is_divided = true;
         } else {
             chain.rules =
                 chain.deciding(list).flat_map(|rule| chain.rule(table, rule, Place::Owner)).collect();
         }
-        if info.end != AtTheEnd::NextStage {
-            chain.end_of_tier(tier);
+        if info.end != AtTheEnd::NextStage && tier.default_action == TierAction::Deny {
+            chain.deny_at_the_end(table, tier);
         }
-        table.add_chain(name, Chain::new(chain.rules).with_interim(Interim::Empty));
+        table.add_chain(&name, Chain::new(chain.rules).with_interim(Interim::Empty));
+        chains.push(name);
     }
-    let staged = Staged { first: names::staged(stage, key, 0), uses_pass_bit };
-    table.staged.extend(uses_pass_bit.then(|| (stage, tiers, staged.clone())));
+    let staged = Staged { chains, uses_pass_bit: is_divided || tiers.len() > 1 };
+    table.staged.extend(is_divided.then(|| (stage, tiers, staged.clone())));
     staged
 }
 
@@ -98,8 +98,8 @@ type RuleOf<'a> = (&'a Rules, usize);
 /// The chain of one tier under construction.
 struct TierChain {
     direction: PolicyType,
-    /// The chain of the next tier.
-    next: Option<String>,
+    /// Whether no tier follows.
+    is_last: bool,
     rules: Vec<Rule>,
 }
 
@@ -119,14 +119,13 @@ impl TierChain {
         let name = |(policy, index): &RuleOf<'_>| format!("{} rule {index}", names::object(&policy.key));
         let item = |of @ &(policy, index): &RuleOf<'a>| {
             let rule = &policy.rules(self.direction)[index];
-            // From a part, the way to the next tier would need too many nested jumps.
-            let stays = rule.action == Action::Pass && self.next.is_some();
+            // Only a decided packet can leave all parts.
+            let stays = rule.action == Action::Pass && !self.is_last;
             Item { name: name(of), conditions: (!stays).then_some(std::slice::from_ref(rule)), may_end: true }
         };
-        let on_pass = self.next.clone().filter(|_| list.has_pass(self.direction));
         table.in_sections(
             list,
-            &Purpose::Count { direction: self.direction, on_pass },
+            &Purpose::Count { direction: self.direction, is_last: self.is_last },
             owner,
             |table, owner, policies| {
                 let (all, mut rules) = (Vec::from_iter(self.deciding(policies)), Vec::new());
@@ -146,10 +145,10 @@ impl TierChain {
         let rule = &policy.rules(self.direction)[index];
         let mut action =
             Vec::from_iter((rule.action == Action::Deny && policy.is_staged()).then_some(Expr::Counter));
-        if place == Place::Part {
-            action.push(Expr::SetMark { keep: u32::MAX, set: table.structure.settings.marks.pass });
+        if place == Place::Part || (!self.is_last && rule.action != Action::Pass) {
+            action.push(decided(table));
         }
-        action.push(if rule.action == Action::Pass { self.next_tier() } else { Expr::ret() });
+        action.push(Expr::ret());
         kernel_rules(table, rule, &self.label(&policy.key, &index.to_string()), &action)
     }
 
@@ -165,21 +164,15 @@ impl TierChain {
     }
 
     /// If all policies of the tier are staged, the end of the tier denies a packet only because of them.
-    fn end_of_tier(&mut self, tier: &EndpointTier) {
-        if tier.default_action == TierAction::Pass {
-            let next = self.next_tier();
-            self.rules.push(Rule::new("next tier", vec![next]));
-            return;
-        }
+    fn deny_at_the_end(&mut self, table: &Table<'_>, tier: &EndpointTier) {
         let policies = tier.policies(self.direction);
         if policies.iter().all(|policy| policy.is_staged()) {
             let end = format!("end of tier {}", tier.name);
             policies.iter().for_each(|policy| self.push(&policy.key, &end, vec![Expr::Counter]));
         }
-    }
-
-    fn next_tier(&self) -> Expr {
-        self.next.as_ref().map_or_else(Expr::ret, Expr::goto)
+        if !self.is_last {
+            self.rules.push(Rule::new("no later tier applies", vec![decided(table)]));
+        }
     }
 
     fn push(&mut self, key: &ResourceKey, what: &str, exprs: Vec<Expr>) {
@@ -189,4 +182,8 @@ impl TierChain {
     fn label(&self, key: &ResourceKey, what: &str) -> String {
         format!("{LABEL} {}: {} {what}", names::staged_label(key), direction(self.direction))
     }
+}
+
+fn decided(table: &Table<'_>) -> Expr {
+    Expr::SetMark { keep: u32::MAX, set: table.structure.settings.marks.pass }
 }

@@ -52,3 +52,30 @@ fn node_reports_what_staged_policies_would_deny() {
         assert_eq!((&setting["value"], setting["source"].as_str().unwrap_or("")), (&value.into(), source));
     }
 }
+
+/// The kernel allows 16 nested chains.
+#[test]
+fn staged_policy_after_many_tiers_closes_nothing_and_counts_the_packets_that_reach_it() {
+    let testbed = Testbed::enforcing(ALLOWING);
+    let in_tier = |tier: u16, rules: &[(&str, u16)]| {
+        let rules = rules.iter().map(|(action, port)| {
+            format!("{{action: {action}, protocol: TCP, destination: {{ports: [{port}]}}}}")
+        });
+        let default = if tier == 10 { "Deny" } else { "Pass" };
+        let spec = format!("tier: t{tier}, ingress: [{}]", Vec::from_iter(rules).join(", "));
+        object("Tier", &format!("name: t{tier}"), &format!("order: {tier}, defaultAction: {default}"))
+            + &object("GlobalNetworkPolicy", &format!("name: t{tier}.p"), &spec)
+    };
+    let mut objects: String = (0..20)
+        .map(|tier| match tier {
+            5 => in_tier(tier, &[("Allow", 8056)]),
+            _ => in_tier(tier, &[("Pass", 8055)]),
+        })
+        .collect();
+    objects += &object("StagedGlobalNetworkPolicy", "name: last", "ingress: [{action: Deny, protocol: TCP}]");
+    testbed.node.apply(&objects);
+    TestHosts::of(&testbed).check("many tiers", "x → h1:8056 ✔, x → h1:443 ✘, x → h1:8055 ✔");
+
+    let packets = || testbed.node.report()["status"]["staged"][0]["packets"].as_u64().unwrap_or(0);
+    assert_eq!(eventually("a count", packets, |packets| *packets > 0), 1);
+}

@@ -136,7 +136,9 @@ fn interim_ruleset_keeps_known_connections_and_failsafe_ports_of_many_endpoints(
         assert!(!is_cut(&interim, chain), "{chain}");
     }
     assert!(is_cut(&interim, "hep/h1-eth99/input"));
-    for end in [": known connections", ": failsafes", "failsafe ports", "members of the cluster", "other networks"] {
+    for end in
+        [": known connections", ": failsafes", "failsafe ports", "members of the cluster", "other networks"]
+    {
         let count = |ruleset| rules(ruleset).filter(|rule| rule.label().ends_with(end)).count();
         assert!(count(&wanted) > 0 && count(&interim) == count(&wanted), "{end}: {}", count(&interim));
     }
@@ -306,5 +308,5 @@ fn endpoints_share_long_staged_lists_and_the_interim_ruleset_has_none() {
     assert_eq!(rules(&ruleset).filter(|rule| rule.label().starts_with("staged gnp/")).count(), POLICIES);
     let mut interim = interim_ruleset(&ruleset);
     interim.chains.retain(|name, _| name.contains("staged"));
-    assert_eq!((interim.chains.len(), rules(&interim).count()), (1, 0));
+    assert_eq!((interim.chains.len(), rules(&interim).count()), (2, 0), "one empty chain for each tier");
 }
