@@ -1,7 +1,7 @@
 //! All policies, and the endpoints of this node that each of them selects.
 //!
-//! Policies with the same selector are matched together, and endpoints that match the same selectors share their lists. So the
-//! memory does not depend on the product of policies and endpoints, and a change edits only the lists that have its policy.
+//! Policies with the same selector are matched together, and endpoints that match the same selectors share their lists. A
+//! change edits only the lists that have its policy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

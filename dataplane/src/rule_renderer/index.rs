@@ -38,7 +38,7 @@ pub struct PartSizes {
     /// The same for a section.
     section_min: usize,
     section_more: u32,
-    /// From this length, a list has the rules of short policies instead of jumps to them.
+    /// From this number of policies on a host, parts have the rules of short policies instead of jumps to them.
     inline_min: usize,
 }
 

@@ -1,8 +1,8 @@
 //! The rules that lead a packet through the policies of one tier.
 //!
 //! Usually each policy has a chain, and the list has a jump to it. A long list is divided (`index`), and shared by all endpoints
-//! that have it. In the parts of a very long list, the rules of a short policy replace the jump: for each change, nft reads all chains of the table,
-//! and the kernel checks all jumps.
+//! that have it. On a host with very many policies, a part has the rules of a short policy instead of the jump: for each change, nft
+//! reads all chains of the table, and the kernel checks all jumps.
 
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ impl<'a> List<'a, '_> {
             }
             return rules;
         }
-        let inlines = sizes.inlines(policies.len());
+        let inlines = sizes.inlines(table.structure.policies.len());
         let purpose =
             Purpose::Enforce { direction: stage.direction(), allow: stage.allow, deny: stage.deny, inlines };
         let owner = Owner { tier: names::tier(&policies[0].tier, stage.name), endpoint };

@@ -110,6 +110,17 @@ fn endpoints_share_the_rules_with_and_without_keys() {
 }
 
 #[test]
+fn policies_that_are_spread_over_many_endpoints_need_no_chain_each() {
+    let endpoint = |number| {
+        set(&ENDPOINT.replace("eth0", &format!("eth{number}")).replace("ep: h1", &format!("ep: e{number}")))
+    };
+    let policies = (0..POLICIES).map(|at| policy(at, &format!("ep == 'e{}'", at % 20), &to_port(1 + at)));
+    let desired = in_sync((0..20).map(endpoint).chain(policies).collect()).flush().unwrap();
+    let chains = render(&desired, &RenderOptions::default()).chains.len();
+    assert!(chains < POLICIES / 5, "{chains} chains");
+}
+
+#[test]
 fn interim_ruleset_keeps_the_failsafe_ports_before_a_long_list() {
     let desired = calculator(1, |_| "{action: Allow, notProtocol: UDP}".to_owned()).flush().unwrap();
     let interim = interim_ruleset(&render(&desired, &RenderOptions::default()));
