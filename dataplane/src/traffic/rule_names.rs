@@ -42,6 +42,11 @@ impl RuleNames {
         self.structures.iter().any(|structure| !structure.endpoints.is_empty())
     }
 
+    /// Whether this policy or profile is in the kernel.
+    pub fn has(&self, key: &ResourceKey) -> bool {
+        self.sorted().iter().any(|all| all.binary_search_by(|rules| (*rules.key).cmp(key)).is_ok())
+    }
+
     /// What a rule with a counter does, as a step of a trace. `None` if it decides nothing. A policy that is gone has no tier
     /// and no action.
     pub fn step(&self, count: &Count) -> Option<Step> {

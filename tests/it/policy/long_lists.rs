@@ -100,3 +100,21 @@ fn staged_policy_in_a_long_list_counts_only_the_packets_that_reach_it() {
     };
     assert_eq!(eventually("the counts", packets, |[_, reached]| *reached > 0)[0], 0);
 }
+
+#[test]
+fn flows_name_the_rule_of_an_endpoint_whose_policies_the_report_does_not_list() {
+    let bed = protected();
+
+    // The report names 25,000 policies, and these endpoints come first.
+    let endpoint = |number| {
+        object("HostEndpoint", &format!("name: a{number}"), &format!("node: h1, interfaceName: v{number}"))
+    };
+    let own = "{action: Allow, protocol: TCP, destination: {ports: [8055]}}";
+    let own = policy(ITEMS, own).replace("order:", "selector: has(appliance/protected), order:");
+    let objects = (0..63).map(endpoint).chain((0..ITEMS).map(|number| policy(number, &other(number))));
+    bed.node.apply(&objects.chain([own]).collect::<String>());
+    let endpoints = bed.node.current_report()["status"]["endpoints"].clone();
+    assert!(endpoints[63]["unlistedPolicies"].as_u64() > Some(ITEMS.into()), "{:#}", endpoints[63]);
+    TestHosts::of(&bed).check("allowed", "x → h1:8055 ✔");
+    eventually("the rule", || ctl(&bed.node, "flows").out, |text| text.contains("default/p400 rule 1"));
+}

@@ -51,7 +51,8 @@ pub(super) struct Network {
 pub(super) struct Decider {
     pub(super) local: LocalConnections,
     in_force: InForce,
-    own_policies: OwnPolicies,
+    /// `None` if any policy may decide.
+    own_policies: Option<OwnPolicies>,
     has_endpoints: bool,
     has_preview: bool,
     /// `None` for a flow inside of the host.
@@ -84,7 +85,7 @@ impl Decider {
         Decider {
             local,
             in_force: InForce::default(),
-            own_policies: OwnPolicies::default(),
+            own_policies: None,
             has_endpoints: false,
             has_preview: false,
             known: BTreeMap::new(),
@@ -114,11 +115,8 @@ impl Decider {
             let report = self.local.report.borrow();
             (self.in_force, self.evaluators) = (InForce::of(&report), None);
             // A trial and the end of an observation give an endpoint other labels.
-            self.own_policies = if self.in_force.trial.is_some() || names.has_preview() {
-                OwnPolicies::default()
-            } else {
-                OwnPolicies::of(&report)
-            };
+            self.own_policies = (self.in_force.trial.is_none() && !names.has_preview())
+                .then(|| OwnPolicies::of(&report, names));
             (self.has_endpoints, self.has_preview) = (names.has_endpoints(), names.has_preview());
             self.known.clear();
         }
@@ -229,8 +227,10 @@ impl Decider {
         prefixes.retain(|other| *other != prefix(Kind::PolicyTest));
         prefixes.extend([Kind::StagedGlobalNetworkPolicy, Kind::StagedNetworkPolicy].map(prefix));
         let known = |key: &Key| self.prepared.records.get(&object_key(key)?);
-        let is_excluded = self.own_policies.excludes();
-        let is_wanted = move |key: &Key| !object_key(key).is_some_and(|key| is_excluded(&key));
+        let is_excluded = self.own_policies.as_ref().map(OwnPolicies::excludes);
+        let is_wanted = move |key: &Key| {
+            !is_excluded.as_ref().zip(object_key(key)).is_some_and(|(is_excluded, key)| is_excluded(&key))
+        };
         let (revision, mut records) =
             registry.reader().list_again(&prefixes, &is_wanted, known).map_err(|error| error.to_string())?;
         if revision.0 > self.in_force.revision {
