@@ -1,6 +1,6 @@
 //! `make bench`: what 10,000 policies cost a packet, a change and the node. All select one endpoint, and the one that matches is the last.
 //!
-//! Arguments select sections: port shapes mix harder cluster elsewhere. Without arguments, all run.
+//! Arguments select sections: port shapes mix harder cluster lists elsewhere. Without arguments, all run.
 
 use std::fmt::Write as _;
 use std::io::{Read, Write};
@@ -63,6 +63,25 @@ fn policy(name: &str, order: u32, rules: &str) -> String {
     object("GlobalNetworkPolicy", &format!("name: {name}"), &format!("order: {order}, ingress: [{rules}]"))
 }
 
+/// A policy of the first shape for some endpoints.
+fn selecting(selector: &str, number: u32) -> String {
+    policy(&format!("p{number}"), number, &SHAPES[0].1(number))
+        .replace("order:", &format!("selector: {selector}, order:"))
+}
+
+/// The first ones are on the host.
+fn endpoint(number: u32) -> String {
+    let (host, address) = (1 + number / LOCAL_ENDPOINTS, Ipv4Addr::from_bits(0x0a00_0000 + number));
+    let spec =
+        format!("node: h{host}, interfaceName: v{}, expectedIPs: [{address}]", number % LOCAL_ENDPOINTS);
+    let labels = format!(
+        "team: t{}{}",
+        number % 50,
+        if host == 1 { format!(", number: '{number}'") } else { String::new() }
+    );
+    object("HostEndpoint", &format!("name: e{number}, labels: {{{labels}}}"), &spec)
+}
+
 /// The hosts, and a node without policies.
 struct Bench {
     client: Host,
@@ -94,6 +113,9 @@ fn main() {
     }
     if runs("cluster") {
         bench.large_cluster();
+    }
+    if runs("lists") {
+        bench.different_lists();
     }
     if runs("elsewhere") {
         bench.policies_of_other_hosts();
@@ -174,14 +196,6 @@ impl Bench {
     /// All policies select all endpoints.
     fn large_cluster(&self) {
         let (node, other) = (start(&self.full, &[SHAPES[0].1]), start(&self.open, &[]));
-        let endpoint = |number: u32| {
-            let (host, address) = (1 + number / LOCAL_ENDPOINTS, Ipv4Addr::from_bits(0x0a00_0000 + number));
-            let spec = format!(
-                "node: h{host}, interfaceName: v{}, expectedIPs: [{address}]",
-                number % LOCAL_ENDPOINTS
-            );
-            object("HostEndpoint", &format!("name: e{number}, labels: {{team: t{}}}", number % 50), &spec)
-        };
         for node in [&node, &other] {
             apply_all(node, (1..ENDPOINTS).map(endpoint));
             node.apply(&last(PORT + 1));
@@ -198,12 +212,30 @@ impl Bench {
         self.remove(node);
     }
 
+    /// The endpoints of the host have different policies.
+    fn different_lists(&self) {
+        let of_team = |number| selecting(&format!("team == 't{}'", number % 50), number);
+        let of_one = |number| selecting(&format!("number == '{number}'"), POLICIES + number);
+        for (name, shapes, policies) in [
+            ("50 groups of endpoints", &[][..], Vec::from_iter((0..POLICIES).map(of_team))),
+            (
+                "a further policy for each endpoint",
+                &[SHAPES[0].1],
+                (1..LOCAL_ENDPOINTS).map(of_one).collect(),
+            ),
+        ] {
+            let node = start(&self.full, shapes);
+            apply_all(&node, (1..LOCAL_ENDPOINTS).map(endpoint).chain(policies));
+            node.apply(&last(PORT + 1));
+            self.changes(&node, &format!("one change, {name}, ms"));
+            print_row("memory of the node, MB", memory(&node) / 1e6, None);
+            self.remove(node);
+        }
+    }
+
     fn policies_of_other_hosts(&self) {
         let node = start(&self.full, &[]);
-        let elsewhere = |number| {
-            policy(&format!("p{number}"), number, &SHAPES[0].1(number))
-                .replace("order:", "selector: has(other), order:")
-        };
+        let elsewhere = |number| selecting("has(other)", number);
         // The first ones fill the caches of the store, which have a limit.
         let [before, after] = [0..4 * POLICIES, 4 * POLICIES..6 * POLICIES].map(|numbers| {
             apply_all(&node, numbers.map(elsewhere));
