@@ -1,5 +1,6 @@
 //! Tests of the simulated network that the cluster tests use.
 
+use std::io::ErrorKind;
 use std::net::{IpAddr, UdpSocket};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -23,7 +24,7 @@ fn arrivals(from: &Host, to: &Host, count: u32, pause: Duration) -> Vec<(u32, In
     receiver.set_read_timeout(Some(Duration::from_millis(500))).expect("a time limit");
     let sender = from.namespace.inside(|| UdpSocket::bind(("0.0.0.0", 0)).expect("a socket"));
     thread::scope(|scope| {
-        scope.spawn(|| {
+        let sending = scope.spawn(|| {
             for number in 0..count {
                 sender.send_to(&number.to_be_bytes(), (to.ipv4, port)).expect("send");
                 thread::sleep(pause);
@@ -31,10 +32,15 @@ fn arrivals(from: &Host, to: &Host, count: u32, pause: Duration) -> Vec<(u32, In
         });
         let mut received = Vec::new();
         let mut buffer = [0; 4];
-        while receiver.recv(&mut buffer).is_ok() {
-            received.push((u32::from_be_bytes(buffer), Instant::now()));
+        loop {
+            // A busy machine can stop the sender for longer than the time limit.
+            let is_sent = sending.is_finished();
+            match receiver.recv(&mut buffer) {
+                Ok(_) => received.push((u32::from_be_bytes(buffer), Instant::now())),
+                Err(error) if is_sent && error.kind() != ErrorKind::Interrupted => return received,
+                Err(_) => {}
+            }
         }
-        received
     })
 }
 
