@@ -228,8 +228,9 @@ impl Decider {
         prefixes.extend([Kind::StagedGlobalNetworkPolicy, Kind::StagedNetworkPolicy].map(prefix));
         let known = |key: &Key| self.prepared.records.get(&object_key(key)?);
         let is_excluded = self.own_policies.as_ref().map(OwnPolicies::excludes);
-        let is_wanted = move |key: &Key| {
-            !is_excluded.as_ref().zip(object_key(key)).is_some_and(|(is_excluded, key)| is_excluded(&key))
+        let is_wanted = move |key: &Key| match &is_excluded {
+            Some(is_excluded) => !object_key(key).is_some_and(|key| is_excluded(&key)),
+            None => true,
         };
         let (revision, mut records) =
             registry.reader().list_again(&prefixes, &is_wanted, known).map_err(|error| error.to_string())?;

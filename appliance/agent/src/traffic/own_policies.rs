@@ -45,13 +45,17 @@ fn only_policies_that_the_report_lacks_are_excluded() {
         egress_policies: vec!["ops/shop/db".into()].into(),
         ..Default::default()
     };
-    let report = NodeReportStatus { endpoints: vec![endpoint], ..Default::default() };
+    let mut report = NodeReportStatus { endpoints: vec![endpoint], ..Default::default() };
     let keys = [
         ResourceKey::global(Kind::GlobalNetworkPolicy, "web"),
         ResourceKey::namespaced(Kind::NetworkPolicy, "shop", "db"),
         ResourceKey::global(Kind::StagedGlobalNetworkPolicy, "db"),
         ResourceKey::global(Kind::GlobalNetworkPolicy, "db"),
     ];
-    let excluded = keys.each_ref().map(OwnPolicies::of(&report, &RuleNames::default()).excludes());
-    assert_eq!(excluded, [false, false, false, true]);
+    let kernel = RuleNames::default();
+    let excluded =
+        |report: &NodeReportStatus| keys.each_ref().map(OwnPolicies::of(report, &kernel).excludes());
+    assert_eq!(excluded(&report), [false, false, false, true]);
+    report.endpoints[0].unlisted_policies = Some(30_000);
+    assert_eq!(excluded(&report), [false, false, false, true], "the kernel lacks the last one too");
 }
