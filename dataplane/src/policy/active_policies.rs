@@ -14,6 +14,7 @@ use crate::policy::label_index::LabelIndex;
 use crate::policy::parsed::{Policy, Prepared, Scope};
 use crate::policy::policy_list::Edit;
 use crate::policy::rule_scanner::policy_selector;
+use crate::policy::rules::name_hash;
 use crate::policy::selected::{Selected, Used};
 
 /// The scopes that have an effect on an endpoint.
@@ -133,6 +134,7 @@ impl ActivePolicies {
         in_use: &BTreeSet<&ResourceKey>,
     ) {
         let (mut of_endpoints, mut selected, mut used) = (BTreeMap::new(), BTreeMap::new(), Scopes::new());
+        let mut previous: Option<(Arc<Scopes>, Selected)> = None;
         for (key, endpoint) in endpoints {
             let scopes: Scopes = self.matching(key).filter(|scope| has_effect(scope, endpoint)).collect();
             if in_use.contains(key) {
@@ -140,23 +142,44 @@ impl ActivePolicies {
             }
             let entry = selected.entry(Arc::new(scopes));
             of_endpoints.insert(key.clone(), Arc::clone(entry.key()));
-            entry.or_insert_with_key(|scopes| self.select_again(key, scopes));
+            entry.or_insert_with_key(|scopes| {
+                if let Some(same) = self.selected.get(scopes) {
+                    return same.clone();
+                }
+                let neighbour = previous.as_ref().map(|(scopes, selected)| (&**scopes, selected));
+                let new = self.derive(scopes, self.of_endpoint(key).into_iter().chain(neighbour));
+                previous = Some((Arc::clone(scopes), new.clone()));
+                new
+            });
         }
         edits(&self.by_scope, &self.used_scopes, &used)
             .for_each(|(edit, policy)| self.used.edit(edit, policy));
         (self.scopes, self.selected, self.used_scopes) = (of_endpoints, selected, used);
     }
 
-    /// The policies of these scopes. If no endpoint has had them, they are derived from the earlier ones of this endpoint.
-    fn select_again(&self, endpoint: &ResourceKey, scopes: &Scopes) -> Selected {
-        let none = (Scopes::new(), Selected::default());
-        let (earlier, selected) = match self.selected.get(scopes) {
-            Some(same) => (scopes, same),
-            None => self.of_endpoint(endpoint).unwrap_or((&none.0, &none.1)),
-        };
-        let mut selected = selected.clone();
-        edits(&self.by_scope, earlier, scopes).for_each(|(edit, policy)| selected.edit(edit, policy));
+    /// The policies of these scopes, derived from the most similar of the `known` ones, with which they share their equal chunks.
+    fn derive<'a>(
+        &self,
+        scopes: &Scopes,
+        known: impl Iterator<Item = (&'a Scopes, &'a Selected)>,
+    ) -> Selected {
+        let none = Scopes::new();
+        let known = known.map(|(scopes, selected)| (scopes, selected.clone()));
+        let distance = |other: &Scopes| edits(&self.by_scope, other, scopes).count();
+        let nearest = known.filter(|(other, _)| distance(other) < distance(&none));
+        let (other, mut selected) =
+            nearest.min_by_key(|(other, _)| distance(other)).unwrap_or((&none, Selected::default()));
+        edits(&self.by_scope, other, scopes).for_each(|(edit, policy)| selected.edit(edit, policy));
         selected
+    }
+
+    /// By the hash of a selector: how many different lists have its policies.
+    pub(crate) fn lists_by_selector(&self) -> BTreeMap<u32, usize> {
+        let mut counts = BTreeMap::new();
+        for scope in self.selected.keys().flat_map(|scopes| scopes.iter()) {
+            *counts.entry(name_hash(&scope.selector)).or_default() += 1;
+        }
+        counts
     }
 
     /// The scopes and the policies of an endpoint, as of the last [`ActivePolicies::select`].

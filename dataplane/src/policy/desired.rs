@@ -58,6 +58,8 @@ pub struct Structure {
     pub policies: Arc<PolicyList>,
     /// The same for their existing profiles.
     pub profiles: Vec<Arc<Rules>>,
+    /// By the hash of a selector: how many different lists of policies it is in.
+    pub(crate) lists_by_selector: BTreeMap<u32, usize>,
     /// The IP sets of those rules, and the kinds of their kernel sets.
     pub sets: BTreeMap<SetId, ByFamily<SetKind>>,
     /// For the IP set of a selector: the shared sets that have its other addresses. Empty ones are left out.
@@ -192,17 +194,12 @@ pub struct EndpointTier {
 }
 
 impl EndpointTier {
-    /// The list for one direction.
-    pub fn list(&self, direction: PolicyType) -> &Arc<PolicyList> {
+    /// The policies for one direction, in order.
+    pub fn policies(&self, direction: PolicyType) -> &Arc<PolicyList> {
         match direction {
             PolicyType::Ingress => &self.ingress,
             PolicyType::Egress => &self.egress,
         }
-    }
-
-    /// The policies for one direction, in order.
-    pub fn policies(&self, direction: PolicyType) -> &[Arc<Rules>] {
-        self.list(direction)
     }
 }
 

@@ -140,7 +140,7 @@ impl NodePolicyInputs<'_> {
                 .filter(|policy| !policy.is_staged())
         };
         let tiers: BTreeSet<&str> =
-            tiered.listed.iter().flatten().filter_map(|list| Some(&*list.first()?.tier)).collect();
+            tiered.listed.iter().flatten().filter_map(|list| Some(&*list.iter().next()?.tier)).collect();
         let tiers = tiers.into_iter().map(|tier| ResourceKey::global(Kind::Tier, tier));
         let rules = || {
             policies()
@@ -206,6 +206,7 @@ impl NodePolicyInputs<'_> {
     ) {
         let NodePolicy { structure, sets, .. } = node_policy;
         structure.policies = Arc::clone(&self.policies.used().policies);
+        structure.lists_by_selector = self.policies.lists_by_selector();
         let (mut profiles, mut counted) = (BTreeSet::new(), HashSet::new());
         for resolved in endpoints {
             profiles.extend(&resolved.profiles);

@@ -10,7 +10,7 @@ use appliance_resources::stage::PolicyClass;
 use appliance_resources::{Kind, Labels, PolicySpec, PolicyType, Profile, ResourceKey, Rule};
 
 use crate::policy::rule_scanner::{ScanError, SetSpec, scan};
-use crate::policy::rules::{Order, Rules, SetId};
+use crate::policy::rules::{Order, Rules, SetId, name_hash};
 
 /// The policies of one scope apply to the same endpoints.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -102,7 +102,9 @@ impl Policy {
     }
 
     fn without_rules(&self) -> Rules {
-        Rules::empty(Arc::clone(&self.key), &self.tier, self.order)
+        let mut rules = Rules::empty(Arc::clone(&self.key), &self.tier, self.order);
+        rules.selector_hash = name_hash(&self.scope.selector);
+        rules
     }
 }
 

@@ -1,11 +1,17 @@
-//! Policies in the order of their evaluation, which a change edits in place.
+//! Policies in the order of their evaluation.
+//!
+//! A list consists of chunks, which its clones share, so a change copies only one of them. The names of the policies decide where
+//! chunks begin. So equal lists have equal chunks, whatever edits have led to them.
 
-use std::ops::Deref;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use appliance_resources::PolicyType;
 
 use crate::policy::rules::Rules;
+
+/// The average number of policies in a chunk.
+pub(crate) const CHUNK_POLICIES: u32 = 200;
 
 /// What happens to a policy. A changed one is removed and added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,9 +32,8 @@ impl Edit {
 /// Policies by rank. It counts those with certain rules, so that no change searches for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PolicyList {
-    /// The first field, so that a comparison of two lists rarely has to read their common beginning.
-    digest: u32,
-    policies: Vec<Arc<Rules>>,
+    len: usize,
+    chunks: Vec<Arc<Chunk>>,
     passing_ingress: usize,
     passing_egress: usize,
     limiting: usize,
@@ -38,13 +43,15 @@ pub struct PolicyList {
 
 impl PolicyList {
     pub(crate) fn edit(&mut self, edit: Edit, policy: &Arc<Rules>) {
-        match (edit, self.policies.binary_search_by(|other| other.by_rank(policy))) {
-            (Edit::Add, Err(place)) => self.policies.insert(place, Arc::clone(policy)),
-            (Edit::Remove, Ok(place)) => drop(self.policies.remove(place)),
+        let at = self.chunks.partition_point(|chunk| chunk.0[0].by_rank(policy).is_le()).saturating_sub(1);
+        let policies = self.chunks.get(at).map_or(&[][..], |chunk| &chunk.0);
+        match (edit, policies.binary_search_by(|other| other.by_rank(policy))) {
+            (Edit::Add, Err(place)) => self.insert(at, place, Arc::clone(policy)),
+            (Edit::Remove, Ok(place)) => self.remove(at, place),
             _ => return,
         }
-        self.digest ^= policy.name_hash;
         let counts = [
+            (true, &mut self.len),
             (policy.has_pass(PolicyType::Ingress), &mut self.passing_ingress),
             (policy.has_pass(PolicyType::Egress), &mut self.passing_egress),
             (policy.has_limit(), &mut self.limiting),
@@ -54,9 +61,45 @@ impl PolicyList {
         counts.into_iter().filter(|(applies, _)| *applies).for_each(|(_, count)| edit.count(count));
     }
 
-    /// The exclusive or of the hashes of all names.
-    pub(crate) fn digest(&self) -> u32 {
-        self.digest
+    fn insert(&mut self, at: usize, place: usize, policy: Arc<Rules>) {
+        let Some(chunk) = self.chunks.get_mut(at) else {
+            return self.chunks.push(Arc::new(Chunk(vec![policy])));
+        };
+        let policies = &mut Arc::make_mut(chunk).0;
+        policies.insert(place, policy);
+        // Before the first policy of the list, the new one can end the chunk instead of beginning it.
+        let second = place.max(1);
+        if begins_chunk(&policies[second]) {
+            let rest = policies.split_off(second);
+            self.chunks.insert(at + 1, Arc::new(Chunk(rest)));
+        }
+    }
+
+    fn remove(&mut self, at: usize, place: usize) {
+        Arc::make_mut(&mut self.chunks[at]).0.remove(place);
+        if place == 0 && at > 0 {
+            let rest = self.chunks.remove(at);
+            Arc::make_mut(&mut self.chunks[at - 1]).0.extend_from_slice(&rest.0);
+        } else if self.chunks[at].0.is_empty() {
+            self.chunks.remove(at);
+        }
+    }
+
+    /// The policies in their order.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<Rules>> {
+        self.chunks.iter().flat_map(|chunk| chunk.policies())
+    }
+
+    pub(crate) fn chunks(&self) -> &[Arc<Chunk>] {
+        &self.chunks
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len == 0
     }
 
     pub(crate) fn has_pass(&self, direction: PolicyType) -> bool {
@@ -79,10 +122,55 @@ impl PolicyList {
     }
 }
 
-impl Deref for PolicyList {
-    type Target = [Arc<Rules>];
+/// At least one policy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Chunk(Vec<Arc<Rules>>);
 
-    fn deref(&self) -> &[Arc<Rules>] {
-        &self.policies
+impl Chunk {
+    pub(crate) fn policies(&self) -> &[Arc<Rules>] {
+        &self.0
+    }
+}
+
+/// Reads only the ends, which tell most chunks apart.
+impl Hash for Chunk {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.0.len(), self.0.first(), self.0.last()).hash(state);
+    }
+}
+
+fn begins_chunk(policy: &Rules) -> bool {
+    policy.name_hash.is_multiple_of(CHUNK_POLICIES)
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_resources::{Kind, ResourceKey};
+
+    use super::*;
+    use crate::policy::rules::Order;
+
+    #[test]
+    fn chunks_do_not_depend_on_the_order_of_the_edits() {
+        let policy = |number: u32| {
+            let key = ResourceKey::global(Kind::GlobalNetworkPolicy, &format!("p{number}"));
+            Arc::new(Rules::empty(Arc::new(key), "default", Order::new(Some(number.into()))))
+        };
+        let all = Vec::from_iter((0..1_500).map(policy));
+        for step in [1, 7, 1_499] {
+            let (mut list, mut has) = (PolicyList::default(), vec![false; all.len()]);
+            for at in (0..2 * all.len()).map(|turn| turn * step % all.len()) {
+                has[at] = !has[at];
+                list.edit(if has[at] { Edit::Add } else { Edit::Remove }, &all[at]);
+                let wanted =
+                    Vec::from_iter(all.iter().zip(&has).filter(|(_, has)| **has).map(|(p, _)| p.clone()));
+                let chunks = wanted.chunk_by(|_, next| !begins_chunk(next));
+                assert!(
+                    list.chunks().iter().map(|chunk| chunk.policies()).eq(chunks),
+                    "step {step}, policy {at}"
+                );
+                assert_eq!(list.len(), wanted.len());
+            }
+        }
     }
 }

@@ -43,8 +43,9 @@ impl<'a> Tiered<'a> {
         let mut listed = with_unusable.sorted(tiers);
         // Each of these is in another class too.
         listed.remove(&PolicyClass::Forward);
-        let listed = [PolicyType::Ingress, PolicyType::Egress]
-            .map(|direction| listed.values().flatten().map(|tier| tier.list(direction).clone()).collect());
+        let listed = [PolicyType::Ingress, PolicyType::Egress].map(|direction| {
+            listed.values().flatten().map(|tier| tier.policies(direction).clone()).collect()
+        });
         let endpoint = Endpoint { tiers: selected.enforced.sorted(tiers), ..Endpoint::default() };
         let mut tiered = Tiered { scopes, listed, selected, endpoint };
         tiered.add_staged(all, tiers);

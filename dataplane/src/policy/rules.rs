@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use appliance_resources::rule::options::RuleOptions;
@@ -24,6 +25,14 @@ pub struct Rules {
     order: Order,
     /// Decides where the sections of a long list end.
     pub(crate) name_hash: u32,
+    /// The same for the selector of its endpoints.
+    pub(crate) selector_hash: u32,
+}
+
+impl Hash for Rules {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.name_hash.hash(state);
+    }
 }
 
 /// A hash that is the same in all versions: FNV-1a, whose high bits are the better ones.
@@ -38,7 +47,15 @@ impl Rules {
     /// Without any rule.
     pub(crate) fn empty(key: Arc<ResourceKey>, tier: &str, order: Order) -> Rules {
         let name_hash = name_hash(&key.name);
-        Rules { key, tier: tier.to_owned(), ingress: Vec::new(), egress: Vec::new(), order, name_hash }
+        Rules {
+            key,
+            tier: tier.to_owned(),
+            ingress: Vec::new(),
+            egress: Vec::new(),
+            order,
+            name_hash,
+            selector_hash: 0,
+        }
     }
 
     /// The order of evaluation inside a tier.

@@ -196,7 +196,7 @@ impl<'a> EndpointChain<'a, '_> {
     }
 
     fn tier(&mut self, tier: &'a EndpointTier) -> TierResult {
-        let list = tier.list(self.info.direction());
+        let list = tier.policies(self.info.direction());
         if list.is_empty() {
             return TierResult::MayContinue;
         }
@@ -204,7 +204,11 @@ impl<'a> EndpointChain<'a, '_> {
         if tier_has_pass && !self.pass_is_clear {
             self.clear_pass(format!("before tier {}", tier.name));
         }
-        let jumps = List { policies: list, stage: &self.info }.render(self.table, &self.name, &self.label);
+        let jumps = List { tier: &tier.name, policies: list, stage: &self.info }.render(
+            self.table,
+            &self.name,
+            &self.label,
+        );
         self.rules.push(Draft::Rendered(jumps));
         if tier.default_action == TierAction::Deny && self.info.end != AtTheEnd::NextStage {
             let exprs = self.table.unless_passed(tier_has_pass);

@@ -14,6 +14,7 @@
 use std::ops::{Add, Sub};
 
 use crate::nft::{Chain, Expr, Rule};
+use crate::policy::policy_list::CHUNK_POLICIES;
 use crate::policy::rules::{PolicyRule, name_hash};
 use crate::rule_renderer::keys::{Frequencies, Keys};
 use crate::rule_renderer::{Table, names};
@@ -50,7 +51,7 @@ impl PartSizes {
         part_min: 24,
         part_more: 16,
         section_min: 200,
-        section_more: 200,
+        section_more: CHUNK_POLICIES,
         inline_min: 500,
     };
     /// For tests: divides all lists.
@@ -72,11 +73,16 @@ impl PartSizes {
         policies >= self.inline_min
     }
 
-    /// Splits a list into sections, of which none is empty. `hash` is that of the name of an item.
-    pub(super) fn sections<T>(self, items: &[T], hash: impl Fn(&T) -> u32) -> impl Iterator<Item = &[T]> {
+    /// Splits a list into sections, of which none is empty. An entry stands for `len` items, and `hash` is that of the name of the first.
+    pub(super) fn sections<T>(
+        self,
+        entries: &[T],
+        len: impl Fn(&T) -> usize,
+        hash: impl Fn(&T) -> u32,
+    ) -> impl Iterator<Item = &[T]> {
         let mut length = 0;
-        items.chunk_by(move |_, next| {
-            length += 1;
+        entries.chunk_by(move |last, next| {
+            length += len(last);
             let ends = length >= self.section_min && hash(next).is_multiple_of(self.section_more);
             length *= usize::from(!ends);
             !ends

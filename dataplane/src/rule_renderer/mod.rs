@@ -149,7 +149,7 @@ pub(crate) struct Table<'a> {
     stages: Vec<Stage>,
     /// The chains of policies and profiles that endpoint chains jump to.
     used: BTreeMap<String, RuleChain>,
-    sections: sections::Sections<'a>,
+    sections: sections::Sections,
     /// The long lists with staged policies, whose chains endpoints share.
     staged: Vec<(Stage, Vec<&'a EndpointTier>, staged_chains::Staged)>,
     spent: index::Spent,

@@ -86,7 +86,7 @@ pub(super) fn divided(table: &mut Table<'_>, chain: &RuleChain) -> Vec<Rule> {
         let stays = may_end && chain.rules.key.kind == Kind::Profile;
         Item { name: name(index), conditions: (!stays).then(|| &own[index..=index]), may_end }
     };
-    let sections = sizes.sections(&indexes, |index| name_hash(&name(*index)));
+    let sections = sizes.sections(&indexes, |_| 1, |index| name_hash(&name(*index)));
     sections
         .flat_map(|section| {
             divide(table, &owner, section.iter().map(item).collect(), |table, at, _| {

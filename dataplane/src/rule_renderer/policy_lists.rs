@@ -25,15 +25,16 @@ const INLINED_NAME_BYTES_MAX: usize = 95;
 
 /// The policies of a tier in a stage. There is at least one.
 #[derive(Clone, Copy)]
-pub(super) struct List<'a, 's> {
+pub(super) struct List<'a> {
+    pub(super) tier: &'a str,
     pub(super) policies: &'a PolicyList,
-    pub(super) stage: &'s StageInfo,
+    pub(super) stage: &'a StageInfo,
 }
 
-impl<'a> List<'a, '_> {
+impl List<'_> {
     /// The rules for the chain `endpoint`. In a short list, their labels begin with `label`.
-    pub(super) fn render(self, table: &mut Table<'a>, endpoint: &str, label: &str) -> Vec<Rule> {
-        let (List { policies, stage }, sizes) = (self, table.options.parts);
+    pub(super) fn render(self, table: &mut Table<'_>, endpoint: &str, label: &str) -> Vec<Rule> {
+        let (List { tier, policies, stage }, sizes) = (self, table.options.parts);
         if !sizes.divides(policies.len()) {
             let (label, mut may_have_passed, mut rules) = (format!("{label}: "), false, Vec::new());
             for policy in policies.iter() {
@@ -46,7 +47,7 @@ impl<'a> List<'a, '_> {
         let inlines = sizes.inlines(table.structure.policies.len());
         let purpose =
             Purpose::Enforce { direction: stage.direction(), allow: stage.allow, deny: stage.deny, inlines };
-        let owner = Owner { tier: names::tier(&policies[0].tier, stage.name), endpoint };
+        let owner = Owner { tier: names::tier(tier, stage.name), endpoint };
         let rules = table.in_sections(policies, &purpose, &owner, |table, owner, section| {
             self.section(table, owner, section, inlines)
         });

@@ -1,26 +1,31 @@
 //! Renders a long list of policies section by section. Endpoints share each section that has the same policies for them.
+//!
+//! A change renders each different section that has its policy. So if a section begins or ends with policies that other lists do not
+//! have, or that more lists have, those become a section of their own.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::hash::Hash;
 use std::sync::Arc;
 
 use crate::nft::Rule;
 use crate::policy::desired::{PolicyList, Rules};
+use crate::policy::policy_list::Chunk;
 use crate::rule_renderer::cache::{PieceId, Purpose};
 use crate::rule_renderer::{Table, names};
 
+/// Neighbours that are in the same lists are separated if they are a third of their section. Each new section costs a packet a lookup.
+const SEPARATED_RUNS_MAX: usize = 3;
+
 /// The long lists of the table under construction.
 #[derive(Default)]
-pub(super) struct Sections<'a> {
-    /// Whole lists and their sections, by the [`digest`] of their policies.
-    rendered: HashMap<u32, Vec<Rendered<'a>>>,
+pub(super) struct Sections {
+    /// Whole lists and their sections. Chunks are compared without reading their policies.
+    by_chunks: Rendered<Chunk>,
+    by_policies: Rendered<Rules>,
     owners: BTreeSet<String>,
 }
 
-struct Rendered<'a> {
-    purpose: Purpose,
-    policies: &'a [Arc<Rules>],
-    rules: Vec<Rule>,
-}
+type Rendered<T> = HashMap<Vec<Arc<T>>, BTreeMap<Purpose, Vec<Rule>>>;
 
 /// The possible beginnings of the names of the parts.
 pub(super) struct Owner<'a> {
@@ -30,60 +35,78 @@ pub(super) struct Owner<'a> {
     pub(super) endpoint: &'a str,
 }
 
-impl<'a> Table<'a> {
+impl Table<'_> {
     /// The rules for a list that is not empty. `render` gets the name of the owner, and one section.
     pub(super) fn in_sections(
         &mut self,
-        list: &'a PolicyList,
+        list: &PolicyList,
         purpose: &Purpose,
         owner: &Owner<'_>,
-        render: impl Fn(&mut Self, &str, &'a [Arc<Rules>]) -> Vec<Rule>,
+        render: impl Fn(&mut Self, &str, &[Arc<Rules>]) -> Vec<Rule>,
     ) -> Vec<Rule> {
-        self.once(list, list.digest(), purpose, |table| {
-            let mut rules = Vec::new();
-            for (number, section) in table.options.parts.sections(list, |policy| policy.name_hash).enumerate()
-            {
-                rules.extend(table.once(section, digest(section), purpose, |table| {
-                    let first = Arc::clone(&section[0].key);
-                    // Many new policies become the first of their list, which must not rename a section.
-                    let shared =
-                        if number == 0 { owner.tier.clone() } else { names::section(&owner.tier, &first) };
-                    let owner =
-                        if table.sections.owners.insert(shared.clone()) { &shared } else { owner.endpoint };
-                    let id = PieceId::Section { owner: owner.to_owned(), first, purpose: purpose.clone() };
-                    table.cached(id, section, |table| render(table, owner, section))
-                }));
-            }
-            rules
-        })
+        let (sizes, lists) = (self.options.parts, &self.structure.lists_by_selector);
+        let one_section = |table: &mut Self, section: &[Arc<Rules>]| {
+            let first = Arc::clone(&section[0].key);
+            // Many new policies become the first of their list, which must not rename a section.
+            let is_first = list.iter().next() == section.first();
+            let shared = if is_first { owner.tier.clone() } else { names::section(&owner.tier, &first) };
+            let owner = if table.sections.owners.insert(shared.clone()) { &shared } else { owner.endpoint };
+            let id = PieceId::Section { owner: owner.to_owned(), first, purpose: purpose.clone() };
+            table.cached(id, section, |table| render(table, owner, section))
+        };
+        let some_chunks = |table: &mut Self, chunks: &[Arc<Chunk>]| {
+            let policies = Vec::from_iter(chunks.iter().flat_map(|chunk| chunk.policies()).cloned());
+            // Only the sizes of tests end a section inside a chunk.
+            let sections = sizes.sections(&policies, |_| 1, |policy| policy.name_hash);
+            sections
+                .flat_map(|section| separated(section, lists))
+                .flat_map(|section| table.once(|all| &mut all.by_policies, section, purpose, one_section))
+                .collect()
+        };
+        let whole_list = |table: &mut Self, chunks: &[Arc<Chunk>]| {
+            sizes
+                .sections(chunks, |chunk| chunk.policies().len(), |chunk| chunk.policies()[0].name_hash)
+                .flat_map(|chunks| table.once(|all| &mut all.by_chunks, chunks, purpose, some_chunks))
+                .collect()
+        };
+        self.once(|all| &mut all.by_chunks, list.chunks(), purpose, whole_list)
     }
 
-    /// The result of `render`, unless the table has the rules for these policies already.
-    fn once(
+    /// The result of `render`, unless the table has the rules for these entries already.
+    fn once<T: Hash + Eq>(
         &mut self,
-        policies: &'a [Arc<Rules>],
-        digest: u32,
+        rendered: fn(&mut Sections) -> &mut Rendered<T>,
+        entries: &[Arc<T>],
         purpose: &Purpose,
-        render: impl FnOnce(&mut Self) -> Vec<Rule>,
+        render: impl FnOnce(&mut Self, &[Arc<T>]) -> Vec<Rule>,
     ) -> Vec<Rule> {
-        let is_same = |known: &&Rendered<'_>| {
-            known.purpose == *purpose
-                && (std::ptr::eq(known.policies, policies) || known.policies == policies)
-        };
-        if let Some(known) = self.sections.rendered.get(&digest).into_iter().flatten().find(is_same) {
-            return known.rules.clone();
+        if let Some(known) = rendered(&mut self.sections).get(entries).and_then(|rules| rules.get(purpose)) {
+            return known.clone();
         }
-        let rules = render(self);
-        self.sections.rendered.entry(digest).or_default().push(Rendered {
-            purpose: purpose.clone(),
-            policies,
-            rules: rules.clone(),
-        });
+        let rules = render(self, entries);
+        rendered(&mut self.sections)
+            .entry(entries.to_vec())
+            .or_default()
+            .insert(purpose.clone(), rules.clone());
         rules
     }
 }
 
-/// As [`PolicyList::digest`].
-fn digest(policies: &[Arc<Rules>]) -> u32 {
-    policies.iter().fold(0, |sum, policy| sum ^ policy.name_hash)
+/// Splits a section before and after each long run of policies that are in the same number of `lists`.
+fn separated<'a>(section: &'a [Arc<Rules>], lists: &BTreeMap<u32, usize>) -> Vec<&'a [Arc<Rules>]> {
+    let runs = section.chunk_by(|one, next| {
+        one.selector_hash == next.selector_hash
+            || lists.get(&one.selector_hash) == lists.get(&next.selector_hash)
+    });
+    let (mut pieces, mut start, mut end) = (Vec::new(), 0, 0);
+    for run in runs {
+        if run.len() * SEPARATED_RUNS_MAX >= section.len() {
+            pieces.extend([&section[start..end], run]);
+            start = end + run.len();
+        }
+        end += run.len();
+    }
+    pieces.push(&section[start..]);
+    pieces.retain(|piece| !piece.is_empty());
+    pieces
 }

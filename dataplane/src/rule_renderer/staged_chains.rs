@@ -72,14 +72,14 @@ fn tier_chains<'a>(
     for (index, tier) in tiers.iter().enumerate() {
         let is_last = index + 1 == tiers.len();
         let mut chain = TierChain { direction: info.direction(), is_last, rules: Vec::new() };
-        let (name, list) = (names::staged(stage, key, index), tier.list(info.direction()));
+        let (name, list) = (names::staged(stage, key, index), tier.policies(info.direction()));
         if chain.is_long(table, list) {
             let tier = names::tier(&tier.name, &format!("{}/{LABEL}", info.name));
             chain.rules = chain.divided(table, list, &Owner { tier, endpoint: &name });
             is_divided = true;
         } else {
             chain.rules =
-                chain.deciding(list).flat_map(|rule| chain.rule(table, rule, Place::Owner)).collect();
+                chain.deciding(list.iter()).flat_map(|rule| chain.rule(table, rule, Place::Owner)).collect();
         }
         if info.end != AtTheEnd::NextStage && tier.default_action == TierAction::Deny {
             chain.deny_at_the_end(table, tier);
@@ -104,34 +104,31 @@ struct TierChain {
 }
 
 impl TierChain {
-    fn deciding<'a>(&self, policies: &'a [Arc<Rules>]) -> impl Iterator<Item = RuleOf<'a>> {
-        policies.iter().flat_map(|policy| {
+    fn deciding<'a>(
+        &self,
+        policies: impl Iterator<Item = &'a Arc<Rules>>,
+    ) -> impl Iterator<Item = RuleOf<'a>> {
+        policies.flat_map(|policy| {
             let rules = policy.rules(self.direction).iter().enumerate();
             rules.filter(|(_, rule)| rule.action != Action::Log).map(|(index, _)| (&**policy, index))
         })
     }
 
     fn is_long(&self, table: &Table<'_>, list: &PolicyList) -> bool {
-        (1..).zip(self.deciding(list)).any(|(count, _)| table.options.parts.divides(count))
+        (1..).zip(self.deciding(list.iter())).any(|(count, _)| table.options.parts.divides(count))
     }
 
-    fn divided<'a>(&self, table: &mut Table<'a>, list: &'a PolicyList, owner: &Owner<'_>) -> Vec<Rule> {
-        let name = |(policy, index): &RuleOf<'_>| format!("{} rule {index}", names::object(&policy.key));
-        let item = |of @ &(policy, index): &RuleOf<'a>| {
-            let rule = &policy.rules(self.direction)[index];
-            // Only a decided packet can leave all parts.
-            let stays = rule.action == Action::Pass && !self.is_last;
-            Item { name: name(of), conditions: (!stays).then_some(std::slice::from_ref(rule)), may_end: true }
-        };
+    fn divided(&self, table: &mut Table<'_>, list: &PolicyList, owner: &Owner<'_>) -> Vec<Rule> {
         table.in_sections(
             list,
             &Purpose::Count { direction: self.direction, is_last: self.is_last },
             owner,
             |table, owner, policies| {
-                let (all, mut rules) = (Vec::from_iter(self.deciding(policies)), Vec::new());
+                let (all, mut rules) = (Vec::from_iter(self.deciding(policies.iter())), Vec::new());
                 // One policy can have thousands of rules.
-                for section in table.options.parts.sections(&all, |rule| name_hash(&name(rule))) {
-                    let items = section.iter().map(item).collect();
+                for section in table.options.parts.sections(&all, |_| 1, |rule| name_hash(&item_name(*rule)))
+                {
+                    let items = section.iter().map(|rule| self.item(*rule)).collect();
                     rules.extend(divide(table, owner, items, |table, at, place| {
                         self.rule(table, section[at], place)
                     }));
@@ -139,6 +136,17 @@ impl TierChain {
                 rules
             },
         )
+    }
+
+    fn item<'a>(&self, of @ (policy, index): RuleOf<'a>) -> Item<'a> {
+        let rule = &policy.rules(self.direction)[index];
+        // Only a decided packet can leave all parts.
+        let stays = rule.action == Action::Pass && !self.is_last;
+        Item {
+            name: item_name(of),
+            conditions: (!stays).then_some(std::slice::from_ref(rule)),
+            may_end: true,
+        }
     }
 
     fn rule(&self, table: &mut Table<'_>, (policy, index): RuleOf<'_>, place: Place) -> Vec<Rule> {
@@ -182,6 +190,10 @@ impl TierChain {
     fn label(&self, key: &ResourceKey, what: &str) -> String {
         format!("{LABEL} {}: {} {what}", names::staged_label(key), direction(self.direction))
     }
+}
+
+fn item_name((policy, index): RuleOf<'_>) -> String {
+    format!("{} rule {index}", names::object(&policy.key))
 }
 
 fn decided(table: &Table<'_>) -> Expr {

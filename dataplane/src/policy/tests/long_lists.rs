@@ -29,6 +29,16 @@ fn rules(ruleset: &Ruleset) -> impl Iterator<Item = &Rule> {
     ruleset.chains.values().flat_map(|chain| chain.rules.iter())
 }
 
+/// The rules that a change has rendered, and those that it writes.
+fn cost(before: &Ruleset, after: &Ruleset) -> [usize; 2] {
+    let known: std::collections::BTreeSet<_> = rules(before).map(|rule| rule.exprs.as_ptr()).collect();
+    let operations = plan(&Actual::committed(before), after, LoadMode::Direct).concat();
+    [
+        rules(after).filter(|rule| !known.contains(&rule.exprs.as_ptr())).count(),
+        operations.iter().filter(|operation| matches!(operation, Operation::AddRule { .. })).count(),
+    ]
+}
+
 #[test]
 fn change_renders_one_section_and_writes_few_rules() {
     let (mut calculator, mut cache, options) =
@@ -43,11 +53,7 @@ fn change_renders_one_section_and_writes_few_rules() {
         let desired = calculator.flush().unwrap();
         let after = render_again(&desired, &options, &mut cache);
         assert_eq!(after, render(&desired, &options));
-        let known: std::collections::BTreeSet<_> = rules(&before).map(|rule| rule.exprs.as_ptr()).collect();
-        let rendered = rules(&after).filter(|rule| !known.contains(&rule.exprs.as_ptr())).count();
-        let operations = plan(&Actual::committed(&before), &after, LoadMode::Direct).concat();
-        let written =
-            operations.iter().filter(|operation| matches!(operation, Operation::AddRule { .. })).count();
+        let [rendered, written] = cost(&before, &after);
         assert!(
             rendered < POLICIES / 2 && (1..POLICIES / 10).contains(&written),
             "{rendered} rules rendered, {written} written"
@@ -320,4 +326,33 @@ fn endpoints_share_long_staged_lists_and_the_interim_ruleset_has_none() {
     let mut interim = interim_ruleset(&ruleset);
     interim.chains.retain(|name, _| name.contains("staged"));
     assert_eq!((interim.chains.len(), rules(&interim).count()), (2, 0), "one empty chain for each tier");
+}
+
+#[test]
+fn policy_of_many_different_lists_is_rendered_and_written_once() {
+    let of_group = |at| policy(at, &format!("group == 'g{}'", at % 20), &to_port(1 + at));
+    let of_all = |at| policy(at, "has(group)", &to_port(1 + at));
+    let of_one = |at| policy(POLICIES + 1 + at, &format!("group == 'g{at}'"), &to_port(1 + at));
+    for (name, mut updates) in [
+        ("groups", Vec::from_iter((0..POLICIES).map(of_group))),
+        ("a policy of its own", (0..POLICIES).map(of_all).chain((0..20).map(of_one)).collect()),
+    ] {
+        updates.push(policy(POLICIES, "all()", &to_port(9_000)));
+        updates.extend((0..20).map(|at| {
+            set(&ENDPOINT.replace("eth0", &format!("eth{at}")).replace("ep: h1", &format!("group: g{at}")))
+        }));
+        let (mut calculator, mut cache, options) =
+            (in_sync(updates), Cache::default(), RenderOptions::default());
+        let before = render_again(&calculator.flush().unwrap(), &options, &mut cache);
+        assert!(rules(&before).count() < POLICIES * 3 / 2, "{name}: {} rules", rules(&before).count());
+        calculator.on_update(policy(POLICIES, "all()", &to_port(9_001)));
+        let desired = calculator.flush().unwrap();
+        let after = render_again(&desired, &options, &mut cache);
+        assert_eq!(after, render(&desired, &options));
+        let [rendered, written] = cost(&before, &after);
+        assert!(
+            rendered < POLICIES / 2 && (1..100).contains(&written),
+            "{name}: {rendered} rendered, {written} written"
+        );
+    }
 }
