@@ -313,6 +313,16 @@ impl Expr {
         Expr::Verdict(Verdict::Return)
     }
 
+    /// Sets these bits of the packet mark.
+    pub fn set_mark(bits: u32) -> Expr {
+        Expr::SetMark { keep: u32::MAX, set: bits }
+    }
+
+    /// Clears these bits of the packet mark.
+    pub fn clear_mark(bits: u32) -> Expr {
+        Expr::SetMark { keep: !bits, set: 0 }
+    }
+
     /// `jump chain`.
     pub fn jump(chain: impl Into<String>) -> Expr {
         Expr::Verdict(Verdict::Jump(chain.into()))

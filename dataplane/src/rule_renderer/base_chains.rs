@@ -99,7 +99,7 @@ pub(super) fn accept_ipv6(table: &Table<'_>) -> Vec<Rule> {
 /// What happens to a packet before it goes to an endpoint.
 fn before_dispatch(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
     let bit = table.structure.settings.marks.accepted;
-    let clear = Expr::SetMark { keep: !bit, set: 0 };
+    let clear = Expr::clear_mark(bit);
     let is_first = |others: &[Stage]| !others.iter().any(|other| is_needed(table, *other));
     match stage {
         Stage::UntrackedIngress | Stage::UntrackedEgress => vec![Rule::new("clear the mark", vec![clear])],
@@ -133,7 +133,7 @@ fn before_dispatch(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
 /// before another one accepted it.
 fn accepted_earlier(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
     let bit = table.structure.settings.marks.accepted;
-    let clear = Expr::SetMark { keep: !bit, set: 0 };
+    let clear = Expr::clear_mark(bit);
     let accept = [Expr::MarkSet(bit), clear.clone(), Expr::accept()];
     let is_closed = |key: &ResourceKey| {
         let endpoint = table.structure.endpoints.get(key);
@@ -266,7 +266,7 @@ fn any_interface(table: &mut Table<'_>, stage: Stage, chains: Stage) -> Vec<Rule
 
 /// Marks and accepts packets with a destination changed by NAT.
 fn defer_translated(table: &Table<'_>) -> Option<Rule> {
-    let mark = Expr::SetMark { keep: u32::MAX, set: table.structure.settings.marks.translated };
+    let mark = Expr::set_mark(table.structure.settings.marks.translated);
     let exprs = vec![Expr::Dnat, mark, Expr::accept()];
     table
         .has_endpoints()
@@ -277,6 +277,6 @@ fn defer_translated(table: &Table<'_>) -> Option<Rule> {
 fn accept_forwarded(table: &Table<'_>) -> [Rule; 2] {
     let bit = table.structure.settings.marks.translated;
     let forwarded = vec![Expr::MarkClear(bit), Expr::ForeignSource, Expr::accept()];
-    let clear = vec![Expr::SetMark { keep: !bit, set: 0 }];
+    let clear = vec![Expr::clear_mark(bit)];
     [Rule::new("forwarded packet", forwarded), Rule::new("clear the mark", clear)]
 }

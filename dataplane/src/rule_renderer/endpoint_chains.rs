@@ -245,7 +245,7 @@ impl<'a> EndpointChain<'a, '_> {
 
     fn clear_pass(&mut self, what: impl Into<Cow<'static, str>>) {
         let bit = self.table.structure.settings.marks.pass;
-        self.push(what, vec![Expr::SetMark { keep: !bit, set: 0 }]);
+        self.push(what, vec![Expr::clear_mark(bit)]);
         self.pass_is_clear = true;
     }
 

@@ -138,7 +138,7 @@ fn actions(table: &Table<'_>, chain: &RuleChain, rule: &PolicyRule) -> Vec<Expr>
         Action::Pass => {
             // In a policy, it skips the rest of the tier; in a profile, only the rest of the profile.
             if chain.rules.key.kind != Kind::Profile {
-                exprs.push(Expr::SetMark { keep: u32::MAX, set: settings.marks.pass });
+                exprs.push(Expr::set_mark(settings.marks.pass));
             }
             exprs.push(Expr::ret());
         }
@@ -151,7 +151,7 @@ fn actions(table: &Table<'_>, chain: &RuleChain, rule: &PolicyRule) -> Vec<Expr>
 }
 
 fn allow(action: OnAllow, accepted: u32) -> Vec<Expr> {
-    let mark = Expr::SetMark { keep: u32::MAX, set: accepted };
+    let mark = Expr::set_mark(accepted);
     match action {
         OnAllow::NextStage | OnAllow::EndpointToHostAction => vec![Expr::accept()],
         OnAllow::SkipHostEndpoint => vec![mark, Expr::accept()],

@@ -55,7 +55,7 @@ pub(super) fn before_endpoint(table: &mut Table<'_>, stage: Stage) -> Vec<Rule> 
 
 /// The expressions before the `goto` from `published` to the endpoint.
 pub(super) fn to_own_address(table: &Table<'_>) -> [Expr; 2] {
-    [Expr::OwnDestination, Expr::SetMark { keep: u32::MAX, set: table.structure.settings.marks.translated }]
+    [Expr::OwnDestination, Expr::set_mark(table.structure.settings.marks.translated)]
 }
 
 /// The last rules of the endpoint in `forward-ingress`. Without them, a neighbour could avoid the policy for a published port with a
@@ -80,5 +80,5 @@ pub(super) fn close_containers(table: &mut Table<'_>) -> Vec<Rule> {
 }
 
 fn clear(table: &Table<'_>) -> Expr {
-    Expr::SetMark { keep: !table.structure.settings.marks.translated, set: 0 }
+    Expr::clear_mark(table.structure.settings.marks.translated)
 }

@@ -51,7 +51,7 @@ impl Alternatives<'_> {
         if lookups.is_empty() {
             return self.deciding(&[]);
         }
-        let (set, clear) = (Expr::SetMark { keep: u32::MAX, set: bit }, Expr::SetMark { keep: !bit, set: 0 });
+        let (set, clear) = (Expr::set_mark(bit), Expr::clear_mark(bit));
         let (required, excluded): (Vec<&Lookup>, Vec<&Lookup>) =
             lookups.iter().partition(|lookup| lookup.op == Op::Eq);
         let each_set = |lookup: &Lookup, change: &Expr| -> Vec<Rule> {

@@ -197,5 +197,5 @@ fn item_name((policy, index): RuleOf<'_>) -> String {
 }
 
 fn decided(table: &Table<'_>) -> Expr {
-    Expr::SetMark { keep: u32::MAX, set: table.structure.settings.marks.pass }
+    Expr::set_mark(table.structure.settings.marks.pass)
 }
