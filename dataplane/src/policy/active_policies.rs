@@ -133,53 +133,47 @@ impl ActivePolicies {
         endpoints: &BTreeMap<ResourceKey, Arc<AnyResource>>,
         in_use: &BTreeSet<&ResourceKey>,
     ) {
-        let (mut of_endpoints, mut selected, mut used) = (BTreeMap::new(), BTreeMap::new(), Scopes::new());
-        let mut previous: Option<(Arc<Scopes>, Selected)> = None;
+        let (mut of_endpoints, mut selected, mut used_lists) =
+            (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
+        let mut previous: Option<Arc<Scopes>> = None;
         for (key, endpoint) in endpoints {
             let scopes: Scopes = self.matching(key).filter(|scope| has_effect(scope, endpoint)).collect();
-            if in_use.contains(key) {
-                used.extend(scopes.iter().cloned());
-            }
-            let entry = selected.entry(Arc::new(scopes));
-            of_endpoints.insert(key.clone(), Arc::clone(entry.key()));
-            entry.or_insert_with_key(|scopes| {
-                if let Some(same) = self.selected.get(scopes) {
-                    return same.clone();
+            let scopes = match selected.get_key_value(&scopes) {
+                Some((known, _)) => Arc::clone(known),
+                None => {
+                    let neighbour =
+                        previous.as_deref().and_then(|scopes| Some((scopes, selected.get(scopes)?)));
+                    let policies = self.derive(&scopes, [self.of_endpoint(key), neighbour]);
+                    let scopes = Arc::new(scopes);
+                    selected.insert(Arc::clone(&scopes), policies);
+                    scopes
                 }
-                let neighbour = previous.as_ref().map(|(scopes, selected)| (&**scopes, selected));
-                let new = self.derive(scopes, self.of_endpoint(key).into_iter().chain(neighbour));
-                previous = Some((Arc::clone(scopes), new.clone()));
-                new
-            });
+            };
+            used_lists.extend(in_use.contains(key).then(|| Arc::clone(&scopes)));
+            of_endpoints.insert(key.clone(), Arc::clone(&scopes));
+            previous = Some(scopes);
         }
+        let used: Scopes = used_lists.iter().flat_map(|scopes| scopes.iter()).cloned().collect();
         edits(&self.by_scope, &self.used_scopes, &used)
             .for_each(|(edit, policy)| self.used.edit(edit, policy));
+        self.used.lists_by_selector = count_selectors(&used_lists);
         (self.scopes, self.selected, self.used_scopes) = (of_endpoints, selected, used);
     }
 
-    /// The policies of these scopes, derived from the most similar of the `known` ones, with which they share their equal chunks.
-    fn derive<'a>(
-        &self,
-        scopes: &Scopes,
-        known: impl Iterator<Item = (&'a Scopes, &'a Selected)>,
-    ) -> Selected {
-        let none = Scopes::new();
-        let known = known.map(|(scopes, selected)| (scopes, selected.clone()));
-        let distance = |other: &Scopes| edits(&self.by_scope, other, scopes).count();
-        let nearest = known.filter(|(other, _)| distance(other) < distance(&none));
-        let (other, mut selected) =
-            nearest.min_by_key(|(other, _)| distance(other)).unwrap_or((&none, Selected::default()));
+    /// The policies of these scopes. If no endpoint has had them, they are derived from the most similar of `others`, and share
+    /// chunks with those.
+    fn derive(&self, scopes: &Scopes, others: [Option<(&Scopes, &Selected)>; 2]) -> Selected {
+        if let Some(same) = self.selected.get(scopes) {
+            return same.clone();
+        }
+        let (no_scopes, no_policies) = (Scopes::new(), Selected::default());
+        let none = (&no_scopes, &no_policies);
+        let distance = |(other, _): &(&Scopes, _)| edits(&self.by_scope, other, scopes).count();
+        let (other, nearest) =
+            others.into_iter().flatten().chain([none]).min_by_key(distance).unwrap_or(none);
+        let mut selected = nearest.clone();
         edits(&self.by_scope, other, scopes).for_each(|(edit, policy)| selected.edit(edit, policy));
         selected
-    }
-
-    /// By the hash of a selector: how many different lists have its policies.
-    pub(crate) fn lists_by_selector(&self) -> BTreeMap<u32, usize> {
-        let mut counts = BTreeMap::new();
-        for scope in self.selected.keys().flat_map(|scopes| scopes.iter()) {
-            *counts.entry(name_hash(&scope.selector)).or_default() += 1;
-        }
-        counts
     }
 
     /// The scopes and the policies of an endpoint, as of the last [`ActivePolicies::select`].
@@ -239,6 +233,17 @@ fn parse(key: &ResourceKey, spec: &PolicySpec, refusal: Option<&str>) -> (Select
     let selector = selector.unwrap_or_else(|_| Selector::all());
     let policy = Policy::new(key, selector.to_string().into(), spec, problem);
     (selector, policy)
+}
+
+/// By the hash of a selector: how many of these have it.
+fn count_selectors(lists: &BTreeSet<Arc<Scopes>>) -> BTreeMap<u32, usize> {
+    let mut counts = BTreeMap::new();
+    for scopes in lists {
+        for selector in BTreeSet::from_iter(scopes.iter().map(|scope| name_hash(&scope.selector))) {
+            *counts.entry(selector).or_default() += 1;
+        }
+    }
+    counts
 }
 
 /// As in Calico, untracked policy needs an endpoint with an interface of its own.

@@ -58,7 +58,7 @@ pub struct Structure {
     pub policies: Arc<PolicyList>,
     /// The same for their existing profiles.
     pub profiles: Vec<Arc<Rules>>,
-    /// By the hash of a selector: how many different lists of policies it is in.
+    /// By the hash of a selector: how many different lists have its policies.
     pub(crate) lists_by_selector: BTreeMap<u32, usize>,
     /// The IP sets of those rules, and the kinds of their kernel sets.
     pub sets: BTreeMap<SetId, ByFamily<SetKind>>,

@@ -206,7 +206,7 @@ impl NodePolicyInputs<'_> {
     ) {
         let NodePolicy { structure, sets, .. } = node_policy;
         structure.policies = Arc::clone(&self.policies.used().policies);
-        structure.lists_by_selector = self.policies.lists_by_selector();
+        structure.lists_by_selector = self.policies.used().lists_by_selector.clone();
         let (mut profiles, mut counted) = (BTreeSet::new(), HashSet::new());
         for resolved in endpoints {
             profiles.extend(&resolved.profiles);

@@ -25,7 +25,7 @@ pub struct Rules {
     order: Order,
     /// Decides where the sections of a long list end.
     pub(crate) name_hash: u32,
-    /// The same for the selector of its endpoints.
+    /// The hash of the policy's selector: its key in `Structure::lists_by_selector`.
     pub(crate) selector_hash: u32,
 }
 

@@ -41,6 +41,8 @@ impl Selected {
 pub(crate) struct Used {
     pub(crate) policies: Arc<PolicyList>,
     pub(crate) sets: UsedSets,
+    /// By the hash of a selector: how many different lists have its policies.
+    pub(crate) lists_by_selector: BTreeMap<u32, usize>,
 }
 
 impl Used {

@@ -54,7 +54,7 @@ pub(super) enum PieceId {
 }
 
 /// What the rules of a section do.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Purpose {
     Enforce {
         direction: PolicyType,
@@ -166,12 +166,14 @@ impl Table<'_> {
             .earlier
             .remove(&id)
             .filter(|piece| is_same(piece) && self.spent.has_room_for(piece.spent));
-        let piece = known.unwrap_or_else(|| self.piece(policies, render));
-        self.ruleset.chains.extend(piece.chains.iter().cloned());
-        self.ruleset.sets.extend(piece.sets.iter().cloned());
+        let mut piece = known.unwrap_or_else(|| self.piece(policies, render));
+        let shared = piece.chains.iter().map(|(name, _)| name.as_str());
+        self.spent =
+            self.spent + piece.spent.without(shared.filter(|name| self.ruleset.chains.contains_key(*name)));
+        add_or_share(&mut self.ruleset.chains, &mut piece.chains);
+        add_or_share(&mut self.ruleset.sets, &mut piece.sets);
         self.ruleset.unions.extend(piece.unions.iter().cloned());
         self.used.extend(piece.used.iter().cloned());
-        self.spent = self.spent + piece.spent;
         let rules = piece.rules.clone();
         self.cache.current.insert(id, piece);
         rules
@@ -191,5 +193,14 @@ impl Table<'_> {
             used: replace(&mut self.used, used).into_iter().collect(),
             spent: replace(&mut self.spent, spent) - spent,
         }
+    }
+}
+
+/// Objects with one name are equal. If the table has one already, the piece frees its own copy.
+fn add_or_share<T: Clone + PartialEq>(table: &mut BTreeMap<String, T>, piece: &mut [(String, T)]) {
+    for (name, own) in piece {
+        let first = table.entry(name.clone()).or_insert_with(|| own.clone());
+        debug_assert!(first == own, "two different objects have the name {name}");
+        *own = first.clone();
     }
 }

@@ -8,14 +8,15 @@
 //! Each rule has a key (`keys`): its ports or its addresses, whichever the fewest others in its section have. A packet enters a part of
 //! the list only if it has one of the keys in it. The order stays as it is, so a key too many only costs time.
 //!
-//! The names of the items decide where sections and parts end. So a new policy changes only its own part, and the keys above it.
-//! A section depends on no other one.
+//! The names of the items decide where sections and parts end. So a new policy usually changes only its own part, and the keys above
+//! it. A section depends on no other one.
 
 use std::ops::{Add, Sub};
 
 use crate::nft::{Chain, Expr, Rule};
 use crate::policy::policy_list::CHUNK_POLICIES;
 use crate::policy::rules::{PolicyRule, name_hash};
+use crate::rule_renderer::cache::Purpose;
 use crate::rule_renderer::keys::{Frequencies, Keys};
 use crate::rule_renderer::{Table, names};
 
@@ -25,6 +26,9 @@ pub(crate) const ENDED: &str = "the list has ended";
 /// The parts and the members of their sets in one table. Beyond, lists stay plain. The kernel finds a set by a search of all.
 const PARTS_MAX: usize = 3_000;
 const MEMBERS_MAX: usize = 400_000;
+
+/// The end of the name of a chain that has the lookups of a part.
+const KEYS: &str = "-keys";
 
 /// When and how lists are divided.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,6 +110,12 @@ impl Spent {
             && self.parts + more.parts <= PARTS_MAX
             && self.members + more.members <= MEMBERS_MAX
     }
+
+    /// Without the parts among these chains, which another section has added already.
+    pub(super) fn without<'a>(self, chains: impl Iterator<Item = &'a str>) -> Spent {
+        let parts = chains.filter(|chain| owner(chain) != *chain && !chain.ends_with(KEYS)).count();
+        Spent { parts: self.parts.saturating_sub(parts), ..self }
+    }
 }
 
 impl Add for Spent {
@@ -151,6 +161,32 @@ pub(super) enum Place {
     Part,
 }
 
+/// How the new chains of a section are named.
+#[derive(Clone, Copy)]
+pub(super) struct PartNames<'a> {
+    /// The beginning of the names. The rest depends on the first item of a part, so most changes keep it.
+    pub(super) owner: &'a str,
+    /// For a variant of another section: the beginning of the names of the lower parts, and their purpose. The rest depends on all
+    /// their items and keys, so variants share their equal parts.
+    pub(super) shared: Option<(&'a str, &'a Purpose)>,
+}
+
+impl PartNames<'_> {
+    pub(super) fn of(owner: &str) -> PartNames<'_> {
+        PartNames { owner, shared: None }
+    }
+
+    fn chain(self, level: usize, nodes: &[Node<'_>]) -> String {
+        match self.shared.filter(|_| level == 1) {
+            None => names::part(self.owner, level, &nodes[0].name),
+            Some((owner, purpose)) => {
+                let content = Vec::from_iter(nodes.iter().map(|node| (&node.name, node.keys.kinds())));
+                names::part(owner, level, &format!("{purpose:?} {content:?}"))
+            }
+        }
+    }
+}
+
 /// An item, or a part with the rules that enter it.
 #[derive(Default)]
 struct Node<'a> {
@@ -160,11 +196,11 @@ struct Node<'a> {
     rules: Vec<Rule>,
 }
 
-/// The rules of one section. The names of the new chains begin with `owner`. `render` is called once with the index of each item.
+/// The rules of one section. `render` is called once with the index of each item.
 /// [`return_if_ended`] follows each jump to a part that can end the list.
 pub(super) fn divide<'t>(
     table: &mut Table<'t>,
-    owner: &str,
+    names: PartNames<'_>,
     items: Vec<Item<'_>>,
     mut render: impl FnMut(&mut Table<'t>, usize, Place) -> Vec<Rule>,
 ) -> Vec<Rule> {
@@ -180,7 +216,7 @@ pub(super) fn divide<'t>(
             for (node, (index, _)) in nodes.iter_mut().zip(run) {
                 node.rules = render(table, *index, Place::Part);
             }
-            rules.extend(nest(table, owner, nodes));
+            rules.extend(nest(table, names, nodes));
         } else {
             rules.extend(run.iter().flat_map(|(index, _)| render(table, *index, Place::Owner)));
         }
@@ -221,26 +257,26 @@ fn reserve(table: &mut Table<'_>, nodes: &[Node<'_>]) -> bool {
 
 /// Puts the nodes into parts, and several parts into another one. Each level needs two of the 16 nested jumps that the kernel allows,
 /// in an endpoint and again in a policy.
-fn nest(table: &mut Table<'_>, owner: &str, nodes: Vec<Node<'_>>) -> Vec<Rule> {
+fn nest(table: &mut Table<'_>, names: PartNames<'_>, nodes: Vec<Node<'_>>) -> Vec<Rule> {
     let sizes = table.options.parts;
     let (mut parts, mut part) = (Vec::new(), Vec::new());
     for node in nodes {
         if part.len() >= sizes.part_min && name_hash(&node.name).is_multiple_of(sizes.part_more) {
-            parts.push(add_part(table, owner, 1, std::mem::take(&mut part)));
+            parts.push(add_part(table, names, 1, std::mem::take(&mut part)));
         }
         part.push(node);
     }
-    parts.push(add_part(table, owner, 1, part));
+    parts.push(add_part(table, names, 1, part));
     if parts.len() >= sizes.run_min {
-        return add_part(table, owner, 2, parts).rules;
+        return add_part(table, names, 2, parts).rules;
     }
     parts.into_iter().flat_map(|part| part.rules).collect()
 }
 
 /// Adds the chain and the sets for at least one node.
-fn add_part<'a>(table: &mut Table<'_>, owner: &str, level: usize, nodes: Vec<Node<'a>>) -> Node<'a> {
+fn add_part<'a>(table: &mut Table<'_>, names: PartNames<'_>, level: usize, nodes: Vec<Node<'a>>) -> Node<'a> {
     let (mut part, mut rules) = (Node { name: nodes[0].name.clone(), ..Node::default() }, Vec::new());
-    let (chain, label) = (names::part(owner, level, &part.name), format!("from {}", part.name));
+    let (chain, label) = (names.chain(level, &nodes), format!("from {}", part.name));
     for node in nodes {
         part.keys.append(node.keys);
         part.may_end |= node.may_end;
@@ -252,7 +288,7 @@ fn add_part<'a>(table: &mut Table<'_>, owner: &str, level: usize, nodes: Vec<Nod
         [only] => with(only, Expr::jump(&chain)),
         // A packet with two keys must not enter twice.
         several => {
-            let keys = format!("{chain}-keys");
+            let keys = [&chain, KEYS].concat();
             table.add_chain(
                 &keys,
                 Chain::new(several.iter().map(|exprs| with(exprs, Expr::goto(&chain))).collect()),

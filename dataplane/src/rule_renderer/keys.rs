@@ -115,6 +115,18 @@ impl<'a> Keys<'a> {
         self.0.extend(more.0);
     }
 
+    /// A letter for each rule, which tells its key from the others that it has.
+    pub(super) fn kinds(&self) -> String {
+        let letter = |(key, _): &(Key<'_>, _)| match key {
+            Key::Ports(..) | Key::Ranges(..) | Key::Protocol(_) => 'p',
+            Key::Nets(Side::Source, _) => 'n',
+            Key::Nets(Side::Destination, _) => 'N',
+            Key::Selector(Side::Source, _) => 's',
+            Key::Selector(Side::Destination, _) => 'S',
+        };
+        self.0.iter().map(letter).collect()
+    }
+
     /// The members that they add to sets. Those of selectors have a limit of their own.
     pub(super) fn members(&self) -> usize {
         let members = |(key, _): &(Key<'_>, _)| match key {

@@ -69,9 +69,9 @@ pub(crate) fn sources(chain: &str, limit: Limit, family: Family) -> String {
     format!("limit{}_{}", digit(family), hash(&format!("{chain} {limit}")))
 }
 
-/// A part of a long list in the chain `owner`, which begins with the item `first`.
-pub(crate) fn part(owner: &str, level: usize, first: &str) -> String {
-    format!("{owner}/{PART}{level}-{}", hash(first))
+/// A part of a long list in the chain `owner`, which `id` tells from the others.
+pub(crate) fn part(owner: &str, level: usize, id: &str) -> String {
+    format!("{owner}/{PART}{level}-{}", hash(id))
 }
 
 /// The set with the ports of a part.

@@ -10,7 +10,7 @@ use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 
 use crate::nft::{Chain, Expr, Family, LogPrefix, Rule, Set, SetKind};
 use crate::policy::rules::{PolicyRule, Rules, name_hash};
-use crate::rule_renderer::index::{Item, divide};
+use crate::rule_renderer::index::{Item, PartNames, divide};
 use crate::rule_renderer::rule_matches::kernel_rules;
 use crate::rule_renderer::{Table, names};
 
@@ -89,7 +89,7 @@ pub(super) fn divided(table: &mut Table<'_>, chain: &RuleChain) -> Vec<Rule> {
     let sections = sizes.sections(&indexes, |_| 1, |index| name_hash(&name(*index)));
     sections
         .flat_map(|section| {
-            divide(table, &owner, section.iter().map(item).collect(), |table, at, _| {
+            divide(table, PartNames::of(&owner), section.iter().map(item).collect(), |table, at, _| {
                 rule(table, chain, section[at])
             })
         })

@@ -12,7 +12,7 @@ use appliance_resources::stage::StageInfo;
 use crate::nft::{Chain, Rule};
 use crate::policy::desired::{PolicyList, Rules};
 use crate::rule_renderer::cache::{PieceId, Purpose};
-use crate::rule_renderer::index::{self, Item, Place};
+use crate::rule_renderer::index::{self, Item, PartNames, Place};
 use crate::rule_renderer::policy_chains::{self, RuleChain};
 use crate::rule_renderer::sections::Owner;
 use crate::rule_renderer::{Table, names};
@@ -48,8 +48,8 @@ impl List<'_> {
         let purpose =
             Purpose::Enforce { direction: stage.direction(), allow: stage.allow, deny: stage.deny, inlines };
         let owner = Owner { tier: names::tier(tier, stage.name), endpoint };
-        let rules = table.in_sections(policies, &purpose, &owner, |table, owner, section| {
-            self.section(table, owner, section, inlines)
+        let rules = table.in_sections(policies, &purpose, &owner, |table, names, section| {
+            self.section(table, names, section, inlines)
         });
         if !policies.has_pass(stage.direction()) {
             return rules;
@@ -59,14 +59,20 @@ impl List<'_> {
         rules.into_iter().filter(|rule| *rule != ended).map(|jump| unless_passed(table, jump)).collect()
     }
 
-    fn section(self, table: &mut Table<'_>, owner: &str, section: &[Arc<Rules>], inlines: bool) -> Vec<Rule> {
+    fn section(
+        self,
+        table: &mut Table<'_>,
+        names: PartNames<'_>,
+        section: &[Arc<Rules>],
+        inlines: bool,
+    ) -> Vec<Rule> {
         let direction = self.stage.direction();
         let items = section.iter().map(|policy| Item {
             name: names::object(&policy.key),
             conditions: Some(policy.rules(direction)),
             may_end: policy.has_pass(direction),
         });
-        index::divide(table, owner, items.collect(), |table, at, place| {
+        index::divide(table, names, items.collect(), |table, at, place| {
             let policy = &section[at];
             if inlines && place == Place::Part && self.is_short(policy) {
                 return policy_chains::plain(table, &self.chain(table, policy));

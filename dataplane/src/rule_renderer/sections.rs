@@ -1,7 +1,7 @@
 //! Renders a long list of policies section by section. Endpoints share each section that has the same policies for them.
 //!
-//! A change renders each different section that has its policy. So if a section begins or ends with policies that other lists do not
-//! have, or that more lists have, those become a section of their own.
+//! A change renders each different section that has its policy. So a long run of policies that are in the same number of lists is
+//! separated from the rest of its section. The variants of a section that still differ share their equal parts.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
@@ -11,15 +11,16 @@ use crate::nft::Rule;
 use crate::policy::desired::{PolicyList, Rules};
 use crate::policy::policy_list::Chunk;
 use crate::rule_renderer::cache::{PieceId, Purpose};
+use crate::rule_renderer::index::PartNames;
 use crate::rule_renderer::{Table, names};
 
-/// Neighbours that are in the same lists are separated if they are a third of their section. Each new section costs a packet a lookup.
-const SEPARATED_RUNS_MAX: usize = 3;
+/// A run is long if it has at least a third of its section. Each separated run costs a packet up to two more lookups.
+const LONG_RUN_DIVISOR: usize = 3;
 
 /// The long lists of the table under construction.
 #[derive(Default)]
 pub(super) struct Sections {
-    /// Whole lists and their sections. Chunks are compared without reading their policies.
+    /// Whole lists and their sections. Shared chunks are compared by their addresses.
     by_chunks: Rendered<Chunk>,
     by_policies: Rendered<Rules>,
     owners: BTreeSet<String>,
@@ -36,32 +37,42 @@ pub(super) struct Owner<'a> {
 }
 
 impl Table<'_> {
-    /// The rules for a list that is not empty. `render` gets the name of the owner, and one section.
+    /// The rules for a list that is not empty. `render` gets the names for its parts, and one section.
     pub(super) fn in_sections(
         &mut self,
         list: &PolicyList,
         purpose: &Purpose,
         owner: &Owner<'_>,
-        render: impl Fn(&mut Self, &str, &[Arc<Rules>]) -> Vec<Rule>,
+        render: impl Fn(&mut Self, PartNames<'_>, &[Arc<Rules>]) -> Vec<Rule>,
     ) -> Vec<Rule> {
         let (sizes, lists) = (self.options.parts, &self.structure.lists_by_selector);
         let one_section = |table: &mut Self, section: &[Arc<Rules>]| {
-            let first = Arc::clone(&section[0].key);
             // Many new policies become the first of their list, which must not rename a section.
             let is_first = list.iter().next() == section.first();
-            let shared = if is_first { owner.tier.clone() } else { names::section(&owner.tier, &first) };
-            let owner = if table.sections.owners.insert(shared.clone()) { &shared } else { owner.endpoint };
-            let id = PieceId::Section { owner: owner.to_owned(), first, purpose: purpose.clone() };
-            table.cached(id, section, |table| render(table, owner, section))
+            let name =
+                if is_first { owner.tier.clone() } else { names::section(&owner.tier, &section[0].key) };
+            let mut has_name = false;
+            let mut one_piece = |table: &mut Self, piece: &[Arc<Rules>]| {
+                has_name = has_name || table.sections.owners.insert(name.clone());
+                let names = match has_name {
+                    true => PartNames::of(&name),
+                    false => PartNames { owner: owner.endpoint, shared: Some((&owner.tier, purpose)) },
+                };
+                let first = Arc::clone(&piece[0].key);
+                let id = PieceId::Section { owner: names.owner.to_owned(), first, purpose: purpose.clone() };
+                table.cached(id, piece, |table| render(table, names, piece))
+            };
+            let pieces = separated(section, lists).into_iter();
+            Vec::from_iter(
+                pieces
+                    .flat_map(|piece| table.once(|all| &mut all.by_policies, piece, purpose, &mut one_piece)),
+            )
         };
         let some_chunks = |table: &mut Self, chunks: &[Arc<Chunk>]| {
             let policies = Vec::from_iter(chunks.iter().flat_map(|chunk| chunk.policies()).cloned());
             // Only the sizes of tests end a section inside a chunk.
             let sections = sizes.sections(&policies, |_| 1, |policy| policy.name_hash);
-            sections
-                .flat_map(|section| separated(section, lists))
-                .flat_map(|section| table.once(|all| &mut all.by_policies, section, purpose, one_section))
-                .collect()
+            sections.flat_map(|section| one_section(table, section)).collect()
         };
         let whole_list = |table: &mut Self, chunks: &[Arc<Chunk>]| {
             sizes
@@ -100,7 +111,7 @@ fn separated<'a>(section: &'a [Arc<Rules>], lists: &BTreeMap<u32, usize>) -> Vec
     });
     let (mut pieces, mut start, mut end) = (Vec::new(), 0, 0);
     for run in runs {
-        if run.len() * SEPARATED_RUNS_MAX >= section.len() {
+        if run.len() * LONG_RUN_DIVISOR >= section.len() {
             pieces.extend([&section[start..end], run]);
             start = end + run.len();
         }

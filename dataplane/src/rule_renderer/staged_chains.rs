@@ -123,13 +123,13 @@ impl TierChain {
             list,
             &Purpose::Count { direction: self.direction, is_last: self.is_last },
             owner,
-            |table, owner, policies| {
+            |table, names, policies| {
                 let (all, mut rules) = (Vec::from_iter(self.deciding(policies.iter())), Vec::new());
                 // One policy can have thousands of rules.
                 for section in table.options.parts.sections(&all, |_| 1, |rule| name_hash(&item_name(*rule)))
                 {
                     let items = section.iter().map(|rule| self.item(*rule)).collect();
-                    rules.extend(divide(table, owner, items, |table, at, place| {
+                    rules.extend(divide(table, names, items, |table, at, place| {
                         self.rule(table, section[at], place)
                     }));
                 }

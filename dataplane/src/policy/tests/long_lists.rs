@@ -328,6 +328,14 @@ fn endpoints_share_long_staged_lists_and_the_interim_ruleset_has_none() {
     assert_eq!((interim.chains.len(), rules(&interim).count()), (2, 0), "one empty chain for each tier");
 }
 
+/// 20 endpoints, each in a group of its own.
+fn with_groups(mut updates: Vec<Update>) -> Calculator {
+    updates.extend((0..20).map(|at| {
+        set(&ENDPOINT.replace("eth0", &format!("eth{at}")).replace("ep: h1", &format!("group: g{at}")))
+    }));
+    in_sync(updates)
+}
+
 #[test]
 fn policy_of_many_different_lists_is_rendered_and_written_once() {
     let of_group = |at| policy(at, &format!("group == 'g{}'", at % 20), &to_port(1 + at));
@@ -338,11 +346,8 @@ fn policy_of_many_different_lists_is_rendered_and_written_once() {
         ("a policy of its own", (0..POLICIES).map(of_all).chain((0..20).map(of_one)).collect()),
     ] {
         updates.push(policy(POLICIES, "all()", &to_port(9_000)));
-        updates.extend((0..20).map(|at| {
-            set(&ENDPOINT.replace("eth0", &format!("eth{at}")).replace("ep: h1", &format!("group: g{at}")))
-        }));
         let (mut calculator, mut cache, options) =
-            (in_sync(updates), Cache::default(), RenderOptions::default());
+            (with_groups(updates), Cache::default(), RenderOptions::default());
         let before = render_again(&calculator.flush().unwrap(), &options, &mut cache);
         assert!(rules(&before).count() < POLICIES * 3 / 2, "{name}: {} rules", rules(&before).count());
         calculator.on_update(policy(POLICIES, "all()", &to_port(9_001)));
@@ -355,4 +360,55 @@ fn policy_of_many_different_lists_is_rendered_and_written_once() {
             "{name}: {rendered} rendered, {written} written"
         );
     }
+}
+
+fn ordered(name: &str, order: f64, selector: &str) -> Update {
+    set(&format!(
+        "kind: GlobalNetworkPolicy\nmetadata: {{name: {name}}}\nspec: {{order: {order}, selector: {selector}, ingress: [{}]}}",
+        to_port(9_000)
+    ))
+}
+
+#[test]
+fn new_first_policy_of_all_lists_renames_no_part() {
+    let of_group = |at| policy(at, &format!("group == 'g{}'", at % 20), &to_port(1 + at));
+    let mut calculator = with_groups((0..POLICIES).map(of_group).collect());
+    let mut before = render(&calculator.flush().unwrap(), &RenderOptions::default());
+    for update in [ordered("first", -1.0, "all()"), deleted(Kind::GlobalNetworkPolicy, "first")] {
+        calculator.on_update(update);
+        let after = render(&calculator.flush().unwrap(), &RenderOptions::default());
+        let parts = |ruleset: &Ruleset| {
+            Vec::from_iter(ruleset.chains.clone().into_iter().filter(|(name, _)| name.contains("/part-")))
+        };
+        assert!(parts(&before).len() >= 20 && parts(&before) == parts(&after));
+        before = after;
+    }
+}
+
+#[test]
+fn lists_with_a_policy_of_their_own_in_between_share_the_other_parts() {
+    let of_all = |at| policy(at, "has(group)", &to_port(1 + at));
+    let of_one = |at| ordered(&format!("own{at}"), 100.0 * f64::from(at), &format!("group == 'g{at}'"));
+    let mut calculator = with_groups((0..POLICIES).map(of_all).chain((0..20).map(of_one)).collect());
+    let (mut cache, options) = (Cache::default(), RenderOptions::default());
+    let mut before = render_again(&calculator.flush().unwrap(), &options, &mut cache);
+    assert!(rules(&before).count() < 4 * POLICIES, "{} rules", rules(&before).count());
+    for update in [policy(700, "has(group)", &to_port(9_001)), deleted(Kind::GlobalNetworkPolicy, "p1500")] {
+        calculator.on_update(update);
+        let desired = calculator.flush().unwrap();
+        let after = render_again(&desired, &options, &mut cache);
+        assert_eq!(after, render(&desired, &options));
+        let [_, written] = cost(&before, &after);
+        assert!((1..POLICIES / 5).contains(&written), "{written} rules written");
+        before = after;
+    }
+}
+
+#[test]
+fn only_the_lists_in_the_kernel_count_and_each_counts_once() {
+    let mut calculator = calculator(1, |number| to_port(1 + number));
+    calculator.on_update(set("kind: HostEndpoint\nmetadata: {name: a, labels: {ep: a, own: x}}\nspec: {node: h1, expectedIPs: [192.0.2.9]}"));
+    calculator.on_update(set("kind: GlobalNetworkPolicy\nmetadata: {name: u}\nspec: {selector: has(ep), doNotTrack: true, applyOnForward: true}"));
+    calculator.on_update(policy(POLICIES, "has(own)", &to_port(1)));
+    assert_eq!(Vec::from_iter(calculator.flush().unwrap().structure.lists_by_selector.values()), [&1]);
 }
