@@ -79,3 +79,31 @@ fn staged_policy_after_many_tiers_closes_nothing_and_counts_the_packets_that_rea
     let packets = || testbed.node.report()["status"]["staged"][0]["packets"].as_u64().unwrap_or(0);
     assert_eq!(eventually("a count", packets, |packets| *packets > 0), 1);
 }
+
+#[test]
+fn staged_policy_in_a_long_last_tier_counts_only_undecided_packets_in_each_stage() {
+    for class in ["", "preDNAT: true, applyOnForward: true, ", "doNotTrack: true, applyOnForward: true, "] {
+        let testbed = Testbed::enforcing(ALLOWING);
+        let policy = |kind: &str, tier: u16, action: &str, port: u16| {
+            let rule = format!("{{action: {action}, protocol: TCP, destination: {{ports: [{port}]}}}}");
+            let spec = format!("{class}tier: t{tier}, ingress: [{rule}]");
+            object(&format!("{kind}GlobalNetworkPolicy"), &format!("name: t{tier}.p{port}"), &spec)
+        };
+        let tier = |tier| {
+            object("Tier", &format!("name: t{tier}"), &format!("order: {tier}, defaultAction: Pass"))
+                + &policy("", tier, "Pass", 8_000)
+        };
+        let long = |tier| (10_000..10_040).map(move |port| policy("", tier, "Deny", port));
+        let mut objects: String = (0..20).map(tier).chain(long(5)).chain(long(19)).collect();
+        objects += &(policy("", 5, "Pass", 8055) + &policy("", 5, "Deny", 8056));
+        objects.extend([8055, 8056].map(|port| policy("Staged", 19, "Deny", port)));
+        testbed.node.apply(&objects);
+        TestHosts::of(&testbed).check(class, "x → h1:8056 ✘, x → h1:8055 ✔, x → h1:443 ✔");
+
+        let packets = || {
+            let report = testbed.node.report();
+            [0, 1].map(|at| report["status"]["staged"][at]["packets"].as_u64())
+        };
+        assert_eq!(eventually("a count", packets, |[passed, _]| *passed > Some(0))[1], Some(0), "{class}");
+    }
+}
