@@ -200,37 +200,46 @@ impl Bench {
             apply_all(node, (1..ENDPOINTS).map(endpoint));
             node.apply(&last(PORT + 1));
         }
-        let name = "one change, 100,000 endpoints and 200 here, ms";
-        self.changes_against(&node, name, (&other, &self.open), "with these endpoints, without policies, ms");
-        self.changes_against(
-            &node,
-            name,
-            (&self.without, &self.empty),
-            "with one endpoint, without policies, ms",
-        );
-        print_row("memory of the node, MB", memory(&node) / 1e6, None);
+        self.changes_with_endpoints(&node, "one change, 100,000 endpoints and 200 here, ms", &other);
         self.remove(node);
     }
 
-    /// The endpoints of the host have different policies.
+    /// The 200 endpoints of the host have different policies. The changed one selects all of them.
     fn different_lists(&self) {
         let of_team = |number| selecting(&format!("team == 't{}'", number % 50), number);
-        let of_one = |number| selecting(&format!("number == '{number}'"), POLICIES + number);
+        let of_one = |number, order| selecting(&format!("number == '{number}'"), order);
+        let at_the_end = |number| of_one(number, POLICIES + number);
+        let in_between = |number| of_one(number, POLICIES - 50 * number).replace("name: p", "name: own");
+        let _ = self.open.namespace.shell("nft flush ruleset");
+        let other = start(&self.open, &[]);
+        apply_all(&other, (1..LOCAL_ENDPOINTS).map(endpoint));
         for (name, shapes, policies) in [
             ("50 groups of endpoints", &[][..], Vec::from_iter((0..POLICIES).map(of_team))),
             (
-                "a further policy for each endpoint",
+                "a last policy for each endpoint",
                 &[SHAPES[0].1],
-                (1..LOCAL_ENDPOINTS).map(of_one).collect(),
+                (1..LOCAL_ENDPOINTS).map(at_the_end).collect(),
             ),
+            ("such policies in between", &[SHAPES[0].1], (1..LOCAL_ENDPOINTS).map(in_between).collect()),
         ] {
             let node = start(&self.full, shapes);
             apply_all(&node, (1..LOCAL_ENDPOINTS).map(endpoint).chain(policies));
             node.apply(&last(PORT + 1));
-            self.changes(&node, &format!("one change, {name}, ms"));
-            print_row("memory of the node, MB", memory(&node) / 1e6, None);
+            self.changes_with_endpoints(&node, &format!("one change, {name}, ms"), &other);
             self.remove(node);
         }
+    }
+
+    /// `other` has the same endpoints as `node`, but no policies.
+    fn changes_with_endpoints(&self, node: &Node, name: &str, other: &Node) {
+        self.changes_against(node, name, (other, &self.open), "with these endpoints, without policies, ms");
+        self.changes_against(
+            node,
+            name,
+            (&self.without, &self.empty),
+            "with one endpoint, without policies, ms",
+        );
+        print_row("memory of the node, MB", memory(node) / 1e6, None);
     }
 
     fn policies_of_other_hosts(&self) {
