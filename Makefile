@@ -13,7 +13,7 @@ PACKAGES := --workspace --exclude appliance-bench
 export APPLIANCE_SEED ?= 1
 export PROPTEST_RNG_SEED ?= 1
 
-.PHONY: help run build package image quick test test-all test-rest test-random test-platforms test-boot test-web screenshots check demo bench bench-fleet deny clean
+.PHONY: help run build package image quick test test-all test-rest test-cluster test-random test-platforms test-boot test-web screenshots check demo bench bench-fleet deny clean
 .PHONY: setup setup-test setup-test-all setup-bench
 
 help:
@@ -23,6 +23,7 @@ help:
 	@echo 'make quick     unit tests and golden files of what has changed; needs no root'
 	@echo 'make test      also kernel and end-to-end tests with real packets'
 	@echo 'make test-all  also the Go, Python and Rust clients, upgrades from each release, fuzzing, long tests and simulations'
+	@echo 'make test-cluster    the long tests of failures and sizes, and the long simulations (part of test-all, but not of CI)'
 	@echo 'make test-random     make test with new seeds'
 	@echo 'make test-platforms  the packet tests with nft 1.1, and on kernel 6.1 in a virtual machine'
 	@echo 'make test-boot       install, reboot, upgrade and purge the package, and run the image, in virtual machines'
@@ -58,12 +59,15 @@ test: setup-test
 	@mkdir -p $(FUZZ_SEEDS)
 	@SUDO='$(ROOT)' tests/schedule test
 
-test-all: test test-rest
+test-all: test test-rest test-cluster
 	tests/fuzz/run
 
 test-rest: setup-test-all test-web
-	@SUDO='$(ROOT)' tests/schedule long
+	cargo test $(PACKAGES) $(RUNNER) --test kernel -- --test-threads 1 --ignored
 	cargo test $(PACKAGES) $(RUNNER) --test it -- --test-threads 4 interop::
+
+test-cluster: setup-test
+	@SUDO='$(ROOT)' tests/schedule long
 	SIM_SEEDS=2000 cargo test $(PACKAGES) --lib -- no_schedule_breaks_a_guarantee
 	SIM_SEEDS=10000 cargo test $(PACKAGES) --lib -- trial_simulation
 
