@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn chunks_do_not_depend_on_the_order_of_the_edits() {
         let policy = |number: u32| {
-            let key = ResourceKey::global(Kind::GlobalNetworkPolicy, &format!("p{number}"));
+            let key = ResourceKey::global(Kind::GlobalNetworkPolicy, format!("p{number}"));
             Arc::new(Rules::empty(Arc::new(key), "default", Order::new(Some(number.into()))))
         };
         let all = Vec::from_iter((0..1_500).map(policy));
