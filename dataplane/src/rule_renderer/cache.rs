@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem::{replace, take};
 use std::sync::Arc;
 
-use appliance_resources::stage::{OnAllow, OnDeny};
-use appliance_resources::{PolicyType, ResourceKey};
+use appliance_resources::ResourceKey;
+use appliance_resources::stage::OnAllow;
 
 use crate::nft::filters::UnionCache;
 use crate::nft::ruleset::Union;
 use crate::nft::{Chain, Expr, Interim, Rule, Set, SetKind};
 use crate::policy::desired::{Rules, SetId, Structure};
-use crate::rule_renderer::index::Spent;
+use crate::rule_renderer::index::{Purpose, Spent};
 use crate::rule_renderer::policy_chains::RuleChain;
 use crate::rule_renderer::{RenderOptions, Table, names};
 
@@ -51,22 +51,6 @@ pub(super) enum PieceId {
     Chain { name: String, allow: OnAllow },
     /// A section of a list. The name of its owner has the stage.
     Section { owner: String, first: Arc<ResourceKey>, purpose: Purpose },
-}
-
-/// What the rules of a section do.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Purpose {
-    Enforce {
-        direction: PolicyType,
-        allow: OnAllow,
-        deny: OnDeny,
-        inlines: bool,
-    },
-    /// They count packets for staged policies. `is_last`: no tier follows.
-    Count {
-        direction: PolicyType,
-        is_last: bool,
-    },
 }
 
 /// The rules for some policies, and everything that they have added to the table.

@@ -13,10 +13,12 @@
 
 use std::ops::{Add, Sub};
 
+use appliance_resources::PolicyType;
+use appliance_resources::stage::{OnAllow, OnDeny};
+
 use crate::nft::{Chain, Expr, Rule};
 use crate::policy::policy_list::CHUNK_POLICIES;
 use crate::policy::rules::{PolicyRule, name_hash};
-use crate::rule_renderer::cache::Purpose;
 use crate::rule_renderer::keys::{Frequencies, Keys};
 use crate::rule_renderer::{Table, names};
 
@@ -159,6 +161,22 @@ pub(super) enum Place {
     Owner,
     /// In a part, which these chains share.
     Part,
+}
+
+/// What the rules of a section do.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Purpose {
+    Enforce {
+        direction: PolicyType,
+        allow: OnAllow,
+        deny: OnDeny,
+        inlines: bool,
+    },
+    /// They count packets for staged policies. `is_last`: no tier follows.
+    Count {
+        direction: PolicyType,
+        is_last: bool,
+    },
 }
 
 /// How the new chains of a section are named.

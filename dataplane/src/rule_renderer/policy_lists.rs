@@ -11,8 +11,8 @@ use appliance_resources::stage::StageInfo;
 
 use crate::nft::{Chain, Rule};
 use crate::policy::desired::{PolicyList, Rules};
-use crate::rule_renderer::cache::{PieceId, Purpose};
-use crate::rule_renderer::index::{self, Item, PartNames, Place};
+use crate::rule_renderer::cache::PieceId;
+use crate::rule_renderer::index::{self, Item, PartNames, Place, Purpose};
 use crate::rule_renderer::policy_chains::{self, RuleChain};
 use crate::rule_renderer::sections::Owner;
 use crate::rule_renderer::{Table, names};

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use crate::nft::Rule;
 use crate::policy::desired::{PolicyList, Rules};
 use crate::policy::policy_list::Chunk;
-use crate::rule_renderer::cache::{PieceId, Purpose};
-use crate::rule_renderer::index::PartNames;
+use crate::rule_renderer::cache::PieceId;
+use crate::rule_renderer::index::{PartNames, Purpose};
 use crate::rule_renderer::{Table, names};
 
 /// A run is long if it has at least a third of its section. Each separated run costs a packet up to two more lookups.
