@@ -58,12 +58,12 @@ pub struct Structure {
     pub policies: Arc<PolicyList>,
     /// The same for their existing profiles.
     pub profiles: Vec<Arc<Rules>>,
-    /// By the hash of a selector: how many different lists have its policies.
-    pub(crate) lists_by_selector: BTreeMap<u32, usize>,
     /// The IP sets of those rules, and the kinds of their kernel sets.
     pub sets: BTreeMap<SetId, ByFamily<SetKind>>,
     /// For the IP set of a selector: the shared sets that have its other addresses. Empty ones are left out.
     pub shared: BTreeMap<SetId, ByFamily<Vec<SetId>>>,
+    /// By the hash of a selector: how many different lists have its policies.
+    pub(crate) lists_by_selector: BTreeMap<u32, usize>,
 }
 
 impl Structure {

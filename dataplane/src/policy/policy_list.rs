@@ -67,10 +67,10 @@ impl PolicyList {
         };
         let policies = &mut Arc::make_mut(chunk).0;
         policies.insert(place, policy);
-        // Before the first policy of the list, the new one can end the chunk instead of beginning it.
-        let second = place.max(1);
-        if begins_chunk(&policies[second]) {
-            let rest = policies.split_off(second);
+        // If the new policy is the first of the list, the earlier first one may begin a chunk.
+        let split = place.max(1);
+        if begins_chunk(&policies[split]) {
+            let rest = policies.split_off(split);
             self.chunks.insert(at + 1, Arc::new(Chunk(rest)));
         }
     }

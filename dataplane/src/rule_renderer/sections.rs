@@ -45,42 +45,8 @@ impl Table<'_> {
         owner: &Owner<'_>,
         render: impl Fn(&mut Self, PartNames<'_>, &[Arc<Rules>]) -> Vec<Rule>,
     ) -> Vec<Rule> {
-        let (sizes, lists) = (self.options.parts, &self.structure.lists_by_selector);
-        let one_section = |table: &mut Self, section: &[Arc<Rules>]| {
-            // Many new policies become the first of their list, which must not rename a section.
-            let is_first = list.iter().next() == section.first();
-            let name =
-                if is_first { owner.tier.clone() } else { names::section(&owner.tier, &section[0].key) };
-            let mut has_name = false;
-            let mut one_piece = |table: &mut Self, piece: &[Arc<Rules>]| {
-                has_name = has_name || table.sections.owners.insert(name.clone());
-                let names = match has_name {
-                    true => PartNames::of(&name),
-                    false => PartNames { owner: owner.endpoint, shared: Some((&owner.tier, purpose)) },
-                };
-                let first = Arc::clone(&piece[0].key);
-                let id = PieceId::Section { owner: names.owner.to_owned(), first, purpose: purpose.clone() };
-                table.cached(id, piece, |table| render(table, names, piece))
-            };
-            let pieces = separated(section, lists).into_iter();
-            Vec::from_iter(
-                pieces
-                    .flat_map(|piece| table.once(|all| &mut all.by_policies, piece, purpose, &mut one_piece)),
-            )
-        };
-        let some_chunks = |table: &mut Self, chunks: &[Arc<Chunk>]| {
-            let policies = Vec::from_iter(chunks.iter().flat_map(|chunk| chunk.policies()).cloned());
-            // Only the sizes of tests end a section inside a chunk.
-            let sections = sizes.sections(&policies, |_| 1, |policy| policy.name_hash);
-            sections.flat_map(|section| one_section(table, section)).collect()
-        };
-        let whole_list = |table: &mut Self, chunks: &[Arc<Chunk>]| {
-            sizes
-                .sections(chunks, |chunk| chunk.policies().len(), |chunk| chunk.policies()[0].name_hash)
-                .flat_map(|chunks| table.once(|all| &mut all.by_chunks, chunks, purpose, some_chunks))
-                .collect()
-        };
-        self.once(|all| &mut all.by_chunks, list.chunks(), purpose, whole_list)
+        let long = LongList { list, purpose, owner, render: &render };
+        self.once(|all| &mut all.by_chunks, list.chunks(), purpose, |table, chunks| long.whole(table, chunks))
     }
 
     /// The result of `render`, unless the table has the rules for these entries already.
@@ -100,6 +66,58 @@ impl Table<'_> {
             .or_default()
             .insert(purpose.clone(), rules.clone());
         rules
+    }
+}
+
+/// The arguments of [`Table::in_sections`].
+struct LongList<'a, 't> {
+    list: &'a PolicyList,
+    purpose: &'a Purpose,
+    owner: &'a Owner<'a>,
+    render: &'a RenderSection<'a, 't>,
+}
+
+type RenderSection<'a, 't> = dyn Fn(&mut Table<'t>, PartNames<'_>, &[Arc<Rules>]) -> Vec<Rule> + 'a;
+
+impl<'t> LongList<'_, 't> {
+    /// Finds the sections by the chunks alone, so the policies of a section that another list has are not read.
+    fn whole(&self, table: &mut Table<'t>, chunks: &[Arc<Chunk>]) -> Vec<Rule> {
+        let sizes = table.options.parts;
+        let render = |table: &mut Table<'t>, chunks: &[Arc<Chunk>]| self.chunks(table, chunks);
+        sizes
+            .sections(chunks, |chunk| chunk.policies().len(), |chunk| chunk.policies()[0].name_hash)
+            .flat_map(|chunks| table.once(|all| &mut all.by_chunks, chunks, self.purpose, render))
+            .collect()
+    }
+
+    /// These chunks are one section, except with the small sizes of tests.
+    fn chunks(&self, table: &mut Table<'t>, chunks: &[Arc<Chunk>]) -> Vec<Rule> {
+        let policies = Vec::from_iter(chunks.iter().flat_map(|chunk| chunk.policies()).cloned());
+        let sections = table.options.parts.sections(&policies, |_| 1, |policy| policy.name_hash);
+        sections.flat_map(|section| self.section(table, section)).collect()
+    }
+
+    /// The first section that renders a piece under a name keeps it for all its pieces. Later ones are variants.
+    fn section(&self, table: &mut Table<'t>, section: &[Arc<Rules>]) -> Vec<Rule> {
+        let LongList { list, purpose, owner, render } = *self;
+        // Many new policies become the first of their list, which must not rename a section.
+        let is_first = list.iter().next() == section.first();
+        let name = if is_first { owner.tier.clone() } else { names::section(&owner.tier, &section[0].key) };
+        let mut has_name = false;
+        let mut render_piece = |table: &mut Table<'t>, piece: &[Arc<Rules>]| {
+            has_name = has_name || table.sections.owners.insert(name.clone());
+            let names = match has_name {
+                true => PartNames::of(&name),
+                false => PartNames { owner: owner.endpoint, shared: Some((&owner.tier, purpose)) },
+            };
+            let first = Arc::clone(&piece[0].key);
+            let id = PieceId::Section { owner: names.owner.to_owned(), first, purpose: purpose.clone() };
+            table.cached(id, piece, |table| render(table, names, piece))
+        };
+        separated(section, &table.structure.lists_by_selector)
+            .into_iter()
+            .flat_map(|piece| table.once(|all| &mut all.by_policies, piece, purpose, &mut render_piece))
+            .collect()
     }
 }
 
