@@ -122,7 +122,7 @@ impl Console {
     }
 
     /// A console that keeps its output, for tests.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(crate) fn captured() -> Console {
         Console {
             sink: Sink::Captured { out: String::new(), err: String::new(), prints_left: usize::MAX },
@@ -142,7 +142,7 @@ impl Console {
     }
 
     /// Takes the captured output: standard output, then standard error.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(crate) fn take(&mut self) -> (String, String) {
         match &mut self.sink {
             Sink::Process => Default::default(),

@@ -3,6 +3,7 @@
 //! Environment variables are read only here. No node is contacted before a command calls [`Environment::client`], so
 //! offline commands need neither a configuration nor a node.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::Path;
@@ -64,6 +65,8 @@ pub(crate) struct Environment {
     pub(crate) discard_typed: fn(),
     /// Returns the SSH connection of this shell.
     pub(crate) ssh_connection: fn() -> Option<String>,
+    /// Returns the ports of the SSH servers on this machine.
+    ssh_ports: fn() -> BTreeSet<u16>,
     /// The command that opens a file for editing.
     pub(crate) editor: String,
     variables: EnvironmentVariables,
@@ -91,6 +94,7 @@ impl Environment {
             // This fails if standard input is not a terminal, and then nothing was typed.
             discard_typed: || _ = tcflush(io::stdin(), QueueSelector::IFlush),
             ssh_connection,
+            ssh_ports: ssh::of_processes,
             editor: variable("VISUAL").or_else(|| variable("EDITOR")).unwrap_or_else(|| "vi".to_string()),
             variables: variables(),
             flags: args.connection.clone(),
@@ -108,7 +112,7 @@ impl Environment {
     }
 
     /// An environment for tests: input and output are strings, and no environment variable is set.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(crate) fn captured(
         args: &Args,
         stdin: &str,
@@ -124,6 +128,7 @@ impl Environment {
             interactive: false,
             discard_typed: || (),
             ssh_connection: || None,
+            ssh_ports: BTreeSet::new,
             editor: "false".to_string(),
             variables: EnvironmentVariables::default(),
             flags: args.connection.clone(),
@@ -203,7 +208,7 @@ impl Environment {
         client.set_session((self.ssh_connection)());
         if self.can_close_ssh && client.is_local() {
             let own = client.ssh_session().map(|session| [session.local.port()].into());
-            client.set_ssh_ports(&own.unwrap_or_else(ssh::of_processes));
+            client.set_ssh_ports(&own.unwrap_or_else(self.ssh_ports));
         }
         Ok(client)
     }

@@ -70,6 +70,8 @@ mod progress;
 mod refusal;
 mod response;
 mod suggestion;
+#[cfg(feature = "testing")]
+pub mod testing;
 mod usage;
 mod wait;
 

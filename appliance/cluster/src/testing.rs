@@ -1,5 +1,6 @@
 //! For tests: the only member of a cluster, with a real store and a real log in a temporary directory.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,12 +9,14 @@ use appliance_storage::{Store, StoreOptions};
 use tempfile::TempDir;
 use time::OffsetDateTime;
 
+use crate::data_dir::node_identity::{self, NodeIdentity};
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::raise_feature_level::raise_without_unreachable;
 use crate::pki::keyring::{Keyring, KeyringOptions};
 use crate::pki::node_keys::NodeSubject;
 use crate::records::record_store::RecordStore;
 use crate::records::{MemberId, author};
+use crate::recovery::restore;
 use crate::restart::Restart;
 use crate::status::alarms::Alarms;
 use crate::status::node_reports::NodeReports;
@@ -30,11 +33,28 @@ pub struct TestMember {
 impl TestMember {
     /// A new cluster with its certificate authority.
     pub async fn start() -> TestMember {
-        let member = TestMember::new(false);
-        let ClusterHandle { keyring, records, .. } = &member.cluster;
+        TestMember::new(false).with_authority().await
+    }
+
+    /// A new cluster with the data of a snapshot.
+    pub async fn restored(snapshot: &Path) -> TestMember {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let options = restore::Options {
+            file: snapshot.to_owned(),
+            data_dir: dir.path().to_owned(),
+            node_name: Some("n1".to_owned()),
+            revision_jump: 1_000_000,
+        };
+        restore::restore(&options).expect("the snapshot is restored");
+        let identity = node_identity::load(dir.path()).expect("a readable file").expect("an identity");
+        TestMember::open(dir, &identity).with_authority().await
+    }
+
+    async fn with_authority(self) -> TestMember {
+        let ClusterHandle { keyring, records, .. } = &self.cluster;
         let author = || author::node("n1", "default objects");
         keyring.store_new_authority(records, author).await.expect("the authority is stored");
-        member
+        self
     }
 
     /// A node that was removed from its cluster, with an empty store.
@@ -45,22 +65,31 @@ impl TestMember {
     }
 
     fn new(removed: bool) -> TestMember {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let mut identity = NodeIdentity::founder(CLUSTER.to_owned(), MemberId(1), "n1".to_owned());
+        identity.removed = removed;
+        TestMember::open(tempfile::tempdir().expect("a temporary directory"), &identity)
+    }
+
+    fn open(dir: TempDir, identity: &NodeIdentity) -> TestMember {
+        let (member, removed) = (identity.member_id, identity.removed);
         let options = StoreOptions { ballast_bytes: 0, ..StoreOptions::default() };
         let store = Store::open(&dir.path().join("store"), options).expect("the store opens");
         let reader = store.reader();
         let options = KeyringOptions {
             data_dir: dir.path(),
-            cluster_id: CLUSTER,
-            subject: NodeSubject::new(1, 1, "n1", &[]),
+            cluster_id: &identity.cluster_id,
+            subject: NodeSubject::new(identity.cluster_number(), member.0, "n1", &[]),
             rights: None,
             formed: false,
             joined: false,
             server: "https://127.0.0.1:6443".to_owned(),
         };
         let keyring = Keyring::open(options, None, OffsetDateTime::now_utc()).expect("keys");
-        let config =
-            appliance_consensus::Config { removed, ..appliance_consensus::Config::new(1, dir.path()) };
+        let config = appliance_consensus::Config {
+            removed,
+            cluster: identity.log_cluster(),
+            ..appliance_consensus::Config::new(member.0, dir.path())
+        };
         let raft = appliance_consensus::start(
             config,
             store,
@@ -74,8 +103,8 @@ impl TestMember {
             keyring,
             alarms: Alarms::default(),
             transport: appliance_consensus::transport::TransportStatus::default(),
-            cluster_id: CLUSTER.to_owned(),
-            member: MemberId(1),
+            cluster_id: identity.cluster_id.clone(),
+            member,
             node_name: "n1".to_owned(),
             restart: Restart::default(),
             tick: Duration::from_millis(100),
@@ -84,7 +113,7 @@ impl TestMember {
             site: String::new(),
             hardware: String::new(),
             recovered_from: None,
-            reports: NodeReports::new(dir.path(), MemberId(1)),
+            reports: NodeReports::new(dir.path(), member),
             removed,
             restricted: false,
             always_open: tokio::sync::watch::channel(Default::default()).1,

@@ -116,6 +116,11 @@ impl Harness {
         Harness::new(TestRegistry::start_upgraded().await)
     }
 
+    /// The only member of a cluster that was restored from a snapshot.
+    pub async fn restored(snapshot: &Path) -> Harness {
+        Harness::new(TestRegistry::of(TestMember::restored(snapshot).await))
+    }
+
     /// A node that has started as a restricted host.
     pub async fn restricted() -> Harness {
         let mut registry = TestRegistry::start_upgraded().await;

@@ -4,13 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use appliance_cluster::clock;
 use appliance_cluster::records::author;
 use appliance_resources::expiry::{EXPIRES, Time};
 use appliance_resources::protection::COMMAND;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Key, Record, Revision};
-use time::OffsetDateTime;
 
 use super::Write;
 use super::plan::Refused;
@@ -18,6 +16,7 @@ use super::transaction::{Action, Change};
 use crate::changed_keys::changed_keys;
 use crate::error::ApiError;
 use crate::options::{DeleteOptions, WriteOptions};
+use crate::policy_cache::prepared::now;
 use crate::registry::Registry;
 use crate::{open_trial, stored};
 
@@ -28,7 +27,7 @@ const BATCH_MAX: usize = 1_000;
 
 /// The objects that can expire, at one revision.
 #[derive(Default)]
-struct Known {
+pub struct Known {
     revision: Revision,
     /// The revision and the end of each.
     objects: BTreeMap<Key, (Revision, Time)>,
@@ -42,18 +41,24 @@ pub async fn run(registry: Registry, node_name: String) {
         if !registry.raft().status().is_leader() {
             known = Known::default();
             registry.raft().until_leader().await;
-        } else if let Err(error) = known.delete_expired(&registry, &node_name).await {
+        } else if let Err(error) = known.remove_expired(&registry, &node_name, now(registry.reader())).await {
             tracing::debug!("cannot delete expired objects, will try again: {error}");
         }
     }
 }
 
 impl Known {
-    async fn delete_expired(&mut self, registry: &Registry, node_name: &str) -> Result<(), ApiError> {
+    /// Removes what has expired at this time.
+    pub async fn remove_expired(
+        &mut self,
+        registry: &Registry,
+        node_name: &str,
+        now: Time,
+    ) -> Result<(), ApiError> {
         if registry.reader().revision() != self.revision {
             self.update(registry)?;
         }
-        let changes = self.deletions(registry)?;
+        let changes = self.deletions(registry, now)?;
         if changes.is_empty() {
             return Ok(());
         }
@@ -62,8 +67,7 @@ impl Known {
     }
 
     /// An object on trial stays until the trial has ended.
-    fn deletions(&self, registry: &Registry) -> Result<Vec<Change>, ApiError> {
-        let now = Time::from(clock::for_expiry(registry.reader(), OffsetDateTime::now_utc()));
+    fn deletions(&self, registry: &Registry, now: Time) -> Result<Vec<Change>, ApiError> {
         let mut expired = self.objects.iter().filter(|(_, (_, end))| *end <= now).peekable();
         if expired.peek().is_none() {
             return Ok(Vec::new());

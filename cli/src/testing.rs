@@ -1,0 +1,59 @@
+//! For tests: runs a command in this process, with a given clock and without a terminal.
+
+use std::cell::RefCell;
+use std::path::Path;
+
+use clap::{CommandFactory, FromArgMatches};
+use time::OffsetDateTime;
+
+use crate::args::Calicoctl;
+use crate::commands;
+use crate::environment::Environment;
+use crate::exit::{CommandError, ExitStatus};
+use crate::offline::Offline;
+
+const NO_FILES: &str = "this test has no data directory";
+
+const OFFLINE: Offline = Offline {
+    inspect: |_| Err(NO_FILES.to_owned()),
+    restore: |_| Err(NO_FILES.to_owned()),
+    reseed: |_| Err(NO_FILES.to_owned()),
+    join: |_, _| Err(NO_FILES.to_owned()),
+    try_modules: || Ok(Vec::new()),
+};
+
+thread_local! {
+    /// Building the parser takes longer than most commands.
+    static PARSER: RefCell<clap::Command> = RefCell::new(Calicoctl::command());
+}
+
+/// What a command has printed.
+#[derive(Debug, Default)]
+pub struct Output {
+    /// 0 after a success, otherwise 1.
+    pub code: u8,
+    /// Standard output.
+    pub out: String,
+    /// Standard error.
+    pub err: String,
+}
+
+/// Runs a command whose arguments have no blanks.
+///
+/// # Panics
+/// After a usage error.
+pub async fn run(socket: &Path, line: &str, input: &str, now: OffsetDateTime) -> Output {
+    let words = ["ctl"].into_iter().chain(line.split_whitespace());
+    let matches = PARSER.with_borrow_mut(|parser| parser.try_get_matches_from_mut(words));
+    let parsed = matches.and_then(|matches| Calicoctl::from_arg_matches(&matches));
+    let mut args = parsed.unwrap_or_else(|error| panic!("{line}: {error}")).args;
+    args.connection.socket = Some(socket.to_owned());
+    let mut env = Environment::captured(&args, input, OFFLINE, now);
+    let result = commands::run(args.command.expect("a command"), &mut env).await;
+    env.console.print_warnings();
+    if let Err(CommandError(text)) = &result {
+        env.console.err(text);
+    }
+    let (out, err) = env.console.take();
+    Output { code: u8::from(!matches!(result, Ok(ExitStatus::Success))), out, err }
+}

@@ -1,0 +1,252 @@
+//! One real member with a socket for each user, and hosts that only join and report.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use appliance_agent::trials::in_force::TrialInForce;
+use appliance_cli::testing::{self, Output};
+use appliance_cluster::access::role::Role;
+use appliance_cluster::records::{
+    self, JOIN_PROTOCOL, MemberId, OPEN_TRIAL, author, feature_level, record_store, reported_addresses,
+};
+use appliance_registry::write::{expiry, trial_expiry};
+use appliance_registry::{open_trial, stored};
+use appliance_resources::protection::endpoint_key;
+use appliance_resources::{AnyResource, Kind, ResourceKey};
+use appliance_server::harness::Harness;
+use appliance_storage::{Key, Op, Record, Revision};
+use bytes::Bytes;
+use http::{Request, Response, header};
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use time::OffsetDateTime;
+use tokio::net::UnixListener;
+
+use crate::step::{DATABASE, HOSTS, Machine, OPERATOR, STRANGER, USERS, address};
+
+pub(crate) const INTERFACE: &str = "eth0";
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+pub(crate) type Objects = BTreeMap<ResourceKey, AnyResource>;
+
+pub(crate) struct Cluster {
+    api: Harness,
+    /// The clock of the users and the hosts.
+    pub(crate) now: OffsetDateTime,
+    /// Has the snapshot.
+    folder: TempDir,
+}
+
+impl Cluster {
+    pub(crate) async fn start() -> Cluster {
+        let folder = tempfile::tempdir().expect("a folder");
+        let cluster =
+            Cluster { api: Harness::start_upgraded().await, now: OffsetDateTime::now_utc(), folder };
+        // With this, the labels of a Node have an effect of their own.
+        cluster
+            .create("felixconfigurations", "db", json!({"nodeSelector": "role == 'db'", "logPrefix": "db"}))
+            .await;
+        cluster.serve();
+        cluster
+    }
+
+    pub(crate) async fn stop(&self) {
+        self.api.raft.stop().await;
+    }
+
+    fn serve(&self) {
+        for user in USERS {
+            let listener = UnixListener::bind(self.socket(user)).expect("a socket");
+            tokio::spawn(accept(listener, as_user(&self.api, user), user));
+        }
+        tokio::spawn(enforce_trials(as_user(&self.api, "root")));
+    }
+
+    fn socket(&self, user: &str) -> PathBuf {
+        self.api.cluster.data_dir.join(format!("{user}.sock"))
+    }
+
+    pub(crate) async fn ctl(&self, user: &str, line: &str, input: &str) -> Output {
+        Box::pin(testing::run(&self.socket(user), line, input, self.now)).await
+    }
+
+    pub(crate) async fn join(&self, host: Machine, role: Option<&str>) -> Output {
+        let labels = BTreeMap::from_iter(role.map(|role| ("role", role)));
+        let token = self.api.post("/cluster/tokens", json!({"labels": labels})).await.value();
+        let key = rcgen::KeyPair::generate().expect("a key");
+        let csr =
+            rcgen::CertificateParams::default().serialize_request(&key).and_then(|request| request.pem());
+        // The member does not connect to a replica, unless another host has its address and port.
+        let peer = format!("{}:{}", address(host), 10_000 + self.revision() % 10_000);
+        let request = json!({
+            "token": token["token"], "member": MemberId::random(), "name": host, "csr": csr.expect("a request"),
+            "peer": [peer], "api": [format!("{}:6443", address(host))], "replicaOnly": true,
+            "version": "0.1.0", "protocol": JOIN_PROTOCOL, "featureLevel": feature_level::supported(), "nowMs": author::now_ms(),
+        });
+        let reply = self.api.anonymous().post("/cluster/join", request).await;
+        if reply.code != 200 {
+            return Output { code: 1, out: String::new(), err: reply.summary() };
+        }
+        if self.api.registry.current(&ResourceKey::global(Kind::Node, host)).is_err() {
+            self.create("nodes", host, json!({})).await;
+        }
+        Output::default()
+    }
+
+    /// Each member with an endpoint reports its address.
+    pub(crate) async fn report_addresses(&self) {
+        let reader = self.api.registry.reader();
+        let trial = open_trial::read(reader).expect("a read");
+        for host in HOSTS {
+            let (key, endpoint) = (reported_addresses::key(host), Key::from(endpoint_key(host).path()));
+            let has_endpoint =
+                reader.contains(&endpoint) || trial.iter().any(|trial| trial.value.changes(&endpoint));
+            let op = match (has_endpoint && reader.contains(&records::name_key(host)), reader.contains(&key))
+            {
+                (true, false) => record_store::put(key, &json!({"interfaces": {INTERFACE: [address(host)]}}))
+                    .expect("JSON"),
+                (false, true) => Op::Delete { key },
+                _ => continue,
+            };
+            self.api
+                .cluster
+                .records
+                .txn(author::node(host, ""), Vec::new(), vec![op])
+                .await
+                .expect("a write");
+        }
+    }
+
+    pub(crate) async fn pass_hour(&mut self, cleans_up: bool) {
+        self.now += HOUR;
+        let registry = &self.api.registry;
+        if let Some(trial) = open_trial::read(registry.reader()).expect("a read") {
+            trial_expiry::expire(registry, &author::node("n1", ""), &trial).await.expect("the trial ends");
+        }
+        if cleans_up {
+            expiry::Known::default().remove_expired(registry, "n1", self.now.into()).await.expect("a write");
+        }
+    }
+
+    pub(crate) async fn require_trial(&self) {
+        self.create("/apis/appliance/v1/safetysettings", "default", json!({"requireTrial": true})).await;
+    }
+
+    pub(crate) async fn add_test(&self) {
+        let case = json!({"from": {"nets": [format!("{STRANGER}/32")]}, "to": {"selector": "role == 'db'"}, "ports": [DATABASE], "expect": "Deny"});
+        self.create("/apis/appliance/v1/policytests", "closed", json!({"cases": [case]})).await;
+    }
+
+    async fn create(&self, path: &str, name: &str, spec: Value) {
+        let reply = self.api.post(path, json!({"metadata": {"name": name}, "spec": spec})).await;
+        assert_eq!(reply.summary(), "201");
+    }
+
+    pub(crate) fn save(&self) {
+        let snapshot = self.api.registry.reader().snapshot().expect("a snapshot");
+        snapshot.save(&self.folder.path().join("snapshot")).expect("a file");
+    }
+
+    pub(crate) async fn restore(&mut self) {
+        self.stop().await;
+        self.api = Harness::restored(&self.folder.path().join("snapshot")).await;
+        self.serve();
+    }
+
+    pub(crate) fn revision(&self) -> u64 {
+        self.api.registry.reader().revision().0
+    }
+
+    pub(crate) fn trial(&self) -> Option<String> {
+        self.api.registry.open_trial_name().expect("a read")
+    }
+
+    /// The revision of each object.
+    pub(crate) fn versions(&self) -> Vec<(Key, Revision)> {
+        self.records().into_iter().map(|record| (record.key, record.mod_revision)).collect()
+    }
+
+    pub(crate) fn stored(&self) -> Objects {
+        let decode = |record: Record| {
+            let key = record.key.as_str().and_then(ResourceKey::parse).expect("the key of an object");
+            let object = stored::decode(&key, &record.value).expect("an object");
+            (key, object)
+        };
+        self.records().into_iter().map(decode).collect()
+    }
+
+    /// The stored objects with the changes of the open trial, and with the addresses of the hosts.
+    pub(crate) fn in_force(&self, mut objects: Objects) -> Objects {
+        let registry = &self.api.registry;
+        for (key, object) in
+            self.trial().iter().flat_map(|name| registry.trial_changes(name).expect("a trial"))
+        {
+            match object {
+                Some(object) => objects.insert(key, object),
+                None => objects.remove(&key),
+            };
+        }
+        let reported = reported_addresses::all(registry.reader()).expect("a read");
+        objects.values_mut().for_each(|object| reported.complete(object));
+        objects
+    }
+
+    fn records(&self) -> Vec<Record> {
+        self.api.registry.reader().list(&Key::from(stored::POLICY_PREFIX)).expect("a list").1
+    }
+}
+
+fn as_user(api: &Harness, user: &str) -> Harness {
+    api.as_role(user, if user == OPERATOR { Role::Operator } else { Role::Admin })
+}
+
+async fn accept(listener: UnixListener, api: Harness, user: &'static str) {
+    while let Ok((stream, _)) = listener.accept().await {
+        let api = Arc::new(as_user(&api, user));
+        let service = service_fn(move |request| respond(api.clone(), request));
+        tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
+    }
+}
+
+async fn respond(api: Arc<Harness>, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+    if request.uri().path().ends_with("/nodereports") && request.uri().query().is_none() {
+        return Ok(Response::new(reports(&api).to_string().into()));
+    }
+    let (head, body) = request.into_parts();
+    let body = body.collect().await.expect("a body").to_bytes();
+    let (mut head, body) = api.respond(Request::from_parts(head, Full::new(body))).await.into_parts();
+    // Otherwise `ctl` waits for the end of a trial, which only a later step can bring.
+    head.headers.remove(header::RETRY_AFTER);
+    Ok(Response::from_parts(head, Full::new(body.collect().await.expect("a body").to_bytes())))
+}
+
+/// All hosts report that they enforce the open trial.
+fn reports(api: &Harness) -> Value {
+    let trial = json!({"name": api.registry.open_trial_name().expect("a read"), "state": "InForce"});
+    let report = |host| json!({"metadata": {"name": host}, "status": {"state": "Enforcing", "trial": trial}});
+    json!({"items": Vec::from_iter(HOSTS.into_iter().chain(["n1", ""]).map(report))})
+}
+
+/// Tells the API that its own host enforces each trial.
+async fn enforce_trials(api: Harness) {
+    let mut changes = api.registry.reader().watch_from_now(Key::from(OPEN_TRIAL));
+    while changes.next().await.is_ok() {
+        let name = api.registry.open_trial_name().expect("a read");
+        let trial = name.map(|name| TrialInForce {
+            name,
+            revision: u64::MAX,
+            since: Instant::now(),
+            connections: None,
+        });
+        api.in_force.send_replace(trial.map(Arc::new));
+    }
+}

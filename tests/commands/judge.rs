@@ -1,0 +1,290 @@
+//! Runs a sequence, and checks each step.
+
+use std::collections::BTreeMap;
+
+use appliance_cli::testing::Output;
+
+use crate::cluster::Cluster;
+use crate::model::{Model, Subject, Wanted, changed, labels};
+use crate::observed;
+use crate::step::{Action, Command, HOSTS, OPERATOR, Rule, Step, Who};
+use crate::verdicts::{NO_RULE, Verdict, is_known};
+
+/// The beginnings of the lines with which a command says that it has done something.
+const CLAIMS: [&str; 12] = [
+    "Protected",
+    "Observed",
+    "Not protected",
+    "Allowed",
+    "Denied",
+    "Removed",
+    "Blocked",
+    "Unblocked",
+    "Already",
+    "restore ",
+    "delete ",
+    "Successfully",
+];
+
+pub(crate) struct Fault {
+    pub(crate) step: usize,
+    pub(crate) message: String,
+}
+
+/// How often each command has run.
+pub(crate) type Counts = BTreeMap<String, Count>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Count {
+    pub(crate) succeeded: usize,
+    refused: usize,
+}
+
+struct Judge<'a> {
+    cluster: Cluster,
+    model: Model,
+    saved: Option<Model>,
+    counts: &'a mut Counts,
+}
+
+pub(crate) async fn run(steps: &[Step], counts: &mut Counts) -> Result<(), Fault> {
+    let mut judge = Judge { cluster: Cluster::start().await, model: Model::default(), saved: None, counts };
+    let mut result = Ok(());
+    for (index, step) in steps.iter().enumerate() {
+        if let Err(message) = judge.step(step).await {
+            result = Err(Fault { step: index, message });
+            break;
+        }
+    }
+    judge.cluster.stop().await;
+    result
+}
+
+impl Judge<'_> {
+    async fn step(&mut self, step: &Step) -> Result<(), String> {
+        self.model.history.push((self.cluster.revision(), self.model.stored.clone()));
+        match step {
+            Step::Run(command) => {
+                self.one(command).await?;
+            }
+            Step::Twice(command) => {
+                if self.one(command).await? && !command.on_trial {
+                    self.repeat(command).await?;
+                }
+            }
+            Step::Together(one, other) => return self.together(one, other).await,
+            Step::Wait { cleans_up } => {
+                self.cluster.pass_hour(*cleans_up).await;
+                self.model.pass_hour();
+            }
+            Step::RequireTrial => {
+                self.cluster.require_trial().await;
+                self.model.requires_trial = true;
+            }
+            Step::AddTest => {
+                self.cluster.add_test().await;
+                self.model.has_test = true;
+            }
+            Step::Save => {
+                self.cluster.save();
+                self.saved = Some(self.model.clone());
+            }
+            Step::Restore => {
+                let Some(saved) = self.saved.clone() else { return Ok(()) };
+                self.cluster.restore().await;
+                self.model.restore(saved);
+            }
+        }
+        self.cluster.report_addresses().await;
+        observed::compare(&self.cluster, &self.model)
+    }
+
+    /// Returns whether the command has succeeded.
+    async fn one(&mut self, command: &Command) -> Result<bool, String> {
+        match command.action {
+            // A member would create its Node again.
+            Action::DeleteNode(host) if self.model.members.contains_key(host) => return Ok(false),
+            // The exit status would say that the list still has the address, which is no refusal.
+            Action::Unblock(machine) if self.model.in_force().contains_key(&Subject::List(machine)) => {
+                return Ok(false);
+            }
+            _ => {}
+        }
+        let versions = self.cluster.versions();
+        let tried = matches!(command.action, Action::Confirm).then(|| observed::settings(&self.cluster));
+        let output = self.execute(command).await;
+        self.count(command, &output);
+        let with_output = |why: String| format!("{why}\n{output:?}");
+        let wanted = self.model.wanted(&command.action);
+        follow(&mut self.model, command, &output).map_err(with_output)?;
+        if output.code == 0 {
+            check_effect(&self.model, command, &wanted, &output).map_err(with_output)?;
+        } else if self.cluster.versions() != versions {
+            return Err(with_output("a refused command has changed an object".to_owned()));
+        }
+        if tried.is_some_and(|tried| tried != observed::settings(&self.cluster)) {
+            return Err("the confirmation has other settings than its trial".to_owned());
+        }
+        Ok(output.code == 0)
+    }
+
+    async fn repeat(&self, command: &Command) -> Result<(), String> {
+        let revision = self.cluster.revision();
+        let output = self.execute(command).await;
+        if output.code != 0 || self.cluster.revision() != revision {
+            return Err(format!("the repetition has failed or changed something\n{output:?}"));
+        }
+        Ok(())
+    }
+
+    /// The result must be that of one of the two orders.
+    async fn together(&mut self, one: &Command, other: &Command) -> Result<(), String> {
+        let outputs = tokio::join!(self.execute(one), self.execute(other));
+        self.cluster.report_addresses().await;
+        let (first, second) = ((one, &outputs.0), (other, &outputs.1));
+        let mut reasons = Vec::new();
+        for order in [[first, second], [second, first]] {
+            let mut model = self.model.clone();
+            let followed = order.iter().try_for_each(|(command, output)| follow(&mut model, command, output));
+            match followed.and_then(|()| observed::compare(&self.cluster, &model)) {
+                Ok(()) => {
+                    self.model = model;
+                    return Ok(());
+                }
+                Err(why) => reasons.push(why),
+            }
+        }
+        Err(format!("no order explains the result: {}\n{outputs:?}", reasons.join("; ")))
+    }
+
+    async fn execute(&self, command: &Command) -> Output {
+        let line = match command.action {
+            Action::Join { host, role } => return self.cluster.join(host, role).await,
+            Action::Rollback { steps, .. } => {
+                let (revision, _) = self.model.history[self.model.position(steps)];
+                command.line().replace("REVISION", &revision.to_string())
+            }
+            _ => command.line().replace("TRIAL", &self.cluster.trial().unwrap_or_default()),
+        };
+        self.cluster.ctl(command.user, &line, &command.input()).await
+    }
+
+    fn count(&mut self, command: &Command, output: &Output) {
+        let verb = command.line().split(' ').next().unwrap_or_default().to_owned();
+        let count = self.counts.entry(verb).or_default();
+        if output.code == 0 {
+            count.succeeded += 1;
+        } else {
+            count.refused += 1;
+        }
+    }
+}
+
+/// Checks that the manual allows the success or the refusal, and changes the model.
+fn follow(model: &mut Model, command: &Command, output: &Output) -> Result<(), String> {
+    let after = changed(&model.stored, &model.wanted(&command.action));
+    let is_exempt = command.on_trial || matches!(command.action, Action::Confirm | Action::Join { .. });
+    let needs_trial = model.requires_trial && !is_exempt;
+    // The member runs the tests with the real clock, and has no addresses of other hosts than members.
+    let is_member = |host| {
+        model.members.contains_key(host)
+            || matches!(command.action, Action::Join { host: new, .. } if new == host)
+    };
+    let knows_test = model.hour == 0
+        && HOSTS
+            .into_iter()
+            .all(|host| model.members.contains_key(host) || labels(&model.stored, host).is_none())
+        && HOSTS.into_iter().all(|host| is_member(host) || labels(&after, host).is_none());
+    if output.code != 0 {
+        if output.out.lines().any(|line| CLAIMS.iter().any(|claim| line.starts_with(claim))) {
+            return Err("a refused command has printed a success".to_owned());
+        }
+        let says = |words: &str| output.err.contains(words);
+        let is_justified = is_impossible(model, command)
+            || (needs_trial && says("require a trial"))
+            || (model.has_test && !(knows_test && model.passes_test(&after)) && says("PolicyTest"))
+            || (meets_trial(model, command) && says("trial"))
+            || (command.user == OPERATOR && may_need_admin(&command.action) && says("admin"));
+        return if is_justified { Ok(()) } else { Err("refused without a reason".to_owned()) };
+    }
+    let has_started_trial = command.on_trial && output.out.contains("Trial t-");
+    if after != model.stored && (needs_trial || (command.on_trial && !has_started_trial)) {
+        return Err("a change has needed no trial".to_owned());
+    }
+    if model.has_test && knows_test && model.passes_test(&model.stored) && !model.passes_test(&after) {
+        return Err("a change has broken the PolicyTest".to_owned());
+    }
+    model.apply(command, has_started_trial);
+    Ok(())
+}
+
+/// Whether a command names something that does not exist.
+fn is_impossible(model: &Model, command: &Command) -> bool {
+    let is_unknown = |host| HOSTS.contains(&host) && !model.nodes.contains_key(host);
+    match command.action {
+        Action::Protect(ref protect) => !model.members.contains_key(protect.host),
+        Action::Leave(host) => !model.members.contains_key(host),
+        Action::Join { host, .. } => model.members.contains_key(host),
+        Action::Unprotect(host) | Action::DeleteNode(host) => is_unknown(host),
+        Action::Label { host, at_node: true, .. } if !command.on_trial => is_unknown(host),
+        Action::Label { host, .. } => labels(&model.stored, host).is_none(),
+        Action::Add { rule, .. } => {
+            [rule.own, rule.other].iter().any(|who| matches!(who, Who::One(host) if is_unknown(host)))
+        }
+        Action::Rollback { only: Some(_), .. } => model.wanted(&command.action).is_empty(),
+        Action::Confirm | Action::Abort => model.trial.is_none(),
+        _ => false,
+    }
+}
+
+/// Whether the open trial can have an object of the command. Protected hosts share policies, and denials share a tier.
+fn meets_trial(model: &Model, command: &Command) -> bool {
+    let Some((_, tried)) = &model.trial else { return false };
+    match command.action {
+        Action::Confirm | Action::Abort | Action::Leave(_) | Action::Join { role: None, .. } => false,
+        // Later, the trial of a rollback can have expired objects, which the model has forgotten.
+        Action::Add { rule: Rule { allows: true, .. }, .. } | Action::Remove(_) | Action::Block { .. }
+            if !command.on_trial && model.hour == 0 =>
+        {
+            model.wanted(&command.action).keys().any(|subject| tried.contains_key(subject))
+        }
+        _ => true,
+    }
+}
+
+fn may_need_admin(action: &Action) -> bool {
+    matches!(
+        action,
+        Action::Protect(_)
+            | Action::Unprotect(_)
+            | Action::Rollback { .. }
+            | Action::Label { at_node: true, .. }
+    )
+}
+
+/// Checks that the stated effect is in force, or that a warning names the cause.
+fn check_effect(model: &Model, command: &Command, wanted: &Wanted, output: &Output) -> Result<(), String> {
+    let facts = model.in_force();
+    let warns_of =
+        |cause: &str| output.err.lines().any(|line| line.starts_with("Warning") && line.contains(cause));
+    if changed(&facts, wanted) != facts && !warns_of("trial") {
+        return Err("the open trial overrides the command, without a warning".to_owned());
+    }
+    let (rule, is_removed) = match command.action {
+        Action::Add { rule, .. } => (rule, false),
+        Action::Remove(rule) => (rule, true),
+        _ => return Ok(()),
+    };
+    for probe in model.probes().into_iter().filter(|probe| probe.is_named_by(&rule, &facts)) {
+        let (verdict, cause) = model.decide(&facts, probe);
+        let is_as_stated = (verdict != Verdict::Closed) == (rule.allows != is_removed);
+        // The end of a deny promises no access, and a rule for everybody is not meant for blocked addresses.
+        let is_obvious = (is_removed && [NO_RULE, "blocked"].contains(&cause))
+            || (cause == "blocked" && rule.other == Who::Anybody);
+        let cause = if is_known(rule.other, &facts) { cause } else { "not protected" };
+        if !is_as_stated && !is_obvious && !warns_of(cause) {
+            return Err(format!("{probe:?} is {verdict:?}, and no warning says {cause:?}"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,78 @@
+//! Random sequences of commands, compared with a model of what the manual promises. It needs no root.
+//!
+//! ```text
+//!   seed ─► generate ─► steps ─┬─► cluster: ctl, API, store ─► evaluator ─► observed ─┐
+//!                              └─► model ─────────────────────────────────────────────┴─► judge
+//! ```
+//!
+//! `ctl` and one member run in this process. The hosts are simulated: the evaluator gives their verdicts, and other tests compare
+//! the evaluator with the kernel. `APPLIANCE_SEQUENCES` sets the number of sequences, and `APPLIANCE_SEED` the seed of the first.
+
+mod cluster;
+mod generate;
+mod judge;
+mod model;
+mod observed;
+mod step;
+mod verdicts;
+
+use std::collections::BTreeMap;
+
+use appliance_tests::rng::seed;
+
+use self::judge::{Counts, Fault};
+use self::step::Step;
+
+const SEQUENCES: u64 = 100;
+
+/// A run ends after this many failed sequences, because shrinking takes long.
+const FAULTS_MAX: usize = 12;
+
+#[test]
+#[ignore = "the commands do not pass it yet"]
+fn commands_do_what_the_manual_says() {
+    let first = seed();
+    let count =
+        std::env::var("APPLIANCE_SEQUENCES").map_or(SEQUENCES, |text| text.parse().expect("a number"));
+    let (mut counts, mut faults) = (Counts::new(), 0);
+    for seed in first..first + count {
+        let steps = generate::sequence(seed);
+        let Err(fault) = run(&steps, &mut counts) else { continue };
+        let (steps, fault) = shrink(steps, fault);
+        println!("\nAPPLIANCE_SEED={seed} APPLIANCE_SEQUENCES=1");
+        for step in &steps {
+            println!("  {step}");
+        }
+        println!("{}", fault.message);
+        faults += 1;
+        if faults == FAULTS_MAX {
+            break;
+        }
+    }
+    println!("{counts:?}");
+    assert_eq!(faults, 0, "sequences with a fault");
+    if count >= SEQUENCES {
+        // A product that refuses a command each time would pass most other checks.
+        assert!(counts.values().all(|count| count.succeeded > 0), "a command has never succeeded");
+    }
+}
+
+/// Each sequence has its own runtime, whose end stops the tasks of its member.
+fn run(steps: &[Step], counts: &mut Counts) -> Result<(), Fault> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(Box::pin(judge::run(steps, counts)))
+}
+
+/// Removes each step without which the sequence still fails.
+fn shrink(mut steps: Vec<Step>, mut fault: Fault) -> (Vec<Step>, Fault) {
+    steps.truncate(fault.step + 1);
+    for index in (0..steps.len()).rev() {
+        let mut fewer = steps.clone();
+        fewer.remove(index);
+        if let Err(found) = run(&fewer, &mut BTreeMap::new()) {
+            (steps, fault) = (fewer, found);
+        }
+    }
+    steps.truncate(fault.step + 1);
+    (steps, fault)
+}

@@ -1,0 +1,118 @@
+//! What the manual says that a host does with a connection.
+
+use crate::model::{Fact, Facts, Model, OUTGOING, ROLE, Subject, labels};
+use crate::step::{DATABASE, HOSTS, Machine, OFFICE, PORTS, Rule, SSH, STRANGER, WEB, Who};
+
+/// A TCP connection, as one host sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Probe {
+    pub(crate) host: Machine,
+    pub(crate) other: Machine,
+    pub(crate) is_outgoing: bool,
+    pub(crate) port: u16,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Open,
+    Limited,
+    Closed,
+}
+
+/// A verdict, and the words with which a warning would name its cause.
+pub(crate) type Decision = (Verdict, &'static str);
+
+/// The cause if no rule matches.
+pub(crate) const NO_RULE: &str = "no rule";
+
+impl Model {
+    /// All connections of the members.
+    pub(crate) fn probes(&self) -> Vec<Probe> {
+        let mut probes = Vec::new();
+        for host in self.members.keys().copied() {
+            for other in self.members.keys().copied().chain([OFFICE, STRANGER]).filter(|other| *other != host)
+            {
+                for is_outgoing in [false, true] {
+                    probes.extend(PORTS.map(|port| Probe { host, other, is_outgoing, port }));
+                }
+            }
+        }
+        probes
+    }
+
+    /// The rules in force, each with its option.
+    pub(crate) fn rules(&self, facts: &Facts) -> Vec<(Rule, u32)> {
+        let rule = |fact: (&Subject, &Fact)| match fact {
+            (Subject::Rule(rule), Fact::Hours(hours)) => Some((*rule, *hours.get(&self.hour)?)),
+            _ => None,
+        };
+        facts.iter().filter_map(rule).collect()
+    }
+
+    pub(crate) fn decide(&self, facts: &Facts, probe: Probe) -> Decision {
+        let Probe { host, other, is_outgoing, port } = probe;
+        let has = |subject| facts.contains_key(&subject);
+        if !is_outgoing && (has(Subject::Block(other)) || has(Subject::List(other))) {
+            return (Verdict::Closed, "blocked");
+        }
+        let labels = match facts.get(&Subject::Protection(host)) {
+            Some(Fact::Protected { is_observed: true, .. }) => return (Verdict::Open, "observed"),
+            Some(Fact::Protected { labels, .. }) => labels,
+            _ => return (Verdict::Open, "not protected"),
+        };
+        let mut rules = self.rules(facts);
+        rules.retain(|(rule, _)| probe.is_named_by(rule, facts) && is_known(rule.other, facts));
+        let is_limited = rules.iter().any(|(rule, limit)| rule.allows && *limit > 0);
+        let open = if is_limited { Verdict::Limited } else { Verdict::Open };
+        if !is_outgoing && port == SSH && (other == OFFICE || !has(Subject::SshFrom(host))) {
+            (open, "SSH")
+        } else if rules.iter().any(|(rule, _)| !rule.allows) {
+            (Verdict::Closed, "deny")
+        } else if !is_outgoing && (other, port) == (STRANGER, WEB) && has(Subject::GitWeb) {
+            (Verdict::Closed, "git-web")
+        } else if !is_outgoing && (other, port) == (OFFICE, DATABASE) && has(Subject::GitDatabase) {
+            (Verdict::Open, "git-database")
+        } else if !rules.is_empty() {
+            (open, "allow")
+        } else if is_outgoing && !labels.contains_key(OUTGOING) {
+            (Verdict::Open, "outgoing")
+        } else {
+            (Verdict::Closed, NO_RULE)
+        }
+    }
+
+    /// Whether the stranger reaches no database.
+    pub(crate) fn passes_test(&self, facts: &Facts) -> bool {
+        let mut databases = HOSTS.into_iter().filter(|host| is(Who::Role("db"), host, facts));
+        databases.all(|host| {
+            let probe = Probe { host, other: STRANGER, is_outgoing: false, port: DATABASE };
+            self.decide(facts, probe).0 == Verdict::Closed
+        })
+    }
+}
+
+impl Probe {
+    pub(crate) fn is_named_by(self, rule: &Rule, facts: &Facts) -> bool {
+        rule.is_outgoing == self.is_outgoing
+            && rule.port.is_none_or(|port| port == self.port)
+            && is(rule.own, self.host, facts)
+            && is(rule.other, self.other, facts)
+    }
+}
+
+/// The name of a host stands for its addresses only while it is protected.
+pub(crate) fn is_known(who: Who, facts: &Facts) -> bool {
+    match who {
+        Who::One(machine) if HOSTS.contains(&machine) => labels(facts, machine).is_some(),
+        _ => true,
+    }
+}
+
+fn is(who: Who, machine: Machine, facts: &Facts) -> bool {
+    match who {
+        Who::Anybody => true,
+        Who::One(named) => named == machine,
+        Who::All => labels(facts, machine).is_some(),
+        Who::Role(role) => labels(facts, machine).is_some_and(|labels| labels.get(ROLE) == Some(&role)),
+    }
+}
