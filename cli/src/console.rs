@@ -170,6 +170,8 @@ struct WarningList {
     unprinted: Vec<String>,
     /// The texts that the command prints itself.
     ignored: BTreeSet<String>,
+    /// The texts whose cause a later write can remove.
+    of_state: BTreeSet<String>,
     origins: Origins,
 }
 
@@ -179,12 +181,21 @@ impl Warnings {
         let mut list = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for text in texts {
             if list.known.len() < WARNINGS_MAX
-                && !list.ignored.iter().any(|start| text.starts_with(start))
+                && !list.ignored.contains(&text)
                 && list.known.insert(text.clone())
             {
                 list.unprinted.push(text);
             }
         }
+    }
+
+    /// Notes that a later write can remove the cause of these warnings.
+    pub(crate) fn mark_as_state(&self, texts: impl Iterator<Item = String>) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).of_state.extend(texts);
+    }
+
+    pub(crate) fn is_of_state(&self, text: &str) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).of_state.contains(text)
     }
 
     /// Removes the texts that are not printed yet. They can be added again.
@@ -197,7 +208,7 @@ impl Warnings {
         texts
     }
 
-    /// Does not print the warnings that begin with these texts, because the command says the same.
+    /// Does not print these warnings, because the command has calculated and printed them itself.
     pub(crate) fn ignore(&self, texts: impl Iterator<Item = String>) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).ignored.extend(texts);
     }

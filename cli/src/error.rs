@@ -42,6 +42,9 @@ pub(crate) enum ClientError {
     Output(io::Error),
     #[error("unexpected answer from the node: {0}")]
     InvalidResponse(String),
+    /// From work that `ctl` does in place of a node.
+    #[error("{0}")]
+    Local(String),
 }
 
 /// An error that the node returned: the parts of its `Status` that are used here.

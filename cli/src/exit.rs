@@ -42,3 +42,9 @@ impl From<&str> for CommandError {
         CommandError(text.to_string())
     }
 }
+
+impl From<CommandError> for ClientError {
+    fn from(CommandError(text): CommandError) -> ClientError {
+        ClientError::Local(text)
+    }
+}

@@ -3,7 +3,7 @@
 use appliance_resources::{Kind, definition};
 use serde_json::Value;
 
-use crate::suggestion::closest;
+use appliance_planner::suggestion::closest;
 
 /// The part of a definition that a path such as `spec.ingress[0].action` leads to. The error names the first part that does not
 /// exist, and a similar field or all fields.

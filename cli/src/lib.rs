@@ -69,7 +69,6 @@ mod past;
 mod progress;
 mod refusal;
 mod response;
-mod suggestion;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod usage;

@@ -57,7 +57,7 @@ fn property(field: &Field) -> Value {
     property
 }
 
-fn value(shape: &Shape) -> Value {
+pub(crate) fn value(shape: &Shape) -> Value {
     match shape {
         Shape::String => json!({"type": "string"}),
         Shape::Bool => json!({"type": "boolean"}),

@@ -95,6 +95,16 @@ pub fn endpoint_key(node: &str) -> ResourceKey {
     ResourceKey::global(Kind::HostEndpoint, format!("protected-{}", host_label(node)))
 }
 
+/// The inverse of [`endpoint_key`], for all names that it does not shorten.
+pub fn host_of_endpoint(key: &ResourceKey) -> Option<&str> {
+    if key.kind == Kind::HostEndpoint { key.name.strip_prefix("protected-") } else { None }
+}
+
+/// Whether `protect` has written this endpoint for its host. Users can give other endpoints the label [`PROTECTED`] too.
+pub fn is_own_endpoint(endpoint: &HostEndpoint) -> bool {
+    endpoint.is_protected() && endpoint.metadata.name == endpoint_key(&endpoint.spec.node).name
+}
+
 /// Whether an endpoint keeps the endpoint of a protected host from applying, or has its name.
 pub fn is_in_the_way(endpoint: &HostEndpoint, node: &str) -> bool {
     let (has_name, is_here) = (endpoint.metadata.name == endpoint_key(node).name, endpoint.spec.node == node);
@@ -191,7 +201,9 @@ impl Ssh {
         if nets.is_empty() {
             nets.extend(chosen.iter().filter(|open| is_at(open, 22)).map(|open| open.net.clone()));
         }
-        nets.extend(nets.is_empty().then_some(None));
+        if nets.is_empty() {
+            nets.push(None);
+        }
         for port in self.ports.iter().copied() {
             if !all.iter().any(|open| is_at(open, port)) {
                 all.extend(nets.iter().cloned().map(|net| ProtoPort {

@@ -123,7 +123,7 @@ impl Generator {
             35..85 if self.rng.percent(25) => Action::Remove(self.rule()),
             35..85 => {
                 let rule = self.rule();
-                let options: &[u32] = if hours.is_some() { &[1, 2] } else { &[1, 1, 2] };
+                let options: &[u32] = if hours.is_some() { &[1, 2] } else { &[0, 1, 2] };
                 Action::Add { rule, option: self.maybe(40, options), hours }
             }
             _ => Action::Block { machine: self.outsider(), as_list: self.rng.percent(30), hours },

@@ -29,7 +29,6 @@ const SEQUENCES: u64 = 100;
 const FAULTS_MAX: usize = 12;
 
 #[test]
-#[ignore = "the commands do not pass it yet"]
 fn commands_do_what_the_manual_says() {
     let first = seed();
     let count =

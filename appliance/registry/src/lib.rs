@@ -19,6 +19,7 @@ pub mod history;
 pub mod open_trial;
 pub mod options;
 pub mod parallel;
+pub mod planner_source;
 pub mod policy_cache;
 pub mod published_ports;
 pub mod registry;

@@ -26,6 +26,8 @@ pub struct OpenTrial {
     pub objects: BTreeMap<String, u64>,
     /// The hosts that did not answer before the trial. Their silence does not block a confirmation.
     pub absent: BTreeSet<String>,
+    /// Whether the user who has started it may not write Nodes. Then its confirmation changes no Node either.
+    pub(crate) leaves_nodes: bool,
     #[serde(flatten)]
     pub other: Other,
 }

@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use crate::call::Call;
 use crate::load::Load;
 use crate::metrics::Metrics;
+use crate::request::{Scope, Verb};
 use crate::response;
 use crate::response::body::ApiBody;
 use crate::response::representation::{Renderer, Stored};
@@ -60,7 +61,7 @@ pub struct ApiOptions {
 pub struct Api {
     pub registry: Registry,
     pub options: ApiOptions,
-    pub(crate) join_service: JoinService,
+    pub(crate) join_service: JoinService<Registry>,
     /// Locked while this node joins another cluster.
     pub(crate) has_switched: Mutex<bool>,
 }
@@ -68,8 +69,8 @@ pub struct Api {
 impl Api {
     pub fn new(registry: Registry, options: ApiOptions) -> Arc<Api> {
         Arc::new(Api {
+            join_service: JoinService::new(&options.cluster, registry.clone()),
             registry,
-            join_service: JoinService::new(&options.cluster),
             has_switched: Mutex::default(),
             options,
         })
@@ -79,7 +80,9 @@ impl Api {
     pub(crate) fn write<'a>(&'a self, call: &'a Call<'_>, author: Author) -> Write<'a> {
         let addresses =
             ClientAddresses { outsider: self.outside_address(call.caller), own: call.own_addresses() };
-        Write::by_client(&self.registry, author, &call.tests, addresses)
+        let write = Write::by_client(&self.registry, author, &call.tests, addresses);
+        let nodes = Scope { kind: Kind::Node, namespace: None, name: None };
+        if call.authorise(Verb::Update, &nodes).is_ok() { write } else { write.without_nodes() }
     }
 
     /// The address of a client that is neither a member nor on the host of one.
@@ -128,11 +131,12 @@ impl Api {
         let written = [object];
         let reader = self.registry.reader();
         warnings.extend(warnings::unprotected::after_write(reader, revision, &unstored));
-        warnings.extend(warnings::after_write(reader, &unstored, &written, &self.ssh_ports(call)));
+        let mut of_state = warnings::after_write(reader, &unstored, &written, &self.ssh_ports(call));
         if code == StatusCode::CREATED {
-            warnings.extend(warnings::notes(written.iter()));
+            of_state.extend(warnings::notes(written.iter()));
         }
-        Ok(response::warn(response::answer(code, renderer.representation.format, body), &warnings))
+        let response = response::answer(code, renderer.representation.format, body);
+        Ok(response::warn_of_state(response::warn(response, &warnings), &of_state))
     }
 
     pub(crate) fn ssh_ports(&self, call: &Call<'_>) -> warnings::SshPorts<'_> {

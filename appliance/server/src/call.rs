@@ -15,6 +15,7 @@ use appliance_registry::write::incoming::Decoded;
 use appliance_registry::write::test_check::{TestCheck, Warnings};
 use appliance_registry::write::write_request;
 use appliance_resources::Status;
+use appliance_resources::kinds::trial::AT_CONSOLE;
 use appliance_sockets::connections::TcpConnection;
 use appliance_sockets::ssh;
 use appliance_storage::{AUTHOR_FIELD_BYTES_MAX, Author};
@@ -75,9 +76,14 @@ impl<'a> Call<'a> {
         self.header(&SESSION_HEADER)
     }
 
+    /// The connection of that session, also if the user claims to be at the console.
+    pub(crate) fn ssh_connection(&self) -> Option<TcpConnection> {
+        self.session()?.trim_start_matches(AT_CONSOLE).trim().parse().ok()
+    }
+
     /// The addresses from which the user works: that of the request, and that of the SSH session.
     pub(crate) fn own_addresses(&self) -> Vec<IpAddr> {
-        let session = self.session().and_then(|session| session.parse::<TcpConnection>().ok());
+        let session = self.ssh_connection();
         self.caller.address.parse().into_iter().chain(session.map(|session| session.remote.ip())).collect()
     }
 

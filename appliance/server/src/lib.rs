@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   listen ─► router ─► auth ─► verbs       objects, one file for each verb
+//!               │               command     protect, allow, block and rollback
 //!               │               queries     traces, impacts and test runs
 //!            request            kubernetes  discovery, OpenAPI, reviews, nodes and namespaces
 //!            response           admin       /cluster/*
@@ -20,6 +21,7 @@ pub(crate) mod admin;
 pub mod api;
 pub(crate) mod auth;
 pub(crate) mod call;
+pub(crate) mod command;
 #[cfg(any(test, feature = "testing"))]
 pub mod harness;
 pub(crate) mod health;

@@ -26,7 +26,7 @@ use crate::response::{compression, error_response, warn};
 use crate::verbs::{
     create, delete, delete_collection, get, list, patch, replace, revisions, transaction, watch,
 };
-use crate::{admin, health, leader_proxy};
+use crate::{admin, command, health, leader_proxy};
 
 impl Api {
     /// Answers one request. Calls `authenticated` as soon as the client has proved who it is.
@@ -112,6 +112,11 @@ impl Api {
                 transaction::authorise(call)?;
                 let body = body::read_up_to(body, transaction::BODY_BYTES_MAX).await?;
                 Box::pin(transaction::transact(self, call, &body)).await
+            }
+            Target::Command => {
+                queries::authorise(call)?;
+                let body = body::read_up_to(body, command::body_bytes_max(call)).await?;
+                Box::pin(command::run(self, call, body)).await
             }
             Target::Trace => {
                 queries::authorise(call)?;
@@ -205,6 +210,7 @@ fn labels(target: Result<&Target, &RouteError>) -> (&'static str, &'static str) 
         Ok(Target::Metrics) => ("get", "metrics"),
         Ok(Target::Review(_)) => ("create", "reviews"),
         Ok(Target::Transaction) => ("create", "transactions"),
+        Ok(Target::Command) => ("create", "commands"),
         Ok(Target::Trace) => ("create", "traces"),
         Ok(Target::TestRun) => ("create", "testruns"),
         Ok(Target::Impact) => ("create", "impacts"),

@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use appliance_planner::list;
+use appliance_planner::request::FOR_SECONDS_MAX;
 use appliance_resources::rule::options::Limit;
-use appliance_resources::validate::name;
 use clap::{Args, ValueEnum};
 
 use super::cluster::OutputFlag;
@@ -12,9 +13,6 @@ use super::label;
 use super::trial::{TRIAL_FLAGS, TrialFlags};
 use super::write::DryRun;
 use crate::duration;
-
-/// Upper limit for `--for`.
-const FOR_MAX: Duration = Duration::from_secs(3_650 * 24 * 60 * 60);
 
 /// Options of all these commands that write.
 #[derive(Debug, Args)]
@@ -114,6 +112,9 @@ pub(crate) struct Allow {
     /// Drop the new connections of an address beyond this rate, such as 6/30s; also for SSH
     #[arg(long, value_name = "COUNT/TIME")]
     pub(crate) limit: Option<Limit>,
+    /// Remove the limit of an existing rule
+    #[arg(long, conflicts_with = "limit")]
+    pub(crate) no_limit: bool,
     #[command(flatten)]
     pub(crate) change: ChangeFlags,
 }
@@ -130,6 +131,9 @@ pub(crate) struct Deny {
     /// Answer with an error, so that clients need not wait
     #[arg(long)]
     pub(crate) reject: bool,
+    /// Let an existing rule drop packets without an answer again
+    #[arg(long, conflicts_with = "reject")]
+    pub(crate) no_reject: bool,
     /// After the change, end the open connections that the policy denies
     #[arg(long, conflicts_with = "dry_run", conflicts_with_all = TRIAL_FLAGS)]
     pub(crate) sever: bool,
@@ -170,7 +174,7 @@ pub(crate) struct ListFlags {
     #[arg(short = 'f', long, value_name = "PATH", requires = "list")]
     pub(crate) filename: Option<PathBuf>,
     /// The name of a list of addresses
-    #[arg(long, value_name = "NAME", value_parser = list_name)]
+    #[arg(long, value_name = "NAME", value_parser = list::parse_name)]
     pub(crate) list: Option<String>,
     /// Leave out the private and reserved networks in the file
     #[arg(long, requires = "filename")]
@@ -219,7 +223,7 @@ pub(crate) struct Unblock {
     )]
     pub(crate) addresses: Vec<String>,
     /// Delete this list
-    #[arg(long, value_name = "NAME", value_parser = list_name)]
+    #[arg(long, value_name = "NAME", value_parser = list::parse_name)]
     pub(crate) list: Option<String>,
     /// End only the block with this `--by`
     #[arg(long, value_name = "NAME", conflicts_with = "list")]
@@ -244,16 +248,9 @@ pub(crate) struct Status {
     pub(crate) format: OutputFlag,
 }
 
-fn list_name(text: &str) -> Result<String, String> {
-    let is_valid = !text.is_empty() && name::label_value(text).is_ok();
-    is_valid
-        .then(|| text.to_lowercase())
-        .ok_or_else(|| "must be a word of at most 63 letters, digits, '-', '_' and '.'".to_owned())
-}
-
 fn lifetime(text: &str) -> Result<Duration, String> {
     let lifetime = text.parse().map(Duration::from_secs).or_else(|_| duration::parse(text))?;
-    let is_valid = (Duration::from_secs(1)..=FOR_MAX).contains(&lifetime);
+    let is_valid = (Duration::from_secs(1)..=Duration::from_secs(FOR_SECONDS_MAX)).contains(&lifetime);
     is_valid
         .then_some(lifetime)
         .ok_or_else(|| "must be from 1s to 3650d; without --for, there is no end".to_owned())

@@ -49,6 +49,9 @@ pub(crate) struct Rollback {
     /// Restore only this object; can be repeated
     #[arg(long, value_name = "KIND/NAME")]
     pub(crate) only: Vec<String>,
+    /// Take back only this revision: restore its objects as they were before it
+    #[arg(long, conflicts_with = "only")]
+    pub(crate) undo: bool,
     /// Namespace of the objects in --only
     #[arg(short = 'n', long, value_name = "NS")]
     pub(crate) namespace: Option<String>,

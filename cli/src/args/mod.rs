@@ -14,7 +14,7 @@ mod write;
 
 use std::path::PathBuf;
 
-use appliance_resources::protection::check_label;
+use appliance_planner::peers::label;
 use clap::Subcommand;
 
 use crate::logging;
@@ -476,11 +476,4 @@ pub(crate) struct Input {
     /// Namespace of namespaced kinds
     #[arg(short = 'n', long, value_name = "NS")]
     pub(crate) namespace: Option<String>,
-}
-
-/// Parses a label of a host.
-pub(crate) fn label(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("must be KEY=VALUE, for example role=web")?;
-    check_label(key.trim(), value.trim())?;
-    Ok((key.trim().to_owned(), value.trim().to_owned()))
 }

@@ -22,6 +22,7 @@ use appliance_client::{Body, Sender};
 use appliance_protocol::header::{
     NODE_HEADER, REASON_HEADER, REQUEST_HEADER, SESSION_HEADER, SKIP_TESTS_HEADER, SSH_PORTS_HEADER,
 };
+use appliance_resources::kinds::trial::AT_CONSOLE;
 use appliance_sockets::connections::TcpConnection;
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, header};
@@ -188,7 +189,7 @@ impl Client {
 
     /// The connection of the operator's SSH session.
     pub(crate) fn ssh_session(&self) -> Option<TcpConnection> {
-        self.session()?.parse().ok()
+        self.session()?.trim_start_matches(AT_CONSOLE).trim().parse().ok()
     }
 
     /// The name of the node that has answered first.
@@ -374,6 +375,7 @@ impl Client {
                     self.node.get_or_init(|| node.to_owned());
                 }
                 self.warnings.add(warnings::of(response.headers()));
+                self.warnings.mark_as_state(warnings::of_state(response.headers()));
                 if self.options.checks_version {
                     self.warnings.add(warnings::version_mismatch(response.headers()).into_iter());
                 }

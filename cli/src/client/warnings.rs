@@ -1,6 +1,6 @@
 //! The `Warning` headers of a response (RFC 7234, section 5.5), as Kubernetes uses them.
 
-use appliance_protocol::header::VERSION_HEADER;
+use appliance_protocol::header::{STATE_WARNINGS_HEADER, VERSION_HEADER};
 use http::HeaderMap;
 use http::header::WARNING;
 
@@ -8,6 +8,13 @@ use http::header::WARNING;
 pub(super) fn of(headers: &HeaderMap) -> impl Iterator<Item = String> + '_ {
     let texts = headers.get_all(WARNING).iter();
     texts.filter_map(|value| text(&String::from_utf8_lossy(value.as_bytes())))
+}
+
+/// The warnings whose cause a later write can remove. An older node marks none.
+pub(super) fn of_state(headers: &HeaderMap) -> impl Iterator<Item = String> + '_ {
+    let positions =
+        headers.get(STATE_WARNINGS_HEADER).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    positions.split(',').filter_map(|position| of(headers).nth(position.parse().ok()?))
 }
 
 /// The warning about a node of another version, in the words of calicoctl. As there, only the part before the first `-` counts.

@@ -3,8 +3,6 @@
 //! A node judges each object when it writes it. A later object can remove the reason for a warning, for example the endpoint that
 //! follows its policy. So at the end, the node judges all objects again, in a dry run.
 
-use appliance_resources::Kind;
-
 use crate::client::Client;
 use crate::commands::transaction::{self, Change};
 use crate::commands::writer::{WriteError, Written};
@@ -35,15 +33,16 @@ impl HeldWarnings {
     }
 
     /// Passes on what is still true. If the node cannot say it, these are all warnings.
-    pub(crate) async fn release(self, client: &Client) {
+    pub(crate) async fn release(mut self, client: &Client) {
         if self.texts.is_empty() {
             return;
         }
         let is_judged_again =
             self.accepted.len() > 1 && transaction::commit(client, &self.accepted, true).await.is_ok();
-        // The dry run changes nothing, so it breaks no test and opens no host.
-        self.console.add(self.texts.into_iter().filter(|text| {
-            !is_judged_again || [Kind::PolicyTest.name(), "host "].iter().any(|start| text.starts_with(start))
-        }));
+        // The dry run changes nothing, so it does not repeat the warnings about a change, such as a broken test.
+        if is_judged_again {
+            self.texts.retain(|text| !self.console.is_of_state(text));
+        }
+        self.console.add(self.texts.into_iter());
     }
 }

@@ -1,11 +1,12 @@
 //! `label`: sets or removes one label of one object.
 
-use appliance_resources::Kind;
-use appliance_resources::protection::endpoint_key;
+use appliance_resources::protection::{check_label, endpoint_key, is_own_endpoint};
+use appliance_resources::{HostEndpoint, Kind};
 use serde_json::{Value, json};
 
 use crate::api_path::object_path;
 use crate::args::{DryRun, Label};
+use crate::client::Client;
 use crate::commands::batch::dry_run_suffix;
 use crate::commands::transaction::Change;
 use crate::commands::trial::start;
@@ -14,6 +15,8 @@ use crate::commands::{kind, login_check};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::NamespaceFlags;
+use crate::output::summary::Effect;
+use crate::response::decode;
 use crate::wait;
 
 /// The change of one label.
@@ -74,10 +77,37 @@ pub(super) async fn run(args: &Label, env: &mut Environment) -> Result<ExitStatu
             })
         })?;
         revision = written.revision;
+        if kind == Kind::Node && written.effect == Effect::Unchanged {
+            revision = revision.max(label_protection(&client, args, name, key, &stored).await?);
+        }
     }
     env.console.out(&format!("{done}{}\n", dry_run_suffix(args.write.dry_run)));
     wait::until_enforced(&client, &args.write, revision, &[target]).await?;
     Ok(ExitStatus::Success)
+}
+
+/// Copies a label that a Node has already to its protection, where an operator may have changed it. Returns the revision.
+async fn label_protection(
+    client: &Client,
+    args: &Label,
+    host: &str,
+    key: &str,
+    node: &Value,
+) -> Result<u64, CommandError> {
+    let (target, value) = (endpoint_key(host), node["metadata"]["labels"][key].as_str().unwrap_or_default());
+    let endpoint: HostEndpoint = match client.get(&object_path(&target)).await {
+        Err(error) if error.is_not_found(&target) => return Ok(0),
+        stored => decode(&stored?)?,
+    };
+    if !is_own_endpoint(&endpoint) || check_label(key, value).is_err() {
+        return Ok(0);
+    }
+    let change =
+        |stored: &Value| change_label(host, key, LabelChange::Set { value, overwrite: true }, stored);
+    let written = Writer::new(client, args.write.dry_run).change("update", &target, &change).await;
+    Ok(written
+        .map_err(|error| error.into_command_error(|cause| format!("failed to update {target}: {cause}")))?
+        .revision)
 }
 
 /// Changes the label of an object, or returns calicoctl's error.

@@ -46,7 +46,7 @@ use crate::args::{Command, Sever, WriteFlags};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::summary::Verb;
-use crate::suggestion::closest;
+use appliance_planner::suggestion::closest;
 
 /// Runs one command.
 pub(crate) async fn run(command: Command, env: &mut Environment) -> Result<ExitStatus, CommandError> {

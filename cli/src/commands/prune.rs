@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use appliance_planner::rule::id::DENY_TIER;
 use appliance_resources::{Kind, ResourceKey, protection};
 use serde_json::Value;
 
@@ -9,7 +10,6 @@ use crate::api_path::{collection_path, with_query};
 use crate::args::{Apply, DryRun, Input, PruneFlags, Write};
 use crate::client::Client;
 use crate::commands::batch::{self, Batch};
-use crate::commands::firewall::rule_id::DENY_TIER;
 use crate::commands::transaction::Change;
 use crate::commands::trial::start;
 use crate::environment::Environment;
@@ -111,7 +111,7 @@ pub(super) async fn find(
     let nodes = manifests.iter().filter(|manifest| manifest.target.kind == Kind::Node);
     wanted.extend(nodes.map(|node| protection::endpoint_key(&node.target.name)));
     // `deny -o yaml` prints this tier, and other commands use it too.
-    wanted.insert(ResourceKey::global(Kind::Tier, DENY_TIER.0));
+    wanted.insert(ResourceKey::global(Kind::Tier, DENY_TIER));
     let mut surplus = Vec::new();
     for kind in Kind::ALL.iter().copied().filter(|kind| kind.is_stored() && !KEPT.contains(kind)) {
         let path = collection_path(kind, input.namespace.as_deref().filter(|_| kind.namespaced()));

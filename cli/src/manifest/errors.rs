@@ -4,8 +4,8 @@ use appliance_resources::Kind;
 use appliance_resources::manifest::{self, ManifestError, Problem};
 
 use crate::error::UNKNOWN_FIELD;
-use crate::suggestion::closest;
 use crate::{field_names, invalid_field};
+use appliance_planner::suggestion::closest;
 
 const FAILED: &str = "failed to execute command: ";
 

@@ -17,6 +17,8 @@ pub(crate) mod test_report;
 pub(crate) mod trace;
 pub(crate) mod wrapped_text;
 
+pub(crate) use appliance_planner::text::first_names;
+
 /// The output format of `get`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
@@ -66,16 +68,6 @@ impl Format {
 /// Replaces control characters by blanks, so that text from a node cannot send escape sequences to the terminal.
 pub(crate) fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
-}
-
-/// Names the first `limit` items, and counts the others: `a, b, c and 2 more`.
-pub(crate) fn first_names(names: impl IntoIterator<Item = impl AsRef<str>>, limit: usize) -> String {
-    let mut names = names.into_iter();
-    let named: Vec<String> = names.by_ref().take(limit).map(|name| name.as_ref().to_owned()).collect();
-    match names.count() {
-        0 => named.join(", "),
-        more => format!("{} and {more} more", named.join(", ")),
-    }
 }
 
 #[cfg(test)]

@@ -22,3 +22,5 @@ pub const VERSION_HEADER: HeaderName = HeaderName::from_static("appliance-versio
 pub const REVISION_HEADER: HeaderName = HeaderName::from_static("appliance-revision");
 /// In a response: the cluster id of the snapshot.
 pub const CLUSTER_HEADER: HeaderName = HeaderName::from_static("appliance-cluster");
+/// In a response: the positions of the `Warning` headers whose cause a later write can remove, from 0 and separated by commas.
+pub const STATE_WARNINGS_HEADER: HeaderName = HeaderName::from_static("appliance-state-warnings");

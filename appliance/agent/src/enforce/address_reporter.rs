@@ -14,11 +14,12 @@ use appliance_cluster::records::reported_addresses::{self, AddressRecord};
 use appliance_dataplane::interfaces::{self, Interfaces, Monitor};
 use appliance_dataplane::policy::{NodeSettings, effective_settings};
 use appliance_registry::changed_keys::changed_keys;
+use appliance_registry::open_trial;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::node_configuration::is_for_other_node;
 use appliance_resources::{
     EndpointReport, EnforcementState, FelixConfiguration, HostEndpoint, InterfaceAddresses, Kind, Node,
-    NodeReportStatus, ResourceKey,
+    NodeReportStatus, ResourceKey, Trial,
 };
 use appliance_storage::{Fatal, Key, Op, Reader, Revision};
 use tokio::sync::watch;
@@ -68,6 +69,7 @@ async fn follow(
     drop(enforced.wait_for(|status| status.state != EnforcementState::WaitingForSync).await);
     let mut own = cluster.records.watch(records::member_key(cluster.member));
     let mut endpoints = cluster.records.watch(Key::from(ResourceKey::prefix(Kind::HostEndpoint, None)));
+    let mut trial = cluster.records.watch(Key::from(records::OPEN_TRIAL));
     let mut silent = SilentEndpoints::default();
     loop {
         let current = interfaces.borrow_and_update().clone().unwrap_or_default();
@@ -77,6 +79,8 @@ async fn follow(
         {
             Ok(()) => tokio::select! {
                 () = endpoints.changed(CHECK_INTERVAL) => {}
+                // A trial can be as short as the pause.
+                () = trial.changed(CHECK_INTERVAL) => continue,
                 () = own.changed(CHECK_INTERVAL), if cluster.restricted => {}
                 Ok(()) = interfaces.changed() => {}
                 () = other_interfaces(&mut enforced, &protected) => {}
@@ -87,7 +91,7 @@ async fn follow(
         }
         // Other hosts may have rules for the first endpoint already, and deny its connections until they know its addresses.
         tokio::select! {
-            () = tokio::time::sleep(WRITE_PAUSE) => {}
+            () = trial.changed(WRITE_PAUSE) => {}
             () = other_interfaces(&mut enforced, &protected), if protected.is_empty() => {}
         }
     }
@@ -155,8 +159,9 @@ fn wanted(
     protected: &[EndpointReport],
     silent: &mut SilentEndpoints,
 ) -> Result<InterfaceAddresses, Fatal> {
-    let silent = silent.read(reader, node)?;
-    let named: BTreeSet<&str> = silent.values().map(String::as_str).collect();
+    let mut silent = silent.read(reader, node)?;
+    let tried = silent_on_trial(reader, node)?;
+    let named: BTreeSet<&str> = silent.values().chain(tried.values()).map(String::as_str).collect();
     if named.is_empty() {
         return Ok(InterfaceAddresses::default());
     }
@@ -169,6 +174,7 @@ fn wanted(
     let reported = interfaces.iter().filter(|(name, _)| is_wanted(name) && is_host_interface(name));
     let mut reported: BTreeMap<_, _> =
         reported.map(|(name, interface)| (name.clone(), interface.addresses.clone())).collect();
+    silent.extend(tried);
     for endpoint in protected.iter().filter(|endpoint| endpoint.kind == Kind::HostEndpoint.name()) {
         let Some(name) = silent.get(&endpoint.name) else { continue };
         let addresses = endpoint
@@ -179,6 +185,25 @@ fn wanted(
         reported.entry(name.clone()).or_default().extend(addresses);
     }
     Ok(reported.into())
+}
+
+/// The endpoints of this host without `expectedIPs` in the open trial, each with its interface. Without their addresses, the other
+/// hosts would try other rules than they enforce after the confirmation.
+fn silent_on_trial(reader: &Reader, node: &str) -> Result<BTreeMap<String, String>, Fatal> {
+    let Some(open) = open_trial::read(reader)? else { return Ok(BTreeMap::new()) };
+    let trial: Option<Trial> =
+        reader.get(&open.value.object())?.and_then(|record| serde_json::from_slice(&record.value).ok());
+    let mut endpoints = BTreeMap::new();
+    for object in trial.unwrap_or_default().spec.put {
+        if object.get("kind").is_some_and(|kind| kind == Kind::HostEndpoint.name())
+            && let Ok(HostEndpoint { metadata, spec }) = serde_json::from_value(object.into())
+            && spec.node == node
+            && spec.expected_ips.is_empty()
+        {
+            endpoints.insert(metadata.name, spec.interface_name);
+        }
+    }
+    Ok(endpoints)
 }
 
 /// The endpoints of this host without `expectedIPs`. A cluster can have 100,000 others, so only the changed ones are read.

@@ -4,6 +4,7 @@
 //! concurrent joins cannot use the same token, id or name.
 
 use appliance_consensus::transport::member_uri;
+use appliance_resources::Labels;
 use appliance_storage::{Compare, Op};
 use time::OffsetDateTime;
 
@@ -12,7 +13,6 @@ use crate::access::role::Role;
 use crate::access::token::{JoinToken, TokenRefusal};
 use crate::clock;
 use crate::data_dir::node_identity;
-use crate::join::protection::Protection;
 use crate::join::protocol::JoinRequest;
 use crate::join::refusal::JoinRefusal;
 use crate::join::reserved_names;
@@ -46,6 +46,8 @@ pub(crate) struct AddMember {
     pub(crate) then: Vec<Op>,
     /// For the audit trail.
     pub(crate) action: String,
+    /// The labels of the token. If there are any, the transaction must also protect the host.
+    pub(crate) labels: Labels,
 }
 
 /// The proof that a node may join.
@@ -111,6 +113,7 @@ impl JoinAttempt<'_> {
                 name_unchanged,
             ],
             then: vec![record_store::put(name_key, id)?],
+            labels: Labels::new(),
             action: format!("joined as {}member {id}", if candidate.restricted { "restricted " } else { "" }),
         };
         let name_owner = name_owner.map(|owner| owner.value);
@@ -186,12 +189,7 @@ impl JoinAttempt<'_> {
             ..candidate.clone()
         };
         add.action.push_str(&format!(" with token {}", token.value.id));
-        if !token.value.labels.is_empty() {
-            let protection =
-                Protection::new(self.records, candidate, &token.value.labels, &self.request.ssh_ports)?;
-            add.compare.extend(protection.compare);
-            add.then.extend(protection.then);
-        }
+        add.labels.clone_from(&token.value.labels);
         add.compare.push(token.unchanged());
         add.then.push(record_store::put(token.key.clone(), &count_use(token.value, name))?);
         add.then.push(record_store::put(records::member_key(candidate.id), &record)?);

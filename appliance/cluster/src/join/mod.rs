@@ -8,7 +8,7 @@
 pub(crate) mod attempt;
 pub mod client;
 pub mod pinned_ca;
-mod protection;
+pub mod protection;
 pub mod protocol;
 pub(crate) mod reachability;
 pub mod refusal;

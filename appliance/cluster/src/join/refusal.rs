@@ -90,10 +90,10 @@ pub enum JoinRefusal {
          appliance ctl token create --restricted --node-name {name}"
     )]
     NameReserved { name: String, object: String },
-    #[error(
-        "the token would protect this host, but HostEndpoint({0}) is in the way; delete it, or use a token without labels"
-    )]
-    EndpointInTheWay(String),
+    #[error("the token would protect this host, but {0}. A token without labels protects nothing")]
+    ProtectionRefused(String),
+    #[error("the token would protect this host, which is not possible at the moment: {0}")]
+    ProtectionDelayed(String),
     #[error("this restricted host has replaced its data too often in the last hour; check its disk")]
     TooManyReplacements,
     #[error("too many nodes are joining now")]
@@ -121,7 +121,7 @@ impl JoinRefusal {
             | JoinRefusal::NoProof { .. }
             | JoinRefusal::OtherName { .. }
             | JoinRefusal::NameReserved { .. }
-            | JoinRefusal::EndpointInTheWay(_)
+            | JoinRefusal::ProtectionRefused(_)
             | JoinRefusal::Removed { .. } => (403, Reason::Forbidden),
             JoinRefusal::Token(_) => (401, Reason::Unauthorized),
             JoinRefusal::OtherCluster { .. }
@@ -133,6 +133,7 @@ impl JoinRefusal {
             // The new node repeats its request, to this or another member. This completes the join, even if the first
             // request was committed.
             JoinRefusal::TooManyJoins
+            | JoinRefusal::ProtectionDelayed(_)
             | JoinRefusal::Copy { .. }
             | JoinRefusal::TooManyReplacements
             | JoinRefusal::Conflict

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use appliance_consensus::transport::Incident;
 use appliance_consensus::{GROUP_SIZE, MemberChange, PeerStatus, Status};
+use appliance_sockets::ssh;
 use appliance_storage::Author;
 use time::OffsetDateTime;
 use tokio::sync::{Mutex, Semaphore};
@@ -20,6 +21,7 @@ use crate::access::restricted_writes::check_report;
 use crate::clock;
 use crate::data_dir::node_identity;
 use crate::join::attempt::{AddMember, JoinAttempt};
+use crate::join::protection::{JoiningHost, Protector};
 use crate::join::protocol::{JoinRequest, JoinResponse};
 use crate::join::reachability;
 use crate::join::refusal::JoinRefusal;
@@ -48,18 +50,25 @@ const COPY_WAIT: Duration = Duration::from_secs(600);
 const COPY_WAIT_AT_ADDRESS: Duration = Duration::from_secs(5);
 
 /// Adds nodes to the cluster.
-pub struct JoinService {
+pub struct JoinService<P> {
     cluster: ClusterHandle,
+    protector: P,
     running: Semaphore,
     /// Taken while a node is added. Concurrent joins would change the same token, and could make the Raft group too large.
     writing: Mutex<()>,
     refusal_log: LogLimit,
 }
 
-impl JoinService {
-    pub fn new(cluster: &ClusterHandle) -> JoinService {
+impl<P: Protector> JoinService<P> {
+    pub fn new(cluster: &ClusterHandle, protector: P) -> JoinService<P> {
         let (running, writing) = (Semaphore::new(JOINS_MAX), Mutex::default());
-        JoinService { cluster: cluster.clone(), running, writing, refusal_log: LogLimit::default() }
+        JoinService {
+            cluster: cluster.clone(),
+            protector,
+            running,
+            writing,
+            refusal_log: LogLimit::default(),
+        }
     }
 
     /// Adds the node that sent the request. A refusal is logged and returned.
@@ -232,7 +241,17 @@ impl JoinService {
             if attempt.rights()? != subject.rights {
                 continue;
             }
-            let Some(AddMember { mut compare, then, action }) = added else { return Ok(issued) };
+            let Some(AddMember { mut compare, mut then, action, labels }) = added else { return Ok(issued) };
+            if !labels.is_empty() {
+                let host = JoiningHost {
+                    member: MemberRecord { seen: caller.address.parse().into_iter().collect(), ..candidate },
+                    labels: &labels,
+                    ssh_ports: request.ssh_ports.iter().copied().take(ssh::PORTS_MAX).collect(),
+                };
+                let protection = self.protector.protect(&host).await?;
+                compare.extend(protection.compare);
+                then.extend(protection.then);
+            }
             compare.push(issued.compare.clone());
             let source = Provenance::of_member(request.member, &request.name).to_source(&caller.address);
             let author = Author { source, ..author::node(&request.name, "joins the cluster") };

@@ -1,12 +1,13 @@
-//! Deletes the blocks, and the policies of `ctl allow` and `ctl deny`, that have expired. The hosts do not need this, unless their
-//! clocks are not set. Other policies keep their expired rules, because their authors may keep them in files.
+//! Removes the blocks, and the rules of `ctl allow` and `ctl deny`, that have expired. The hosts do not need this, unless their
+//! clocks are not set.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use appliance_cluster::records::author;
+use appliance_planner::plan::manifest;
+use appliance_planner::rule::periods;
 use appliance_resources::expiry::{EXPIRES, Time};
-use appliance_resources::protection::COMMAND;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Key, Record, Revision};
 
@@ -58,7 +59,7 @@ impl Known {
         if registry.reader().revision() != self.revision {
             self.update(registry)?;
         }
-        let changes = self.deletions(registry, now)?;
+        let changes = self.changes(registry, now)?;
         if changes.is_empty() {
             return Ok(());
         }
@@ -67,19 +68,32 @@ impl Known {
     }
 
     /// An object on trial stays until the trial has ended.
-    fn deletions(&self, registry: &Registry, now: Time) -> Result<Vec<Change>, ApiError> {
+    fn changes(&self, registry: &Registry, now: Time) -> Result<Vec<Change>, ApiError> {
         let mut expired = self.objects.iter().filter(|(_, (_, end))| *end <= now).peekable();
         if expired.peek().is_none() {
             return Ok(Vec::new());
         }
         let trial = open_trial::read(registry.reader())?;
-        let deletion = |(key, (revision, _)): (&Key, &(Revision, _))| {
-            let is_on_trial = trial.as_ref().is_some_and(|trial| trial.value.changes(key));
-            let options = DeleteOptions { resource_version: Some(revision.0), ..DeleteOptions::default() };
-            Some(Change { key: ResourceKey::parse(key.as_str()?)?, action: Action::Delete(options) })
-                .filter(|_| !is_on_trial)
-        };
-        Ok(expired.filter_map(deletion).take(BATCH_MAX).collect())
+        let is_on_trial = |key: &Key| trial.as_ref().is_some_and(|trial| trial.value.changes(key));
+        let mut changes = Vec::new();
+        for (key, (revision, _)) in expired.filter(|(key, _)| !is_on_trial(key)).take(BATCH_MAX) {
+            let Some(key) = key.as_str().and_then(ResourceKey::parse) else { continue };
+            // A list can be large, and nothing remains of it.
+            let policy = if key.kind == Kind::GlobalNetworkPolicy {
+                Some(registry.current(&key)?.resource)
+            } else {
+                None
+            };
+            if let Some(mut rest) = policy.and_then(|policy| periods::remainder(manifest(policy), now)) {
+                rest.meta_mut().resource_version = Some(revision.to_string());
+                changes.push(Change::apply(rest));
+            } else {
+                let options =
+                    DeleteOptions { resource_version: Some(revision.0), ..DeleteOptions::default() };
+                changes.push(Change { key, action: Action::Delete(options) });
+            }
+        }
+        Ok(changes)
     }
 
     /// Decodes the objects that have changed.
@@ -97,13 +111,12 @@ impl Known {
     }
 }
 
-/// When an object is deleted.
+/// When an object or a part of it is removed.
 fn end(record: &Record) -> Option<Time> {
     str::from_utf8(&record.value).ok().filter(|text| text.contains(EXPIRES))?;
     let object = stored::decode(&ResourceKey::parse(record.key.as_str()?)?, &record.value).ok()?;
-    let metadata = object.meta();
-    let is_temporary = object.block().is_some()
-        || (metadata.annotations.contains_key(COMMAND)
-            && object.rules().all(|rule| rule.options().expires.is_some()));
-    object.expiries().max().filter(|_| is_temporary && metadata.deletion_timestamp.is_none())
+    if object.meta().deletion_timestamp.is_some() {
+        return None;
+    }
+    periods::next_end(&object)
 }

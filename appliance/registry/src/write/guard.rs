@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 use super::plan::{Plan, Purpose};
 use super::test_check::{TestCheck, refusal};
-use super::{ClientAddresses, own_blocks, trial_expiry};
+use super::{ClientAddresses, assumed_addresses, own_blocks, trial_expiry};
 use crate::cluster_access;
 use crate::error::{ApiError, unavailable};
 use crate::open_trial::{self, OpenTrial};
@@ -113,7 +113,7 @@ impl<'a> Guard<'a> {
         self.is_tested = true;
         let has_tests = self.has_tests(ops.iter());
         if has_tests && !client.is_skipped {
-            self.broken = self.broken_cases(&ops).await?;
+            self.broken = self.broken_cases(&ops, &plan.purpose).await?;
             refusal(&object, &self.broken).map_or(Ok(()), Err)?;
         }
         if !self.dry_run && !matches!(plan.purpose, Purpose::StartTrial(_)) {
@@ -156,19 +156,19 @@ impl<'a> Guard<'a> {
         if !settings.spec.require_trial || settings.spec.exempt_users.contains(&self.author.name) {
             return Ok(());
         }
-        let why = "the SafetySettings require a trial for changes of policy: add --confirm 60s to \"appliance ctl\" \
-                   apply, patch, edit, label or delete, use rollback without --now, or create a Trial";
+        let why = "the SafetySettings require a trial for changes of policy: add --confirm 60s to the command of \
+                   \"appliance ctl\", use rollback without --now, or create a Trial";
         Err(Status::forbidden(changed.kind, &changed.name, why).into())
     }
 
     /// Refuses to write the objects of the open trial. If its time is over, the trial is ended, so that it blocks nothing.
     async fn check_open_trial(&self, plan: &Plan) -> Result<(), ApiError> {
         let Some(trial) = open_trial::read(self.registry.reader())? else { return Ok(()) };
-        let object = plan.all_ops().map(Op::key).find(|key| trial.value.changes(key));
+        let object = plan.all_ops().map(Op::key).chain(&plan.relies_on).find(|key| trial.value.changes(key));
         let is_in_the_way = match plan.purpose {
             Purpose::StartTrial(_) => true,
             Purpose::EndTrial => false,
-            Purpose::Object | Purpose::Transaction => object.is_some(),
+            Purpose::Object | Purpose::Transaction | Purpose::Join(_) => object.is_some(),
         };
         if !is_in_the_way {
             return Ok(());
@@ -187,9 +187,12 @@ impl<'a> Guard<'a> {
         Err(Status::too_many_requests(object.kind, &object.name, &why, seconds).into())
     }
 
-    async fn broken_cases(&self, ops: &[Op]) -> Result<Arc<[CaseReport]>, ApiError> {
+    async fn broken_cases(&self, ops: &[Op], purpose: &Purpose) -> Result<Arc<[CaseReport]>, ApiError> {
         let policy = self.registry.policy().await?;
-        self.registry.test_runs.broken(&policy, changes::of_write(ops)).await.ok_or_else(|| {
+        let mut changes = changes::of_write(ops);
+        let joining = if let Purpose::Join(member) = purpose { Some(&**member) } else { None };
+        assumed_addresses::add(self.registry.reader(), &mut changes, joining)?;
+        self.registry.test_runs.broken(&policy, changes).await.ok_or_else(|| {
             let why = "the PolicyTests for this change still run; nothing was written, so repeat the request, or skip the tests in an emergency";
             unavailable(why).with_cause(StatusCause::TESTS_RUNNING)
         })?

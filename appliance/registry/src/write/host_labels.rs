@@ -1,12 +1,18 @@
 //! Keeps the labels of a protected host equal on its Node and on its endpoint. So `label node` changes which policies apply.
+//!
+//! The labels of a Node select settings, so only a user who may write Nodes changes them through the endpoint.
 
-use appliance_resources::protection::{self, HOST, OBSERVE, OUTGOING, PROTECTED};
-use appliance_resources::{AnyResource, Kind, Labels, ResourceKey};
-use appliance_storage::{Key, Op, Reader, Record};
+use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
+use appliance_resources::node_configuration::is_specific;
+use appliance_resources::protection::{self, HOST, OBSERVE, OUTGOING, PROTECTED, is_own_endpoint};
+use appliance_resources::{AnyResource, FelixConfiguration, Kind, Labels, ResourceKey};
+use appliance_storage::{Compare, Key, Op, Reader, Record};
 
 use super::plan::{Plan, encode, unchanged};
 use crate::error::ApiError;
+use crate::policy_cache::changes;
 use crate::registry::Current;
+use crate::warnings::objects::Objects;
 
 impl Plan {
     /// Repeats at the other object what a write changes in the labels of one, unless the write has that object too.
@@ -16,38 +22,76 @@ impl Plan {
         next: &AnyResource,
         stored: Option<&Record>,
     ) -> Result<(), ApiError> {
-        let (node, other) = match next {
-            AnyResource::Node(node) => (&node.metadata.name, protection::endpoint_key(&node.metadata.name)),
-            AnyResource::HostEndpoint(endpoint) if is_of_protected_host(next, &endpoint.spec.node) => {
-                (&endpoint.spec.node, ResourceKey::global(Kind::Node, &endpoint.spec.node))
+        let other = match next {
+            AnyResource::Node(node) => protection::endpoint_key(&node.metadata.name),
+            AnyResource::HostEndpoint(endpoint) if self.labels_nodes && is_own_endpoint(endpoint) => {
+                ResourceKey::global(Kind::Node, &endpoint.spec.node)
             }
             _ => return Ok(()),
         };
-        let key = Key::from(other.path());
-        let Some(record) = reader.get(&key)?.filter(|_| !self.changed.contains_key(&key)) else {
+        let (key, after) = (Key::from(other.path()), &next.meta().labels);
+        let mut before = labels(next.kind(), stored)?;
+        if self.changed.contains_key(&key) || before == *after {
+            return Ok(());
+        }
+        // An endpoint on trial cannot follow.
+        self.relies_on.push(key.clone());
+        let Some(record) = reader.get(&key)? else {
+            self.compare.push(Compare::Absent { key });
             return Ok(());
         };
         let Current { mut resource, record } = Current::of(other.kind, record)?;
-        if other.kind == Kind::HostEndpoint && !is_of_protected_host(&resource, node) {
-            return Ok(());
+        let own: &[&str] = match &resource {
+            // A manifest of the Node that lacks these must not open the host.
+            AnyResource::HostEndpoint(endpoint) if is_own_endpoint(endpoint) => {
+                &[PROTECTED, HOST, OUTGOING, OBSERVE]
+            }
+            AnyResource::HostEndpoint(_) => return Ok(()),
+            _ => &[],
+        };
+        if stored.is_none() {
+            // The Node keeps this label for the next protection. If that one lacks it, the user has opened the host.
+            before.insert(OUTGOING.to_owned(), String::new());
         }
-        let before = stored.map(|stored| Current::of(next.kind(), stored.clone())).transpose()?;
-        let before = before.map(|before| before.resource.meta().labels.clone()).unwrap_or_default();
-        // A manifest of the Node that lacks these must not open the host.
-        let own: &[&str] =
-            if other.kind == Kind::HostEndpoint { &[PROTECTED, HOST, OUTGOING, OBSERVE] } else { &[] };
-        if repeat(&before, &next.meta().labels, &mut resource.meta_mut().labels, own) {
+        if repeat(&before, after, &mut resource.meta_mut().labels, own) {
             resource.meta_mut().resource_version = None;
             self.compare.push(unchanged(&record));
             self.ops.push(Op::Put { key, value: encode(&resource)? });
         }
         Ok(())
     }
+
+    /// The Nodes that follow their endpoints, and whose new labels select other settings.
+    pub(super) fn nodes_with_other_settings(&self, reader: &Reader) -> Result<Vec<AnyResource>, ApiError> {
+        let prefix = Key::from(ResourceKey::prefix(Kind::Node, None));
+        let is_following = |op: &&Op| op.key().starts_with(&prefix) && !self.changed.contains_key(op.key());
+        let following: Vec<Op> = self.ops.iter().filter(is_following).cloned().collect();
+        let mut found = Vec::new();
+        if following.is_empty() {
+            return Ok(found);
+        }
+        let mut configurations: Vec<FelixConfiguration> =
+            Objects::new(reader, &self.ops).all(Kind::FelixConfiguration).unwrap_or_default();
+        configurations.retain(|configuration| !configuration.metadata.name.starts_with(NODE_PREFIX));
+        for node in changes::of_write(&following).into_values().flatten() {
+            let (name, after) = (&node.meta().name, &node.meta().labels);
+            let before = labels(Kind::Node, reader.get(&Key::from(node.key().path()))?.as_ref())?;
+            if configurations
+                .iter()
+                .any(|one| is_specific(one, name, &before) != is_specific(one, name, after))
+            {
+                found.push(node);
+            }
+        }
+        Ok(found)
+    }
 }
 
-fn is_of_protected_host(object: &AnyResource, node: &str) -> bool {
-    matches!(object, AnyResource::HostEndpoint(endpoint) if endpoint.is_protected() && endpoint.spec.node == node)
-        && object.key() == protection::endpoint_key(node)
+fn labels(kind: Kind, stored: Option<&Record>) -> Result<Labels, ApiError> {
+    match stored {
+        Some(record) => Ok(Current::of(kind, record.clone())?.resource.meta().labels.clone()),
+        None => Ok(Labels::new()),
+    }
 }
 
 /// Makes the change from `before` to `after` in `other`, which keeps the labels `own`. Returns whether that has an effect.

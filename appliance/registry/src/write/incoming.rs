@@ -46,6 +46,12 @@ pub fn read(
     Ok(Incoming { resource, duplicates, validation })
 }
 
+impl From<AnyResource> for Incoming {
+    fn from(resource: AnyResource) -> Incoming {
+        Incoming { resource, duplicates: Vec::new(), validation: FieldValidation::Strict }
+    }
+}
+
 impl Incoming {
     /// The resource as it may be written, and the warnings for its sender.
     ///

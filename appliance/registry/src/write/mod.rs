@@ -1,4 +1,4 @@
-//! The pipeline of every write: create, update, delete, transaction and trial.
+//! The pipeline of every write: create, update, delete, transaction, trial, command and join.
 //!
 //! ```text
 //!   verb ─► plan ─────► admit ────────► guard ──────────► commit
@@ -13,7 +13,9 @@
 //! only causes another attempt. A refusal, or the result that nothing changes, counts only if the state was up to date.
 
 pub mod admission;
+mod assumed_addresses;
 pub(crate) mod change_cause;
+pub mod command;
 pub mod commit;
 pub mod deletion;
 pub mod dependents;
@@ -22,6 +24,7 @@ pub mod finalizers;
 pub(crate) mod guard;
 mod host_labels;
 pub mod incoming;
+mod join;
 pub(crate) mod object;
 mod own_blocks;
 pub mod plan;
@@ -40,7 +43,7 @@ use appliance_storage::{Author, Key, Op, Record, Reply, Revision};
 
 use self::commit::Commit;
 use self::guard::Guard;
-use self::plan::{Plan, Refused};
+use self::plan::{Plan, Purpose, Refused};
 use self::test_check::TestCheck;
 use crate::error::ApiError;
 use crate::options::Freshness;
@@ -56,6 +59,8 @@ pub struct Write<'a> {
     /// `None` for the node itself, whose writes need neither the tests nor a trial.
     client: Option<&'a TestCheck>,
     addresses: ClientAddresses,
+    /// Whether the author may write Nodes, so that the labels of a protected host are copied to its Node.
+    labels_nodes: bool,
 }
 
 /// Where a client is, so that its write does not cut it off.
@@ -107,11 +112,22 @@ impl<'a> Write<'a> {
         tests: &'a TestCheck,
         addresses: ClientAddresses,
     ) -> Write<'a> {
-        Write { registry, author, client: Some(tests), addresses }
+        Write { registry, author, client: Some(tests), addresses, labels_nodes: true }
     }
 
     pub fn by_node(registry: &'a Registry, author: Author) -> Write<'a> {
-        Write { registry, author, client: None, addresses: ClientAddresses::default() }
+        Write { registry, author, client: None, addresses: ClientAddresses::default(), labels_nodes: true }
+    }
+
+    /// The write of a client whose role cannot change Nodes.
+    pub fn without_nodes(self) -> Write<'a> {
+        Write { labels_nodes: false, ..self }
+    }
+
+    fn new_plan(&self, purpose: Purpose) -> Plan {
+        let mut plan = Plan::new(purpose);
+        plan.labels_nodes = self.labels_nodes;
+        plan
     }
 
     /// Plans, guards and commits, until the change is made or refused. `object` is `None` for a transaction.

@@ -6,7 +6,7 @@ use appliance_storage::{Key, Revision};
 
 use super::admission::{self, Operation, creation_time, new_metadata};
 use super::dependents::dependents;
-use super::plan::{Plan, Refused, already_exists, encode};
+use super::plan::{Purpose, Refused, already_exists, encode};
 use super::{Outcome, Write, Written, deletion, finalizers};
 use crate::error::ApiError;
 use crate::options::WriteOptions;
@@ -19,7 +19,7 @@ impl Write<'_> {
         let (object, reader) = (resource.key(), self.registry.reader());
         let key = Key::from(object.path());
         let plan = || {
-            let mut plan = Plan::default();
+            let mut plan = self.new_plan(Purpose::Object);
             let value = plan.put(reader, &resource, None)?;
             match reader.get(&key)? {
                 Some(record) => Err(already_exists(object.kind, &object.name, &record).into()),
@@ -56,7 +56,7 @@ impl Write<'_> {
                 next.meta_mut().managed_fields = server_side_apply::update(&resource, &next, writer);
             }
             let is_finished = finalizers::is_finished(&next);
-            let mut plan = Plan::default();
+            let mut plan = self.new_plan(Purpose::Object);
             let value = if is_finished {
                 plan = deletion::removal(&record, dependents(reader, key)?, &time);
                 encode(&next)?

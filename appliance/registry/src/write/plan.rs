@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_cluster::records::feature_level;
+use appliance_cluster::records::{MemberRecord, feature_level};
 use appliance_resources::{AnyResource, Kind, Status};
 use appliance_storage::{Compare, Key, Op, Reader, Record, Revision};
 
@@ -25,6 +25,10 @@ pub(super) struct Plan {
     pub(super) purpose: Purpose,
     /// The objects of a transaction, and their state after it.
     pub(super) changed: BTreeMap<Key, After>,
+    /// Objects that the write does not change, but without which it does not have its effect. The open trial must not change them.
+    pub(super) relies_on: Vec<Key>,
+    /// Whether the labels of a protected host are copied to its Node.
+    pub(super) labels_nodes: bool,
     /// The objects that [`Plan::put`] has required.
     required: BTreeSet<Key>,
 }
@@ -45,6 +49,8 @@ pub(super) enum Purpose {
     /// Begins a trial of these operations.
     StartTrial(Vec<Op>),
     EndTrial,
+    /// Protects a host that joins. Nobody could confirm a trial of that.
+    Join(Box<MemberRecord>),
 }
 
 /// Why a write was refused.

@@ -20,12 +20,24 @@ use crate::options::{DeleteOptions, WriteOptions};
 use crate::registry::Current;
 
 /// The change of one object.
+#[derive(Clone)]
 pub struct Change {
     pub key: ResourceKey,
     pub action: Action,
 }
 
+impl Change {
+    /// Creates or replaces an object that this node has built.
+    pub(super) fn apply(object: AnyResource) -> Change {
+        Change {
+            key: object.key(),
+            action: Action::Write { object: Box::new(object.into()), mode: Mode::Apply },
+        }
+    }
+}
+
 /// What happens to an object.
+#[derive(Clone)]
 pub enum Action {
     /// Writes the object.
     Write { object: Box<Incoming>, mode: Mode },
@@ -89,7 +101,7 @@ impl Write<'_> {
         options: &WriteOptions,
     ) -> Result<(Plan, Vec<Effect>), Refused> {
         let reader = self.registry.reader();
-        let plan = Plan::new(Purpose::Transaction);
+        let plan = self.new_plan(Purpose::Transaction);
         let mut planner = Planner { reader, time: self.author.time, manager: &options.manager, plan };
         for change in changes {
             let key = Key::from(change.key.path());

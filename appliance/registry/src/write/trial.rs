@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use appliance_cluster::records::record_store::{self, Versioned};
 use appliance_cluster::records::{OPEN_TRIAL, Other};
+use appliance_planner::plan::manifest;
 use appliance_resources::{
     AnyResource, Kind, ResourceKey, Status, Trial, TrialDecision, TrialPhase, TrialStatus,
 };
@@ -53,7 +54,7 @@ impl Write<'_> {
     }
 
     /// The plan that stores a trial, if there is no other one and its objects could be written now. These are not written.
-    fn plan_start(
+    pub(super) fn plan_start(
         &self,
         trial: &Trial,
         changes: &[Change],
@@ -69,6 +70,19 @@ impl Write<'_> {
             return Err(Status::already_exists(Kind::Trial, name).into());
         }
         let (tried, effects) = self.plan_changes(changes, options)?;
+        // The hosts must try the settings that they will have after the confirmation.
+        let nodes = tried.nodes_with_other_settings(reader)?;
+        if !nodes.is_empty() {
+            let (mut trial, mut changes) = (trial.clone(), changes.to_vec());
+            for node in nodes.into_iter().map(manifest) {
+                trial.spec.put.extend(node.to_value().as_object().cloned());
+                changes.push(Change::apply(node));
+            }
+            AnyResource::from(trial.clone())
+                .validate()
+                .map_err(|errors| Status::invalid(Kind::Trial, name, &errors))?;
+            return self.plan_start(&trial, &changes, absent, options);
+        }
         if let Some(index) = effects.iter().position(|effect| *effect == Effect::Deleting) {
             let key = &changes[index].key;
             let why = "a trial cannot delete an object that has finalizers: remove them first";
@@ -93,6 +107,7 @@ impl Write<'_> {
             duration_ms: u64::try_from(trial.spec.duration().as_millis()).unwrap_or(u64::MAX),
             objects: revisions.collect(),
             absent: absent.clone(),
+            leaves_nodes: !self.labels_nodes,
             other: Other::new(),
         };
         plan.compare
@@ -143,6 +158,9 @@ impl Write<'_> {
             _ => TrialPhase::Aborted,
         });
         next.value.status.ended_by.clone_from(&self.author.name);
+        if open_trial::read(self.registry.reader())?.is_some_and(|open| open.value.leaves_nodes) {
+            self = self.without_nodes();
+        }
         self.author = self.with_reason_of_start(self.author.clone())?;
         let object = ResourceKey::global(Kind::Trial, &next.value.metadata.name);
         let plan = || {
@@ -177,7 +195,14 @@ impl Write<'_> {
             }
         }
         let why = match self.plan_changes(changes, options) {
-            Ok((plan, _)) => return Ok(plan),
+            Ok((plan, _)) => {
+                let Some(node) = plan.nodes_with_other_settings(reader)?.pop() else { return Ok(plan) };
+                let why = format!(
+                    "the new labels of {} select settings that it has not tried: abort the trial, and start it again",
+                    node.key()
+                );
+                return Err(Status::conflict_because(Kind::Trial, &open.value.name, &why).into());
+            }
             Err(refused) => refused.into_first(),
         };
         for needed in changes.iter().flat_map(Change::required_objects) {
@@ -236,7 +261,7 @@ impl Write<'_> {
 }
 
 /// The first state of a trial.
-fn opened(trial: Trial, author: &Author) -> Result<Trial, ApiError> {
+pub(super) fn opened(trial: Trial, author: &Author) -> Result<Trial, ApiError> {
     let AnyResource::Trial(mut trial) = admission::create(trial.into(), &new_metadata(author.time))? else {
         return Err(Status::internal("a trial became another kind").into());
     };

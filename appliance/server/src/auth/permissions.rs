@@ -44,8 +44,15 @@ pub(crate) fn denial(caller: &Caller, verb: Verb, scope: &Scope) -> String {
         Some(namespace) => format!("in the namespace {namespace:?}"),
         None => "at the cluster scope".to_owned(),
     };
+    let remedy = if allows(&Role::Operator, verb, scope) && !verb.reads() {
+        "; this needs the role operator"
+    } else if allows(&Role::Admin, verb, scope) && !verb.reads() {
+        "; this needs the role admin"
+    } else {
+        ""
+    };
     format!(
-        "User {:?} cannot {} resource {:?} in API group {:?} {place}",
+        "User {:?} cannot {} resource {:?} in API group {:?} {place}{remedy}",
         caller.name(),
         verb.name(),
         scope.kind.plural(),

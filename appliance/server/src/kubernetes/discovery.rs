@@ -138,6 +138,7 @@ fn queries(group: &str) -> &'static [(&'static str, &'static str)] {
             ("Traffic", "traffics"),
             ("Suggestion", "suggestions"),
             ("RuleUsage", "ruleusages"),
+            ("Command", "commands"),
         ]
     } else {
         &[]

@@ -46,7 +46,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         // The hosts connect to their own ports for this.
         call.authorise(Verb::Create, &Scope { kind: Kind::HostEndpoint, namespace: None, name: None })?;
     }
-    let (registry, members) = (&api.registry, members(api, &spec)?);
+    let (registry, members) = (&api.registry, members(api, &spec.hosts, spec.all)?);
     let trial = open_trial::read(registry.reader())?
         .map(|trial| (registry.trial_clock().time_left(&trial), trial.value.name))
         .filter(|(left, _)| !left.is_zero())
@@ -73,20 +73,21 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     queries::created("Exposure", &json!({}), &status.await?)
 }
 
-fn members(api: &Api, spec: &ExposureSpec) -> Result<Vec<MemberRecord>, ApiError> {
+/// The named members, or all. Without either, this one.
+pub(crate) fn members(api: &Api, hosts: &BTreeSet<String>, all: bool) -> Result<Vec<MemberRecord>, ApiError> {
     let mut members = api.cluster().records.members_local()?;
-    if let Some(unknown) = spec.hosts.iter().find(|name| members.iter().all(|member| member.name != **name)) {
+    if let Some(unknown) = hosts.iter().find(|name| members.iter().all(|member| member.name != **name)) {
         let message = format!("no member has the name {unknown}; `appliance ctl status --all` lists them");
         return Err(Status::bad_request(message).into());
     }
-    let is_own = |name: &String| spec.hosts.is_empty() && *name == api.cluster().node_name;
-    members.retain(|member| spec.all || spec.hosts.contains(&member.name) || is_own(&member.name));
+    let is_own = |name: &String| hosts.is_empty() && *name == api.cluster().node_name;
+    members.retain(|member| all || hosts.contains(&member.name) || is_own(&member.name));
     members.sort_unstable_by(|one, other| one.name.cmp(&other.name));
     Ok(members)
 }
 
 /// The answers by node. A restricted host can ask only itself.
-async fn ask(api: &Api, members: &[MemberRecord], ssh: bool) -> BTreeMap<String, Reply> {
+pub(crate) async fn ask(api: &Api, members: &[MemberRecord], ssh: bool) -> BTreeMap<String, Reply> {
     let cluster = api.cluster();
     let mut nodes: BTreeSet<String> = members.iter().map(|member| member.name.clone()).collect();
     let own = nodes.take(&cluster.node_name);

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -69,6 +69,12 @@ pub(crate) fn read_spec<Spec: DeserializeOwned>(
     kind: &str,
     body: &Bytes,
 ) -> Result<Spec, ApiError> {
+    let spec = read_object(call, kind, body)?.get_mut("spec").map_or_else(|| json!({}), Value::take);
+    Ok(serde_json::from_value(spec).map_err(|error| Status::bad_request(format!("spec: {error}")))?)
+}
+
+/// Decodes the body, and checks its kind.
+pub(crate) fn read_object(call: &Call<'_>, kind: &str, body: &Bytes) -> Result<Value, ApiError> {
     let body = call.decode(body)?.ok_or_else(|| Status::bad_request("the body of the request is empty"))?;
     if let Some(duplicate) = body.duplicates.first() {
         return Err(Status::bad_request(format!("strict decoding error: {duplicate}")).into());
@@ -79,8 +85,7 @@ pub(crate) fn read_spec<Spec: DeserializeOwned>(
             Status::bad_request(format!("the kind must be {kind}, and the version {API_VERSION}")).into()
         );
     }
-    let spec = serde_json::from_value(body.value.get("spec").cloned().unwrap_or_else(|| json!({})));
-    Ok(spec.map_err(|error| Status::bad_request(format!("spec: {error}")))?)
+    Ok(body.value)
 }
 
 /// Runs a calculation with [`parallel::calculate`] as soon as a thread is free.

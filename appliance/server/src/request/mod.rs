@@ -131,6 +131,8 @@ pub(crate) enum Target {
     Review(Review),
     /// `/apis/appliance/v1/transactions`
     Transaction,
+    /// `/apis/appliance/v1/commands`
+    Command,
     /// `/apis/appliance/v1/traces`
     Trace,
     /// `/apis/appliance/v1/testruns`
@@ -158,7 +160,7 @@ pub(crate) enum Target {
 pub(crate) const GROUPS: [&str; 2] = ["projectcalico.org", "appliance"];
 
 /// Paths without a kind, and the method that each accepts.
-static FIXED: [(&str, Target, Method); 23] = [
+static FIXED: [(&str, Target, Method); 24] = [
     ("/healthz", Target::Probe(Probe::Healthz), Method::GET),
     ("/livez", Target::Probe(Probe::Livez), Method::GET),
     ("/readyz", Target::Probe(Probe::Readyz), Method::GET),
@@ -180,6 +182,7 @@ static FIXED: [(&str, Target, Method); 23] = [
     ("/apis/appliance/v1/traffics", Target::Traffic, Method::POST),
     ("/apis/appliance/v1/suggestions", Target::Suggestion, Method::POST),
     ("/apis/appliance/v1/ruleusages", Target::RuleUsage, Method::POST),
+    ("/apis/appliance/v1/commands", Target::Command, Method::POST),
     ("/apis/appliance/v1/severs", Target::Sever, Method::POST),
     // `kubectl auth whoami` 1.27 uses the beta version.
     (

@@ -6,6 +6,7 @@ pub(crate) mod columns;
 pub(crate) mod compression;
 pub(crate) mod representation;
 
+use appliance_protocol::header::STATE_WARNINGS_HEADER;
 use appliance_registry::error::ApiError;
 use appliance_registry::warnings::WARNINGS_MAX;
 use appliance_resources::Status;
@@ -58,6 +59,20 @@ pub(crate) fn warn(mut response: Response<ApiBody>, warnings: &[String]) -> Resp
         if let Ok(value) = HeaderValue::from_bytes(format!("299 - \"{quoted}\"").as_bytes()) {
             response.headers_mut().append(WARNING, value);
         }
+    }
+    response
+}
+
+/// Adds warnings about the state after a write, and marks them: a later write can remove their cause.
+pub(crate) fn warn_of_state(response: Response<ApiBody>, warnings: &[String]) -> Response<ApiBody> {
+    let count = |response: &Response<ApiBody>| response.headers().get_all(WARNING).iter().count();
+    let first = count(&response);
+    let mut response = warn(response, &warnings[..warnings.len().min(WARNINGS_MAX.saturating_sub(first))]);
+    let positions: Vec<String> = (first..count(&response)).map(|position| position.to_string()).collect();
+    if !positions.is_empty()
+        && let Ok(value) = HeaderValue::try_from(positions.join(","))
+    {
+        response.headers_mut().insert(STATE_WARNINGS_HEADER, value);
     }
     response
 }

@@ -59,7 +59,7 @@ const GENERATED_BASE_CHARS_MAX: usize = 58;
 const SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
 /// Random bytes for a generated name. A repeated request gets the same bytes, which are derived from its id.
-fn name_bytes(author: &Author, attempt: usize) -> Result<[u8; 5], ApiError> {
+pub(crate) fn name_bytes(author: &Author, attempt: usize) -> Result<[u8; 5], ApiError> {
     let mut bytes = [0; 5];
     match author.request {
         Some(id) => bytes.copy_from_slice(&write_request::derived_bytes(id, attempt)[..5]),
@@ -69,7 +69,7 @@ fn name_bytes(author: &Author, attempt: usize) -> Result<[u8; 5], ApiError> {
     Ok(bytes)
 }
 
-fn generate_name(base: &str, bytes: [u8; 5]) -> String {
+pub(crate) fn generate_name(base: &str, bytes: [u8; 5]) -> String {
     let letter = |byte: u8| char::from(SUFFIX_ALPHABET[usize::from(byte) % SUFFIX_ALPHABET.len()]);
     base.chars().take(GENERATED_BASE_CHARS_MAX).chain(bytes.map(letter)).collect()
 }

@@ -48,7 +48,10 @@ pub(crate) fn authorise(call: &Call<'_>) -> Result<(), ApiError> {
     match Kind::ALL.iter().any(may_write) {
         true => Ok(()),
         false => {
-            let message = format!("User {:?} cannot create transactions", call.caller.name());
+            let message = format!(
+                "User {:?} cannot create transactions; this needs the role operator",
+                call.caller.name()
+            );
             Err(Status::forbidden_path(message).into())
         }
     }

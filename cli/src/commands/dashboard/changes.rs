@@ -5,6 +5,8 @@
 use std::ffi::OsString;
 use std::process::Stdio;
 
+use appliance_planner::plan::{Operation, Step};
+use appliance_planner::rollback::Rollback;
 use appliance_resources::origin::Reference;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Unknown, yaml};
 use serde_json::{Value, json};
@@ -14,7 +16,9 @@ use tokio::process::Command;
 use crate::api_path::object_path;
 use crate::client::Client;
 use crate::commands::diff::unified_diff;
+use crate::commands::firewall::remote_source::{self, RemoteSource};
 use crate::error::ClientError;
+use crate::exit::CommandError;
 use crate::object;
 
 /// What each change of the page is.
@@ -53,11 +57,16 @@ pub(super) async fn describe(client: &Client, name: &str) -> Result<Value, Clien
         let lines: Vec<&str> = text.lines().skip(3).collect();
         json!({"object": key.to_string(), "lines": lines[..lines.len().min(LINES_MAX)], "moreLines": lines.len().saturating_sub(LINES_MAX)})
     };
+    let impact = match name.parse() {
+        // The difference is worth showing even if the revision cannot be undone any more.
+        Ok(revision) => undoing(client, revision).await.unwrap_or_default(),
+        Err(_) => changes.iter().map(|change| (change.key.clone(), change.after.clone())).collect(),
+    };
     let (mut objects, mut delete) = (Vec::new(), Vec::new());
-    for change in changes.iter().filter(|change| is_policy(change.key.kind)) {
-        match if is_revision { &change.before } else { &change.after } {
-            Some(object) => objects.push(without_version(object.clone())),
-            None => delete.push(Reference::from(&change.key)),
+    for (key, object) in impact {
+        match object {
+            Some(object) => objects.push(without_version(object)),
+            None => delete.push(Reference::from(&key)),
         }
     }
     let shown: Vec<Value> = changes.iter().take(OBJECTS_MAX).map(difference).collect();
@@ -82,25 +91,7 @@ pub(super) async fn act(
             words(&["trial", if action == "keep" { "confirm" } else { "abort" }, name])
         }
         "restore" => words(&["rollback", &name.parse::<u64>().ok()?.to_string()]),
-        "undo" => {
-            let before = name.parse::<u64>().ok()?.checked_sub(1)?;
-            let changes = match of_revision(client, name).await {
-                Ok(changes) => changes,
-                Err(error) => return Some(Err(error)),
-            };
-            let keys: Vec<ResourceKey> =
-                changes.into_iter().map(|change| change.key).filter(|key| is_policy(key.kind)).collect();
-            let namespaces = || keys.iter().filter_map(|key| key.namespace.as_ref());
-            if keys.is_empty() || namespaces().any(|other| Some(other) != namespaces().next()) {
-                let text = format!(
-                    "undo it with `appliance ctl rollback {before} --only KIND/NAME`, once for each namespace"
-                );
-                return Some(Ok(json!({"done": false, "text": text})));
-            }
-            arguments.extend(namespaces().next().map(|namespace| format!("--namespace={namespace}")));
-            arguments.extend(keys.iter().map(|key| format!("--only={}/{}", key.kind, key.name)));
-            words(&["rollback", &before.to_string(), "--reason", &format!("undo revision {name}")])
-        }
+        "undo" => words(&["rollback", &name.parse::<u64>().ok()?.to_string(), "--undo"]),
         "enforce" => {
             let namespace =
                 body["namespace"].as_str().filter(|namespace| is_name(namespace)).map(str::to_owned);
@@ -135,9 +126,16 @@ async fn run(connection: &[OsString], arguments: &[String], input: &str) -> std:
     Ok(json!({"done": output.status.success(), "text": text.trim()}))
 }
 
-/// Whether a rollback restores objects of this kind.
-fn is_policy(kind: Kind) -> bool {
-    appliance_analysis::tracer::KINDS.contains(&kind) && ![Kind::Node, Kind::WorkloadEndpoint].contains(&kind)
+/// What the undo of a revision would write, and with `None` delete. It is planned here, because a viewer can make no dry run.
+async fn undoing(client: &Client, revision: u64) -> Result<Vec<(ResourceKey, Option<Value>)>, CommandError> {
+    let mut rollback = Rollback::undo(revision);
+    remote_source::read_past(client, &mut rollback).await?;
+    let plan = RemoteSource::calculate(client, |source| rollback.plan(source, false)).await?;
+    let change = |step: &Step| match &step.operation {
+        Operation::Put(object) => (step.key.clone(), Some(object.to_value())),
+        _ => (step.key.clone(), None),
+    };
+    Ok(plan.changes().map(change).collect())
 }
 
 async fn of_revision(client: &Client, number: &str) -> Result<Vec<Changed>, ClientError> {

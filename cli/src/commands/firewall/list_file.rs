@@ -1,13 +1,9 @@
 //! Reads addresses as lists publish them: one in each line, as JSON lines, or in the JSON files of cloud providers.
 
-use std::net::IpAddr;
-
+use appliance_planner::nets::{NETS_MAX, entry};
 use appliance_resources::parse_net;
-use ipnet::{IpNet, Ipv4Subnets, Ipv6Subnets};
+use ipnet::IpNet;
 use serde_json::{Deserializer, Value};
-
-/// Upper limit for the networks of one file, before repetitions are removed. A range can stand for 250.
-const NETS_MAX: usize = 4_000_000;
 
 /// Characters of a bad entry that an error repeats.
 const SHOWN_MAX: usize = 60;
@@ -47,28 +43,6 @@ pub(crate) fn parse(text: &str) -> Result<Vec<IpNet>, (usize, String)> {
     nets.sort_unstable();
     nets.dedup();
     Ok(nets)
-}
-
-/// Parses an argument. Host bits are probably a typing error, which could name a large part of the internet.
-pub(super) fn typed(text: &str) -> Result<Vec<IpNet>, String> {
-    match parse_net(text) {
-        Some(net) if net != net.trunc() => Err(format!(
-            "has host bits; write {} for the network, or {} for the address",
-            net.trunc(),
-            net.addr()
-        )),
-        _ => entry(text).ok_or_else(|| "is no address, network or range".to_owned()),
-    }
-}
-
-/// Whether a word is meant as an address, and not as a name.
-pub(super) fn looks_like_address(text: &str) -> bool {
-    text.contains([':', '/']) || (text.contains('.') && !text.contains(char::is_alphabetic))
-}
-
-/// A network as people write it: an address has no length.
-pub(super) fn text(net: &IpNet) -> String {
-    if net.prefix_len() == net.max_prefix_len() { net.addr().to_string() } else { net.to_string() }
 }
 
 /// The private and reserved networks.
@@ -114,26 +88,6 @@ fn is_header(line: &str) -> bool {
 
 fn bad(text: &str) -> String {
     format!("{:?} is no address, network or range", text.chars().take(SHOWN_MAX).collect::<String>())
-}
-
-/// An address, a network with a length or a mask, or a range.
-fn entry(text: &str) -> Option<Vec<IpNet>> {
-    let address = |text: &str| text.parse::<IpAddr>().ok().map(|address| address.to_canonical());
-    if let Some((first, last)) = text.split_once('-') {
-        return match (address(first)?, address(last)?) {
-            (IpAddr::V4(first), IpAddr::V4(last)) if first <= last => {
-                Some(Ipv4Subnets::new(first, last, 0).map(IpNet::V4).collect())
-            }
-            (IpAddr::V6(first), IpAddr::V6(last)) if first <= last => {
-                Some(Ipv6Subnets::new(first, last, 0).map(IpNet::V6).collect())
-            }
-            _ => None,
-        };
-    }
-    let with_mask = || {
-        text.split_once('/').and_then(|(net, mask)| IpNet::with_netmask(address(net)?, address(mask)?).ok())
-    };
-    Some(vec![address(text).map(IpNet::from).or_else(|| parse_net(text)).or_else(with_mask)?.trunc()])
 }
 
 /// One document, or one in each line.
@@ -182,7 +136,7 @@ mod tests {
     fn read(file: &str) -> String {
         parse(file).map_or_else(
             |(line, why)| format!("{line}: {why}"),
-            |nets| nets.iter().map(text).collect::<Vec<_>>().join(" "),
+            |nets| nets.iter().map(appliance_planner::nets::text).collect::<Vec<_>>().join(" "),
         )
     }
 

@@ -6,7 +6,6 @@ use appliance_resources::packet::TCP;
 use appliance_resources::protection::{HOST, PROTECTED};
 use appliance_resources::{Action, EntityRule, Kind, PolicyType, Port, ProtocolName, Rule, parse_net};
 
-use super::list_file;
 use crate::output::first_names;
 use crate::output::table::Table;
 
@@ -124,7 +123,10 @@ fn ports(rule: &Rule) -> String {
 /// `None` if the rule matches all addresses.
 fn peers(end: &EntityRule) -> Option<String> {
     let nets = |nets: &[String]| {
-        first_names(nets.iter().filter_map(|net| parse_net(net)).map(|net| list_file::text(&net)), NETS_MAX)
+        first_names(
+            nets.iter().filter_map(|net| parse_net(net)).map(|net| appliance_planner::nets::text(&net)),
+            NETS_MAX,
+        )
     };
     let mut parts = vec![nets(&end.nets), selector(&end.selector)];
     parts.extend(

@@ -3,7 +3,7 @@
 use appliance_resources::{AnyResource, Kind, ResourceKey, Unknown};
 use serde_json::{Value, json};
 
-use crate::api_path::{collection_path, object_path, with_query};
+use crate::api_path::{collection_path, object_path};
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::exit::CommandError;
@@ -16,14 +16,13 @@ pub(super) async fn find(client: &Client, key: &ResourceKey) -> Result<Option<An
     }
 }
 
-/// The objects of a kind, with these labels if there are any.
-pub(super) async fn list(
-    client: &Client,
-    kind: Kind,
-    labels: Option<&str>,
-) -> Result<Vec<AnyResource>, CommandError> {
-    let mut list =
-        client.get(&with_query(&collection_path(kind, None), &[("labelSelector", labels)])).await?;
+/// All objects of a kind.
+pub(super) async fn list(client: &Client, kind: Kind) -> Result<Vec<AnyResource>, CommandError> {
+    items(kind, client.get(&collection_path(kind, None)).await?)
+}
+
+/// The objects in the response to a list.
+pub(super) fn items(kind: Kind, mut list: Value) -> Result<Vec<AnyResource>, CommandError> {
     let items = list.get_mut("items").and_then(Value::as_array_mut).map(std::mem::take).unwrap_or_default();
     items.into_iter().map(|item| decode(kind, item)).collect()
 }
@@ -49,6 +48,8 @@ fn decode(kind: Kind, mut object: Value) -> Result<AnyResource, CommandError> {
         fields.insert("kind".to_owned(), kind.name().into());
         fields.insert("apiVersion".to_owned(), kind.api_version().into());
     }
-    Ok(AnyResource::from_value(object, Unknown::Keep)
-        .map_err(|error| format!("cannot read a stored {kind}: {error}"))?)
+    let mut object = AnyResource::from_value(object, Unknown::Keep)
+        .map_err(|error| format!("cannot read a stored {kind}: {error}"))?;
+    object.set_defaults();
+    Ok(object)
 }

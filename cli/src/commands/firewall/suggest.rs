@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use appliance_analysis::traffic::{SuggestedRule, Suggestion};
+use appliance_planner::peers::Peers;
+use appliance_planner::plan::Plan;
+use appliance_planner::text::slug;
 use appliance_resources::protection::{OBSERVE, short_hash};
 use appliance_resources::{
     AnyResource, GlobalNetworkPolicy, Kind, ObjectMeta, PolicySpec, PolicyType, Selector, yaml,
@@ -10,11 +13,11 @@ use appliance_resources::{
 use serde_json::json;
 
 use super::flows::{age, warn_of_unknown};
-use super::peers::Peers;
-use super::plan::{Plan, slug};
-use super::stored;
+use super::remote_source::RemoteSource;
+use super::{older_node, stored};
 use crate::args::traffic::Suggest;
 use crate::args::trial::TrialFlags;
+use crate::commands::trial::start;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::{first_names, printable};
@@ -31,22 +34,19 @@ pub(crate) async fn run(args: &Suggest, env: &mut Environment) -> Result<ExitSta
     if args.trial.confirm.is_some() && !args.enforce {
         return Err("--confirm needs --enforce".into());
     }
-    let endpoints = stored::list(&client, Kind::HostEndpoint, None).await?;
+    let endpoints = stored::list(&client, Kind::HostEndpoint).await?;
     if args.to.is_empty() {
         to = Peers::host(stored::this_host(&client, "name the hosts with --to")?);
     }
-    let resolved = to.resolve(&client, None).await?;
-    if resolved.selectors.is_empty() || !resolved.nets.is_empty() || !resolved.lists.is_empty() {
-        return Err("--to takes hosts, labels such as role=db, or `all`".into());
-    }
-    let selector = resolved.selectors.join(" || ");
+    let selector = RemoteSource::calculate(&client, |source| to.host_selector(source)).await?;
+    let selector = selector.ok_or("--to takes hosts, labels such as role=db, or `all`")?;
     let spec = json!({"selector": selector, "seconds": u32::try_from(args.since.as_secs()).unwrap_or(u32::MAX), "outgoing": args.out});
     let suggestion: Suggestion = decode(&stored::query(&client, "suggestions", spec).await?)?;
     warn_of_unknown(env, &suggestion.unknown);
     if suggestion.hosts.is_empty() || (args.enforce && !suggestion.unknown.is_empty()) {
         return Err("there is no policy without the data of these hosts".into());
     }
-    let policy = policy(&to.arguments("").replace(' ', ""), &selector, &suggestion);
+    let policy = policy(&to.values().concat(), &selector, &suggestion);
     env.console.out(&with_comments(&policy, &suggestion));
     if !args.enforce {
         return Ok(ExitStatus::Success);
@@ -76,7 +76,8 @@ pub(crate) async fn run(args: &Suggest, env: &mut Environment) -> Result<ExitSta
         plan.put(enforced, Some(endpoint));
     }
     let usual = TrialFlags { confirm: Some(TRIAL), detach: !env.interactive, ..TrialFlags::default() };
-    plan.try_out(env, if args.trial.confirm.is_some() { &args.trial } else { &usual }).await
+    let flags = if args.trial.confirm.is_some() { &args.trial } else { &usual };
+    start::run(env, flags, flags.confirm.unwrap_or(TRIAL), &older_node::changes(&plan)).await
 }
 
 fn policy(hosts: &str, selector: &str, suggestion: &Suggestion) -> GlobalNetworkPolicy {
@@ -108,7 +109,7 @@ fn with_comments(policy: &GlobalNetworkPolicy, suggestion: &Suggestion) -> Strin
     text.extend(suggestion.notes.iter().map(|note| format!("# Note: {}\n", printable(note))));
     let mut head = policy.clone();
     (head.spec.ingress, head.spec.egress) = (Vec::new(), Vec::new());
-    text += &yaml::write(&super::plan::manifest(&head.into()));
+    text += &yaml::write(&AnyResource::from(head).to_value());
     for (direction, rules) in
         [("ingress", &suggestion.ingress[..]), ("egress", suggestion.egress.as_deref().unwrap_or_default())]
     {

@@ -126,7 +126,7 @@ async fn status(args: &TrialName, env: &mut Environment) -> Result<ExitStatus, C
         let colon = if reason.is_empty() { "" } else { ": " };
         format!("{phase}{by}{ended_by} at {ended_at}{colon}{reason}, {started}")
     };
-    env.console.out(&format!("Trial {name}: {}, {line}\n", count(&trial)));
+    env.console.out(&format!("Trial {name}: {}, {line}\n", count(spec.put.len() + spec.delete.len())));
     if matches!(phase, Known(TrialPhase::Aborted | TrialPhase::Expired))
         && let Some(counts) = nodes::connections(&client, name).await
     {
@@ -138,8 +138,7 @@ async fn status(args: &TrialName, env: &mut Environment) -> Result<ExitStatus, C
 }
 
 /// `1 object` or `3 objects`.
-fn count(trial: &State) -> String {
-    let count = trial.spec.put.len() + trial.spec.delete.len();
+fn count(count: usize) -> String {
     format!("{count} object{}", if count == 1 { "" } else { "s" })
 }
 

@@ -144,7 +144,7 @@ pub(super) fn is_outcome_unknown(error: &ClientError) -> bool {
 }
 
 /// The error for a request that a node refused.
-pub(super) fn refusal(error: ClientError) -> CommandError {
+pub(crate) fn refusal(error: ClientError) -> CommandError {
     match error {
         ClientError::Api(error) => CommandError(reason(&error.message).to_string()),
         error => error.into(),

@@ -8,7 +8,8 @@ use appliance_resources::Kind;
 use appliance_resources::origin::Reference;
 use serde_json::{Value, json};
 
-use super::running::{Ended, RunningTrial, is_outcome_unknown, refusal};
+pub(crate) use super::running::refusal;
+use super::running::{Ended, RunningTrial, is_outcome_unknown};
 use super::state::State;
 use super::{client, count, decision, is_ssh_session, nodes, probe, report};
 use crate::api_path::{collection_path, with_query};
@@ -16,11 +17,21 @@ use crate::args::trial::TrialFlags;
 use crate::client::Client;
 use crate::commands::transaction::{self, Change};
 use crate::environment::Environment;
+use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::output::summary::Effect;
 
 /// The number of checks with new connections while the change is in force.
 const PROBE_ROUNDS: usize = 2;
+
+/// A trial that a node has stored.
+pub(crate) struct Started {
+    pub(crate) name: String,
+    pub(crate) revision: u64,
+    pub(crate) duration: Duration,
+    /// The number of objects that it changes.
+    pub(crate) objects: usize,
+}
 
 /// Tries the changes of a command for this time.
 pub(crate) async fn run(
@@ -41,35 +52,66 @@ pub(crate) async fn run_with(
     duration: Duration,
     changes: &[Change],
 ) -> Result<ExitStatus, CommandError> {
-    let unreachable =
-        |why| format!("{why}; nothing was changed, because this probe must work before the change too");
-    probe::connect(&flags.probe).await.map_err(unreachable)?;
+    check_probes(flags).await?;
     let changes = to_try(&client, changes).await?;
     if changes.is_empty() {
         env.console.out("Nothing differs from the stored objects, so there is nothing to try.\n");
         return Ok(ExitStatus::Success);
     }
+    match create(&client, duration, &changes).await {
+        Ok(started) => follow(env, &client, flags, &started, |_| ()).await,
+        Err(error) => failed(env, error),
+    }
+}
+
+pub(crate) async fn check_probes(flags: &TrialFlags) -> Result<(), String> {
+    let unreachable =
+        |why| format!("{why}; nothing was changed, because this probe must work before the change too");
+    probe::connect(&flags.probe).await.map_err(unreachable)
+}
+
+pub(crate) async fn create(
+    client: &Client,
+    duration: Duration,
+    changes: &[&Change],
+) -> Result<Started, ClientError> {
     let path = with_query(&collection_path(Kind::Trial, None), &[("fieldValidation", Some("Strict"))]);
-    let created = match client.create(&path, &trial(duration, &changes)).await {
-        Err(error) if is_outcome_unknown(&error) => {
-            env.console.err(&format!(
-                "{error}\nThe trial may have begun. If it has, every node returns by itself.\n"
-            ));
-            return Ok(ExitStatus::NoAnswer);
-        }
-        created => State::read(&created.map_err(refusal)?),
-    };
-    let trial = RunningTrial::new(&client, &created);
-    let Ok(nodes) = nodes::wait(&client, &created).await else {
+    let State { name, revision, .. } = State::read(&client.create(&path, &trial(duration, changes)).await?);
+    Ok(Started { name, revision: revision.parse().unwrap_or(u64::MAX), duration, objects: changes.len() })
+}
+
+/// Reports the error of the request that should start a trial.
+pub(crate) fn failed(env: &mut Environment, error: ClientError) -> Result<ExitStatus, CommandError> {
+    if !is_outcome_unknown(&error) {
+        return Err(refusal(error));
+    }
+    env.console
+        .err(&format!("{error}\nThe trial may have begun. If it has, every node returns by itself.\n"));
+    Ok(ExitStatus::NoAnswer)
+}
+
+/// Waits for the decision about a new trial. Calls `in_force` as soon as a node enforces it.
+pub(crate) async fn follow(
+    env: &mut Environment,
+    client: &Client,
+    flags: &TrialFlags,
+    started: &Started,
+    in_force: impl FnOnce(&mut Environment),
+) -> Result<ExitStatus, CommandError> {
+    let created = State::open(&started.name, started.revision, started.duration);
+    let trial = RunningTrial::new(client, &created);
+    let Ok(nodes) = nodes::wait(client, &created).await else {
         return Ok(report(env, &trial, Ended::NoAnswer { may_be_confirmed: false }));
     };
     if nodes.in_force == 0 {
         trial.abort().await?;
         return Err(format!("the change is {nodes}; the trial was ended, and nothing was changed").into());
     }
-    let (name, seconds) = (trial.name(), duration.as_secs());
-    env.console.out(&format!("Trial {name}: {}, {nodes}. All return in {seconds}s.\n", count(&created)));
-    if flags.detach || is_ssh_session(&client) {
+    in_force(env);
+    let (name, seconds) = (trial.name(), started.duration.as_secs());
+    env.console
+        .out(&format!("Trial {name}: {}, {nodes}. All return in {seconds}s.\n", count(started.objects)));
+    if flags.detach || is_ssh_session(client) {
         env.console.out(&format!(
             "To keep the change, run `appliance ctl trial confirm {name}` after a new login.\n"
         ));
@@ -78,7 +120,7 @@ pub(crate) async fn run_with(
         return Ok(ExitStatus::Success);
     }
     let ended = match flags.probe.as_slice() {
-        [] if is_ssh_session(&client) => decision::ask(env, &trial, decision::WAITING).await?,
+        [] if is_ssh_session(client) => decision::ask(env, &trial, decision::WAITING).await?,
         [] => decision::ask(env, &trial, decision::QUESTION).await?,
         _ if !nodes.refused.is_empty() || !nodes.skipped.is_empty() => {
             abort(env, &trial, "not all nodes can enforce the change").await?
@@ -124,6 +166,9 @@ fn check_decision(env: &Environment, client: &Client, flags: &TrialFlags) -> Res
 
 /// Lets the node check all changes, and returns those for the trial. The list is empty if no change has an effect.
 async fn to_try<'a>(client: &Client, changes: &'a [Change]) -> Result<Vec<&'a Change>, CommandError> {
+    if changes.is_empty() {
+        return Ok(Vec::new());
+    }
     let results = transaction::commit(client, changes, true).await?;
     if results.iter().all(|written| written.effect == Effect::Unchanged) {
         return Ok(Vec::new());

@@ -1,5 +1,7 @@
 //! A trial as a node returns it.
 
+use std::time::Duration;
+
 use appliance_protocol::OpenEnum;
 use appliance_resources::{Trial, TrialPhase, TrialSpec, TrialStatus};
 use serde_json::Value;
@@ -20,6 +22,17 @@ pub(super) struct State {
 }
 
 impl State {
+    /// A trial that has just begun, without its objects.
+    pub(super) fn open(name: &str, revision: u64, duration: Duration) -> State {
+        State {
+            name: name.to_owned(),
+            revision: revision.to_string(),
+            phase: OpenEnum::Known(TrialPhase::Open),
+            spec: TrialSpec { duration: format!("{}s", duration.as_secs()), ..TrialSpec::default() },
+            status: TrialStatus::default(),
+        }
+    }
+
     /// An unreadable spec or status is empty: the operator must still be able to end the trial.
     pub(super) fn read(trial: &Value) -> State {
         let mut rest = trial.clone();

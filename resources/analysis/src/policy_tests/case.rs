@@ -215,6 +215,11 @@ impl<'a> Case<'a> {
                     "{field}: the addresses of {endpoint} are not known; set expectedIPs"
                 )));
             }
+            if let Some(endpoint) = &end.unreported {
+                return Some(Outcome::Empty(format!(
+                    "{field}: {endpoint} is not tested, because its host has reported no address"
+                )));
+            }
             if end.addresses.is_empty() {
                 return Some(Outcome::Empty(format!("{field}: {}", nothing_matches(spec))));
             }

@@ -31,6 +31,7 @@ struct Endpoint<'a> {
     key: &'a ResourceKey,
     labels: AllLabels<'a>,
     nets: &'a [String],
+    is_protected: bool,
 }
 
 /// The clients or the servers of a case.
@@ -40,6 +41,8 @@ pub(super) struct End {
     pub(super) addresses: BTreeSet<IpAddr>,
     /// A selected endpoint whose addresses are not known.
     pub(super) unknown: Option<ResourceKey>,
+    /// The same for the endpoint of `protect`, which cannot name addresses.
+    pub(super) unreported: Option<ResourceKey>,
     /// For the IP versions 4 and 6: a selected endpoint without a known address of this version.
     pub(super) without_version: BTreeMap<u8, ResourceKey>,
 }
@@ -56,7 +59,8 @@ impl<'a> Ends<'a> {
                 }
                 _ => return None,
             };
-            Some(Endpoint { key, labels, nets })
+            let is_protected = matches!(object, AnyResource::HostEndpoint(found) if found.is_protected());
+            Some(Endpoint { key, labels, nets, is_protected })
         };
         Ends {
             endpoints: objects.all().filter_map(endpoint).collect(),
@@ -100,7 +104,9 @@ impl<'a> Ends<'a> {
     fn of_endpoints(&self, is_selected: impl Fn(&Endpoint<'a>) -> bool) -> End {
         let mut end = End::default();
         for endpoint in self.endpoints.iter().filter(|endpoint| is_selected(endpoint)) {
-            if endpoint.nets.is_empty() {
+            if endpoint.nets.is_empty() && endpoint.is_protected {
+                end.unreported = Some(endpoint.key.clone());
+            } else if endpoint.nets.is_empty() {
                 end.unknown = Some(endpoint.key.clone());
             }
             let addresses: Vec<IpAddr> =

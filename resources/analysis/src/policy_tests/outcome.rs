@@ -35,7 +35,7 @@ pub(super) enum Outcome {
     Failed(Box<Failure>),
     /// Some connections cannot be tried. The text is the reason.
     Unknown(String),
-    /// The case has no connection, or none of an IP version that it names. The text is the reason.
+    /// The case has no connection, or none of an IP version or a protected host that it names. The text is the reason.
     Empty(String),
 }
 

@@ -3,9 +3,13 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use appliance_planner::block::single_net;
+use appliance_planner::nets;
+use appliance_planner::rule::id::RuleId;
+use appliance_planner::text::command_line;
 use appliance_resources::block::LIST;
 use appliance_resources::packet::{ECHO_REQUEST, ECHO_REQUEST_V6, ICMP, ICMP_V6, SCTP, TCP, UDP};
-use appliance_resources::protection::{self, COMMAND};
+use appliance_resources::protection;
 use appliance_resources::services::service_at;
 use appliance_resources::{AnyResource, Kind, ResourceKey};
 
@@ -55,7 +59,7 @@ impl<'a> Names<'a> {
             ("sourceName", own(Direction::Outgoing).or_else(|| self.name(flow.key.source, is_blocked))),
             ("destinationName", own(Direction::Incoming).or_else(|| self.name(flow.key.destination, false))),
             ("service", service_at(&flow.key.service()).map(str::to_owned)),
-            ("remedy", self.remedy(flow).map(|command| format!("appliance ctl {command}"))),
+            ("remedy", self.remedy(flow)),
         ];
         flow.texts.extend(texts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?))));
     }
@@ -74,23 +78,21 @@ impl<'a> Names<'a> {
         others.find(|(_, addresses)| addresses.contains(address)).map(|(object, _)| *object)
     }
 
-    /// The command that admits a denied flow, without the program.
+    /// The command that admits a denied flow.
     fn remedy(&self, flow: &Flow) -> Option<String> {
         let decision = Some(&flow.decision)
             .filter(|decision| decision.verdict != Outcome::Allow && !flow.allowed_now)?;
         if decision.is("blocked") {
-            let block = self.owner(flow.key.source, true)?.block()?;
-            return Some(match block.metadata.labels.get(LIST) {
-                Some(list) => format!("unblock --list {list}"),
-                None => {
-                    format!("unblock {}", block.spec.nets.first().filter(|_| block.spec.nets.len() == 1)?)
-                }
+            let block = self.owner(flow.key.source, true)?;
+            return Some(match block.meta().labels.get(LIST) {
+                Some(list) => command_line(["unblock", "--list", list]),
+                None => command_line(["unblock", &nets::text(&single_net(block)?)]),
             });
         }
         if let Some(policy) = decision.policy.as_ref().filter(|_| decision.check.is_none()) {
             let stored =
                 self.tracer.objects().get(&ResourceKey::global(Kind::GlobalNetworkPolicy, &policy.name))?;
-            return Some(format!("{} --remove", stored.meta().annotations.get(COMMAND)?));
+            return Some(RuleId::of_policy(stored)?.command_line("--remove"));
         }
         let is_at_the_end =
             decision.is("end") || (decision.is("end of tier") && decision.tier.as_deref() == Some("default"));
@@ -100,10 +102,18 @@ impl<'a> Names<'a> {
             None => address.to_string(),
         };
         match flow.direction {
-            Direction::Incoming => Some(format!("allow {port} --from {} --to {own}", other(flow.key.source))),
-            Direction::Outgoing => {
-                Some(format!("allow {port} --out --from {own} --to {}", other(flow.key.destination)))
+            Direction::Incoming => {
+                Some(command_line(["allow", &port, "--from", &other(flow.key.source), "--to", &own]))
             }
+            Direction::Outgoing => Some(command_line([
+                "allow",
+                &port,
+                "--out",
+                "--from",
+                &own,
+                "--to",
+                &other(flow.key.destination),
+            ])),
             Direction::Forwarded => None,
         }
     }

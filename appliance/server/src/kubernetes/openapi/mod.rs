@@ -4,6 +4,7 @@
 //! Old versions of `kubectl` read version 2 in [`protobuf`], newer ones version 3 in JSON. Both have the same definitions, which
 //! `appliance_resources` generates from the fields of the kinds, and the same [`operations`].
 
+mod command;
 pub(crate) mod operations;
 pub(crate) mod protobuf;
 
@@ -32,8 +33,9 @@ const FOREVER: &str = "public, max-age=31536000, immutable";
 /// `GET /openapi/v2`
 pub(crate) fn v2(call: &Call<'_>) -> Answer {
     let kinds = || Kind::ALL.iter().copied();
-    let document = json!({"swagger": "2.0", "info": info(), "paths": paths(Version::V2, kinds()),
+    let mut document = json!({"swagger": "2.0", "info": info(), "paths": paths(Version::V2, kinds()),
         "definitions": definitions(kinds())});
+    command::add(Version::V2, &mut document);
     let wants_protobuf = call.accept().is_some_and(|accept| accept.contains(PROTOBUF_ACCEPT));
     Ok(match wants_protobuf {
         true => document::respond(call, PROTOBUF, REVALIDATE, protobuf::encode(&document)),
@@ -60,8 +62,11 @@ pub(crate) fn v3(call: &Call<'_>, group: &str) -> Answer {
 
 fn v3_document(group: &str) -> Vec<u8> {
     let kinds = || Kind::ALL.iter().copied().filter(|kind| kind.group() == group);
-    let document = json!({"openapi": "3.0.0", "info": info(), "paths": paths(Version::V3, kinds()),
+    let mut document = json!({"openapi": "3.0.0", "info": info(), "paths": paths(Version::V3, kinds()),
         "components": {"schemas": definitions(kinds())}});
+    if group == command::GROUP {
+        command::add(Version::V3, &mut document);
+    }
     document.to_string().into_bytes()
 }
 

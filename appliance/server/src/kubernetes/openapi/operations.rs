@@ -38,7 +38,7 @@ const GET: &[Parameter] = &[(
 
 const DRY_RUN: Parameter = ("dryRun", "string", "All: checks the request, but changes nothing.");
 
-const WRITE: &[Parameter] = &[
+pub(super) const WRITE: &[Parameter] = &[
     DRY_RUN,
     ("fieldManager", "string", "The name of the program that makes the change."),
     ("fieldValidation", "string", "What happens to unknown fields: Ignore, Warn or Strict."),
@@ -152,7 +152,11 @@ fn query(verb: Verb) -> impl Iterator<Item = Parameter> {
     parameters.iter().copied().chain(force)
 }
 
-fn parameter(version: Version, place: &str, (name, data_type, description): (&str, &str, &str)) -> Value {
+pub(super) fn parameter(
+    version: Version,
+    place: &str,
+    (name, data_type, description): (&str, &str, &str),
+) -> Value {
     let mut parameter = json!({"in": place, "name": name, "description": description});
     if place == "path" {
         parameter["required"] = true.into();

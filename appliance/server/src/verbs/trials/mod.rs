@@ -51,6 +51,7 @@ impl Api {
             .map_err(|errors| Status::invalid(Kind::Trial, &trial.metadata.name, &errors))?;
         let (name, put) = (trial.metadata.name.clone(), trial.spec.put.len());
         let changes = changes(call, options, &trial.spec)?;
+        check_kinds(&changes)?;
         let absent = if options.dry_run { BTreeSet::new() } else { hosts::absent(self.cluster()).await? };
         match self.write(call, author).start_trial(trial, &changes, &absent, options).await {
             Ok(written) => {
@@ -84,7 +85,7 @@ impl Api {
     }
 
     /// Waits until this host enforces a trial, so that the next connection of the client can confirm it.
-    async fn wait_in_force(&self, trial: &str, created: Revision) {
+    pub(crate) async fn wait_in_force(&self, trial: &str, created: Revision) {
         let mut here = self.options.trial.clone();
         let in_force = here.wait_for(|here| here.as_ref().is_some_and(|here| here.is(trial, created)));
         // A host that does not enforce the trial refuses the confirmation.
@@ -129,7 +130,11 @@ fn changes(call: &Call<'_>, options: &WriteOptions, spec: &TrialSpec) -> Result<
     // A warning for one of many objects would be overlooked.
     let options = WriteOptions { field_validation: FieldValidation::Strict, ..options.clone() };
     let place = |index| place(spec.put.len(), index);
-    let changes = transaction::changes(call, &options, put.chain(delete).collect(), &place)?;
+    transaction::changes(call, &options, put.chain(delete).collect(), &place)
+}
+
+/// Checks the objects that a client sends. The registry can add Nodes.
+fn check_kinds(changes: &[Change]) -> Result<(), ApiError> {
     // A change of policy may pass only with its new tests.
     let may_change = |kind: Kind| Kind::POLICY.contains(&kind) || kind == Kind::PolicyTest;
     if let Some(other) = changes.iter().find(|change| !may_change(change.key.kind)) {
@@ -140,7 +145,7 @@ fn changes(call: &Call<'_>, options: &WriteOptions, spec: &TrialSpec) -> Result<
         );
         return Err(Status::bad_request(message).into());
     }
-    Ok(changes)
+    Ok(())
 }
 
 /// `a, b, c and 2 more`. `None` if there are no items.

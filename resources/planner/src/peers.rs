@@ -3,17 +3,13 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use appliance_resources::block::{BLOCK, LIST};
+use appliance_resources::block::LIST;
 use appliance_resources::protection::{self, PROTECTED};
 use appliance_resources::{EntityRule, Kind, ResourceKey};
 use ipnet::IpNet;
 
-use super::{list_file, stored};
-use crate::api_path::{collection_path, with_query};
-use crate::args::label;
-use crate::client::Client;
-use crate::exit::CommandError;
-use crate::object;
+use crate::source::{PlanError, Source};
+use crate::{list, nets};
 
 /// Networks in one rule.
 const NETS_MAX: usize = 256;
@@ -22,19 +18,26 @@ const SELECTORS_MAX: usize = 8;
 
 /// One end of a rule. A peer needs to match only one entry. Without entries, everybody matches.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Peers {
-    pub(super) nets: BTreeSet<IpNet>,
+pub struct Peers {
+    pub(crate) nets: BTreeSet<IpNet>,
     /// Hosts and lists.
-    pub(super) names: BTreeSet<String>,
+    pub(crate) names: BTreeSet<String>,
     /// Each entry has labels that must all match.
-    pub(super) labels: BTreeSet<Vec<(String, String)>>,
+    pub(crate) labels: BTreeSet<Vec<(String, String)>>,
     /// All protected hosts.
-    pub(super) all: bool,
+    pub(crate) all: bool,
+}
+
+/// What a name means that is neither a host nor a list.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Unknown {
+    Refuse,
+    IsHost,
 }
 
 impl Peers {
     /// Parses the values of a flag. The labels in one value belong together.
-    pub(super) fn parse(flag: &str, values: &[String]) -> Result<Peers, String> {
+    pub fn parse(flag: &str, values: &[String]) -> Result<Peers, String> {
         let (mut peers, mut is_anywhere) = (Peers::default(), false);
         for value in values {
             let mut labels = Vec::new();
@@ -46,10 +49,12 @@ impl Peers {
                     "any" | "anywhere" => is_anywhere = true,
                     "all" => peers.all = true,
                     _ if item.contains('=') => labels.push(label(item).map_err(fail)?),
-                    name if list_file::looks_like_address(item) && !name.starts_with("list:") => {
-                        peers.nets.extend(list_file::typed(item).map_err(fail)?);
+                    name if nets::looks_like_address(item) && !name.starts_with("list:") => {
+                        peers.nets.extend(nets::typed(item).map_err(fail)?);
                     }
-                    name => drop(peers.names.insert(name.to_owned())),
+                    name => {
+                        peers.names.insert(name.to_owned());
+                    }
                 }
             }
             labels.sort();
@@ -58,56 +63,72 @@ impl Peers {
                     "{flag} {value}: no host has two values for {key}; repeat {flag} for each"
                 ));
             }
-            peers.labels.extend((!labels.is_empty()).then_some(labels));
+            if !labels.is_empty() {
+                peers.labels.insert(labels);
+            }
         }
         Ok(if is_anywhere { Peers::default() } else { peers })
     }
 
-    pub(super) fn host(name: String) -> Peers {
+    /// One host.
+    pub fn host(name: String) -> Peers {
         Peers { names: [name].into(), ..Peers::default() }
     }
 
-    pub(super) fn is_anywhere(&self) -> bool {
+    pub(crate) fn is_anywhere(&self) -> bool {
         *self == Peers::default()
     }
 
-    /// The arguments that name these peers, each with a blank before it.
-    pub(super) fn arguments(&self, flag: &str) -> String {
-        self.entries().iter().map(|entry| format!(" {flag} {entry}")).collect()
+    /// The number of entries. Everybody counts as one.
+    pub(crate) fn count(&self) -> usize {
+        (self.nets.len() + self.names.len() + self.labels.len()).max(1)
     }
 
-    fn entries(&self) -> Vec<String> {
-        let nets = self.nets.iter().map(list_file::text);
-        let plain: Vec<String> =
-            nets.chain(self.names.iter().cloned()).chain(self.all.then(|| "all".to_owned())).collect();
+    /// The canonical values of the flag that names these peers.
+    pub fn values(&self) -> Vec<String> {
+        let mut plain: Vec<String> =
+            self.nets.iter().map(nets::text).chain(self.names.iter().cloned()).collect();
+        if self.all {
+            plain.push("all".to_owned());
+        }
+        let mut values = if plain.is_empty() { Vec::new() } else { vec![plain.join(",")] };
+        values.extend(self.labels.iter().map(|labels| together(labels)));
+        values
+    }
 
-        (!plain.is_empty())
-            .then(|| plain.join(","))
-            .into_iter()
-            .chain(self.labels.iter().map(|labels| together(labels)))
-            .collect()
+    /// The selector for these hosts. `None` if there are other peers than hosts.
+    pub fn host_selector(&self, source: &dyn Source) -> Result<Option<String>, PlanError> {
+        let Resolved { nets, selectors, lists, .. } = self.resolve(source, None, Unknown::Refuse)?;
+        Ok((!selectors.is_empty() && nets.is_empty() && lists.is_empty()).then(|| selectors.join(" || ")))
     }
 
     /// Finds out which names are hosts, and which are lists. `new_list` is written together with the rule.
-    pub(super) async fn resolve(
+    pub(crate) fn resolve(
         &self,
-        client: &Client,
+        source: &dyn Source,
         new_list: Option<&str>,
-    ) -> Result<Resolved, CommandError> {
+        unknown: Unknown,
+    ) -> Result<Resolved, PlanError> {
         let mut resolved = Resolved { nets: self.nets.iter().copied().collect(), ..Resolved::default() };
         for name in &self.names {
-            let list = name.strip_prefix("list:");
-            let is_host = list.is_none() && Some(name.as_str()) != new_list && is_host(client, name).await?;
-            let list = list.unwrap_or(name);
-            if is_host {
+            let list = name.strip_prefix("list:").unwrap_or(name);
+            let is_list = if Some(list) == new_list {
+                true
+            } else if is_host(source, name)? {
+                false
+            } else {
+                match check_list(source, list) {
+                    Ok(()) => true,
+                    Err(PlanError::Refused(_)) if unknown == Unknown::IsHost => false,
+                    Err(error) => return Err(error),
+                }
+            };
+            if is_list {
+                resolved.lists.push(format!("{LIST} == '{list}'"));
+            } else {
                 resolved.hosts.push(name.clone());
                 resolved.selectors.push(protection::selector(name));
-                continue;
             }
-            if Some(list) != new_list {
-                check_list(client, list).await?;
-            }
-            resolved.lists.push(format!("{LIST} == '{list}'"));
         }
         let selector = |labels: &Vec<(String, String)>| {
             labels.iter().map(|(key, value)| format!("{key} == '{value}'")).collect::<Vec<_>>().join(" && ")
@@ -121,7 +142,7 @@ impl Peers {
 
 impl fmt::Display for Peers {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.entries().join(" or ").as_str() {
+        match self.values().join(" or ").as_str() {
             "" => formatter.write_str("anywhere"),
             "all" => formatter.write_str("all protected hosts"),
             entries => formatter.write_str(entries),
@@ -131,18 +152,26 @@ impl fmt::Display for Peers {
 
 /// Peers in the terms of a policy.
 #[derive(Debug, Default)]
-pub(super) struct Resolved {
-    pub(super) nets: Vec<IpNet>,
+pub(crate) struct Resolved {
+    pub(crate) nets: Vec<IpNet>,
     /// The selectors for endpoints.
-    pub(super) selectors: Vec<String>,
+    pub(crate) selectors: Vec<String>,
     /// The selectors for lists.
-    pub(super) lists: Vec<String>,
-    pub(super) hosts: Vec<String>,
+    pub(crate) lists: Vec<String>,
+    pub(crate) hosts: Vec<String>,
 }
 
 impl Resolved {
+    pub(crate) fn host(name: &str) -> Resolved {
+        Resolved {
+            selectors: vec![protection::selector(name)],
+            hosts: vec![name.to_owned()],
+            ..Resolved::default()
+        }
+    }
+
     /// The conditions for one end of a rule. Each needs a rule of its own.
-    pub(super) fn entities(&self) -> Vec<EntityRule> {
+    pub(crate) fn entities(&self) -> Vec<EntityRule> {
         let mut entities = Vec::new();
         for nets in self
             .nets
@@ -162,26 +191,33 @@ impl Resolved {
 }
 
 /// `env=prod,role=web`.
-pub(super) fn together(labels: &[(String, String)]) -> String {
+pub(crate) fn together(labels: &[(String, String)]) -> String {
     labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
 }
 
-async fn is_host(client: &Client, name: &str) -> Result<bool, CommandError> {
-    let is_valid = appliance_resources::validate::name::subdomain(name).is_ok();
-    Ok(is_valid && stored::find(client, &ResourceKey::global(Kind::Node, name)).await?.is_some())
+/// Parses `KEY=VALUE`, as a label that a user may choose.
+pub fn label(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or("must be KEY=VALUE, for example role=web")?;
+    protection::check_label(key.trim(), value.trim())?;
+    Ok((key.trim().to_owned(), value.trim().to_owned()))
 }
 
-async fn check_list(client: &Client, name: &str) -> Result<(), CommandError> {
+fn is_host(source: &dyn Source, name: &str) -> Result<bool, PlanError> {
+    let is_valid = appliance_resources::validate::name::subdomain(name).is_ok();
+    Ok(is_valid && source.get(&ResourceKey::global(Kind::Node, name))?.is_some())
+}
+
+fn check_list(source: &dyn Source, name: &str) -> Result<(), PlanError> {
     let unknown = format!(
         "{name:?} is no host of this cluster and no list. Names in DNS are not resolved, so write an address; `appliance ctl status --all` \
          lists the hosts"
     );
-    label(&format!("{LIST}={name}")).map_err(|_| unknown.as_str())?;
-    let query = [("labelSelector", Some(&*format!("{LIST}={name}"))), ("limit", Some("1"))];
-    let parts = client.get(&with_query(&collection_path(Kind::GlobalNetworkSet, None), &query)).await?;
-    match object::items(&parts).first() {
+    if list::parse_name(name).is_err() {
+        return Err(unknown.into());
+    }
+    match source.list(Kind::GlobalNetworkSet, &format!("{LIST}={name}"))?.first() {
         None => Err(unknown.into()),
-        Some(part) if part["metadata"]["labels"].get(BLOCK).is_some() => {
+        Some(part) if part.block().is_some() => {
             Err(format!("the list {name} is blocked, so no rule applies to it").into())
         }
         Some(_) => Ok(()),
@@ -192,11 +228,11 @@ async fn check_list(client: &Client, name: &str) -> Result<(), CommandError> {
 fn peers_have_one_canonical_form() {
     let read = |values: &[&str]| {
         let values: Vec<String> = values.iter().map(|value| (*value).to_owned()).collect();
-        Peers::parse("--from", &values).map_or_else(|error| error, |peers| peers.arguments("--from"))
+        Peers::parse("--from", &values).map_or_else(|error| error, |peers| peers.values().join(" "))
     };
     assert_eq!(
         read(&["Web1, 10.0.0.9/32", "role=web,env=prod", "FD00::/64"]),
-        " --from 10.0.0.9,fd00::/64,web1 --from env=prod,role=web"
+        "10.0.0.9,fd00::/64,web1 env=prod,role=web"
     );
     assert_eq!(read(&["10.0.0.1", "any"]), "");
     for (value, expected) in [

@@ -4,7 +4,7 @@
 const LETTERS_PER_MISTAKE: usize = 4;
 
 /// The closest candidate, without regard to case. `None` if no candidate is similar.
-pub(crate) fn closest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub fn closest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let word = word.to_lowercase();
     let allowed = word.chars().count() / LETTERS_PER_MISTAKE;
     let rated = candidates

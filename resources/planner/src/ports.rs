@@ -7,31 +7,34 @@ use appliance_resources::{Action, Port, Protocol, ProtocolName, Rule, parse_net}
 
 use crate::suggestion::closest;
 
-/// Has the names that `services` does not know.
-const SYSTEM_SERVICES: &str = "/etc/services";
-
 /// Protocols that have no ports, with their numbers.
 const PROTOCOLS: [(&str, u8); 7] =
     [("igmp", 2), ("ipip", 4), ("gre", 47), ("esp", 50), ("ah", 51), ("ospf", 89), ("vrrp", 112)];
 
 /// What one rule is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ports {
+pub enum Ports {
+    /// All packets.
     Any,
+    /// Echo requests.
     Ping,
     /// One of [`PROTOCOLS`].
     Protocol(&'static str, u8),
     /// Without a protocol, TCP and UDP.
     Range {
+        /// The first port.
         first: u16,
+        /// The last port.
         last: u16,
+        /// TCP, UDP or SCTP.
         protocol: Option<ProtocolName>,
     },
 }
 
 impl Ports {
     /// Parses arguments, each of which can be a list. As in ufw, a protocol at the end of `80,443/tcp` is for all numbers.
-    pub(super) fn parse(arguments: &[String]) -> Result<Vec<Ports>, String> {
+    /// `system` is the content of `/etc/services`, for the names that are not built in.
+    pub fn parse(arguments: &[String], system: &str) -> Result<Vec<Ports>, String> {
         let mut all = Vec::new();
         for argument in arguments.iter().map(|argument| argument.to_lowercase()) {
             let items: Vec<&str> =
@@ -43,18 +46,20 @@ impl Ports {
             for item in items {
                 let ports = match (range(item), shared.and_then(|(_, protocol)| transport(protocol))) {
                     (Some(_), Some(protocol)) => {
-                        one(&format!("{item}/{}", protocol.as_str().to_lowercase()))?
+                        one(&format!("{item}/{}", protocol.as_str().to_lowercase()), system)?
                     }
-                    _ => one(item)?,
+                    _ => one(item, system)?,
                 };
-                all.extend((!all.contains(&ports)).then_some(ports));
+                if !all.contains(&ports) {
+                    all.push(ports);
+                }
             }
         }
         Ok(all)
     }
 
     /// One rule for each protocol.
-    pub(super) fn rules(self, action: Action) -> Vec<Rule> {
+    pub(crate) fn rules(self, action: Action) -> Vec<Rule> {
         let rule = |protocol| Rule { protocol: Some(protocol), ..Rule::new(action) };
         match self {
             Ports::Any => vec![Rule::new(action)],
@@ -75,9 +80,18 @@ impl Ports {
         }
     }
 
-    pub(super) fn has_tcp_port(self, port: u16) -> bool {
-        self == Ports::Any
-            || matches!(self, Ports::Range { first, last, protocol: None | Some(ProtocolName::Tcp) } if (first..=last).contains(&port))
+    pub(crate) fn has(self, wanted: ProtocolName, port: u16) -> bool {
+        match self {
+            Ports::Any => true,
+            Ports::Range { first, last, protocol } => {
+                protocol.is_none_or(|protocol| protocol == wanted) && (first..=last).contains(&port)
+            }
+            Ports::Ping | Ports::Protocol(..) => false,
+        }
+    }
+
+    pub(crate) fn is_only_tcp_port(self, port: u16) -> bool {
+        self.has(ProtocolName::Tcp, port) && matches!(self, Ports::Range { first, last, .. } if first == last)
     }
 }
 
@@ -97,7 +111,7 @@ impl fmt::Display for Ports {
     }
 }
 
-fn one(text: &str) -> Result<Ports, String> {
+fn one(text: &str, system: &str) -> Result<Ports, String> {
     let (name, protocol) =
         match text.split_once('/').map(|(one, other)| (one, transport(one), other, transport(other))) {
             _ if parse_net(text).is_some() => {
@@ -121,7 +135,7 @@ fn one(text: &str) -> Result<Ports, String> {
         }
         (None, _) => match PROTOCOLS.into_iter().find(|(known, _)| *known == text) {
             Some((name, number)) => return Ok(Ports::Protocol(name, number)),
-            None => service(name)?,
+            None => service(name, system)?,
         },
     };
     match (u16::try_from(first), u16::try_from(last)) {
@@ -133,13 +147,11 @@ fn one(text: &str) -> Result<Ports, String> {
 }
 
 /// The first and the last port of a service, and its protocol if it has only one.
-fn service(name: &str) -> Result<(u64, u64, Option<ProtocolName>), String> {
-    let system;
+fn service(name: &str, system: &str) -> Result<(u64, u64, Option<ProtocolName>), String> {
     let mut entries: Vec<&str> =
         services().filter(|(known, _)| *known == name).map(|(_, ports)| ports).collect();
     if entries.is_empty() {
-        system = std::fs::read_to_string(SYSTEM_SERVICES).unwrap_or_default();
-        entries = in_system(&system, name);
+        entries = in_system(system, name);
     }
     let found = entries.first().and_then(|first| {
         let (ports, protocol) = first.split_once('/').unwrap_or((first, ""));
@@ -156,7 +168,7 @@ fn service(name: &str) -> Result<(u64, u64, Option<ProtocolName>), String> {
     })
 }
 
-/// The ports of a service in the text of [`SYSTEM_SERVICES`], such as `22/tcp`.
+/// The ports of a service in the text of `/etc/services`, such as `22/tcp`.
 fn in_system<'a>(services: &'a str, name: &str) -> Vec<&'a str> {
     let entry = |line: &'a str| {
         let words: Vec<&str> = line.split('#').next()?.split_whitespace().collect();
@@ -182,7 +194,7 @@ mod tests {
 
     fn read(text: &str) -> String {
         let arguments: Vec<String> = text.split('|').map(str::to_owned).collect();
-        Ports::parse(&arguments)
+        Ports::parse(&arguments, "")
             .map_or_else(|error| error, |all| all.iter().map(Ports::to_string).collect::<Vec<_>>().join(" "))
     }
 

@@ -1,0 +1,128 @@
+//! Gives the planner the state of this node, and the past for a rollback.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use appliance_analysis::evaluator::Changes;
+use appliance_cluster::records::{self, OPEN_TRIAL, reported_addresses};
+use appliance_planner::rollback::Rollback;
+use appliance_planner::source::{PlanError, Source};
+use appliance_resources::{AnyResource, Kind, Reason, ReportedAddresses, ResourceKey, Status};
+use appliance_storage::{Key, Reader, Record, Revision};
+
+use crate::error::{ApiError, expired};
+use crate::history::ListError;
+use crate::registry::Registry;
+use crate::selection::Selection;
+use crate::stored;
+
+/// The store, for one attempt of a write.
+pub(crate) struct StoreSource<'a> {
+    reader: &'a Reader,
+    /// The revision before the first read.
+    pub(crate) revision: Revision,
+    /// The revision of the record of the open trial. Zero without a trial.
+    pub(crate) trial_revision: Revision,
+    on_trial: Changes,
+}
+
+impl StoreSource<'_> {
+    pub(crate) fn new(registry: &Registry) -> Result<StoreSource<'_>, ApiError> {
+        let reader = registry.reader();
+        let revision = reader.revision();
+        let trial_revision =
+            reader.get(&Key::from(OPEN_TRIAL))?.map_or(Revision::ZERO, |record| record.mod_revision);
+        // A trial that only a newer version can read must not stop all commands. The guard still protects its objects.
+        let on_trial = registry.open_trial_name()?.and_then(|name| registry.trial_changes(&name).ok());
+        Ok(StoreSource { reader, revision, trial_revision, on_trial: on_trial.unwrap_or_default() })
+    }
+}
+
+impl Source for StoreSource<'_> {
+    fn get(&self, key: &ResourceKey) -> Result<Option<AnyResource>, PlanError> {
+        self.reader.get(&Key::from(key.path())).map_err(unreadable)?.as_ref().map(decode).transpose()
+    }
+
+    /// An object that cannot be read has no effect on the hosts, and is left out.
+    fn list(&self, kind: Kind, labels: &str) -> Result<Vec<AnyResource>, PlanError> {
+        let selection = Selection::parse(kind, labels, "")?;
+        let (_, records) = self.reader.list(&prefix(kind)).map_err(unreadable)?;
+        Ok(records
+            .iter()
+            .filter(|record| selection.selects(record))
+            .filter_map(|record| decode(record).ok())
+            .collect())
+    }
+
+    fn on_trial(&self) -> &Changes {
+        &self.on_trial
+    }
+
+    fn addresses(&self, host: &str, interface: &str) -> Result<Vec<IpAddr>, PlanError> {
+        let record = self.reader.get(&reported_addresses::key(host)).map_err(unreadable)?;
+        let own =
+            record.map(|record| (host.to_owned(), reported_addresses::decode(&record.key, &record.value)));
+        Ok(ReportedAddresses::from_iter(own).of_interface(host, interface).into_iter().collect())
+    }
+
+    fn joined_after(&self, host: &str, revision: u64) -> Result<bool, PlanError> {
+        let name = self.reader.get(&records::name_key(host)).map_err(unreadable)?;
+        Ok(name.is_some_and(|name| name.create_revision.0 > revision))
+    }
+}
+
+/// Adds to a rollback what it needs from the history.
+pub async fn read_past(registry: &Registry, rollback: &mut Rollback) -> Result<(), ApiError> {
+    let (history, named) = (registry.history(), rollback.undone().unwrap_or(rollback.revision));
+    if registry.is_future(named) {
+        return Err(Status::bad_request(format!(
+            "there is no revision {named} yet; `appliance ctl history` lists them"
+        ))
+        .into());
+    }
+    let too_old = expired(rollback.revision, history.oldest()?.previous().0);
+    if let Some(undone) = rollback.undone() {
+        let outline = history.outline(Revision(undone))?.ok_or_else(|| too_old.clone())?;
+        rollback
+            .set_undone(outline.changes.iter().filter_map(|change| ResourceKey::parse(change.key.as_str()?)));
+    }
+    let keys: Option<BTreeSet<Key>> =
+        rollback.keys().map(|keys| keys.iter().map(|key| Key::from(key.path())).collect());
+    let is_wanted = move |key: &Key| keys.as_ref().is_none_or(|keys| keys.contains(key));
+    let prefixes = Kind::POLICY.map(prefix).to_vec();
+    let (_, current) = registry.reader().list_again(&prefixes, &is_wanted, |_| None)?;
+    let records = match history.rewind(current, prefixes, is_wanted, Revision(rollback.revision)).await {
+        Ok(records) => records,
+        Err(ListError::TooOld { .. }) => return Err(too_old.into()),
+        Err(error @ ListError::Removed { .. }) => return Err(Status::expired(error.to_string()).into()),
+        Err(ListError::Fatal(error)) => return Err(error.into()),
+    };
+    rollback.past = records.iter().map(decode).collect::<Result<_, _>>()?;
+    Ok(())
+}
+
+impl From<PlanError> for ApiError {
+    fn from(error: PlanError) -> ApiError {
+        match error {
+            PlanError::Refused(why) => ApiError::new(422, Some(Reason::Invalid), why),
+            PlanError::Unreadable(why) => Status::internal(why).into(),
+        }
+    }
+}
+
+fn decode(record: &Record) -> Result<AnyResource, PlanError> {
+    let key = record.key.as_str().and_then(ResourceKey::parse);
+    let key = key.ok_or_else(|| unreadable(format!("{} is not the key of an object", record.key)))?;
+    let mut object =
+        stored::decode(&key, &record.value).map_err(|error| unreadable(format!("{key}: {error}")))?;
+    object.meta_mut().resource_version = Some(record.mod_revision.to_string());
+    Ok(object)
+}
+
+fn prefix(kind: Kind) -> Key {
+    Key::from(ResourceKey::prefix(kind, None))
+}
+
+fn unreadable(why: impl ToString) -> PlanError {
+    PlanError::Unreadable(why.to_string())
+}

@@ -1,0 +1,45 @@
+//! The addresses with which the PolicyTests judge a new protection. Its host reports them only when it has the endpoint.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use appliance_analysis::evaluator::Changes;
+use appliance_cluster::records::{self, MemberId, MemberRecord, reported_addresses};
+use appliance_resources::{AnyResource, is_visible_to_others};
+use appliance_storage::{Fatal, Reader};
+
+/// Sets `expectedIPs` of each such endpoint to the addresses that the cluster uses for its host.
+pub(super) fn add(
+    reader: &Reader,
+    changes: &mut Changes,
+    joining: Option<&MemberRecord>,
+) -> Result<(), Fatal> {
+    for object in changes.values_mut() {
+        let Some(AnyResource::HostEndpoint(endpoint)) = object else { continue };
+        let host = &endpoint.spec.node;
+        if !endpoint.is_protected()
+            || !endpoint.spec.expected_ips.is_empty()
+            || reader.contains(&reported_addresses::key(host))
+        {
+            continue;
+        }
+        if let Some(member) = member(reader, host)?.as_ref().or(joining) {
+            endpoint.spec.expected_ips = addresses(member).iter().map(IpAddr::to_string).collect();
+        }
+    }
+    Ok(())
+}
+
+fn member(reader: &Reader, host: &str) -> Result<Option<MemberRecord>, Fatal> {
+    let id = reader
+        .get(&records::name_key(host))?
+        .and_then(|record| records::decode::<MemberId>(&record.value).ok());
+    let Some(id) = id else { return Ok(None) };
+    Ok(reader.get(&records::member_key(id))?.and_then(|record| records::decode(&record.value).ok()))
+}
+
+/// The addresses of a restricted host are only its claims, unless it has connected from them.
+fn addresses(member: &MemberRecord) -> BTreeSet<IpAddr> {
+    let advertised = member.socket_addresses().map(|address| address.ip()).filter(is_visible_to_others);
+    advertised.filter(|address| !member.restricted || member.seen.contains(address)).collect()
+}

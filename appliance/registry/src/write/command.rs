@@ -1,0 +1,151 @@
+//! Runs a command such as `allow`. Each attempt of the write plans again, and commits only if the objects of its plan are unchanged.
+
+use std::collections::BTreeSet;
+
+use appliance_cluster::records::OPEN_TRIAL;
+use appliance_cluster::records::feature_level::{self, BULK_WRITES};
+use appliance_planner::plan::{Operation, Plan as Planned};
+use appliance_planner::request::Request;
+use appliance_resources::expiry::Time;
+use appliance_resources::{Kind, ObjectMeta, Reason, ResourceKey, Status, Trial, TrialDeletion};
+use appliance_storage::{Compare, Key, Op, Revision};
+
+use super::plan::{Plan, Refused};
+use super::transaction::{Action, Change};
+use super::{Outcome, Write, trial};
+use crate::error::ApiError;
+use crate::options::{DeleteOptions, WriteOptions};
+use crate::planner_source::StoreSource;
+
+/// Refused objects that an error names.
+const NAMED_MAX: usize = 100;
+
+pub struct Command<'a> {
+    pub request: &'a Request,
+    pub now: Time,
+    /// With a trial, the changes are tried instead of stored.
+    pub trial: Option<&'a NewTrial>,
+    /// Checks that the client may make a change itself, so that no command gives a role more rights.
+    pub authorise: &'a (dyn Fn(&Change) -> Result<(), ApiError> + Sync),
+}
+
+/// A trial without its objects.
+pub struct NewTrial {
+    pub name: String,
+    pub duration: String,
+    /// The hosts that do not answer.
+    pub absent: BTreeSet<String>,
+}
+
+/// The result of a command.
+pub struct Done {
+    /// `None` if an earlier request with the same id has made the change.
+    pub plan: Option<Planned>,
+    /// The revision of the change, or else the one that was read.
+    pub revision: Revision,
+    /// The changes of a dry run.
+    pub unstored: Vec<Op>,
+}
+
+impl Write<'_> {
+    pub async fn command(&self, command: &Command<'_>, options: &WriteOptions) -> Result<Done, ApiError> {
+        if let Some(why) = feature_level::why_below(self.registry.reader(), BULK_WRITES, "this command")? {
+            return Err(Status::forbidden_path(why).into());
+        }
+        let outcome = self.run(None, options.dry_run, || Ok(self.plan_command(command, options)?)).await;
+        Ok(match outcome.map_err(Refused::into_first)? {
+            Outcome::Unstored { planned, ops, revision } => {
+                Done { plan: Some(planned), revision, unstored: ops }
+            }
+            Outcome::Committed { planned, revision, .. } => {
+                Done { plan: planned, revision, unstored: Vec::new() }
+            }
+        })
+    }
+
+    fn plan_command(
+        &self,
+        command: &Command<'_>,
+        options: &WriteOptions,
+    ) -> Result<(Plan, Planned), ApiError> {
+        let source = StoreSource::new(self.registry)?;
+        let planned = command.request.plan(&source, command.now, command.trial.is_some())?;
+        let changes = changes(&planned);
+        changes.iter().try_for_each(command.authorise)?;
+        let plan = match command.trial {
+            Some(new) if !changes.is_empty() => {
+                let trial = trial::opened(new.with(&changes), &self.author)?;
+                self.plan_start(&trial, &changes, &new.absent, options).map(|(plan, _)| plan)
+            }
+            _ => self.plan_changes(&changes, options).map(|(plan, _)| plan),
+        };
+        let mut plan = plan.map_err(|refused| describe(refused, &changes))?;
+        add_conditions(&mut plan, &planned, &source);
+        Ok((plan, planned))
+    }
+}
+
+impl NewTrial {
+    fn with(&self, changes: &[Change]) -> Trial {
+        let mut trial = Trial { metadata: ObjectMeta::named(&self.name), ..Trial::default() };
+        trial.spec.duration.clone_from(&self.duration);
+        for Change { key, action } in changes {
+            let ResourceKey { kind, namespace, name } = key.clone();
+            match action {
+                Action::Write { object, .. } => {
+                    trial.spec.put.extend(object.resource.to_value().as_object().cloned())
+                }
+                Action::Delete(_) => {
+                    trial.spec.delete.push(TrialDeletion { kind: kind.name().to_owned(), namespace, name })
+                }
+            }
+        }
+        trial
+    }
+}
+
+pub(super) fn changes(planned: &Planned) -> Vec<Change> {
+    let mut changes = Vec::new();
+    for step in &planned.steps {
+        match &step.operation {
+            Operation::Put(object) => changes.push(Change::apply(object.clone())),
+            Operation::Delete => changes.push(deletion(step.key.clone())),
+            Operation::Keep(_) | Operation::Read => {}
+        }
+    }
+    changes
+}
+
+fn deletion(key: ResourceKey) -> Change {
+    Change { key, action: Action::Delete(DeleteOptions::default()) }
+}
+
+/// Requires the state that the planner has read.
+pub(super) fn add_conditions(plan: &mut Plan, planned: &Planned, source: &StoreSource<'_>) {
+    plan.compare.push(Compare::ModRevision { key: Key::from(OPEN_TRIAL), equals: source.trial_revision });
+    for step in &planned.steps {
+        let key = Key::from(step.key.path());
+        plan.compare.push(Compare::ModRevision { key: key.clone(), equals: Revision(step.version) });
+        plan.relies_on.push(key);
+    }
+    if planned.depends_on_endpoints {
+        let prefix = Key::from(ResourceKey::prefix(Kind::HostEndpoint, None));
+        plan.add_condition(Compare::NoneNewer { prefix, than: source.revision });
+    }
+}
+
+/// The client has sent no objects, so the error names them instead of their positions.
+pub(super) fn describe(refused: Refused, changes: &[Change]) -> ApiError {
+    let errors = match refused {
+        Refused::Whole(error) => return error,
+        Refused::Changes(errors) => errors,
+    };
+    let mut message =
+        format!("nothing was changed, because {} of {} resources were refused:", errors.len(), changes.len());
+    for (index, error) in errors.iter().take(NAMED_MAX) {
+        // A trial can have Nodes after the changes of the command.
+        let object = changes.get(*index).map_or(Kind::Node.to_string(), |change| change.key.to_string());
+        message += &format!("\n  {object}: {error}");
+    }
+    ApiError::new(422, Some(Reason::Invalid), message)
+}

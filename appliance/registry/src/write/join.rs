@@ -1,0 +1,68 @@
+//! Plans and guards the protection of a host that joins. The join commits it together with the record of the member.
+
+use appliance_cluster::join::protection::{JoiningHost, Protection, Protector};
+use appliance_cluster::join::refusal::JoinRefusal;
+use appliance_cluster::records::author;
+use appliance_planner::protect;
+use appliance_resources::StatusCause;
+
+use super::guard::Guard;
+use super::plan::Purpose;
+use super::test_check::{TestCheck, Warnings};
+use super::{ClientAddresses, Write, command};
+use crate::error::ApiError;
+use crate::options::WriteOptions;
+use crate::planner_source::StoreSource;
+use crate::registry::Registry;
+
+impl Protector for Registry {
+    async fn protect(&self, host: &JoiningHost<'_>) -> Result<Protection, JoinRefusal> {
+        let (name, warnings) = (&host.member.name, Warnings::default());
+        let tests = TestCheck::new(false, warnings.clone());
+        let write = Write::by_client(
+            self,
+            author::node(name, "joins the cluster"),
+            &tests,
+            ClientAddresses::default(),
+        );
+        let protection = write.protect_joining(host).await.map_err(|error| refusal(&error))?;
+        for warning in warnings.take() {
+            tracing::warn!("node {name} joins: {warning}");
+        }
+        Ok(protection)
+    }
+}
+
+impl Write<'_> {
+    async fn protect_joining(&self, host: &JoiningHost<'_>) -> Result<Protection, ApiError> {
+        let mut guard = Guard::new(self.registry, &self.author, self.client, &self.addresses, false);
+        guard.begin()?;
+        let source = StoreSource::new(self.registry)?;
+        let planned = protect::join(&source, host.node(), host.labels, &host.ssh_ports)?;
+        let changes = command::changes(&planned);
+        let plan = self.plan_changes(&changes, &WriteOptions::default());
+        let (mut plan, _) = plan.map_err(|refused| command::describe(refused, &changes))?;
+        plan.purpose = Purpose::Join(Box::new(host.member.clone()));
+        command::add_conditions(&mut plan, &planned, &source);
+        guard.check(&mut plan).await?;
+        guard.warn();
+        Ok(Protection { compare: plan.compare, then: plan.ops })
+    }
+}
+
+/// A join cannot skip the tests, so their usual advice does not fit.
+fn refusal(error: &ApiError) -> JoinRefusal {
+    if error.is_temporary() {
+        return JoinRefusal::ProtectionDelayed(error.to_string());
+    }
+    let mut causes = error.status().details.iter().flat_map(|details| &details.causes);
+    JoinRefusal::ProtectionRefused(match causes.find(|cause| cause.reason == StatusCause::TEST_FAILED) {
+        Some(StatusCause { field, message, .. }) => {
+            format!(
+                "that breaks {field}: {}. Correct the rules for its labels, or the test",
+                message.lines().next().unwrap_or_default()
+            )
+        }
+        None => error.to_string(),
+    })
+}

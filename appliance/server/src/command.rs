@@ -1,0 +1,172 @@
+//! `POST /apis/appliance/v1/commands`: `protect`, `allow`, `block`, `rollback` and their opposites.
+//!
+//! This file collects what the planner cannot read from the store. The registry plans and writes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_planner::plan::Plan;
+use appliance_planner::protect::{Protect, SshSearch};
+use appliance_planner::request::{Defaults, Request};
+use appliance_planner::rollback::reason;
+use appliance_registry::error::ApiError;
+use appliance_registry::options::{Freshness, WriteOptions};
+use appliance_registry::write::command::{Command, Done, NewTrial};
+use appliance_registry::write::transaction::{Action, Change};
+use appliance_registry::{planner_source, warnings};
+use appliance_resources::command::{self as wire, CommandSpec, CommandStatus, WarningReason};
+use appliance_resources::expiry::Time;
+use appliance_resources::packet::TCP;
+use appliance_resources::{Kind, ResourceKey, Status};
+use appliance_storage::{Author, Op};
+use bytes::Bytes;
+use serde_json::json;
+
+use crate::api::{Answer, Api};
+use crate::call::Call;
+use crate::queries::{self, exposure};
+use crate::request::{Scope, Verb};
+use crate::response::body;
+use crate::verbs::trials::hosts;
+use crate::verbs::{create, transaction};
+
+/// Limit for the body: a list with a million of the longest networks.
+const BODY_BYTES_MAX: usize = 48 * 1024 * 1024;
+
+/// A viewer can run a command that changes nothing, but must not make the node read a long list.
+pub(crate) fn body_bytes_max(call: &Call<'_>) -> usize {
+    if transaction::authorise(call).is_ok() { BODY_BYTES_MAX } else { body::BODY_BYTES_MAX }
+}
+
+pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
+    let (options, mut author) = (call.write_options("CreateOptions")?, call.author_with_request_id()?);
+    let Parsed { mut request, now, trial, shows_objects } = parse(api, call, read_spec(call, body)?)?;
+    // The members, the history and the warnings have no condition in the write.
+    api.registry.wait_until_fresh(Freshness::Latest).await?;
+    match &mut request {
+        Request::Protect(protect) => add_hosts(api, call, protect).await?,
+        Request::Rollback(rollback) => {
+            planner_source::read_past(&api.registry, rollback).await?;
+            if author.reason.is_empty() {
+                let undone = rollback.undone();
+                author.reason = reason(undone.unwrap_or(rollback.revision), undone.is_some());
+            }
+        }
+        _ => {}
+    }
+    let trial = new_trial(api, trial, &author, &options).await?;
+    let command = Command {
+        request: &request,
+        now,
+        trial: trial.as_ref(),
+        authorise: &|change| authorise(call, change),
+    };
+    let Done { plan, revision, unstored } = api.write(call, author).command(&command, &options).await?;
+    let mut status = match plan {
+        Some(mut plan) => {
+            for message in call.warnings.take() {
+                plan.warn(WarningReason::TestFails, message);
+            }
+            if matches!(request, Request::Rollback(_)) && trial.is_none() {
+                warn_of_objects(api, call, &mut plan, &unstored);
+            }
+            plan.into_status(shows_objects)
+        }
+        None => CommandStatus { changed: Some(true), ..CommandStatus::default() },
+    };
+    status.revision = revision.0;
+    if let Some(trial) = trial
+        && status.changed == Some(true)
+        && !options.dry_run
+    {
+        api.wait_in_force(&trial.name, revision).await;
+        status.trial = Some(trial.name);
+    }
+    queries::created(wire::KIND, &json!({}), &status)
+}
+
+/// A command without the texts of its addresses, which can be large.
+struct Parsed {
+    request: Request,
+    now: Time,
+    trial: Option<String>,
+    shows_objects: bool,
+}
+
+fn read_spec(call: &Call<'_>, body: Bytes) -> Result<CommandSpec, ApiError> {
+    let object = queries::read_object(call, wire::KIND, &body)?;
+    Ok(wire::Command::from_value(object).map_err(Status::bad_request)?.spec)
+}
+
+fn parse(api: &Api, call: &Call<'_>, spec: CommandSpec) -> Result<Parsed, ApiError> {
+    let now = match &spec.now {
+        Some(text) => text.parse().map_err(|why| Status::bad_request(format!("spec.now {why}")))?,
+        None => call.now.into(),
+    };
+    let request =
+        Request::parse(&spec, Defaults { host: own_host(api, call), now }).map_err(Status::bad_request)?;
+    Ok(Parsed { request, now, trial: spec.trial, shows_objects: spec.show_objects })
+}
+
+/// The host on which the client runs, if it uses the socket.
+fn own_host<'a>(api: &'a Api, call: &Call<'_>) -> Option<&'a str> {
+    call.caller.is_at_socket().then_some(&api.options.node_name)
+}
+
+/// Finds the members to protect, and asks them for their SSH ports.
+async fn add_hosts(api: &Api, call: &Call<'_>, protect: &mut Protect) -> Result<(), ApiError> {
+    let members = exposure::members(api, &protect.named, protect.named.is_empty())?;
+    let mut replies = BTreeMap::new();
+    if protect.searches_ssh() {
+        // The hosts connect to their own ports for this, which a viewer must not cause.
+        if transaction::authorise(call).is_err() {
+            call.authorise(
+                Verb::Update,
+                &Scope { kind: Kind::FelixConfiguration, namespace: None, name: None },
+            )?;
+        }
+        replies = exposure::ask(api, &members, true).await;
+    }
+    let session = call.ssh_connection().map(|session| session.local.port());
+    for member in members {
+        let reply = replies.remove(&member.name).unwrap_or_default();
+        let search = SshSearch {
+            found: reply.ssh_ports,
+            listening: reply
+                .services
+                .iter()
+                .filter(|service| service.protocol == TCP)
+                .map(|service| service.port)
+                .collect(),
+            session: if own_host(api, call) == Some(&member.name) { session } else { None },
+        };
+        protect.hosts.insert(member.name, search);
+    }
+    Ok(())
+}
+
+async fn new_trial(
+    api: &Api,
+    duration: Option<String>,
+    author: &Author,
+    options: &WriteOptions,
+) -> Result<Option<NewTrial>, ApiError> {
+    let Some(duration) = duration else { return Ok(None) };
+    let absent = if options.dry_run { BTreeSet::new() } else { hosts::absent(api.cluster()).await? };
+    Ok(Some(NewTrial { name: create::generate_name("t-", create::name_bytes(author, 0)?), duration, absent }))
+}
+
+fn authorise(call: &Call<'_>, Change { key, action }: &Change) -> Result<(), ApiError> {
+    let verb = if matches!(action, Action::Delete(_)) { Verb::Delete } else { Verb::Update };
+    call.authorise(
+        verb,
+        &Scope { kind: key.kind, namespace: key.namespace.clone(), name: Some(key.name.clone()) },
+    )
+}
+
+/// A rollback writes the objects of users, so it gets the warnings of a transaction too.
+fn warn_of_objects(api: &Api, call: &Call<'_>, plan: &mut Plan, unstored: &[Op]) {
+    let written: Vec<ResourceKey> = plan.changes().map(|step| step.key.clone()).collect();
+    for message in warnings::after_write(api.registry.reader(), unstored, &written, &api.ssh_ports(call)) {
+        plan.warn(WarningReason::Other, message);
+    }
+}

@@ -1,0 +1,133 @@
+//! Runs a Command for a node that does not know this kind: plans here, and sends the objects in a transaction or a trial.
+
+use appliance_planner::plan::{Operation, Plan};
+use appliance_planner::protect::{Protect, SshSearch};
+use appliance_planner::request::{Defaults, Request};
+use appliance_resources::command::{CommandSpec, CommandStatus};
+use appliance_resources::packet::TCP;
+use appliance_resources::{Kind, parse_duration};
+use serde_json::json;
+
+use super::remote_source::{self, RemoteSource};
+use super::status;
+use crate::client::Client;
+use crate::commands::transaction::{self, Change};
+use crate::commands::trial::start;
+use crate::error::ClientError;
+use crate::exit::CommandError;
+use crate::object;
+
+/// A larger change, which only a long list has, takes several revisions. A node accepts 16 MiB at once.
+const TRANSACTION_BYTES_MAX: usize = 15 * 1024 * 1024;
+
+/// Attempts while other clients change the same objects.
+const ATTEMPTS_MAX: usize = 5;
+
+pub(super) async fn run(
+    client: &Client,
+    spec: &CommandSpec,
+    is_dry_run: bool,
+) -> Result<CommandStatus, ClientError> {
+    let now = spec.now.as_ref().and_then(|now| now.parse().ok()).unwrap_or_default();
+    let host = if client.is_local() { client.node() } else { None };
+    let mut request = Request::parse(spec, Defaults { host, now }).map_err(CommandError)?;
+    match &mut request {
+        Request::Protect(protect) => add_hosts(client, protect, host).await?,
+        Request::Rollback(rollback) => remote_source::read_past(client, rollback).await?,
+        _ => {}
+    }
+    let trial = spec.trial.as_deref().and_then(parse_duration);
+    let read = || RemoteSource::calculate(client, |source| request.plan(source, now, trial.is_some()));
+    let mut plan = read().await?;
+    if let Some(duration) = trial
+        && plan.is_change()
+        && !is_dry_run
+    {
+        let started = start::create(client, duration, &changes(&plan).iter().collect::<Vec<_>>()).await?;
+        return Ok(CommandStatus {
+            revision: started.revision,
+            trial: Some(started.name),
+            ..plan.into_status(spec.show_objects)
+        });
+    }
+    let mut attempts = 1;
+    loop {
+        let error = match commit(client, &changes(&plan), is_dry_run).await {
+            Ok(revision) => return Ok(CommandStatus { revision, ..plan.into_status(spec.show_objects) }),
+            Err(error) => error,
+        };
+        match read().await {
+            Ok(next) if next.steps != plan.steps && attempts < ATTEMPTS_MAX => plan = next,
+            _ => return Err(error.into()),
+        }
+        attempts += 1;
+    }
+}
+
+async fn add_hosts(client: &Client, protect: &mut Protect, own: Option<&str>) -> Result<(), CommandError> {
+    let question =
+        json!({"hosts": protect.named, "all": protect.named.is_empty(), "ssh": protect.searches_ssh()});
+    for host in status::ask(client, question).await?.hosts {
+        let services = host.exposure.services.iter().filter(|service| service.protocol == TCP);
+        let session = if own == Some(&host.name) { client.ssh_session() } else { None };
+        let search = SshSearch {
+            found: host.ssh_ports,
+            listening: services.map(|service| service.port).collect(),
+            session: session.map(|session| session.local.port()),
+        };
+        protect.hosts.insert(host.name, search);
+    }
+    Ok(())
+}
+
+/// The changes of a plan. Each requires the version that was read.
+pub(super) fn changes(plan: &Plan) -> Vec<Change> {
+    let mut changes = Vec::new();
+    for step in plan.changes() {
+        let (key, version) = (step.key.clone(), step.version.to_string());
+        changes.push(match &step.operation {
+            Operation::Put(object) if step.version == 0 => Change::new("create", key, object.to_value()),
+            Operation::Put(object) => {
+                let mut object = object.to_value();
+                object::set_version(&mut object, &version);
+                Change::new("replace", key, object)
+            }
+            _ => Change::deletion(&key, Some(&version)),
+        });
+    }
+    changes
+}
+
+/// Returns the last revision, or 0 if nothing was written.
+async fn commit(client: &Client, changes: &[Change], is_dry_run: bool) -> Result<u64, CommandError> {
+    let (parts, mut revision) = (parts(changes), 0);
+    // A refusal of the last part must not leave a part of a list.
+    if is_dry_run || parts.len() > 1 {
+        for part in &parts {
+            transaction::commit(client, part, true).await?;
+        }
+    }
+    if !is_dry_run {
+        for part in &parts {
+            revision =
+                transaction::commit(client, part, false).await?.first().map_or(0, |written| written.revision);
+        }
+    }
+    Ok(revision)
+}
+
+/// The changes for each transaction.
+fn parts(changes: &[Change]) -> Vec<&[Change]> {
+    let (mut parts, mut start, mut bytes) = (Vec::new(), 0, 0);
+    for (index, change) in changes.iter().enumerate() {
+        let size = change.object.to_string().len();
+        bytes += size;
+        if bytes > TRANSACTION_BYTES_MAX && change.target.kind == Kind::GlobalNetworkSet {
+            parts.push(&changes[start..index]);
+            (start, bytes) = (index, size);
+        }
+    }
+    parts.push(&changes[start..]);
+    parts.retain(|part| !part.is_empty());
+    parts
+}

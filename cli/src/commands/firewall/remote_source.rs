@@ -1,0 +1,159 @@
+//! Lets the planner read objects through the API.
+//!
+//! The planner cannot wait for a request. So a read that is not known yet finds nothing and is noted, and the calculation is repeated
+//! when all noted reads are done.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use appliance_planner::rollback::Rollback;
+use appliance_planner::source::{PlanError, Source};
+use appliance_resources::command::ObjectName;
+use appliance_resources::{AnyResource, Kind, ResourceKey, TrialPhase, Unknown};
+
+use super::stored;
+use crate::api_path::{collection_path, object_path, with_query};
+use crate::client::Client;
+use crate::error::ClientError;
+use crate::exit::CommandError;
+use crate::past;
+use crate::response::decode;
+
+#[derive(Default)]
+pub(crate) struct RemoteSource {
+    known: BTreeMap<Read, Vec<AnyResource>>,
+    missing: RefCell<BTreeSet<Read>>,
+    on_trial: BTreeMap<ResourceKey, Option<AnyResource>>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Read {
+    Object(ResourceKey),
+    List(Kind, String),
+    NodesAt(u64),
+}
+
+impl RemoteSource {
+    pub(crate) async fn calculate<T>(
+        client: &Client,
+        calculation: impl Fn(&dyn Source) -> Result<T, PlanError>,
+    ) -> Result<T, CommandError> {
+        let mut source = RemoteSource::default();
+        source.read_trial(client).await?;
+        loop {
+            let result = calculation(&source);
+            let missing = source.missing.take();
+            if missing.is_empty() {
+                return Ok(result.map_err(|error| error.to_string())?);
+            }
+            for read in missing {
+                let objects = read.run(client).await?;
+                source.known.insert(read, objects);
+            }
+        }
+    }
+
+    async fn read_trial(&mut self, client: &Client) -> Result<(), CommandError> {
+        for trial in Read::List(Kind::Trial, String::new()).run(client).await? {
+            if let AnyResource::Trial(trial) = trial
+                && trial.status.phase == Some(TrialPhase::Open)
+            {
+                for mut object in trial
+                    .spec
+                    .put
+                    .into_iter()
+                    .filter_map(|object| AnyResource::from_value(object.into(), Unknown::Keep).ok())
+                {
+                    object.set_defaults();
+                    self.on_trial.insert(object.key(), Some(object));
+                }
+                self.on_trial.extend(
+                    trial.spec.delete.iter().filter_map(ResourceKey::of_deletion).map(|key| (key, None)),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn read(&self, read: Read) -> &[AnyResource] {
+        if let Some(objects) = self.known.get(&read) {
+            return objects;
+        }
+        self.missing.borrow_mut().insert(read);
+        &[]
+    }
+}
+
+impl Source for RemoteSource {
+    fn get(&self, key: &ResourceKey) -> Result<Option<AnyResource>, PlanError> {
+        Ok(self.read(Read::Object(key.clone())).first().cloned())
+    }
+
+    fn list(&self, kind: Kind, labels: &str) -> Result<Vec<AnyResource>, PlanError> {
+        Ok(self.read(Read::List(kind, labels.to_owned())).to_vec())
+    }
+
+    fn on_trial(&self) -> &BTreeMap<ResourceKey, Option<AnyResource>> {
+        &self.on_trial
+    }
+
+    /// The API has only the addresses of the Node. They are used for warnings alone.
+    fn addresses(&self, host: &str, _interface: &str) -> Result<Vec<IpAddr>, PlanError> {
+        let node =
+            self.read(Read::List(Kind::Node, String::new())).iter().find(|node| node.meta().name == host);
+        let Some(AnyResource::Node(node)) = node else { return Ok(Vec::new()) };
+        Ok(node.spec.addresses.iter().filter_map(|entry| entry.address.parse().ok()).collect())
+    }
+
+    fn joined_after(&self, host: &str, revision: u64) -> Result<bool, PlanError> {
+        Ok(self.read(Read::NodesAt(revision)).iter().all(|node| node.meta().name != host))
+    }
+}
+
+impl Read {
+    async fn run(&self, client: &Client) -> Result<Vec<AnyResource>, CommandError> {
+        match self {
+            Read::Object(key) => Ok(Vec::from_iter(stored::find(client, key).await?)),
+            Read::List(kind, labels) => {
+                let path = with_query(&collection_path(*kind, None), &[("labelSelector", Some(labels))]);
+                items(*kind, client.get(&path).await)
+            }
+            Read::NodesAt(revision) => match past::list_at(client, Kind::Node, None, *revision, &[]).await {
+                // The history has policy for longer than Nodes. Then all hosts stay protected, which is the safe error.
+                Err(error) if error.is_expired() => Ok(Vec::new()),
+                list => items(Kind::Node, list),
+            },
+        }
+    }
+}
+
+/// Adds to a rollback what it needs from the history.
+pub(crate) async fn read_past(client: &Client, rollback: &mut Rollback) -> Result<(), CommandError> {
+    if let Some(undone) = rollback.undone() {
+        let revision =
+            client.get(&object_path(&ResourceKey::global(Kind::Revision, undone.to_string()))).await?;
+        let changed: Option<Vec<ObjectName>> = decode(&revision["spec"]["changes"])?;
+        rollback.set_undone(changed.iter().flatten().filter_map(ObjectName::key));
+    }
+    let lists: BTreeSet<(Kind, Option<String>)> = match rollback.keys() {
+        Some(keys) => {
+            keys.iter().map(|key| (key.kind, Some(format!("metadata.name={}", key.name)))).collect()
+        }
+        None => Kind::POLICY.map(|kind| (kind, None)).into(),
+    };
+    for (kind, name) in lists {
+        let list =
+            past::list_at(client, kind, None, rollback.revision, &[("fieldSelector", name.as_deref())]).await;
+        rollback.past.extend(items(kind, list)?);
+    }
+    Ok(())
+}
+
+/// A node that is older than a kind has no such objects.
+fn items(kind: Kind, list: Result<serde_json::Value, ClientError>) -> Result<Vec<AnyResource>, CommandError> {
+    match list {
+        Err(ClientError::Api(error)) if error.code == 404 => Ok(Vec::new()),
+        list => stored::items(kind, list?),
+    }
+}

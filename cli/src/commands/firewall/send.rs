@@ -1,0 +1,200 @@
+//! Sends a Command to a node, and prints its result. Nothing is printed as done before the node has done it.
+
+use std::collections::BTreeSet;
+
+use appliance_resources::command::{CommandSpec, CommandStatus, ObjectName, PATH, WarningReason};
+use appliance_resources::expiry::{EARLIEST, Time};
+use appliance_resources::{Kind, yaml};
+use serde_json::json;
+
+use super::older_node;
+use crate::api_path::with_query;
+use crate::args::WriteFlags;
+use crate::args::firewall::{ChangeFlags, ObjectFormat};
+use crate::args::trial::TrialFlags;
+use crate::client::Client;
+use crate::commands::login_check;
+use crate::commands::transaction::Change;
+use crate::commands::trial::start::{self, Started};
+use crate::environment::Environment;
+use crate::error::ClientError;
+use crate::exit::{CommandError, ExitStatus};
+use crate::response::decode;
+use crate::{object, output, wait};
+
+/// With more addresses, an older node may close the connection before it says that it lacks the path.
+const SHORT_LIST_MAX: usize = 10_000;
+
+pub(crate) struct Command {
+    pub(super) client: Client,
+    pub(super) spec: CommandSpec,
+    preview: Option<CommandStatus>,
+}
+
+impl Command {
+    pub(crate) fn new(env: &mut Environment, mut spec: CommandSpec) -> Result<Command, CommandError> {
+        // The node may be a device without a clock.
+        if env.now >= EARLIEST {
+            spec.now = Some(Time::from(env.now).to_string());
+        }
+        Ok(Command { client: env.client()?, spec, preview: None })
+    }
+
+    /// Makes the change, or tries it, and prints the result.
+    pub(super) async fn run(
+        mut self,
+        env: &mut Environment,
+        flags: &ChangeFlags,
+    ) -> Result<ExitStatus, CommandError> {
+        self.spec.show_objects = flags.output.is_some();
+        if flags.trial.confirm.is_some() {
+            return self.try_out(env, &flags.trial, |env, status| print(env, flags, status)).await;
+        }
+        let status = self.write(env, flags.dry_run.is_some()).await?;
+        print(env, flags, &status);
+        if status.changed == Some(true) && flags.dry_run.is_none() {
+            let waiting = WriteFlags { wait: flags.wait, timeout: flags.timeout, ..WriteFlags::default() };
+            wait::until_enforced(&self.client, &waiting, status.revision, &[]).await?;
+        }
+        check_unblocked(&status).map(|()| ExitStatus::Success)
+    }
+
+    /// The result of a dry run, with its objects.
+    pub(super) async fn preview(&mut self) -> Result<&CommandStatus, ClientError> {
+        let status = match self.preview.take() {
+            Some(status) => status,
+            None => {
+                post(&self.client, &CommandSpec { show_objects: true, ..self.spec.clone() }, true).await?
+            }
+        };
+        Ok(self.preview.insert(status))
+    }
+
+    /// Makes the change without a trial. A warning about SSH comes first, because it may not arrive afterwards.
+    pub(crate) async fn write(
+        &mut self,
+        env: &mut Environment,
+        is_dry_run: bool,
+    ) -> Result<CommandStatus, CommandError> {
+        if self.can_close_ssh() && self.client.knows_ssh() {
+            let mut changes = changes(self.preview().await?);
+            // A new list can be too large for the check.
+            if self.spec.rollback.is_none() {
+                changes.retain(|change| change.target.kind != Kind::GlobalNetworkSet);
+            }
+            login_check::warn(env, &self.client, changes).await;
+        }
+        let status = post(&self.client, &self.spec, is_dry_run).await?;
+        warn(env, &status);
+        Ok(status)
+    }
+
+    /// Starts a trial, and waits for the decision. Calls `report` when the trial is in force, or if there is nothing to try.
+    pub(crate) async fn try_out(
+        mut self,
+        env: &mut Environment,
+        flags: &TrialFlags,
+        report: impl FnOnce(&mut Environment, &CommandStatus),
+    ) -> Result<ExitStatus, CommandError> {
+        let duration = flags.confirm.unwrap_or_default();
+        self.spec.trial = Some(format!("{}s", duration.as_secs()));
+        self.spec.show_objects = true;
+        // A command that changes nothing needs nobody who can confirm it.
+        if self.preview().await.map_err(start::refusal)?.changed == Some(true) {
+            self.client = start::checked_client(env, flags)?;
+            start::check_probes(flags).await?;
+        }
+        let status = match post(&self.client, &self.spec, false).await {
+            Ok(status) => status,
+            Err(error) => return start::failed(env, error),
+        };
+        warn(env, &status);
+        let Some(name) = status.trial.clone() else {
+            report(env, &status);
+            return check_unblocked(&status).map(|()| ExitStatus::Success);
+        };
+        let started = Started {
+            name,
+            revision: status.revision,
+            duration,
+            objects: status.written.len() + status.deleted.len(),
+        };
+        let exit = start::follow(env, &self.client, flags, &started, |env| report(env, &status)).await?;
+        check_unblocked(&status).map(|()| exit)
+    }
+
+    fn can_close_ssh(&self) -> bool {
+        let CommandSpec { protect, allow, deny, rollback, .. } = &self.spec;
+        protect.is_some()
+            || rollback.is_some()
+            || allow.as_ref().is_some_and(|rule| rule.remove)
+            || deny.as_ref().is_some_and(|rule| !rule.remove)
+    }
+}
+
+async fn post(client: &Client, spec: &CommandSpec, is_dry_run: bool) -> Result<CommandStatus, ClientError> {
+    let of_rules = [&spec.allow, &spec.deny].into_iter().flatten().flat_map(|rule| &rule.addresses);
+    let is_long = of_rules
+        .chain(spec.block.iter().map(|block| &block.addresses))
+        .any(|list| list.len() > SHORT_LIST_MAX);
+    if is_long && matches!(client.get(PATH).await, Err(ClientError::Api(error)) if error.code == 404) {
+        return older_node::run(client, spec, is_dry_run).await;
+    }
+    let path = with_query(PATH, &[("dryRun", is_dry_run.then_some("All"))]);
+    match client.create(&path, &json!({"spec": spec})).await {
+        // A cluster with older members cannot store a very long list in one revision.
+        Err(ClientError::Api(error)) if error.code == 404 || (error.code == 413 && is_long) => {
+            older_node::run(client, spec, is_dry_run).await
+        }
+        response => decode(&response?["status"]),
+    }
+}
+
+/// The changes in a status that has its objects.
+pub(super) fn changes(status: &CommandStatus) -> Vec<Change> {
+    let written: BTreeSet<_> = status.written.iter().filter_map(ObjectName::key).collect();
+    let mut changes = Vec::new();
+    for object in &status.objects {
+        let key = Kind::from_name(&object::text(object, "/kind")).map(|kind| object::key(kind, object));
+        if let Some(key) = key.filter(|key| written.contains(key)) {
+            changes.push(Change::new("apply", key, object.clone()));
+        }
+    }
+    changes.extend(status.deleted.iter().filter_map(ObjectName::key).map(|key| Change::deletion(&key, None)));
+    changes
+}
+
+/// Prints the warnings that are not printed yet.
+pub(super) fn warn(env: &mut Environment, status: &CommandStatus) {
+    let warnings = status.warnings.iter().filter(|warning| warning.reason != WarningReason::StillBlocked);
+    env.console.warnings().add(warnings.map(|warning| warning.message.clone()));
+    env.console.print_warnings();
+}
+
+/// Scripts rely on the exit status of `unblock` to know that an address is free.
+fn check_unblocked(status: &CommandStatus) -> Result<(), CommandError> {
+    let remaining = status.warnings.iter().filter(|warning| warning.reason == WarningReason::StillBlocked);
+    let remaining: Vec<&str> = remaining.map(|warning| warning.message.as_str()).collect();
+    if remaining.is_empty() { Ok(()) } else { Err(remaining.join("\n").into()) }
+}
+
+/// With `-o`, standard output has only the objects.
+pub(super) fn print(env: &mut Environment, flags: &ChangeFlags, status: &CommandStatus) {
+    let suffix = match (&status.trial, flags.dry_run) {
+        (Some(_), _) => " (on trial)",
+        (None, Some(_)) => " (dry run)",
+        (None, None) => "",
+    };
+    let text: String = status.messages.iter().map(|line| format!("{line}{suffix}\n")).collect();
+    let Some(format) = flags.output else { return env.console.out(&text) };
+    env.console.err(&text);
+    env.console.out(&match format {
+        ObjectFormat::Yaml => status.objects.iter().map(yaml::write).collect::<Vec<_>>().join("---\n"),
+        ObjectFormat::Json => output::json::render(&json!(status.objects)),
+    });
+}
+
+/// The values of a flag. `None` if the command line does not have it.
+pub(crate) fn if_given<T: Clone>(values: &[T]) -> Option<Vec<T>> {
+    if values.is_empty() { None } else { Some(values.to_vec()) }
+}

@@ -1,0 +1,183 @@
+//! `block` and `unblock`.
+
+use appliance_resources::block::{BLOCK, LIST};
+use appliance_resources::command::WarningReason;
+use appliance_resources::expiry::Time;
+use appliance_resources::protection::short_hash;
+use appliance_resources::{AnyResource, GlobalNetworkSet, GlobalNetworkSetSpec, Kind, ResourceKey};
+use ipnet::IpNet;
+
+use crate::fleet;
+use crate::list::{self, List, Purpose};
+use crate::nets::{self, entries};
+use crate::plan::{Plan, lasts, metadata};
+use crate::source::{PlanError, Source};
+use crate::text::{NAMED_MAX, first_names, slug, until};
+
+/// The kernel has one set for all blocks with the same end. So an end is rounded up to one of these numbers of seconds, and to at
+/// most a sixtieth of the time.
+const STEPS: [u64; 14] = [86_400, 43_200, 21_600, 7_200, 3_600, 1_800, 600, 300, 120, 60, 30, 10, 5, 2];
+
+/// A request to block. It never shortens a block.
+#[derive(Debug)]
+#[allow(missing_docs, reason = "the fields are those of BlockSpec")]
+pub enum Block {
+    /// One block for each network.
+    Addresses { nets: Vec<IpNet>, by: Option<String>, end: Option<Time> },
+    /// Replaces a list.
+    List { list: List, end: Option<Time> },
+}
+
+/// A request to end blocks.
+#[derive(Debug)]
+#[allow(missing_docs, reason = "the fields are those of UnblockSpec")]
+pub enum Unblock {
+    /// Without `by`, the blocks of all programs end.
+    Addresses { nets: Vec<IpNet>, by: Option<String> },
+    /// Deletes the list with this name.
+    List(String),
+}
+
+impl Block {
+    pub(crate) fn plan(&self, source: &dyn Source, now: Time) -> Result<Plan, PlanError> {
+        let mut plan = Plan::default();
+        match self {
+            Block::List { list, end } => list.replace(source, &mut plan, Purpose::Block { end: *end })?,
+            Block::Addresses { nets, by, end } => {
+                for net in nets {
+                    block(source, &mut plan, *net, by.as_deref(), *end)?;
+                }
+            }
+        }
+        fleet::warn_of_disarmed(fleet::disarmed(source, now)?.iter(), &mut plan);
+        Ok(plan)
+    }
+}
+
+fn block(
+    source: &dyn Source,
+    plan: &mut Plan,
+    net: IpNet,
+    by: Option<&str>,
+    end: Option<Time>,
+) -> Result<(), PlanError> {
+    let (key, text) = (key(net, by), nets::text(&net));
+    let stored = source.get(&key)?;
+    let mut spec = GlobalNetworkSetSpec { nets: vec![text.clone()] };
+    if let Some(stored) = &stored {
+        let (Some(earlier), true) = (stored.block(), entries(stored).any(|known| known == net)) else {
+            return Err(format!("{key} exists, and is no block of {text}; rename or delete it").into());
+        };
+        let earlier_end = Time::of(&earlier.metadata.annotations);
+        if lasts(earlier_end, end) {
+            let duration = if end.is_some() && earlier_end.is_none() {
+                " without an end".to_owned()
+            } else {
+                until(earlier_end)
+            };
+            plan.keep(stored);
+            plan.say(format!("Already blocked{duration}: {text}"));
+            return Ok(());
+        }
+        spec = earlier.spec.clone();
+    }
+    let mut metadata = metadata(&key.name, stored.as_ref());
+    Purpose::Block { end }.mark(&mut metadata);
+    plan.put(GlobalNetworkSet { metadata, spec }.into(), stored.as_ref());
+    plan.say(format!("Blocked{}: {text}", until(end)));
+    Ok(())
+}
+
+impl Unblock {
+    pub(crate) fn plan(&self, source: &dyn Source, now: Time) -> Result<Plan, PlanError> {
+        match self {
+            Unblock::List(name) => list::unblock(source, name),
+            Unblock::Addresses { nets, by } => unblock(source, nets, by.as_deref(), now),
+        }
+    }
+}
+
+fn unblock(source: &dyn Source, nets: &[IpNet], by: Option<&str>, now: Time) -> Result<Plan, PlanError> {
+    let (mut plan, mut blocks) = (Plan::default(), Vec::new());
+    for net in nets {
+        match source.get(&key(*net, by))? {
+            Some(own) => blocks.push(own),
+            None => plan.depend_on(key(*net, by), None),
+        }
+    }
+    // A program that ends its own block needs no list of all.
+    if by.is_none() {
+        blocks = source.list(Kind::GlobalNetworkSet, BLOCK)?;
+    }
+    let is_ended = |set: &&AnyResource| single_net(set).is_some_and(|net| nets.binary_search(&net).is_ok());
+    let (ended, mut others): (Vec<_>, Vec<_>) = blocks.iter().partition(is_ended);
+    if by.is_none() {
+        others.extend(source.on_trial().values().flatten());
+    }
+    ended.iter().for_each(|set| plan.delete(set));
+    for net in nets {
+        let (text, was_blocked) = (nets::text(net), ended.iter().any(|set| single_net(set) == Some(*net)));
+        let overlaps = |entry: &IpNet| entry.contains(net) || net.contains(entry);
+        let remaining =
+            first_names(others.iter().filter_map(|set| find_entry(set, now, overlaps)), NAMED_MAX);
+        if remaining.is_empty() {
+            plan.say(format!("{}: {text}", if was_blocked { "Unblocked" } else { "Not blocked" }));
+        } else {
+            let own = if was_blocked { "; only its own block has ended" } else { "" };
+            plan.warn(WarningReason::StillBlocked, format!("{text} is still blocked, by {remaining}{own}"));
+        }
+    }
+    Ok(plan)
+}
+
+/// The network of a block that `unblock ADDRESS` ends.
+pub fn single_net(set: &AnyResource) -> Option<IpNet> {
+    let block = set.block()?;
+    if block.spec.nets.len() != 1 || block.metadata.labels.contains_key(LIST) {
+        return None;
+    }
+    entries(set).next()
+}
+
+/// Describes the first wanted entry of an object, if that is a block in force.
+pub(crate) fn find_entry(set: &AnyResource, now: Time, is_wanted: impl Fn(&IpNet) -> bool) -> Option<String> {
+    let metadata = &set.block()?.metadata;
+    if Time::of(&metadata.annotations).is_some_and(|end| end <= now) {
+        return None;
+    }
+    let entry = nets::text(&entries(set).find(is_wanted)?);
+    Some(match metadata.labels.get(LIST) {
+        Some(list) => format!("{entry} in the list {list}"),
+        None => format!("{entry} in {}", set.key()),
+    })
+}
+
+/// The number of seconds to which the end of a block is rounded.
+pub(crate) fn step(seconds: Option<u64>) -> u64 {
+    STEPS.into_iter().find(|step| step * 60 <= seconds.unwrap_or(0)).unwrap_or(1)
+}
+
+/// `block-203.0.113.7`, `block-198.51.100.0-24`, `block-2001-db8--1-128`.
+fn key(net: IpNet, by: Option<&str>) -> ResourceKey {
+    let text = if net.addr().is_ipv4() { nets::text(&net) } else { net.to_string() };
+    let by = by.map(|by| format!(".{}", slug(&format!("{} {by}", &short_hash(by)[..6])))).unwrap_or_default();
+    ResourceKey::global(Kind::GlobalNetworkSet, format!("block-{}{by}", text.replace([':', '/'], "-")))
+}
+
+#[test]
+fn names_of_blocks_are_valid_and_differ() {
+    let names = [
+        ("203.0.113.7/32", None),
+        ("203.0.113.0/24", None),
+        ("::/1", None),
+        ("2001:db8::1/128", Some("fail2ban Web1 sshd")),
+        ("2001:db8::1/128", Some("ü")),
+    ]
+    .map(|(net, by)| key(net.parse().unwrap(), by).name);
+    assert_eq!(names[..3], ["block-203.0.113.7", "block-203.0.113.0-24", "block----1"]);
+    assert!(
+        names.iter().all(|name| appliance_resources::validate::name::subdomain(name).is_ok()),
+        "{names:?}"
+    );
+    assert_ne!(names[3], names[4]);
+}

@@ -1,0 +1,158 @@
+//! The hosts and policies as they are enforced after a plan, for its warnings.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_resources::command::WarningReason;
+use appliance_resources::expiry::Time;
+use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
+use appliance_resources::node_configuration::for_node;
+use appliance_resources::protection::{self, Ssh};
+use appliance_resources::{AnyResource, FelixConfigurationSpec, HostEndpoint, Kind, Labels, ResourceKey};
+
+use crate::plan::{Operation, Plan};
+use crate::source::{PlanError, Source, as_configuration, as_endpoint, in_force};
+use crate::text::{NAMED_MAX, command_line, first_names};
+
+/// The port of SSH on a host that has not named one.
+pub(crate) const SSH_PORT: u16 = 22;
+
+pub(crate) struct Fleet<'a> {
+    pub(crate) source: &'a dyn Source,
+    pub(crate) now: Time,
+    /// One entry for each HostEndpoint, and one for each Node that is not protected.
+    pub(crate) hosts: Vec<Host>,
+    pub(crate) policies: Vec<AnyResource>,
+    pub(crate) tiers: Vec<AnyResource>,
+}
+
+/// An endpoint with the settings of its host.
+pub(crate) struct Host {
+    /// The name of the node.
+    pub(crate) name: String,
+    /// If the host is open, the endpoint that `protect` would write.
+    pub(crate) endpoint: HostEndpoint,
+    pub(crate) is_open: bool,
+    pub(crate) is_disarmed: bool,
+    pub(crate) ssh: Ssh,
+    pub(crate) settings: FelixConfigurationSpec,
+}
+
+impl<'a> Fleet<'a> {
+    pub(crate) fn read(source: &'a dyn Source, plan: &Plan, now: Time) -> Result<Fleet<'a>, PlanError> {
+        let (nodes, endpoints) = (after(source, plan, Kind::Node)?, after(source, plan, Kind::HostEndpoint)?);
+        let (configurations, disarmed) =
+            (after(source, plan, Kind::FelixConfiguration)?, disarmed(source, now)?);
+        let shared = configurations.values().filter_map(as_configuration);
+        let shared: Vec<_> = shared.filter(|one| !one.metadata.name.starts_with(NODE_PREFIX)).collect();
+        let host = |endpoint: HostEndpoint, is_open| {
+            let name = endpoint.spec.node.clone();
+            let node = nodes.get(&ResourceKey::global(Kind::Node, &name));
+            let labels = node.map(|node| node.meta().labels.clone()).unwrap_or_default();
+            let own = configurations.get(&protection::configuration_key(&name)).and_then(as_configuration);
+            let mut ssh = own.map(Ssh::of).unwrap_or_default();
+            if ssh.ports.is_empty() {
+                ssh.ports.insert(SSH_PORT);
+            }
+            let settings = for_node(&name, &labels, shared.iter().copied().chain(own)).spec;
+            Host { is_disarmed: disarmed.contains(&name), name, endpoint, is_open, ssh, settings }
+        };
+        let mut hosts: Vec<Host> = endpoints
+            .values()
+            .filter_map(as_endpoint)
+            .map(|endpoint| host(endpoint.clone(), false))
+            .collect();
+        for node in nodes.values().map(AnyResource::meta) {
+            if !endpoints.contains_key(&protection::endpoint_key(&node.name)) {
+                hosts.push(host(protection::endpoint(&node.name, node.labels.clone()), true));
+            }
+        }
+        let policies = after(source, plan, Kind::GlobalNetworkPolicy)?.into_values().collect();
+        Ok(Fleet {
+            source,
+            now,
+            hosts,
+            policies,
+            tiers: after(source, plan, Kind::Tier)?.into_values().collect(),
+        })
+    }
+}
+
+impl Host {
+    pub(crate) fn labels(&self) -> &Labels {
+        &self.endpoint.metadata.labels
+    }
+
+    /// Whether this is the endpoint of `protect`, and not one that a user has written.
+    pub(crate) fn is_of_protect(&self) -> bool {
+        protection::is_own_endpoint(&self.endpoint)
+    }
+}
+
+/// The objects of a kind that are in force after a plan.
+fn after(
+    source: &dyn Source,
+    plan: &Plan,
+    kind: Kind,
+) -> Result<BTreeMap<ResourceKey, AnyResource>, PlanError> {
+    let mut objects: BTreeMap<_, _> =
+        in_force(source, kind, "")?.into_iter().map(|object| (object.key(), object)).collect();
+    for step in plan.changes().filter(|step| step.key.kind == kind) {
+        match &step.operation {
+            Operation::Put(object) => objects.insert(step.key.clone(), object.clone()),
+            _ => objects.remove(&step.key),
+        };
+    }
+    Ok(objects)
+}
+
+/// The hosts that have recorded a `disarm` whose time is not over.
+pub(crate) fn disarmed(source: &dyn Source, now: Time) -> Result<BTreeSet<String>, PlanError> {
+    let mut hosts = BTreeSet::new();
+    for object in source.list(Kind::Disarm, "")? {
+        if let AnyResource::Disarm(disarm) = object
+            && disarm.spec.until.is_some_and(|end| end.parse().is_ok_and(|end| now < end))
+        {
+            hosts.insert(disarm.metadata.name);
+        }
+    }
+    Ok(hosts)
+}
+
+/// Warns of the hosts that have an endpoint, but accept packets that their policy denies.
+pub(crate) fn warn_of_gaps(hosts: &[&Host], plan: &mut Plan) {
+    let with = |has_gap: fn(&Host) -> bool| -> BTreeSet<&String> {
+        hosts.iter().filter(|host| !host.is_open && has_gap(host)).map(|host| &host.name).collect()
+    };
+    let observed = with(|host| host.endpoint.is_observed());
+    if let Some(first) = observed.first() {
+        let (hosts, protect) = (subject(&observed), command_line(["protect", first]));
+        plan.warn(
+            WarningReason::NotEnforced,
+            format!("{hosts} only observed, so all ports stay open until: {protect}"),
+        );
+    }
+    warn_of_disarmed(with(|host| host.is_disarmed).into_iter(), plan);
+    let without_ipv6 = with(|host| host.settings.ipv6_support == Some(false));
+    if !without_ipv6.is_empty() {
+        plan.warn(
+            WarningReason::NotEnforced,
+            format!("{} open for IPv6, because ipv6Support is false", subject(&without_ipv6)),
+        );
+    }
+}
+
+pub(crate) fn warn_of_disarmed<'a>(hosts: impl Iterator<Item = &'a String>, plan: &mut Plan) {
+    let hosts: BTreeSet<&String> = hosts.collect();
+    if !hosts.is_empty() {
+        let message = format!(
+            "{} disarmed, so all ports stay open until its time is over; to end that, run there: appliance arm",
+            subject(&hosts)
+        );
+        plan.warn(WarningReason::NotEnforced, message);
+    }
+}
+
+/// `web1 is`, or `web1, web2 are`.
+pub(crate) fn subject(hosts: &BTreeSet<&String>) -> String {
+    format!("{} {}", first_names(hosts, NAMED_MAX), if hosts.len() == 1 { "is" } else { "are" })
+}

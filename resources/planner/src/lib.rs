@@ -1,0 +1,32 @@
+//! Turns a command and the stored objects into changes and warnings. It has no clock and no I/O.
+//!
+//! ```text
+//!   CommandSpec ─► Request::parse ─► Request::plan ─► Plan: changes, conditions, messages, warnings
+//!                                         ▲
+//!                                       Source: the stored objects
+//! ```
+//!
+//! | command | objects |
+//! |---|---|
+//! | [`protect`], and a join | a HostEndpoint `*`, a FelixConfiguration and two shared policies |
+//! | `allow`, `deny` ([`rule`]) | a GlobalNetworkPolicy for each port. Its name follows from the rule, so a repetition finds it |
+//! | [`block`] | a GlobalNetworkSet for each address, or some for a [`list`] |
+//! | [`rollback`] | all kinds of policy |
+//!
+//! A node plans inside its write pipeline. `ctl` plans only for a node that is too old for that.
+
+pub mod block;
+mod fleet;
+pub mod list;
+pub mod nets;
+pub mod peers;
+pub mod plan;
+pub mod ports;
+pub mod protect;
+pub mod request;
+pub mod rollback;
+pub mod rule;
+pub mod source;
+pub mod suggestion;
+pub mod text;
+mod unprotect;

@@ -1,0 +1,144 @@
+//! The changes of one command, the state on which they depend, and what the command says about them.
+
+use appliance_resources::command::{CommandStatus, CommandWarning, WarningReason};
+use appliance_resources::expiry::Time;
+use appliance_resources::{AnyResource, ObjectMeta, ResourceKey};
+
+/// More warnings hide the important ones.
+const WARNINGS_MAX: usize = 32;
+
+/// The result of planning. It holds only while each of its objects has the version that was read.
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// The objects, each at most once.
+    pub steps: Vec<Step>,
+    /// Whether the plan also requires that no HostEndpoint is written meanwhile.
+    pub depends_on_endpoints: bool,
+    /// What the command does.
+    pub messages: Vec<String>,
+    /// Why its effect can differ from that.
+    pub warnings: Vec<CommandWarning>,
+}
+
+/// One object of a plan.
+#[derive(Debug, PartialEq)]
+pub struct Step {
+    /// The object.
+    pub key: ResourceKey,
+    /// The revision of the stored object. 0 if there is none.
+    pub version: u64,
+    /// What happens to it.
+    pub operation: Operation,
+}
+
+/// What happens to an object. The objects here are [manifests](manifest).
+#[derive(Debug, PartialEq)]
+pub enum Operation {
+    /// It is created or replaced.
+    Put(AnyResource),
+    /// It is as the command asks already.
+    Keep(AnyResource),
+    /// It is deleted.
+    Delete,
+    /// The plan only depends on it, or on its absence.
+    Read,
+}
+
+impl Plan {
+    /// Writes an object, unless it is equal to `stored`. Returns whether it does.
+    pub fn put(&mut self, mut wanted: AnyResource, stored: Option<&AnyResource>) -> bool {
+        wanted.set_defaults();
+        let (key, wanted) = (wanted.key(), manifest(wanted));
+        let differs = stored.is_none_or(|stored| manifest(stored.clone()) != wanted);
+        self.add(key, stored, if differs { Operation::Put(wanted) } else { Operation::Keep(wanted) });
+        differs
+    }
+
+    pub(crate) fn keep(&mut self, stored: &AnyResource) {
+        self.add(stored.key(), Some(stored), Operation::Keep(manifest(stored.clone())));
+    }
+
+    pub(crate) fn delete(&mut self, stored: &AnyResource) {
+        self.add(stored.key(), Some(stored), Operation::Delete);
+        let finalizers = &stored.meta().finalizers;
+        if !finalizers.is_empty() {
+            let message = format!(
+                "{} stays in force until its finalizers are removed: {}",
+                stored.key(),
+                finalizers.join(", ")
+            );
+            self.warn(WarningReason::Kept, message);
+        }
+    }
+
+    pub(crate) fn depend_on(&mut self, key: ResourceKey, stored: Option<&AnyResource>) {
+        self.add(key, stored, Operation::Read);
+    }
+
+    fn add(&mut self, key: ResourceKey, stored: Option<&AnyResource>, operation: Operation) {
+        let version = stored.and_then(|stored| stored.meta().resource_version.as_ref()?.parse().ok());
+        self.steps.push(Step { key, version: version.unwrap_or(0), operation });
+    }
+
+    pub(crate) fn say(&mut self, message: String) {
+        self.messages.push(message);
+    }
+
+    /// Adds a warning, unless the plan has it already.
+    pub fn warn(&mut self, reason: WarningReason, message: impl Into<String>) {
+        let warning = CommandWarning { reason, message: message.into() };
+        if self.warnings.len() < WARNINGS_MAX && !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
+        }
+    }
+
+    /// The steps that write or delete.
+    pub fn changes(&self) -> impl Iterator<Item = &Step> {
+        self.steps.iter().filter(|step| matches!(step.operation, Operation::Put(_) | Operation::Delete))
+    }
+
+    /// Whether the command changes an object.
+    pub fn is_change(&self) -> bool {
+        self.changes().next().is_some()
+    }
+
+    /// The result for the client, without the revision and the trial.
+    pub fn into_status(self, shows_objects: bool) -> CommandStatus {
+        let mut status = CommandStatus {
+            changed: Some(self.is_change()),
+            messages: self.messages,
+            warnings: self.warnings,
+            ..CommandStatus::default()
+        };
+        for Step { key, operation, .. } in &self.steps {
+            match operation {
+                Operation::Put(_) => status.written.push(key.into()),
+                Operation::Delete => status.deleted.push(key.into()),
+                Operation::Keep(_) | Operation::Read => {}
+            }
+            if shows_objects && let Operation::Put(object) | Operation::Keep(object) = operation {
+                status.objects.push(object.to_value());
+            }
+        }
+        status
+    }
+}
+
+/// The object as a user would write it: without the metadata of the server and of other programs.
+pub fn manifest(mut object: AnyResource) -> AnyResource {
+    let ObjectMeta { name, namespace, labels, annotations, unknown_fields, .. } =
+        std::mem::take(object.meta_mut());
+    *object.meta_mut() =
+        ObjectMeta { namespace, labels, annotations, unknown_fields, ..ObjectMeta::named(name) };
+    object
+}
+
+/// The metadata for a new version of an object. The labels and annotations of users stay.
+pub(crate) fn metadata(name: &str, stored: Option<&AnyResource>) -> ObjectMeta {
+    stored.map_or_else(|| ObjectMeta::named(name), |stored| stored.meta().clone())
+}
+
+/// Whether something that ends at `stored` lasts at least until `wanted`. `None` is no end.
+pub(crate) fn lasts(stored: Option<Time>, wanted: Option<Time>) -> bool {
+    stored.is_none() || (wanted.is_some() && stored >= wanted)
+}

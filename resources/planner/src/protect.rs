@@ -1,0 +1,242 @@
+//! `protect`, and the protection of a host that joins with a labelled token.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_resources::command::WarningReason;
+use appliance_resources::expiry::Time;
+use appliance_resources::protection::{self, OBSERVE, OUTGOING, Ssh};
+use appliance_resources::{
+    Action, AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Node, PolicyType, ResourceKey,
+};
+use ipnet::IpNet;
+
+use crate::fleet::{self, Fleet, SSH_PORT};
+use crate::peers::{Peers, Resolved};
+use crate::plan::Plan;
+use crate::ports::Ports;
+use crate::rule::id::{Ends, RuleId};
+use crate::rule::warnings::Check;
+use crate::rule::{self, ssh};
+use crate::source::{PlanError, Source, as_configuration, as_endpoint};
+
+/// A request to protect hosts.
+#[derive(Debug, Default)]
+pub struct Protect {
+    /// The hosts that the request names. Empty for all members.
+    pub named: BTreeSet<String>,
+    /// These members. The caller adds them before it plans.
+    pub hosts: BTreeMap<String, SshSearch>,
+    pub(crate) labels: Labels,
+    pub(crate) allow: Vec<Ports>,
+    /// Empty for everybody.
+    pub(crate) ssh_from: Option<BTreeSet<IpNet>>,
+    pub(crate) ssh_ports: BTreeSet<u16>,
+    pub(crate) closes_outgoing: Option<bool>,
+    pub(crate) observe: bool,
+}
+
+/// What is known about the SSH server of a host.
+#[derive(Debug, Default)]
+pub struct SshSearch {
+    /// Its ports. Empty if the host was not asked, or does not answer.
+    pub found: Vec<u16>,
+    /// All TCP ports on which the host listens.
+    pub listening: Vec<u16>,
+    /// The port of the user's session, if that is on this host.
+    pub session: Option<u16>,
+}
+
+/// The stored objects that a protection builds on.
+struct Stored {
+    endpoints: Vec<AnyResource>,
+    configurations: Vec<FelixConfiguration>,
+}
+
+impl Protect {
+    /// Whether the caller must ask the hosts for their SSH ports.
+    pub fn searches_ssh(&self) -> bool {
+        self.ssh_ports.is_empty()
+    }
+
+    pub(crate) fn plan(&self, source: &dyn Source, now: Time) -> Result<Plan, PlanError> {
+        let (stored, mut plan, mut allowed) = (Stored::read(source)?, Plan::default(), Vec::new());
+        add_shared_policies(source, &mut plan)?;
+        for (host, search) in &self.hosts {
+            let key = ResourceKey::global(Kind::Node, host);
+            let node = source.get(&key)?;
+            plan.depend_on(key, node.as_ref());
+            let labels = node.map(|node| node.meta().labels.clone()).unwrap_or_default();
+            self.plan_host(&stored, &mut plan, host, labels, search)?;
+            let ends = Ends { own: Resolved::host(host), other: Resolved::default() };
+            let ids: Vec<RuleId> = self.allow.iter().map(|ports| open_to_all(host, *ports)).collect();
+            for id in &ids {
+                rule::add(source, &mut plan, id, &ends, rule::Wanted { option: None, end: None }, now)?;
+            }
+            allowed.push((ids, ends));
+        }
+        let fleet = Fleet::read(source, &plan, now)?;
+        let own =
+            fleet.hosts.iter().filter(|host| host.is_of_protect() && self.hosts.contains_key(&host.name));
+        let own: Vec<_> = own.collect();
+        if !self.observe {
+            fleet::warn_of_gaps(&own, &mut plan);
+        }
+        ssh::check_earlier_rules(&fleet, &own, &mut plan);
+        for (ids, ends) in &allowed {
+            if let Some(check) = Check::new(&fleet, ids, ends)? {
+                check.overriding_rules(&mut plan)?;
+            }
+        }
+        Ok(plan)
+    }
+
+    /// Plans the endpoint and the failsafe ports of one host. `labels` are those of its Node.
+    fn plan_host(
+        &self,
+        stored: &Stored,
+        plan: &mut Plan,
+        host: &str,
+        mut labels: Labels,
+        search: &SshSearch,
+    ) -> Result<(), PlanError> {
+        let old = stored.endpoint(host, plan)?;
+        let mut endpoint = old.cloned().unwrap_or_else(|| protection::endpoint(host, labels.clone()));
+        self.set_labels(&mut endpoint.metadata.labels);
+        if self.observe && old.is_some_and(|old| !old.is_observed()) {
+            plan.warn(
+                WarningReason::OpensMore,
+                format!("{host} is protected now, and --observe opens all its ports"),
+            );
+        }
+        labels.extend(self.labels.clone());
+        let own = stored.configuration(host);
+        let ssh = self.ssh(host, search, own.map(Ssh::of).unwrap_or_default())?;
+        let configuration = protection::configuration(host, &labels, &stored.configurations, &ssh);
+        let has_new_ports = plan.put(configuration.into(), own.cloned().map(AnyResource::from).as_ref());
+        let has_new_endpoint = plan.put(endpoint.into(), old.cloned().map(AnyResource::from).as_ref());
+        let state = match (has_new_ports || has_new_endpoint, self.observe) {
+            (true, true) => "Observed",
+            (true, false) => "Protected",
+            (false, true) => "Already observed",
+            (false, false) => "Already protected",
+        };
+        plan.say(format!("{state}: {host}"));
+        Ok(())
+    }
+
+    fn set_labels(&self, labels: &mut Labels) {
+        labels.extend(self.labels.clone());
+        if self.closes_outgoing == Some(true) {
+            labels.insert(OUTGOING.to_owned(), "closed".to_owned());
+        } else if self.closes_outgoing == Some(false) {
+            labels.remove(OUTGOING);
+        }
+        if self.observe {
+            labels.insert(OBSERVE.to_owned(), "true".to_owned());
+        } else {
+            labels.remove(OBSERVE);
+        }
+    }
+
+    /// The ports are those that the user has named or the host has found, and that of the user's own session. An earlier port
+    /// stays while it is in use, because the host may not recognize its server.
+    fn ssh(&self, host: &str, search: &SshSearch, earlier: Ssh) -> Result<Ssh, String> {
+        let mut ports = self.ssh_ports.clone();
+        if self.searches_ssh() && !search.found.is_empty() {
+            ports.extend(search.listening.iter().filter(|port| earlier.ports.contains(port)));
+            ports.extend(&search.found);
+        }
+        if ports.is_empty() {
+            return Err(format!(
+                "nothing was changed, because {host} does not answer, so its SSH port is not known; name it with --ssh-port"
+            ));
+        }
+        ports.extend(search.session);
+        let from = match &self.ssh_from {
+            Some(nets) => nets.iter().map(IpNet::to_string).collect(),
+            None => earlier.from,
+        };
+        Ok(Ssh { ports, from })
+    }
+}
+
+/// Plans the objects of a host that joins with these labels in its token. `node` is used if the cluster has none for the host.
+///
+/// A host that joins again keeps its other labels and its restrictions, as with a second `protect`.
+pub fn join(
+    source: &dyn Source,
+    node: Node,
+    labels: &Labels,
+    ssh_ports: &BTreeSet<u16>,
+) -> Result<Plan, PlanError> {
+    let (stored, mut plan, host) = (Stored::read(source)?, Plan::default(), node.metadata.name.clone());
+    let old = source.get(&ResourceKey::global(Kind::Node, &host))?;
+    let mut node = old.clone().unwrap_or_else(|| node.into());
+    node.meta_mut().labels.extend(labels.clone());
+    let mut ssh_ports = ssh_ports.clone();
+    // An older version reports no ports.
+    if ssh_ports.is_empty() {
+        ssh_ports = stored.configuration(&host).map(Ssh::of).unwrap_or_default().ports;
+        ssh_ports.insert(SSH_PORT);
+    }
+    let protect = Protect { labels: labels.clone(), ssh_ports, ..Protect::default() };
+    protect.plan_host(&stored, &mut plan, &host, node.meta().labels.clone(), &SshSearch::default())?;
+    plan.put(node, old.as_ref());
+    add_shared_policies(source, &mut plan)?;
+    Ok(plan)
+}
+
+/// A policy that a user has changed stays as it is.
+fn add_shared_policies(source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
+    for policy in protection::policies() {
+        let stored = source.get(&policy.key())?;
+        plan.put(stored.clone().unwrap_or(policy), stored.as_ref());
+    }
+    Ok(())
+}
+
+/// A rule of `--allow`.
+fn open_to_all(host: &str, ports: Ports) -> RuleId {
+    let (own, other) = (Peers::host(host.to_owned()), Peers::default());
+    RuleId { action: Action::Allow, direction: PolicyType::Ingress, ports, own, other }
+}
+
+impl Stored {
+    fn read(source: &dyn Source) -> Result<Stored, PlanError> {
+        let configurations = source.list(Kind::FelixConfiguration, "")?;
+        Ok(Stored {
+            endpoints: source.list(Kind::HostEndpoint, "")?,
+            configurations: configurations.iter().filter_map(as_configuration).cloned().collect(),
+        })
+    }
+
+    /// The endpoint of an earlier protection. Checks the others of the host, because an interface has only one endpoint.
+    fn endpoint(&self, host: &str, plan: &mut Plan) -> Result<Option<&HostEndpoint>, String> {
+        let (own_name, mut own) = (protection::endpoint_key(host).name, None);
+        let endpoints = self.endpoints.iter().filter_map(as_endpoint);
+        for endpoint in
+            endpoints.filter(|endpoint| endpoint.spec.node == host || endpoint.metadata.name == own_name)
+        {
+            let (name, node) = (&endpoint.metadata.name, &endpoint.spec.node);
+            if protection::is_in_the_way(endpoint, host) {
+                return Err(format!(
+                    "HostEndpoint({name}) is in the way: it covers {node} already. Delete it, or go on with its policies"
+                ));
+            }
+            if *name == own_name {
+                own = Some(endpoint);
+            } else {
+                let message = format!(
+                    "the interface of HostEndpoint({name}) keeps its own policies, and its published ports stay as they are"
+                );
+                plan.warn(WarningReason::NotEnforced, message);
+            }
+        }
+        Ok(own)
+    }
+
+    fn configuration(&self, host: &str) -> Option<&FelixConfiguration> {
+        let name = protection::configuration_key(host).name;
+        self.configurations.iter().find(|configuration| configuration.metadata.name == name)
+    }
+}

@@ -1,0 +1,295 @@
+//! A command with typed values. Each error that needs no stored object is found here.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_resources::command::{
+    BlockSpec, CommandSpec, ProtectSpec, RollbackSpec, RuleSpec, UnblockSpec,
+};
+use appliance_resources::expiry::{EARLIEST, Time};
+use appliance_resources::protection::check_label;
+use appliance_resources::{Action, Kind, PolicyType};
+
+use crate::block::{self, Block, Unblock};
+use crate::list::{self, List};
+use crate::peers::Peers;
+use crate::plan::Plan;
+use crate::ports::Ports;
+use crate::protect::Protect;
+use crate::rollback::{Rollback, Scope};
+use crate::rule::Rules;
+use crate::rule::periods::RuleOption;
+use crate::source::{PlanError, Source};
+use crate::{nets, unprotect};
+
+/// Upper limit for `--for`.
+pub const FOR_SECONDS_MAX: u64 = 3_650 * 24 * 60 * 60;
+
+/// Upper limit for the ports, hosts, labels or single blocks that one command names.
+const ITEMS_MAX: usize = 10_000;
+
+/// The value of `limit` that removes a limit.
+pub const NO_LIMIT: &str = "none";
+
+/// A command.
+#[derive(Debug)]
+pub enum Request {
+    /// `protect`.
+    Protect(Protect),
+    /// `unprotect` of these hosts.
+    Unprotect(BTreeSet<String>),
+    /// `allow` or `deny`.
+    Rules(Box<Rules>),
+    /// `block`.
+    Block(Block),
+    /// `unblock`.
+    Unblock(Unblock),
+    /// `rollback`.
+    Rollback(Rollback),
+}
+
+/// What a command needs for the values that it omits.
+#[derive(Clone, Copy)]
+pub struct Defaults<'a> {
+    /// The host at whose socket the command arrives. Over the network, the user does not choose which node answers.
+    pub host: Option<&'a str>,
+    /// The time.
+    pub now: Time,
+}
+
+impl Request {
+    /// Parses a command.
+    pub fn parse(spec: &CommandSpec, defaults: Defaults<'_>) -> Result<Request, String> {
+        let CommandSpec { protect, unprotect, allow, deny, block, unblock, rollback, .. } = spec;
+        let requests = [
+            protect.as_ref().map(|spec| defaults.protect(spec)),
+            unprotect.as_ref().map(|spec| defaults.hosts(spec.hosts.as_deref()).map(Request::Unprotect)),
+            allow.as_ref().map(|spec| defaults.rules(Action::Allow, spec)),
+            deny.as_ref().map(|spec| defaults.rules(Action::Deny, spec)),
+            block.as_ref().map(|spec| defaults.block(spec)),
+            unblock.as_ref().map(parse_unblock),
+            rollback.as_ref().map(parse_rollback),
+        ];
+        let mut requests = requests.into_iter().flatten();
+        match (requests.next(), requests.next()) {
+            (Some(request), None) => request,
+            _ => Err(
+                "spec must have exactly one of protect, unprotect, allow, deny, block, unblock and rollback"
+                    .to_owned(),
+            ),
+        }
+    }
+
+    /// Plans the command. `is_trial` is whether the changes will be tried first.
+    pub fn plan(&self, source: &dyn Source, now: Time, is_trial: bool) -> Result<Plan, PlanError> {
+        match self {
+            Request::Protect(protect) => protect.plan(source, now),
+            Request::Unprotect(hosts) => unprotect::plan(hosts, source),
+            Request::Rules(rules) => rules.plan(source, now, is_trial),
+            Request::Block(block) => block.plan(source, now),
+            Request::Unblock(unblock) => unblock.plan(source, now),
+            Request::Rollback(rollback) => rollback.plan(source, is_trial),
+        }
+    }
+}
+
+impl Defaults<'_> {
+    fn protect(self, spec: &ProtectSpec) -> Result<Request, String> {
+        if spec.all && spec.hosts.is_some() {
+            return Err("all and hosts exclude each other".to_owned());
+        }
+        check_count("labels", spec.labels.len())?;
+        for (key, value) in &spec.labels {
+            check_label(key, value)?;
+        }
+        let ssh_from = peers("--ssh-from", spec.ssh_from.as_deref())?;
+        if ssh_from.as_ref().is_some_and(|from| !from.names.is_empty() || !from.labels.is_empty() || from.all)
+        {
+            return Err("--ssh-from takes only addresses and networks. To admit hosts too: appliance ctl allow ssh --from WHO".to_owned());
+        }
+        Ok(Request::Protect(Protect {
+            named: if spec.all { BTreeSet::new() } else { self.hosts(spec.hosts.as_deref())? },
+            hosts: BTreeMap::new(),
+            labels: spec.labels.clone(),
+            allow: ports(&spec.allow)?,
+            ssh_from: ssh_from.map(|from| from.nets),
+            ssh_ports: spec.ssh_ports.iter().copied().collect(),
+            closes_outgoing: spec.outgoing.as_ref().map(|outgoing| outgoing == "closed"),
+            observe: spec.observe,
+        }))
+    }
+
+    fn rules(self, action: Action, spec: &RuleSpec) -> Result<Request, String> {
+        let (from, to) = (peers("--from", spec.from.as_deref())?, peers("--to", spec.to.as_deref())?);
+        let (direction, own, other) =
+            if spec.out { (PolicyType::Egress, from, to) } else { (PolicyType::Ingress, to, from) };
+        let (own_flag, other_flag) = if spec.out { ("--from", "--to") } else { ("--to", "--from") };
+        let (mut other, name) = (other.unwrap_or_default(), list_name(spec.list.as_deref())?);
+        other.names.extend(name.clone());
+        let ports = ports(&spec.ports)?;
+        if ports.is_empty() && (!spec.ports.is_empty() || other.is_anywhere()) {
+            return Err(format!(
+                "name a port, such as 443/tcp or https, or say who is meant with {other_flag}"
+            ));
+        }
+        if spec.remove && (spec.for_seconds.is_some() || spec.addresses.is_some()) {
+            return Err("remove excludes forSeconds and addresses".to_owned());
+        }
+        let mut own = match own {
+            Some(own) => own,
+            None => Peers::host(self.this_host(&format!("name the hosts with {own_flag}"))?),
+        };
+        own.all |= own.is_anywhere();
+        let list = match (name, &spec.addresses) {
+            (Some(name), Some(addresses)) => Some(List::parse(name, addresses)?),
+            (None, Some(_)) => return Err("addresses needs list; to name clients, use from".to_owned()),
+            (_, None) => None,
+        };
+        let (option, end) = (option(action, spec)?, self.end(spec.for_seconds, 1)?);
+        Ok(Request::Rules(Box::new(Rules {
+            action,
+            direction,
+            ports,
+            own,
+            other,
+            option,
+            end,
+            list,
+            removes: spec.remove,
+        })))
+    }
+
+    fn block(self, spec: &BlockSpec) -> Result<Request, String> {
+        let end = self.end(spec.for_seconds, block::step(spec.for_seconds))?;
+        Ok(Request::Block(match list_name(spec.list.as_deref())? {
+            Some(_) if spec.by.is_some() => return Err("list and by exclude each other".to_owned()),
+            Some(name) => Block::List { list: List::parse(name, &spec.addresses)?, end },
+            None => Block::Addresses { nets: single_blocks(&spec.addresses)?, by: spec.by.clone(), end },
+        }))
+    }
+
+    /// The named hosts, or this one.
+    fn hosts(self, names: Option<&[String]>) -> Result<BTreeSet<String>, String> {
+        let Some(names) = names else { return Ok([self.this_host("name the host")?].into()) };
+        if names.is_empty() {
+            return Err("hosts is empty".to_owned());
+        }
+        check_count("hosts", items(names))?;
+        Ok(names.iter().flat_map(|names| names.split(',')).map(|name| name.trim().to_lowercase()).collect())
+    }
+
+    fn this_host(self, remedy: &str) -> Result<String, String> {
+        self.host
+            .map(str::to_owned)
+            .ok_or_else(|| format!("this command does not use the socket of a host, so {remedy}"))
+    }
+
+    /// The end of something that lasts for some seconds, as a multiple of `step` seconds.
+    fn end(self, seconds: Option<u64>, step: u64) -> Result<Option<Time>, String> {
+        let Some(seconds) = seconds else { return Ok(None) };
+        if !(1..=FOR_SECONDS_MAX).contains(&seconds) {
+            return Err(format!(
+                "forSeconds must be from 1 to {FOR_SECONDS_MAX}; without it, there is no end"
+            ));
+        }
+        if self.now < EARLIEST.into() {
+            return Err("--for needs the time, but the clock of this machine is not set; run the command on another host".to_owned());
+        }
+        Ok(Some(Time((self.now.0 + seconds + 1).next_multiple_of(step))))
+    }
+}
+
+fn option(action: Action, spec: &RuleSpec) -> Result<Option<RuleOption>, String> {
+    match (action, spec.limit.as_deref(), spec.reject) {
+        (_, None, None) => Ok(None),
+        // For SSH, the first rule with a limit applies, so an earlier rule without one would have no effect.
+        (Action::Allow, Some(NO_LIMIT), None) if spec.for_seconds.is_some() => {
+            Err("a limit cannot be removed for a time; set a higher one for that time".to_owned())
+        }
+        (Action::Allow, Some(NO_LIMIT), None) | (Action::Deny, None, Some(false)) => {
+            Ok(Some(RuleOption::Plain))
+        }
+        (Action::Allow, Some(limit), None) => {
+            Ok(Some(RuleOption::Limit(limit.parse().map_err(|why| format!("limit: {why}"))?)))
+        }
+        (Action::Deny, None, Some(true)) => Ok(Some(RuleOption::Reject)),
+        _ => Err("limit is only for allow, and reject only for deny".to_owned()),
+    }
+}
+
+fn parse_unblock(spec: &UnblockSpec) -> Result<Request, String> {
+    Ok(Request::Unblock(match list_name(spec.list.as_deref())? {
+        Some(name) if spec.addresses.is_empty() && spec.by.is_none() => Unblock::List(name),
+        Some(_) => return Err("list excludes addresses and by".to_owned()),
+        None => {
+            let nets = single_blocks(&spec.addresses)
+                .map_err(|why| format!("{why}; for a list, write --list NAME"))?;
+            Unblock::Addresses { nets, by: spec.by.clone() }
+        }
+    }))
+}
+
+fn parse_rollback(spec: &RollbackSpec) -> Result<Request, String> {
+    let (revision, mut keys) = (spec.revision, BTreeSet::new());
+    for object in spec.only.iter().flatten() {
+        let key = object.key().ok_or_else(|| format!("--only: there is no kind {:?}", object.kind))?;
+        if !Kind::POLICY.contains(&key.kind) {
+            return Err(format!(
+                "--only: rollback restores no {}; `get --at {revision}` prints the object",
+                key.kind
+            ));
+        }
+        keys.insert(key);
+    }
+    let scope = match (spec.only.is_some(), spec.undo) {
+        _ if revision == 0 => {
+            return Err("revisions begin at 1; `appliance ctl history` lists them".to_owned());
+        }
+        (true, true) => return Err("only and undo exclude each other".to_owned()),
+        (true, false) if keys.is_empty() => {
+            return Err("only is empty; to restore all objects, omit it".to_owned());
+        }
+        (true, false) => Scope::Only(keys),
+        (false, true) => return Ok(Request::Rollback(Rollback::undo(revision))),
+        (false, false) => Scope::All,
+    };
+    Ok(Request::Rollback(Rollback { revision, scope, past: Vec::new() }))
+}
+
+/// An empty list in a program must not stand for everybody.
+fn peers(flag: &str, values: Option<&[String]>) -> Result<Option<Peers>, String> {
+    let Some(values) = values else { return Ok(None) };
+    if values.is_empty() {
+        return Err(format!("{flag} is empty; for everybody, write `any`"));
+    }
+    check_count(flag, items(values))?;
+    Peers::parse(flag, values).map(Some)
+}
+
+fn ports(values: &[String]) -> Result<Vec<Ports>, String> {
+    check_count("ports", items(values))?;
+    Ports::parse(values, "")
+}
+
+fn single_blocks(addresses: &[String]) -> Result<Vec<ipnet::IpNet>, String> {
+    let nets = nets::parse_all(addresses)?;
+    check_count("addresses", nets.len())?;
+    Ok(nets)
+}
+
+fn list_name(name: Option<&str>) -> Result<Option<String>, String> {
+    name.map(list::parse_name).transpose().map_err(|why| format!("list {why}"))
+}
+
+/// The number of items in values that can have commas.
+fn items(values: &[String]) -> usize {
+    values.iter().map(|value| value.split(',').count()).sum()
+}
+
+fn check_count(what: &str, count: usize) -> Result<(), String> {
+    if count > ITEMS_MAX {
+        return Err(format!(
+            "{what} has {count} entries, and the limit is {ITEMS_MAX}; use several commands, or a list"
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,305 @@
+//! `rollback`, and the undo of the web page: restores the policy of an earlier revision.
+//!
+//! It changes the kinds in [`Kind::POLICY`]. It leaves the protection of hosts that joined later, and each object that the remaining
+//! ones need, unless the request names them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_resources::command::WarningReason;
+use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
+use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
+use appliance_resources::kinds::tier::built_in_values;
+use appliance_resources::kinds::trial::OBJECTS_MAX;
+use appliance_resources::protection::{self, Ssh};
+use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey};
+
+use crate::plan::{Plan, manifest};
+use crate::rule::id::DENY_TIER;
+use crate::source::{PlanError, Source, as_configuration, as_endpoint};
+use crate::text::{NAMED_MAX, first_names};
+
+/// A request to restore a revision.
+#[derive(Debug)]
+pub struct Rollback {
+    /// The revision whose objects are restored.
+    pub revision: u64,
+    /// The objects to restore.
+    pub scope: Scope,
+    /// The objects at that revision: all that [`Rollback::keys`] asks for. The caller adds them before it plans.
+    pub past: Vec<AnyResource>,
+}
+
+/// The objects of a rollback.
+#[derive(Debug)]
+pub enum Scope {
+    /// All policy.
+    All,
+    /// The user has named these.
+    Only(BTreeSet<ResourceKey>),
+    /// The next revision has changed these. The caller adds them, with [`Rollback::set_undone`].
+    Undo(BTreeSet<ResourceKey>),
+}
+
+type Objects<'a> = BTreeMap<ResourceKey, &'a AnyResource>;
+
+/// The objects that a rollback reads, at three times.
+struct States<'a> {
+    past: Objects<'a>,
+    now: Objects<'a>,
+    after: Objects<'a>,
+}
+
+impl Rollback {
+    /// The request to undo one revision.
+    pub fn undo(revision: u64) -> Rollback {
+        Rollback {
+            revision: revision.saturating_sub(1),
+            scope: Scope::Undo(BTreeSet::new()),
+            past: Vec::new(),
+        }
+    }
+
+    /// The revision to undo, if this is an undo.
+    pub fn undone(&self) -> Option<u64> {
+        matches!(self.scope, Scope::Undo(_)).then(|| self.revision + 1)
+    }
+
+    /// Takes the objects that the undone revision has changed.
+    pub fn set_undone(&mut self, changed: impl Iterator<Item = ResourceKey>) {
+        self.scope = Scope::Undo(changed.filter(|key| Kind::POLICY.contains(&key.kind)).collect());
+    }
+
+    /// The objects whose past is needed, or `None` for all. The history may lack old versions of large objects.
+    pub fn keys(&self) -> Option<BTreeSet<ResourceKey>> {
+        let (Scope::Only(named) | Scope::Undo(named)) = &self.scope else { return None };
+        let mut keys = named.clone();
+        for host in named.iter().filter_map(protection::host_of_endpoint) {
+            keys.insert(protection::configuration_key(host));
+            keys.extend(protection::policies().map(|policy| policy.key()));
+        }
+        Some(keys)
+    }
+
+    /// Plans the changes. `is_trial` is whether they will be tried first.
+    pub fn plan(&self, source: &dyn Source, is_trial: bool) -> Result<Plan, PlanError> {
+        let (stored, mut plan) = (self.read(source)?, Plan::default());
+        let mut states = self.states(&stored)?;
+        let later = self.keep_later_hosts(source, &mut states, &mut plan)?;
+        self.keep_needed(source, &mut states, &mut plan);
+        let configurations = with_ssh_ports(&later, &states);
+        states.after.extend(by_key(&configurations));
+        self.add_changes(&states, &mut plan);
+        let count = plan.changes().count();
+        if is_trial && count > OBJECTS_MAX {
+            return Err(format!(
+                "{count} objects differ, but a trial has at most {OBJECTS_MAX}: choose objects with --only, or restore all without a \
+                 trial with --now; nothing was changed"
+            ).into());
+        }
+        if !source.on_trial().is_empty() {
+            plan.warn(
+                WarningReason::Kept,
+                "the changes of the open trial stay in force; to end it: appliance ctl trial abort",
+            );
+        }
+        Ok(plan)
+    }
+
+    /// The stored objects. Network sets can be large, and no object needs one, so they are read only if they can change.
+    fn read(&self, source: &dyn Source) -> Result<Vec<AnyResource>, PlanError> {
+        let (keys, mut stored) = (self.keys(), Vec::new());
+        for kind in Kind::POLICY {
+            match &keys {
+                Some(keys) if matches!(kind, Kind::GlobalNetworkSet | Kind::NetworkSet) => {
+                    for key in keys.iter().filter(|key| key.kind == kind) {
+                        stored.extend(source.get(key)?);
+                    }
+                }
+                _ => stored.extend(source.list(kind, "")?),
+            }
+        }
+        Ok(stored)
+    }
+
+    fn states<'a>(&'a self, stored: &'a [AnyResource]) -> Result<States<'a>, String> {
+        let (past, now) = (by_key(&self.past), by_key(stored));
+        let (Scope::Only(keys) | Scope::Undo(keys)) = &self.scope else {
+            return Ok(States { after: past.clone(), past, now });
+        };
+        let mut after = now.clone();
+        for key in keys {
+            if self.names(key) && !past.contains_key(key) && !now.contains_key(key) {
+                return Err(format!("--only: {key} exists neither now nor at revision {}", self.revision));
+            }
+            copy(key, &past, &mut after);
+            // Without its failsafe ports, a restored protection could close SSH.
+            if let Some(host) = protection::host_of_endpoint(key)
+                && past.contains_key(key)
+                && !now.contains_key(key)
+            {
+                copy(&protection::configuration_key(host), &past, &mut after);
+            }
+        }
+        Ok(States { past, now, after })
+    }
+
+    fn names(&self, key: &ResourceKey) -> bool {
+        matches!(&self.scope, Scope::Only(keys) if keys.contains(key))
+    }
+
+    /// Leaves the protection of the hosts that joined later, and returns their endpoints.
+    fn keep_later_hosts<'a>(
+        &self,
+        source: &dyn Source,
+        states: &mut States<'a>,
+        plan: &mut Plan,
+    ) -> Result<Vec<&'a HostEndpoint>, PlanError> {
+        let mut later = Vec::new();
+        if !matches!(self.scope, Scope::All) {
+            return Ok(later);
+        }
+        for endpoint in states.now.values().copied().filter_map(as_endpoint) {
+            let host = &endpoint.spec.node;
+            if protection::is_own_endpoint(endpoint) && source.joined_after(host, self.revision)? {
+                copy(&protection::endpoint_key(host), &states.now, &mut states.after);
+                copy(&protection::configuration_key(host), &states.now, &mut states.after);
+                later.push(endpoint);
+            }
+        }
+        if !later.is_empty() {
+            let hosts = first_names(later.iter().map(|endpoint| &endpoint.spec.node), NAMED_MAX);
+            let revision = self.revision;
+            let message = format!(
+                "hosts that joined after revision {revision} stay protected, with the rules of that revision: {hosts}"
+            );
+            plan.warn(WarningReason::Kept, message);
+        }
+        Ok(later)
+    }
+
+    /// Keeps the built-in objects, and those that commands share. The objects of the open trial count as their users too.
+    fn keep_needed(&self, source: &dyn Source, states: &mut States<'_>, plan: &mut Plan) {
+        let tried = || source.on_trial().values().flatten();
+        let mut needed: Vec<ResourceKey> =
+            states.now.keys().filter(|key| is_built_in(key)).cloned().collect();
+        let deny_tier = ResourceKey::global(Kind::Tier, DENY_TIER);
+        if !self.names(&deny_tier)
+            && states.after.values().copied().chain(tried()).any(|object| object.tier() == Some(DENY_TIER))
+        {
+            needed.push(deny_tier);
+        }
+        for key in protection::policies().map(|policy| policy.key()) {
+            // If a state has protected hosts without the policy, a user has deleted it on purpose.
+            let basis = if matches!(self.scope, Scope::All) { &states.past } else { &states.now };
+            let is_unwanted = has_protection(basis.values().copied()) && !basis.contains_key(&key);
+            if !self.names(&key)
+                && !is_unwanted
+                && has_protection(states.after.values().copied().chain(tried()))
+            {
+                needed.push(key);
+            } else if states.now.contains_key(&key) && !states.after.contains_key(&key) {
+                plan.depends_on_endpoints = true;
+            }
+        }
+        for key in needed {
+            if let Some(object) = states.now.get(&key).or(states.past.get(&key)) {
+                states.after.entry(key).or_insert(object);
+            }
+        }
+    }
+
+    fn add_changes(&self, States { now, after, .. }: &States<'_>, plan: &mut Plan) {
+        let mut used = BTreeSet::new();
+        for (key, object) in in_order(after) {
+            let stored = now.get(key).copied();
+            if stored.is_none_or(|stored| !is_same(stored, object)) {
+                plan.put(object.clone(), stored);
+                plan.say(format!("restore {key}"));
+                used.extend(object.tier().map(|tier| ResourceKey::global(Kind::Tier, tier)));
+                if has_protection([object].into_iter()) {
+                    used.extend(protection::policies().map(|policy| policy.key()));
+                }
+            }
+        }
+        // Policies go before their tiers.
+        for (key, stored) in in_order(now).rev().filter(|(key, _)| !after.contains_key(key)) {
+            plan.delete(stored);
+            plan.say(format!("delete {key}"));
+            // A trial cannot show this danger, because each login works on an open host.
+            if key.kind == Kind::HostEndpoint {
+                let revision = self.revision;
+                let message = format!(
+                    "{key} did not exist at revision {revision}; an interface without an endpoint accepts all traffic"
+                );
+                plan.warn(WarningReason::OpensMore, message);
+            }
+        }
+        for key in used {
+            if plan.steps.iter().all(|step| step.key != key) {
+                plan.depend_on(key.clone(), now.get(&key).copied());
+            }
+        }
+    }
+}
+
+/// The reason in the history, unless the user gives one. `revision` is the one that the user has named.
+pub fn reason(revision: u64, is_undo: bool) -> String {
+    if is_undo { format!("undo revision {revision}") } else { format!("rollback to revision {revision}") }
+}
+
+/// The configurations of the hosts that stay protected. Their SSH ports may be in a shared one that the rollback changes.
+fn with_ssh_ports(hosts: &[&HostEndpoint], States { now, after, .. }: &States<'_>) -> Vec<AnyResource> {
+    let shared = |objects: &Objects<'_>| -> Vec<_> {
+        let all = objects.values().copied().filter_map(as_configuration);
+        all.filter(|one| !one.metadata.name.starts_with(NODE_PREFIX)).cloned().collect()
+    };
+    let restored = shared(after);
+    if restored.iter().map(|one| &one.spec).eq(shared(now).iter().map(|one| &one.spec)) {
+        return Vec::new();
+    }
+    let of_host = |endpoint: &&HostEndpoint| {
+        let host = &endpoint.spec.node;
+        let own = as_configuration(after.get(&protection::configuration_key(host))?)?;
+        let all = [&restored[..], std::slice::from_ref(own)].concat();
+        let ssh = Some(Ssh::of(own)).filter(|ssh| !ssh.ports.is_empty())?;
+        Some(protection::configuration(host, &endpoint.metadata.labels, &all, &ssh).into())
+    };
+    hosts.iter().filter_map(of_host).collect()
+}
+
+fn by_key(objects: &[AnyResource]) -> Objects<'_> {
+    objects.iter().map(|object| (object.key(), object)).collect()
+}
+
+/// The objects in the order of [`Kind::POLICY`].
+fn in_order<'a>(
+    objects: &'a Objects<'a>,
+) -> impl DoubleEndedIterator<Item = (&'a ResourceKey, &'a AnyResource)> {
+    let of_kind = move |kind| objects.iter().filter(move |(key, _)| key.kind == kind);
+    Kind::POLICY.into_iter().flat_map(of_kind).map(|(key, object)| (key, *object))
+}
+
+/// Makes an object in one state as it is in another, where it may not exist.
+fn copy<'a>(key: &ResourceKey, from: &Objects<'a>, to: &mut Objects<'a>) {
+    match from.get(key) {
+        Some(object) => to.insert(key.clone(), object),
+        None => to.remove(key),
+    };
+}
+
+fn is_same(one: &AnyResource, other: &AnyResource) -> bool {
+    one == other || manifest(one.clone()) == manifest(other.clone())
+}
+
+fn has_protection<'a>(objects: impl Iterator<Item = &'a AnyResource>) -> bool {
+    objects.filter_map(as_endpoint).any(HostEndpoint::is_protected)
+}
+
+/// A new cluster creates these objects in its first revisions. They cannot be deleted.
+fn is_built_in(key: &ResourceKey) -> bool {
+    match key.kind {
+        Kind::Tier => built_in_values(&key.name).is_some(),
+        Kind::Profile => key.name == DEFAULT_ALLOW_PROFILE,
+        _ => false,
+    }
+}

@@ -1,0 +1,234 @@
+//! `allow` and `deny`.
+//!
+//! [`id`] has the name and the policy of one rule, and [`periods`] its options over time. `warnings` says why a rule does less or
+//! more than its command states, with the help of `overlap` and `ssh`.
+
+pub mod id;
+mod overlap;
+pub mod periods;
+pub(crate) mod ssh;
+pub(crate) mod warnings;
+
+use appliance_resources::command::WarningReason;
+use appliance_resources::expiry::Time;
+use appliance_resources::protection::COMMAND;
+use appliance_resources::{
+    Action, AnyResource, GlobalNetworkPolicy, Kind, ObjectMeta, PolicyType, ResourceKey, Tier, TierAction,
+    TierSpec,
+};
+
+use self::id::{DENY_TIER, Ends, RuleId};
+use self::periods::{Periods, RuleOption};
+use self::warnings::Check;
+use crate::fleet::Fleet;
+use crate::list::{List, Purpose};
+use crate::peers::{Peers, Unknown};
+use crate::plan::{Plan, metadata};
+use crate::ports::Ports;
+use crate::source::{PlanError, Source};
+use crate::text::{NAMED_MAX, first_names};
+
+/// The tier of `deny` comes before all built-in tiers.
+const DENY_TIER_ORDER: f64 = 100.0;
+
+/// Upper limit for the number of ports times the number of clients times the number of servers in one command.
+const COMBINATIONS_MAX: usize = 1_000_000;
+
+/// A request to add or remove rules that differ only in their ports.
+#[derive(Debug)]
+pub struct Rules {
+    pub(crate) action: Action,
+    pub(crate) direction: PolicyType,
+    /// Empty if the command names no port, which means all.
+    pub(crate) ports: Vec<Ports>,
+    /// The hosts that enforce the rules.
+    pub(crate) own: Peers,
+    pub(crate) other: Peers,
+    pub(crate) option: Option<RuleOption>,
+    pub(crate) end: Option<Time>,
+    /// The new content of a list in `other`.
+    pub(crate) list: Option<List>,
+    pub(crate) removes: bool,
+}
+
+/// What a command asks of a rule.
+#[derive(Clone, Copy)]
+pub(crate) struct Wanted {
+    /// `None` leaves the option of an existing rule.
+    pub(crate) option: Option<RuleOption>,
+    pub(crate) end: Option<Time>,
+}
+
+impl Rules {
+    pub(crate) fn plan(&self, source: &dyn Source, now: Time, is_trial: bool) -> Result<Plan, PlanError> {
+        let (ids, mut plan) = (self.ids()?, Plan::default());
+        // The rule for a deleted host or list can still be removed.
+        let unknown = if self.removes { Unknown::IsHost } else { Unknown::Refuse };
+        let new_list = self.list.as_ref().map(|list| list.name.as_str());
+        let ends = Ends {
+            own: self.own.resolve(source, None, unknown)?,
+            other: self.other.resolve(source, new_list, unknown)?,
+        };
+        if self.removes {
+            ids.iter().try_for_each(|id| remove(source, &mut plan, id))?;
+        } else {
+            self.prepare(source, &mut plan, &ends, is_trial)?;
+            let wanted = Wanted { option: self.option, end: self.end };
+            ids.iter().try_for_each(|id| add(source, &mut plan, id, &ends, wanted, now))?;
+        }
+        let fleet = Fleet::read(source, &plan, now)?;
+        match Check::new(&fleet, &ids, &ends)? {
+            Some(check) if self.removes => check.removed(&mut plan)?,
+            Some(check) => check.added(self.option, &mut plan)?,
+            None => {}
+        }
+        Ok(plan)
+    }
+
+    fn ids(&self) -> Result<Vec<RuleId>, String> {
+        let Rules { action, direction, ref own, ref other, .. } = *self;
+        let ports = if self.ports.is_empty() { &[Ports::Any] } else { &self.ports[..] };
+        if ports.len().saturating_mul(own.count()).saturating_mul(other.count()) > COMBINATIONS_MAX {
+            return Err(format!(
+                "the command has more than {COMBINATIONS_MAX} combinations of port, client and server; use a list, or ranges"
+            ));
+        }
+        Ok(ports
+            .iter()
+            .map(|ports| RuleId { action, direction, ports: *ports, own: own.clone(), other: other.clone() })
+            .collect())
+    }
+
+    /// Checks that the rules can be added, and plans the objects that they need.
+    fn prepare(
+        &self,
+        source: &dyn Source,
+        plan: &mut Plan,
+        ends: &Ends,
+        is_trial: bool,
+    ) -> Result<(), PlanError> {
+        if !ends.own.selectors.is_empty() && (!ends.own.nets.is_empty() || !ends.own.lists.is_empty()) {
+            let flag = if self.direction == PolicyType::Ingress { "--to" } else { "--from" };
+            return Err(format!("{flag} has hosts and addresses; use one command for each").into());
+        }
+        if let Some(list) = &self.list {
+            list.replace(source, plan, Purpose::Rules)?;
+        }
+        if self.action == Action::Deny {
+            return add_tier(source, plan);
+        }
+        if self.ports.is_empty() {
+            let message = format!(
+                "the command names no port, so it opens every port for {}; if you mean that, write `allow any`",
+                self.other
+            );
+            plan.warn(WarningReason::OpensMore, message);
+        }
+        if !is_trial && !self.own.labels.is_empty() {
+            refuse_closing(source, ends)?;
+        }
+        Ok(())
+    }
+}
+
+/// Plans the policy of one rule.
+pub(crate) fn add(
+    source: &dyn Source,
+    plan: &mut Plan,
+    id: &RuleId,
+    ends: &Ends,
+    wanted: Wanted,
+    now: Time,
+) -> Result<(), PlanError> {
+    let key = id.key();
+    let stored = source.get(&key)?;
+    let mut periods = stored.as_ref().map(Periods::of).unwrap_or_default();
+    if let Some(stored) = &stored
+        && stored.policy() != Some(&id.spec(ends, &periods)?)
+    {
+        if wanted.end.is_some() && periods.is_permanent() {
+            return Err(format!("{key} was edited, and a rule with --for would replace it for good; edit it again, or omit --for").into());
+        }
+        plan.warn(
+            WarningReason::Replaced,
+            format!(
+                "{key} was edited, and this command replaces it; `appliance ctl history` has the old version"
+            ),
+        );
+    }
+    periods.remove_ended(now);
+    periods.set(wanted.option, wanted.end);
+    let mut metadata = metadata(&key.name, stored.as_ref());
+    metadata.annotations.insert(COMMAND.to_owned(), id.command());
+    let is_changed =
+        plan.put(GlobalNetworkPolicy { metadata, spec: id.spec(ends, &periods)? }.into(), stored.as_ref());
+    let verb = match (is_changed, id.action) {
+        (true, Action::Allow) => "Allowed",
+        (true, _) => "Denied",
+        (false, Action::Allow) => "Already allowed",
+        (false, _) => "Already denied",
+    };
+    plan.say(format!("{verb}: {id}{periods}"));
+    if wanted.option.is_none()
+        && let Some(flag) = periods.flag_without_option()
+    {
+        plan.warn(
+            WarningReason::Kept,
+            format!("the rule keeps its option; to remove that: {}", id.command_line(flag)),
+        );
+    }
+    Ok(())
+}
+
+/// A rule that does not exist is no error, so that a script can be repeated.
+fn remove(source: &dyn Source, plan: &mut Plan, id: &RuleId) -> Result<(), PlanError> {
+    if let Some(stored) = source.get(&id.key())? {
+        plan.delete(&stored);
+        plan.say(format!("Removed: {}", id.command()));
+    } else {
+        plan.depend_on(id.key(), None);
+        plan.say(format!("No such rule: {}", id.command()));
+    }
+    Ok(())
+}
+
+fn add_tier(source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
+    match source.get(&ResourceKey::global(Kind::Tier, DENY_TIER))? {
+        Some(AnyResource::Tier(tier)) if tier.spec.default_action != Some(TierAction::Pass) => {
+            return Err(format!(
+                "the tier {DENY_TIER} would deny all other packets too; set its defaultAction to Pass"
+            )
+            .into());
+        }
+        Some(tier) => plan.keep(&tier),
+        None => {
+            let spec = TierSpec { order: Some(DENY_TIER_ORDER), default_action: Some(TierAction::Pass) };
+            plan.put(Tier { metadata: ObjectMeta::named(DENY_TIER), spec, ..Tier::default() }.into(), None);
+        }
+    }
+    Ok(())
+}
+
+/// With any policy in the tier `default`, the profiles of an endpoint do not decide any more.
+fn refuse_closing(source: &dyn Source, ends: &Ends) -> Result<(), PlanError> {
+    let selector = ends.parsed_selector()?;
+    let endpoints = [source.list(Kind::HostEndpoint, "")?, source.list(Kind::WorkloadEndpoint, "")?];
+    let has_profiles = |endpoint: &&AnyResource| match endpoint {
+        AnyResource::HostEndpoint(endpoint) => !endpoint.is_protected() && !endpoint.spec.profiles.is_empty(),
+        AnyResource::WorkloadEndpoint(endpoint) => !endpoint.spec.profiles.is_empty(),
+        _ => false,
+    };
+    let closed = endpoints
+        .iter()
+        .flatten()
+        .filter(has_profiles)
+        .filter(|endpoint| selector.matches(&endpoint.meta().labels));
+    let closed = first_names(closed.map(|endpoint| endpoint.key().to_string()), NAMED_MAX);
+    if closed.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "nothing was changed, because a policy for these labels would close what the profiles of {closed} allow. Add the rule to a \
+         profile, or try the change with --confirm 60s"
+    ).into())
+}

@@ -1,0 +1,134 @@
+//! The options of one rule over time.
+//!
+//! A command with `--for` leaves the earlier state when it ends, also on a host without a quorum. So the policy has its rules once
+//! for each period, in the order of their ends, and the first rule that has not ended decides.
+
+use std::fmt;
+
+use appliance_resources::AnyResource;
+use appliance_resources::expiry::Time;
+use appliance_resources::protection::COMMAND;
+use appliance_resources::rule::options::{Limit, RuleOptions};
+
+use crate::plan::lasts;
+
+/// An Allow with a limit comes before those without an order.
+const LIMIT_ORDER: f64 = 1_000_000.0;
+
+/// The option of a rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RuleOption {
+    Plain,
+    Limit(Limit),
+    Reject,
+}
+
+/// A period begins at the end of the one before it.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Period {
+    option: RuleOption,
+    end: Option<Time>,
+}
+
+/// Periods in the order of their ends. Only the last one can be without an end.
+#[derive(Debug, Default)]
+pub(crate) struct Periods(Vec<Period>);
+
+impl Periods {
+    /// Reads them from a policy.
+    pub(crate) fn of(policy: &AnyResource) -> Periods {
+        let mut periods: Vec<Period> = Vec::new();
+        for rule in policy.rules() {
+            let RuleOptions { rejects, limit, expires: end } = rule.options();
+            let option = match limit {
+                Some(limit) => RuleOption::Limit(limit),
+                None if rejects => RuleOption::Reject,
+                None => RuleOption::Plain,
+            };
+            if periods.last().is_none_or(|last| !lasts(last.end, end)) {
+                periods.push(Period { option, end });
+            }
+        }
+        Periods(periods)
+    }
+
+    pub(crate) fn remove_ended(&mut self, now: Time) {
+        self.0.retain(|period| period.end.is_none_or(|end| now < end));
+    }
+
+    /// Makes the rule last at least until `end`. An option replaces the existing ones until then.
+    pub(crate) fn set(&mut self, option: Option<RuleOption>, end: Option<Time>) {
+        if let Some(option) = option {
+            self.0.retain(|period| !lasts(end, period.end));
+            self.0.insert(0, Period { option, end });
+        } else if self.0.last().is_none_or(|last| !lasts(last.end, end)) {
+            self.0.push(Period { option: RuleOption::Plain, end });
+        }
+        let same_options = self.0.chunk_by(|one, next| one.option == next.option);
+        self.0 = same_options.filter_map(<[Period]>::last).copied().collect();
+    }
+
+    pub(crate) fn is_permanent(&self) -> bool {
+        self.0.last().is_some_and(|last| last.end.is_none())
+    }
+
+    /// The flag that removes the current option, if there is one.
+    pub(crate) fn flag_without_option(&self) -> Option<&'static str> {
+        match self.0.first()?.option {
+            RuleOption::Plain => None,
+            RuleOption::Limit(_) => Some("--no-limit"),
+            RuleOption::Reject => Some("--no-reject"),
+        }
+    }
+
+    /// The options for the rules of each period.
+    pub(crate) fn options(&self) -> impl Iterator<Item = RuleOptions> {
+        self.0.iter().map(|period| RuleOptions {
+            rejects: period.option == RuleOption::Reject,
+            limit: if let RuleOption::Limit(limit) = period.option { Some(limit) } else { None },
+            expires: period.end,
+        })
+    }
+
+    /// The order of the policy.
+    pub(crate) fn order(&self) -> Option<f64> {
+        self.options().any(|options| options.limit.is_some()).then_some(LIMIT_ORDER)
+    }
+}
+
+/// The end of a message about the rule: `, rejected, until TIME; then without an option`.
+impl fmt::Display for Periods {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (index, options) in self.options().enumerate() {
+            match (index, options == RuleOptions::default()) {
+                (0, true) => {}
+                (0, false) => write!(formatter, ", {options}")?,
+                (_, true) => formatter.write_str("; then without an option")?,
+                (_, false) => write!(formatter, "; then {options}")?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// When the leader must next change a block or the policy of a command. Other policies keep their expired rules, because their
+/// authors may keep them in files.
+pub fn next_end(object: &AnyResource) -> Option<Time> {
+    let is_temporary = object.block().is_some() || object.meta().annotations.contains_key(COMMAND);
+    if is_temporary { object.expiries().min() } else { None }
+}
+
+/// Such an object without the periods that have ended. `None` if nothing is left of it.
+pub fn remainder(object: AnyResource, now: Time) -> Option<AnyResource> {
+    let mut periods = Periods::of(&object);
+    let AnyResource::GlobalNetworkPolicy(mut policy) = object else { return None };
+    let spec = &mut policy.spec;
+    if spec.order == periods.order() {
+        periods.remove_ended(now);
+        spec.order = periods.order();
+    }
+    for rules in [&mut spec.ingress, &mut spec.egress] {
+        rules.retain(|rule| rule.options().expires.is_none_or(|end| now < end));
+    }
+    if spec.ingress.is_empty() && spec.egress.is_empty() { None } else { Some(policy.into()) }
+}

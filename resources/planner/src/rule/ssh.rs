@@ -1,0 +1,129 @@
+//! Warnings about SSH and the other ports that no rule closes.
+
+use appliance_resources::command::WarningReason;
+use appliance_resources::{Action, PolicyType, ProtoPort, ProtocolName, Selector, parse_net};
+
+use super::id::RuleId;
+use super::overlap::Machines;
+use crate::fleet::{Fleet, Host, SSH_PORT};
+use crate::plan::Plan;
+use crate::text::{NAMED_MAX, first_names};
+
+/// The default ports of the API and of Raft.
+const CLUSTER_PORTS: [u16; 2] = [6443, 2380];
+
+const NO_RULE_CLOSES_SSH: &str = "no rule closes SSH; use `block ADDRESS`, or `protect --ssh-from NETWORK`";
+
+/// Checks an incoming Allow.
+pub(super) fn check_opening(id: &RuleId, host: &Host, has_limit: bool, plan: &mut Plan) {
+    let Some(port) = ssh_port(id, host, plan) else { return };
+    let (name, from) = (&host.name, host.ssh.from.join(","));
+    if id.other.is_anywhere() && !from.is_empty() {
+        let message = format!(
+            "this opens SSH of {name} to everybody, and not only to {from}; to keep that, remove the rule and add it with --from {from}"
+        );
+        plan.warn(WarningReason::OpensMore, message);
+    } else if has_limit {
+        plan.warn(WarningReason::ClosesMore, "the limit applies to your own logins too");
+    } else if is_meant_to_restrict(id, port) && is_open_to_all(host, port) {
+        plan.warn(
+            WarningReason::AlwaysOpen,
+            "SSH stays open to everybody else too; use `protect --ssh-from NETWORK`",
+        );
+    }
+}
+
+/// Checks a Deny, or the removal of an Allow.
+pub(super) fn check_closing(id: &RuleId, host: &Host, others: &Machines, plan: &mut Plan) {
+    let is_incoming = id.direction == PolicyType::Ingress;
+    if is_incoming && CLUSTER_PORTS.into_iter().any(|port| id.ports.has(ProtocolName::Tcp, port)) {
+        plan.warn(
+            WarningReason::AlwaysOpen,
+            "no rule closes the ports of the cluster; the ClusterAccess does",
+        );
+    }
+    let has_ssh = ssh_port(id, host, plan).is_some();
+    // `protect` will replace the failsafe ports of an open host.
+    if host.is_open {
+        if has_ssh {
+            plan.warn(WarningReason::AlwaysOpen, NO_RULE_CLOSES_SSH);
+        }
+        return;
+    }
+    let mut ports = Vec::new();
+    for open in failsafes(host, id.direction).iter().filter(|open| id.ports.has(open.protocol, open.port)) {
+        if open.net.as_deref().and_then(parse_net).is_some_and(|net| !others.has_some_of(&net)) {
+            continue;
+        }
+        if has_ssh && host.ssh.ports.contains(&open.port) {
+            plan.warn(WarningReason::AlwaysOpen, NO_RULE_CLOSES_SSH);
+        } else {
+            ports.push(format!("{}/{}", open.port, open.protocol.as_str().to_lowercase()));
+        }
+    }
+    if !ports.is_empty() {
+        let ports = first_names(ports, NAMED_MAX);
+        plan.warn(
+            WarningReason::AlwaysOpen,
+            format!("no rule closes {ports}: the FelixConfiguration has it as a failsafe port"),
+        );
+    }
+}
+
+/// Checks, for `protect`, whether earlier commands were meant to restrict SSH.
+pub(crate) fn check_earlier_rules(fleet: &Fleet<'_>, hosts: &[&Host], plan: &mut Plan) {
+    for policy in &fleet.policies {
+        let Some(id) = RuleId::of_policy(policy).filter(|id| id.direction == PolicyType::Ingress) else {
+            continue;
+        };
+        let Some(selector) = policy.policy().and_then(|spec| spec.selector.parse::<Selector>().ok()) else {
+            continue;
+        };
+        let is_ignored = |host: &&&Host| {
+            host.ssh.ports.iter().any(|port| is_meant_to_restrict(&id, *port) && is_open_to_all(host, *port))
+                && selector.matches(host.labels())
+        };
+        let names = first_names(hosts.iter().filter(is_ignored).map(|host| &host.name), NAMED_MAX);
+        if !names.is_empty() {
+            let name = &policy.meta().name;
+            let message = format!(
+                "SSH of {names} stays open to everybody in spite of the rule {name}; use `protect --ssh-from NETWORK`"
+            );
+            plan.warn(WarningReason::AlwaysOpen, message);
+        }
+    }
+}
+
+/// The port of the host's SSH server, if the rule has it. Warns if the rule has only the usual port.
+fn ssh_port(id: &RuleId, host: &Host, plan: &mut Plan) -> Option<u16> {
+    let has = |port: u16| id.direction == PolicyType::Ingress && id.ports.has(ProtocolName::Tcp, port);
+    let found = host.ssh.ports.iter().copied().find(|port| has(*port));
+    if found.is_none() && has(SSH_PORT) {
+        let message =
+            format!("SSH of {} has the port {}, and not {SSH_PORT}", host.name, host.ssh.ports.first()?);
+        plan.warn(WarningReason::NoMatch, message);
+    }
+    found
+}
+
+/// Whether a rule is only for this port, and its author expects that some clients cannot reach it.
+fn is_meant_to_restrict(id: &RuleId, port: u16) -> bool {
+    id.ports.is_only_tcp_port(port) && (id.action == Action::Deny || !id.other.is_anywhere())
+}
+
+fn is_open_to_all(host: &Host, port: u16) -> bool {
+    if host.is_open {
+        return host.ssh.from.is_empty();
+    }
+    let is_for_all =
+        |open: &ProtoPort| open.net.as_deref().and_then(parse_net).is_none_or(|net| net.prefix_len() == 0);
+    failsafes(host, PolicyType::Ingress).iter().any(|open| open.port == port && is_for_all(open))
+}
+
+fn failsafes(host: &Host, direction: PolicyType) -> &[ProtoPort] {
+    let ports = match direction {
+        PolicyType::Ingress => &host.settings.failsafe_inbound_host_ports,
+        PolicyType::Egress => &host.settings.failsafe_outbound_host_ports,
+    };
+    ports.as_deref().unwrap_or_default()
+}

@@ -1,0 +1,64 @@
+//! What the planner reads.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use appliance_resources::{AnyResource, FelixConfiguration, HostEndpoint, Kind, ResourceKey};
+
+/// Why there is no plan.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PlanError {
+    /// The command does not fit the stored objects.
+    #[error("{0}")]
+    Refused(String),
+    /// The [`Source`] has failed.
+    #[error("{0}")]
+    Unreadable(String),
+}
+
+impl From<String> for PlanError {
+    fn from(why: String) -> PlanError {
+        PlanError::Refused(why)
+    }
+}
+
+/// The state of a cluster. Each object has its defaults and its `resourceVersion`.
+pub trait Source {
+    /// `None` if the object does not exist.
+    fn get(&self, key: &ResourceKey) -> Result<Option<AnyResource>, PlanError>;
+
+    /// The objects of a kind that match a label selector of Kubernetes. An empty one matches all.
+    fn list(&self, kind: Kind, labels: &str) -> Result<Vec<AnyResource>, PlanError>;
+
+    /// The changes of the open trial. `None` is a deletion.
+    fn on_trial(&self) -> &BTreeMap<ResourceKey, Option<AnyResource>>;
+
+    /// The addresses that a host reports for an interface, or for all with `*`.
+    fn addresses(&self, host: &str, interface: &str) -> Result<Vec<IpAddr>, PlanError>;
+
+    /// Whether a host has become a member after a revision.
+    fn joined_after(&self, host: &str, revision: u64) -> Result<bool, PlanError>;
+}
+
+/// The objects that the hosts enforce: those of the open trial, and the other stored ones.
+pub(crate) fn in_force(source: &dyn Source, kind: Kind, labels: &str) -> Result<Vec<AnyResource>, PlanError> {
+    let mut objects = source.list(kind, labels)?;
+    objects.retain(|object| !source.on_trial().contains_key(&object.key()));
+    // The selector only saves work, so the caller must check the labels of these.
+    objects.extend(source.on_trial().values().flatten().filter(|object| object.kind() == kind).cloned());
+    Ok(objects)
+}
+
+pub(crate) fn as_endpoint(object: &AnyResource) -> Option<&HostEndpoint> {
+    match object {
+        AnyResource::HostEndpoint(endpoint) => Some(endpoint),
+        _ => None,
+    }
+}
+
+pub(crate) fn as_configuration(object: &AnyResource) -> Option<&FelixConfiguration> {
+    match object {
+        AnyResource::FelixConfiguration(configuration) => Some(configuration),
+        _ => None,
+    }
+}

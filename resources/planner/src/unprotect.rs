@@ -1,0 +1,92 @@
+//! `unprotect`.
+
+use std::collections::BTreeSet;
+
+use appliance_resources::command::WarningReason;
+use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey, protection};
+
+use crate::plan::Plan;
+use crate::source::{PlanError, Source, as_configuration, as_endpoint};
+use crate::text::{NAMED_MAX, first_names};
+
+pub(crate) fn plan(hosts: &BTreeSet<String>, source: &dyn Source) -> Result<Plan, PlanError> {
+    let mut plan = Plan::default();
+    for host in hosts {
+        plan_host(host, source, &mut plan)?;
+    }
+    let stored = source.list(Kind::HostEndpoint, "")?;
+    let mut others_stay = false;
+    for endpoint in stored.iter().chain(source.on_trial().values().flatten()).filter_map(as_endpoint) {
+        let (name, host) = (&endpoint.metadata.name, &endpoint.spec.node);
+        let is_deleted = hosts.contains(host) && protection::is_own_endpoint(endpoint);
+        // An endpoint with finalizers is still enforced.
+        others_stay |= endpoint.is_protected() && (!is_deleted || !endpoint.metadata.finalizers.is_empty());
+        if hosts.contains(host) && !is_deleted {
+            plan.warn(
+                WarningReason::Kept,
+                format!("HostEndpoint({name}) and its policies still apply to {host}"),
+            );
+        }
+    }
+    if !plan.is_change() {
+        return Ok(plan);
+    }
+    if others_stay {
+        let message = format!(
+            "rules for names and labels match only protected hosts, so other hosts may refuse {} now, or stop denying it. To open a \
+             host for a while: appliance disarm",
+            first_names(hosts, NAMED_MAX)
+        );
+        plan.warn(WarningReason::ClosesMore, message);
+        return Ok(plan);
+    }
+    plan.depends_on_endpoints = true;
+    for policy in protection::policies() {
+        // A policy that a user has changed stays.
+        if let Some(stored) = source.get(&policy.key())?.filter(|stored| stored.policy() == policy.policy()) {
+            plan.delete(&stored);
+        }
+    }
+    Ok(plan)
+}
+
+fn plan_host(host: &str, source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
+    let key = protection::endpoint_key(host);
+    let (stored, node) = (source.get(&key)?, source.get(&ResourceKey::global(Kind::Node, host))?);
+    let Some(endpoint) =
+        stored.as_ref().and_then(as_endpoint).filter(|endpoint| protection::is_own_endpoint(endpoint))
+    else {
+        if node.is_none() {
+            return Err(format!("there is no host {host}; `appliance ctl status --all` lists them").into());
+        }
+        plan.depend_on(key, stored.as_ref());
+        plan.say(format!("Not protected: {host}"));
+        return Ok(());
+    };
+    plan.delete(&endpoint.clone().into());
+    if let Some(stored) = source.get(&protection::configuration_key(host))? {
+        if let Some(rest) = as_configuration(&stored).cloned().and_then(protection::without_protection) {
+            plan.put(rest.into(), Some(&stored));
+        } else {
+            plan.delete(&stored);
+        }
+    }
+    plan.say(format!("Not protected any more: {host}"));
+    if let Some(node) = &node {
+        warn_of_lost_labels(endpoint, node, plan);
+    }
+    Ok(())
+}
+
+/// The next protection takes the labels of the Node, which an operator cannot write.
+fn warn_of_lost_labels(endpoint: &HostEndpoint, node: &AnyResource, plan: &mut Plan) {
+    for (key, value) in &endpoint.metadata.labels {
+        if protection::check_label(key, value).is_ok() && node.meta().labels.get(key) != Some(value) {
+            let message = format!(
+                "{} lacks the label {key}={value}, so the next protect needs it in --label",
+                node.key()
+            );
+            plan.warn(WarningReason::Replaced, message);
+        }
+    }
+}

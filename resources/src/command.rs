@@ -1,0 +1,245 @@
+//! Command: `protect`, `allow`, `block` and the other commands that need no manifest, as a client sends them to a node.
+//!
+//! It can only be created, and is not stored. The crate `appliance-planner` gives it its meaning.
+
+use serde_json::{Map, Value};
+
+use crate::schema::{self, FieldType, Shape, Spelling, object, string_enum};
+use crate::{Labels, ResourceKey, TrialDeletion};
+
+/// The name of the kind.
+pub const KIND: &str = "Command";
+/// Where a client posts a command.
+pub const PATH: &str = "/apis/appliance/v1/commands";
+
+object! {
+    /// A command and its result.
+    pub struct Command {
+        /// appliance/v1.
+        "apiVersion" => api_version: String,
+        /// Command.
+        "kind" => kind: String,
+        /// Accepted, but has no effect.
+        "metadata" => metadata: Map<String, Value>,
+        /// Exactly one command, and its options.
+        "spec" => spec: CommandSpec,
+        /// The result. Only the server sets it.
+        "status" => status: CommandStatus,
+    }
+
+    /// Exactly one command, and its options.
+    pub struct CommandSpec {
+        /// Closes all ports of hosts except SSH.
+        "protect" => protect: Option<ProtectSpec>,
+        /// Opens all ports of hosts again.
+        "unprotect" => unprotect: Option<UnprotectSpec>,
+        /// Opens ports of protected hosts.
+        "allow" => allow: Option<RuleSpec>,
+        /// Closes ports of protected hosts. It wins over allow.
+        "deny" => deny: Option<RuleSpec>,
+        /// Drops all packets from addresses, on all hosts.
+        "block" => block: Option<BlockSpec>,
+        /// Ends blocks.
+        "unblock" => unblock: Option<UnblockSpec>,
+        /// Restores the policy of an earlier revision.
+        "rollback" => rollback: Option<RollbackSpec>,
+        /// Starts a Trial with this duration, from 5s to 1h, instead of storing the change.
+        "trial" => trial: Option<String>,
+        /// The time from which forSeconds counts, as in RFC 3339. If omitted, the time of the node.
+        "now" => now: Option<String>,
+        /// Whether the status has the objects.
+        "showObjects" => show_objects: bool,
+    }
+
+    /// The hosts to protect. A setting that is omitted stays as it is.
+    pub struct ProtectSpec {
+        /// The names of members. If omitted at the socket of a host, that host.
+        "hosts" => hosts: Option<Vec<String>>,
+        /// All members.
+        "all" => all: bool,
+        /// Labels to add, with which rules name the hosts.
+        "labels" => labels: Labels,
+        /// Ports to open for everybody, such as 443/tcp or https.
+        "allow" => allow: Vec<String>,
+        /// The only addresses and networks that can reach SSH, or any.
+        "sshFrom" => ssh_from: Option<Vec<String>>,
+        /// The ports of SSH. If omitted, each host looks for its SSH server.
+        "sshPorts" => ssh_ports: Vec<u16> as Shape::List(&Shape::Integer(1, 65_535)),
+        /// With closed, outgoing connections except DNS need a rule.
+        "outgoing" => outgoing: Option<String> as Shape::Enum(&["open", "closed"]),
+        /// Closes nothing, but records what would be denied. Without it, an observation ends.
+        "observe" => observe: bool,
+    }
+
+    /// The hosts to open.
+    pub struct UnprotectSpec {
+        /// The names of hosts. If omitted at the socket of a host, that host.
+        "hosts" => hosts: Option<Vec<String>>,
+    }
+
+    /// One rule for each port. An option that is omitted stays as it is.
+    pub struct RuleSpec {
+        /// Such as 443/tcp, 53, 6000-6007/udp, https or any.
+        "ports" => ports: Vec<String>,
+        /// The clients: addresses, networks, hosts, lists, labels such as role=web, all or any. If omitted, everybody; with out,
+        /// the host of the socket.
+        "from" => from: Option<Vec<String>>,
+        /// The servers, in the same form. If omitted, the host of the socket; with out, everybody.
+        "to" => to: Option<Vec<String>>,
+        /// The rule is for the outgoing connections of the clients.
+        "out" => out: bool,
+        /// For allow: the rate of new connections from each address, such as 6/30s, or none.
+        "limit" => limit: Option<String>,
+        /// For deny: whether clients get an error.
+        "reject" => reject: Option<bool>,
+        /// Ends the rule after this time.
+        "forSeconds" => for_seconds: Option<u64>,
+        /// Takes the rule back.
+        "remove" => remove: bool,
+        /// The name of a list with further clients, or with out servers.
+        "list" => list: Option<String>,
+        /// Replaces the addresses and networks of that list.
+        "addresses" => addresses: Option<Vec<String>>,
+    }
+
+    /// The addresses to block.
+    pub struct BlockSpec {
+        /// Addresses, networks or ranges.
+        "addresses" => addresses: Vec<String>,
+        /// The name of a list, whose content the addresses replace.
+        "list" => list: Option<String>,
+        /// The program that blocks, so that it can end its own blocks.
+        "by" => by: Option<String>,
+        /// Ends the block after this time.
+        "forSeconds" => for_seconds: Option<u64>,
+    }
+
+    /// The blocks to end.
+    pub struct UnblockSpec {
+        /// Addresses, networks or ranges, as they were blocked.
+        "addresses" => addresses: Vec<String>,
+        /// The name of a list to delete.
+        "list" => list: Option<String>,
+        /// Ends only the blocks of this program.
+        "by" => by: Option<String>,
+    }
+
+    /// The state to restore.
+    pub struct RollbackSpec {
+        /// The revision.
+        "revision" => revision: u64,
+        /// Restores only these objects.
+        "only" => only: Option<Vec<ObjectName>>,
+        /// Restores only the objects that the revision has changed, as they were before it.
+        "undo" => undo: bool,
+    }
+
+    /// An object.
+    pub struct ObjectName {
+        /// Its kind, such as GlobalNetworkPolicy.
+        "kind" => kind: String,
+        /// Its namespace, if its kind has one.
+        "namespace" => namespace: Option<String>,
+        /// Its name.
+        "name" => name: String,
+    }
+
+    /// The result of a command.
+    pub struct CommandStatus {
+        /// Whether the command has changed an object, has started a trial, or with a dry run would have. Always present.
+        "changed" => changed: Option<bool>,
+        /// The revision of the change, or else the revision that the node has read.
+        "revision" => revision: u64,
+        /// What the command has done, for people.
+        "messages" => messages: Vec<String>,
+        /// Why the effect can differ from what the command says.
+        "warnings" => warnings: Vec<CommandWarning>,
+        /// The objects that are created or replaced.
+        "written" => written: Vec<ObjectName>,
+        /// The objects that are deleted.
+        "deleted" => deleted: Vec<ObjectName>,
+        /// With showObjects, the manifests of the objects that the command asks for, also of those that exist already.
+        "objects" => objects: Vec<Value> as Shape::List(&Shape::AnyObject),
+        /// The name of the Trial that has started.
+        "trial" => trial: Option<String>,
+    }
+
+    /// A warning.
+    pub struct CommandWarning {
+        /// The cause, for programs. Later versions can have more.
+        "reason" => reason: WarningReason,
+        /// The cause and the remedy, for people.
+        "message" => message: String,
+    }
+}
+
+string_enum! {
+    /// The cause of a warning.
+    #[derive(Default)]
+    pub enum WarningReason {
+        /// A host is not protected, is observed or disarmed, or has an interface or an IP version that the command does not cover.
+        NotEnforced,
+        /// No host has the labels of a rule.
+        NoMatch,
+        /// Another rule or a block decides first.
+        Overridden,
+        /// Another rule has the effect of a removed one.
+        OtherRuleRemains,
+        /// Another block has an address of an unblock.
+        StillBlocked,
+        /// No rule closes SSH, another failsafe port or a port of the cluster.
+        AlwaysOpen,
+        /// The command opens more than its author may expect.
+        OpensMore,
+        /// The command can keep users or other hosts from connecting.
+        ClosesMore,
+        /// Something stays that its author may expect to change.
+        Kept,
+        /// Something that a user has set is lost.
+        Replaced,
+        /// A PolicyTest fails.
+        TestFails,
+        /// Any other cause.
+        #[default]
+        #[serde(other)]
+        Other,
+    } or Default
+}
+
+impl Command {
+    /// Checks the fields of a request. The error names each wrong one.
+    pub fn from_value(value: Value) -> Result<Command, String> {
+        let (Value::Object(mut object), Shape::Object(fields)) = (value, Command::SHAPE) else {
+            return Err("the body of the request is not an object".to_owned());
+        };
+        let findings = schema::check(&mut object, fields, Spelling::Exact);
+        if let Some(unknown) = findings.unknown.first() {
+            return Err(format!("unknown field {:?}", unknown.path()));
+        }
+        findings.errors.into_result().map_err(|errors| errors.to_string())?;
+        serde_json::from_value(object.into()).map_err(|error| error.to_string())
+    }
+
+    /// The definition in OpenAPI documents.
+    pub fn definition() -> Value {
+        crate::openapi::value(&Command::SHAPE)
+    }
+}
+
+impl ObjectName {
+    /// `None` if the kind is unknown.
+    pub fn key(&self) -> Option<ResourceKey> {
+        let ObjectName { kind, namespace, name } = self.clone();
+        ResourceKey::of_deletion(&TrialDeletion { kind, namespace, name })
+    }
+}
+
+impl From<&ResourceKey> for ObjectName {
+    fn from(key: &ResourceKey) -> ObjectName {
+        ObjectName {
+            kind: key.kind.name().to_owned(),
+            namespace: key.namespace.clone(),
+            name: key.name.clone(),
+        }
+    }
+}
