@@ -115,3 +115,15 @@ fn labelled_token_does_not_replace_a_prepared_endpoint() {
     let _ = cluster.nodes[number].logged("HostEndpoint(web-all)");
     assert!(cluster.member_seen_by(0, number).is_none());
 }
+
+#[test]
+fn host_on_trial_is_known_to_the_rules_of_others() {
+    let cluster = cluster(2);
+    let (outsider, first) = (cluster.network.host(9), &cluster.nodes[0]);
+    let _listeners = Listeners::new(&cluster.hosts[0].namespace, &[5432]);
+    let server = IpAddr::V4(cluster.hosts[0].ipv4);
+    change(first, "allow postgresql --from h2 --to h1");
+    change(first, "protect --all --yes --ssh-port 22 --confirm 5m --detach");
+    eventually_true("the port to be closed", || !packets::tcp(&outsider.namespace, server, 5432));
+    eventually_true("the allowed connection", || packets::tcp(&cluster.hosts[1].namespace, server, 5432));
+}

@@ -9,7 +9,7 @@ use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::netns::Lan;
 use appliance_tests::packet_checks::TestHosts;
 use appliance_tests::packets::{self, Listeners};
-use appliance_tests::testbed::{BARE, Testbed};
+use appliance_tests::testbed::{BARE, Testbed, object};
 
 use super::{assert_has, change, ctl, objects, protected};
 
@@ -103,7 +103,9 @@ fn protect_in_an_ssh_session_is_a_trial_and_keeps_the_port_of_the_session() {
     let (node, hosts) = (&testbed.node, TestHosts::of(&testbed));
     let login =
         || packets::open(&testbed.x.namespace, IpAddr::V4(testbed.h1.ipv4), 8060).expect("a connection");
-    let _ = node.ctl_in_session(&login(), &["protect", "--yes"]).success();
+    let started = node.ctl_in_session(&login(), &["protect", "--yes"]);
+    assert_has(&started.err, &["only a trial", "appliance ctl trial confirm t-", "--now"]);
+    assert_has(&started.success(), &["Protected: h1 (on trial)"]);
     hosts.check("on trial", "x → h1:8060 ✔, x → h1:8055 ✘");
     assert_has(&ctl(node, "status").success(), &["h1 is protected", "is open and shown above"]);
     change(node, "trial abort");
@@ -167,4 +169,32 @@ fn endpoint_of_the_user_is_not_replaced() {
     let testbed = Testbed::enforcing(&BARE.replace(": eth0,", ": '*',"));
     assert_has(&ctl(&testbed.node, "protect --yes").failure(), &["HostEndpoint(h1-eth0) is in the way"]);
     assert_has(&ctl(&testbed.node, "protect h9 --yes").failure(), &["h9"]);
+}
+
+#[test]
+fn python_script_protects_a_host_through_the_api() {
+    let testbed = Testbed::new();
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/examples/protect_host.py");
+    let run = || {
+        testbed
+            .h1
+            .namespace
+            .shell(&format!("python3 {script} https --socket {}", testbed.node.socket().display()))
+    };
+    assert_has(&run(), &["Allowed: 443/tcp from anywhere to h1", "Protected: h1 changed"]);
+    testbed.node.wait_enforced();
+    TestHosts::of(&testbed).check("protected", "x → h1:443 ✔, x → h1:22 ✔, x → h1:8055 ✘");
+    assert_has(&run(), &["Already protected: h1 unchanged"]);
+}
+
+#[test]
+fn trial_has_the_settings_that_the_new_labels_select() {
+    let testbed = Testbed::new();
+    let (node, hosts) = (&testbed.node, TestHosts::of(&testbed));
+    let ports = "failsafeInboundHostPorts: [{protocol: TCP, port: 22}, {protocol: TCP, port: 8056}]";
+    node.apply(&object("FelixConfiguration", "name: lab", &format!("nodeSelector: has(lab), {ports}")));
+    change(node, "protect --yes --ssh-port 22 --label lab=1 --confirm 5m --detach");
+    hosts.check("on trial", "x → h1:8056 ✔, x → h1:8055 ✘");
+    change(node, "trial confirm --at-console");
+    hosts.check("confirmed", "x → h1:8056 ✔, x → h1:8055 ✘");
 }

@@ -37,12 +37,9 @@ fn rules_open_and_close_ports_and_deny_wins() {
         &ctl(node, "status").success(),
         &["8060 ", "172.17.0.8/29", "allow-8060", "8061 deny out to 172.17.0.9"],
     );
-    assert_has(
-        &ctl(node, "allow 8060 --remove").failure(),
-        &["allow 8060 --from 172.17.0.8/29 --to h1 --remove"],
-    );
+    assert_has(&ctl(node, "allow 8060 --remove").err, &["allow 8060 --from 172.17.0.8/29 --to h1 --remove"]);
     assert_has(&change(node, "allow 8061 --to all"), &["Allowed"]);
-    assert_has(&ctl(node, "allow 8061 --remove").failure(), &["allow 8061 --to all --remove"]);
+    assert_has(&ctl(node, "allow 8061 --remove").err, &["allow 8061 --to all --remove"]);
     assert_has(&ctl(node, "deny any --from 192.0.2.1").err, &["no rule closes SSH", "ports of the cluster"]);
     assert_has(&ctl(node, "label node h1 a=b c=d").failure(), &["takes one label"]);
     assert_has(&ctl(node, "allow 8060 --from example.org").failure(), &["Names in DNS are not resolved"]);
@@ -121,6 +118,26 @@ fn rules_and_blocks_end_without_the_node_and_do_not_begin_again() {
         ["allow-8055", "deny-8056", "block-"].iter().all(|name| !objects().contains(name))
     });
     assert_has(&objects(), &["allow-8056"]);
+}
+
+#[test]
+fn earlier_limit_returns_without_the_node() {
+    let mut testbed = protected();
+    change(&testbed.node, "allow ssh,8055/tcp --limit 1/h");
+    let rules = |testbed: &Testbed| {
+        ctl(&testbed.node, "get gnp -o yaml").success().matches("appliance/limit").count()
+    };
+    assert_has(&change(&testbed.node, "allow ssh --for 1h"), &["Already allowed", "at most 1/1h"]);
+    assert_has(&change(&testbed.node, "allow ssh,8055/tcp --limit 100/s --for 12s"), &["then at most 1/1h"]);
+    assert!([22, 22, 22, 8055, 8055, 8055].into_iter().all(|port| testbed.reaches(port)));
+    assert_eq!(rules(&testbed), 4);
+    testbed.node.kill();
+    eventually_true("the earlier limit", || !testbed.reaches(22) && !testbed.reaches(8055));
+    assert!(testbed.h2_reaches(8055), "the rule has not ended");
+    testbed.node.run();
+    eventually_true("the ended rules to be removed", || rules(&testbed) == 2);
+    change(&testbed.node, "allow ssh --no-limit");
+    assert!(testbed.reaches(22));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use appliance_cluster::records::feature_level::{self, BULK_WRITES};
 use appliance_planner::plan::{Operation, Plan as Planned};
 use appliance_planner::request::Request;
 use appliance_resources::expiry::Time;
-use appliance_resources::{Kind, ObjectMeta, Reason, ResourceKey, Status, Trial, TrialDeletion};
+use appliance_resources::{Kind, ObjectMeta, Reason, ResourceKey, Status, Trial, TrialDeletion, Writers};
 use appliance_storage::{Compare, Key, Op, Revision};
 
 use super::plan::{Plan, Refused};
@@ -71,7 +71,10 @@ impl Write<'_> {
         let source = StoreSource::new(self.registry)?;
         let planned = command.request.plan(&source, command.now, command.trial.is_some())?;
         let changes = changes(&planned);
-        changes.iter().try_for_each(command.authorise)?;
+        // The refusal must name the highest role that the command needs.
+        let of_administrators =
+            changes.iter().filter(|change| change.key.kind.info().writers != Writers::Operators);
+        of_administrators.chain(&changes).try_for_each(command.authorise)?;
         let plan = match command.trial {
             Some(new) if !changes.is_empty() => {
                 let trial = trial::opened(new.with(&changes), &self.author)?;

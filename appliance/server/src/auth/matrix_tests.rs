@@ -53,12 +53,13 @@ fn actions() -> Vec<(&'static str, Vec<String>)> {
             "write [policy and endpoints](reference/kinds.md#policy), start trials, sever connections",
             [
                 writes(Writers::Operators),
+                all(r#"POST /apis/appliance/v1/commands?dryRun=All {"spec":{"block":{"addresses":["198.51.100.1"]}}}"#),
                 all("POST /apis/appliance/v1/transactions; POST /apis/appliance/v1/severs; PUT /apis/projectcalico.org/v3/tiers/x/status"),
             ]
             .concat(),
         ),
         ("change the Node of the own host, with its labels", all("PUT /apis/projectcalico.org/v3/nodes/n2")),
-        ("write settings and other Nodes; run `trace --live`", [writes(Writers::Administrators), vec![format!("POST /apis/appliance/v1/traces {live}")]].concat()),
+        ("write settings and other Nodes; run `protect`, `unprotect` and `trace --live`", [writes(Writers::Administrators), vec![format!("POST /apis/appliance/v1/traces {live}")]].concat()),
         ("write a Disarm through the API", all("PUT /apis/appliance/v1/disarms/n2; DELETE /apis/appliance/v1/disarms/n2")),
         (
             "manage members, tokens, credentials and the CA; download a snapshot; `recover`",

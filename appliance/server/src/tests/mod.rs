@@ -1,5 +1,6 @@
 //! Tests of the registry through HTTP, for behaviour that all verbs share.
 
+mod commands;
 mod finalizers;
 mod guards;
 mod required_trial;

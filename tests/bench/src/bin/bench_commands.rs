@@ -33,6 +33,8 @@ fn main() {
     let allow = median(|round| command(&node, &format!("allow {}/tcp", 20_000 + round)));
     print_row("ctl allow, ms", allow, Some(TARGET_MS));
     print_ratio("ctl get of one object, ms", get, allow);
+    let from = median(|round| command(&node, &format!("allow {}/tcp --from 198.51.100.1", 22_000 + round)));
+    print_row("ctl allow --from, ms", from, Some(TARGET_MS));
     let status = median(|round| {
         command(&node, &format!("allow {}/tcp --remove", 20_000 + round));
         command(&node, "status")
@@ -78,6 +80,8 @@ fn list(node: &Node) {
         median(|round| command(node, &format!("allow {}/tcp", 21_000 + round))),
         Some(TARGET_MS),
     );
+    let from = median(|round| command(node, &format!("allow {}/tcp --from 198.51.100.9", 23_000 + round)));
+    print_row("ctl allow --from, which searches this list, ms", from, None);
     print_row("ctl status with this list, ms", median(|_| command(node, "status")), Some(TARGET_MS));
     print_row("memory of the node, MB", rss(node.pid().expect("a running node")) as f64 / 1e6, None);
 }
