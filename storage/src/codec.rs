@@ -2,8 +2,7 @@
 //! bincode.
 //!
 //! bincode cannot decode a struct that has changed. So a changed struct needs a new format version, and a version
-//! refuses the formats that it does not know. Decoding is limited by `DECODED_BYTES_MAX`, whatever lengths the input
-//! claims.
+//! refuses the formats that it does not know. Decoding has a size limit, whatever lengths the input claims.
 
 use std::io::{BufReader, Read as _};
 
@@ -55,18 +54,21 @@ pub(crate) fn encode_compressed<T: Encode>(kind: Kind, value: &T) -> Vec<u8> {
     compressor.finish().expect("compress into memory")
 }
 
-/// Decodes a compressed value of this kind.
-pub(crate) fn decode_compressed<T: Decode<()>>(kind: Kind, bytes: &[u8]) -> Result<T, String> {
+/// Decodes a compressed value of this kind that has at most `LIMIT` bytes after decompression.
+pub(crate) fn decode_compressed<T: Decode<()>, const LIMIT: usize>(
+    kind: Kind,
+    bytes: &[u8],
+) -> Result<T, String> {
     let body = body(kind, bytes)?;
     let mut inflated = Vec::new();
-    let limited = DeflateDecoder::new(body).take(DECODED_BYTES_MAX as u64 + 1);
+    let limited = DeflateDecoder::new(body).take(LIMIT as u64 + 1);
     BufReader::new(limited)
         .read_to_end(&mut inflated)
         .map_err(|error| format!("malformed value: {error}"))?;
-    if inflated.len() > DECODED_BYTES_MAX {
-        return Err(format!("more than {DECODED_BYTES_MAX} bytes"));
+    if inflated.len() > LIMIT {
+        return Err(format!("more than {LIMIT} bytes"));
     }
-    let decoded = bincode::decode_from_slice(&inflated, CONFIG);
+    let decoded = bincode::decode_from_slice(&inflated, CONFIG.with_limit::<LIMIT>());
     let (value, used) = decoded.map_err(|error| format!("malformed value: {error}"))?;
     all_used(value, inflated.len() - used)
 }
@@ -230,6 +232,7 @@ mod tests {
         let mutation =
             Mutation::Delta { create_revision: Revision(2), version: 3, value_bytes: 8_195, delta: &delta };
         vec![
+            ("command-activate", Command::Activate { author: author(), parts: vec!["k".into()] }.encode()),
             ("command-write", write().encode()),
             ("entry-delta", encode(Kind::Entry, &Entry { mutation, ..put })),
             ("command-txn", command().encode()),

@@ -14,7 +14,8 @@
 //! * **History.** The tree `rev` has the author and the changes of each revision. Current records are the newest entries of
 //!   their keys there. An index in memory maps keys to entries, and every start rebuilds it. So a put writes one row.
 //! * **Large values.** A [`Command::Write`] can carry the [`Delta`] of a value, and the history stores the delta. So the log and
-//!   the history grow with what has changed. Readers always get whole values.
+//!   the history grow with what has changed. Readers always get whole values. A write that is too large for one log entry
+//!   is uploaded to records in parts, and a [`Command::Activate`] applies it in one revision.
 //! * **Compaction.** [`Command::Compact`] removes old history. It is a command, because all members must compact to the same
 //!   revision. [`Reader::compaction_due`] returns the revision that the leader should propose.
 //! * **Durability.** A commit is atomic, but not durable. After a crash the store has an earlier state, and the raft log is
@@ -54,8 +55,8 @@ pub use apply::{
     batch::REPLIES_BYTES_MAX,
     command::{Command, Compare, Edit, Op},
     limits::{
-        BULK_BYTES_MAX, BULK_OPS_MAX, COMMAND_BYTES_MAX, PREFIX_COMPARES_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX,
-        WRITE_ENCODED_BYTES_MAX,
+        BULK_BYTES_MAX, BULK_OPS_MAX, COMMAND_BYTES_MAX, PREFIX_COMPARES_MAX, TXN_OPS_MAX, UPLOAD_BYTES_MAX,
+        VALUE_BYTES_MAX, WRITE_ENCODED_BYTES_MAX,
     },
     outcome::{Outcome, Reply},
 };

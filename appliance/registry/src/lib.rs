@@ -30,5 +30,6 @@ pub mod selection;
 pub mod stored;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+mod upload;
 pub mod warnings;
 pub mod write;

@@ -9,6 +9,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::apply::command::{Command, Compare, Edit, Op};
+use crate::apply::limits::UPLOAD_ENCODED_BYTES_MAX;
 use crate::apply::outcome::{Outcome, Reply};
 use crate::apply::requests::Requests;
 use crate::author::Author;
@@ -116,7 +117,10 @@ impl<'a> Batch<'a> {
         if let Some(outcome) = self.requests.stored_outcome(self.db, command)? {
             return Ok(outcome);
         }
-        let outcome = self.execute(index, command)?;
+        let outcome = match command.check() {
+            Ok(()) => self.execute(index, command)?,
+            Err(reason) => Outcome::Refused { reason },
+        };
         let rows = self.requests.insert(index, command, &outcome);
         self.rows.extend(rows);
         Ok(outcome)
@@ -130,10 +134,8 @@ impl<'a> Batch<'a> {
         rows
     }
 
+    /// Executes a command that is within its limits.
     fn execute(&mut self, index: u64, command: &Command) -> Result<Outcome, Fatal> {
-        if let Err(reason) = command.check() {
-            return Ok(Outcome::Refused { reason });
-        }
         match command {
             Command::Txn { author, compare, then, otherwise } => {
                 let succeeded = self.compares_hold(compare)?;
@@ -175,6 +177,33 @@ impl<'a> Batch<'a> {
                 })
             }
             Command::Compact { before } => self.compact(*before),
+            Command::Activate { author, parts } => self.activate(index, author, parts),
+        }
+    }
+
+    /// Joins the parts of an uploaded write, and executes it.
+    fn activate(&mut self, index: u64, author: &Author, parts: &[Key]) -> Result<Outcome, Fatal> {
+        let mut encoded = Vec::new();
+        for key in parts {
+            let Some(part) = self.current(key)? else {
+                return Ok(Outcome::Failed { revision: self.state.revision, replies: Vec::new() });
+            };
+            if encoded.len() + part.record.value.len() > UPLOAD_ENCODED_BYTES_MAX {
+                let reason = format!("upload of more than {UPLOAD_ENCODED_BYTES_MAX} bytes");
+                return Ok(Outcome::Refused { reason });
+            }
+            encoded.extend_from_slice(&part.record.value);
+        }
+        let decoded = Command::decode_within::<UPLOAD_ENCODED_BYTES_MAX>(&encoded);
+        drop(encoded);
+        let Ok(Command::Write { compare, then, otherwise, .. }) = decoded else {
+            // The outcome is replicated state, so it must not contain the error text of a library.
+            return Ok(Outcome::Refused { reason: "the upload is not a write".to_owned() });
+        };
+        let write = Command::Write { author: author.clone(), compare, then, otherwise };
+        match write.check_upload() {
+            Ok(()) => self.execute(index, &write),
+            Err(reason) => Ok(Outcome::Refused { reason }),
         }
     }
 

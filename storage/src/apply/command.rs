@@ -53,6 +53,14 @@ pub enum Command {
         /// Applied if a compare is false.
         otherwise: Vec<Op>,
     },
+    /// Applies a [`Command::Write`] that is too large for one log entry. Earlier commands have uploaded its encoded form to
+    /// records, which stay. A missing record counts as a false compare. Versions before feature level 10 do not know this command.
+    Activate {
+        /// Who asked for the write. The author in the upload is ignored.
+        author: Author,
+        /// The keys of the records, in the order of their bytes.
+        parts: Vec<Key>,
+    },
 }
 
 /// A condition of a transaction.
@@ -176,7 +184,7 @@ impl Command {
         let plain = || codec::encode(codec::Kind::Command, self);
         let compressed = || codec::encode_compressed(codec::Kind::CompressedCommand, self);
         match self {
-            Command::Txn { .. } | Command::Compact { .. } => plain(),
+            Command::Txn { .. } | Command::Compact { .. } | Command::Activate { .. } => plain(),
             Command::Bulk { .. } => compressed(),
             // To set up the compressor takes longer than to apply a small command.
             Command::Write { .. } => {
@@ -187,8 +195,13 @@ impl Command {
 
     /// Decodes a command from the raft log.
     pub fn decode(bytes: &[u8]) -> Result<Command, String> {
+        Command::decode_within::<{ codec::DECODED_BYTES_MAX }>(bytes)
+    }
+
+    /// Decodes a command that has at most `LIMIT` bytes after decompression.
+    pub(crate) fn decode_within<const LIMIT: usize>(bytes: &[u8]) -> Result<Command, String> {
         match codec::is_kind(codec::Kind::CompressedCommand, bytes) {
-            true => codec::decode_compressed(codec::Kind::CompressedCommand, bytes),
+            true => codec::decode_compressed::<_, LIMIT>(codec::Kind::CompressedCommand, bytes),
             false => codec::decode(codec::Kind::Command, bytes),
         }
     }

@@ -39,6 +39,15 @@ const WRITE_OPS_MAX: usize = 3 * BULK_OPS_MAX;
 /// Maximum size of all keys and values in a [`Command::Bulk`] or [`Command::Write`], before compression.
 pub const BULK_BYTES_MAX: usize = 16 * 1_024 * 1_024;
 
+/// Maximum size of all keys and values in the write that a [`Command::Activate`] applies, before compression.
+pub const UPLOAD_BYTES_MAX: usize = 64 * 1_024 * 1_024;
+
+/// Maximum size of that write with its structure, before and after compression.
+pub(crate) const UPLOAD_ENCODED_BYTES_MAX: usize = UPLOAD_BYTES_MAX + 8 * 1_024 * 1_024;
+
+/// Maximum number of parts in a [`Command::Activate`].
+const UPLOAD_PARTS_MAX: usize = 1_024;
+
 /// Maximum number of compares of a prefix in a [`Command::Bulk`] or [`Command::Write`].
 const BULK_PREFIX_COMPARES_MAX: usize = 8;
 
@@ -71,6 +80,15 @@ impl Command {
 
     /// Checks the limits of a command, and returns the reason if it is invalid. `Store::apply` refuses a command by this check.
     pub fn check(&self) -> Result<(), String> {
+        self.check_within(BULK_BYTES_MAX)
+    }
+
+    /// Checks the limits of a write that is uploaded for a [`Command::Activate`].
+    pub fn check_upload(&self) -> Result<(), String> {
+        self.check_within(UPLOAD_BYTES_MAX)
+    }
+
+    fn check_within(&self, write_bytes_max: usize) -> Result<(), String> {
         let branches = self.branches();
         let ops = branches.iter().map(Vec::len).sum();
         match self {
@@ -95,7 +113,11 @@ impl Command {
                 check_count("operations", ops, WRITE_OPS_MAX)?;
                 check_count("compares", compare.len(), WRITE_OPS_MAX)?;
                 check_values(&branches, VALUE_BYTES_MAX)?;
-                check_operations(compare, &branches, BULK_PREFIX_COMPARES_MAX, BULK_BYTES_MAX)
+                check_operations(compare, &branches, BULK_PREFIX_COMPARES_MAX, write_bytes_max)
+            }
+            Command::Activate { author, parts } => {
+                check_author(author)?;
+                check_count("parts", parts.len(), UPLOAD_PARTS_MAX)
             }
             Command::Compact { .. } => Ok(()),
         }
@@ -113,7 +135,7 @@ impl Command {
             Command::Txn { then, otherwise, .. } => [all(then), all(otherwise)],
             Command::Bulk { ops, .. } => [all(ops), Vec::new()],
             Command::Write { then, otherwise, .. } => [all(then), all(otherwise)],
-            Command::Compact { .. } => [Vec::new(), Vec::new()],
+            Command::Compact { .. } | Command::Activate { .. } => [Vec::new(), Vec::new()],
         }
     }
 }

@@ -214,7 +214,7 @@ impl StoredOutcome {
             Command::Txn { then, otherwise, .. } => (then, otherwise),
             Command::Bulk { ops, .. } => (ops, &[]),
             // The proposer of a write reads missing values from the store.
-            Command::Write { .. } | Command::Compact { .. } => (&[], &[]),
+            Command::Write { .. } | Command::Activate { .. } | Command::Compact { .. } => (&[], &[]),
         };
         match &mut self.outcome {
             Outcome::Succeeded { replies, .. } => restore_put_values(replies, then),
@@ -232,15 +232,18 @@ fn is_query(command: &Command) -> bool {
         Command::Txn { compare, then, otherwise, .. } => {
             compare.is_empty() && then.is_empty() && otherwise.is_empty()
         }
-        Command::Bulk { .. } | Command::Write { .. } | Command::Compact { .. } => false,
+        Command::Bulk { .. } | Command::Write { .. } | Command::Activate { .. } | Command::Compact { .. } => {
+            false
+        }
     }
 }
 
 fn request_id(command: &Command) -> Option<RequestId> {
     match command {
-        Command::Txn { author, .. } | Command::Bulk { author, .. } | Command::Write { author, .. } => {
-            author.request
-        }
+        Command::Txn { author, .. }
+        | Command::Bulk { author, .. }
+        | Command::Write { author, .. }
+        | Command::Activate { author, .. } => author.request,
         Command::Compact { .. } => None,
     }
 }
@@ -255,6 +258,7 @@ fn fingerprint(command: &Command) -> u32 {
         Command::Write { compare, then, otherwise, .. } => {
             crc32fast::hash(&codec::encode(Kind::Command, &(compare, then, otherwise)))
         }
+        Command::Activate { parts, .. } => crc32fast::hash(&codec::encode(Kind::Command, parts)),
         Command::Compact { .. } => 0,
     }
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use appliance_storage::{
-    BULK_BYTES_MAX, COMMAND_BYTES_MAX, ClusterId, Command, DELTAS_MAX, Delta, Edit, KEY_BYTES_MAX, Key,
-    LARGE_VALUE_BYTES, NewCluster, Op, Outcome, REPLIES_BYTES_MAX, Reader, Revision, Store, VALUE_BYTES_MAX,
-    write_new_cluster,
+    BULK_BYTES_MAX, COMMAND_BYTES_MAX, ClusterId, Command, Compare, DELTAS_MAX, Delta, Edit, KEY_BYTES_MAX,
+    Key, LARGE_VALUE_BYTES, NewCluster, Op, Outcome, REPLIES_BYTES_MAX, Reader, Revision, Store,
+    UPLOAD_BYTES_MAX, VALUE_BYTES_MAX, write_new_cluster,
 };
 use proptest::{prelude::*, sample::Index, test_runner::RngSeed};
 
-use crate::support::{Fixture, author, delete, options, put, restore};
+use crate::support::{Fixture, author, delete, options, put, put_command, restore};
 
 const MIB: usize = 1024 * 1024;
 
@@ -131,6 +131,32 @@ fn value_that_an_older_version_has_accepted_can_be_read_changed_and_deleted() {
         assert_eq!(refusal, format!("value of {bytes} bytes for k; at most 4192256"));
         check_life_of_value(&command, "k", &value);
     }
+}
+
+#[test]
+fn largest_upload_is_one_revision_and_one_more_byte_is_refused() {
+    let mut fixture = Fixture::new();
+    let value = vec![7; UPLOAD_BYTES_MAX / 16 - "k/0".len()];
+    let mut upload = |name: &str, request, compare| {
+        let then = (0..16).map(|number| Edit::Op(put(&format!("k/{number:x}"), &*value))).collect();
+        let write = Command::Write { author: author(None), compare, then, otherwise: Vec::new() };
+        fixture.apply(put_command(name, write.encode()));
+        Command::Activate { author: author(Some(request)), parts: vec![name.into()] }
+    };
+    let too_large = upload("a", 1, vec![Compare::Absent { key: "x".into() }]);
+    let largest = upload("b", 2, Vec::new());
+    let reason = format!("command of {} bytes; at most {UPLOAD_BYTES_MAX}", UPLOAD_BYTES_MAX + 1);
+    assert_eq!(fixture.apply(too_large), Outcome::Refused { reason });
+
+    let outcome = fixture.apply(largest.clone());
+    fixture.apply(write(None, Edit::Op(delete("b"))));
+    fixture.reopen();
+    assert!(fixture.store().repair().is_none());
+    let mut copy = copy_of(&fixture);
+    assert_eq!(copy.apply(largest), outcome, "a retry needs no parts");
+    let (_, records) = copy.reader().list(&"k/".into()).unwrap();
+    assert_eq!(records.len(), 16);
+    assert!(records.iter().all(|record| record.mod_revision == Revision(4) && *record.value == *value));
 }
 
 #[test]

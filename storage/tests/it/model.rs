@@ -3,10 +3,12 @@
 
 use std::{collections::BTreeMap, fmt::Write};
 
-use appliance_storage::{Author, Command, Compare, Key, Op, Revision, Store};
+use appliance_storage::{Author, Command, Compare, Edit, Key, Op, Revision, Store};
 use proptest::prelude::*;
 
-use crate::support::{Fixture, now_or_never, restore, show_event, show_outcome, show_record, txn};
+use crate::support::{
+    Fixture, delete_command, now_or_never, put_command, restore, show_event, show_outcome, show_record, txn,
+};
 
 /// The expected content of the store: the current records, and all events as text.
 #[derive(Clone, Default)]
@@ -21,7 +23,7 @@ struct Model {
 
 #[derive(Clone, PartialEq)]
 struct ModelRecord {
-    value: String,
+    value: Vec<u8>,
     create: u64,
     modified: u64,
     version: u64,
@@ -46,6 +48,7 @@ impl Model {
                 self.execute(word, ops)
             }
             Command::Write { .. } => unreachable!("`large_values` has a model for it"),
+            Command::Activate { parts, .. } => self.activate(parts),
             Command::Bulk { compare, ops, .. } => match written_twice(ops) {
                 Some(key) => format!("refused: key {key} is written twice in one transaction"),
                 None if !compare.iter().all(|compare| self.holds(compare)) => {
@@ -55,6 +58,25 @@ impl Model {
                 None => self.execute("succeeded", ops).lines().take(2).collect::<Vec<_>>().join("\n"),
             },
         }
+    }
+
+    /// An uploaded write of small values has the effect and the outcome of a bulk command.
+    fn activate(&mut self, parts: &[Key]) -> String {
+        let mut encoded = Vec::new();
+        for key in parts {
+            match self.records.get(&key.to_string()) {
+                Some(part) => encoded.extend_from_slice(&part.value),
+                None => return format!("failed at {}", self.revision),
+            }
+        }
+        let Ok(Command::Write { author, compare, then, .. }) = Command::decode(&encoded) else {
+            return "refused: the upload is not a write".to_owned();
+        };
+        let ops = then.into_iter().map(|edit| match edit {
+            Edit::Op(op) => op,
+            Edit::Patch { .. } => unreachable!("`upload` makes no deltas"),
+        });
+        self.apply(&Command::Bulk { author, compare, ops: ops.collect() })
     }
 
     fn holds(&self, compare: &Compare) -> bool {
@@ -70,7 +92,7 @@ impl Model {
             Compare::ModRevision { equals, .. } => record.map_or(0, |record| record.modified) == equals.0,
             Compare::CreateRevision { equals, .. } => record.map_or(0, |record| record.create) == equals.0,
             Compare::Version { equals, .. } => record.map_or(0, |record| record.version) == *equals,
-            Compare::Value { equals, .. } => record.is_some_and(|record| record.value.as_bytes() == equals),
+            Compare::Value { equals, .. } => record.is_some_and(|record| record.value == *equals),
             Compare::Exists { .. } => record.is_some(),
             Compare::Absent { .. } => record.is_none(),
             Compare::NoneNewer { .. } => unreachable!("returned above"),
@@ -90,7 +112,7 @@ impl Model {
                     format!("deleted {}", show(&key, before.as_ref()))
                 }
                 Op::Put { value, .. } => {
-                    let value = String::from_utf8(value.clone()).unwrap();
+                    let value = value.clone();
                     let (create, version) =
                         before.as_ref().map_or((revision, 1), |record| (record.create, record.version + 1));
                     let same = before.as_ref().is_some_and(|record| record.value == value);
@@ -105,7 +127,9 @@ impl Model {
             if before.as_ref() != after {
                 changed = true;
                 let at = |record: Option<&ModelRecord>| {
-                    record.map_or("nothing".into(), |record| format!("{}@{}", record.value, record.modified))
+                    record.map_or("nothing".into(), |record| {
+                        format!("{}@{}", record.value.escape_ascii(), record.modified)
+                    })
                 };
                 self.events
                     .push((revision, format!("{revision} {key}: {} -> {}", at(before.as_ref()), at(after))));
@@ -133,6 +157,7 @@ fn written_twice(ops: &[Op]) -> Option<&Key> {
 
 fn show(key: &str, record: Option<&ModelRecord>) -> String {
     let Some(ModelRecord { value, create, modified, version }) = record else { return "nothing".into() };
+    let value = value.escape_ascii();
     format!("{key}={value} create {create} mod {modified} version {version}")
 }
 
@@ -182,13 +207,37 @@ fn command() -> impl Strategy<Value = Command> {
         12 => (prop::collection::vec(compare(), 0..2), ops(), ops()).prop_map(|(c, t, o)| txn(c, t, o)),
         3 => (prop::collection::vec(compare(), 0..2), ops())
             .prop_map(|(compare, ops)| Command::Bulk { author: Author::default(), compare, ops }),
+        1 => Just(activation()),
         1 => (1u64..40).prop_map(|before| Command::Compact { before: Revision(before) }),
     ]
+}
+
+const PARTS: [&str; 2] = ["upload/0", "upload/1"];
+
+fn activation() -> Command {
+    Command::Activate { author: Author::default(), parts: PARTS.map(Key::from).into() }
+}
+
+/// Uploads a write and activates it. The command in between can break a condition, or delete or replace a part.
+fn upload() -> impl Strategy<Value = Vec<Command>> {
+    let between = prop_oneof![
+        6 => command(),
+        1 => Just(delete_command(PARTS[1])),
+        1 => Just(put_command(PARTS[0], "x")),
+    ];
+    let edits = prop::collection::vec(op().prop_map(Edit::Op), 0..4);
+    (prop::collection::vec(compare(), 0..2), edits, between).prop_map(|(compare, then, between)| {
+        let write =
+            Command::Write { author: Author::default(), compare, then, otherwise: Vec::new() }.encode();
+        let (first, second) = write.split_at(write.len() / 2);
+        vec![put_command(PARTS[0], first), put_command(PARTS[1], second), between, activation()]
+    })
 }
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         12 => prop::collection::vec(command(), 1..6).prop_map(Step::Batch),
+        4 => upload().prop_map(Step::Batch),
         2 => Just(Step::Reopen),
         1 => Just(Step::Purge),
         1 => Just(Step::RestoreElsewhere),

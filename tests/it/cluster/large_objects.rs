@@ -62,6 +62,30 @@ fn largest_object_is_written_through_a_replica_and_reaches_a_new_one() {
 }
 
 #[test]
+fn transaction_larger_than_a_log_entry_is_written_through_a_replica() {
+    let mut cluster = Cluster::form(1, seed());
+    let replica = add_replica(&mut cluster);
+    let mut rng = Rng::new(1);
+    // Random letters of an alphabet of 64 keep three quarters of their size, which is 6 MB here.
+    let create = |number| {
+        let text: String = (0..200_000).map(|_| char::from(b'?' + rng.below(64) as u8)).collect();
+        let mut set = sets::object(&format!("part-{number}"), None, 0, &[]);
+        set["metadata"]["annotations"]["text"] = text.into();
+        serde_json::json!({"operation": "create", "object": set})
+    };
+    let body = serde_json::json!({"operations": Vec::from_iter((0..40).map(create))});
+    let api = Api::new(cluster.nodes[replica].socket());
+    let answer = api.ask("POST", "/apis/appliance/v1/transactions", Some(&body)).expect("an answer");
+    assert!(answer.body["message"].is_null(), "{}", answer.body);
+
+    cluster.restart(0);
+    cluster.wait_healthy();
+    cluster.wait_same_history();
+    let revision = |name| sets::revision(&cluster.nodes[0].object("globalnetworkset", name));
+    assert_eq!(revision("part-0"), revision("part-39"));
+}
+
+#[test]
 #[ignore = "long: make test-all runs it"]
 fn history_stays_within_its_limit_and_keeps_small_changes() {
     let testbed = Testbed::with(&["--no-enforce"]);

@@ -46,7 +46,7 @@ fn single_write(command: Command) -> Option<(Author, Vec<Compare>, Op)> {
             (author, compare, then.into_iter().map(Edit::Op).collect(), otherwise)
         }
         Command::Write { author, compare, then, otherwise } => (author, compare, then, otherwise),
-        Command::Bulk { .. } | Command::Compact { .. } => return None,
+        Command::Bulk { .. } | Command::Compact { .. } | Command::Activate { .. } => return None,
     };
     let [Edit::Op(op)] = <[Edit; 1]>::try_from(then).ok()? else { return None };
     // Each member would have to read a whole prefix.
@@ -227,6 +227,8 @@ mod tests {
             },
             Command::Bulk { author: Author::default(), compare: Vec::new(), ops: vec![own()] },
             Command::Compact { before: than },
+            Command::Activate { author: Author::default(), parts: vec![own().key().clone()] },
+            txn(Vec::new(), vec![Op::Put { key: format!("{}a/0", records::UPLOADS).into(), value: vec![1] }]),
         ];
         let reader = member.cluster.records.reader();
         for command in ops.chain(deletions).map(|op| txn(Vec::new(), vec![op])).chain(others) {

@@ -19,7 +19,7 @@ use crate::records::{self, MEMBERS, MemberRecord, Other};
 
 /// The level that this version supports. Increase it, and add an entry to [`FEATURES`], when older versions must not
 /// ignore something new, such as a field below `spec`.
-const SUPPORTED: u32 = 9;
+const SUPPORTED: u32 = 10;
 
 /// From this level on, many objects can be written in one revision.
 pub const BULK_WRITES: u32 = 3;
@@ -39,6 +39,9 @@ pub const RESTRICTIONS: u32 = 8;
 
 /// From this level on, there are protected hosts, blocks, and rules with options.
 pub const PROTECTION: u32 = 9;
+
+/// From this level on, a write that is too large for one command is uploaded in parts.
+pub const UPLOADED_WRITES: u32 = 10;
 
 /// What members below a level cannot enforce completely. The last entry is for tests.
 const FEATURES: &[Feature] = &[
@@ -126,7 +129,8 @@ pub(crate) fn oldest_protocol(level: u32) -> u32 {
         1 => records::PROTOCOL_WITH_LEVELS,
         2..LARGE_VALUES => records::PROTOCOL_WITH_REPLICAS,
         LARGE_VALUES => records::PROTOCOL_WITH_LARGE_VALUES,
-        _ => records::PROTOCOL_WITH_RESTRICTIONS,
+        RESTRICTIONS..UPLOADED_WRITES => records::PROTOCOL_WITH_RESTRICTIONS,
+        _ => records::PROTOCOL_WITH_UPLOADS,
     }
 }
 

@@ -70,6 +70,9 @@ pub const TEST_GUARD: &str = "/appliance/v1/test-guard";
 /// The prefix of old changes of policy, for the history of the registry.
 pub const ARCHIVE: &str = "/appliance/v1/archive/";
 
+/// The parts of writes that are too large for one command, by upload id and number. They are not JSON.
+pub const UPLOADS: &str = "/appliance/v1/uploads/";
+
 /// Created by the upgrade that gave the history a limit in bytes. Older revisions do not count for the default limit.
 pub const HISTORY_LIMITED: &str = "/appliance/v1/history-limited";
 
@@ -90,6 +93,9 @@ pub(crate) const PROTOCOL_WITH_LARGE_VALUES: u32 = 4;
 
 /// Members that speak an older protocol accept every write of a restricted host.
 pub(crate) const PROTOCOL_WITH_RESTRICTIONS: u32 = 5;
+
+/// Members that speak an older protocol cannot decode an [`Activate`](appliance_storage::Command::Activate).
+pub(crate) const PROTOCOL_WITH_UPLOADS: u32 = 6;
 
 /// Fields of newer versions.
 pub type Other = BTreeMap<String, serde_json::Value>;

@@ -5,8 +5,10 @@
 //!
 //! Once a minute, voters and learners update the index of the history. A replica waits for a request that needs the index:
 //! most replicas never get one, and have little memory.
+//!
+//! The same task deletes abandoned uploads.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use appliance_cluster::records::feature_level::{self, LARGE_VALUES};
 use appliance_cluster::records::record_store::{RecordStore, RecordStoreError};
@@ -18,6 +20,7 @@ use super::archive::{self, Part};
 use super::limit::Limit;
 use super::past::History;
 use super::retention::{Class, Retained};
+use crate::upload::Cleanup;
 
 /// The history can exceed its limit in bytes by the writes of one interval.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -35,9 +38,15 @@ pub async fn run(store: RecordStore, history: History, node_name: String) {
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let compactor = Compactor { store, history, node_name, kept: POLICY_CHANGES };
+    let mut uploads = Cleanup::default();
     for round in (0..INTERVALS_FOR_LENGTH).cycle() {
         compactor.store.raft().until_in_group().await;
         ticks.tick().await;
+        if let Err(error) =
+            uploads.delete_abandoned(&compactor.store, &compactor.node_name, Instant::now()).await
+        {
+            tracing::debug!("cannot delete abandoned uploads now: {error}");
+        }
         match compactor.compact_if_due(round == 0).await {
             Ok(()) => {}
             Err(error) if error.is_temporary() => tracing::debug!("cannot compact the history now: {error}"),

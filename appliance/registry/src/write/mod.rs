@@ -30,6 +30,8 @@ pub mod test_check;
 pub mod transaction;
 pub(crate) mod trial;
 pub mod trial_expiry;
+#[cfg(test)]
+mod upload_tests;
 pub mod write_request;
 
 use std::net::IpAddr;

@@ -1,10 +1,10 @@
 //! A write before it becomes a command of the Raft log, and the limits for its size.
 
-use appliance_cluster::records::feature_level::{self, LARGE_VALUES};
+use appliance_cluster::records::feature_level::{self, LARGE_VALUES, UPLOADED_WRITES};
 use appliance_resources::{AnyResource, Kind, OBJECT_BYTES_MAX, Status};
 use appliance_storage::{
     Author, BULK_BYTES_MAX, COMMAND_BYTES_MAX, Command, Compare, Delta, Edit, Fatal, LARGE_VALUE_BYTES, Op,
-    Reader, VALUE_BYTES_MAX,
+    Reader, UPLOAD_BYTES_MAX, VALUE_BYTES_MAX, WRITE_ENCODED_BYTES_MAX,
 };
 
 use crate::error::ApiError;
@@ -22,6 +22,14 @@ pub(crate) struct Proposal {
     pub(crate) then: Vec<Op>,
     /// Whether it may have many objects. Members below the feature level for large values have another command for that.
     pub(crate) is_bulk: bool,
+}
+
+/// An encoded command, and how it reaches the members.
+pub(crate) enum Encoded {
+    /// It is proposed as one log entry.
+    Entry(Vec<u8>),
+    /// It is too large for that, and is uploaded in parts.
+    Upload(Vec<u8>),
 }
 
 /// Refuses an object whose stored form is too large. One that is being deleted has grown by the mark, and must still be able to
@@ -45,17 +53,44 @@ pub(crate) fn check_object_size(object: &AnyResource, bytes: usize) -> Result<()
 }
 
 impl Proposal {
-    /// The command, in a form that all members can apply.
-    pub(crate) fn into_command(self, author: Author, reader: &Reader) -> Result<Command, ApiError> {
-        let bytes: usize = self.then.iter().map(written_bytes).sum();
-        if bytes > BULK_BYTES_MAX {
-            let why = format!(
-                "limit is {BULK_BYTES_MAX} bytes for all objects, they have {bytes}; write fewer at once"
-            );
+    /// Encodes the command. The deltas and the compression of a large one can take seconds, so they run on another thread.
+    pub(crate) async fn encode(self, author: Author, reader: &Reader) -> Result<Encoded, ApiError> {
+        if self.bytes() <= COMMAND_BYTES_MAX {
+            return self.encode_blocking(author, reader);
+        }
+        let reader = reader.clone();
+        let encoding = tokio::task::spawn_blocking(move || self.encode_blocking(author, &reader));
+        encoding.await.map_err(Status::internal)?
+    }
+
+    fn encode_blocking(self, author: Author, reader: &Reader) -> Result<Encoded, ApiError> {
+        let level = feature_level::of_cluster(reader)?;
+        let command = self.into_command(author, reader, level)?;
+        let encoded = command.encode();
+        let fits = encoded.len() <= WRITE_ENCODED_BYTES_MAX && command.check().is_ok();
+        // Below the level, Raft refuses a command that does not fit.
+        if fits || level < UPLOADED_WRITES {
+            return Ok(Encoded::Entry(encoded));
+        }
+        command.check_upload().map_err(Status::bad_request)?;
+        Ok(Encoded::Upload(encoded))
+    }
+
+    fn bytes(&self) -> usize {
+        self.then.iter().map(written_bytes).sum()
+    }
+
+    /// The command, in a form that all members at this feature level can apply.
+    fn into_command(self, author: Author, reader: &Reader, level: u32) -> Result<Command, ApiError> {
+        let bytes = self.bytes();
+        let limit = if level >= UPLOADED_WRITES { UPLOAD_BYTES_MAX } else { BULK_BYTES_MAX };
+        if bytes > limit {
+            let why =
+                format!("limit is {limit} bytes for all objects, they have {bytes}; write fewer at once");
             return Err(Status::too_large(why).into());
         }
         let Proposal { compare, then, is_bulk } = self;
-        Ok(if feature_level::of_cluster(reader)? >= LARGE_VALUES {
+        Ok(if level >= LARGE_VALUES {
             let then = then.into_iter().map(|op| edit(op, &compare, reader)).collect::<Result<_, _>>()?;
             Command::Write { author, compare, then, otherwise: Vec::new() }
         } else {

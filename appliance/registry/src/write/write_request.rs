@@ -14,8 +14,9 @@ use appliance_resources::Status;
 use appliance_storage::{Author, Command, Key, Outcome, Reader, Record, Reply, RequestId, Revision};
 use sha2::{Digest, Sha256};
 
-use super::proposal::Proposal;
+use super::proposal::{Encoded, Proposal};
 use crate::error::ApiError;
+use crate::upload;
 
 /// Upper limit for the transactions of one write.
 const TRANSACTIONS_MAX: u32 = 32;
@@ -50,8 +51,11 @@ impl<'a> WriteRequest<'a> {
     ) -> Result<Option<(Revision, Vec<Reply>)>, ApiError> {
         loop {
             let id = self.next_id();
-            let command = proposal.clone().into_command(self.author_with(id), self.reader)?;
-            let outcome = match self.propose(command).await? {
+            let outcome = match proposal.clone().encode(self.author_with(id), self.reader).await? {
+                Encoded::Entry(command) => self.propose(command).await?,
+                Encoded::Upload(command) => self.propose_in_parts(command, id).await?,
+            };
+            let outcome = match outcome {
                 // The store knows this id with other operations: an earlier request was first.
                 Outcome::Refused { .. } if self.id_hash.is_some() => self.earlier_outcome(id).await?,
                 outcome => outcome,
@@ -89,16 +93,28 @@ impl<'a> WriteRequest<'a> {
     /// Proposes an empty transaction, for which the store returns the result of an earlier one with this id.
     async fn earlier_outcome(&self, id: RequestId) -> Result<Outcome, ApiError> {
         let author = self.author_with(id);
-        self.propose(Command::Txn { author, compare: Vec::new(), then: Vec::new(), otherwise: Vec::new() })
-            .await
+        let query = Command::Txn { author, compare: Vec::new(), then: Vec::new(), otherwise: Vec::new() };
+        self.propose(query.encode()).await
     }
 
     fn author_with(&self, id: RequestId) -> Author {
         Author { request: Some(id), ..self.author.clone() }
     }
 
-    async fn propose(&self, command: Command) -> Result<Outcome, ApiError> {
-        let outcome = proposal::propose(self.raft, command.encode(), WhenBusy::Refuse).await?;
+    /// Only the activation has the request id, so an interrupted upload does not use it up. After an error, a deletion would
+    /// probably wait for a quorum too, so the parts are left to the leader.
+    async fn propose_in_parts(&self, command: Vec<u8>, id: RequestId) -> Result<Outcome, ApiError> {
+        let parts = upload::store(self.raft, self.reader, &self.author, command).await?;
+        let activation = Command::Activate { author: self.author_with(id), parts: parts.clone() };
+        let outcome = self.propose(activation.encode()).await?;
+        if let Err(error) = upload::delete(self.raft, &self.author, &parts).await {
+            tracing::debug!("cannot delete an upload, the leader will do it: {error}");
+        }
+        Ok(outcome)
+    }
+
+    async fn propose(&self, command: Vec<u8>) -> Result<Outcome, ApiError> {
+        let outcome = proposal::propose(self.raft, command, WhenBusy::Refuse).await?;
         let mut outcome = Outcome::decode(&outcome).map_err(Status::internal)?;
         if let Outcome::Succeeded { replies, .. } = &mut outcome
             && let Some(record) = replies.first_mut().and_then(Reply::record_mut)

@@ -91,12 +91,11 @@ async fn write_that_older_members_cannot_apply_names_the_feature_level() {
 }
 
 #[tokio::test]
-async fn transaction_just_above_its_limit_is_refused() {
+async fn transaction_just_above_the_limit_of_one_command_is_written() {
     let api = Harness::start_upgraded().await;
     let bytes = text_of_largest(&api).await;
-    let refusal = transact(&api, &["a", "b", "c", "d"].map(|name| large(name, bytes - 20))).await.summary();
-    assert!(
-        refusal.starts_with("413") && refusal.contains("limit is 16777216 bytes for all objects"),
-        "{refusal}"
-    );
+    let reply = transact(&api, &["a", "b", "c", "d"].map(|name| large(name, bytes - 20))).await;
+    assert!(reply.code < 300, "{}", reply.summary());
+    let first = api.get(&format!("{POLICIES}/a")).await;
+    assert_eq!(api.get(&format!("{POLICIES}/d")).await.version(), first.version());
 }

@@ -13,8 +13,9 @@ use super::{
 use crate::transport::{certificate::ClusterMember, options::Removed};
 
 /// The newest protocol version that this member supports. Version 2 has feature levels, version 3 has replicas and the
-/// reports of nodes, version 4 has commands with large values and deltas, and version 5 limits restricted nodes.
-pub const PROTOCOL: u32 = 5;
+/// reports of nodes, version 4 has commands with large values and deltas, version 5 limits restricted nodes, and version 6
+/// has the command that activates an upload.
+pub const PROTOCOL: u32 = 6;
 /// The oldest protocol version that this member supports. A cluster can require a newer one.
 pub const PROTOCOL_OLDEST: u32 = 1;
 

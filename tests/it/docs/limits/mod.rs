@@ -20,7 +20,8 @@ older version has stored beyond a limit can still be read, replaced and deleted.
 
 The size of an object is that of its compact JSON, with defaults and metadata; 4 MiB are about 220,000 IPv4 networks. Server-side apply
 stores each network once more for each manager. Until all members have
-feature level 7, a write can have 1.5 MiB: after compression in a transaction, and otherwise before.
+feature level 7, a write can have 1.5 MiB: after compression in a transaction, and otherwise before. Until they have level 10, it can have
+16 MiB, and 5 MiB after compression.
 ";
 
 /// The reference page.

@@ -107,9 +107,9 @@ const REQUESTS: &[Limit] = &[
         .past(|count| Input::Api("POST", TRANSACTIONS, JSON, vec![0; count].into())),
     limit("objects in a transaction (`--atomic`)", "storage/src/apply/limits.rs BULK_OPS_MAX", Count, "write fewer at once")
         .past(|count| Input::Api("POST", TRANSACTIONS, JSON, json!({"operations": vec![json!({}); count]}))),
-    limit("size of the objects in a transaction", "storage/src/apply/limits.rs BULK_BYTES_MAX", Bytes, "write fewer at once"),
-    limit("the same after compression", "storage/src/apply/limits.rs WRITE_ENCODED_BYTES_MAX", Bytes, "write fewer objects at once")
-        .past(incompressible_transaction),
+    limit("size of the objects in a transaction or a list", "storage/src/apply/limits.rs UPLOAD_BYTES_MAX", Bytes, "write fewer at once"),
+    limit("unfinished uploads of large writes, after compression", "appliance/registry/src/upload.rs STORED_BYTES_MAX", Bytes, "try again later"),
+    limit("age of an unfinished upload", "appliance/registry/src/upload.rs ABANDONED_AFTER", Seconds, "it is deleted"),
     limit("operations in a JSON patch", "resources/src/patch.rs OPERATIONS_MAX", Count, "send several patches")
         .past(|count| Input::Api("PATCH", "/apis/projectcalico.org/v3/tiers/default", "application/json-patch+json", vec![json!({}); count].into())),
     limit("what a JSON patch copies and moves", "resources/src/patch.rs MOVED_BYTES_MAX", Bytes, "replace the object"),
@@ -211,16 +211,6 @@ fn annotated_policy(name: &str, text: &str) -> Value {
     let rule =
         |part| json!({"action": "Allow", "metadata": {"annotations": {"a": String::from_utf8_lossy(part)}}});
     policy(name, json!({"ingress": text.as_bytes().chunks(200_000).map(rule).collect::<Vec<_>>()}))
-}
-
-/// Random letters of an alphabet of 64 keep three quarters of their size.
-fn incompressible_transaction(bytes: usize) -> Input {
-    let mut rng = appliance_tests::rng::Rng::new(1);
-    let mut write = |name| {
-        let text: String = (0..bytes * 2 / 3).map(|_| char::from(b'?' + rng.below(64) as u8)).collect();
-        json!({"operation": "create", "object": annotated_policy(name, &text)})
-    };
-    Input::Api("POST", TRANSACTIONS, JSON, json!({"operations": [write("a"), write("b")]}))
 }
 
 fn case(ports: usize) -> Value {
