@@ -7,15 +7,17 @@ use appliance_tests::tree::{self, root};
 
 use crate::source::imports::Crate;
 
-/// The crates of the product by folder, as in `ARCHITECTURE.md`. Each may use only those after it.
-const LAYERS: [&str; 13] = [
+/// The crates of the product by folder, as in `ARCHITECTURE.md`. Each may use only those after it. `cli` comes
+/// after all crates below `appliance/`, because `ctl` must reach a node through the API alone.
+const LAYERS: &[&str] = &[
     "appliance",
-    "cli",
     "appliance/server",
     "appliance/agent",
     "appliance/registry",
     "appliance/cluster",
+    "cli",
     "cli/client",
+    "cli/sockets",
     "consensus",
     "storage",
     "dataplane",
@@ -44,11 +46,30 @@ fn files_and_folders_do_not_import_each_other_in_cycles() {
 }
 
 #[test]
+fn every_crate_of_the_product_has_a_layer() {
+    for manifest in tree::files().iter().filter(|path| path.ends_with("Cargo.toml")) {
+        let folder = manifest.parent().expect("a folder");
+        if folder == root() || folder.starts_with(root().join("tests")) {
+            continue;
+        }
+        let has_layer = LAYERS.iter().any(|layer| root().join(layer) == folder);
+        assert!(has_layer, "add {} to LAYERS and to ARCHITECTURE.md", folder.display());
+    }
+}
+
+#[test]
+fn crates_below_appliance_are_the_highest_layers() {
+    let is_of_node = |folder: &&&str| Path::new(folder).starts_with("appliance");
+    let misplaced = LAYERS.iter().skip_while(is_of_node).find(is_of_node);
+    assert_eq!(misplaced, None, "a crate that others need must not be below appliance/");
+}
+
+#[test]
 fn crates_use_only_lower_layers() {
     let package = |folder: &str| format!("appliance-{}.", folder.rsplit('/').next().unwrap_or(folder));
-    for (position, folder) in LAYERS.into_iter().enumerate() {
+    for (position, folder) in LAYERS.iter().copied().enumerate() {
         let manifest = read(&root().join(folder).join("Cargo.toml"));
-        let (_, after) = manifest.split_once("[dependencies]").expect("a dependency table");
+        let (_, after) = manifest.split_once("[dependencies]").unwrap_or_default();
         let dependencies = after.split("[dev-dependencies]").next().unwrap_or(after);
         let others: &[&str] = match folder {
             "appliance" => &[],

@@ -93,7 +93,7 @@ const PROTECTION: &[Limit] = &[
     limit("addresses that a limit counts at once, for each IP version", "dataplane/src/nft/ruleset.rs SOURCES_MAX", Count, "further addresses are not limited"),
     limit("file of a list", "cli/src/commands/firewall/list.rs FILE_BYTES_MAX", Bytes, "remove its comments, or divide it"),
     limit("labels of a join token", "appliance/server/src/admin/tokens.rs LABELS_MAX", Count, "use fewer"),
-    limit("SSH ports that a host finds", "appliance/sockets/src/ssh.rs PORTS_MAX", Count, "the highest are closed, unless `--ssh-port` names them"),
+    limit("SSH ports that a host finds", "cli/sockets/src/ssh.rs PORTS_MAX", Count, "the highest are closed, unless `--ssh-port` names them"),
     limit("listening ports in `status`", "appliance/agent/src/services.rs SERVICES_MAX", Count, "the others are not shown"),
 ];
 
