@@ -31,6 +31,7 @@
 pub mod always_open;
 mod as_number;
 pub mod block;
+pub mod check;
 pub mod decode;
 mod duration;
 pub mod expiry;

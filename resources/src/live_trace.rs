@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::check::Check;
 pub use crate::origin::Reference as Object;
 use crate::origin::{Change, Origin};
 use crate::packet::{IcmpMessage, Message};
@@ -130,7 +131,7 @@ pub struct Step<A = Action> {
     pub trial: bool,
     /// What the packet met instead of a policy.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub check: Option<String>,
+    pub check: Option<Check>,
     /// The rule that matched. The first one is 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule: Option<usize>,

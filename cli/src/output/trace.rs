@@ -91,12 +91,12 @@ pub(super) fn step(step: &Step) -> [String; 3] {
 /// What was considered: `default/web rule 2`, `profile web` or `failsafe`.
 fn label(step: &Step) -> String {
     let rule = step.rule.map(|rule| format!(" rule {rule}")).unwrap_or_default();
-    let check = step.check.as_deref().unwrap_or_default();
+    let check = step.check.as_ref().map(ToString::to_string).unwrap_or_default();
     match (&step.tier, &step.policy) {
         (Some(tier), Some(policy)) => format!("{tier}/{}{rule}", full_name(policy)),
         (None, Some(policy)) => format!("{} {}{rule}", policy.kind, full_name(policy)),
         (Some(tier), None) => format!("{check} {tier}"),
-        (None, None) => check.to_owned(),
+        (None, None) => check,
     }
 }
 

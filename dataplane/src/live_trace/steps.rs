@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use appliance_resources::check::Check;
 use appliance_resources::live_trace::{Object, Step};
 use appliance_resources::stage::{OnDeny, Stage};
 use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
@@ -11,7 +12,7 @@ use appliance_resources::{Action, Kind, PolicyType, ResourceKey};
 use crate::nft::netlink::trace::{Outcome, TraceEvent};
 use crate::policy::Structure;
 use crate::rule_renderer::{
-    blocks, failsafe_chains, index, names, policy_chains, protected_host, samples, shared_lookups,
+    blocks, failsafe_chains, index, names, policy_chains, protected_host, purposes, samples, shared_lookups,
     trial_rules,
 };
 
@@ -51,7 +52,7 @@ impl Enforced {
                 failsafe_chains::OWN_CHAINS.map(|purpose| names::of_endpoint(stage, key, purpose))
             });
             for chain in own.chain([failsafe_chains::chain(&stage.info()).to_owned()]) {
-                self.considered.insert(format!("{prefix}{chain}"), check("failsafe", ""));
+                self.considered.insert(format!("{prefix}{chain}"), check(Check::Failsafe, ""));
             }
         }
         for rules in structure.rules() {
@@ -161,19 +162,15 @@ impl Steps {
             _ => return,
         };
         let rule = event.handle.map_or("policy".to_owned(), |handle| format!("handle {handle}"));
-        let step = check(&format!("chain {} {rule}", event.chain), &message);
+        let step = check(Check::Other(format!("chain {} {rule}", event.chain)), &message);
         self.push(Step { table: Some(event.table()), action: Some(action), ..step });
     }
 
     pub(super) fn into_list(mut self) -> Vec<Step> {
         if let Some(first) = self.list.first().filter(|_| self.omitted > 0) {
             let Step { stage, table, endpoint, .. } = first.clone();
-            self.list.insert(
-                0,
-                Step {
-                    stage, table, endpoint, ..check("…", &format!("{} steps are omitted", self.omitted))
-                },
-            );
+            let omitted = check("…".into(), &format!("{} steps are omitted", self.omitted));
+            self.list.insert(0, Step { stage, table, endpoint, ..omitted });
         }
         self.list
     }
@@ -206,16 +203,18 @@ fn matched(considered: &Step, label: &str) -> Step {
 /// A rule that belongs to no policy. The usual ones have the words of a calculated trace.
 pub(crate) fn built_in(label: &str) -> Step {
     let purpose = label.split_once(": ").map_or(label, |(_endpoint, purpose)| purpose);
-    if let Some(tier) = purpose.strip_prefix("end of tier ") {
-        return Step { tier: Some(tier.to_owned()), ..check("end of tier", "no rule matched") };
+    if let Some(tier) = purpose.strip_prefix(purposes::END_OF_TIER) {
+        return Step { tier: Some(tier.to_owned()), ..check(Check::EndOfTier, "no rule matched") };
     }
     match purpose {
-        "no rule matched" => check("end", "no policy and no profile allows the packet"),
-        "invalid" => check("connection tracking", "the packet belongs to no known connection"),
-        other => check(other, ""),
+        purposes::END => check(Check::End, "no policy and no profile allows the packet"),
+        purposes::INVALID => check(Check::ConnectionTracking, "the packet belongs to no known connection"),
+        purposes::BLOCKED => check(Check::Blocked, ""),
+        purposes::OBSERVED => check(Check::Observed, ""),
+        other => check(other.into(), ""),
     }
 }
 
-fn check(name: &str, message: &str) -> Step {
-    Step { check: Some(name.to_owned()), message: message.to_owned(), ..Step::default() }
+fn check(check: Check, message: &str) -> Step {
+    Step { check: Some(check), message: message.to_owned(), ..Step::default() }
 }

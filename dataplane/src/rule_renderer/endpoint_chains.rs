@@ -22,7 +22,7 @@ use crate::rule_renderer::policy_chains::{self, RuleChain};
 use crate::rule_renderer::policy_lists::List;
 use crate::rule_renderer::rule_matches::other_sources;
 use crate::rule_renderer::staged_chains::Staged;
-use crate::rule_renderer::{Table, failsafe_chains, names, protected_host, samples, staged_chains};
+use crate::rule_renderer::{Table, failsafe_chains, names, protected_host, purposes, samples, staged_chains};
 
 const IP_IN_IP: u8 = 4;
 /// Link-local addresses and the unspecified one, which IPv6 needs before an interface has another address.
@@ -67,7 +67,7 @@ enum TierResult {
 impl<'a> EndpointChain<'a, '_> {
     fn observe(&mut self) -> Interim {
         self.sample();
-        self.push("observed", vec![Expr::accept()]);
+        self.push(purposes::OBSERVED, vec![Expr::accept()]);
         Interim::Whole
     }
 
@@ -112,7 +112,7 @@ impl<'a> EndpointChain<'a, '_> {
             let known = Expr::CtState(vec![CtState::Established, CtState::Related]);
             self.push("known connections", vec![known, Expr::accept()]);
             if decides && !self.accepts_invalid(endpoint) {
-                self.deny_if("invalid", vec![Expr::CtState(vec![CtState::Invalid])]);
+                self.deny_if(purposes::INVALID, vec![Expr::CtState(vec![CtState::Invalid])]);
             }
         }
         if is_from_workload {
@@ -212,7 +212,7 @@ impl<'a> EndpointChain<'a, '_> {
         self.rules.push(Draft::Rendered(jumps));
         if tier.default_action == TierAction::Deny && self.info.end != AtTheEnd::NextStage {
             let exprs = self.table.unless_passed(tier_has_pass);
-            self.deny_if(format!("end of tier {}", tier.name), exprs);
+            self.deny_if(format!("{}{}", purposes::END_OF_TIER, tier.name), exprs);
             if !tier_has_pass {
                 return TierResult::AlwaysDecided;
             }
@@ -240,7 +240,7 @@ impl<'a> EndpointChain<'a, '_> {
                 ProfileRef::Missing(key) => return self.deny(format!("no profile {}", key.name)),
             }
         }
-        self.deny("no rule matched");
+        self.deny(purposes::END);
     }
 
     fn clear_pass(&mut self, what: impl Into<Cow<'static, str>>) {

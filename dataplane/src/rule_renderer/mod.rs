@@ -39,6 +39,7 @@ pub(crate) mod names;
 pub(crate) mod policy_chains;
 mod policy_lists;
 pub(crate) mod protected_host;
+pub(crate) mod purposes;
 mod rule_matches;
 pub(crate) mod samples;
 mod sections;

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use appliance_resources::check::Check;
 use appliance_tests::tree::{self, root};
 
 use crate::source::imports::Crate;
@@ -86,6 +87,17 @@ fn crates_use_only_lower_layers() {
             let is_used = dependencies.lines().any(|line| line.starts_with(&forbidden));
             assert!(!is_used, "{folder} must not depend on {forbidden}");
         }
+    }
+}
+
+#[test]
+fn web_page_has_the_checks_of_the_api() {
+    let script = read(&root().join("cli/src/commands/dashboard/page/format.js"));
+    let (_, rest) = script.split_once("CHECK = Object.freeze({\n").expect("the table of checks");
+    let (table, _) = rest.split_once('}').expect("the end of the table");
+    for line in table.lines() {
+        let (variant, name) = line.trim().split_once(": ").expect("a variant and its name");
+        assert_eq!(format!("{:?}", Check::from(name.trim_matches(['\'', ',']))), variant);
     }
 }
 

@@ -13,6 +13,7 @@ use appliance_dataplane::traffic::{RuleNames, rule_id};
 use appliance_registry::policy_cache::prepared::{self, Prepared, object_key};
 use appliance_registry::stored;
 use appliance_resources::block::BLOCK;
+use appliance_resources::check::Check;
 use appliance_resources::packet::Path;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{AnyResource, Kind, NodeReportStatus, ResourceKey, TrialState};
@@ -161,8 +162,10 @@ impl Decider {
                 .ok();
         }
         let Some((actual, preview)) = &self.evaluators else {
-            let decision =
-                Decision::by(Outcome::Allow, if self.has_endpoints { "unknown" } else { "no policy" });
+            let decision = Decision::by(
+                Outcome::Allow,
+                if self.has_endpoints { Check::PolicyUnknown } else { Check::NoPolicy },
+            );
             return Some(Decided { direction, decision: self.share(decision), rule: None });
         };
         self.used = Instant::now();
@@ -173,7 +176,7 @@ impl Decider {
         let decision = match (Decision::of(Outcome::Allow, &now), later) {
             _ if now.verdict == Verdict::Deny => Decision::of(Outcome::Deny, &now),
             (_, Some(later)) if later.verdict == Verdict::Deny => Decision::of(Outcome::WouldDeny, &later),
-            (decision, Some(later)) if decision.is("observed") => Decision::of(Outcome::Allow, &later),
+            (decision, Some(later)) if decision.is(Check::Observed) => Decision::of(Outcome::Allow, &later),
             (decision, _) => decision,
         };
         let rule = rule(&now);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use appliance_analysis::traffic::{
     Decision, Direction, Filter, Flow, HostTraffic, Key, Outcome, SCAN_PORTS, Total,
 };
+use appliance_resources::check::Check;
 
 /// For how long the flows are kept.
 pub const SECONDS_KEPT: u32 = 3_600;
@@ -232,9 +233,9 @@ fn is_denied_client(row: &Row) -> bool {
 fn scanners<'a>(rows: impl Iterator<Item = &'a Row>) -> BTreeSet<IpAddr> {
     let (mut scanners, mut run) = (BTreeSet::new(), (None, 0));
     // Late packets of old connections have many ports too.
-    for row in rows
-        .filter(|row| is_denied_client(row) && !row.is_stranger && !row.decision.is("connection tracking"))
-    {
+    for row in rows.filter(|row| {
+        is_denied_client(row) && !row.is_stranger && !row.decision.is(Check::ConnectionTracking)
+    }) {
         run = (Some(row.key.source), if run.0 == Some(row.key.source) { run.1 + 1 } else { 1 });
         scanners.extend(run.0.filter(|_| run.1 == 2 * SCAN_PORTS));
     }
@@ -252,7 +253,7 @@ mod tests {
             key,
             direction: Direction::Incoming,
             is_stranger,
-            decision: Arc::new(Decision::by(Outcome::Deny, "end")),
+            decision: Arc::new(Decision::by(Outcome::Deny, Check::End)),
         }
     }
 

@@ -16,6 +16,7 @@ use appliance_dataplane::TABLE;
 use appliance_dataplane::connections::{Connection, Progress};
 use appliance_dataplane::traffic::{Count, Counters, RuleNames, Sample, Samples};
 use appliance_resources::Action;
+use appliance_resources::check::Check;
 use appliance_resources::packet::TCP;
 use appliance_resources::stage::HookPoint;
 use time::OffsetDateTime;
@@ -218,8 +219,8 @@ impl Recorder {
         let (changed, mut network) = (self.changed, None);
         for flow in flows.iter_mut().filter(|flow| now.saturating_sub(flow.last_seconds_ago) <= changed) {
             if flow.decision.verdict == Outcome::Allow
-                || flow.decision.is("limit")
-                || flow.decision.is("connection tracking")
+                || flow.decision.is(Check::Limit)
+                || flow.decision.is(Check::ConnectionTracking)
             {
                 continue;
             }
@@ -231,7 +232,7 @@ impl Recorder {
                 network,
             );
             flow.allowed_now = decided.is_some_and(|decided| {
-                decided.decision.verdict == Outcome::Allow && !decided.decision.is("unknown")
+                decided.decision.verdict == Outcome::Allow && !decided.decision.is(Check::PolicyUnknown)
             });
         }
     }
@@ -299,7 +300,7 @@ impl Recorder {
                 || !self.denying[0].contains_key(&count.id())
             {
                 decision.check =
-                    decision.check.or_else(|| (action == Some(Action::Allow)).then(|| "limit".to_owned()));
+                    decision.check.or_else(|| (action == Some(Action::Allow)).then_some(Check::Limit));
                 let decision = self.decider.share(decision);
                 self.recent.count(now, Some(&decision), packets);
                 self.denying[0].insert(count.id(), decision);
@@ -342,7 +343,7 @@ impl Recorder {
             };
             let known = self.denying.iter().find_map(|rules| rules.get(&id).cloned());
             let decision =
-                known.unwrap_or_else(|| self.decider.share(Decision::by(Outcome::Deny, "a deleted rule")));
+                known.unwrap_or_else(|| self.decider.share(Decision::by(Outcome::Deny, Check::DeletedRule)));
             self.add(now, &self.row(key, direction, decision), one);
         }
     }
@@ -461,7 +462,7 @@ impl Recorder {
                     .decide(key, &seen.connection, network)
                     .filter(|newer| newer.decision.verdict != Outcome::Deny);
                 let mut older = || Decided {
-                    decision: self.decider.share(Decision::by(Outcome::Allow, "an earlier policy")),
+                    decision: self.decider.share(Decision::by(Outcome::Allow, Check::EarlierPolicy)),
                     rule: None,
                     ..decided
                 };

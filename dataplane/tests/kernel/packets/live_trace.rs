@@ -101,7 +101,7 @@ fn compare(traced: &live_trace::Packet, evaluation: &Evaluation<'_>, context: &s
         assert!(dropped_in.is_some_and(|stage| unordered.contains(&stage)), "{context}");
         // With this setting, the kernel drops the packet without a look at the policy.
         let is_closed =
-            traced.steps.iter().any(|step| step.check.as_deref() == Some("defaultEndpointToHostAction"));
+            traced.steps.iter().any(|step| step.check == Some("defaultEndpointToHostAction".into()));
         let same_stage = dropped_in.filter(|stage| *stage == last.name && !is_closed);
         for list in [&mut found, &mut expected] {
             list.retain(|(stage, ..)| !unordered.contains(&stage.as_str()) || same_stage == Some(stage));

@@ -116,8 +116,8 @@ fn describe_step(step: &Step) -> Option<String> {
     let subject = match (&step.tier, &step.policy) {
         (Some(tier), Some(policy)) => format!("{tier}/{}", policy.name),
         (None, Some(policy)) => format!("{} {}", policy.kind, policy.name),
-        (Some(tier), None) => format!("{} {tier}", step.check?),
-        (None, None) => step.check?.to_owned(),
+        (Some(tier), None) => format!("{} {tier}", step.check.as_ref()?),
+        (None, None) => step.check.as_ref()?.to_string(),
     };
     let detail = step.rule.map_or_else(|| format!("({})", step.message), |rule| format!("rule {rule}"));
     Some(format!("{:?} by {subject} {detail}", step.action?))

@@ -3,6 +3,7 @@
 //! `V` is the type of a verdict, `D` that of a direction, and `S` that of a step. A client reads the enums as text, because a newer
 //! node can have more values.
 
+use appliance_resources::check::Check;
 use appliance_resources::kinds::cluster_access::CLUSTER_ACCESS;
 use appliance_resources::origin::{Change, Origin, Reference};
 use appliance_resources::rule::verdict::Verdict;
@@ -75,7 +76,7 @@ pub struct Step {
     pub policy: Option<Reference>,
     /// What was considered instead of a policy, for example `failsafe`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub check: Option<&'static str>,
+    pub check: Option<Check>,
     /// The rule that matched, or without an `action` one that did not. The first one is 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule: Option<usize>,
@@ -123,7 +124,7 @@ pub(crate) fn steps(trace: &StageTrace<'_>, each_rule: bool) -> Vec<Step> {
     let passed_failsafes = !trace.steps.is_empty() || last.as_ref().is_some_and(|(is_policy, _)| *is_policy);
     let mut steps = Vec::new();
     if info.failsafes != Failsafes::None && passed_failsafes && trace.reason != Reason::Failsafe {
-        steps.push(Step { check: Some("failsafe"), ..Step::default() });
+        steps.push(Step { check: Some(Check::Failsafe), ..Step::default() });
     }
     for rules in trace.steps.chunk_by(|one, next| (one.tier, one.policy) == (next.tier, next.policy)) {
         steps.extend(policy(rules, info.direction(), each_rule));
@@ -198,9 +199,9 @@ fn decision(trace: &StageTrace<'_>) -> Option<(bool, Step)> {
     let (allow, deny) = (Action::Allow, Action::Deny);
     Some(match trace.reason {
         Reason::NoEndpoint | Reason::Undecided | Reason::Rule => return None,
-        Reason::Failsafe => (false, step(allow, "failsafe", "policy cannot close this port")),
+        Reason::Failsafe => (false, step(allow, Check::Failsafe, "policy cannot close this port")),
         Reason::ClusterConnection => {
-            (false, step(allow, "cluster", "policy cannot close the cluster's own ports"))
+            (false, step(allow, Check::Cluster, "policy cannot close the cluster's own ports"))
         }
         Reason::ClusterAccess => {
             let key = ResourceKey::global(appliance_resources::Kind::ClusterAccess, CLUSTER_ACCESS);
@@ -208,41 +209,45 @@ fn decision(trace: &StageTrace<'_>) -> Option<(bool, Step)> {
         }
         Reason::Blocked(key) => (false, of_object(key.clone(), "blocks the source")),
         Reason::BridgeService => {
-            (false, step(allow, "protected host", "guests can use its DNS and DHCP servers"))
+            (false, step(allow, Check::ProtectedHost, "guests can use its DNS and DHCP servers"))
         }
         Reason::ContainerAddress => {
-            (true, step(deny, "protected host", "containers are reachable only at published ports"))
+            (true, step(deny, Check::ProtectedHost, "containers are reachable only at published ports"))
         }
-        Reason::Observed => (false, step(allow, "observed", "the host only records what it would deny")),
-        Reason::OverLimit => (true, step(deny, "limit", "the source has opened too many connections")),
-        Reason::NeighbourDiscovery => (false, step(allow, "neighbour discovery", "IPv6 needs this message")),
-        Reason::Established => (false, step(allow, "connection tracking", "the connection is established")),
+        Reason::Observed => (false, step(allow, Check::Observed, "the host only records what it would deny")),
+        Reason::OverLimit => (true, step(deny, Check::Limit, "the source has opened too many connections")),
+        Reason::NeighbourDiscovery => {
+            (false, step(allow, Check::NeighbourDiscovery, "IPv6 needs this message"))
+        }
+        Reason::Established => {
+            (false, step(allow, Check::ConnectionTracking, "the connection is established"))
+        }
         Reason::Invalid => {
-            (false, step(deny, "connection tracking", "the packet belongs to no known connection"))
+            (false, step(deny, Check::ConnectionTracking, "the packet belongs to no known connection"))
         }
         Reason::UnknownWorkload => {
-            (false, step(deny, "workload", "no valid WorkloadEndpoint has this interface"))
+            (false, step(deny, Check::Workload, "no valid WorkloadEndpoint has this interface"))
         }
         Reason::WrongSource => {
-            (false, step(deny, "workload", "the workload does not have the source address"))
+            (false, step(deny, Check::Workload, "the workload does not have the source address"))
         }
-        Reason::Tunnel => (false, step(deny, "workload", "workloads may not send tunnel packets")),
+        Reason::Tunnel => (false, step(deny, Check::Workload, "workloads may not send tunnel packets")),
         Reason::Unusable(key) => {
             (true, of_object(key.clone(), "cannot be enforced, so the endpoint is closed"))
         }
         Reason::TierDefault { tier, .. } => {
             let key = ResourceKey::global(appliance_resources::Kind::Tier, tier);
-            let step = step(deny, "end of tier", "no rule matched");
+            let step = step(deny, Check::EndOfTier, "no rule matched");
             let origin = Some(Origin { key, rule: None });
             (true, Step { tier: Some(tier.to_owned()), origin, ..step })
         }
         Reason::MissingProfile(name) => {
             (true, of_object(ResourceKey::global(appliance_resources::Kind::Profile, name), "does not exist"))
         }
-        Reason::NothingAllows => (true, step(deny, "end", "no policy and no profile allows the packet")),
+        Reason::NothingAllows => (true, step(deny, Check::End, "no policy and no profile allows the packet")),
         Reason::EndpointToHostAction => {
             let message = "defaultEndpointToHostAction closes the host to workloads";
-            (true, step(deny, "host", message))
+            (true, step(deny, Check::Host, message))
         }
     })
 }

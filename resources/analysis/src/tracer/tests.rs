@@ -56,8 +56,7 @@ fn check(tracer: &Tracer, text: &str, expected: &str) {
                 .expect("a text");
             for half in &answer.halves {
                 let last = half.steps.last().expect("a step");
-                let decided =
-                    last.policy.as_ref().map_or(last.check.unwrap_or_default(), |policy| &policy.name);
+                let decided = subject(last);
                 let rule = last.rule.map(|rule| format!(" {rule}")).unwrap_or_default();
                 let reply = if half.reply { " reply" } else { "" };
                 writeln!(
@@ -79,6 +78,14 @@ fn check(tracer: &Tracer, text: &str, expected: &str) {
     }
     let expected: Vec<&str> = expected.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     assert_eq!(found.lines().collect::<Vec<_>>(), expected, "{text}\n{found}");
+}
+
+/// The name of the policy or of the check.
+fn subject(step: &super::Step) -> String {
+    match &step.policy {
+        Some(policy) => policy.name.clone(),
+        None => step.check.as_ref().map(ToString::to_string).unwrap_or_default(),
+    }
 }
 
 #[test]
@@ -154,7 +161,7 @@ fn steps_name_everything_that_was_considered() {
         .steps
         .iter()
         .map(|step| {
-            let name = step.policy.as_ref().map_or(step.check.unwrap_or_default(), |policy| &policy.name);
+            let name = subject(step);
             format!("{} {name} {:?} {:?} {}", step.stage, step.rule, step.action, step.message)
         })
         .collect();

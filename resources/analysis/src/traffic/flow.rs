@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
+use appliance_resources::check::Check;
 use appliance_resources::origin::Reference;
 use appliance_resources::packet::{ICMP, ICMP_V6};
 use appliance_resources::{ProtocolName, live_trace};
@@ -67,7 +68,7 @@ pub struct Decision {
     pub rule: Option<usize>,
     /// What has decided instead of a rule, for example `end of tier`. Beside a rule, `limit`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub check: Option<String>,
+    pub check: Option<Check>,
 }
 
 /// One flow with one decision.
@@ -228,20 +229,16 @@ impl Decision {
     /// What has decided in an evaluation.
     pub fn of(verdict: Outcome, evaluation: &Evaluation<'_>) -> Decision {
         match evaluation.decided_by().and_then(|stage| steps(stage, false).pop()) {
-            Some(step) => Decision {
-                verdict,
-                tier: step.tier,
-                policy: step.policy,
-                rule: step.rule,
-                check: step.check.map(str::to_owned),
-            },
-            None => Decision::by(verdict, "no policy"),
+            Some(step) => {
+                Decision { verdict, tier: step.tier, policy: step.policy, rule: step.rule, check: step.check }
+            }
+            None => Decision::by(verdict, Check::NoPolicy),
         }
     }
 
     /// The decision of something that is no rule.
-    pub fn by(verdict: Outcome, check: &str) -> Decision {
-        Decision { verdict, check: Some(check.to_owned()), ..Decision::default() }
+    pub fn by(verdict: Outcome, check: Check) -> Decision {
+        Decision { verdict, check: Some(check), ..Decision::default() }
     }
 
     /// The decision of a rule in the kernel.
@@ -250,8 +247,8 @@ impl Decision {
     }
 
     /// Whether this has decided instead of a rule.
-    pub fn is(&self, check: &str) -> bool {
-        self.check.as_deref() == Some(check)
+    pub fn is(&self, check: impl Into<Check>) -> bool {
+        self.check == Some(check.into())
     }
 }
 
@@ -259,13 +256,12 @@ impl Decision {
 impl fmt::Display for Decision {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(Reference { namespace, name, .. }) = &self.policy else {
-            let words: Vec<&str> =
-                [&self.check, &self.tier].into_iter().flatten().map(String::as_str).collect();
-            return formatter.write_str(&if self.is("end") {
-                "no policy or profile".to_owned()
-            } else {
-                words.join(" ")
-            });
+            return match (&self.check, &self.tier) {
+                (Some(Check::End), _) => formatter.write_str("no policy or profile"),
+                (Some(check), Some(tier)) => write!(formatter, "{check} {tier}"),
+                (Some(check), None) => write!(formatter, "{check}"),
+                (None, tier) => formatter.write_str(tier.as_deref().unwrap_or_default()),
+            };
         };
         [&self.tier, namespace].into_iter().flatten().try_for_each(|part| write!(formatter, "{part}/"))?;
         formatter.write_str(name)?;
@@ -303,8 +299,8 @@ impl Flow {
     /// The place in a list: the denials of known clients first, and of those the ones that have worked before, and the new ones.
     fn rank(&self, is_between_hosts: bool) -> impl Ord + use<> {
         let is_denied = self.decision.verdict != Outcome::Allow;
-        let is_noise = self.decision.is("connection tracking")
-            || self.decision.is("cluster")
+        let is_noise = self.decision.is(Check::ConnectionTracking)
+            || self.decision.is(Check::Cluster)
             || self.key.destination.is_multicast();
         let group = (
             self.is_scan,

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use appliance_analysis::traffic::{Direction, Observation, Observed, PUBLIC_PEERS_MAX, SCAN_PORTS};
 use appliance_cluster::data_dir::files;
+use appliance_resources::check::Check;
 use appliance_resources::expiry::{EARLIEST, Time};
 use serde::{Deserialize, Serialize};
 
@@ -263,7 +264,7 @@ fn key(flow: &Observed) -> FlowKey {
 /// `None` for a flow that needs no rule of the host.
 fn key_of(Row { key, direction, decision, .. }: &Row) -> Option<FlowKey> {
     let is_always_open =
-        ["failsafe", "cluster", "protected host"].into_iter().any(|check| decision.is(check));
+        matches!(decision.check, Some(Check::Failsafe | Check::Cluster | Check::ProtectedHost));
     let (is_outgoing, peer) = match direction {
         Direction::Incoming => (false, key.source),
         Direction::Outgoing => (true, key.destination),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use appliance_analysis::tracer::{Question, Tracer};
 use appliance_analysis::traffic::{Decision, Key, Names, Outcome, Suggestion, is_public};
+use appliance_resources::check::Check;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{AnyResource, Unknown};
 use serde_json::{Value, json};
@@ -25,7 +26,7 @@ const UNANSWERED: Counts = Counts { samples: 1, connections: 0, answered: 0 };
 
 fn row(source: impl Into<IpAddr>, port: u16) -> Row {
     let key = Key { source: source.into(), destination: SERVER.into(), protocol: 6, port };
-    let decision = Arc::new(Decision::by(Outcome::WouldDeny, "end"));
+    let decision = Arc::new(Decision::by(Outcome::WouldDeny, Check::End));
     Row { key, direction: Direction::Incoming, is_stranger: is_public(key.source), decision }
 }
 

@@ -3,7 +3,7 @@
 /** @import {Flow, Traffic} from './api.js' */
 
 import { code, h, link, row, svg, table } from './dom.js';
-import { ago, decisionText, many, number, some } from './format.js';
+import { CHECK, ago, decisionText, many, number, some } from './format.js';
 import { state } from './frame.js';
 
 export const DENIED = ['Deny', 'WouldDeny'];
@@ -21,7 +21,7 @@ export const service = flow => `${protocolOf(flow)} ${protocolOf(flow).startsWit
  * Whether a change has stopped a flow that worked.
  * @param {Flow} flow
  */
-export const isBroken = flow => flow.verdict === 'Deny' && !flow.allowedNow && flow.answeredSecondsAgo !== undefined && flow.check !== 'connection tracking';
+export const isBroken = flow => flow.verdict === 'Deny' && !flow.allowedNow && flow.answeredSecondsAgo !== undefined && flow.check !== CHECK.ConnectionTracking;
 
 /**
  * The name of a host says all. That of a set does not say which of its addresses is meant.

@@ -2,6 +2,14 @@
 
 /** @import {Decision, Entity, Revision, Rule} from './api.js' */
 
+/** The values of the API's enum `Check` that the page distinguishes. A source test compares them with the enum. */
+export const CHECK = Object.freeze({
+  ConnectionTracking: 'connection tracking',
+  End: 'end',
+  EndOfTier: 'end of tier',
+  Failsafe: 'failsafe',
+});
+
 /** @param {number} value */
 export const number = value => value.toLocaleString('en');
 
@@ -77,7 +85,7 @@ export function ruleText({ action, protocol, icmp, source, destination, metadata
  */
 export function decisionText({ tier, policy, rule, check }) {
   const name = policy && [policy.namespace, policy.name].filter(Boolean).join('/');
-  return [tier, name, rule && `rule ${rule}`, check === 'end' ? 'no policy or profile' : check].filter(Boolean).join(' › ');
+  return [tier, name, rule && `rule ${rule}`, check === CHECK.End ? 'no policy or profile' : check].filter(Boolean).join(' › ');
 }
 
 /**

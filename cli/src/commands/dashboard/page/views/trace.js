@@ -7,7 +7,7 @@
 import { orError, query, traffic } from '../api.js';
 import { address, code, h, icon, link, select, station } from '../dom.js';
 import { DENIED, ends, service, tracePath } from '../flows.js';
-import { decisionText, ruleText } from '../format.js';
+import { CHECK, decisionText, ruleText } from '../format.js';
 import { state } from '../frame.js';
 
 /** @typedef {{tier?: string, policy?: Reference, check?: string, rule?: number, action?: string, message?: string, revision?: number, author?: string, reason?: string, content?: Rule}} Step */
@@ -95,7 +95,7 @@ function explain({ from, to, protocol, port }, answer, stored, flow) {
   }
   const half = answer.halves.find(known => known.verdict === 'Deny') ?? answer.halves.at(-1);
   const [step, isAllowed] = [half ? deciding(half) : {}, answer.verdict === 'Allow'];
-  const cause = step.check === 'end of tier' ? [': no rule of tier ', code(step.tier), ' matches'] : half ? [' by ', code(decisionText(step))] : ': no policy applies';
+  const cause = step.check === CHECK.EndOfTier ? [': no rule of tier ', code(step.tier), ' matches'] : half ? [' by ', code(decisionText(step))] : ': no policy applies';
   const before = stored && !(stored instanceof Error) && stored.verdict !== answer.verdict && stored.halves.at(-1);
   return [
     verdict(
@@ -122,7 +122,7 @@ function hop(half, isOpen) {
   const groups = runs(half.steps.slice(omitted), step => step.tier ?? step.check ?? 'profiles');
   const stations = groups.map((steps, index) => {
     const [{ tier, check }, isLast] = [steps[0], index === groups.length - 1];
-    const title = tier ? ['Tier ', code(tier)] : check === 'failsafe' ? 'Failsafe ports' : (check ?? 'Other objects');
+    const title = tier ? ['Tier ', code(tier)] : check === CHECK.Failsafe ? 'Failsafe ports' : (check ?? 'Other objects');
     const parts = runs(steps, step => step.policy?.name ?? '').map(policySteps);
     return station(isLast ? '.stop' : '', isLast ? (isAllowed ? 'ok' : 'deny') : 'pass', h('h3', title), parts);
   });
@@ -140,7 +140,7 @@ function hop(half, isOpen) {
  */
 function policySteps(steps) {
   const [{ policy, check, message, action }] = steps;
-  if (!policy) return h(action ? 'p' : 'p.dim', check === 'end of tier' ? ['No rule matches, and this tier ends with ', h('b', 'Deny'), '.'] : (message ?? 'The port is not one of them.'));
+  if (!policy) return h(action ? 'p' : 'p.dim', check === CHECK.EndOfTier ? ['No rule matches, and this tier ends with ', h('b', 'Deny'), '.'] : (message ?? 'The port is not one of them.'));
   const rule = (/** @type {Step} */ step) => {
     const classes = step.action ? (step.action === 'Deny' ? '.hit' : '.hit.ok') : '';
     return h(`li${classes}`, h('span', step.rule), code(step.content ? ruleText(step.content) : step.action), h('span', step.action && step.rule ? 'matches' : step.message));

@@ -1,0 +1,10 @@
+//! The labels of the built-in rules that stand for a [`Check`](appliance_resources::check::Check).
+//!
+//! The kernel reports only the label of a rule, so the renderer and the readers of traces and counters share these constants.
+
+pub(crate) const BLOCKED: &str = "blocked";
+pub(crate) const OBSERVED: &str = "observed";
+pub(crate) const INVALID: &str = "invalid";
+/// The name of the tier follows.
+pub(crate) const END_OF_TIER: &str = "end of tier ";
+pub(crate) const END: &str = "no rule matched";
