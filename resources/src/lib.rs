@@ -54,6 +54,7 @@ pub mod patch;
 pub mod protection;
 mod reported_addresses;
 pub mod rule;
+pub mod rule_text;
 mod schema;
 pub mod selector;
 pub mod server_side_apply;

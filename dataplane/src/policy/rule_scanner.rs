@@ -88,32 +88,44 @@ fn scan_rule(
     namespace: Option<&str>,
     sets: &mut BTreeMap<SetId, SetSpec>,
 ) -> Result<PolicyRule, ScanError> {
-    if rule.http.is_some() {
+    let Rule {
+        action,
+        ip_version,
+        protocol,
+        icmp,
+        not_protocol,
+        not_icmp,
+        source,
+        destination,
+        http,
+        metadata: _,
+    } = rule;
+    if http.is_some() {
         return Err(ScanError::Http);
     }
     let has_port_numbers =
         |entity: &EntityRule| entity.ports.iter().chain(&entity.not_ports).any(|port| !port.is_named());
-    let supports_ports = rule.protocol.is_some_and(|protocol| protocol.supports_ports());
-    if !supports_ports && (has_port_numbers(&rule.source) || has_port_numbers(&rule.destination)) {
+    let supports_ports = protocol.is_some_and(|protocol| protocol.supports_ports());
+    if !supports_ports && (has_port_numbers(source) || has_port_numbers(destination)) {
         return Err(ScanError::PortsWithoutProtocol);
     }
     Ok(PolicyRule {
-        action: rule.action,
+        action: *action,
         options: rule.options(),
-        family: family(rule)?,
-        protocol: rule.protocol.map(|protocol| protocol.number()),
-        not_protocol: rule.not_protocol.map(|protocol| protocol.number()),
-        icmp: icmp(rule.icmp)?,
-        not_icmp: icmp(rule.not_icmp)?,
-        source: scan_entity(&rule.source, rule.protocol, namespace, sets)?,
-        destination: scan_entity(&rule.destination, rule.protocol, namespace, sets)?,
+        family: family(*ip_version, *protocol)?,
+        protocol: protocol.map(|protocol| protocol.number()),
+        not_protocol: not_protocol.map(|protocol| protocol.number()),
+        icmp: parse_icmp(*icmp)?,
+        not_icmp: parse_icmp(*not_icmp)?,
+        source: scan_entity(source, *protocol, namespace, sets)?,
+        destination: scan_entity(destination, *protocol, namespace, sets)?,
     })
 }
 
 /// The family that `ipVersion` or the name of an ICMP protocol requires. Address lists can restrict the rule further;
 /// the renderer checks that.
-fn family(rule: &Rule) -> Result<Option<Family>, ScanError> {
-    match (rule.ip_version, rule.protocol) {
+fn family(ip_version: Option<u8>, protocol: Option<Protocol>) -> Result<Option<Family>, ScanError> {
+    match (ip_version, protocol) {
         (Some(4), _) => Ok(Some(Family::V4)),
         (Some(6), _) => Ok(Some(Family::V6)),
         (Some(other), _) => Err(ScanError::IpVersion(other)),
@@ -123,7 +135,7 @@ fn family(rule: &Rule) -> Result<Option<Family>, ScanError> {
     }
 }
 
-fn icmp(icmp: Option<Icmp>) -> Result<Option<IcmpMatch>, ScanError> {
+fn parse_icmp(icmp: Option<Icmp>) -> Result<Option<IcmpMatch>, ScanError> {
     match icmp {
         None | Some(Icmp { r#type: None, code: None }) => Ok(None),
         Some(Icmp { r#type: Some(kind), code }) => Ok(Some(IcmpMatch { kind, code })),
@@ -137,7 +149,19 @@ fn scan_entity(
     namespace: Option<&str>,
     sets: &mut BTreeMap<SetId, SetSpec>,
 ) -> Result<EntityMatch, ScanError> {
-    if entity.services.is_some() {
+    // `positive_selector` reads the other selectors.
+    let EntityRule {
+        nets,
+        selector: _,
+        namespace_selector: _,
+        services,
+        ports,
+        not_nets,
+        not_selector,
+        not_ports,
+        service_accounts: _,
+    } = entity;
+    if services.is_some() {
         return Err(ScanError::Services);
     }
     let mut need = |spec: SetSpec| {
@@ -146,7 +170,7 @@ fn scan_entity(
         id
     };
     let positive = positive_selector(entity, namespace)?;
-    let negative = selector(&entity.not_selector)?;
+    let negative = parse_selector(not_selector)?;
     let (set, not_set) = match (positive.clone(), negative) {
         (Some(positive), Some(negative)) => (Some(positive.and(negative.negated())), None),
         (positive, negative) => (positive, negative),
@@ -161,15 +185,15 @@ fn scan_entity(
         let spec = |port| SetSpec::NamedPorts { selector: port_owners.clone(), port, protocol };
         names.map(|name| need(spec(name))).collect()
     };
-    let (named_ports, not_named_ports) = (named(&entity.ports), named(&entity.not_ports));
+    let (named_ports, not_named_ports) = (named(ports), named(not_ports));
     Ok(EntityMatch {
-        nets: nets(&entity.nets)?,
-        not_nets: nets(&entity.not_nets)?,
+        nets: parse_nets(nets)?,
+        not_nets: parse_nets(not_nets)?,
         set: set.map(|selector| need(SetSpec::Addresses(selector))),
         not_set: not_set.map(|selector| need(SetSpec::Addresses(selector))),
-        ports: ranges(&entity.ports),
+        ports: ranges(ports),
         named_ports,
-        not_ports: ranges(&entity.not_ports),
+        not_ports: ranges(not_ports),
         not_named_ports,
     })
 }
@@ -180,8 +204,8 @@ pub(crate) fn positive_selector(
     entity: &EntityRule,
     namespace: Option<&str>,
 ) -> Result<Option<Selector>, ScanError> {
-    let mut parts: Vec<Selector> = selector(&entity.selector)?.into_iter().collect();
-    if let Some(namespaces) = selector(&entity.namespace_selector)? {
+    let mut parts: Vec<Selector> = parse_selector(&entity.selector)?.into_iter().collect();
+    if let Some(namespaces) = parse_selector(&entity.namespace_selector)? {
         parts.push(namespace_selector(&namespaces));
     } else if let Some(namespace) = namespace.filter(|_| selects_by_label(entity)) {
         parts.push(in_namespace(namespace)?);
@@ -191,7 +215,7 @@ pub(crate) fn positive_selector(
             let names: Vec<String> = accounts.names.iter().map(|name| format!("'{name}'")).collect();
             parts.push(format!("{} in {{{}}}", labels::SERVICE_ACCOUNT, names.join(", ")).parse()?);
         }
-        if let Some(selector) = selector(&accounts.selector)? {
+        if let Some(selector) = parse_selector(&accounts.selector)? {
             parts.push(selector.with_label_prefix(labels::SERVICE_ACCOUNT_PREFIX));
         }
     }
@@ -223,14 +247,14 @@ fn namespace_selector(namespaces: &Selector) -> Selector {
 /// means all endpoints with a service account. HostEndpoints have neither.
 pub(crate) fn policy_selector(spec: &PolicySpec, namespace: Option<&str>) -> Result<Selector, ScanError> {
     let mut parts: Vec<Selector> =
-        selector(&spec.selector)?.into_iter().filter(|main| *main.expr() != Expr::All).collect();
+        parse_selector(&spec.selector)?.into_iter().filter(|main| *main.expr() != Expr::All).collect();
     if let Some(namespace) = namespace {
         parts.push(in_namespace(namespace)?);
     }
     let rewrite = |parts: &mut Vec<Selector>, label| {
         parts.iter_mut().for_each(|part| *part = part.with_all_as(label));
     };
-    if let Some(namespaces) = selector(&spec.namespace_selector)? {
+    if let Some(namespaces) = parse_selector(&spec.namespace_selector)? {
         parts.push(namespaces.with_label_prefix(labels::NAMESPACE_PREFIX));
         rewrite(&mut parts, labels::NAMESPACE);
         let in_namespace = Selector::has(labels::NAMESPACE);
@@ -238,7 +262,7 @@ pub(crate) fn policy_selector(spec: &PolicySpec, namespace: Option<&str>) -> Res
             parts.push(in_namespace);
         }
     }
-    if let Some(accounts) = selector(&spec.service_account_selector)? {
+    if let Some(accounts) = parse_selector(&spec.service_account_selector)? {
         parts.push(accounts.with_label_prefix(labels::SERVICE_ACCOUNT_PREFIX));
         rewrite(&mut parts, labels::SERVICE_ACCOUNT);
     }
@@ -246,11 +270,11 @@ pub(crate) fn policy_selector(spec: &PolicySpec, namespace: Option<&str>) -> Res
 }
 
 /// Parses a selector field; a blank field has no selector.
-fn selector(text: &str) -> Result<Option<Selector>, ScanError> {
+fn parse_selector(text: &str) -> Result<Option<Selector>, ScanError> {
     if text.trim().is_empty() { Ok(None) } else { Ok(Some(text.parse()?)) }
 }
 
-fn nets(texts: &[String]) -> Result<Vec<IpNet>, ScanError> {
+fn parse_nets(texts: &[String]) -> Result<Vec<IpNet>, ScanError> {
     let parse = |text: &String| {
         parse_net(text).map(|net| net.trunc()).ok_or_else(|| ScanError::Net { text: text.clone() })
     };

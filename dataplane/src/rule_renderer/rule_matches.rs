@@ -11,7 +11,7 @@ use appliance_resources::expiry::EARLIEST;
 use ipnet::IpNet;
 
 use crate::nft::{Element, Expr, Family, Op, PortRange, Rule, Set, Side};
-use crate::policy::desired::{EntityMatch, PolicyRule, SetId};
+use crate::policy::desired::{EntityMatch, IcmpMatch, PolicyRule, SetId};
 use crate::policy::prefix_set::outermost;
 use crate::rule_renderer::shared_lookups::{Alternatives, Lookup};
 use crate::rule_renderer::{Table, names};
@@ -59,15 +59,36 @@ fn can_match(table: &Table<'_>, rule: &PolicyRule, family: Family) -> bool {
 }
 
 fn reads_addresses(rule: &PolicyRule) -> bool {
+    let PolicyRule {
+        action: _,
+        options: _,
+        family: _,
+        protocol: _,
+        not_protocol: _,
+        icmp,
+        not_icmp,
+        source,
+        destination,
+    } = rule;
     let entity = |entity: &EntityMatch| {
-        !(entity.nets.is_empty()
-            && entity.not_nets.is_empty()
-            && entity.set.is_none()
-            && entity.not_set.is_none()
-            && entity.named_ports.is_empty()
-            && entity.not_named_ports.is_empty())
+        let EntityMatch {
+            nets,
+            not_nets,
+            set,
+            not_set,
+            ports: _,
+            named_ports,
+            not_ports: _,
+            not_named_ports,
+        } = entity;
+        !(nets.is_empty()
+            && not_nets.is_empty()
+            && set.is_none()
+            && not_set.is_none()
+            && named_ports.is_empty()
+            && not_named_ports.is_empty())
     };
-    entity(&rule.source) || entity(&rule.destination) || rule.icmp.is_some() || rule.not_icmp.is_some()
+    entity(source) || entity(destination) || icmp.is_some() || not_icmp.is_some()
 }
 
 /// The kernel rules for one family, or for both if `family` is `None`.
@@ -78,18 +99,41 @@ fn for_family(
     label: &str,
     action: &[Expr],
 ) -> Vec<Rule> {
+    // The caller has chosen the family and the action, and `lifetime` reads the options.
+    let PolicyRule {
+        action: _,
+        options: _,
+        family: _,
+        protocol,
+        not_protocol,
+        icmp,
+        not_icmp,
+        source,
+        destination,
+    } = rule;
     let mut head = Vec::new();
     head.extend(family.map(Expr::NfProto));
-    let protocol = |op, protocol| Expr::L4Proto { op, protocol };
-    head.extend(rule.protocol.map(|number| protocol(Op::Eq, number)));
-    head.extend(rule.not_protocol.map(|number| protocol(Op::NotEq, number)));
+    let l4_proto = |op, protocol| Expr::L4Proto { op, protocol };
+    head.extend(protocol.map(|number| l4_proto(Op::Eq, number)));
+    head.extend(not_protocol.map(|number| l4_proto(Op::NotEq, number)));
     let (mut tail, mut lookups) = (lifetime(rule), Vec::new());
-    for (side, entity) in [(Side::Source, &rule.source), (Side::Destination, &rule.destination)] {
-        head.extend(excluded_ports(side, &entity.not_ports));
+    for (side, entity) in [(Side::Source, source), (Side::Destination, destination)] {
+        // `port_alternatives` reads the other ports.
+        let EntityMatch {
+            nets,
+            not_nets,
+            set,
+            not_set,
+            ports: _,
+            named_ports: _,
+            not_ports,
+            not_named_ports,
+        } = entity;
+        head.extend(excluded_ports(side, not_ports));
         let Some(family) = family else { continue };
-        tail.extend(addresses(table, side, family, Op::Eq, &entity.nets));
-        tail.extend(addresses(table, side, family, Op::NotEq, &entity.not_nets));
-        for (op, id) in [(Op::Eq, &entity.set), (Op::NotEq, &entity.not_set)] {
+        tail.extend(addresses(table, side, family, Op::Eq, nets));
+        tail.extend(addresses(table, side, family, Op::NotEq, not_nets));
+        for (op, id) in [(Op::Eq, set), (Op::NotEq, not_set)] {
             let Some(id) = id else { continue };
             let lookup = Lookup { side, op, family, sets: selector_sets(table, id, family) };
             match &lookup.sets[..] {
@@ -97,13 +141,13 @@ fn for_family(
                 _ => lookups.push(lookup),
             }
         }
-        tail.extend(entity.not_named_ports.iter().map(|id| named_ports(table, side, family, Op::NotEq, id)));
+        tail.extend(not_named_ports.iter().map(|id| named_ports(table, side, family, Op::NotEq, id)));
     }
     if let Some(family) = family {
-        head.extend(icmp(rule, family));
+        head.extend(icmp_matches(*icmp, *not_icmp, family));
     }
-    let sources = port_alternatives(table, Side::Source, family, &rule.source);
-    let destinations = port_alternatives(table, Side::Destination, family, &rule.destination);
+    let sources = port_alternatives(table, Side::Source, family, source);
+    let destinations = port_alternatives(table, Side::Destination, family, destination);
     let mut alternatives = Vec::with_capacity(sources.len() * destinations.len());
     for source in &sources {
         for destination in &destinations {
@@ -124,8 +168,8 @@ fn lifetime(rule: &PolicyRule) -> Vec<Expr> {
     start.into_iter().chain([Expr::Before(end)]).collect()
 }
 
-fn icmp(rule: &PolicyRule, family: Family) -> Vec<Expr> {
-    let wanted = [(Op::Eq, rule.icmp), (Op::NotEq, rule.not_icmp)];
+fn icmp_matches(icmp: Option<IcmpMatch>, not_icmp: Option<IcmpMatch>, family: Family) -> Vec<Expr> {
+    let wanted = [(Op::Eq, icmp), (Op::NotEq, not_icmp)];
     wanted
         .into_iter()
         .filter_map(|(op, icmp)| Some((op, icmp?)))

@@ -20,6 +20,11 @@ pub fn parse_net(text: &str) -> Option<IpNet> {
     text.parse::<IpAddr>().map(IpNet::from).ok().or_else(|| parse_cidr(text))
 }
 
+/// Writes a range as an operator types it: a single address has no prefix length.
+pub fn net_text(net: &IpNet) -> String {
+    if net.prefix_len() == net.max_prefix_len() { net.addr().to_string() } else { net.to_string() }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -45,7 +45,7 @@ impl<'a> Conditions<'a> {
             not_nets: parse(&entity.not_nets),
         });
         let version = rule.ip_version.or(version_of_protocol(rule)).or(version_of_nets(&ends));
-        Conditions { rule, protocol: rule.protocol.map(|protocol| protocol.number()), version, ends }
+        Conditions { rule, protocol: number(rule.protocol), version, ends }
     }
 
     /// Whether a matching packet skips the rules that follow, also in the future.
@@ -55,15 +55,26 @@ impl<'a> Conditions<'a> {
 
     /// Why the conditions exclude each other. `None` if a packet can match.
     pub fn contradiction(&self) -> Option<String> {
-        let rule = self.rule;
-        let is_icmp = rule.protocol.is_none_or(|protocol| protocol.is_icmp() || protocol.is_icmp_v6());
-        let whole = if self.protocol.is_some() && self.protocol == not_protocol(rule) {
+        let Rule {
+            action: _,
+            ip_version: _,
+            protocol,
+            icmp,
+            not_protocol,
+            not_icmp,
+            source: _,
+            destination: _,
+            http: _,
+            metadata: _,
+        } = self.rule;
+        let is_icmp = protocol.is_none_or(|protocol| protocol.is_icmp() || protocol.is_icmp_v6());
+        let whole = if self.protocol.is_some() && self.protocol == number(*not_protocol) {
             "notProtocol excludes its protocol"
-        } else if rule.not_icmp.is_some() && !is_icmp {
+        } else if not_icmp.is_some() && !is_icmp {
             "notICMP matches only ICMP packets"
-        } else if rule.not_icmp.is_some() && icmp_covers(rule.not_icmp, rule.icmp) {
+        } else if not_icmp.is_some() && icmp_covers(*not_icmp, *icmp) {
             "notICMP excludes its ICMP type"
-        } else if differ(version_of_protocol(rule), version_of_nets(&self.ends)) {
+        } else if differ(version_of_protocol(self.rule), version_of_nets(&self.ends)) {
             "ICMP is for IPv4 ranges, and ICMPv6 for IPv6 ranges"
         } else {
             let mut ends = ["source", "destination"].into_iter().zip(&self.ends);
@@ -99,30 +110,57 @@ impl Comparer {
 
     /// Whether `wide` matches every packet that `narrow` matches.
     pub fn covers(&self, wide: &Conditions<'_>, narrow: &Conditions<'_>) -> bool {
-        let keeps_protocol =
-            |excluded| not_protocol(narrow.rule) == Some(excluded) || differ(Some(excluded), narrow.protocol);
+        // `Conditions` has the parsed protocol, version and ends.
+        let Rule {
+            action: _,
+            ip_version: _,
+            protocol: _,
+            icmp,
+            not_protocol,
+            not_icmp,
+            source: _,
+            destination: _,
+            http,
+            metadata: _,
+        } = wide.rule;
+        let keeps_protocol = |excluded| {
+            number(narrow.rule.not_protocol) == Some(excluded) || differ(Some(excluded), narrow.protocol)
+        };
         self.charge(wide, narrow)
             && wide.protocol.is_none_or(|protocol| narrow.protocol == Some(protocol))
             && wide.version.is_none_or(|version| narrow.version == Some(version))
-            && not_protocol(wide.rule).is_none_or(keeps_protocol)
-            && icmp_covers(wide.rule.icmp, narrow.rule.icmp)
-            && (wide.rule.not_icmp.is_none() || wide.rule.not_icmp == narrow.rule.not_icmp)
-            && (wide.rule.http.is_none() || wide.rule.http == narrow.rule.http)
+            && number(*not_protocol).is_none_or(keeps_protocol)
+            && icmp_covers(*icmp, narrow.rule.icmp)
+            && (not_icmp.is_none() || *not_icmp == narrow.rule.not_icmp)
+            && (http.is_none() || *http == narrow.rule.http)
             && wide.ends.iter().zip(&narrow.ends).all(|(wide, narrow)| wide.covers(narrow))
     }
 
     /// Whether a packet can match both rules.
     pub fn overlap(&self, a: &Conditions<'_>, b: &Conditions<'_>) -> bool {
         let admits = |a: &Conditions<'_>, b: &Conditions<'_>| {
-            not_protocol(a.rule).is_none_or(|excluded| b.protocol != Some(excluded))
-                && (a.rule.not_icmp.is_none() || b.protocol.is_none())
+            // `Conditions` has the parsed protocol, version and ends.
+            let Rule {
+                action: _,
+                ip_version: _,
+                protocol: _,
+                icmp,
+                not_protocol,
+                not_icmp,
+                source: _,
+                destination: _,
+                http: _,
+                metadata: _,
+            } = a.rule;
+            number(*not_protocol).is_none_or(|excluded| b.protocol != Some(excluded))
+                && (not_icmp.is_none() || b.protocol.is_none())
+                && (icmp_covers(*icmp, b.rule.icmp) || icmp_covers(b.rule.icmp, *icmp))
         };
         self.charge(a, b)
             && !differ(a.protocol, b.protocol)
             && !differ(a.version, b.version)
             && admits(a, b)
             && admits(b, a)
-            && (icmp_covers(a.rule.icmp, b.rule.icmp) || icmp_covers(b.rule.icmp, a.rule.icmp))
             && a.ends.iter().zip(&b.ends).all(|(a, b)| a.overlaps(b))
     }
 
@@ -135,14 +173,22 @@ impl Comparer {
 
 impl End<'_> {
     fn contradiction(&self) -> Option<&'static str> {
-        let entity = self.entity;
+        let EntityRule {
+            nets: _,
+            selector,
+            namespace_selector: _,
+            services: _,
+            ports,
+            not_nets: _,
+            not_selector,
+            not_ports,
+            service_accounts: _,
+        } = self.entity;
         if !self.nets.is_empty() && nets_contain(&self.not_nets, &self.nets) {
             Some("notNets excludes all of its nets")
-        } else if !entity.ports.is_empty() && ports_contain(&entity.not_ports, &entity.ports) {
+        } else if !ports.is_empty() && ports_contain(not_ports, ports) {
             Some("notPorts excludes all of its ports")
-        } else if !entity.selector.is_empty()
-            && [entity.selector.as_str(), "all()"].contains(&entity.not_selector.as_str())
-        {
+        } else if !selector.is_empty() && [selector.as_str(), "all()"].contains(&not_selector.as_str()) {
             Some("notSelector excludes all that its selector matches")
         } else {
             None
@@ -150,17 +196,41 @@ impl End<'_> {
     }
 
     fn covers(&self, narrow: &End<'_>) -> bool {
-        let (mine, other) = (self.entity, narrow.entity);
+        // `End` has the parsed ranges, and `selects_like` compares the selectors.
+        let EntityRule {
+            nets: _,
+            selector: _,
+            namespace_selector: _,
+            services: _,
+            ports,
+            not_nets: _,
+            not_selector: _,
+            not_ports,
+            service_accounts: _,
+        } = self.entity;
+        let other = narrow.entity;
         (self.nets.is_empty() || self.has_all_nets() || (!narrow.nets.is_empty() && nets_contain(&self.nets, &narrow.nets)))
-            && (mine.ports.is_empty() || (!other.ports.is_empty() && ports_contain(&mine.ports, &other.ports)))
+            && (ports.is_empty() || (!other.ports.is_empty() && ports_contain(ports, &other.ports)))
             && nets_contain(&narrow.not_nets, &self.not_nets)
-            && ports_contain(&other.not_ports, &mine.not_ports)
+            && ports_contain(&other.not_ports, not_ports)
             && (!self.selects() || self.selects_like(narrow))
             // A port name stands for the ports of the selected endpoints.
-            && (!mine.not_ports.iter().any(Port::is_named) || self.selects_like(narrow))
+            && (!not_ports.iter().any(Port::is_named) || self.selects_like(narrow))
     }
 
     fn overlaps(&self, other: &End<'_>) -> bool {
+        // `End` has the parsed ranges, and `selects_like` compares the selectors.
+        let EntityRule {
+            nets: _,
+            selector: _,
+            namespace_selector: _,
+            services: _,
+            ports,
+            not_nets: _,
+            not_selector: _,
+            not_ports: _,
+            service_accounts: _,
+        } = self.entity;
         let excludes = |a: &End<'_>, b: &End<'_>| {
             (!b.nets.is_empty() && nets_contain(&a.not_nets, &b.nets))
                 || (!b.entity.ports.is_empty() && ports_contain(&a.entity.not_ports, &b.entity.ports))
@@ -170,7 +240,7 @@ impl End<'_> {
                 && if b.selects() { !a.selects_like(b) } else { !b.nets.is_empty() && !b.has_all_nets() }
         };
         lists_overlap(&self.nets, &other.nets, |a, b| a.contains(b) || b.contains(a))
-            && lists_overlap(&self.entity.ports, &other.entity.ports, |a, b| match (a, b) {
+            && lists_overlap(ports, &other.entity.ports, |a, b| match (a, b) {
                 (Port::Range { min, max }, Port::Range { min: other_min, max: other_max }) => {
                     min <= other_max && other_min <= max
                 }
@@ -185,23 +255,42 @@ impl End<'_> {
 
     /// Whether the addresses depend on other objects.
     fn selects(&self) -> bool {
-        let entity = self.entity;
-        [&entity.selector, &entity.not_selector, &entity.namespace_selector]
-            .iter()
-            .any(|text| !text.is_empty())
-            || entity.service_accounts.is_some()
-            || entity.services.is_some()
+        let EntityRule {
+            nets: _,
+            selector,
+            namespace_selector,
+            services,
+            ports: _,
+            not_nets: _,
+            not_selector,
+            not_ports: _,
+            service_accounts,
+        } = self.entity;
+        [selector, not_selector, namespace_selector].iter().any(|text| !text.is_empty())
+            || service_accounts.is_some()
+            || services.is_some()
     }
 
     fn selects_like(&self, other: &End<'_>) -> bool {
-        let (a, b) = (self.entity, other.entity);
-        (&a.selector, &a.not_selector, &a.namespace_selector, &a.service_accounts, &a.services)
+        let EntityRule {
+            nets: _,
+            selector,
+            namespace_selector,
+            services,
+            ports: _,
+            not_nets: _,
+            not_selector,
+            not_ports: _,
+            service_accounts,
+        } = self.entity;
+        let b = other.entity;
+        (selector, not_selector, namespace_selector, service_accounts, services)
             == (&b.selector, &b.not_selector, &b.namespace_selector, &b.service_accounts, &b.services)
     }
 }
 
-fn not_protocol(rule: &Rule) -> Option<u8> {
-    rule.not_protocol.map(|protocol| protocol.number())
+fn number(protocol: Option<Protocol>) -> Option<u8> {
+    protocol.map(|protocol| protocol.number())
 }
 
 fn version_of_protocol(rule: &Rule) -> Option<u8> {

@@ -59,17 +59,28 @@ pub(crate) fn refuse_hyphen_ranges(checker: &mut Checker, path: &str, rules: &[R
 }
 
 fn check(checker: &mut Checker, path: &str, rule: &Rule) {
+    let Rule {
+        action,
+        ip_version,
+        protocol,
+        icmp,
+        not_protocol: _,
+        not_icmp,
+        source,
+        destination,
+        http: _,
+        metadata,
+    } = rule;
     check_version(checker, path, rule);
-    check_icmp(checker, path, rule);
-    let sides = [("source", &rule.source), ("destination", &rule.destination)];
+    check_icmp(checker, path, *protocol, *icmp, *not_icmp);
+    let sides = [("source", source), ("destination", destination)];
     for (side, entity) in sides {
         let path = format!("{path}.{side}");
-        check_nets(checker, &path, entity, rule.ip_version);
+        check_nets(checker, &path, entity, *ip_version);
         check_selectors(checker, &path, entity);
-        check_ports(checker, &path, entity, rule.protocol);
+        check_ports(checker, &path, entity, *protocol);
         check_services(checker, &path, entity);
     }
-    let destination = &rule.destination;
     let has_ports = !(destination.ports.is_empty() && destination.not_ports.is_empty());
     if destination.services.is_some() && has_ports {
         let reason = "ports and notPorts cannot be specified with services";
@@ -77,10 +88,10 @@ fn check(checker: &mut Checker, path: &str, rule: &Rule) {
     }
     check_families(checker, path, rule);
     check_http(checker, path, rule);
-    if let Some(metadata) = &rule.metadata {
+    if let Some(metadata) = metadata {
         let path = format!("{path}.metadata.annotations");
         check_annotations(checker, &path, &metadata.annotations);
-        check_options(checker, &path, rule.action, &metadata.annotations);
+        check_options(checker, &path, *action, &metadata.annotations);
     }
 }
 
@@ -112,12 +123,18 @@ fn check_version(checker: &mut Checker, path: &str, rule: &Rule) {
     }
 }
 
-fn check_icmp(checker: &mut Checker, path: &str, rule: &Rule) {
-    let is_icmp = rule.protocol.is_some_and(|protocol| protocol.is_icmp() || protocol.is_icmp_v6());
-    if rule.icmp.is_some() && !is_icmp {
+fn check_icmp(
+    checker: &mut Checker,
+    path: &str,
+    protocol: Option<Protocol>,
+    icmp: Option<Icmp>,
+    not_icmp: Option<Icmp>,
+) {
+    let is_icmp = protocol.is_some_and(|protocol| protocol.is_icmp() || protocol.is_icmp_v6());
+    if icmp.is_some() && !is_icmp {
         checker.forbidden(&format!("{path}.icmp"), "ICMP fields require protocol to be ICMP or ICMPv6");
     }
-    for (field, icmp) in [("icmp", rule.icmp), ("notICMP", rule.not_icmp)] {
+    for (field, icmp) in [("icmp", icmp), ("notICMP", not_icmp)] {
         if let Some(Icmp { r#type: None, code: Some(code) }) = icmp {
             checker.invalid(
                 &format!("{path}.{field}.code"),
@@ -237,16 +254,27 @@ fn check_ports(checker: &mut Checker, path: &str, entity: &EntityRule, protocol:
 
 /// A condition for a service contains the addresses, so it excludes other conditions for them.
 fn check_services(checker: &mut Checker, path: &str, entity: &EntityRule) {
-    let Some(services) = &entity.services else { return };
+    let EntityRule {
+        nets,
+        selector,
+        namespace_selector,
+        services,
+        ports: _,
+        not_nets,
+        not_selector,
+        not_ports: _,
+        service_accounts,
+    } = entity;
+    let Some(services) = services else { return };
     let path = format!("{path}.services");
     if services.name.is_empty() {
         checker.required(&path, "services must specify a service name");
     }
-    let has_selector = !(entity.selector.is_empty() && entity.not_selector.is_empty());
-    let has_nets = !(entity.nets.is_empty() && entity.not_nets.is_empty());
+    let has_selector = !(selector.is_empty() && not_selector.is_empty());
+    let has_nets = !(nets.is_empty() && not_nets.is_empty());
     for (is_set, other) in [
-        (!entity.namespace_selector.is_empty(), "NamespaceSelector"),
-        (entity.service_accounts.is_some(), "ServiceAccounts"),
+        (!namespace_selector.is_empty(), "NamespaceSelector"),
+        (service_accounts.is_some(), "ServiceAccounts"),
         (has_selector, "Selector/NotSelector"),
         (has_nets, "Nets/NotNets"),
     ] {

@@ -130,40 +130,66 @@ fn overriding_port(
     failsafes: &BTreeSet<Failsafe>,
     comparer: &Comparer,
 ) -> Option<String> {
-    let protocol = rule.protocol?;
+    let Rule {
+        action,
+        ip_version: _,
+        protocol,
+        icmp: _,
+        not_protocol: _,
+        not_icmp: _,
+        source,
+        destination,
+        http: _,
+        metadata: _,
+    } = rule;
+    let protocol = (*protocol)?;
     let (setting, peer) = match direction {
-        PolicyType::Ingress => ("failsafeInboundHostPorts", &rule.source),
-        PolicyType::Egress => ("failsafeOutboundHostPorts", &rule.destination),
+        PolicyType::Ingress => ("failsafeInboundHostPorts", source),
+        PolicyType::Egress => ("failsafeOutboundHostPorts", destination),
     };
     let is_named = |failsafe: &&Failsafe| {
         failsafe.protocol == protocol.number()
-            && rule.destination.ports.iter().any(|port| port.contains(&Port::single(failsafe.port)))
+            && destination.ports.iter().any(|port| port.contains(&Port::single(failsafe.port)))
     };
     let overrides = |failsafe: &&Failsafe| {
         let accepting = accepting_rule(failsafe, direction);
         let (accepted, matched) = (Conditions::new(&accepting), Conditions::new(rule));
-        match rule.action {
+        match *action {
             // The operator expects that other peers cannot use the port.
             Action::Allow => {
                 failsafe.net.is_none_or(|net| net.prefix_len() == 0)
-                    && rule.destination.ports.contains(&Port::single(failsafe.port))
+                    && destination.ports.contains(&Port::single(failsafe.port))
                     && restricts_addresses(peer)
             }
             _ => comparer.overlap(&accepted, &matched),
         }
     };
     let port = failsafes.iter().filter(is_named).find(overrides)?.port;
-    let effect = if rule.action == Action::Allow { "does not restrict" } else { "has no effect on" };
+    let effect = if *action == Action::Allow { "does not restrict" } else { "has no effect on" };
     Some(format!(
         "{effect} {protocol} port {port} of hosts: this failsafe port is open before any policy ({setting})"
     ))
 }
 
 fn restricts_addresses(peer: &EntityRule) -> bool {
-    peer.nets.iter().any(|net| !net.ends_with("/0"))
-        || !peer.not_nets.is_empty()
-        || !peer.selector.is_empty()
-        || !peer.not_selector.is_empty()
+    let EntityRule {
+        nets,
+        selector,
+        namespace_selector,
+        services,
+        ports: _,
+        not_nets,
+        not_selector,
+        not_ports: _,
+        service_accounts,
+    } = peer;
+    nets.iter().any(|net| !net.ends_with("/0"))
+        || !not_nets.is_empty()
+        || !selector.is_empty()
+        || !not_selector.is_empty()
+        || !namespace_selector.is_empty()
+        || service_accounts.is_some()
+        || services.is_some()
 }
 
 /// A rule that matches the same packets as a failsafe port.
@@ -173,4 +199,11 @@ fn accepting_rule(failsafe: &Failsafe, direction: PolicyType) -> Rule {
     let peer = if direction == PolicyType::Ingress { &mut rule.source } else { &mut rule.destination };
     peer.nets.extend(failsafe.net.map(|net| net.to_string()));
     rule
+}
+
+#[test]
+fn namespace_selector_restricts_addresses_and_ports_do_not() {
+    let any = EntityRule::default;
+    assert!(restricts_addresses(&EntityRule { namespace_selector: "all()".to_owned(), ..any() }));
+    assert!(!restricts_addresses(&EntityRule { ports: vec![Port::single(22)], ..any() }));
 }

@@ -10,6 +10,7 @@ use appliance_registry::policy_cache::prepared::Prepared;
 use appliance_registry::stored;
 use appliance_resources::kinds::tier::DEFAULT_TIER_ORDER;
 use appliance_resources::protection::OBSERVE;
+use appliance_resources::rule_text::{RuleText, selector_text};
 use appliance_resources::{AnyResource, Kind, PolicySpec, PolicyType, ResourceKey, Rule};
 use appliance_storage::{Key, Reader};
 use bytes::Bytes;
@@ -138,6 +139,7 @@ fn wanted<'a>(stored: &'a Prepared, staged: &'a [AnyResource], spec: &Spec) -> V
     all.retain(|(object, policy)| {
         let mut ports = object.rules().flat_map(|rule| &rule.destination.ports);
         [&object.meta().name, &policy.tier, &policy.selector].iter().any(|text| text.contains(&spec.text))
+            || selector_text(&policy.selector).contains(&spec.text)
             || ports.any(|port| port.to_string() == spec.text)
     });
     let place = |&(object, policy): &(&'a AnyResource, &'a PolicySpec)| {
@@ -188,7 +190,7 @@ fn describe(
     let rule = |(id, direction, index, rule): (u32, PolicyType, usize, &Rule)| {
         let usage = answers.rules.get(&id);
         json!({"direction": direction, "number": index + 1, "rule": rule, "unused": answers.is_unused(id, unused_seconds),
-            "packets": usage.map(|usage| usage.packets),
+            "text": RuleText::of(rule).to_string(), "packets": usage.map(|usage| usage.packets),
             "lastSecondsAgo": usage.and_then(|usage| usage.last), "watchedSeconds": usage.map(|usage| usage.watched)})
     };
     let revision = reader.get(&Key::from(key.path())).ok().flatten().map(|record| record.mod_revision);
@@ -197,5 +199,6 @@ fn describe(
     let spec = policy.policy();
     json!({"kind": key.kind.name(), "namespace": key.namespace, "name": key.name, "tier": spec.map(|spec| &spec.tier),
         "order": spec.and_then(|spec| spec.order), "selector": spec.map(|spec| &spec.selector), "revision": revision.map(|revision| revision.0),
+        "selectorText": spec.map(|spec| selector_text(&spec.selector)),
         "author": author, "endpoints": endpoints, "hosts": hosts.len(), "silentHosts": silent, "rules": rules(policy).map(rule).collect::<Vec<_>>()})
 }

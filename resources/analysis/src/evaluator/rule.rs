@@ -82,30 +82,44 @@ impl Rule {
         members: &Members,
         now: Option<Time>,
     ) -> Result<Rule, ResourceKey> {
+        // Validation refuses `http` in a policy that is enforced.
+        let appliance_resources::Rule {
+            action,
+            ip_version,
+            protocol,
+            icmp,
+            not_protocol,
+            not_icmp,
+            source,
+            destination,
+            http: _,
+            metadata: _,
+        } = rule;
         let options = rule.options();
         // A clock that is not set must not keep a port open.
         let is_over =
-            |(now, end): (Time, Time)| now >= end || (rule.action != Action::Deny && now < EARLIEST.into());
+            |(now, end): (Time, Time)| now >= end || (*action != Action::Deny && now < EARLIEST.into());
         Ok(Rule {
-            action: rule.action,
+            action: *action,
             options,
             is_expired: now.zip(options.expires).is_some_and(is_over),
-            is_ipv4: only_family(rule),
-            protocol: rule.protocol.map(|protocol| protocol.number()),
-            not_protocol: rule.not_protocol.map(|protocol| protocol.number()),
-            icmp: rule.icmp,
-            not_icmp: rule.not_icmp,
-            port_span: span(&rule.destination.ports),
-            source: Entity::new(&rule.source, policy, members)?,
-            destination: Entity::new(&rule.destination, policy, members)?,
+            is_ipv4: ip_version.map(|version| version == 4).or_else(|| implied_family(rule)),
+            protocol: protocol.map(|protocol| protocol.number()),
+            not_protocol: not_protocol.map(|protocol| protocol.number()),
+            icmp: *icmp,
+            not_icmp: *not_icmp,
+            port_span: span(&destination.ports),
+            source: Entity::new(source, policy, members)?,
+            destination: Entity::new(destination, policy, members)?,
         })
     }
 
     /// Whether the rule depends on other objects only through address sets that pass this test.
     pub(super) fn uses_only(&self, is_unchanged: impl Fn(&Arc<Addresses>) -> bool) -> bool {
         [&self.source, &self.destination].into_iter().all(|entity| {
-            entity.selected.iter().chain(&entity.not_selected).all(&is_unchanged)
-                && entity.ports.iter().chain(&entity.not_ports).all(|ports| ports.named.is_empty())
+            let Entity { nets: _, not_nets: _, selected, not_selected, ports, not_ports } = entity;
+            selected.iter().chain(not_selected).all(&is_unchanged)
+                && ports.iter().chain(not_ports).all(|ports| ports.named.is_empty())
         })
     }
 
@@ -116,33 +130,58 @@ impl Rule {
 
     /// The first condition that is not true for the packet. `None` if the rule matches.
     pub(super) fn mismatch(&self, packet: &Seen) -> Option<Condition> {
-        if self.is_expired {
+        let Rule {
+            action: _,
+            options: _,
+            is_expired,
+            is_ipv4,
+            protocol,
+            not_protocol,
+            icmp,
+            not_icmp,
+            port_span: _,
+            source,
+            destination,
+        } = self;
+        if *is_expired {
             return Some(Condition::Expires);
         }
-        if self.is_ipv4.is_some_and(|is_ipv4| is_ipv4 != packet.source.is_ipv4()) {
+        if is_ipv4.is_some_and(|is_ipv4| is_ipv4 != packet.source.is_ipv4()) {
             return Some(Condition::IpVersion);
         }
-        if self.protocol.is_some_and(|protocol| protocol != packet.protocol) {
+        if protocol.is_some_and(|protocol| protocol != packet.protocol) {
             return Some(Condition::Protocol);
         }
-        if self.not_protocol == Some(packet.protocol) {
+        if *not_protocol == Some(packet.protocol) {
             return Some(Condition::NotProtocol);
         }
-        if self.icmp.is_some_and(|icmp| !is_message(icmp, packet)) {
+        if icmp.is_some_and(|icmp| !is_message(icmp, packet)) {
             return Some(Condition::Icmp);
         }
-        if self.not_icmp.is_some_and(|icmp| packet.icmp.is_none() || is_message(icmp, packet)) {
+        if not_icmp.is_some_and(|icmp| packet.icmp.is_none() || is_message(icmp, packet)) {
             return Some(Condition::NotIcmp);
         }
-        let source = self.source.mismatch(packet.protocol, packet.source).map(Condition::Source);
-        source.or_else(|| {
-            self.destination.mismatch(packet.protocol, packet.destination).map(Condition::Destination)
-        })
+        let of_source = source.mismatch(packet.protocol, packet.source).map(Condition::Source);
+        of_source
+            .or_else(|| destination.mismatch(packet.protocol, packet.destination).map(Condition::Destination))
     }
 
     /// Whether the rule matches the connections to a port: `Some(true)` for all, `Some(false)` for some, `None` for none.
     pub(super) fn matches_port(&self, protocol: u8, port: u16) -> Option<bool> {
-        let Entity { ports, not_ports, .. } = &self.destination;
+        let Rule {
+            action: _,
+            options: _,
+            is_expired,
+            is_ipv4,
+            protocol: only_protocol,
+            not_protocol,
+            icmp,
+            not_icmp,
+            port_span: _,
+            source,
+            destination,
+        } = self;
+        let (ports, not_ports) = (&destination.ports, &destination.not_ports);
         let has_number = |ports: &Ports| ports.ranges.iter().any(|(min, max)| (*min..=*max).contains(&port));
         let has_name = |ports: &Ports| {
             ports
@@ -152,27 +191,25 @@ impl Rule {
                 .any(|member| (member.0, member.1) == (protocol, port))
         };
         if self.excludes_port(port)
-            || self.is_expired
-            || self.protocol.is_some_and(|only| only != protocol)
-            || self.not_protocol == Some(protocol)
-            || self.icmp.or(self.not_icmp).is_some()
+            || *is_expired
+            || only_protocol.is_some_and(|only| only != protocol)
+            || *not_protocol == Some(protocol)
+            || icmp.or(*not_icmp).is_some()
             || ports.as_ref().is_some_and(|ports| !has_number(ports) && !has_name(ports))
             || not_ports.as_ref().is_some_and(has_number)
         {
             return None;
         }
         let has_all_addresses = |end: &Entity| {
-            end.nets.is_none()
-                && end.not_nets.is_none()
-                && end.selected.is_none()
-                && end.not_selected.is_none()
+            let Entity { nets, not_nets, selected, not_selected, ports: _, not_ports: _ } = end;
+            nets.is_none() && not_nets.is_none() && selected.is_none() && not_selected.is_none()
         };
         Some(
-            self.is_ipv4.is_none()
-                && has_all_addresses(&self.source)
-                && has_all_addresses(&self.destination)
-                && self.source.ports.is_none()
-                && self.source.not_ports.is_none()
+            is_ipv4.is_none()
+                && has_all_addresses(source)
+                && has_all_addresses(destination)
+                && source.ports.is_none()
+                && source.not_ports.is_none()
                 && ports.as_ref().is_none_or(has_number)
                 && !not_ports.as_ref().is_some_and(has_name),
         )
@@ -200,17 +237,32 @@ impl Rule {
 
     /// The outer region, and one for each condition. The rule treats two packets alike if they are in the same regions.
     pub(super) fn regions(&self, is_ipv4: bool) -> Vec<Region> {
+        // The outer region has the positive conditions.
+        let Rule {
+            action: _,
+            options: _,
+            is_expired: _,
+            is_ipv4: _,
+            protocol: _,
+            not_protocol,
+            icmp: _,
+            not_icmp,
+            port_span: _,
+            source: _,
+            destination: _,
+        } = self;
         let Some(outer) = self.outer_region(is_ipv4) else { return Vec::new() };
         let mut regions = vec![
-            outer.clone().map(|area| area.with_value(Dimension::Protocol, self.not_protocol)),
-            outer.clone().map(|area| with_message(area, self.not_icmp)),
+            outer.clone().map(|area| area.with_value(Dimension::Protocol, *not_protocol)),
+            outer.clone().map(|area| with_message(area, *not_icmp)),
         ];
         for (entity, address, port) in self.ends() {
-            let sets = [entity.not_nets.as_ref(), entity.selected.as_deref(), entity.not_selected.as_deref()];
+            let Entity { nets: _, not_nets, selected, not_selected, ports, not_ports } = entity;
+            let sets = [not_nets.as_ref(), selected.as_deref(), not_selected.as_deref()];
             regions.extend(
                 sets.into_iter().flatten().map(|set| outer.clone().with_addresses(address, Some(set))),
             );
-            for ports in entity.ports.iter().chain(&entity.not_ports) {
+            for ports in ports.iter().chain(not_ports) {
                 regions.push(outer.clone().map(|area| area.with(port, ports.ranges.iter().copied())));
                 for (protocol, number, owner) in ports.named.iter().flat_map(|named| &named.members) {
                     let with_port = |area: Area| {
@@ -235,34 +287,47 @@ impl Rule {
 
 impl Entity {
     fn new(entity: &EntityRule, policy: &ResourceKey, members: &Members) -> Result<Entity, ResourceKey> {
+        // `peers` reads the selectors, and validation refuses `services`.
+        let EntityRule {
+            nets,
+            selector: _,
+            namespace_selector: _,
+            services: _,
+            ports,
+            not_nets,
+            not_selector: _,
+            not_ports,
+            service_accounts: _,
+        } = entity;
         let peers = peers(entity, policy.namespace.as_deref()).map_err(|_| policy.clone())?;
         let Peers { selector, not_selector } = peers;
         let owners = selector.clone().unwrap_or_else(Selector::all);
         Ok(Entity {
-            nets: ranges(&entity.nets),
-            not_nets: ranges(&entity.not_nets),
+            nets: ranges(nets),
+            not_nets: ranges(not_nets),
             selected: selector.map(|selector| members.addresses(&selector)).transpose()?,
             not_selected: not_selector.map(|selector| members.addresses(&selector)).transpose()?,
-            ports: Ports::new(&entity.ports, &owners, members)?,
-            not_ports: Ports::new(&entity.not_ports, &owners, members)?,
+            ports: Ports::new(ports, &owners, members)?,
+            not_ports: Ports::new(not_ports, &owners, members)?,
         })
     }
 
     fn mismatch(&self, protocol: u8, peer: SocketAddr) -> Option<EntityCondition> {
+        let Entity { nets, not_nets, selected, not_selected, ports, not_ports } = self;
         let address = peer.ip();
         let within = |set: &Addresses| set.contains(address);
         let has_port = |ports: &Ports| ports.contain(protocol, peer);
-        if self.nets.as_ref().is_some_and(|nets| !within(nets)) {
+        if nets.as_ref().is_some_and(|nets| !within(nets)) {
             Some(EntityCondition::Nets)
-        } else if self.not_nets.as_ref().is_some_and(within) {
+        } else if not_nets.as_ref().is_some_and(within) {
             Some(EntityCondition::NotNets)
-        } else if self.ports.as_ref().is_some_and(|ports| !has_port(ports)) {
+        } else if ports.as_ref().is_some_and(|ports| !has_port(ports)) {
             Some(EntityCondition::Ports)
-        } else if self.not_ports.as_ref().is_some_and(has_port) {
+        } else if not_ports.as_ref().is_some_and(has_port) {
             Some(EntityCondition::NotPorts)
-        } else if self.selected.as_ref().is_some_and(|members| !within(members)) {
+        } else if selected.as_ref().is_some_and(|members| !within(members)) {
             Some(EntityCondition::Selector)
-        } else if self.not_selected.as_ref().is_some_and(|members| within(members)) {
+        } else if not_selected.as_ref().is_some_and(|members| within(members)) {
             Some(EntityCondition::NotSelector)
         } else {
             None
@@ -290,12 +355,8 @@ impl Ports {
     }
 }
 
-/// The IP version for which the rule is made: the given one, or that of its protocol or its ranges. All ranges of a valid
-/// rule have the same version.
-fn only_family(rule: &appliance_resources::Rule) -> Option<bool> {
-    if let Some(version) = rule.ip_version {
-        return Some(version == 4);
-    }
+/// Whether the protocol or the ranges of a rule are for IPv4 or for IPv6 only. All ranges of a valid rule have the same version.
+fn implied_family(rule: &appliance_resources::Rule) -> Option<bool> {
     match rule.protocol {
         Some(Protocol::Name(ProtocolName::Icmp)) => return Some(true),
         Some(Protocol::Name(ProtocolName::IcmpV6)) => return Some(false),

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use appliance_resources::nat::NatRule;
-use appliance_resources::{AnyResource, Kind, Port, Rule};
+use appliance_resources::{AnyResource, EntityRule, Kind, Port, Rule};
 use ipnet::IpNet;
 
 use crate::evaluator::{AddressClasses, AddressSet, Objects, address, number};
@@ -67,11 +67,38 @@ fn lists(object: &AnyResource) -> Vec<&[String]> {
             let ports = spec.failsafe_inbound_host_ports.iter().chain(&spec.failsafe_outbound_host_ports);
             ports.flatten().map(|port| port.net.as_slice()).collect()
         }
-        _ => {
-            let ends = object.rules().flat_map(|rule| [&rule.source, &rule.destination]);
-            ends.flat_map(|end| [&end.nets[..], &end.not_nets]).filter(|nets| !nets.is_empty()).collect()
-        }
+        _ => object.rules().flat_map(nets_of_rule).filter(|nets| !nets.is_empty()).collect(),
     }
+}
+
+/// The lists of networks in a rule. The addresses of its selectors are those of other objects.
+fn nets_of_rule(rule: &Rule) -> impl Iterator<Item = &[String]> {
+    let Rule {
+        action: _,
+        ip_version: _,
+        protocol: _,
+        icmp: _,
+        not_protocol: _,
+        not_icmp: _,
+        source,
+        destination,
+        http: _,
+        metadata: _,
+    } = rule;
+    [source, destination].into_iter().flat_map(|end| {
+        let EntityRule {
+            nets,
+            selector: _,
+            namespace_selector: _,
+            services: _,
+            ports: _,
+            not_nets,
+            not_selector: _,
+            not_ports: _,
+            service_accounts: _,
+        } = end;
+        [nets.as_slice(), not_nets.as_slice()]
+    })
 }
 
 /// A port before each range of source ports, its first port, and the one after it.

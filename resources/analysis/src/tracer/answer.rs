@@ -89,6 +89,9 @@ pub struct Step {
     /// The rule itself, if the question asks for each rule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content: Option<Box<appliance_resources::Rule>>,
+    /// The `content` as one line of text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub text: Option<String>,
     /// The last change of the rule or the object, if the caller knows it.
     #[serde(flatten)]
     pub change: Option<Change>,

@@ -27,6 +27,7 @@ use std::sync::OnceLock;
 use appliance_resources::expiry::Time;
 use appliance_resources::nat::NatRule;
 use appliance_resources::protection::OBSERVE;
+use appliance_resources::rule_text::RuleText;
 use appliance_resources::stage::Stage;
 
 pub(crate) use self::answer::steps;
@@ -376,6 +377,7 @@ impl Tracer {
                 .zip(step.rule)
                 .and_then(|(policy, rule)| policy.rules_for(half.direction).get(rule - 1));
             step.content = rule.cloned().map(Box::new);
+            step.text = rule.map(|rule| RuleText::of(rule).to_string());
         }
     }
 

@@ -8,8 +8,7 @@
 /** @typedef {{quorum: boolean, revision?: number, node: string, members: Member[], alarms: string[]}} Cluster */
 /** @typedef {{metadata: {name: string, labels?: Record<string, string>}, spec: {node: string, interfaceName?: string}}} Endpoint */
 /** @typedef {{metadata: {name: string}, spec: {order?: number, defaultAction?: string}}} Tier */
-/** @typedef {{nets?: string[], notNets?: string[], selector?: string, notSelector?: string, namespaceSelector?: string, ports?: (string | number)[], notPorts?: (string | number)[]}} Entity */
-/** @typedef {{action: string, protocol?: string | number, icmp?: {type?: number}, source?: Entity, destination?: Entity, metadata?: {annotations?: Record<string, string>}}} Rule */
+/** @typedef {Record<string, unknown>} Rule */
 /** @typedef {{verdict: string, tier?: string, policy?: Reference, rule?: number, check?: string}} Decision */
 /**
  * @typedef {Decision & {host: string, direction: string, source: string, destination: string, protocol: number, port: number,
@@ -20,9 +19,9 @@
  * @typedef {{flows: Flow[], moreFlows: number, scans: {count: number, addresses: number}, denied: number, sampled: number,
  *   omitted: number, seconds: number, unknown: Record<string, string>}} Traffic
  */
-/** @typedef {{direction: string, number: number, rule: Rule, unused: boolean, packets: number | null, lastSecondsAgo: number | null, watchedSeconds: number | null}} RuleUse */
+/** @typedef {{direction: string, number: number, rule: Rule, text?: string, unused: boolean, packets: number | null, lastSecondsAgo: number | null, watchedSeconds: number | null}} RuleUse */
 /**
- * @typedef {Reference & {tier: string, order: number | null, selector: string, revision: number, author: string | null,
+ * @typedef {Reference & {tier: string, order: number | null, selector: string, selectorText?: string, revision: number, author: string | null,
  *   endpoints: number, hosts: number, silentHosts: string[], rules: RuleUse[]}} Policy
  */
 /** @typedef {{policies: Policy[], total: number, staged: number, tiers: Tier[]}} RuleUsage */

@@ -1,6 +1,6 @@
 // Numbers, times and rules as text.
 
-/** @import {Decision, Entity, Revision, Rule} from './api.js' */
+/** @import {Decision, Revision, Rule} from './api.js' */
 
 /** The values of the API's enum `Check` that the page distinguishes. A source test compares them with the enum. */
 export const CHECK = Object.freeze({
@@ -46,38 +46,11 @@ export function time(date) {
 export const some = names => names.slice(0, 4).join(', ') + (names.length > 4 ? ` and ${number(names.length - 4)} more` : '');
 
 /**
- * A selector of `ctl allow` as it was typed.
- * @param {string} text
- */
-export const selector = text => text.replaceAll(/appliance\/host == '([^']*)'/g, '$1').replaceAll('has(appliance/protected)', 'protected hosts');
-
-/** @param {Entity} [entity] */
-function peers({ nets = [], notNets = [], selector: text = '', notSelector, namespaceSelector } = {}) {
-  const excluded = [some(notNets), notSelector].filter(Boolean).map(part => `not ${part}`);
-  return [some(nets), selector(text), namespaceSelector && `namespaces ${namespaceSelector}`, ...excluded].filter(Boolean).join(' and ');
-}
-
-/**
- * `Allow TCP 5432 from role == 'web'`.
+ * The node writes a rule as text. A node of an older version sends only the rule.
+ * @param {string | undefined} text
  * @param {Rule} rule
  */
-export function ruleText({ action, protocol, icmp, source, destination, metadata }) {
-  const options = metadata?.annotations ?? {};
-  const [from, to] = [peers(source), peers(destination)];
-  const parts = [
-    options['appliance/reject'] === 'true' ? 'Reject' : action,
-    protocol,
-    icmp?.type !== undefined && `type ${icmp.type}`,
-    destination?.ports?.join(', '),
-    destination?.notPorts && `except ${destination.notPorts.join(', ')}`,
-    from && `from ${from}`,
-    source?.ports && `from port ${source.ports.join(', ')}`,
-    to && `to ${to}`,
-    options['appliance/limit'] && `at most ${options['appliance/limit']}`,
-    options['appliance/expires'] && `until ${time(new Date(options['appliance/expires']))}`,
-  ];
-  return parts.filter(Boolean).join(' ');
-}
+export const ruleText = (text, rule) => text ?? JSON.stringify(rule);
 
 /**
  * `default › web › rule 1`.

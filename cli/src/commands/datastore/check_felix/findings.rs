@@ -6,10 +6,10 @@
 //! * In nftables mode, the kernel refuses a rule with both an ICMP type and a code, and a rule with `notICMP` and the number of
 //!   ICMP as protocol. Felix then loads no rules at all, so its host is open after a restart.
 
-use appliance_resources::expiry::EXPIRES;
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::protection::PROTECTED;
-use appliance_resources::rule::options::{LIMIT, REJECT};
+use appliance_resources::rule::options::RuleOptions;
+use appliance_resources::{EntityRule, Rule};
 use serde_json::{Map, Value, json};
 
 use crate::object::{self, array, text};
@@ -73,15 +73,53 @@ fn with_options(object: &Value) -> Option<Finding> {
     let mut effects = Vec::new();
     for direction in ["ingress", "egress"] {
         for (index, rule) in array(object, &format!("/spec/{direction}")).iter().enumerate() {
-            let ignored =
-                [(REJECT, "drops instead of rejecting"), (LIMIT, "has no limit"), (EXPIRES, "never expires")];
-            let ignored = ignored.into_iter().filter(|(key, _)| {
-                rule["metadata"]["annotations"][key].as_str().is_some_and(|value| value != "false")
-            });
-            effects.extend(ignored.map(|(_, effect)| format!("{direction}[{index}] {effect}")));
+            let differences = match serde_json::from_value(rule.clone()) {
+                Ok(rule) => differences_in_felix(&rule),
+                Err(_) => vec!["may differ (this ctl cannot read the rule)"],
+            };
+            effects.extend(differences.iter().map(|effect| format!("{direction}[{index}] {effect}")));
         }
     }
     (!effects.is_empty()).then(|| without_replacement(object, format!("with Felix, {}", effects.join(", "))))
+}
+
+fn differences_in_felix(rule: &Rule) -> Vec<&'static str> {
+    // Felix knows all of these fields. A new match that it lacks needs a finding.
+    let Rule {
+        action: _,
+        ip_version: _,
+        protocol: _,
+        icmp: _,
+        not_protocol: _,
+        not_icmp: _,
+        source,
+        destination: _,
+        http: _,
+        metadata: _,
+    } = rule;
+    let EntityRule {
+        nets: _,
+        selector: _,
+        namespace_selector: _,
+        services: _,
+        ports: _,
+        not_nets: _,
+        not_selector: _,
+        not_ports: _,
+        service_accounts: _,
+    } = source;
+    let RuleOptions { rejects, limit, expires } = rule.options();
+    let mut differences = Vec::new();
+    if rejects {
+        differences.push("drops instead of rejecting");
+    }
+    if limit.is_some() {
+        differences.push("has no limit");
+    }
+    if expires.is_some() {
+        differences.push("never expires");
+    }
+    differences
 }
 
 fn without_replacement(object: &Value, why: String) -> Finding {

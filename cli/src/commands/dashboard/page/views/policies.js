@@ -5,7 +5,7 @@
 
 import { query } from '../api.js';
 import { code, h, icon, link, pages, search, segments, station } from '../dom.js';
-import { ago, duration, many, number, ruleText, selector } from '../format.js';
+import { ago, duration, many, number, ruleText } from '../format.js';
 import { actionButton, state } from '../frame.js';
 
 const PAGE = 100;
@@ -62,14 +62,14 @@ function item(policy) {
   const isStaged = kind.startsWith('Staged');
   const shown = rules.filter(rule => filter.show !== 'unused' || rule.unused);
   const author = policy.author && h('span.dim.nw', `${policy.author}, r${policy.revision}`);
-  const rule = (/** @type {RuleUse} */ use) => h('li', h('span', `${use.direction === 'Ingress' ? 'in' : 'out'} ${use.number}`), code(ruleText(use.rule)), isStaged ? [h('span'), h('span')] : matches(policy, use));
+  const rule = (/** @type {RuleUse} */ use) => h('li', h('span', `${use.direction === 'Ingress' ? 'in' : 'out'} ${use.number}`), code(ruleText(use.text, use.rule)), isStaged ? [h('span'), h('span')] : matches(policy, use));
   return h(
     isStaged ? 'li.pol.staged' : 'li.pol',
     h('span.ord', policy.order === null ? '' : number(policy.order)),
     h(
       '',
       h('h3.named', code(namespace ? `${namespace}/${name}` : name), author),
-      h('.dim.sel', code(selector(policy.selector || 'all()')), h('span', `${many(policy.endpoints, 'endpoint')}, ${many(policy.hosts, 'host')}`)),
+      h('.dim.sel', code(policy.selectorText || policy.selector || 'all()'), h('span', `${many(policy.endpoints, 'endpoint')}, ${many(policy.hosts, 'host')}`)),
     ),
     h(
       '',

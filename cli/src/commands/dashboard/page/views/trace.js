@@ -10,7 +10,7 @@ import { DENIED, ends, service, tracePath } from '../flows.js';
 import { CHECK, decisionText, ruleText } from '../format.js';
 import { state } from '../frame.js';
 
-/** @typedef {{tier?: string, policy?: Reference, check?: string, rule?: number, action?: string, message?: string, revision?: number, author?: string, reason?: string, content?: Rule}} Step */
+/** @typedef {{tier?: string, policy?: Reference, check?: string, rule?: number, action?: string, message?: string, revision?: number, author?: string, reason?: string, content?: Rule, text?: string}} Step */
 /** @typedef {{node: string, interface: string, direction: string, verdict: string, steps: Step[]}} Half */
 /** @typedef {{verdict?: string, halves: Half[], notes: string[], choices?: {from: string, to: string, interface?: string, verdict: string}[]}} Answer */
 /** @typedef {{from: string, to: string, protocol: string, port: string, policy: string}} Question */
@@ -143,7 +143,7 @@ function policySteps(steps) {
   if (!policy) return h(action ? 'p' : 'p.dim', check === CHECK.EndOfTier ? ['No rule matches, and this tier ends with ', h('b', 'Deny'), '.'] : (message ?? 'The port is not one of them.'));
   const rule = (/** @type {Step} */ step) => {
     const classes = step.action ? (step.action === 'Deny' ? '.hit' : '.hit.ok') : '';
-    return h(`li${classes}`, h('span', step.rule), code(step.content ? ruleText(step.content) : step.action), h('span', step.action && step.rule ? 'matches' : step.message));
+    return h(`li${classes}`, h('span', step.rule), code(step.content ? ruleText(step.text, step.content) : step.action), h('span', step.action && step.rule ? 'matches' : step.message));
   };
   return h('', link(['policies', policy.name], code(policy.name)), h('ol.rules', steps.map(rule)));
 }
