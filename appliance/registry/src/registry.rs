@@ -7,7 +7,7 @@ use appliance_analysis::evaluator::Changes;
 use appliance_cluster::faults;
 use appliance_consensus::Raft;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status, Unknown};
-use appliance_storage::{Key, Reader, Record, Revision};
+use appliance_storage::{Fatal, Key, Reader, Record, Revision};
 
 use crate::error::{ApiError, expired, too_new, unavailable};
 use crate::history::History;
@@ -15,6 +15,7 @@ use crate::open_trial::{self, TrialClock};
 use crate::options::Freshness;
 use crate::policy_cache::cache::PolicyCache;
 use crate::policy_cache::changes;
+use crate::policy_cache::host_policy::{HostPolicy, HostScope};
 use crate::policy_cache::prepared::Prepared;
 use crate::policy_cache::set_budget::SetBudget;
 use crate::policy_cache::test_runs::TestRuns;
@@ -73,6 +74,16 @@ impl Registry {
     /// The policy in the state of this node, prepared for the evaluator.
     pub async fn policy(&self) -> Result<Arc<Prepared>, ApiError> {
         self.policy.current(&self.reader).await
+    }
+
+    /// The policy for one calculation, after which its memory is released. The call blocks.
+    pub fn temporary_policy(&self) -> Result<Prepared, Fatal> {
+        self.policy.temporary(&self.reader)
+    }
+
+    /// The part of the policy that can allow the connections of this host. The call blocks.
+    pub fn host_policy(&self, scope: HostScope) -> Result<HostPolicy, Fatal> {
+        self.policy.of_host(&self.reader, &self.history, scope)
     }
 
     /// Refuses to calculate with a change that could not be stored because of its size.

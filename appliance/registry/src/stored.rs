@@ -1,8 +1,9 @@
 //! Decodes stored objects for enforcement and for the evaluator, also those that another version wrote.
 
 use appliance_resources::block::BLOCK;
-use appliance_resources::{AnyResource, DecodeError, FieldErrors, Kind, ResourceKey, Unknown};
+use appliance_resources::{AnyResource, DecodeError, FieldErrors, Kind, Labels, ResourceKey, Unknown};
 use appliance_storage::Key;
+use serde::Deserialize;
 use serde_json::Value;
 
 /// The prefix of all Calico resources. Our own kinds have another prefix.
@@ -73,10 +74,28 @@ pub fn is_enforced(key: &Key) -> bool {
         || key.as_str().and_then(ResourceKey::parse).is_some_and(|key| key.kind == Kind::ClusterAccess)
 }
 
-/// The GlobalNetworkSet in a record, if it can be a block. Other sets can be large, so they are not decoded.
+/// The block in a record. Other sets can be large, so they are not decoded.
 pub fn with_block_label(key: &Key, value: &[u8]) -> Option<AnyResource> {
-    let key = ResourceKey::parse(key.as_str()?).filter(|key| key.kind == Kind::GlobalNetworkSet)?;
-    str::from_utf8(value).ok()?.contains(BLOCK).then(|| decode(&key, value).ok())?
+    if !is_block(key, value) {
+        return None;
+    }
+    decode(&ResourceKey::parse(key.as_str()?)?, value).ok()
+}
+
+/// Whether a record is a block. Only its labels are decoded, because a block can have very many networks.
+pub(crate) fn is_block(key: &Key, value: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    struct Set {
+        metadata: Metadata,
+    }
+    #[derive(Deserialize)]
+    struct Metadata {
+        #[serde(default)]
+        labels: Labels,
+    }
+    let kind = key.as_str().and_then(ResourceKey::parse).map(|key| key.kind);
+    kind == Some(Kind::GlobalNetworkSet)
+        && serde_json::from_slice::<Set>(value).is_ok_and(|set| set.metadata.labels.contains_key(BLOCK))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use appliance_analysis::evaluator::{Changes, Host};
 use appliance_registry::options::Freshness;
 use appliance_registry::parallel;
 use appliance_registry::policy_cache::changes;
-use appliance_registry::policy_cache::prepared::{Prepared, object_key};
+use appliance_registry::policy_cache::prepared::object_key;
 use appliance_registry::registry::Registry;
 use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::{EnforcementState, Kind, NodeReportStatus, ResourceKey, TrialState};
@@ -70,7 +70,9 @@ impl LocalConnections {
         let found = parallel::calculate(move |may_continue| {
             let _running = running;
             // The policy is not kept: most hosts need it only for this answer.
-            let stored = Prepared::read(self.registry.reader(), &Prepared::default())
+            let stored = self
+                .registry
+                .temporary_policy()
                 .map_err(|error| format!("cannot read the policy: {error}"))?;
             // A late question must not end connections under the unfinished change of another user.
             let later = search.revision.saturating_add(1)..=stored.revision.0;

@@ -10,15 +10,13 @@ use appliance_analysis::traffic::{Decision, Direction, Key as FlowKey, Outcome};
 use appliance_dataplane::connections::{Connection, Connections};
 use appliance_dataplane::interfaces::{Interfaces, Monitor};
 use appliance_dataplane::traffic::{RuleNames, rule_id};
-use appliance_registry::policy_cache::prepared::{self, Prepared, object_key};
-use appliance_registry::stored;
-use appliance_resources::block::BLOCK;
+use appliance_registry::policy_cache::host_policy::{HostPolicy, HostScope};
+use appliance_registry::policy_cache::prepared::{self, Prepared};
 use appliance_resources::check::Check;
 use appliance_resources::packet::Path;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::{AnyResource, Kind, NodeReportStatus, ResourceKey, TrialState};
-use appliance_storage::{Key, Record, Revision};
-use tokio::runtime::Handle;
+use appliance_resources::{NodeReportStatus, TrialState};
+use appliance_storage::Revision;
 
 use super::own_policies::OwnPolicies;
 use crate::connections::local::{LocalConnections, protected_interfaces};
@@ -61,10 +59,16 @@ pub(super) struct Decider {
     known_max: usize,
     /// Equal decisions share their memory.
     decisions: Vec<Arc<Decision>>,
-    /// That of the kernel, and that after the end of observation and staging.
-    evaluators: Option<(Evaluator, Option<Evaluator>)>,
-    prepared: Prepared,
+    evaluators: Option<Evaluators>,
+    /// It outlives the evaluators, so that the registry decodes only the changes for the next revision.
+    prepared: Arc<Prepared>,
     used: Instant,
+}
+
+struct Evaluators {
+    enforced: Evaluator,
+    /// The policy after the end of observation and staging.
+    preview: Option<Evaluator>,
 }
 
 impl InForce {
@@ -93,7 +97,7 @@ impl Decider {
             known_max,
             decisions: Vec::new(),
             evaluators: None,
-            prepared: Prepared::default(),
+            prepared: Arc::default(),
             used: Instant::now(),
         }
     }
@@ -122,7 +126,7 @@ impl Decider {
             self.known.clear();
         }
         if self.used.elapsed() > POLICY_KEPT {
-            (self.evaluators, self.prepared) = (None, Prepared::default());
+            (self.evaluators, self.prepared) = (None, Arc::default());
         }
         self.decisions.retain(|decision| Arc::strong_count(decision) > 1);
     }
@@ -161,7 +165,7 @@ impl Decider {
                 .inspect_err(|error| tracing::debug!("cannot read the policy: {error}"))
                 .ok();
         }
-        let Some((actual, preview)) = &self.evaluators else {
+        let Some(Evaluators { enforced, preview }) = &self.evaluators else {
             let decision = Decision::by(
                 Outcome::Allow,
                 if self.has_endpoints { Check::PolicyUnknown } else { Check::NoPolicy },
@@ -170,9 +174,9 @@ impl Decider {
         };
         self.used = Instant::now();
         let packet =
-            packets.iter().find(|packet| actual.verdict(packet) == Verdict::Allow).unwrap_or(&packets[0]);
+            packets.iter().find(|packet| enforced.verdict(packet) == Verdict::Allow).unwrap_or(&packets[0]);
         let (now, later) =
-            (actual.evaluate(packet), preview.as_ref().map(|preview| preview.evaluate(packet)));
+            (enforced.evaluate(packet), preview.as_ref().map(|preview| preview.evaluate(packet)));
         let decision = match (Decision::of(Outcome::Allow, &now), later) {
             _ if now.verdict == Verdict::Deny => Decision::of(Outcome::Deny, &now),
             (_, Some(later)) if later.verdict == Verdict::Deny => Decision::of(Outcome::WouldDeny, &later),
@@ -192,16 +196,10 @@ impl Decider {
         self.decisions[at].clone()
     }
 
-    fn load(&mut self, interfaces: &Interfaces) -> Result<(Evaluator, Option<Evaluator>), String> {
-        let (records, reader) = (self.records()?, self.local.registry.reader());
-        let decode = |record: &Record| {
-            let key =
-                ResourceKey::parse(record.key.as_str()?).filter(|key| key.kind.enforced_kind().is_some())?;
-            stored::decode(&key, &record.value).ok()
-        };
-        let staged: Vec<AnyResource> = records.iter().filter_map(decode).collect();
-        self.prepared =
-            Prepared::new(Revision(self.in_force.revision), records, &self.prepared, prepared::now(reader));
+    fn load(&mut self, interfaces: &Interfaces) -> Result<Evaluators, String> {
+        let HostPolicy { prepared, staged } =
+            self.local.registry.host_policy(self.scope()).map_err(|error| error.to_string())?;
+        self.prepared = prepared;
         let changes = match &self.in_force.trial {
             Some(name) => self.local.registry.trial_changes(name).map_err(|error| error.to_string())?,
             None => Changes::new(),
@@ -220,39 +218,17 @@ impl Decider {
         let tried = (!changes.is_empty()).then(|| self.prepared.tracer.with_changes(changes));
         let tracer = tried.as_ref().unwrap_or(&self.prepared.tracer);
         let preview = self.has_preview.then(|| tracer.as_if_enforced(&staged).evaluator_for(host.clone()));
-        Ok((tracer.evaluator_for(host), preview))
+        Ok(Evaluators { enforced: tracer.evaluator_for(host), preview })
     }
 
-    /// The policy of the revision in force. Blocks and tests allow nothing, and can be large.
-    fn records(&self) -> Result<Vec<Record>, String> {
-        let (registry, mut prefixes) = (&self.local.registry, prepared::prefixes());
-        let prefix = |kind| Key::from(ResourceKey::prefix(kind, None));
-        prefixes.retain(|other| *other != prefix(Kind::PolicyTest));
-        prefixes.extend([Kind::StagedGlobalNetworkPolicy, Kind::StagedNetworkPolicy].map(prefix));
-        let known = |key: &Key| self.prepared.records.get(&object_key(key)?);
-        let is_excluded = self.own_policies.as_ref().map(OwnPolicies::excludes);
-        let is_wanted = move |key: &Key| match &is_excluded {
-            Some(is_excluded) => !object_key(key).is_some_and(|key| is_excluded(&key)),
-            None => true,
-        };
-        let (revision, mut records) =
-            registry.reader().list_again(&prefixes, &is_wanted, known).map_err(|error| error.to_string())?;
-        if revision.0 > self.in_force.revision {
-            let earlier = registry.history().rewind(
-                records.clone(),
-                prefixes,
-                is_wanted,
-                Revision(self.in_force.revision),
-            );
-            records = Handle::current().block_on(earlier).unwrap_or(records);
+    fn scope(&self) -> HostScope {
+        HostScope {
+            revision: Revision(self.in_force.revision),
+            is_excluded: match &self.own_policies {
+                Some(own) => Box::new(own.excludes()),
+                None => Box::new(|_| false),
+            },
         }
-        let (sets, label) = (prefix(Kind::GlobalNetworkSet), format!("\"{BLOCK}\":"));
-        let is_block = |record: &Record| {
-            record.key.as_bytes().starts_with(sets.as_bytes())
-                && String::from_utf8_lossy(&record.value).contains(&label)
-        };
-        records.retain(|record| !is_block(record));
-        Ok(records)
     }
 }
 

@@ -1,17 +1,25 @@
-//! Keeps the prepared policy between requests, so that each of them decodes only the objects that have changed.
+//! Makes all prepared copies of the stored policy. Each starts from a copy that exists, and shares its unchanged objects.
+//!
+//! | copy | for | lifetime |
+//! |---|---|---|
+//! | complete | requests and writes | [`KEPT`] after the last request |
+//! | of this host | the records of traffic | while the recorder holds it |
+//! | temporary | a search for denied connections | that search, because every replica answers it |
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use appliance_analysis::policy_tests;
 use appliance_consensus::Raft;
 use appliance_resources::{Kind, ResourceKey, Status};
-use appliance_storage::{Key, Reader};
+use appliance_storage::{Fatal, Key, Reader};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 
+use super::host_policy::{HostPolicy, HostScope};
 use super::prepared::{Prepared, now};
 use crate::error::ApiError;
+use crate::history::History;
 
 /// After this time without a request, the memory is released: about 10 MB for 1,000 policies. A policy with tests stays,
 /// because each write needs it.
@@ -20,9 +28,21 @@ const KEPT: Duration = Duration::from_secs(600);
 /// How often a member prepares the changes that other members have accepted.
 const PREPARE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The prepared policy of the last request. Clones share it.
+/// Clones share the copies.
 #[derive(Clone, Default)]
-pub(crate) struct PolicyCache(Arc<Mutex<Option<Kept>>>);
+pub(crate) struct PolicyCache {
+    /// The complete policy of the last request. It is locked during an update.
+    kept: Arc<Mutex<Option<Kept>>>,
+    /// This has its own lock, so that the recorder does not wait for the update of a client.
+    copies: Arc<std::sync::Mutex<Copies>>,
+}
+
+/// The copies from which a new one can start.
+#[derive(Default)]
+struct Copies {
+    complete: Weak<Prepared>,
+    of_host: Weak<Prepared>,
+}
 
 struct Kept {
     prepared: Arc<Prepared>,
@@ -32,7 +52,7 @@ struct Kept {
 impl PolicyCache {
     /// The policy at the current revision of this member.
     pub(crate) async fn current(&self, reader: &Reader) -> Result<Arc<Prepared>, ApiError> {
-        let (kept, cache, reader) = (self.0.clone().lock_owned().await, self.clone(), reader.clone());
+        let (kept, cache, reader) = (self.kept.clone().lock_owned().await, self.clone(), reader.clone());
         // All clients share this work. If it ended with one of them, the next one would begin it again beside the old thread.
         tokio::spawn(async move { cache.update(kept, &reader).await }).await.map_err(Status::internal)?
     }
@@ -48,19 +68,43 @@ impl PolicyCache {
             {
                 prepared
             }
-            earlier => {
-                let reader = reader.clone();
-                let read = tokio::task::spawn_blocking(move || {
-                    Prepared::read(&reader, &earlier.unwrap_or_default())
-                });
+            _ => {
+                let (cache, reader) = (self.clone(), reader.clone());
+                let read = tokio::task::spawn_blocking(move || cache.temporary(&reader));
                 Arc::new(read.await.map_err(Status::internal)??)
             }
         };
+        self.copies().complete = Arc::downgrade(&prepared);
         match kept.replace(Kept { prepared: prepared.clone(), until: Instant::now() + KEPT }) {
-            None => drop(tokio::spawn(release_when_idle(Arc::downgrade(&self.0)))),
+            None => {
+                tokio::spawn(release_when_idle(Arc::downgrade(&self.kept)));
+            }
             Some(earlier) => release(earlier.prepared),
         }
         Ok(prepared)
+    }
+
+    /// The complete policy at the current revision, which the cache does not keep. The call blocks.
+    pub(crate) fn temporary(&self, reader: &Reader) -> Result<Prepared, Fatal> {
+        let base = self.copies().largest();
+        Prepared::read(reader, &base)
+    }
+
+    /// The policy of this host. The call blocks.
+    pub(crate) fn of_host(
+        &self,
+        reader: &Reader,
+        history: &History,
+        scope: HostScope,
+    ) -> Result<HostPolicy, Fatal> {
+        let base = self.copies().newest();
+        let policy = HostPolicy::read(reader, history, scope, &base)?;
+        self.copies().of_host = Arc::downgrade(&policy.prepared);
+        Ok(policy)
+    }
+
+    fn copies(&self) -> MutexGuard<'_, Copies> {
+        self.copies.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Keeps the policy prepared while there are tests, so that no write waits for that. Runs until it is aborted.
@@ -77,6 +121,21 @@ impl PolicyCache {
                 let _ = tokio::task::spawn_blocking(move || prepared.tracer.prepare_rules()).await;
             }
             tokio::time::sleep(PREPARE_INTERVAL).await;
+        }
+    }
+}
+
+impl Copies {
+    fn largest(&self) -> Arc<Prepared> {
+        self.complete.upgrade().or_else(|| self.of_host.upgrade()).unwrap_or_default()
+    }
+
+    /// At the same revision this is the complete copy, so that an object which both have decoded is shared again.
+    fn newest(&self) -> Arc<Prepared> {
+        let largest = self.largest();
+        match self.of_host.upgrade() {
+            Some(of_host) if of_host.revision > largest.revision => of_host,
+            _ => largest,
         }
     }
 }

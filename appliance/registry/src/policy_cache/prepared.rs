@@ -40,7 +40,7 @@ pub type Records = BTreeMap<ResourceKey, Record>;
 
 impl Prepared {
     /// Reads the current state. Objects that are the same as in an `earlier` state are not prepared again.
-    pub fn read(reader: &Reader, earlier: &Prepared) -> Result<Prepared, Fatal> {
+    pub(crate) fn read(reader: &Reader, earlier: &Prepared) -> Result<Prepared, Fatal> {
         let (revision, records) =
             reader.list_again(&prefixes(), |_| true, |key| earlier.records.get(&object_key(key)?))?;
         Ok(Prepared::new(revision, records, earlier, now(reader)))

@@ -1,0 +1,64 @@
+//! The part of the policy that can allow a connection of this host, at the revision that its kernel enforces.
+//!
+//! It lacks blocks and tests, which allow nothing and can be large, and the policies of other hosts. So the memory of a replica
+//! does not grow with the policies of the cluster.
+
+use std::sync::Arc;
+
+use appliance_resources::{AnyResource, Kind, ResourceKey};
+use appliance_storage::{Fatal, Key, Reader, Record, Revision};
+use tokio::runtime::Handle;
+
+use super::prepared::{self, Prepared, object_key};
+use crate::history::History;
+use crate::stored;
+
+/// Which part of the policy a host needs.
+pub struct HostScope {
+    pub revision: Revision,
+    /// Whether an object is a policy for other hosts only.
+    pub is_excluded: Box<dyn Fn(&ResourceKey) -> bool + Send>,
+}
+
+pub struct HostPolicy {
+    /// Later copies share its objects for as long as the caller holds it.
+    pub prepared: Arc<Prepared>,
+    pub staged: Vec<AnyResource>,
+}
+
+impl HostPolicy {
+    /// Reads the policy, and decodes only the objects that `base` lacks. The call blocks.
+    pub(super) fn read(
+        reader: &Reader,
+        history: &History,
+        scope: HostScope,
+        base: &Prepared,
+    ) -> Result<HostPolicy, Fatal> {
+        let HostScope { revision, is_excluded } = scope;
+        let is_wanted = move |key: &Key| !object_key(key).is_some_and(|key| is_excluded(&key));
+        let known = |key: &Key| base.records.get(&object_key(key)?);
+        let (current, mut records) = reader.list_again(&prefixes(), &is_wanted, known)?;
+        if current > revision {
+            // If the history no longer has the revision, the current policy is the nearest one.
+            let earlier = history.rewind(records.clone(), prefixes(), is_wanted, revision);
+            records = Handle::current().block_on(earlier).unwrap_or(records);
+        }
+        records.retain(|record| !stored::is_block(&record.key, &record.value));
+        let staged = records.iter().filter_map(decode_staged).collect();
+        let prepared = Arc::new(Prepared::new(revision, records, base, prepared::now(reader)));
+        Ok(HostPolicy { prepared, staged })
+    }
+}
+
+fn prefixes() -> Vec<Key> {
+    let prefix = |kind| Key::from(ResourceKey::prefix(kind, None));
+    let mut prefixes = prepared::prefixes();
+    prefixes.retain(|other| *other != prefix(Kind::PolicyTest));
+    prefixes.extend([Kind::StagedGlobalNetworkPolicy, Kind::StagedNetworkPolicy].map(prefix));
+    prefixes
+}
+
+fn decode_staged(record: &Record) -> Option<AnyResource> {
+    let key = ResourceKey::parse(record.key.as_str()?).filter(|key| key.kind.enforced_kind().is_some())?;
+    stored::decode(&key, &record.value).ok()
+}
