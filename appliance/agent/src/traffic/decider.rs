@@ -18,6 +18,7 @@ use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{NodeReportStatus, TrialState};
 use appliance_storage::Revision;
 
+use super::decisions::{Decided, SharedDecisions, flow_key};
 use super::own_policies::OwnPolicies;
 use crate::connections::local::{LocalConnections, protected_interfaces};
 
@@ -29,16 +30,6 @@ const POLICY_KEPT: Duration = Duration::from_secs(120);
 struct InForce {
     revision: u64,
     trial: Option<String>,
-}
-
-/// What the policy says about a connection that the kernel has let pass.
-#[derive(Clone)]
-pub(super) struct Decided {
-    pub(super) direction: Direction,
-    /// `Deny` if the connection is older or newer than the policy.
-    pub(super) decision: Arc<Decision>,
-    /// The id of the rule.
-    pub(super) rule: Option<u32>,
 }
 
 /// The routes and the connections of this host at one time.
@@ -57,8 +48,7 @@ pub(super) struct Decider {
     /// `None` for a flow inside of the host.
     known: BTreeMap<FlowKey, Option<Decided>>,
     known_max: usize,
-    /// Equal decisions share their memory.
-    decisions: Vec<Arc<Decision>>,
+    decisions: SharedDecisions,
     evaluators: Option<Evaluators>,
     /// It outlives the evaluators, so that the registry decodes only the changes for the next revision.
     prepared: Arc<Prepared>,
@@ -95,7 +85,7 @@ impl Decider {
             has_preview: false,
             known: BTreeMap::new(),
             known_max,
-            decisions: Vec::new(),
+            decisions: SharedDecisions::default(),
             evaluators: None,
             prepared: Arc::default(),
             used: Instant::now(),
@@ -128,16 +118,21 @@ impl Decider {
         if self.used.elapsed() > POLICY_KEPT {
             (self.evaluators, self.prepared) = (None, Arc::default());
         }
-        self.decisions.retain(|decision| Arc::strong_count(decision) > 1);
+        self.decisions.release_unused();
+    }
+
+    /// Returns [`Decider::decide`] for one batch of connections. It reads the routes at its first call, because most batches need none.
+    pub(super) fn for_batch(&mut self) -> impl FnMut(&Connection) -> Option<Decided> {
+        let mut network = None;
+        move |connection| {
+            let network = network.get_or_insert_with(Network::open).as_mut().ok()?;
+            self.decide(connection, network)
+        }
     }
 
     /// `None` for a connection inside of the host, or without a route.
-    pub(super) fn decide(
-        &mut self,
-        key: FlowKey,
-        connection: &Connection,
-        network: &mut Network,
-    ) -> Option<Decided> {
+    pub(super) fn decide(&mut self, connection: &Connection, network: &mut Network) -> Option<Decided> {
+        let key = flow_key(connection);
         if let Some(known) = self.known.get(&key) {
             return known.clone();
         }
@@ -170,7 +165,7 @@ impl Decider {
                 Outcome::Allow,
                 if self.has_endpoints { Check::PolicyUnknown } else { Check::NoPolicy },
             );
-            return Some(Decided { direction, decision: self.share(decision), rule: None });
+            return Some(Decided { direction, decision: self.decisions.share(decision), rule: None });
         };
         self.used = Instant::now();
         let packet =
@@ -184,16 +179,7 @@ impl Decider {
             (decision, _) => decision,
         };
         let rule = rule(&now);
-        Some(Decided { direction, decision: self.share(decision), rule })
-    }
-
-    pub(super) fn share(&mut self, decision: Decision) -> Arc<Decision> {
-        let at =
-            self.decisions.binary_search_by(|known| Decision::cmp(known, &decision)).unwrap_or_else(|at| {
-                self.decisions.insert(at, Arc::new(decision));
-                at
-            });
-        self.decisions[at].clone()
+        Some(Decided { direction, decision: self.decisions.share(decision), rule })
     }
 
     fn load(&mut self, interfaces: &Interfaces) -> Result<Evaluators, String> {

@@ -1,15 +1,27 @@
 //! Records the traffic of this host. Nothing of it goes into the store.
 //!
 //! ```text
-//!   samples, counters ─────────────► recorder ──► recent    the last hour, in memory
-//!   conntrack ──► decider (policy) ──┘       └──► archive   flows and matches of rules over days, in a file
+//!              ┌─► sampler ─────┐
+//!   recorder ──┼─► counters ────┼─► records ──► recent    the last hour, in memory
+//!              └─► connections ─┘          └──► archive   flows and matches of rules over days, in a file
 //! ```
+//!
+//! The [`recorder`] reads the kernel and the clock when the [`schedule`] says so, and the [`decider`] finds the rule of a
+//! connection. The parts in the middle get a listing, a time and these decisions, so their tests need no kernel.
 
 mod archive;
+mod connections;
+mod counters;
 mod decider;
+mod decisions;
 mod own_policies;
 mod recent;
 mod recorder;
+mod records;
+mod sampler;
+mod schedule;
+#[cfg(test)]
+mod testing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -106,10 +118,9 @@ impl Traffic {
             return Traffic::off("records no traffic, because its traffic-memory is 0");
         }
         match Recorder::open(settings, file, local, names, has_samples) {
-            Ok(recorder) => Traffic {
-                packets: recorder.packets.subscribe(),
-                recorder: Arc::new(Mutex::new(Ok(recorder))),
-            },
+            Ok(recorder) => {
+                Traffic { packets: recorder.packets(), recorder: Arc::new(Mutex::new(Ok(recorder))) }
+            }
             Err(error) => {
                 tracing::warn!("cannot record the traffic: {error}");
                 Traffic::off(&format!("cannot record its traffic: {error}"))

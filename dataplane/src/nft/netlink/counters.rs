@@ -43,7 +43,8 @@ pub struct Count {
     pub target: Option<String>,
     /// Whether it is gone.
     pub is_deleted: bool,
-    handle: u64,
+    /// The kernel's number of the rule.
+    pub handle: u64,
 }
 
 /// The counters of one table.

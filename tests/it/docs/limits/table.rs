@@ -83,7 +83,7 @@ const SETS: &[Limit] = &[
 const TRAFFIC: &[Limit] = &[
     limit("age of a flow in `drops` and `flows`", "appliance/agent/src/traffic/recent.rs SECONDS_KEPT", Seconds, "it is forgotten"),
     limit("flows in one answer", "appliance/server/src/queries/traffic.rs FLOWS_MAX", Count, "use a filter"),
-    limit("policies with a metric of their own", "appliance/agent/src/traffic/recorder.rs POLICIES_MAX", Count, "the others count as `other`"),
+    limit("policies with a metric of their own", "appliance/agent/src/traffic/counters.rs POLICIES_MAX", Count, "the others count as `other`"),
 ];
 
 #[rustfmt::skip]

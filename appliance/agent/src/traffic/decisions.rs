@@ -1,0 +1,48 @@
+//! The decisions about flows, as the parts of the recorder exchange them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use appliance_analysis::traffic::{Decision, Direction, Key};
+use appliance_dataplane::connections::Connection;
+
+/// What the policy says about a connection that the kernel has let pass.
+#[derive(Clone)]
+pub(super) struct Decided {
+    pub(super) direction: Direction,
+    /// `Deny` if the connection is older or newer than the policy.
+    pub(super) decision: Arc<Decision>,
+    /// The id of the rule.
+    pub(super) rule: Option<u32>,
+}
+
+/// Lets equal decisions share their memory, because many rows have the same one.
+#[derive(Default)]
+pub(super) struct SharedDecisions(BTreeSet<Arc<Decision>>);
+
+impl SharedDecisions {
+    pub(super) fn share(&mut self, decision: Decision) -> Arc<Decision> {
+        if let Some(known) = self.0.get(&decision) {
+            return known.clone();
+        }
+        let decision = Arc::new(decision);
+        self.0.insert(decision.clone());
+        decision
+    }
+
+    pub(super) fn release_unused(&mut self) {
+        self.0.retain(|decision| Arc::strong_count(decision) > 1);
+    }
+}
+
+/// The flow of a connection. All its connections get the same decision.
+pub(super) fn flow_key(connection: &Connection) -> Key {
+    let message = connection.message();
+    let port = message.icmp.map_or(message.port, |icmp| icmp.r#type.into());
+    Key {
+        source: connection.client.ip(),
+        destination: connection.server.ip(),
+        protocol: message.protocol,
+        port,
+    }
+}

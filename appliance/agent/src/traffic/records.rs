@@ -1,0 +1,95 @@
+//! Writes what was seen of a flow to the records of the last hour, to the archive, and to the log.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use appliance_analysis::traffic::{Decision, Direction, Filter, HostTraffic, Key, Outcome, is_public};
+use appliance_resources::always_open::AlwaysOpen;
+use appliance_resources::packet::TCP;
+use tokio::sync::watch;
+
+use super::archive::Archive;
+use super::recent::{Counts, Recent, Row};
+
+/// Times are seconds of the archive.
+pub(super) struct Records {
+    pub(super) recent: Recent,
+    pub(super) archive: Archive,
+    always_open: watch::Receiver<AlwaysOpen>,
+    log: LogWindow,
+}
+
+/// Limits the log lines in each second.
+struct LogWindow {
+    second: u32,
+    lines: u32,
+    lines_max: u32,
+}
+
+impl Records {
+    pub(super) fn new(
+        recent: Recent,
+        archive: Archive,
+        always_open: watch::Receiver<AlwaysOpen>,
+        log_rate: u32,
+    ) -> Records {
+        Records { recent, archive, always_open, log: LogWindow { second: 0, lines: 0, lines_max: log_rate } }
+    }
+
+    pub(super) fn add(&mut self, now: u32, row: &Row, counts: Counts) {
+        if row.decision.verdict != Outcome::Deny && !self.is_of_cluster(row) {
+            self.archive.add(now, row, counts);
+        }
+        let is_new = self.recent.add(now, row, counts);
+        if is_new && row.decision.verdict == Outcome::Deny && self.log.take_line(now) {
+            let Row { key: Key { source, destination, protocol, port }, direction, decision, .. } = row;
+            tracing::info!(%source, %destination, protocol, port, ?direction, rule = decision.to_string(), "denied");
+        }
+    }
+
+    /// The recent flows. A denied one also says when it has last worked.
+    pub(super) fn select(&self, now: u32, filter: &Filter) -> HostTraffic {
+        let answered = |row: &Row| match row.decision.verdict {
+            Outcome::Allow => None,
+            _ => self.archive.answered(now, row),
+        };
+        self.recent.select(now, filter, &answered)
+    }
+
+    pub(super) fn row(&self, key: Key, direction: Direction, decision: Arc<Decision>) -> Row {
+        let is_stranger =
+            self.is_stranger(if direction == Direction::Outgoing { key.destination } else { key.source });
+        Row { key, direction, is_stranger, decision }
+    }
+
+    pub(super) fn is_stranger(&self, address: IpAddr) -> bool {
+        is_public(address) && !self.always_open.borrow().sources.contains(&address)
+    }
+
+    /// Such a flow needs no rule, although no rule has said so while the host was unprotected.
+    fn is_of_cluster(&self, Row { key, direction, .. }: &Row) -> bool {
+        let open = self.always_open.borrow();
+        key.protocol == TCP
+            && match direction {
+                Direction::Outgoing => open.outbound.contains(&(key.destination, key.port).into()),
+                _ => open.inbound.contains(&key.port),
+            }
+    }
+}
+
+impl LogWindow {
+    fn take_line(&mut self, now: u32) -> bool {
+        if self.second != now {
+            self.second = now;
+            self.lines = 0;
+        }
+        self.lines = self.lines.saturating_add(1);
+        self.lines <= self.lines_max
+    }
+}
+
+#[test]
+fn each_second_has_its_own_log_lines() {
+    let mut log = LogWindow { second: 0, lines: 0, lines_max: 2 };
+    assert_eq!([7, 7, 7, 8].map(|second| log.take_line(second)), [true, true, false, true]);
+}

@@ -1,0 +1,86 @@
+//! Turns the kernel's samples of packets into flows that are denied, or that an observed or staged policy would deny.
+
+use appliance_analysis::traffic::{Direction, Outcome};
+use appliance_dataplane::connections::Connection;
+use appliance_dataplane::traffic::Sample;
+use appliance_resources::stage::HookPoint;
+
+use super::counters::RuleCounters;
+use super::decisions::{Decided, flow_key};
+use super::recent::Counts;
+use super::records::Records;
+
+/// Adds samples to the records. A denied packet names its rule, and `decide` evaluates the others.
+pub(super) fn add(
+    now: u32,
+    samples: &[Sample],
+    rules: &mut RuleCounters,
+    mut decide: impl FnMut(&Connection) -> Option<Decided>,
+    records: &mut Records,
+) {
+    for Sample { flow, hook, denied_by } in samples {
+        let connection = Connection::of_flow(flow);
+        let key = flow_key(&connection);
+        let row = if let Some(id) = denied_by {
+            records.row(key, direction(*hook), rules.denial(*id))
+        } else if let Some(decided) = decide(&connection)
+            && decided.decision.verdict == Outcome::WouldDeny
+        {
+            records.row(key, decided.direction, decided.decision)
+        } else {
+            // The next listing of the connections counts an allowed one.
+            continue;
+        };
+        records.add(now, &row, Counts { samples: 1, ..Counts::default() });
+    }
+}
+
+fn direction(hook: HookPoint) -> Direction {
+    match hook {
+        HookPoint::Prerouting | HookPoint::Input => Direction::Incoming,
+        HookPoint::Forward => Direction::Forwarded,
+        HookPoint::Output | HookPoint::Postrouting => Direction::Outgoing,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_dataplane::traffic::RuleNames;
+    use appliance_resources::live_trace::Flow;
+    use appliance_resources::packet::TCP;
+
+    use super::*;
+    use crate::traffic::testing::{NOW, decided, denying, empty_records, flows};
+
+    fn sample(port: u16, hook: HookPoint, denied_by: Option<u32>) -> Sample {
+        let (source, destination) = (([10, 0, 0, 9], 40_000).into(), ([10, 0, 0, 1], port).into());
+        Sample { flow: Flow { source, destination, protocol: TCP, icmp_type: None }, hook, denied_by }
+    }
+
+    #[test]
+    fn denied_packet_has_the_rule_that_it_names() {
+        let (mut rules, mut records) = (RuleCounters::default(), empty_records());
+        let counts = [denying("hep/a ingress: end of tier ops", 1)];
+        rules.add(NOW, &counts, &RuleNames::default(), &mut records);
+        let known = sample(80, HookPoint::Input, Some(counts[0].id()));
+        let samples = [known.clone(), known, sample(81, HookPoint::Output, Some(7))];
+        add(NOW, &samples, &mut rules, |_| panic!("a denied packet needs no policy"), &mut records);
+        assert_eq!(
+            flows(&records),
+            ["80 Incoming Deny by end of tier ops: 2", "81 Outgoing Deny by a deleted rule: 1"]
+        );
+    }
+
+    #[test]
+    fn new_connection_is_recorded_only_if_it_would_be_denied() {
+        let mut records = empty_records();
+        let samples = [80, 81, 82].map(|port| sample(port, HookPoint::Input, None));
+        let decide = |connection: &Connection| match connection.server.port() {
+            80 => decided(Outcome::WouldDeny, "staged"),
+            81 => decided(Outcome::Allow, "web"),
+            _ => None,
+        };
+        add(NOW, &samples, &mut RuleCounters::default(), decide, &mut records);
+        assert_eq!(flows(&records), ["80 Incoming WouldDeny by staged: 1"]);
+    }
+}
