@@ -39,6 +39,12 @@ pub(crate) fn diverges() -> bool {
     selected::is("diverged")
 }
 
+/// Whether a background task returns instead of running. Another fault makes it panic here.
+pub(crate) fn ends_task(name: &str) -> bool {
+    assert!(!selected::is(&format!("task-panics:{name}")), "injected fault");
+    selected::is(&format!("task-returns:{name}"))
+}
+
 /// The protocol version that a joining node reports instead of its own.
 pub(crate) fn protocol(own: u32) -> u32 {
     own + u32::from(selected::is("newer-protocol")) - u32::from(selected::is("older-protocol"))

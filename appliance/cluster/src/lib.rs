@@ -35,6 +35,7 @@ pub mod restart;
 pub mod retry;
 pub mod running;
 pub mod status;
+pub mod tasks;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 

@@ -11,6 +11,7 @@ use appliance_cluster::join::switch::JoinSettings;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::recovery::reseed;
 use appliance_cluster::running::member::Member;
+use appliance_cluster::tasks::{TaskFailure, Tasks};
 use appliance_consensus::StopReason;
 use appliance_registry::registry::Registry;
 use appliance_resources::AnyResource;
@@ -21,14 +22,13 @@ use appliance_server::listen::unix_listener::SocketListener;
 use appliance_server::load::Load;
 use appliance_server::metrics::Metrics;
 use appliance_server::metrics::gauges::NodeGauges;
-use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::node::signals::Signals;
 use crate::node::systemd;
 use crate::version::COMMIT;
 
-/// When Raft stops, the enforcer may notice the closed store first. Raft reports the reason within this time.
+/// When Raft stops, a task may notice the closed store first. Raft reports the reason within this time.
 const RAFT_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What happens after a node has stopped without an error.
@@ -47,7 +47,7 @@ pub(crate) struct RunningNode {
     pub(crate) member: Member,
     pub(crate) enforcer: Enforcer,
     pub(crate) servers: ApiServers,
-    pub(crate) tasks: Vec<JoinHandle<()>>,
+    pub(crate) tasks: Tasks,
     pub(crate) cluster: ClusterHandle,
     pub(crate) identity: NodeIdentity,
     /// Dropped last, because it holds the lock of the data directory.
@@ -65,10 +65,9 @@ impl RunningNode {
             reason = self.member.raft.stopped() => self.raft_stopped(reason),
             error = self.enforcer.ended() => self.enforcer_ended(error).await,
             () = self.member.removed() => self.removed(),
-            reason = self.cluster.restart.requested() => {
-                tracing::warn!("restarting: {reason}; the kernel keeps its policy");
-                Ok(Ending::Restart)
-            }
+            reason = self.cluster.restart.requested() => Ok(restart(reason)),
+            failure = self.tasks.failed() => self.task_failed(failure).await,
+            failure = self.servers.listeners.failed() => self.task_failed(failure).await,
         };
         // A restart keeps the process. After STOPPING, systemd would kill it, because it does not exit.
         if !matches!(result, Ok(Ending::Restart)) {
@@ -100,6 +99,22 @@ impl RunningNode {
         }
     }
 
+    /// A task also returns when Raft or the enforcer has ended, or after it has requested a restart. Then that cause decides how
+    /// the node ends: a member whose data differs must fetch a new copy, and not exit.
+    async fn task_failed(&mut self, failure: TaskFailure) -> Result<Ending, BoxError> {
+        let wait = match failure {
+            TaskFailure::Returned { .. } => RAFT_STOP_TIMEOUT,
+            TaskFailure::Panicked { .. } => Duration::ZERO,
+        };
+        tokio::select! {
+            biased;
+            reason = self.member.raft.stopped() => self.raft_stopped(reason),
+            error = self.enforcer.ended() => self.enforcer_ended(error).await,
+            reason = self.cluster.restart.requested() => Ok(restart(reason)),
+            () = tokio::time::sleep(wait) => Err(format!("{failure}; the kernel keeps its policy").into()),
+        }
+    }
+
     fn removed(&self) -> Result<Ending, BoxError> {
         tracing::warn!(
             "the cluster has removed this member; the node restarts, and keeps enforcing its last policy"
@@ -110,19 +125,22 @@ impl RunningNode {
 
     async fn stop(self) {
         self.servers.stop().await;
-        for task in &self.tasks {
-            task.abort();
-        }
+        drop(self.tasks);
         self.enforcer.stop().await;
         self.member.stop().await;
         tracing::info!("stopped");
     }
 }
 
+fn restart(reason: &str) -> Ending {
+    tracing::warn!("restarting: {reason}; the kernel keeps its policy");
+    Ending::Restart
+}
+
 /// The API on the Unix socket and on the network.
 pub(crate) struct ApiServers {
     shutdown: CancellationToken,
-    servers: Vec<JoinHandle<()>>,
+    listeners: Tasks,
 }
 
 impl ApiServers {
@@ -161,17 +179,17 @@ impl ApiServers {
             shutdown: shutdown.clone(),
         };
         let api = Responder::Api(Api::new(registry.clone(), options));
-        let socket = tokio::spawn(socket.serve(api.clone(), shutdown.clone()));
-        let network = network.map(|network| tokio::spawn(network.serve(tls, api, shutdown.clone())));
-        ApiServers { shutdown, servers: [socket].into_iter().chain(network).collect() }
+        let mut listeners = Tasks::default();
+        listeners.spawn("API socket", socket.serve(api.clone(), shutdown.clone()));
+        if let Some(network) = network {
+            listeners.spawn("API port", network.serve(tls, api, shutdown.clone()));
+        }
+        ApiServers { shutdown, listeners }
     }
 
     /// Stops both at the same time. Each waits a moment for its clients.
     async fn stop(self) {
         self.shutdown.cancel();
-        for server in self.servers {
-            // A server that panicked has stopped.
-            let _ = server.await;
-        }
+        self.listeners.join().await;
     }
 }

@@ -35,6 +35,7 @@ use appliance_cluster::running::member::{Member, MemberError, MemberOptions, Ope
 use appliance_cluster::running::own_record;
 use appliance_cluster::status::alarms::Alarms;
 use appliance_cluster::status::node_reports::NodeReports;
+use appliance_cluster::tasks::{Lifetime, Tasks};
 use appliance_cluster::{VERSION, host};
 use appliance_registry::registry::Registry;
 use appliance_resources::{AnyResource, Kind};
@@ -82,6 +83,7 @@ pub(crate) fn run(config: Config) -> Result<Ending, BoxError> {
 
 async fn start_and_run(config: Config) -> Result<Ending, BoxError> {
     let mut signals = Signals::listen().map_err(|error| format!("cannot listen for signals: {error}"))?;
+    // This task is not among the watched ones, because systemd stops the node if it ends.
     tokio::spawn(systemd::feed_watchdog());
     let started = tokio::select! {
         started = start(config) => started?,
@@ -120,7 +122,9 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     }
 
     let Listeners { socket, network, peer, .. } = listeners;
-    let (mut member, cluster) = match start_member(&config, &data_dir, &identity, &addresses, peer).await {
+    let mut tasks = Tasks::default();
+    let started = start_member(&config, &data_dir, &identity, &addresses, peer, &mut tasks).await;
+    let (mut member, cluster) = match started {
         Err(error) if error.downcast_ref().is_some_and(MemberError::is_data_loss) => {
             return request_reseed(&data_dir, &identity, error);
         }
@@ -140,7 +144,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         can_sample,
     };
     last_ruleset.release().await;
-    let enforcer = Enforcer::start(&context, &registry);
+    let enforcer = Enforcer::start(&context, &registry, &mut tasks);
 
     let mut objects = default_objects::objects(&identity.cluster_id, &identity.node_name, &addresses.hosts());
     objects.retain(|object| !cluster.restricted || object.kind() == Kind::Node);
@@ -150,12 +154,14 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         always_open: context.always_open.clone(),
         report: enforcer.report(),
     };
-    let mut tasks = Vec::from_iter(member.questions.take().map(|asked| {
-        tokio::spawn(questions::run(asked, connections.clone(), tracer, enforcer.traffic.clone()))
-    }));
+    if let Some(asked) = member.questions.take() {
+        tasks
+            .spawn("questions", questions::run(asked, connections.clone(), tracer, enforcer.traffic.clone()));
+    }
     if identity.has_log || identity.joined.is_some() {
         // An existing cluster may have no leader now, and the start does not wait for one.
-        tasks.push(tokio::spawn(retry_default_objects(cluster.clone(), registry.clone(), objects.clone())));
+        let creation = retry_default_objects(cluster.clone(), registry.clone(), objects.clone());
+        tasks.spawn_with("default objects", Lifetime::Finite, creation);
     } else {
         create_default_objects(&cluster, &registry, objects.clone()).await?;
         own_record::write_first(&cluster, &addresses).await;
@@ -164,15 +170,15 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         identity = identity.with_log();
         node_identity::save(data_dir.path(), &identity)?;
     }
-    member.start_tasks(&cluster);
-    tasks.extend(tasks::of_store(&config, &cluster, &registry));
+    member.start_tasks(&cluster, &mut tasks);
+    tasks::of_store(&mut tasks, &config, &cluster, &registry);
     if !identity.removed {
-        tasks.extend(tasks::of_member(&config, &cluster, &identity, addresses.peer_port));
-        tasks.extend(tasks::of_policy(&config, &cluster, connections, was_open));
+        tasks::of_member(&mut tasks, &config, &cluster, &identity, addresses.peer_port);
+        tasks::of_policy(&mut tasks, &config, &cluster, connections, was_open);
     }
 
-    tasks.push(tokio::spawn(startup_code::unmap_after_start(enforcer.report())));
-    tasks.push(tokio::spawn(super::allocator::trim_after_growth()));
+    tasks.spawn_with("startup code", Lifetime::Finite, startup_code::unmap_after_start(enforcer.report()));
+    tasks.spawn("heap trimming", super::allocator::trim_after_growth());
 
     let listening = match &network {
         Some(network) => format!("{} and https://{}", socket.path().display(), network.address()),
@@ -289,6 +295,7 @@ async fn start_member(
     identity: &NodeIdentity,
     addresses: &OwnAddresses,
     listener: Option<TcpListener>,
+    tasks: &mut Tasks,
 ) -> Result<(Member, ClusterHandle), BoxError> {
     let open = OpenMember::open(&config.raft(), data_dir, identity).await?;
     let keyring = Arc::new(open_keyring(data_dir, identity, addresses, &open.reader())?);
@@ -305,7 +312,7 @@ async fn start_member(
         reports: reports.clone(),
         listener,
     };
-    let member = Member::start(open, options).await?;
+    let member = Member::start(open, options, tasks).await?;
     let cluster = cluster_handle(config, data_dir, identity, &member, keyring, reports);
     Ok((member, cluster))
 }

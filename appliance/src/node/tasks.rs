@@ -1,4 +1,4 @@
-//! The background tasks that start when the store, Raft and enforcement run. The node aborts them when it stops.
+//! The background tasks that start when the store, Raft and enforcement run. The node stops if one of them fails.
 
 use appliance_agent::connections::local::LocalConnections;
 use appliance_agent::connections::{after_repair, blocked};
@@ -10,53 +10,51 @@ use appliance_cluster::join::search;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::members::lost_nodes;
 use appliance_cluster::recovery::{periodic_snapshots, successor};
+use appliance_cluster::tasks::{Lifetime, Tasks};
 use appliance_registry::history::compaction;
 use appliance_registry::published_ports;
 use appliance_registry::registry::Registry;
 use appliance_registry::write::{expiry, trial_expiry};
-use tokio::spawn;
-use tokio::task::JoinHandle;
 
 use crate::config::Config;
 
-type Tasks = Vec<JoinHandle<()>>;
-
 /// Starts the compaction of the store, and the periodic snapshots.
-pub(super) fn of_store(config: &Config, cluster: &ClusterHandle, registry: &Registry) -> Tasks {
+pub(super) fn of_store(tasks: &mut Tasks, config: &Config, cluster: &ClusterHandle, registry: &Registry) {
     let ClusterHandle { records, node_name, data_dir, .. } = cluster;
-    let mut tasks =
-        vec![spawn(compaction::run(records.clone(), registry.history().clone(), node_name.clone()))];
+    tasks
+        .spawn("compaction", compaction::run(records.clone(), registry.history().clone(), node_name.clone()));
     if let Some(interval) = config.snapshot_interval {
         let schedule = periodic_snapshots::Schedule { interval, keep: config.snapshot_keep };
-        tasks.push(spawn(periodic_snapshots::run(data_dir.clone(), records.reader().clone(), schedule)));
+        tasks.spawn(
+            "snapshots",
+            periodic_snapshots::run(data_dir.clone(), records.reader().clone(), schedule),
+        );
     }
-    tasks
 }
 
 /// Starts the tasks that look for the other members, and that mark lost nodes.
 pub(super) fn of_member(
+    tasks: &mut Tasks,
     config: &Config,
     cluster: &ClusterHandle,
     identity: &NodeIdentity,
     peer_port: u16,
-) -> Tasks {
-    let mut tasks = vec![
-        spawn(successor::run(cluster.clone(), identity.clone())),
-        spawn(lost_nodes::run(cluster.clone())),
-    ];
+) {
+    tasks.spawn("successor search", successor::run(cluster.clone(), identity.clone()));
+    tasks.spawn("lost nodes", lost_nodes::run(cluster.clone()));
     if let Some(target) = config.join.clone() {
-        tasks.push(spawn(search::run(cluster.clone(), identity.clone(), target, peer_port)));
+        tasks.spawn("member search", search::run(cluster.clone(), identity.clone(), target, peer_port));
     }
-    tasks
 }
 
 /// Starts the reporters of this host, and the tasks of the registry. `was_open` is whether the kernel had no policy at the start.
 pub(super) fn of_policy(
+    tasks: &mut Tasks,
     config: &Config,
     cluster: &ClusterHandle,
     connections: LocalConnections,
     was_open: bool,
-) -> Tasks {
+) {
     let LocalConnections { registry, node_name, report, .. } = connections.clone();
     let disarms = DisarmReporter {
         registry: registry.clone(),
@@ -64,15 +62,18 @@ pub(super) fn of_policy(
         records: cluster.data_dir.join(layout::DATAPLANE).join(layout::DISARMS),
         report: report.clone(),
     };
-    vec![
-        spawn(address_reporter::run(cluster.clone(), !config.no_report_addresses, report.clone())),
-        spawn(nat_reporter::run(cluster.clone(), report)),
-        spawn(published_ports::run(registry.clone(), cluster.alarms.clone())),
-        spawn(blocked::run(connections.clone())),
-        spawn(after_repair::run(connections, cluster.alarms.clone(), was_open)),
-        spawn(expiry::run(registry.clone(), node_name.clone())),
-        spawn(trial_expiry::run(registry.clone(), node_name)),
-        spawn(registry.prepare_for_writes()),
-        spawn(disarms.run()),
-    ]
+    // The reporter returns if it is switched off, and after its alarm that it cannot list the interfaces.
+    let addresses = address_reporter::run(cluster.clone(), !config.no_report_addresses, report.clone());
+    tasks.spawn_with("address reporter", Lifetime::Finite, addresses);
+    tasks.spawn("NAT reporter", nat_reporter::run(cluster.clone(), report));
+    tasks.spawn("published ports", published_ports::run(registry.clone(), cluster.alarms.clone()));
+    tasks.spawn("expiry", expiry::run(registry.clone(), node_name.clone()));
+    tasks.spawn("trial expiry", trial_expiry::run(registry.clone(), node_name));
+    tasks.spawn("policy cache", registry.prepare_for_writes());
+
+    let lifetime = config.enforcer().report_lifetime();
+    tasks.spawn_with("blocked connections", lifetime, blocked::run(connections.clone()));
+    let after_repair = after_repair::run(connections, cluster.alarms.clone(), was_open);
+    tasks.spawn_with("connections after a repair", lifetime, after_repair);
+    tasks.spawn_with("disarm reporter", lifetime, disarms.run());
 }

@@ -33,6 +33,8 @@ pub struct TransportHandle {
     shared: Arc<Shared>,
     stop: watch::Sender<bool>,
     supervisor: JoinHandle<()>,
+    /// The channel closes when the supervisor ends, also by a panic.
+    running: watch::Receiver<()>,
 }
 
 /// Reports the connections to the other members. The default has none.
@@ -108,8 +110,15 @@ impl TransportHandle {
         stop: watch::Sender<bool>,
         listener: Option<TcpListener>,
     ) -> TransportHandle {
-        let supervisor = tokio::spawn(supervise(shared.clone(), listener));
-        TransportHandle { shared, stop, supervisor }
+        let (sender, running) = watch::channel(());
+        let supervisor = tokio::spawn(supervise(shared.clone(), listener, sender));
+        TransportHandle { shared, stop, supervisor, running }
+    }
+
+    /// Waits until the transport has ended. Before [`TransportHandle::stop`], that is a failure.
+    pub fn ended(&self) -> impl Future<Output = ()> + use<> {
+        let mut running = self.running.clone();
+        async move { while running.changed().await.is_ok() {} }
     }
 
     /// Becomes true when a peer reports that this member was removed from the cluster.
@@ -130,14 +139,15 @@ impl TransportHandle {
     }
 }
 
-async fn supervise(shared: Arc<Shared>, listener: Option<TcpListener>) {
+async fn supervise(shared: Arc<Shared>, listener: Option<TcpListener>, _running: watch::Sender<()>) {
     let accepting = listener.map(|listener| tokio::spawn(accept::run(shared.clone(), listener)));
     let mut removed = shared.removed.clone();
     let mut roles = shared.raft.roles.clone();
     let (mut following, mut reporting) = (None, None);
     let mut tasks = PeerTasks::default();
     let mut check = interval(CHECK_INTERVAL);
-    loop {
+    // The task that accepts connections cannot be restarted, because the listener ends with it.
+    while !accepting.as_ref().is_some_and(JoinHandle::is_finished) {
         keep_running(&mut following, follow::run(shared.clone()));
         keep_running(&mut reporting, reports::run(shared.clone()));
         let removed_members = removed.borrow_and_update().clone();

@@ -14,7 +14,7 @@ use futures_util::FutureExt;
 use time::OffsetDateTime;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
-use tracing::{debug, info, warn};
+use tracing::{debug, error, info, warn};
 
 use crate::interfaces::Interfaces;
 use crate::nft::{Event, Nft, NftError, Ruleset};
@@ -170,6 +170,10 @@ impl<N: Nft> ControlLoop<N> {
         self.schedule_refresh();
         self.keep_last_ruleset().await;
         loop {
+            if self.writer.as_ref().is_some_and(RulesetWriter::has_failed) {
+                error!("the task that saves the ruleset has ended unexpectedly");
+                break;
+            }
             let audit_at = self.recheck_at.into_iter().chain(self.refresh_at).min();
             let (retry_at, save_at, count_at) = (self.retry_at(), self.save_at, self.count_at);
             let trial_ends_at = self.trials.ends_at();

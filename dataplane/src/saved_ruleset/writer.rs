@@ -78,6 +78,11 @@ impl RulesetWriter {
         }
     }
 
+    /// Whether a task has ended, so that the next boot would load an old ruleset.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.tasks.iter().any(JoinHandle::is_finished)
+    }
+
     /// Whether the policy in the kernel is not on disk.
     pub(crate) fn is_save_needed(&self) -> bool {
         !self.change.borrow().record.saved

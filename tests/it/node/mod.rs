@@ -6,4 +6,5 @@ mod installation;
 mod monitoring;
 mod platforms;
 mod stored_data;
+mod tasks;
 mod units;

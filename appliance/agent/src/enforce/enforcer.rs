@@ -13,6 +13,7 @@ use std::sync::Arc;
 use appliance_cluster::data_dir::{DataDir, layout};
 use appliance_cluster::status::alarms::Alarms;
 use appliance_cluster::status::node_reports::NodeReports;
+use appliance_cluster::tasks::{Lifetime, Tasks};
 use appliance_dataplane::nft::NftError;
 use appliance_dataplane::saved_ruleset::{self, Restored};
 use appliance_dataplane::traffic::RuleNames;
@@ -77,6 +78,13 @@ pub struct EnforcerSettings<'a> {
     pub traffic: traffic::Settings,
 }
 
+impl EnforcerSettings<'_> {
+    /// The lifetime of a task that returns after the last report. Without enforcement, there is only one report.
+    pub fn report_lifetime(&self) -> Lifetime {
+        if self.enforce { Lifetime::Endless } else { Lifetime::Finite }
+    }
+}
+
 /// What the enforcer needs to know about the node.
 pub struct EnforcerContext<'a> {
     pub settings: EnforcerSettings<'a>,
@@ -95,11 +103,9 @@ pub struct EnforcerContext<'a> {
 
 /// The running tasks.
 pub struct Enforcer {
-    tasks: Tasks,
-    writer: JoinHandle<()>,
+    enforcement: Enforcement,
     report: watch::Receiver<NodeReportStatus>,
     pub traffic: Traffic,
-    recorder: JoinHandle<()>,
     /// The trial that this host enforces.
     pub trial: watch::Receiver<Option<Arc<TrialInForce>>>,
 }
@@ -125,7 +131,7 @@ impl Drop for LastRulesetGuard {
     }
 }
 
-enum Tasks {
+enum Enforcement {
     Off,
     On {
         /// Dropping it stops the reconciler.
@@ -214,10 +220,10 @@ impl Enforcer {
     }
 
     /// Starts the tasks. Nothing new reaches the kernel before the whole store is read.
-    pub fn start(context: &EnforcerContext<'_>, registry: &Registry) -> Enforcer {
+    pub fn start(context: &EnforcerContext<'_>, registry: &Registry, tasks: &mut Tasks) -> Enforcer {
         let (report_sender, report) = watch::channel(NodeReportStatus::default());
         let (refusals_sender, refusals) = watch::channel(Refusals::new());
-        let (tasks, traffic) = if context.settings.enforce {
+        let (enforcement, traffic) = if context.settings.enforce {
             let local = LocalConnections {
                 registry: registry.clone(),
                 node_name: context.node_name.to_owned(),
@@ -231,17 +237,13 @@ impl Enforcer {
             (start_tasks(context, registry, report_sender, refusals_sender, names), traffic)
         } else {
             report_sender.send_replace(switched_off());
-            (Tasks::Off, Traffic::off("records no traffic, because it runs with --no-enforce"))
+            (Enforcement::Off, Traffic::off("records no traffic, because it runs with --no-enforce"))
         };
         let (trial_sender, trial) = watch::channel(None);
         let (counted_sender, counted) = watch::channel(report.borrow().clone());
-        // It ends with the reports.
-        tokio::spawn(in_force::follow(
-            report.clone(),
-            context.always_open.clone(),
-            trial_sender,
-            counted_sender,
-        ));
+        let trials =
+            in_force::follow(report.clone(), context.always_open.clone(), trial_sender, counted_sender);
+        tasks.spawn_with("trial in force", context.settings.report_lifetime(), trials);
         let writer = StatusWriter {
             registry: registry.clone(),
             node_name: context.node_name.to_owned(),
@@ -250,8 +252,9 @@ impl Enforcer {
             reports: context.reports.clone(),
             alarms: context.alarms.clone(),
         };
-        let recorder = tokio::spawn(traffic.clone().run());
-        Enforcer { tasks, writer: tokio::spawn(writer.run()), report, traffic, recorder, trial }
+        tasks.spawn("status writer", writer.run());
+        tasks.spawn("traffic recorder", traffic.clone().run());
+        Enforcer { enforcement, report, traffic, trial }
     }
 
     /// The current status of enforcement.
@@ -259,24 +262,21 @@ impl Enforcer {
         self.report.clone()
     }
 
-    /// Waits until a task ends by itself, which is an error.
+    /// Waits until the syncer or the reconciler ends by itself, which is an error.
     pub async fn ended(&mut self) -> EnforcerError {
-        match &mut self.tasks {
-            Tasks::Off => std::future::pending().await,
-            Tasks::On { syncer, reconciler, .. } => tokio::select! {
+        match &mut self.enforcement {
+            Enforcement::Off => std::future::pending().await,
+            Enforcement::On { syncer, reconciler, .. } => tokio::select! {
                 result = syncer => task_error("the syncer", result),
                 result = reconciler => task_error("the reconciler", result),
             },
         }
     }
 
-    /// Stops all tasks. The kernel keeps its policy.
+    /// Saves the traffic, and stops the syncer and the reconciler. The kernel keeps its policy.
     pub async fn stop(self) {
-        self.writer.abort();
-        self.recorder.abort();
-        let _ = self.recorder.await;
         self.traffic.stop().await;
-        if let Tasks::On { running, syncer, reconciler } = self.tasks {
+        if let Enforcement::On { running, syncer, reconciler } = self.enforcement {
             syncer.abort();
             drop(running);
             // A finished task was already polled by `ended`, and must not be polled again.
@@ -293,7 +293,7 @@ fn start_tasks(
     report: watch::Sender<NodeReportStatus>,
     refusals: watch::Sender<Refusals>,
     rule_names: watch::Sender<RuleNames>,
-) -> Tasks {
+) -> Enforcement {
     let (inputs, incoming) = mpsc::channel(INPUTS_MAX);
     context.tracer.connect(&inputs);
     let shutdown = CancellationToken::new();
@@ -311,7 +311,7 @@ fn start_tasks(
     let reconciler = tokio::spawn(reconciler::run(options, incoming, report, stop));
     let (raft, reader) = (registry.raft().clone(), registry.reader().clone());
     let syncer = Syncer::new(raft, reader, inputs, refusals, last_enforced, context.removed);
-    Tasks::On { running: shutdown.drop_guard(), syncer: tokio::spawn(syncer.run()), reconciler }
+    Enforcement::On { running: shutdown.drop_guard(), syncer: tokio::spawn(syncer.run()), reconciler }
 }
 
 fn switched_off() -> NodeReportStatus {
@@ -328,7 +328,7 @@ fn task_error<E: Into<EnforcerError>>(
 ) -> EnforcerError {
     match result {
         Ok(Err(error)) => error.into(),
-        Ok(Ok(())) => EnforcerError::Ended { part, reason: "its input was closed".to_owned() },
+        Ok(Ok(())) => EnforcerError::Ended { part, reason: "a task that it needs has ended".to_owned() },
         Err(panic) => EnforcerError::Ended { part, reason: panic.to_string() },
     }
 }

@@ -128,12 +128,13 @@ impl Traffic {
         }
     }
 
-    /// Runs until it is aborted.
+    /// Runs until it is aborted, also if nothing is recorded. It returns only if the recorder has failed.
     pub(crate) async fn run(self) {
-        let (samples, mut report) = match &*self.recorder.lock().await {
-            Ok(recorder) => (recorder.readiness(), recorder.local().report.clone()),
-            Err(_) => return,
+        let inputs = match &*self.recorder.lock().await {
+            Ok(recorder) => Some((recorder.readiness(), recorder.local().report.clone())),
+            Err(_) => None,
         };
+        let Some((samples, mut report)) = inputs else { return std::future::pending().await };
         let mut next = Instant::now();
         loop {
             tokio::select! {

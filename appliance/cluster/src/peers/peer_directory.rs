@@ -12,7 +12,6 @@ use std::time::Duration;
 use appliance_resources::always_open::AlwaysOpen;
 use appliance_storage::{Event, Key, Reader, Record, Revision, Watcher};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
 use crate::peers::name_lookup::{self, NameLookup, Resolver};
 use crate::peers::own_addresses::OwnAddresses;
@@ -20,6 +19,7 @@ use crate::peers::peer_records::PeerRecords;
 pub(crate) use crate::peers::peer_records::Peers;
 use crate::peers::peers_file::{self, MemberAddresses};
 use crate::records::{self, MemberId, MemberRecord, feature_level};
+use crate::tasks::Tasks;
 
 /// How often host names are looked up again.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(60);
@@ -88,19 +88,23 @@ pub struct PublishedPeers {
     pub(crate) oldest_protocol: watch::Sender<u32>,
 }
 
-/// Follows the records until it is dropped.
+/// What a task publishes about the records.
 pub struct PeerDirectory {
     pub published: PublishedPeers,
-    task: JoinHandle<()>,
 }
 
 impl PeerDirectory {
     /// Starts with the records in the store, or with `peers.json` if there are none. Does not wait for a name server.
-    pub fn start(local: LocalMember, reader: Reader) -> PeerDirectory {
-        PeerDirectory::with_resolver(local, reader, name_lookup::system_resolver())
+    pub fn start(local: LocalMember, reader: Reader, tasks: &mut Tasks) -> PeerDirectory {
+        PeerDirectory::with_resolver(local, reader, name_lookup::system_resolver(), tasks)
     }
 
-    fn with_resolver(local: LocalMember, reader: Reader, resolver: Resolver) -> PeerDirectory {
+    fn with_resolver(
+        local: LocalMember,
+        reader: Reader,
+        resolver: Resolver,
+        tasks: &mut Tasks,
+    ) -> PeerDirectory {
         let mut publisher = Publisher::new(local, resolver);
         let (revision, peers) = match publisher.records.read(&reader) {
             Ok((revision, peers)) if !peers.members.is_empty() => (revision, peers),
@@ -111,13 +115,8 @@ impl PeerDirectory {
         };
         publisher.publish(peers);
         let published = publisher.published.clone();
-        PeerDirectory { published, task: tokio::spawn(follow(publisher, reader, revision)) }
-    }
-}
-
-impl Drop for PeerDirectory {
-    fn drop(&mut self) {
-        self.task.abort();
+        tasks.spawn("peer directory", follow(publisher, reader, revision));
+        PeerDirectory { published }
     }
 }
 
@@ -403,8 +402,13 @@ mod tests {
         let options = StoreOptions { ballast_bytes: 0, ..StoreOptions::default() };
         let mut store = Store::open(&folder.path().join("store"), options).expect("opened");
 
-        let directory =
-            PeerDirectory::with_resolver(local(folder.path()), store.reader(), resolver(&Zone::default()));
+        let mut tasks = Tasks::default();
+        let directory = PeerDirectory::with_resolver(
+            local(folder.path()),
+            store.reader(),
+            resolver(&Zone::default()),
+            &mut tasks,
+        );
         let addresses = directory.published.addresses.borrow().clone();
         assert_eq!(addresses.keys().copied().collect::<Vec<_>>(), [2, 3], "all other members");
         assert_eq!(addresses[&2], ["[fd00::2]:2380"]);

@@ -24,7 +24,7 @@ use appliance_consensus::{
 use appliance_storage::{OpenError, Reader, Store, StoreOptions};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::spawn_blocking;
 
 use crate::access::restricted_writes;
 use crate::data_dir::node_identity::NodeIdentity;
@@ -39,6 +39,7 @@ use crate::pki::keyring::Keyring;
 use crate::records::MemberId;
 use crate::running::{incidents, member_sources, own_record, renewal_task};
 use crate::status::node_reports::{self, NodeReports};
+use crate::tasks::{Lifetime, Tasks};
 
 /// Before the next attempt when the queue of Raft is full.
 const QUEUE_FULL_PAUSE: Duration = Duration::from_millis(100);
@@ -164,11 +165,14 @@ pub struct Member {
     local: LocalMember,
     /// `None` for a removed member.
     transport: Option<TransportHandle>,
-    tasks: Vec<JoinHandle<()>>,
 }
 
 impl Member {
-    pub async fn start(open: OpenMember, options: MemberOptions<'_>) -> Result<Member, MemberError> {
+    pub async fn start(
+        open: OpenMember,
+        options: MemberOptions<'_>,
+        tasks: &mut Tasks,
+    ) -> Result<Member, MemberError> {
         let MemberOptions { data_dir, identity, reports, .. } = options;
         let OpenMember { store, log, raft: raft_config } = open;
         let reader = store.reader();
@@ -181,7 +185,7 @@ impl Member {
             restricted: options.listener.is_none(),
             data_dir: data_dir.path().to_owned(),
         };
-        let directory = PeerDirectory::start(local.clone(), reader.clone());
+        let directory = PeerDirectory::start(local.clone(), reader.clone(), tasks);
         let origin = if identity.joined.is_some() { Origin::Join } else { Origin::NewCluster };
         let (received, receiver) = mpsc::channel(node_reports::WAITING_MAX);
         let (questions, asked) = mpsc::channel(QUESTIONS_WAITING_MAX);
@@ -224,37 +228,39 @@ impl Member {
             )
         });
         let peers = directory.published.peers.subscribe();
-        let tasks = vec![
-            tokio::spawn(reports.run(receiver, reader.clone(), peers, raft.roles())),
-            tokio::spawn(publish_group(raft.clone(), directory.published.group.clone())),
-        ];
-        Ok(Member { raft, reader, local, directory, questions: Some(asked), transport, tasks })
+        // Reports and questions come from the transport, which a removed member lacks.
+        let (lifetime, questions) = match &transport {
+            Some(transport) => {
+                tasks.spawn("peer connections", transport.ended());
+                (Lifetime::Endless, Some(asked))
+            }
+            None => (Lifetime::Finite, None),
+        };
+        tasks.spawn_with(
+            "node reports",
+            lifetime,
+            reports.run(receiver, reader.clone(), peers, raft.roles()),
+        );
+        tasks.spawn("Raft roles", publish_group(raft.clone(), directory.published.group.clone()));
+        Ok(Member { raft, reader, local, directory, questions, transport })
     }
 
     /// Starts the tasks that write to the cluster's records. A removed member cannot write.
-    pub fn start_tasks(&mut self, cluster: &ClusterHandle) {
+    pub fn start_tasks(&self, cluster: &ClusterHandle, tasks: &mut Tasks) {
         if self.transport.is_none() {
             return;
         }
-        self.tasks.extend([
-            tokio::spawn(own_record::run(
-                cluster.clone(),
-                self.local.addresses.clone(),
-                self.directory.published.always_open.subscribe(),
-            )),
-            tokio::spawn(incidents::run(cluster.clone())),
-            tokio::spawn(leader_cleanup::run(cluster.clone())),
-            tokio::spawn(raft_group::run(cluster.clone())),
-            tokio::spawn(report_demoted(self.raft.clone(), self.directory.published.peers.subscribe())),
-            tokio::spawn(renewal_task::run(cluster.clone())),
-        ]);
+        let PublishedPeers { peers, awaits_members, always_open, .. } = &self.directory.published;
+        let addresses = self.local.addresses.clone();
+        tasks.spawn("member record", own_record::run(cluster.clone(), addresses, always_open.subscribe()));
+        tasks.spawn("incidents", incidents::run(cluster.clone()));
+        tasks.spawn("leader cleanup", leader_cleanup::run(cluster.clone()));
+        tasks.spawn("Raft group", raft_group::run(cluster.clone()));
+        tasks.spawn("demoted members", report_demoted(self.raft.clone(), peers.subscribe()));
+        tasks.spawn("certificate renewal", renewal_task::run(cluster.clone()));
         if !cluster.restricted {
-            let PublishedPeers { peers, awaits_members, .. } = &self.directory.published;
-            self.tasks.push(tokio::spawn(member_sources::run(
-                cluster.clone(),
-                peers.subscribe(),
-                awaits_members.clone(),
-            )));
+            let sources = member_sources::run(cluster.clone(), peers.subscribe(), awaits_members.clone());
+            tasks.spawn("member sources", sources);
         }
     }
 
@@ -278,11 +284,8 @@ impl Member {
         }
     }
 
-    /// Stops the tasks first, then Raft, which may transfer leadership, and then the connections.
+    /// Stops Raft, which may transfer leadership, and then the connections.
     pub async fn stop(self) {
-        for task in &self.tasks {
-            task.abort();
-        }
         self.raft.stop().await;
         if let Some(transport) = self.transport {
             transport.stop().await;
