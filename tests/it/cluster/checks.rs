@@ -77,8 +77,9 @@ fn checks_detect_a_skipped_watch_event() {
     assert_eq!(detected("skipped-event", 3, has_gap).by_search, None, "reads and writes are correct");
 }
 
+/// `images/package` checks the release binary itself.
 #[test]
-fn release_build_contains_no_injected_faults() {
+fn release_profile_leaves_out_the_injected_faults() {
     let workspace = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
     let manifest = std::fs::read_to_string(workspace.join("Cargo.toml")).expect("read the manifest");
     let release = manifest.split("[profile.release]").nth(1).expect("a release profile");
@@ -90,16 +91,6 @@ fn release_build_contains_no_injected_faults() {
         before.ends_with("#[cfg(debug_assertions)]")
             || before.contains("#[cfg(debug_assertions)]\nmod selected")
     );
-    // A release build is checked only if there is one, because building it takes too long.
-    let binary = appliance_tests::prerequisites::appliance();
-    let target = binary.parent().and_then(std::path::Path::parent).expect("the target directory");
-    if let Ok(bytes) = std::fs::read(target.join("release/appliance")) {
-        let needle = b"APPLIANCE_FAULT";
-        assert!(
-            !bytes.windows(needle.len()).any(|window| window == needle),
-            "the release build contains faults"
-        );
-    }
 }
 
 #[test]
