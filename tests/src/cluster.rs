@@ -248,6 +248,18 @@ impl Cluster {
         });
     }
 
+    /// Waits until all running nodes report this feature level of the cluster.
+    ///
+    /// # Panics
+    /// If this does not happen.
+    pub fn wait_feature_level(&self, level: u32) {
+        for number in self.running() {
+            let what = format!("{} to have feature level {level}", name(number));
+            let reported = || self.status(number).unwrap_or_default()["featureLevel"].clone();
+            let _ = self.eventually(&what, reported, |reported| *reported == level);
+        }
+    }
+
     /// A metric of a node, without the prefix `appliance_`; `None` if the node does not respond.
     #[must_use]
     pub fn metric(&self, number: usize, name: &str) -> Option<f64> {

@@ -52,8 +52,10 @@ pub fn tool(name: &str) -> PathBuf {
     path
 }
 
-/// The commits of the releases, one for each format of the stored data. `tests/setup test-all` builds them.
-pub const RELEASES: [&str; 2] = ["2cb8d40", "f7524d2"];
+/// The commits of the releases, oldest first. `tests/setup interop` builds the newest, and `tests/setup test-all` all.
+pub fn releases() -> Vec<&'static str> {
+    include_str!("../data/releases/commits").lines().collect()
+}
 
 /// The `appliance` binary of a release.
 ///
@@ -65,7 +67,12 @@ pub fn released(commit: &str) -> PathBuf {
 
 /// The first release, which has no feature levels and no replicas.
 pub fn first_release() -> PathBuf {
-    released(RELEASES[0])
+    released(releases()[0])
+}
+
+/// The newest release, which is the only one that CI builds.
+pub fn newest_release() -> PathBuf {
+    released(releases().last().expect("a release"))
 }
 
 fn runs(program: &str) -> bool {

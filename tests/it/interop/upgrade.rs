@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{fs, thread};
 
+use appliance_cluster::records::feature_level;
 use appliance_tests::api::Api;
 use appliance_tests::cluster::{Cluster, Options, name};
 use appliance_tests::ctl::remote;
@@ -14,7 +15,7 @@ use appliance_tests::enforcement::{CLOSED, answers_during, endpoints, outside_ho
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::netns::Host;
 use appliance_tests::packets::{self, Listeners};
-use appliance_tests::prerequisites::{RELEASES, appliance, first_release, released};
+use appliance_tests::prerequisites::{appliance, first_release, newest_release, released, releases};
 use appliance_tests::replicas::{GROUP, has_seal_key, wait_group, with_role};
 use appliance_tests::rng::seed;
 use appliance_tests::stop_on_drop::StopOnDrop;
@@ -88,18 +89,30 @@ fn write_until(stop: &AtomicBool, apis: &[Api]) -> BTreeSet<String> {
 
 #[test]
 fn rolling_upgrade_keeps_data_and_policy() {
-    thread::scope(|scope| RELEASES.into_iter().for_each(|commit| drop(scope.spawn(|| upgrade_from(commit)))));
+    upgrade_from(&newest_release());
 }
 
-fn upgrade_from(commit: &str) {
-    let (old, new) = (released(commit), appliance());
-    let mut cluster = cluster_of(&old);
+#[test]
+#[ignore = "needs an older release: make test-all runs it"]
+fn rolling_upgrade_can_skip_releases() {
+    let mut older = releases();
+    older.pop();
+    thread::scope(|scope| {
+        for commit in older {
+            scope.spawn(|| upgrade_from(&released(commit)));
+        }
+    });
+}
+
+fn upgrade_from(old: &Path) {
+    let new = appliance();
+    let mut cluster = cluster_of(old);
     let old_level = feature_level(&cluster, 0).unwrap_or(0);
     let (outsider, hosts, _listeners) = outside_host(&cluster);
     let _toggled: Vec<Listeners> =
         cluster.hosts.iter().map(|host| Listeners::new(&host.namespace, &[TOGGLED])).collect();
     close(&cluster, &outsider, &hosts);
-    let kubeconfigs = old_kubeconfigs(&cluster, &old);
+    let kubeconfigs = old_kubeconfigs(&cluster, old);
     let (stop, apis) = (AtomicBool::new(false), cluster.apis());
     let mut expected = BTreeSet::new();
     let (sent, answered) = answers_during(&outsider, &hosts, || {
@@ -110,7 +123,7 @@ fn upgrade_from(commit: &str) {
                 restart_as(&mut cluster, upgraded, &new);
                 assert_kubeconfigs_work(&cluster, &kubeconfigs);
                 for (at, node) in cluster.nodes.iter().enumerate() {
-                    for (version, binary) in [("old", &old), ("new", &new)] {
+                    for (version, binary) in [("old", old), ("new", new.as_path())] {
                         let name = format!("step-{upgraded}-{at}-{version}");
                         let _ = node.ctl_of(binary, &["apply", "-f", "-"], &network_set(&name)).success();
                         expected.insert(name);
@@ -143,11 +156,7 @@ fn upgrade_from(commit: &str) {
     });
     assert!(sent > 300, "only {sent} datagrams were sent, too few for this test");
     assert_eq!(answered, 0, "of {sent} datagrams");
-    let _ = cluster.eventually(
-        "the level to rise",
-        || feature_level(&cluster, 0),
-        |level| *level > Some(old_level),
-    );
+    cluster.wait_feature_level(feature_level::supported());
     assert_kubeconfigs_work(&cluster, &kubeconfigs);
     cluster.wait_same_history();
     let list = apis[1].ask("GET", NETWORK_SETS, None).expect("a list").body;
@@ -190,6 +199,7 @@ fn identity(cluster: &Cluster, number: usize) -> (Value, String) {
 }
 
 #[test]
+#[ignore = "needs an older release: make test-all runs it"]
 fn surplus_learners_become_replicas_after_an_upgrade() {
     let mut cluster = cluster_of(&first_release());
     for _ in 0..GROUP - 1 {
@@ -227,6 +237,7 @@ fn surplus_learners_become_replicas_after_an_upgrade() {
 }
 
 #[test]
+#[ignore = "needs an older release: make test-all runs it"]
 fn outdated_host_keeps_its_last_ruleset() {
     let mut cluster = cluster_of(&first_release());
     let (outsider, hosts, _listeners) = outside_host(&cluster);

@@ -5,5 +5,6 @@ mod errors;
 mod installation;
 mod monitoring;
 mod platforms;
+mod released_data;
 mod stored_data;
 mod units;

@@ -1,0 +1,219 @@
+//! The current version opens what each release has stored. `tests/data/releases/README.md` describes the archives.
+
+use std::fs;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::UNIX_EPOCH;
+
+use appliance_cluster::records::feature_level;
+use appliance_tests::clocks::{clock_environment, set_clock_offset};
+use appliance_tests::cluster::{API_PORT, Cluster, Options, name};
+use appliance_tests::ctl::{CommandOutput, run};
+use appliance_tests::enforcement::{CLOSED, OPEN};
+use appliance_tests::eventually::eventually_true;
+use appliance_tests::netns::Host;
+use appliance_tests::node::assert_start_fails;
+use appliance_tests::packets::{self, Listeners};
+use appliance_tests::prerequisites::{appliance, releases};
+use appliance_tests::rng::seed;
+use appliance_tests::{tree, units};
+use serde_json::Value;
+use tempfile::TempDir;
+
+/// The stored policy opens this port for the outside host.
+const ALLOWED: u16 = 8056;
+
+const MEMBERS: usize = 2;
+
+#[test]
+fn data_directories_and_kubeconfigs_of_each_release_work() {
+    for commit in releases() {
+        let mut release = Release::unpack(commit);
+        for number in 0..MEMBERS {
+            let data_dir = release.cluster.nodes[number].data_dir();
+            fs::rename(release.file(&name(number)), data_dir).expect("move the data directory");
+            release.cluster.nodes[number].spawn();
+        }
+        release.cluster.wait_healthy();
+        release.cluster.wait_feature_level(feature_level::supported());
+        for number in 0..MEMBERS {
+            release.assert_objects(number);
+            release.assert_history(number);
+            release.assert_kubeconfigs_work(number);
+        }
+        for number in 0..MEMBERS {
+            release.cluster.nodes[number].wait_enforced();
+            release.assert_policy_in_force(number);
+        }
+
+        // A change of a large object converts an older store, which the next start must open too.
+        let _ = release.ctl(0, &["label", "globalnetworkset", "scanners", "changed=true"]).success();
+        let changed = release.cluster.nodes[0].object("globalnetworkset", "scanners");
+        for number in 0..MEMBERS {
+            release.cluster.restart(number);
+        }
+        release.cluster.wait_healthy();
+        release.cluster.wait_same_history();
+        for node in &release.cluster.nodes {
+            assert_not_repaired(&node.data_dir());
+            assert_eq!(node.object("globalnetworkset", "scanners"), changed);
+        }
+    }
+}
+
+#[test]
+fn snapshot_of_each_release_is_restored() {
+    for commit in releases() {
+        let mut release = Release::unpack(commit);
+        let mut restore = release.ctl_command(0);
+        restore.args(["snapshot", "restore", "--node-name", "h1"]).arg(release.file("snapshot"));
+        restore.arg("--data-dir").arg(release.cluster.nodes[0].data_dir());
+        let _ = run(&mut restore, "").success();
+        release.cluster.nodes[0].run();
+        release.assert_objects(0);
+        release.cluster.nodes[0].wait_enforced();
+        release.assert_policy_in_force(0);
+    }
+}
+
+#[test]
+fn saved_rulesets_of_each_release_are_loaded() {
+    for commit in releases() {
+        let mut release = Release::unpack(commit);
+        for number in 0..MEMBERS {
+            // Without a store, the rules can come only from the saved ruleset.
+            let data_dir = release.cluster.nodes[number].data_dir();
+            fs::create_dir(&data_dir).expect("create the data directory");
+            let saved = release.file(&name(number)).join("dataplane");
+            fs::rename(saved, data_dir.join("dataplane")).expect("move the ruleset");
+
+            let host = &release.cluster.hosts[number].namespace;
+            assert!(units::boot(host, &data_dir), "the boot unit failed");
+            release.assert_policy_in_force(number);
+
+            assert_eq!(host.shell("nft flush ruleset"), "");
+            eventually_true("the host to be open", || release.reaches(number, CLOSED));
+            let log = assert_start_fails(&mut release.cluster.nodes[number]);
+            assert!(log.contains("this host already enforces policy"), "{log}");
+            release.assert_policy_in_force(number);
+        }
+    }
+}
+
+/// The unpacked archive of a release, and hosts with its addresses and its time. Their nodes have no data yet.
+struct Release {
+    cluster: Cluster,
+    outsider: Host,
+    directory: TempDir,
+    _listeners: Vec<Listeners>,
+}
+
+impl Release {
+    fn unpack(commit: &str) -> Release {
+        eprintln!("release {commit}");
+        let directory = tempfile::tempdir().expect("a directory");
+        let archive = tree::root().join(format!("tests/data/releases/{commit}.tar.xz"));
+        let mut tar = Command::new("tar");
+        tar.args(["--extract", "--touch", "--file"]).arg(archive).current_dir(&directory);
+        let _ = run(&mut tar, "").success();
+
+        let stopped = read_json(&directory.path().join("time")).as_i64().expect("seconds");
+        let now = UNIX_EPOCH.elapsed().expect("a clock").as_secs().cast_signed();
+        let clock = directory.path().join("clock");
+        set_clock_offset(&clock, stopped + 1 - now);
+        let environment = clock_environment(&clock).map(|(name, value)| (name.to_owned(), value)).to_vec();
+
+        let options = Options { seed: seed(), enforce: true, environment, ..Options::default() };
+        let cluster = Cluster::prepare(MEMBERS, options);
+        let ports = [OPEN, ALLOWED, CLOSED];
+        let listeners = cluster.hosts.iter().map(|host| Listeners::new(&host.namespace, &ports)).collect();
+        Release { outsider: cluster.network.host(99), cluster, directory, _listeners: listeners }
+    }
+
+    /// A member has exactly the objects that the release had.
+    fn assert_objects(&self, number: usize) {
+        let mut compared = 0;
+        for entry in fs::read_dir(self.file("objects")).expect("list the kinds") {
+            let path = entry.expect("a file").path();
+            let kind = path.file_stem().expect("a name").to_string_lossy();
+            let (recorded, found) = (read_json(&path), self.get(number, &[&kind]));
+            let recorded = recorded["items"].as_array().expect("a list");
+            let found = found["items"].as_array().expect("a list");
+            assert_eq!(found.len(), recorded.len(), "the number of {kind}");
+            for (found, recorded) in found.iter().zip(recorded) {
+                assert_eq!(found, recorded);
+                compared += 1;
+            }
+        }
+        assert!(compared >= 10, "the archive has only {compared} objects");
+    }
+
+    fn assert_history(&self, number: usize) {
+        let earlier = read_json(&self.file("earlier-policy.json"));
+        let revision = earlier["metadata"]["resourceVersion"].as_str().expect("a revision");
+        assert_eq!(self.get(number, &["gnp", "web", "--at", revision]), earlier);
+    }
+
+    /// Each kubeconfig can still do what only an administrator may.
+    fn assert_kubeconfigs_work(&self, number: usize) {
+        let server = format!("https://{}:{API_PORT}", self.cluster.hosts[number].ipv4);
+        for file in ["kubeconfigs/certificate", "kubeconfigs/token", "kubeconfigs/admin"] {
+            let mut command = self.ctl_command(number);
+            command.args(["--server", &server, "--kubeconfig"]).arg(self.file(file));
+            let output = run(command.args(["token", "create"]), "");
+            assert_eq!(output.code, 0, "{file}: {output:#?}");
+        }
+    }
+
+    fn assert_policy_in_force(&self, number: usize) {
+        for port in [OPEN, ALLOWED] {
+            eventually_true(&format!("port {port} of {} to be open", name(number)), || {
+                self.reaches(number, port)
+            });
+        }
+        assert!(!self.reaches(number, CLOSED), "{} is open", name(number));
+    }
+
+    fn reaches(&self, number: usize, port: u16) -> bool {
+        packets::tcp(&self.outsider.namespace, IpAddr::V4(self.cluster.hosts[number].ipv4), port)
+    }
+
+    fn get(&self, number: usize, arguments: &[&str]) -> Value {
+        let text = self.ctl(number, &[&["get", "-o", "json"], arguments].concat()).success();
+        serde_json::from_str(&text).expect("ctl prints JSON")
+    }
+
+    fn ctl(&self, number: usize, arguments: &[&str]) -> CommandOutput {
+        let socket = self.cluster.nodes[number].socket();
+        run(self.ctl_command(number).arg("--socket").arg(socket).args(arguments), "")
+    }
+
+    /// `ctl` checks and issues certificates too, so it needs the same clock as the nodes.
+    fn ctl_command(&self, number: usize) -> Command {
+        let mut command = self.cluster.hosts[number].namespace.command(&appliance().display().to_string());
+        command.arg("ctl").envs(clock_environment(&self.file("clock")));
+        command
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+}
+
+/// A node replaces data that it cannot read from its log or from another member, which would hide the fault.
+fn assert_not_repaired(data_dir: &Path) {
+    for directory in [data_dir.to_owned(), data_dir.join("store")] {
+        for entry in fs::read_dir(directory).expect("list a directory") {
+            let name = entry.expect("an entry").file_name().to_string_lossy().into_owned();
+            assert!(
+                !name.starts_with("quarantine-") && !name.starts_with("set-aside-"),
+                "data was replaced: {name}"
+            );
+        }
+    }
+}
+
+fn read_json(path: &Path) -> Value {
+    serde_json::from_slice(&fs::read(path).expect("read a file of the archive")).expect("JSON")
+}
