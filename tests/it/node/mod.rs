@@ -5,6 +5,7 @@ mod errors;
 mod installation;
 mod monitoring;
 mod platforms;
+mod released_data;
 mod stored_data;
 mod tasks;
 mod units;
