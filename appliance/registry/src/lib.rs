@@ -15,12 +15,12 @@ pub mod changed_keys;
 pub(crate) mod cluster_access;
 pub mod default_content;
 pub mod error;
+pub mod failing_tests;
 pub mod history;
 pub mod open_trial;
 pub mod options;
 pub mod parallel;
 pub mod policy_cache;
-pub mod published_ports;
 pub mod registry;
 #[cfg(test)]
 #[path = "../../../tests/src/rng.rs"]

@@ -10,8 +10,8 @@ use appliance_cluster::join::search;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::members::lost_nodes;
 use appliance_cluster::recovery::{periodic_snapshots, successor};
+use appliance_registry::failing_tests;
 use appliance_registry::history::compaction;
-use appliance_registry::published_ports;
 use appliance_registry::registry::Registry;
 use appliance_registry::write::{expiry, trial_expiry};
 use tokio::spawn;
@@ -67,7 +67,7 @@ pub(super) fn of_policy(
     vec![
         spawn(address_reporter::run(cluster.clone(), !config.no_report_addresses, report.clone())),
         spawn(nat_reporter::run(cluster.clone(), report)),
-        spawn(published_ports::run(registry.clone(), cluster.alarms.clone())),
+        spawn(failing_tests::run(registry.clone(), cluster.alarms.clone())),
         spawn(blocked::run(connections.clone())),
         spawn(after_repair::run(connections, cluster.alarms.clone(), was_open)),
         spawn(expiry::run(registry.clone(), node_name.clone())),
