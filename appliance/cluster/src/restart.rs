@@ -23,6 +23,11 @@ impl Restart {
         let _ = self.0.set(reason.into());
     }
 
+    /// Whether the node is about to restart.
+    pub fn is_requested(&self) -> bool {
+        self.0.initialized()
+    }
+
     /// Waits for a request and returns its reason.
     pub async fn requested(&self) -> &str {
         self.0.wait().await

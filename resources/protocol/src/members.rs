@@ -125,3 +125,11 @@ pub struct Switch {
     /// Join although the objects of this node are lost.
     pub discard: bool,
 }
+
+/// The response of `POST /cluster/open`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Opening {
+    /// Whether the host accepts all traffic. If not, the client repeats the request.
+    pub open: bool,
+}

@@ -32,3 +32,5 @@ pub const RECOVER: &str = "/cluster/recover";
 pub const RESEED: &str = "/cluster/reseed";
 /// `POST`: makes this node a member of another cluster.
 pub const SWITCH: &str = "/cluster/switch";
+/// `POST`: makes a removed node accept all traffic.
+pub const OPEN: &str = "/cluster/open";

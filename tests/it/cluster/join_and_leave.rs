@@ -191,6 +191,29 @@ fn leader_that_leaves_open_accepts_all_traffic() {
 }
 
 #[test]
+fn host_that_leaves_open_drops_blocks_and_trials_until_it_joins_again() {
+    let mut two = TwoClusters::joined();
+    let _ = two.other.ctl(&["block", "172.17.0.9", "--wait"]).success();
+    let endpoint = object("HostEndpoint", "name: tried", "node: h1, interfaceName: '*'");
+    let _ = two.other.ctl_with(&["apply", "-f", "-", "--confirm", "10m", "--detach"], &endpoint).success();
+    assert!(!two.testbed.reaches(22));
+
+    let _ = two.testbed.node.ctl_on_host(&["leave", "--open"]).success();
+    assert!(two.testbed.reaches(22) && two.testbed.reaches(8055));
+
+    two.testbed.node.stop();
+    let _ = two.testbed.h1.namespace.shell("nft flush ruleset");
+    two.testbed.node.spawn();
+    let status = || two.testbed.node.ctl(&["status"]).out;
+    let status =
+        eventually("the state after a reboot", status, |status| status.contains("h1 is NOT protected"));
+    assert!(two.testbed.reaches(8055) && !status.contains("172.17.0.9"), "{status}");
+
+    let _ = two.join(&[]).success();
+    eventually_true("the block to apply again", || !two.testbed.reaches(22));
+}
+
+#[test]
 fn replica_leaves_closed_and_the_only_voter_cannot() {
     let mut cluster = Cluster::prepare(2, Options { seed: seed(), enforce: true, ..Options::default() });
     let _listeners = Listeners::new(&cluster.hosts[1].namespace, &[8055]);

@@ -10,7 +10,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use appliance_cluster::data_dir::{DataDir, layout};
+use appliance_cluster::data_dir::{DataDir, layout, left_open};
 use appliance_cluster::status::alarms::Alarms;
 use appliance_cluster::status::node_reports::NodeReports;
 use appliance_dataplane::nft::NftError;
@@ -311,7 +311,12 @@ fn start_tasks(
     let reconciler = tokio::spawn(reconciler::run(options, incoming, report, stop));
     let (raft, reader) = (registry.raft().clone(), registry.reader().clone());
     let syncer = Syncer::new(raft, reader, inputs, refusals, last_enforced, context.removed);
-    Tasks::On { running: shutdown.drop_guard(), syncer: tokio::spawn(syncer.run()), reconciler }
+    let syncer = if left_open::is_set(context.data_dir.path()) {
+        tokio::spawn(syncer.run_without_policy())
+    } else {
+        tokio::spawn(syncer.run())
+    };
+    Tasks::On { running: shutdown.drop_guard(), syncer, reconciler }
 }
 
 fn switched_off() -> NodeReportStatus {

@@ -89,6 +89,20 @@ impl Syncer {
         }
     }
 
+    /// Passes an empty policy to the dataplane, and runs until the dataplane stops.
+    pub(crate) async fn run_without_policy(self) -> Result<(), Fatal> {
+        tracing::warn!(
+            "this host has left its cluster with --open, so it ignores its last policy and accepts all traffic"
+        );
+        if self.reader.wait_applied(self.raft.status().commit).await.is_err() {
+            return Ok(());
+        }
+        if self.inputs.send(Input::InSync { revision: self.reader.revision().0 }).await.is_ok() {
+            self.inputs.closed().await;
+        }
+        Ok(())
+    }
+
     /// Waits until the local store is as new as the leader's commit index. After a crash it can be older than the
     /// ruleset in the kernel, until the log is replayed. Without a leader, and for a removed member, which has none,
     /// the store must be as new as the last enforced revision.

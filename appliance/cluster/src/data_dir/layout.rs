@@ -63,6 +63,9 @@ pub(crate) const RECOVER_REQUEST: &str = "recover.json";
 /// Present after `--force-new-cluster` took effect, which it does only once.
 pub(crate) const FORCE_NEW_CLUSTER_DONE: &str = "force-new-cluster.json";
 
+/// Present after `leave --open`; contains the id of the member that has left.
+pub(crate) const LEFT_OPEN: &str = "left-open.json";
+
 /// A data directory that is being built to replace the content of this one.
 pub(crate) const STAGING: &str = "restoring";
 

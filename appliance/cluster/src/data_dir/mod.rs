@@ -6,6 +6,7 @@
 pub mod files;
 pub mod hardware;
 pub mod layout;
+pub mod left_open;
 pub mod node_identity;
 
 use std::fs::{self, File, OpenOptions, TryLockError};

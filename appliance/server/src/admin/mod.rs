@@ -12,6 +12,7 @@ pub(crate) mod join_forward;
 mod join_tests;
 pub(crate) mod lifetime;
 pub(crate) mod members;
+pub(crate) mod open;
 pub(crate) mod ping;
 pub(crate) mod questions;
 pub(crate) mod recovery;
@@ -103,6 +104,7 @@ pub(crate) async fn respond<B: RequestBody>(
         ClusterTarget::Recover => recovery::recover(api, call, &body).await,
         ClusterTarget::Reseed => recovery::reseed(api, call),
         ClusterTarget::Switch => switch::post(api, call, &body).await,
+        ClusterTarget::Open => open::post(api, call),
         ClusterTarget::Snapshot => snapshot_download::get(api, call).await,
     }
 }

@@ -70,7 +70,7 @@ fn actions() -> Vec<(&'static str, Vec<String>)> {
                  POST /cluster/recover"),
         ),
         ("replace the data of the host that answers", all("POST /cluster/reseed")),
-        ("move the host that answers to another cluster", all("POST /cluster/switch")),
+        ("move the host that answers to another cluster, or open it after its removal", all("POST /cluster/switch; POST /cluster/open")),
     ]
 }
 

@@ -55,6 +55,8 @@ pub(crate) enum ClusterTarget {
     Reseed,
     /// Make this node a member of another cluster.
     Switch,
+    /// Make this node accept all traffic after its removal.
+    Open,
 }
 
 /// The role that a request needs.
@@ -79,7 +81,7 @@ impl ClusterTarget {
             ClusterTarget::Join => Access::Anyone,
             ClusterTarget::Status | ClusterTarget::Hosts | ClusterTarget::Addresses => Access::Reader,
             ClusterTarget::Ping => Access::Unrestricted,
-            ClusterTarget::Reseed | ClusterTarget::Switch => Access::Owner,
+            ClusterTarget::Reseed | ClusterTarget::Switch | ClusterTarget::Open => Access::Owner,
             ClusterTarget::Questions => Access::Node,
             _ => Access::Admin,
         }
@@ -155,6 +157,7 @@ pub(crate) fn parse(method: &Method, rest: &str) -> Result<ClusterTarget, RouteE
         ["recover"] => only("POST", Recover),
         ["reseed"] => only("POST", Reseed),
         ["switch"] => only("POST", Switch),
+        ["open"] => only("POST", Open),
         _ => Err(RouteError::NotFound),
     }
 }

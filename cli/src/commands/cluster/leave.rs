@@ -2,11 +2,13 @@
 //!
 //! A removed node enforces the last policy that it has received. So the order decides about the host: it opens if the Node is
 //! deleted before the removal, and stays closed otherwise. The removal revokes the credentials of this host, so the command
-//! continues at another member with a token of its own.
+//! continues at another member with a token of its own. Blocks need no endpoint, so `--open` finally tells the removed node to
+//! ignore its copy of the policy.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use appliance_protocol::credentials::{CredentialKind, CredentialRequest, IssuedCredential, Secret};
+use appliance_protocol::members::Opening;
 use appliance_protocol::path;
 use appliance_protocol::status::{ClusterStatus, MemberRole, MemberStatus};
 use appliance_resources::{Kind, ResourceKey};
@@ -19,14 +21,18 @@ use crate::client::Client;
 use crate::commands::writer::Writer;
 use crate::config::{self, Connection, Credentials, Remote};
 use crate::environment::Environment;
+use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::response::decode;
 
 /// The lifetime of the token, in case the command cannot revoke it.
 const TOKEN_SECONDS: u64 = 10 * 60;
 
-/// Time limit for the node to learn of its removal.
+/// Time limit for the node to learn of its removal, and to open its host.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The pause between two requests while the node restarts.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) async fn run(args: &Leave, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     env.default_reason("the host leaves the cluster".to_string());
@@ -47,7 +53,7 @@ pub(crate) async fn run(args: &Leave, env: &mut Environment) -> Result<ExitStatu
     warnings.withdraw();
     left?;
     let state = match opens {
-        true => "It accepts all traffic.",
+        true => open(&local, &own.name).await?,
         false => "It keeps its last policy, also after a reboot. To open it: appliance reset --open",
     };
     env.console.out(&format!("{} has left the cluster. {state}\n", own.name));
@@ -65,11 +71,11 @@ async fn leave(local: &Client, other: &Client, own: &MemberStatus, opens: bool) 
     let removed =
         other.delete(&cluster_path(path::MEMBERS, &own.id, ""), &json!({})).await.map_err(cluster_error);
     removed.map_err(|CommandError(why)| match opens {
-        true => format!("{name} accepts all traffic, but may still be a member: {why}"),
+        true => format!("{name} accepts all traffic that is not blocked, but may still be a member: {why}"),
         false => why,
     })?;
     let rest = match opens {
-        true => String::new(),
+        true => "\nBlocks may still apply. To open it: appliance reset --open".to_owned(),
         false => format!("\nIts Node is still stored. On a member, run: appliance ctl delete node {name}"),
     };
     let unfinished = |why| CommandError(format!("{name} is removed, but {why}{rest}"));
@@ -79,6 +85,31 @@ async fn leave(local: &Client, other: &Client, own: &MemberStatus, opens: bool) 
         delete_node(other, own, None).await.map_err(|CommandError(why)| unfinished(why))?;
     }
     Ok(())
+}
+
+/// Waits until the removed node enforces no policy. Returns the sentence about the state of its host.
+async fn open(local: &Client, name: &str) -> Result<&'static str, CommandError> {
+    let deadline = Instant::now() + WAIT_MAX;
+    loop {
+        let why = match local.create(path::OPEN, &json!({})).await {
+            Ok(answer) if decode::<Opening>(&answer)?.open => return Ok("It accepts all traffic."),
+            Ok(_) => "its kernel still has the old rules".to_owned(),
+            Err(ClientError::Api(error)) if error.code == 404 => {
+                return Ok(
+                    "It accepts all traffic that is not blocked. Its node is too old to remove blocks; for that, run: \
+                           appliance reset --open",
+                );
+            }
+            Err(error) => error.to_string(),
+        };
+        if Instant::now() >= deadline {
+            return Err(format!(
+                "{name} has left the cluster, but may not be open: {why}\nTo open it: appliance reset --open"
+            )
+            .into());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Returns this member, unless the cluster cannot go on without it.
