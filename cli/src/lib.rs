@@ -57,6 +57,7 @@ mod field_names;
 #[cfg(fuzzing)]
 pub mod fuzz;
 mod help;
+mod host_states;
 mod invalid_field;
 mod logging;
 mod manifest;

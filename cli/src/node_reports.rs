@@ -66,13 +66,6 @@ impl Report {
         Report { node: object::name(report).to_string(), ..status }
     }
 
-    /// Whether the node enforces the policy, but no HostEndpoint applies to an interface of its host.
-    pub(crate) fn is_unprotected(&self) -> bool {
-        let protects =
-            |endpoint: &Entry| endpoint.kind == Kind::HostEndpoint.name() && !endpoint.interfaces.is_empty();
-        self.state == EnforcementState::Enforcing && !self.endpoints.iter().any(protects)
-    }
-
     pub(crate) fn read_list(list: &Value) -> Vec<Report> {
         object::items(list).iter().map(Report::read).collect()
     }

@@ -78,6 +78,22 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="ApplianceHostUnprotected", instance="a"}', value: 1}]}
 
+  - name: unfiltered IPv6 is an alert, but an open interface is not
+    interval: 1m
+    input_series:
+      - {series: 'appliance_host_gap{job="appliance", instance="a", kind="Ipv6"}', values: 1x10}
+      - {series: 'appliance_host_gap{job="appliance", instance="b", kind="Interface"}', values: 1x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="ApplianceHostPartlyProtected", instance="a"}', value: 1}]}
+
+  - name: a PolicyTest keeps failing while the leader changes
+    interval: 1m
+    input_series:
+      - {series: 'appliance_policy_tests_failing{job="appliance", instance="a"}', values: 1x7 0x2}
+      - {series: 'appliance_policy_tests_failing{job="appliance", instance="b"}', values: 0x7 1x2}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="AppliancePolicyTestFailing"}', value: 1}]}
+
   - name: a certificate has 13 days left, another 15
     interval: 1m
     input_series:

@@ -32,8 +32,25 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} accepts all traffic: it has no HostEndpoint, or is disarmed."
+          summary: "{{ $labels.instance }} accepts all traffic: it has no HostEndpoint, or is observed or disarmed."
           remedy: appliance ctl cluster check
+
+      # An interface without an endpoint can be intended, and the other kinds have alerts above.
+      - alert: ApplianceHostPartlyProtected
+        expr: appliance_host_gap{kind=~"Ipv6|Endpoint"} == 1 unless on (job, instance) appliance_unprotected == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The protection of {{ $labels.instance }} has a gap: {{ $labels.kind }}."
+          remedy: appliance ctl status --all
+
+      - alert: AppliancePolicyTestFailing
+        expr: max by (job) (appliance_policy_tests_failing) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A PolicyTest of the cluster {{ $labels.job }} fails.
+          remedy: appliance ctl test
 
       - alert: ApplianceCertificateExpiring
         expr: appliance_certificate_expiry_time_seconds - time() < 14 * 86400

@@ -35,6 +35,7 @@ pub mod decode;
 mod duration;
 pub mod expiry;
 pub mod field_error;
+pub mod host_state;
 pub mod kinds;
 pub mod labels;
 pub mod live_trace;

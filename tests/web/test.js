@@ -150,6 +150,29 @@ describe('the page', () => {
     });
   }
 
+  it('shows the state that the node reports for an observed, an open and a partly protected host', async () => {
+    await show(page, 'hosts/web2');
+    await sees('Everything else is denied');
+    cluster.ctl('protect web2 --observe --ssh-port 22 --yes');
+    await sees('It is only observed');
+    await sees('Everything else would be denied');
+
+    cluster.ctl('unprotect web2');
+    const typo = { apiVersion: 'projectcalico.org/v3', kind: 'HostEndpoint', metadata: { name: 'typo' }, spec: { node: 'web2', interfaceName: 'eno1' } };
+    cluster.ctl('apply -f -', { input: JSON.stringify(typo) });
+    await sees('Problem: HostEndpoint typo: there is no interface eno1');
+    await sees('It is not protected');
+    assert.equal(await page.getByText('Everything else').count(), 0);
+
+    cluster.ctl('delete hostendpoint typo');
+    cluster.ctl('protect web2 --label role=web --ssh-port 22 --yes');
+    cluster.ctl('patch felixconfiguration node.web2 --patch {"spec":{"ipv6Support":false}}');
+    await sees('all ports are open for IPv6');
+    await sees('It is not fully protected');
+    await show(page, 'overview');
+    await sees('2 of 3 hosts protected');
+  });
+
   it('draws one page of many hosts and policies', async () => {
     cluster.apply(Array.from({ length: 150 }, (_, number) => ['GlobalNetworkPolicy', `many-${number}`, deny(10_000 + number)]));
     const large = await open(browser, url, withHosts(1_000));

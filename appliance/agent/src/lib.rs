@@ -9,6 +9,7 @@
 pub mod connections;
 pub mod disarm_reporter;
 pub mod enforce;
+pub mod host_state;
 mod keys;
 pub mod live_trace;
 pub mod questions;

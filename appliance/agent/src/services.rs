@@ -1,19 +1,27 @@
-//! Answers what listens on this host, and whether its kernel enforces the policy.
+//! Answers what listens on this host, and how well it is protected.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use appliance_analysis::coverage::{Coverage, Interfaces};
 use appliance_analysis::exposure::Service;
 use appliance_cluster::host;
+use appliance_resources::EnforcementState;
+use appliance_resources::host_state::{GapKind, HostState};
 use appliance_resources::nat::NatRule;
-use appliance_resources::{EndpointState, EnforcementState, NodeReportStatus};
 use appliance_sockets::listeners::{self, Transport};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
+use crate::connections::local::LocalConnections;
+use crate::host_state::{self, LocalHost};
+
 /// How long the answers of the nodes may take.
 pub const TIME_LIMIT: Duration = Duration::from_secs(4);
+
+/// How long an answer waits until the kernel has the policy of the question.
+const ENFORCEMENT_WAIT: Duration = Duration::from_secs(2);
 
 /// Upper limit for the listening ports in an answer, and for the published ones. One rule can publish thousands.
 const SERVICES_MAX: usize = 250;
@@ -25,11 +33,16 @@ const PROBLEMS_MAX: usize = 5;
 static RUNNING: Semaphore = Semaphore::const_new(2);
 
 /// The question. Only the nodes that it names answer.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Request {
     pub nodes: BTreeSet<String>,
     /// Whether the answer has the SSH ports.
     pub ssh: bool,
+    /// Whether the answer has the coverage and the interfaces, from which a preview is calculated.
+    pub preview: bool,
+    /// The revision of the member that asks.
+    pub revision: u64,
 }
 
 /// The answer of one node.
@@ -40,21 +53,33 @@ pub struct Reply {
     pub problems: Vec<String>,
     pub open_interfaces: Vec<String>,
     pub ssh_ports: Vec<u16>,
+    /// Older nodes send neither this nor the following fields.
+    pub state: Option<HostState>,
+    pub coverage: Option<Coverage>,
+    pub interfaces: Interfaces,
 }
 
 impl Reply {
     /// `None` if this node is busy with other such questions.
-    pub async fn new(report: NodeReportStatus, ssh: bool) -> Option<Reply> {
+    pub async fn new(local: LocalConnections, request: Request) -> Option<Reply> {
+        // A question directly after a write must not get the state before it.
+        let enforcement = local.report.borrow().state;
+        let is_behind = matches!(enforcement, EnforcementState::Enforcing | EnforcementState::WaitingForSync)
+            && local.wait_reported(request.revision, ENFORCEMENT_WAIT).await.is_err();
         let permit = tokio::time::timeout(TIME_LIMIT, RUNNING.acquire()).await.ok()?.ok()?;
         let read = move || {
             let _permit = permit;
-            Reply::read(&report, ssh)
+            Reply::read(&local, &request, is_behind)
         };
         spawn_blocking(read).await.ok()
     }
 
-    fn read(report: &NodeReportStatus, ssh: bool) -> Reply {
-        let mut problems = problems(report);
+    fn read(local: &LocalConnections, request: &Request, is_behind: bool) -> Reply {
+        let report = local.report.borrow().clone();
+        let own = LocalHost { name: &local.node_name, report: &report, reader: local.registry.reader() };
+        let mut state = own.state(local.registry.raft());
+        state.policy_may_be_old |= is_behind;
+        let mut problems = problems(&state);
         let listening = listeners::list()
             .inspect_err(|error| problems.push(format!("cannot list its ports: {error}")))
             .unwrap_or_default();
@@ -77,23 +102,16 @@ impl Reply {
             services,
             problems,
             open_interfaces: report.uncovered.iter().map(|interface| interface.name.clone()).collect(),
-            ssh_ports: if ssh { host::ssh_ports().into_iter().collect() } else { Vec::new() },
+            ssh_ports: if request.ssh { host::ssh_ports().into_iter().collect() } else { Vec::new() },
+            state: Some(state),
+            coverage: if request.preview { own.coverage() } else { None },
+            interfaces: if request.preview { host_state::interfaces() } else { Interfaces::new() },
         }
     }
 }
 
-fn problems(report: &NodeReportStatus) -> Vec<String> {
-    let state = match report.state {
-        EnforcementState::Enforcing => None,
-        EnforcementState::Disabled => Some("enforcement is switched off, so all ports are open".to_owned()),
-        EnforcementState::Disarmed => Some("it is disarmed, so all ports are open".to_owned()),
-        state => Some(
-            format!("its kernel does not have the current policy ({}) {}", state.as_str(), report.message)
-                .trim_end()
-                .to_owned(),
-        ),
-    };
-    let failed = report.endpoints.iter().filter(|endpoint| endpoint.state == EndpointState::Error);
-    let failed = failed.map(|endpoint| format!("{} {}: {}", endpoint.kind, endpoint.name, endpoint.reason));
-    state.into_iter().chain(failed).take(PROBLEMS_MAX).collect()
+/// The gaps that older versions expect as text. They add those of interfaces and of IPv6 themselves.
+pub fn problems(state: &HostState) -> Vec<String> {
+    let gaps = state.gaps.iter().filter(|gap| !matches!(gap.kind, GapKind::Interface | GapKind::Ipv6));
+    gaps.take(PROBLEMS_MAX).map(|gap| gap.message.clone()).collect()
 }

@@ -15,6 +15,7 @@ pub mod changed_keys;
 pub(crate) mod cluster_access;
 pub mod default_content;
 pub mod error;
+pub mod expired_protection;
 pub mod failing_tests;
 pub mod history;
 pub mod open_trial;

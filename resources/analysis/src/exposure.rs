@@ -4,14 +4,17 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use appliance_resources::expiry::Time;
+use appliance_resources::host_state::{GapKind, HostState, Protection};
 use appliance_resources::origin::Reference;
 use appliance_resources::{
-    Action, AnyResource, EntityRule, Kind, Labels, PolicyType, Port, ResourceKey, Rule, block,
+    Action, AnyResource, EnforcementState, EntityRule, HostEndpoint, Kind, Labels, PolicyType, Port,
+    ResourceKey, Rule, block,
 };
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::evaluator::OpenPorts;
+use crate::coverage::{Coverage, EndpointCoverage, gap};
+use crate::evaluator::{Delivery, EndpointTiers, OpenPorts};
 use crate::tracer::Tracer;
 
 /// The exposure of one host.
@@ -30,6 +33,9 @@ pub struct Exposure {
     pub ignores_ipv6: bool,
     /// The ports on which processes listen, and the published ones.
     pub services: Vec<Service>,
+    /// The tiers of its endpoints, if the request asks for them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tiers: Vec<EndpointTiers>,
 }
 
 /// Whether an [`Exposure`] lists the rules. Those of all hosts together can be millions.
@@ -39,6 +45,8 @@ pub enum Detail {
     WithRules,
     /// It does not.
     WithoutRules,
+    /// It lists the tiers instead.
+    WithTiers,
 }
 
 /// One HostEndpoint.
@@ -107,6 +115,9 @@ pub struct Service {
     pub redirected_to: Option<u16>,
     /// Whether any client can connect.
     pub is_open: bool,
+    /// Whether the policy closes the port, but some packets do not meet the policy.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_open_by_gap: bool,
 }
 
 /// The status of an Exposure in the API.
@@ -142,6 +153,12 @@ pub struct OpenTrial {
 pub struct HostExposure {
     /// The name of its node.
     pub name: String,
+    /// How well it is protected. Older nodes do not send it; [`HostExposure::state`] works for them too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host_state: Option<HostState>,
+    /// The trial of its last `protect`, if that has expired.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expired_trial: Option<String>,
     /// What its policy says.
     #[serde(flatten)]
     pub exposure: Exposure,
@@ -181,11 +198,12 @@ impl Exposure {
         let endpoints: Vec<OpenPorts<'_>> = evaluator.open_ports().collect();
         let mut services = BTreeMap::new();
         for service in found {
+            let delivery = match service.published_as {
+                Some(port) => Delivery::Forwarded(port),
+                None => Delivery::Local(service.redirected_to.unwrap_or(service.port)),
+            };
             let is_open = endpoints.is_empty()
-                || endpoints.iter().any(|open| {
-                    let port = service.redirected_to.filter(|_| !open.is_protected()).unwrap_or(service.port);
-                    open.is_open(service.protocol, port, service.published_as)
-                });
+                || endpoints.iter().any(|open| open.is_open(service.protocol, service.port, delivery));
             services.insert((service.port, service.protocol), Service { is_open, ..service });
         }
         Exposure {
@@ -195,7 +213,68 @@ impl Exposure {
             has_cluster_access: evaluator.has_cluster_access(),
             ignores_ipv6: !evaluator.filters_ipv6(),
             services: services.into_values().collect(),
+            tiers: if detail == Detail::WithTiers { evaluator.endpoint_tiers() } else { Vec::new() },
         }
+    }
+
+    /// Marks all services as open if packets can bypass the policy.
+    pub(crate) fn add_gaps(&mut self, state: &HostState) {
+        if !state.can_bypass_policy() {
+            return;
+        }
+        for service in self.services.iter_mut().filter(|service| !service.is_open) {
+            service.is_open = true;
+            service.is_open_by_gap = true;
+        }
+    }
+}
+
+impl HostExposure {
+    /// Sets the state, and opens the services that its gaps leave open.
+    pub fn set_state(&mut self, state: HostState) {
+        self.exposure.add_gaps(&state);
+        self.host_state = Some(state);
+    }
+
+    /// The state of the host. If its node is older or has not answered, the state follows from the other fields.
+    pub fn state(&self) -> HostState {
+        if let Some(state) = &self.host_state {
+            return state.clone();
+        }
+        let mut state = self.assumed_coverage().state();
+        if !self.answered {
+            state.policy_may_be_old = true;
+            if !state.is_unprotected() {
+                state.protection = Protection::Unknown;
+            }
+        }
+        state
+    }
+
+    /// The coverage if each endpoint has the interface that it names.
+    fn assumed_coverage(&self) -> Coverage {
+        let mut coverage = Coverage {
+            enforcement: EnforcementState::Enforcing,
+            ignores_ipv6: self.exposure.ignores_ipv6,
+            other_gaps: self.problems.iter().map(|problem| gap(GapKind::Other, problem)).collect(),
+            ..Coverage::default()
+        };
+        for EndpointExposure { name, interface, labels, .. } in &self.exposure.endpoints {
+            let mut stored = HostEndpoint::default();
+            stored.metadata.labels.clone_from(labels);
+            stored.spec.interface_name.clone_from(interface);
+            let endpoint = EndpointCoverage {
+                interface_name: interface.clone(),
+                interfaces: vec![interface.clone()],
+                is_observed: stored.is_observed(),
+                error: None,
+            };
+            coverage.endpoints.insert(name.clone(), endpoint);
+        }
+        // The answer of the host does not know the endpoints of a preview.
+        coverage.open_interfaces =
+            self.open_interfaces.iter().filter(|name| !coverage.covers(name)).cloned().collect();
+        coverage
     }
 }
 

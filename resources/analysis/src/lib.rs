@@ -3,11 +3,13 @@
 //! * [`evaluator`] calculates what the policy of a host does with a packet.
 //! * [`tracer`] finds out whether a client can connect to a server, and which rule decides.
 //! * [`policy_tests`] runs the cases of PolicyTests, and [`impact`] lists the verdicts that a change of policy changes.
+//! * [`coverage`] decides how well a host is protected.
 //! * [`exposure`] says which ports of a host are open, and [`traffic`] explains what hosts have seen.
 //!
 //! The dataplane must not use this crate: tests compare the two, so each finds the errors of the other. Like `appliance-resources`,
 //! it has no I/O, no clock, no threads and no random order.
 
+pub mod coverage;
 pub mod evaluator;
 pub mod exposure;
 pub mod impact;

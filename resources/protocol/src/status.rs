@@ -1,6 +1,7 @@
 //! The status of a cluster as one member sees it. During a network partition, the members give different responses.
 
 use appliance_resources::EnforcementState;
+use appliance_resources::host_state::HostState;
 use serde::{Deserialize, Serialize};
 
 use crate::open_enum::OpenEnum;
@@ -167,6 +168,9 @@ pub struct MemberStatus {
     pub enforced_revision: Option<u64>,
     /// The state of the enforcement on its host.
     pub enforcement: Option<OpenEnum<EnforcementState>>,
+    /// How well its host is protected, according to its last report. Older nodes do not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host_state: Option<HostState>,
     /// The time since its last report about the enforcement. A node reports changes only.
     pub reported_ms: Option<u64>,
     /// Whether its data differs from that of the others.

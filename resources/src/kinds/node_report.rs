@@ -10,6 +10,7 @@ use super::{
     definition::{APPLIANCE, Cell, KindInfo, NAME, always, wide},
     kind,
 };
+use crate::host_state::HostState;
 use crate::schema::shared_list::SharedList;
 use crate::schema::{FieldType, Missing, Shape, object, string_enum};
 
@@ -57,6 +58,8 @@ object! {
         /// The state of the enforcement: Enforcing, WaitingForSync (the last rules stay in force until the host has received all
         /// data), Failed (the kernel refused the last change), Disabled or Disarmed.
         "state" => state: EnforcementState,
+        /// How well the host is protected now. Older nodes do not report it.
+        "hostState" => host_state: Option<HostState>,
         /// When the leader received this report. A host reports only changes.
         "reported" => reported: Option<String>,
         /// When the host lost its connection to the cluster. It keeps enforcing its policy.

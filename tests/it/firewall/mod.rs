@@ -2,6 +2,7 @@
 
 mod blocks;
 mod fleet;
+mod host_state;
 mod lists;
 mod protect;
 mod rules;

@@ -18,6 +18,7 @@ use appliance_resources::{NodeReport, NodeReportStatus, ObjectMeta, Status};
 use tokio::sync::watch;
 
 use crate::enforce::translator::Refusals;
+use crate::host_state::LocalHost;
 
 /// The shortest time between two reports.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -45,7 +46,9 @@ impl StatusWriter {
         loop {
             alarms.mark_unchanged();
             let status = status(&self.report.borrow_and_update(), &self.refusals.borrow_and_update());
-            let status = NodeReportStatus { alarms: self.alarms.texts(), ..status };
+            let host = LocalHost { name: &self.node_name, report: &status, reader: self.registry.reader() };
+            let host_state = Some(host.reported_state());
+            let status = NodeReportStatus { alarms: self.alarms.texts(), host_state, ..status };
             if written.as_ref() != Some(&status) {
                 match self.write(&status).await {
                     Ok(()) => written = Some(status),
@@ -76,7 +79,7 @@ impl StatusWriter {
         // If the stored report is the same, for example after a restart, the registry writes nothing.
         let report = NodeReport {
             metadata: ObjectMeta::named(&self.node_name),
-            status: NodeReportStatus { alarms: Vec::new(), ..status.clone() },
+            status: NodeReportStatus { alarms: Vec::new(), host_state: None, ..status.clone() },
         };
         Write::by_node(&self.registry, author::node(&self.node_name, REASON))
             .put(report.into())

@@ -64,6 +64,9 @@ pub(crate) const CA: &str = "/appliance/v1/ca";
 /// The open trial of the registry, while there is one.
 pub const OPEN_TRIAL: &str = "/appliance/v1/open-trial";
 
+/// The trials of `protect` that have expired, by node name.
+pub const EXPIRED_PROTECTIONS: &str = "/appliance/v1/expired-protections/";
+
 /// Changes with each write of policy while there are PolicyTests.
 pub const TEST_GUARD: &str = "/appliance/v1/test-guard";
 

@@ -35,6 +35,11 @@ impl Alarms {
         self.0.borrow().values().flatten().cloned().collect()
     }
 
+    /// Whether there is an alarm with this name.
+    pub fn is_raised(&self, name: &str) -> bool {
+        self.0.borrow().get(name).is_some_and(|texts| !texts.is_empty())
+    }
+
     /// Notifies of each change.
     pub fn subscribe(&self) -> watch::Receiver<Texts> {
         self.0.subscribe()

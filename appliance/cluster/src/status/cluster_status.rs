@@ -259,6 +259,11 @@ impl StatusInputs<'_> {
         };
         let newest = self.raft.commit.max(self.raft.applied);
         let addresses = |of: fn(&MemberRecord) -> Vec<String>| record.map(of).unwrap_or_default();
+        let reachable = is_connected || since_contact.is_some_and(|time| time <= reachable_within(self.tick));
+        let mut host_state = host.and_then(|host| host.host_state.clone());
+        if let Some(state) = &mut host_state {
+            state.policy_may_be_old |= !reachable || !self.raft.has_quorum();
+        }
         MemberStatus {
             id: id.to_string(),
             name: record.map(|record| record.name.clone()).unwrap_or_default(),
@@ -269,7 +274,7 @@ impl StatusInputs<'_> {
             version: Some(record.map(|record| record.version.clone()).unwrap_or_default()),
             site: record.map(|record| record.site.clone()).unwrap_or_default(),
             feature_level: Some(record.map_or(0, MemberRecord::supported_level)),
-            reachable: is_connected || since_contact.is_some_and(|time| time <= reachable_within(self.tick)),
+            reachable,
             failure: self
                 .connections
                 .get(&id.0)
@@ -284,6 +289,7 @@ impl StatusInputs<'_> {
             revision: report.map(|report| report.revision),
             enforced_revision: host.map(|host| host.revision),
             enforcement: host.map(|host| Known(host.state)),
+            host_state,
             reported_ms: host.map(|host| host.age_ms),
             diverged: report.is_some_and(|report| report.diverged),
             certificate_expires: record.and_then(|record| record.certificate_expires?.format(&Rfc3339).ok()),
@@ -380,6 +386,7 @@ mod tests {
             connected: true,
             age_ms: 0,
             alarms: Vec::new(),
+            host_state: None,
         };
         let inputs = StatusInputs {
             absent: &[],

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use appliance_consensus::{NodeReport as ReceivedReport, Roles};
 use appliance_dataplane::policy::with_default_settings;
+use appliance_resources::host_state::HostState;
 use appliance_resources::{
     AnyResource, EnforcementState, Kind, NodeReport, NodeReportStatus, ObjectMeta, ResourceKey,
 };
@@ -67,6 +68,9 @@ pub struct HostStatus {
     pub age_ms: u64,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alarms: Vec<String>,
+    /// Older nodes do not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_state: Option<HostState>,
 }
 
 /// The last report of a node.
@@ -74,6 +78,7 @@ struct LatestReport {
     state: EnforcementState,
     revision: u64,
     alarms: Vec<String>,
+    host_state: Option<HostState>,
     /// A [`NodeReportStatus`].
     status: Vec<u8>,
     received: Instant,
@@ -181,6 +186,7 @@ impl NodeReports {
             state: report.state,
             revision: report.revision,
             alarms: report.alarms.clone(),
+            host_state: report.host_state.clone(),
             connected: report.disconnected_since().is_none(),
             age_ms: milliseconds(report.disconnected_since().unwrap_or(report.received).elapsed()),
         };
@@ -260,7 +266,7 @@ impl NodeReports {
         for ReceivedReport { node, report } in batch {
             let id = MemberId(node);
             match report.as_deref().map(serde_json::from_slice::<NodeReportStatus>) {
-                Some(Ok(NodeReportStatus { state, revision, alarms, .. })) => {
+                Some(Ok(NodeReportStatus { state, revision, alarms, host_state, .. })) => {
                     let status = report.unwrap_or_default();
                     let is_known = |old: &LatestReport| old.disconnected.is_none() && old.status == status;
                     if latest.get(&id).is_some_and(is_known) {
@@ -273,6 +279,7 @@ impl NodeReports {
                             state,
                             revision,
                             alarms,
+                            host_state,
                             status,
                             received,
                             disconnected: None,
@@ -333,6 +340,9 @@ fn put(id: MemberId, report: &LatestReport, records: &Reader) -> Result<Option<O
         disconnected: report.disconnected_since().and_then(time),
         ..serde_json::from_slice(&report.status)?
     };
+    if let Some(state) = &mut status.host_state {
+        state.policy_may_be_old |= status.disconnected.is_some();
+    }
     if member.supported_level() >= SETTINGS {
         status.settings = with_default_settings(status.settings);
     }

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use appliance_cluster::records::record_store::{RecordStore, Versioned};
-use appliance_cluster::records::{OPEN_TRIAL, author};
+use appliance_cluster::records::{EXPIRED_PROTECTIONS, OPEN_TRIAL, author};
 use appliance_resources::{AnyResource, Kind, ResourceKey, Trial, TrialPhase};
-use appliance_storage::{Author, Op};
+use appliance_storage::{Author, Key, Op};
 
 use super::admission::creation_time;
 use super::commit::Commit;
 use super::plan::{Plan, Purpose, encode};
 use crate::error::ApiError;
+use crate::expired_protection;
 use crate::open_trial::{self, OpenTrial};
 use crate::registry::{Current, Registry};
 
@@ -32,7 +33,12 @@ pub async fn run(registry: Registry, node_name: String) {
     loop {
         ticks.tick().await;
         let Ok(Some(trial)) = open_trial::read(registry.reader()) else {
-            record.changed(IDLE_INTERVAL).await;
+            if registry.raft().status().is_leader() && registry.reader().has_any(&EXPIRED_PROTECTIONS.into())
+            {
+                delete_obsolete_records(&registry, &node_name).await;
+            } else {
+                record.changed(IDLE_INTERVAL).await;
+            }
             continue;
         };
         let is_over = registry.trial_clock().age(&trial) >= trial.value.time_limit() + LEADER_DELAY;
@@ -44,6 +50,19 @@ pub async fn run(registry: Registry, node_name: String) {
             Ok(()) => tracing::info!("trial {} has ended without a decision", trial.value.name),
             Err(error) => tracing::debug!("cannot end trial {}, will try again: {error}", trial.value.name),
         }
+    }
+}
+
+/// Deletes the records of expired trials that are obsolete now, and waits for the next change of the store.
+async fn delete_obsolete_records(registry: &Registry, node_name: &str) {
+    let mut store = RecordStore::new(registry.raft().clone(), registry.reader().clone()).watch(Key::all());
+    let author = author::node(node_name, "the protection has changed since its trial expired");
+    if let Err(error) = expired_protection::delete_obsolete(registry, &author).await {
+        tracing::debug!("cannot delete the record of an expired trial, will try again: {error}");
+    }
+    // A trial may have begun before the watch.
+    if !registry.reader().contains(&OPEN_TRIAL.into()) {
+        store.changed(IDLE_INTERVAL).await;
     }
 }
 
@@ -63,6 +82,7 @@ pub async fn expire(
                 Versioned { value: trial, key: record.key, revision: record.mod_revision },
                 author.time,
             )?;
+            plan.ops.extend(expired_protection::writes(registry, &open.value)?);
         }
         // Without its object, the trial cannot be shown. It must still not block other clients.
         _ => (plan.compare, plan.ops) = (vec![open.unchanged()], vec![Op::Delete { key: open.key.clone() }]),

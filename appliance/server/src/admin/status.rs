@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use appliance_agent::host_state::LocalHost;
 use appliance_cluster::access::role::Role;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::members::lost_nodes;
@@ -18,7 +19,8 @@ use appliance_protocol::path;
 use appliance_protocol::status::{ClusterStatus, History};
 use appliance_registry::error::{ApiError, unavailable};
 use appliance_registry::history::Usage;
-use appliance_registry::stored;
+use appliance_registry::{expired_protection, stored};
+use appliance_resources::host_state::expired_trial_message;
 use appliance_resources::{Kind, NodeReport, NodeReportStatus, ResourceKey};
 use appliance_storage::{Key, Outline, Reader, Revision};
 use http::StatusCode;
@@ -39,16 +41,21 @@ const REPORT_TIME_MS: u64 = 10_000;
 /// The revisions that are searched for the last change of policy.
 const REVISIONS_MAX: usize = 1_000;
 
+/// Upper limit for the hosts with an alarm about an expired trial.
+const EXPIRED_MAX: usize = 20;
+
 /// What each node has reported last.
 type Hosts = BTreeMap<MemberId, HostStatus>;
 
 pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
-    let status = status(api).await?;
+    let mut status = status(api).await?;
     match call.caller.role() {
         Some(Role::Node(_) | Role::Restricted(_)) => {
             Ok(json(StatusCode::OK, &QuorumStatus::new(status, api.cluster().recovered_from.clone())))
         }
         _ => {
+            add_own_state(api, &mut status);
+            status.alarms.extend(expired_protections(api)?);
             let Usage { bytes, limit_bytes, oldest_revision, oldest_time, complete_revision } =
                 api.registry.history().usage()?;
             let oldest_time = oldest_time.map(rfc3339);
@@ -59,6 +66,29 @@ pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
             Ok(json(StatusCode::OK, &ClusterStatus { history, revision, history_hash, ..status }))
         }
     }
+}
+
+/// This node knows the state of its own host also without a leader, which has the reports.
+fn add_own_state(api: &Api, status: &mut ClusterStatus) {
+    let report = api.options.report.borrow().clone();
+    let host = LocalHost { name: &api.cluster().node_name, report: &report, reader: api.registry.reader() };
+    if let Some(own) = status.members.iter_mut().find(|member| member.id == status.node) {
+        own.host_state = Some(host.state(api.registry.raft()));
+    }
+}
+
+/// An alarm for each host whose last `protect` was not confirmed.
+fn expired_protections(api: &Api) -> Result<Vec<String>, ApiError> {
+    let expired = expired_protection::by_host(&api.registry)?;
+    let mut alarms: Vec<String> =
+        expired.iter().take(EXPIRED_MAX).map(|(host, trial)| expired_trial_message(host, trial)).collect();
+    if expired.len() > EXPIRED_MAX {
+        let count = expired.len();
+        alarms.push(format!(
+            "the trial of protect has expired for {count} hosts; to see them all: appliance ctl status --all"
+        ));
+    }
+    Ok(alarms)
 }
 
 pub(crate) async fn status(api: &Api) -> Result<ClusterStatus, ApiError> {
@@ -156,7 +186,14 @@ fn stored_hosts(cluster: &ClusterHandle) -> Result<Hosts, ApiError> {
             let NodeReportStatus { state, revision, .. } = status;
             hosts.insert(
                 member.id,
-                HostStatus { state, revision, connected: false, age_ms: 0, alarms: Vec::new() },
+                HostStatus {
+                    state,
+                    revision,
+                    connected: false,
+                    age_ms: 0,
+                    alarms: Vec::new(),
+                    host_state: None,
+                },
             );
         }
     }

@@ -4,12 +4,15 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use appliance_agent::host_state::LocalHost;
 use appliance_agent::traffic::PolicyPackets;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::status::disk_space::DiskSpace;
 use appliance_consensus::{PeerStatus, Status};
+use appliance_registry::failing_tests;
 use appliance_registry::history::History;
-use appliance_resources::{EndpointReport, EndpointState, EnforcementState, Kind, NodeReportStatus};
+use appliance_resources::host_state::{GapKind, HostState, Protection};
+use appliance_resources::{EndpointState, EnforcementState, NodeReportStatus};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -40,13 +43,16 @@ impl fmt::Debug for NodeGauges {
 impl Collector for NodeGauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let (status, report) = (self.cluster.records.raft().status(), self.report.borrow().clone());
+        let records = &self.cluster.records;
+        let host = LocalHost { name: &self.cluster.node_name, report: &report, reader: records.reader() };
+        let state = host.state(records.raft());
         let gauges = [
             raft(&status),
             self.node(),
             self.history(),
             self.disk(),
             self.certificate(),
-            enforcement(&report),
+            enforcement(&report, &state),
             process(),
         ]
         .concat();
@@ -63,6 +69,7 @@ impl Collector for NodeGauges {
                 [("policy", policy.as_str()), ("verdict", if *is_denied { "deny" } else { "allow" })];
             ConstCounter::new(number(*packets)).encode(family.encode_family(&labels)?)?;
         }
+        encode_host_state(&mut encoder, &state)?;
         encode_peers(&mut encoder, &status, self.cluster.tick)
     }
 }
@@ -79,6 +86,11 @@ impl NodeGauges {
                 number(reader.compacted().0),
             ),
             ("api_requests_under_way", "Requests not yet answered", number(self.load.requests())),
+            (
+                "policy_tests_failing",
+                "1 on the leader if a stored PolicyTest fails",
+                flag(self.cluster.alarms.is_raised(failing_tests::ALARM)),
+            ),
             ("api_watches", "Open watches", number(self.load.watches())),
             (
                 "process_start_time_seconds",
@@ -171,6 +183,22 @@ fn raft(status: &Status) -> Vec<Gauge> {
     ]
 }
 
+fn encode_host_state(encoder: &mut DescriptorEncoder<'_>, state: &HostState) -> fmt::Result {
+    let help = "1 for the current state of this host, 0 for the other states";
+    let mut family = encoder.encode_descriptor("host_state", help, None, MetricType::Gauge)?;
+    for protection in Protection::ALL {
+        family
+            .encode_family(&[("state", protection.as_str())])?
+            .encode_gauge(&flag(state.protection == protection))?;
+    }
+    let help = "1 if the protection of this host has a gap of this kind";
+    let mut family = encoder.encode_descriptor("host_gap", help, None, MetricType::Gauge)?;
+    for kind in GapKind::ALL {
+        family.encode_family(&[("kind", kind.as_str())])?.encode_gauge(&flag(state.has_gap(kind)))?;
+    }
+    Ok(())
+}
+
 fn encode_peers(encoder: &mut DescriptorEncoder<'_>, status: &Status, tick: Duration) -> fmt::Result {
     let mut encode = |name, help, value: &dyn Fn(&PeerStatus) -> Option<f64>| {
         let values = status.peers.iter().filter_map(|(id, peer)| Some((format!("{id:016x}"), value(peer)?)));
@@ -195,22 +223,27 @@ fn encode_peers(encoder: &mut DescriptorEncoder<'_>, status: &Status, tick: Dura
     })
 }
 
-fn enforcement(report: &NodeReportStatus) -> Vec<Gauge> {
+fn enforcement(report: &NodeReportStatus, host: &HostState) -> Vec<Gauge> {
     let in_state =
         |state| number(report.endpoints.iter().filter(|endpoint| endpoint.state == state).count() as u64);
     let enforcing = report.state == EnforcementState::Enforcing;
-    let disarmed = report.state == EnforcementState::Disarmed;
-    let protects = |endpoint: &EndpointReport| {
-        endpoint.kind == Kind::HostEndpoint.name() && !endpoint.interfaces.is_empty()
-    };
-    let unprotected = disarmed || (enforcing && !report.endpoints.iter().any(protects));
+    let disarmed = host.protection == Protection::Disarmed;
     vec![
         (
             "enforcement_enabled",
             "0 if the node runs with --no-enforce",
             flag(report.state != EnforcementState::Disabled),
         ),
-        ("unprotected", "1 if no HostEndpoint applies to this host, or if it is disarmed", flag(unprotected)),
+        (
+            "unprotected",
+            "1 if no HostEndpoint applies to this host, or if it is observed or disarmed",
+            flag(host.is_unprotected()),
+        ),
+        (
+            "policy_may_be_old",
+            "1 if this host may have missed a change of policy",
+            flag(host.policy_may_be_old),
+        ),
         ("enforcing", "1 if the kernel enforces the current policy", flag(enforcing)),
         ("disarmed", "1 if an administrator has opened the host for a limited time", flag(disarmed)),
         ("enforced_revision", "The revision that the kernel enforces", number(report.revision)),

@@ -1,23 +1,28 @@
-//! `POST /apis/appliance/v1/exposures`: which ports of some hosts are open, and what is blocked.
+//! `POST /apis/appliance/v1/exposures`: how well some hosts are protected, which of their ports are open, and what is blocked.
 //!
 //! It uses the policy of this member, so it also works without a quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use appliance_agent::connections::local::LocalConnections;
 use appliance_agent::questions::Question;
 use appliance_agent::questions::ask_nodes::AskNodes;
-use appliance_agent::services::{Reply, Request, TIME_LIMIT};
+use appliance_agent::services::{self, Reply, Request, TIME_LIMIT};
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::exposure::{self, Detail, Exposure, ExposureStatus, HostExposure, OpenTrial};
+use appliance_analysis::tracer::Tracer;
+use appliance_cluster::data_dir::left_open;
 use appliance_cluster::records::{MemberRecord, reported_addresses};
 use appliance_registry::error::ApiError;
-use appliance_registry::open_trial;
 use appliance_registry::policy_cache::{changes, prepared};
+use appliance_registry::{expired_protection, open_trial};
+use appliance_resources::host_state::{HostState, Protection};
 use appliance_resources::{Kind, ReportedAddresses, Status};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use time::OffsetDateTime;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
@@ -38,6 +43,8 @@ struct ExposureSpec {
     ssh: bool,
     /// Objects that count as stored.
     objects: Vec<Value>,
+    /// Whether a response about one host lists its tiers instead of its rules.
+    tiers: bool,
 }
 
 pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
@@ -46,27 +53,59 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         // The hosts connect to their own ports for this.
         call.authorise(Verb::Create, &Scope { kind: Kind::HostEndpoint, namespace: None, name: None })?;
     }
-    let (registry, members) = (&api.registry, members(api, &spec)?);
+    let registry = &api.registry;
+    let is_current = registry.raft().status().has_quorum() && trace::catch_up(api).await;
+    let members = members(api, &spec)?;
     let trial = open_trial::read(registry.reader())?
         .map(|trial| (registry.trial_clock().time_left(&trial), trial.value.name))
         .filter(|(left, _)| !left.is_zero())
         .map(|(left, name)| OpenTrial { name, seconds_left: left.as_secs() + 1 });
     let mut changes = if trial.is_some() { trace::state::trial_changes(registry)? } else { Changes::new() };
-    changes.extend(changes::of_request(&spec.objects, &[])?);
+    let preview = changes::of_request(&spec.objects, &[])?;
+    changes.extend(preview.clone());
     registry.check_preview(&changes).await?;
-    let (stored, mut replies) = tokio::join!(registry.policy(), ask(api, &members, spec.ssh));
+    let request = Request {
+        nodes: members.iter().map(|member| member.name.clone()).collect(),
+        ssh: spec.ssh,
+        preview: !preview.is_empty(),
+        revision: registry.reader().revision().0,
+    };
+    let (stored, mut replies) = tokio::join!(registry.policy(), ask(api, request));
     let (stored, now) = (stored?, prepared::now(registry.reader()));
-    let hosts = members.iter().map(|member| host(api, member, replies.remove(&member.name)));
-    let mut hosts: Vec<HostExposure> = hosts.collect::<Result<_, _>>()?;
+    let mut expired = expired_protection::by_host(registry)?;
+    let mut hosts = Vec::new();
+    for member in &members {
+        hosts.push(HostExposure {
+            name: member.name.clone(),
+            expired_trial: expired.remove(&member.name),
+            nat_addresses: nat_addresses(api, member)?,
+            ..HostExposure::default()
+        });
+    }
+    let detail = if hosts.len() != 1 || spec.all {
+        Detail::WithoutRules
+    } else if spec.tiers {
+        Detail::WithTiers
+    } else {
+        Detail::WithRules
+    };
+    let has_left_open = api.cluster().removed && left_open::is_set(&api.cluster().data_dir);
     let status = queries::calculate(move |may_continue| {
         let changed = (!changes.is_empty()).then(|| stored.tracer.with_changes(changes));
         let tracer = changed.as_ref().unwrap_or(&stored.tracer);
-        let detail = if hosts.len() == 1 && !spec.all { Detail::WithRules } else { Detail::WithoutRules };
+        let policy = Policy {
+            stored: &stored.tracer,
+            changed: tracer,
+            trial: trial.as_ref(),
+            preview,
+            is_current,
+            detail,
+        };
         for host in hosts.iter_mut().take_while(|_| may_continue()) {
-            host.exposure =
-                Exposure::new(tracer, &host.name, std::mem::take(&mut host.exposure.services), detail);
+            let reply = replies.remove(&host.name);
+            policy.describe(host, reply);
         }
-        let mut blocks = exposure::blocks(tracer, now);
+        let mut blocks = if has_left_open { Vec::new() } else { exposure::blocks(tracer, now) };
         let more_blocks = blocks.drain(BLOCKS_MAX.min(blocks.len())..).count();
         ExposureStatus { revision: stored.revision.0, hosts, blocks, more_blocks, trial }
     });
@@ -74,31 +113,38 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
 }
 
 fn members(api: &Api, spec: &ExposureSpec) -> Result<Vec<MemberRecord>, ApiError> {
-    let mut members = api.cluster().records.members_local()?;
+    let cluster = api.cluster();
+    let mut members = cluster.records.members_local()?;
+    // A removed node has no record, but its host still has a state.
+    if cluster.removed && members.iter().all(|member| member.name != cluster.node_name) {
+        members.push(MemberRecord::new(cluster.member, &cluster.node_name, OffsetDateTime::UNIX_EPOCH));
+    }
     if let Some(unknown) = spec.hosts.iter().find(|name| members.iter().all(|member| member.name != **name)) {
         let message = format!("no member has the name {unknown}; `appliance ctl status --all` lists them");
         return Err(Status::bad_request(message).into());
     }
-    let is_own = |name: &String| spec.hosts.is_empty() && *name == api.cluster().node_name;
+    let is_own = |name: &String| spec.hosts.is_empty() && *name == cluster.node_name;
     members.retain(|member| spec.all || spec.hosts.contains(&member.name) || is_own(&member.name));
     members.sort_unstable_by(|one, other| one.name.cmp(&other.name));
     Ok(members)
 }
 
 /// The answers by node. A restricted host can ask only itself.
-async fn ask(api: &Api, members: &[MemberRecord], ssh: bool) -> BTreeMap<String, Reply> {
+async fn ask(api: &Api, mut request: Request) -> BTreeMap<String, Reply> {
     let cluster = api.cluster();
-    let mut nodes: BTreeSet<String> = members.iter().map(|member| member.name.clone()).collect();
-    let own = nodes.take(&cluster.node_name);
-    let own = async {
-        let (name, report) = (own?, api.options.report.borrow().clone());
-        Some((name, Reply::new(report, ssh).await?))
+    let local = LocalConnections {
+        registry: api.registry.clone(),
+        node_name: cluster.node_name.clone(),
+        always_open: cluster.always_open.clone(),
+        report: api.options.report.clone(),
     };
+    let own = request.nodes.take(&cluster.node_name);
+    let own = async { Some((own?, Reply::new(local, request.clone()).await?)) };
     let others = async {
-        if nodes.is_empty() || cluster.restricted {
+        if request.nodes.is_empty() || cluster.restricted {
             return BTreeMap::new();
         }
-        let question = Question::Services(Request { nodes: nodes.clone(), ssh });
+        let (question, nodes) = (Question::Services(request.clone()), request.nodes.clone());
         AskNodes { question, nodes, time_limit: TIME_LIMIT }.send(cluster).await.unwrap_or_default()
     };
     let (own, mut replies) = tokio::join!(own, others);
@@ -106,23 +152,63 @@ async fn ask(api: &Api, members: &[MemberRecord], ssh: bool) -> BTreeMap<String,
     replies
 }
 
-/// What a host and its records say. The policy is still missing.
-fn host(api: &Api, member: &MemberRecord, reply: Option<Reply>) -> Result<HostExposure, ApiError> {
+/// The addresses from which a member connects to the others, and which it does not have itself.
+fn nat_addresses(api: &Api, member: &MemberRecord) -> Result<Vec<IpAddr>, ApiError> {
     let record = api.registry.reader().get(&reported_addresses::key(&member.name))?;
     let own =
         record.map(|record| (member.name.clone(), reported_addresses::decode(&record.key, &record.value)));
     let own = ReportedAddresses::from_iter(own).of_interface(&member.name, "*");
     let is_own =
         |address: &IpAddr| own.contains(address) || member.socket_addresses().any(|own| own.ip() == *address);
-    let (answered, Reply { services, problems, open_interfaces, ssh_ports }) =
-        (reply.is_some(), reply.unwrap_or_default());
-    Ok(HostExposure {
-        name: member.name.clone(),
-        exposure: Exposure { services, ..Exposure::default() },
-        answered,
-        problems,
-        open_interfaces,
-        ssh_ports,
-        nat_addresses: member.seen.iter().copied().filter(|address| !is_own(address)).collect(),
-    })
+    Ok(member.seen.iter().copied().filter(|address| !is_own(address)).collect())
+}
+
+/// The policy that a request is about.
+struct Policy<'a> {
+    stored: &'a Tracer,
+    /// The stored policy with the open trial and the preview.
+    changed: &'a Tracer,
+    trial: Option<&'a OpenTrial>,
+    /// The objects of the request.
+    preview: Changes,
+    /// Whether a leader has confirmed that this member has all changes.
+    is_current: bool,
+    detail: Detail,
+}
+
+impl Policy<'_> {
+    /// Adds the answer of a host, and what the policy means for its services.
+    fn describe(&self, host: &mut HostExposure, reply: Option<Reply>) {
+        host.answered = reply.is_some();
+        let Reply { services, problems, open_interfaces, ssh_ports, state, coverage, interfaces } =
+            reply.unwrap_or_default();
+        host.problems = problems;
+        host.open_interfaces = open_interfaces;
+        host.ssh_ports = ssh_ports;
+        // A host does not enforce the open trial if it has refused it, or has restarted since.
+        let has_no_trial = state.as_ref().is_some_and(|state| state.trial.is_none());
+        let tracer = if has_no_trial && self.preview.is_empty() { self.stored } else { self.changed };
+        host.exposure = Exposure::new(tracer, &host.name, services, self.detail);
+
+        // An older node does not say whether it enforces the trial.
+        let mut state = state.unwrap_or_else(|| HostState {
+            trial: self.trial.map(|trial| trial.name.clone()),
+            ..host.state()
+        });
+        if let Some(mut coverage) = coverage {
+            coverage.change_endpoints(&host.name, &self.preview, &interfaces);
+            coverage.ignores_ipv6 = host.exposure.ignores_ipv6;
+            // The preview can close the gaps that these problems describe.
+            host.problems.retain(|problem| state.gaps.iter().all(|gap| gap.message != *problem));
+            let HostState { protection, gaps, .. } = coverage.state();
+            state = HostState { protection, gaps, ..state };
+            host.problems.extend(services::problems(&state));
+        }
+        state.policy_may_be_old |= !self.is_current;
+        if state.protection == Protection::Disarmed {
+            // No packet meets the tiers.
+            host.exposure.tiers.clear();
+        }
+        host.set_state(state);
+    }
 }

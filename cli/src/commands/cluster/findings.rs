@@ -2,6 +2,7 @@
 //! `images/monitoring/alerts.yml`.
 
 use appliance_protocol::status::ClusterStatus;
+use appliance_resources::host_state::{GapKind, HostState, Protection};
 use time::format_description::well_known::Rfc3339;
 use time::{Duration, OffsetDateTime};
 
@@ -13,20 +14,37 @@ const REPAIRS_MIN: u64 = 3;
 /// A report has only the time of the last repair. After this time, the repairs count as over.
 const REPAIRS_RECENT: Duration = Duration::HOUR;
 
-/// One line for each member that is unprotected, and for each whose rules another program keeps changing.
+/// One line for each member whose protection needs an operator, and for each whose rules another program keeps changing.
 pub(crate) fn of_reports(status: &ClusterStatus, reports: &[Report], now: OffsetDateTime) -> Vec<String> {
+    let states =
+        status.members.iter().filter_map(|member| protection(&member.name, member.host_state.as_ref()?));
     let reports = reports.iter().filter(|report| status.member(&report.node).is_some());
-    reports.flat_map(|report| unprotected(report).into_iter().chain(drift(report, now))).collect()
+    states.chain(reports.filter_map(|report| drift(report, now))).collect()
 }
 
-fn unprotected(report: &Report) -> Option<String> {
-    report.is_unprotected().then(|| {
-        format!(
-            "{} is unprotected: no HostEndpoint applies to its interfaces. Write one as in docs/first-host.md, then: appliance ctl \
-             apply -f FILE --confirm 60s",
-            report.node
-        )
-    })
+fn protection(host: &str, state: &HostState) -> Option<String> {
+    match state.protection {
+        Protection::Open if state.is_unprotected() => Some(format!(
+            "{host} is unprotected: no HostEndpoint applies to its interfaces. Run `appliance ctl protect {host}`, or write one \
+             as in docs/protect-a-host.md, then: appliance ctl apply -f FILE --confirm 60s"
+        )),
+        Protection::Observed => Some(format!(
+            "{host} is unprotected: it is only observed, and accepts all traffic. To enforce its rules: appliance ctl protect {host}"
+        )),
+        Protection::OnTrial => Some(format!(
+            "{host} is protected only on trial. To keep its protection: appliance ctl trial confirm"
+        )),
+        Protection::Partial if state.has_gap(GapKind::Ipv6) => Some(format!(
+            "{host} is only partly protected: it accepts all traffic over IPv6. Remove `ipv6Support: false` from the \
+             FelixConfiguration that this command names: appliance ctl get nodereport {host} -o yaml"
+        )),
+        // An open interface and --no-enforce can be intended. The status of the cluster has advice for the other gaps.
+        Protection::Protected
+        | Protection::Partial
+        | Protection::Open
+        | Protection::Disarmed
+        | Protection::Unknown => None,
+    }
 }
 
 fn drift(report: &Report, now: OffsetDateTime) -> Option<String> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use appliance_protocol::members::{MemberName, Switch};
 use appliance_protocol::path;
 use appliance_protocol::status::ClusterStatus;
+use appliance_resources::host_state::Protection;
 use appliance_resources::{EnforcementState, Kind, ResourceKey};
 
 use super::args::Join;
@@ -16,7 +17,7 @@ use crate::config::{DEFAULT_PORT, DEFAULT_SOCKET};
 use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
-use crate::node_reports::Report;
+use crate::host_states;
 use crate::response::decode;
 
 /// Time limit for the restart of the node and its first copy of the data.
@@ -57,7 +58,8 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
     let (name, cluster, others) = (&member.name, &status.cluster, status.members.len() - 1);
     env.console.out(&format!("{name} is a member of cluster {cluster}, with {others} more.\n"));
     let report = client.get(&object_path(&ResourceKey::global(Kind::NodeReport, name))).await;
-    if report.is_ok_and(|report| Report::read(&report).is_unprotected()) {
+    let state = report.ok().and_then(|report| host_states::of_report(&report, &[]));
+    if state.is_some_and(|state| state.protection == Protection::Open && state.is_unprotected()) {
         env.console.out("No HostEndpoint applies to it, so it accepts all traffic. To protect it: appliance ctl protect\n");
     }
     Ok(ExitStatus::Success)

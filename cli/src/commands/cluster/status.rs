@@ -5,12 +5,10 @@
 
 use appliance_protocol::path;
 use appliance_protocol::status::ClusterStatus;
-use appliance_resources::Kind;
 use serde_json::Value;
 
 use super::args::{OutputFlag, OutputFormat};
 use super::{cluster_error, findings, render};
-use crate::api_path::{collection_path, with_query};
 use crate::client::Client;
 use crate::cluster_status::advice::advice;
 use crate::cluster_status::read;
@@ -18,8 +16,8 @@ use crate::environment::Environment;
 use crate::error::ClientError;
 use crate::exit::{CommandError, ExitStatus};
 use crate::node_reports::{self, Report, not_enforced, unreported_endpoints};
-use crate::object;
 use crate::output::{cluster_status, printable};
+use crate::{host_states, object};
 
 /// Upper limit for the objects that are listed as not enforced.
 const REFUSED_MAX: usize = 20;
@@ -49,6 +47,7 @@ pub(crate) async fn check(quiet: bool, env: &mut Environment) -> Result<ExitStat
     let client = env.client()?;
     let (_, mut status, _) = best_status(&client).await?;
     let (reports, refused) = read_reports(&client, &mut status).await;
+    host_states::complete(&client, &mut status).await;
     let of_reports = limited(findings::of_reports(&status, &reports, env.now));
     let refused = refused.iter().map(|line| format!("Not enforced: {line}")).collect();
     let problems = [advice(&status, env.now), status.alarms, refused, of_reports].concat();
@@ -64,13 +63,9 @@ pub(crate) async fn check(quiet: bool, env: &mut Environment) -> Result<ExitStat
 /// The reports of the nodes, and one line for each object that they do not enforce. They are read from the local copy of the member, which needs no
 /// quorum. Adds the open interfaces of protected hosts to the notes.
 async fn read_reports(client: &Client, status: &mut ClusterStatus) -> (Vec<Report>, Vec<String>) {
-    let list = async |kind| {
-        let path = with_query(&collection_path(kind, None), &[("resourceVersion", Some("0"))]);
-        client.get_without_retry(&path).await
-    };
-    let (reports, endpoints) = match (list(Kind::NodeReport).await, list(Kind::HostEndpoint).await) {
-        (Ok(reports), Ok(endpoints)) => (Report::read_list(&reports), endpoints),
-        (Err(error), _) | (_, Err(error)) => {
+    let (reports, endpoints) = match host_states::reports_and_endpoints(client).await {
+        Ok((reports, endpoints)) => (Report::read_list(&reports), endpoints),
+        Err(error) => {
             return (Vec::new(), vec![format!("cannot read which objects are not enforced: {error}")]);
         }
     };

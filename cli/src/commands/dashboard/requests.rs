@@ -3,10 +3,13 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
+use appliance_protocol::path::STATUS;
+use appliance_protocol::status::ClusterStatus;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio::time::timeout;
@@ -14,6 +17,7 @@ use tokio::time::timeout;
 use super::changes;
 use crate::client::Client;
 use crate::error::ClientError;
+use crate::host_states;
 
 /// The header in which the page sends the secret of its address.
 const SECRET: &str = "appliance-secret";
@@ -30,15 +34,13 @@ const HEADERS: [(&str, &str); 4] = [
     ("cache-control", "no-store"),
 ];
 
-/// The paths of the API that the page reads. One that ends with `/` is followed by a name.
-const READS: [&str; 7] = [
-    "/cluster/status",
+/// The paths of the objects that the page reads. One that ends with `/` is followed by a name.
+const READS: [&str; 5] = [
     "/apis/appliance/v1/nodereports/",
     "/apis/appliance/v1/revisions",
     "/apis/appliance/v1/revisions/",
     "/apis/appliance/v1/trials/",
     "/apis/projectcalico.org/v3/hostendpoints",
-    "/apis/projectcalico.org/v3/tiers",
 ];
 
 /// The queries that it sends. None of them changes anything.
@@ -121,6 +123,9 @@ impl Server {
         let (head, body) = request.into_parts();
         let (path, whole) = (head.uri.path(), head.uri.path_and_query()?.as_str());
         if head.method == Method::GET {
+            if path == STATUS {
+                return Some(self.cluster_status().await);
+            }
             let (folder, name) = path.rsplit_once('/')?;
             if folder == "/changes" && changes::is_name(name) {
                 return Some(changes::describe(&self.client, name).await);
@@ -139,6 +144,14 @@ impl Server {
             Some(action) => changes::act(&self.client, &self.connection, action, &body).await,
             None => Some(self.client.create(Some(path).filter(|path| QUERIES.contains(path))?, &body).await),
         }
+    }
+
+    /// The status of the cluster. It has the states of the hosts also if the nodes are older.
+    async fn cluster_status(&self) -> Result<Value, ClientError> {
+        let answer = self.client.get_without_retry(STATUS).await?;
+        let Ok(mut status) = ClusterStatus::deserialize(&answer) else { return Ok(answer) };
+        host_states::complete(&self.client, &mut status).await;
+        Ok(json!(status))
     }
 }
 

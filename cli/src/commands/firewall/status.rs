@@ -2,6 +2,7 @@
 
 use appliance_analysis::exposure::{Block, EndpointExposure, ExposureStatus, HostExposure, Service};
 use appliance_resources::expiry::Time;
+use appliance_resources::host_state::{GapKind, Protection, expired_trial_message};
 use appliance_resources::protection::{HOST, OBSERVE, OUTGOING, PROTECTED};
 use appliance_resources::services::service_at;
 use appliance_resources::yaml;
@@ -19,9 +20,10 @@ use crate::output::table::Table;
 use crate::output::{self, first_names, printable};
 use crate::response::decode;
 
-/// What fits on one screen: rules, services in one line, and blocks.
+/// What fits on one screen: rules, services and hosts in one line, and blocks.
 const RULES_MAX: usize = 15;
 const SERVICES_MAX: usize = 12;
+const HOSTS_MAX: usize = 5;
 const BLOCKS_MAX: usize = 5;
 
 pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -49,6 +51,13 @@ pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStat
 /// Creates an Exposure with this `spec`.
 pub(super) async fn ask(client: &Client, spec: Value) -> Result<ExposureStatus, CommandError> {
     let mut status: ExposureStatus = decode(&stored::query(client, "exposures", spec).await?)?;
+    // An older node sends no state, and its list of ports ignores the gaps.
+    for host in status.hosts.iter_mut().filter(|host| host.host_state.is_none()) {
+        let mut state = host.state();
+        // Such a node describes each host with the open trial.
+        state.trial = status.trial.as_ref().map(|trial| trial.name.clone());
+        host.set_state(state);
+    }
     // This process may look into more processes than the node.
     let own = status.hosts.iter_mut().find(|host| client.is_local() && client.node() == Some(&host.name));
     let mut unnamed: Vec<&mut Service> =
@@ -78,8 +87,12 @@ pub(super) fn preview(host: &HostExposure) -> String {
     let mut lines =
         vec![format!("{}:", host.name), format!("  SSH stays open at: {}", first_names(ssh, usize::MAX))];
     if host.answered {
-        lines.push(format!("  Stays open:        {}", services(host, true, usize::MAX)));
-        lines.push(format!("  Will be closed:    {}", services(host, false, usize::MAX)));
+        lines.push(format!("  Stays open:        {}", services(host, |service| service.is_open, usize::MAX)));
+        lines
+            .push(format!("  Will be closed:    {}", services(host, |service| !service.is_open, usize::MAX)));
+        if let Some(line) = open_by_gap(host, usize::MAX) {
+            lines.push(format!("  {line}"));
+        }
     }
     let is_closed =
         |endpoint: &EndpointExposure| endpoint.labels.get(OUTGOING).is_some_and(|value| value == "closed");
@@ -94,17 +107,20 @@ pub(super) fn preview(host: &HostExposure) -> String {
 
 fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
     let (name, exposure) = (&host.name, &host.exposure);
-    let mut head = vec![match (exposure.endpoints.is_empty(), labels(host)) {
-        (true, _) => format!(
-            "{name} is NOT protected: all ports are open. To protect it: appliance ctl protect {name}"
-        ),
-        (false, labels) if labels.is_empty() => format!("{name} is {}.", state(host)),
-        (false, labels) => format!("{name} is {}. Labels: {labels}", state(host)),
+    let protection = host.state().protection;
+    let mut head = vec![match labels(host) {
+        _ if protection == Protection::Open => {
+            format!(
+                "{name} is NOT protected: all ports are open. To protect it: appliance ctl protect {name}"
+            )
+        }
+        labels if labels.is_empty() => format!("{name} is {}.", summary(host)),
+        labels => format!("{name} is {}. Labels: {labels}", summary(host)),
     }];
-    head.extend(problems(host).iter().map(|problem| format!("Problem: {problem}")));
-    head.extend(is_observed(host).then(|| {
-        "All ports are open. These rules apply after: appliance ctl protect".to_owned() + " " + name
-    }));
+    head.extend(all_problems(host).iter().map(|problem| format!("Problem: {problem}")));
+    if protection == Protection::Observed {
+        head.push(format!("All ports are open. These rules apply after: appliance ctl protect {name}"));
+    }
     let mut tables = String::new();
     for endpoint in &exposure.endpoints {
         if !endpoint.labels.contains_key(PROTECTED) || exposure.endpoints.len() > 1 {
@@ -119,8 +135,15 @@ fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
     }
     let mut tail = Vec::new();
     if host.answered {
-        tail.push(format!("Listening, open:   {}", services(host, true, limit(SERVICES_MAX))));
-        tail.push(format!("Listening, closed: {}", services(host, false, limit(SERVICES_MAX))));
+        tail.push(format!(
+            "Listening, open:   {}",
+            services(host, |service| service.is_open, limit(SERVICES_MAX))
+        ));
+        tail.push(format!(
+            "Listening, closed: {}",
+            services(host, |service| !service.is_open, limit(SERVICES_MAX))
+        ));
+        tail.extend(open_by_gap(host, limit(SERVICES_MAX)));
     }
     if !host.nat_addresses.is_empty() {
         let addresses = first_names(host.nat_addresses.iter().map(ToString::to_string), usize::MAX);
@@ -132,7 +155,7 @@ fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
 fn all_hosts(hosts: &[HostExposure], services_max: usize) -> String {
     let (mut troubled, mut others) = (Vec::new(), Vec::new());
     for host in hosts {
-        let (problems, labels) = (problems(host).join("; "), labels(host));
+        let (problems, labels) = (all_problems(host).join("; "), labels(host));
         let open = host
             .exposure
             .services
@@ -140,12 +163,12 @@ fn all_hosts(hosts: &[HostExposure], services_max: usize) -> String {
             .filter(|service| service.is_open && !host.exposure.cluster_ports.contains(&service.port));
         let open =
             first_names(open.map(|service| rule_table::port(service.protocol, service.port)), services_max);
-        let rows = if problems.is_empty() && !host.exposure.endpoints.is_empty() && !is_observed(host) {
+        let rows = if problems.is_empty() && host.state().protection == Protection::Protected {
             &mut others
         } else {
             &mut troubled
         };
-        let cells = [host.name.clone(), state(host).to_owned(), labels, open, problems];
+        let cells = [host.name.clone(), summary(host).to_owned(), labels, open, problems];
         rows.push(cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell }).into());
     }
     troubled.append(&mut others);
@@ -175,7 +198,13 @@ fn cluster(status: &ExposureStatus, now: Time, blocks_max: usize) -> String {
     let titles = std::iter::once("Blocked:").chain(std::iter::repeat(""));
     let mut lines: Vec<String> =
         titles.zip(blocks).map(|(title, block)| format!("{title:19}{block}")).collect();
+    let without_trial = status.hosts.iter().filter(|host| host.answered && host.state().trial.is_none());
+    let without_trial = first_names(without_trial.map(|host| host.name.as_str()), HOSTS_MAX);
     lines.push(match &status.trial {
+        Some(trial) if !without_trial.is_empty() => format!(
+            "Trial:             {} is open, but not in force on {without_trial}; it ends within {}s unless it is confirmed",
+            trial.name, trial.seconds_left
+        ),
         Some(trial) => format!(
             "Trial:             {} is open and shown above; it ends within {}s unless it is confirmed",
             trial.name, trial.seconds_left
@@ -185,40 +214,51 @@ fn cluster(status: &ExposureStatus, now: Time, blocks_max: usize) -> String {
     text(&lines)
 }
 
-fn state(host: &HostExposure) -> &'static str {
-    match host {
-        _ if host.exposure.endpoints.is_empty() => "NOT protected",
-        _ if is_observed(host) => "NOT protected, only observed",
-        HostExposure { answered: false, .. } => "not answering",
-        _ if !problems(host).is_empty() => "NOT fully protected",
-        _ => "protected",
+fn summary(host: &HostExposure) -> &'static str {
+    match host.state().protection {
+        Protection::Protected => "protected",
+        Protection::Partial => "NOT fully protected",
+        Protection::OnTrial => "protected only on trial",
+        Protection::Observed => "NOT protected, only observed",
+        Protection::Disarmed => "NOT protected, disarmed",
+        Protection::Open => "NOT protected",
+        Protection::Unknown if host.answered => "in an unknown state",
+        Protection::Unknown => "not answering",
     }
 }
 
-fn is_observed(host: &HostExposure) -> bool {
-    host.exposure
-        .endpoints
-        .iter()
-        .any(|endpoint| endpoint.labels.get(OBSERVE).is_some_and(|value| value == "true"))
+/// The problems, and the expired trial, which does not belong in the preview of the next `protect`.
+fn all_problems(host: &HostExposure) -> Vec<String> {
+    let mut problems = problems(host);
+    if let Some(trial) = &host.expired_trial {
+        problems.push(expired_trial_message(&host.name, trial));
+    }
+    problems
 }
 
 fn problems(host: &HostExposure) -> Vec<String> {
+    let state = host.state();
     let mut problems = host.problems.clone();
-    problems
-        .extend((!host.answered).then(|| "it does not answer, so it may have an older policy".to_owned()));
-    // The report of the host does not know the objects of a preview.
-    if host.exposure.endpoints.iter().all(|endpoint| endpoint.interface != "*") {
-        problems.extend(
-            host.open_interfaces
-                .iter()
-                .map(|name| format!("{name} has no endpoint, so all its ports are open")),
-        );
+    for gap in &state.gaps {
+        if !problems.contains(&gap.message) {
+            problems.push(gap.message.clone());
+        }
     }
-    problems.extend(
-        (host.exposure.ignores_ipv6 && !host.exposure.endpoints.is_empty())
-            .then(|| "ipv6Support is false, so all ports are open for IPv6".to_owned()),
-    );
+    if !host.answered {
+        problems.push("it does not answer, so it may have an older policy".to_owned());
+    } else if state.policy_may_be_old && !state.has_gap(GapKind::Outdated) {
+        problems.push("it has no quorum or lags behind the leader, so its policy may be old".to_owned());
+    }
     problems
+}
+
+/// The line about the services that the policy closes and a gap leaves open, if there are any.
+fn open_by_gap(host: &HostExposure, limit: usize) -> Option<String> {
+    let is_listed = |service: &Service| service.is_open_by_gap;
+    if !host.exposure.services.iter().any(is_listed) {
+        return None;
+    }
+    Some(format!("Open until the problems are solved: {}", services(host, is_listed, limit)))
 }
 
 /// The labels that users have chosen.
@@ -233,7 +273,7 @@ fn labels(host: &HostExposure) -> String {
     labels.join(",")
 }
 
-fn services(host: &HostExposure, is_open: bool, limit: usize) -> String {
+fn services(host: &HostExposure, is_listed: fn(&Service) -> bool, limit: usize) -> String {
     let describe = |service: &Service| {
         let port = rule_table::port(service.protocol, service.port);
         match (service.published_as, service.process.as_str(), service_at(&port)) {
@@ -244,10 +284,8 @@ fn services(host: &HostExposure, is_open: bool, limit: usize) -> String {
             (None, "", Some(name)) | (None, name, _) => format!("{port} ({name})"),
         }
     };
-    let names = first_names(
-        host.exposure.services.iter().filter(|service| service.is_open == is_open).map(describe),
-        limit,
-    );
+    let names =
+        first_names(host.exposure.services.iter().filter(|service| is_listed(service)).map(describe), limit);
     if names.is_empty() { "nothing".to_owned() } else { names }
 }
 

@@ -33,6 +33,7 @@ mod region;
 mod rule;
 mod selectors;
 mod stages;
+mod tier_order;
 mod trace;
 mod visit;
 
@@ -54,13 +55,14 @@ pub(crate) use self::{
     cluster_policy::ClusterPolicy,
     difference::Difference,
     objects::{AllLabels, Objects},
-    open_ports::OpenPorts,
+    open_ports::{Delivery, OpenPorts},
     trace::Steps,
 };
 pub use self::{
     address_set::AddressSet,
     host::Host,
     objects::Changes,
+    tier_order::{EndpointTiers, ListedTier, TierOrder},
     trace::{
         Condition, ConnectionEvaluation, EntityCondition, Evaluation, Reason, RuleResult, StageTrace, Step,
     },

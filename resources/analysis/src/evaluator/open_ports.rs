@@ -2,7 +2,7 @@
 
 use appliance_resources::always_open::DHCP;
 use appliance_resources::packet::{TCP, UDP};
-use appliance_resources::stage::{AtTheEnd, Stage};
+use appliance_resources::stage::{AnyInterface, AtTheEnd, Failsafes, Stage};
 use appliance_resources::{Action, Kind, PolicyType, ResourceKey, TierAction};
 use ipnet::IpNet;
 
@@ -14,13 +14,22 @@ use super::policies::{Profile, Rules};
 pub(crate) type RuleRef<'a> = (&'a ResourceKey, usize);
 
 /// The stages of a packet for a process of the host.
-const TO_HOST: [Stage; 3] = [Stage::UntrackedIngress, Stage::PreDnat, Stage::Input];
-const FROM_HOST: [Stage; 2] = [Stage::UntrackedEgress, Stage::Output];
+pub(super) const TO_HOST: [Stage; 3] = [Stage::UntrackedIngress, Stage::PreDnat, Stage::Input];
+pub(super) const FROM_HOST: [Stage; 2] = [Stage::UntrackedEgress, Stage::Output];
 
 /// One HostEndpoint of the host.
 pub(crate) struct OpenPorts<'a> {
     evaluator: &'a Evaluator,
     endpoint: &'a Endpoint,
+}
+
+/// Where the host delivers the connections to a port.
+#[derive(Clone, Copy)]
+pub(crate) enum Delivery {
+    /// To a process with this port, which differs after a redirection.
+    Local(u16),
+    /// To this port of a container or of another host.
+    Forwarded(u16),
 }
 
 /// What a list of rules does with the connections to a port.
@@ -63,10 +72,6 @@ impl<'a> OpenPorts<'a> {
         &self.endpoint.key
     }
 
-    pub(crate) fn is_protected(&self) -> bool {
-        self.endpoint.is_protected
-    }
-
     /// The rules that allow or deny connections to the host, or those of the host, in their order.
     pub(crate) fn rules(&self, direction: PolicyType) -> impl Iterator<Item = RuleRef<'a>> {
         let (endpoint, is_ingress) = (self.endpoint, direction == PolicyType::Ingress);
@@ -80,39 +85,70 @@ impl<'a> OpenPorts<'a> {
         })
     }
 
-    /// Whether any client can connect to a port. `published_as` is the port behind NAT, if the host forwards the connections.
-    pub(crate) fn is_open(&self, protocol: u8, port: u16, published_as: Option<u16>) -> bool {
+    /// Whether any client can connect to a port.
+    pub(crate) fn is_open(&self, protocol: u8, port: u16, delivery: Delivery) -> bool {
         if self.endpoint.is_observed {
             return true;
         }
-        let mut allowing = Vec::new();
-        if let Some(translated) = published_as.filter(|_| !self.endpoint.is_protected) {
-            let stages = [(Stage::PreDnat, port), (Stage::ForwardIngress, translated)];
-            return self.follow(&stages, protocol, &mut allowing) || !allowing.is_empty();
+        let last = match delivery {
+            // A protected host decides before the translation.
+            _ if self.endpoint.is_protected => (Stage::Input, port),
+            Delivery::Local(port) => (Stage::Input, port),
+            Delivery::Forwarded(port) => (Stage::ForwardIngress, port),
+        };
+        let is_usable = !self.endpoint.closed.contains_key(&last.0);
+        for (stage, port) in [(Stage::UntrackedIngress, port), (Stage::PreDnat, port), last] {
+            let mut allowing = Vec::new();
+            let some_continue = self.follow(&[stage], protocol, port, &mut allowing);
+            if is_usable && !allowing.is_empty() {
+                return true;
+            }
+            if !some_continue && !self.can_skip_policy(stage, protocol, port) {
+                return false;
+            }
         }
-        self.evaluator.failsafe_ports().any(|open| (open.0, open.1) == (protocol, port))
-            || (protocol == TCP && self.evaluator.cluster_ports().any(|open| open == port))
-            || (protocol == UDP && DHCP.iter().any(|dhcp| dhcp.is_ingress && dhcp.destination == port))
-            || !self.allowing(protocol, port).is_empty()
+        true
+    }
+
+    /// Whether some packets to a port pass a stage without meeting its policy.
+    fn can_skip_policy(&self, stage: Stage, protocol: u8, port: u16) -> bool {
+        let (evaluator, info) = (self.evaluator, stage.info());
+        if info.any_interface == AnyInterface::Nowhere
+            && evaluator.interfaces.any.as_ref() == Some(self.key())
+        {
+            return true;
+        }
+        let is_always_open = evaluator.failsafe_ports().any(|open| (open.0, open.1) == (protocol, port))
+            || (protocol == TCP && evaluator.cluster_ports().any(|open| open == port))
+            || (protocol == UDP && DHCP.iter().any(|dhcp| dhcp.is_ingress && dhcp.destination == port));
+        // A client can choose a source port that makes its packet look like a reply.
+        let accepts_replies =
+            evaluator.settings.failsafe_outbound.iter().any(|open| open.protocol == protocol)
+                || (protocol == TCP && !evaluator.host.always_open.outbound.is_empty());
+        match info.failsafes {
+            Failsafes::None => false,
+            Failsafes::Ports => is_always_open,
+            Failsafes::PortsAndReplies => is_always_open || accepts_replies,
+        }
     }
 
     /// The rules that admit some clients to a port of the host.
     pub(crate) fn allowing(&self, protocol: u8, port: u16) -> Vec<RuleRef<'a>> {
         let mut allowing = Vec::new();
-        self.follow(&TO_HOST.map(|stage| (stage, port)), protocol, &mut allowing);
+        self.follow(&TO_HOST, protocol, port, &mut allowing);
         allowing
     }
 
     /// Collects the Allow rules that connections can reach. Returns whether some pass all stages without a decision.
-    fn follow(&self, stages: &[(Stage, u16)], protocol: u8, allowing: &mut Vec<RuleRef<'a>>) -> bool {
-        if stages.iter().any(|(stage, _)| self.endpoint.closed.contains_key(stage)) {
+    fn follow(&self, stages: &[Stage], protocol: u8, port: u16, allowing: &mut Vec<RuleRef<'a>>) -> bool {
+        if stages.iter().any(|stage| self.endpoint.closed.contains_key(stage)) {
             return false;
         }
-        for (stage, port) in stages {
+        for stage in stages {
             let end = stage.info().end;
             for tier in self.endpoint.tiers.get(stage).into_iter().flatten() {
                 let ends_here = end != AtTheEnd::NextStage && tier.default_action == TierAction::Deny;
-                match reach(tier.policies.iter().map(|policy| &**policy), protocol, *port, allowing) {
+                match reach(tier.policies.iter().map(|policy| &**policy), protocol, port, allowing) {
                     Reach::Decided => return false,
                     Reach::End if ends_here => return false,
                     Reach::Passed | Reach::End => {}
@@ -121,7 +157,7 @@ impl<'a> OpenPorts<'a> {
             if end == AtTheEnd::TiersAndProfiles {
                 for profile in &self.endpoint.profiles {
                     let Profile::Found(rules) = profile else { break };
-                    if reach([rules].into_iter(), protocol, *port, allowing) == Reach::Decided {
+                    if reach([rules].into_iter(), protocol, port, allowing) == Reach::Decided {
                         break;
                     }
                 }

@@ -119,7 +119,7 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
 }
 
 /// Waits for the newest revision. Returns false without a leader: operators need a trace especially when the network fails.
-async fn catch_up(api: &Api) -> bool {
+pub(super) async fn catch_up(api: &Api) -> bool {
     matches!(timeout(LEADER_TIMEOUT, api.registry.wait_until_fresh(Freshness::Latest)).await, Ok(Ok(())))
 }
 

@@ -1,9 +1,10 @@
 // The requests to `appliance ctl dashboard`, which forwards them to a node, and the types of the responses.
 
 /** @typedef {{kind: string, namespace?: string | null, name: string}} Reference */
+/** @typedef {{protection: string, gaps?: {message: string}[], policyMayBeOld?: boolean}} HostState */
 /**
  * @typedef {{name: string, id: string, role: string, leader: boolean, reachable: boolean, restricted: boolean, version?: string,
- *   enforcement?: string, enforcedRevision?: number, reportedMs?: number, lastContactMs?: number, certificateExpires?: string}} Member
+ *   enforcement?: string, enforcedRevision?: number, reportedMs?: number, lastContactMs?: number, certificateExpires?: string, hostState?: HostState}} Member
  */
 /** @typedef {{quorum: boolean, revision?: number, node: string, members: Member[], alarms: string[]}} Cluster */
 /** @typedef {{metadata: {name: string, labels?: Record<string, string>}, spec: {node: string, interfaceName?: string}}} Endpoint */

@@ -15,6 +15,17 @@ const TOAST_MS = 6000;
 /** The seconds of a trial that a screen reader announces. */
 const ANNOUNCED = [60, 10];
 
+/** @type {Record<string, {icon: Icon, text: string}>} */
+const PROTECTION = {
+  Protected: { icon: 'ok', text: 'protected' },
+  Partial: { icon: 'warn', text: 'not fully protected' },
+  OnTrial: { icon: 'trial', text: 'protected only on trial' },
+  Observed: { icon: 'staged', text: 'only observed' },
+  Disarmed: { icon: 'deny', text: 'disarmed' },
+  Open: { icon: 'warn', text: 'not protected' },
+  Unknown: { icon: 'none', text: 'in an unknown state' },
+};
+
 export const state = {
   /** @type {Cluster} */
   cluster: { quorum: true, node: '', members: [], alarms: [] },
@@ -38,13 +49,18 @@ export async function readState() {
     if (!state.user.name) state.user = await readUser();
     const isChanged = cluster.revision !== state.cluster.revision || state.cluster.members.length === 0;
     if (isChanged) await Promise.all([readEndpoints(), readTrial()]);
+    // The state of a host also changes without a revision, for example when it is disarmed.
+    const hasOtherStates = hostStates(cluster) !== hostStates(state.cluster);
     Object.assign(state, { cluster, answered: new Date(), error: '' });
-    return isChanged;
+    return isChanged || hasOtherStates;
   } catch (error) {
     state.error = error instanceof Refusal ? error.message : '`appliance ctl dashboard` has ended';
     return false;
   }
 }
+
+/** @param {Cluster} cluster */
+const hostStates = cluster => JSON.stringify(cluster.members.map(member => member.hostState));
 
 async function readUser() {
   /** @type {{status: {userInfo: {username: string, groups: string[]}}}} */
@@ -75,17 +91,17 @@ async function readTrial() {
 }
 
 /**
- * Whether a host is protected, as far as that is known.
+ * The icon and the words for the state that a host has reported.
  * @param {Member} member
  * @returns {{icon: Icon, text: string}}
  */
-export function health({ name, reachable, enforcement, reportedMs, lastContactMs }) {
-  const [endpoints, silence] = [state.endpoints.get(name) ?? [], lastContactMs ?? reportedMs];
-  if (!reachable || !enforcement) return { icon: 'none', text: silence ? `silent for ${duration(silence / 1000)}` : 'not known' };
-  if (enforcement !== 'Enforcing') return { icon: 'deny', text: `not enforcing: ${enforcement}` };
-  if (endpoints.length === 0) return { icon: 'warn', text: 'not protected' };
-  const isObserved = endpoints.some(({ metadata }) => metadata.labels?.['appliance/observe'] === 'true');
-  return isObserved ? { icon: 'staged', text: 'only observed' } : { icon: 'ok', text: 'protected' };
+function health({ reachable, hostState, reportedMs, lastContactMs }) {
+  const silence = lastContactMs ?? reportedMs;
+  if (!reachable && silence) return { icon: 'none', text: `silent for ${duration(silence / 1000)}` };
+  if (!reachable || !hostState) return PROTECTION.Unknown;
+  const shown = PROTECTION[hostState.protection] ?? PROTECTION.Unknown;
+  if (!hostState.policyMayBeOld) return shown;
+  return { icon: shown.icon === 'ok' ? 'warn' : shown.icon, text: `${shown.text}, and its policy may be old` };
 }
 
 /** The members, those with problems first. */

@@ -12,6 +12,7 @@ use super::*;
 mod changes;
 mod closed;
 mod connections;
+mod exposure;
 mod large_sets;
 pub(crate) mod random;
 mod rules;

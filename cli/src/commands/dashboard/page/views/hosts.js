@@ -1,20 +1,23 @@
 // The list of hosts, and for one of them what it denies and which policies a packet meets.
 
-/** @import {Tier} from '../api.js' */
+/** @import {Reference} from '../api.js' */
 /** @import {Page} from '../app.js' */
 /** @import {Content} from '../dom.js' */
 
-import { orError, request, traffic } from '../api.js';
+import { orError, query, request, traffic } from '../api.js';
 import { address, code, h, icon, link, pages, search, sheet, station } from '../dom.js';
 import { DENIED, deniedTable } from '../flows.js';
 import { ago, duration, many } from '../format.js';
 import { hosts, state } from '../frame.js';
 
-/** @typedef {{name: string, interfaces?: string[], reason?: string, ingressPolicies?: string[], egressPolicies?: string[], unlistedPolicies?: number, profiles?: string[]}} EndpointReport */
+/** @typedef {Reference & {interfaces?: string[], reason?: string, ingressPolicies?: string[], egressPolicies?: string[], unlistedPolicies?: number, profiles?: string[]}} EndpointReport */
 /** @typedef {{message?: string, endpoints?: EndpointReport[], settings?: {name: string, value: string}[], drift?: {lastRepair?: string, lastChange?: string}}} Report */
+/** @typedef {{name: string, policies: Reference[], morePolicies: number}} ListedTier */
+/** @typedef {{reached: ListedTier[], denyingTier?: string, afterPass: ListedTier[], isObserved: boolean}} TierOrder */
+/** @typedef {{endpoint: Reference, ingress: TierOrder, egress: TierOrder}} EndpointTiers */
 
 const PAGE = 100;
-/** The endpoints of a host, and the policies of a tier, that are drawn. */
+/** The endpoints of a host, and the policies of a report, that are drawn. */
 const DRAWN_MAX = 20;
 
 const list = { text: '', offset: 0 };
@@ -47,15 +50,16 @@ export async function hostsView(name) {
  * @returns {Promise<Content>}
  */
 async function describe(host) {
-  /** @type {[Promise<{status: Report}>, Promise<{items: Tier[]}>]} */
-  const [reported, stored] = [request(`/apis/appliance/v1/nodereports/${host.name}`), request('/apis/projectcalico.org/v3/tiers?resourceVersion=0')];
-  const [answer, tiers, denied] = await Promise.all([orError(reported), stored, host.reachable && traffic([host.name], { verdicts: DENIED, limit: 8 })]);
+  /** @type {Promise<{status: Report}>} */
+  const reported = request(`/apis/appliance/v1/nodereports/${host.name}`);
+  const [answer, tiers, denied] = await Promise.all([orError(reported), host.reachable ? readTiers(host.name) : [], host.reachable && traffic([host.name], { verdicts: DENIED, limit: 8 })]);
   const report = answer instanceof Error ? { message: `Its report is not known: ${answer.message}` } : answer.status;
   const fact = (/** @type {string} */ title, /** @type {string} */ value) => h('', h('dt', title), h('dd', value));
   const expires = host.certificateExpires && (Date.parse(host.certificateExpires) - Date.now()) / 1000;
   const keeps = host.icon === 'none' ? 'A host keeps its last policy without the cluster.' : (report.message ?? '');
   return [
     h('p', icon(host.icon), ` It is ${host.text}. ${keeps}`),
+    host.hostState?.gaps?.map(gap => h('p.callout', `Problem: ${gap.message}`)),
     h(
       'dl.facts',
       fact('In the cluster', `${host.leader ? 'leader' : host.role}${host.restricted ? ', restricted' : ''}`),
@@ -68,54 +72,78 @@ async function describe(host) {
     h(
       '.stack',
       denied && sheet('Denied here now', link(['traffic'], 'All traffic'), deniedTable('Denied here now', denied)),
-      report.endpoints?.slice(0, DRAWN_MAX).map(endpoint => endpointSheet(host.name, endpoint, report, tiers.items)),
+      report.endpoints?.slice(0, DRAWN_MAX).map(endpoint => endpointSheet(host.name, endpoint, report, tiers)),
     ),
   ];
+}
+
+/**
+ * The tiers of the endpoints of a host. An older node refuses the query.
+ * @param {string} host
+ */
+async function readTiers(host) {
+  /** @type {{hosts: {tiers?: EndpointTiers[]}[]} | Error} */
+  const answer = await orError(query('exposures', { hosts: [host], tiers: true }));
+  return answer instanceof Error ? [] : (answer.hosts[0].tiers ?? []);
 }
 
 /**
  * @param {string} host
  * @param {EndpointReport} endpoint
  * @param {Report} report
- * @param {Tier[]} tiers
+ * @param {EndpointTiers[]} tiers
  */
 function endpointSheet(host, endpoint, report, tiers) {
   const labels = Object.entries(state.endpoints.get(host)?.find(stored => stored.metadata.name === endpoint.name)?.metadata.labels ?? {});
   const interfaces = endpoint.interfaces?.map(name => (name === '*' ? 'all interfaces' : name)).join(', ') || 'no interface';
   const failsafes = (/** @type {string} */ name) => report.settings?.find(setting => setting.name === name)?.value.replaceAll(':', ' ').replaceAll(',', ', ') || 'none';
+  const id = (/** @type {Reference} */ { kind, namespace, name }) => `${kind}/${namespace ?? ''}/${name}`;
+  // No packet meets the tiers of an endpoint without an interface.
+  const own = endpoint.interfaces && tiers.find(listed => id(listed.endpoint) === id(endpoint));
+  const profiles = endpoint.profiles ?? [];
   return sheet(
     [code(interfaces), ' ', h('code.dim', endpoint.name)],
     h('span.dim', labels.filter(([key]) => !key.startsWith('appliance/')).map(label => label.join('=')).join(', ')),
     endpoint.reason && h('p.callout', endpoint.reason),
-    endpoint.unlistedPolicies ? h('p.dim', `${endpoint.unlistedPolicies} policies, too many to list`) : h(
+    h(
       '.halves',
-      h('', h('p.dim.lead', 'Ingress: packets that arrive'), path(failsafes('failsafeInboundHostPorts'), endpoint.ingressPolicies ?? [], endpoint.profiles ?? [], tiers)),
-      h('', h('p.dim.lead', 'Egress: packets that leave'), path(failsafes('failsafeOutboundHostPorts'), endpoint.egressPolicies ?? [], endpoint.profiles ?? [], tiers)),
+      h('', h('p.dim.lead', 'Ingress: packets that arrive'), own ? path(failsafes('failsafeInboundHostPorts'), own.ingress, profiles) : reportedPolicies(endpoint, endpoint.ingressPolicies)),
+      h('', h('p.dim.lead', 'Egress: packets that leave'), own ? path(failsafes('failsafeOutboundHostPorts'), own.egress, profiles) : reportedPolicies(endpoint, endpoint.egressPolicies)),
     ),
   );
 }
 
 /**
- * The way of a packet through the tiers.
+ * The way of a packet through the tiers, as the node has calculated it.
  * @param {string} failsafes
- * @param {string[]} policies Each as `tier/name`, in their order.
+ * @param {TierOrder} order
  * @param {string[]} profiles
- * @param {Tier[]} tiers
  */
-function path(failsafes, policies, profiles, tiers) {
-  const used = [...new Set(policies.map(policy => policy.split('/')[0]))];
-  const denying = used.findIndex(name => tiers.find(tier => tier.metadata.name === name)?.spec.defaultAction !== 'Pass');
-  const reached = denying < 0 ? used : used.slice(0, denying + 1);
-  const names = (/** @type {string} */ tier) => {
-    const own = policies.filter(policy => policy.startsWith(`${tier}/`)).map(policy => policy.slice(tier.length + 1));
-    return [own.slice(0, DRAWN_MAX).map(name => h('', link(['policies', name.split('/').at(-1) ?? ''], code(name)))), own.length > DRAWN_MAX && h('p.dim', `and ${own.length - DRAWN_MAX} more`)];
-  };
+function path(failsafes, { reached, denyingTier, afterPass, isObserved }, profiles) {
+  const content = (/** @type {ListedTier} */ { name, policies, morePolicies }) => [
+    h('h3', 'Tier ', code(name)),
+    policies.map(policy => h('', link(['policies', policy.name], code(policy.namespace ? `${policy.namespace}/${policy.name}` : policy.name)))),
+    morePolicies > 0 && h('p.dim', `and ${morePolicies} more`),
+  ];
+  const end = isObserved ? 'Everything else would be denied, but is only observed' : 'Everything else is denied';
   return h(
     'ol.path',
     station('', 'pass', h('h3', 'Failsafe ports, always open'), h('p.dim', failsafes)),
-    reached.map((tier, index) => station('', 'pass', h('h3', 'Tier ', code(tier)), names(tier), index !== denying && h('p.dim', 'Other packets go on'))),
-    denying < 0 && profiles.length > 0 && station('', 'pass', h('h3', 'Profiles'), h('p', code(profiles.join(', ')))),
-    station('.stop', 'deny', h('h3', 'Everything else is denied'), used.length === 0 && h('p.dim', 'No policy selects this direction.')),
-    used.slice(reached.length).map(tier => station('.off', 'warn', h('h3', 'Tier ', code(tier)), names(tier), h('p', 'Only a Pass rule leads here: tier ', code(used[denying]), ' denies first.'))),
+    reached.map(tier => station('', 'pass', content(tier), (!denyingTier || tier !== reached.at(-1)) && h('p.dim', 'Other packets go on'))),
+    !denyingTier && profiles.length > 0 && station('', 'pass', h('h3', 'Profiles'), h('p', code(profiles.join(', ')))),
+    station('.stop', isObserved ? 'staged' : 'deny', h('h3', end), reached.length === 0 && h('p.dim', 'No policy selects this direction.')),
+    afterPass.map(tier => station('.off', 'warn', content(tier), h('p', 'Only a Pass rule leads here: tier ', code(denyingTier ?? ''), ' denies first.'))),
   );
+}
+
+/**
+ * The policies in the last report, without a statement about their effect.
+ * @param {EndpointReport} endpoint
+ * @param {string[]} policies
+ * @returns {Content}
+ */
+function reportedPolicies({ unlistedPolicies }, policies = []) {
+  if (unlistedPolicies) return h('p.dim', 'Too many policies to list.');
+  if (policies.length === 0) return h('p.dim', 'No policy selects this direction.');
+  return [policies.slice(0, DRAWN_MAX).map(name => h('', code(name))), policies.length > DRAWN_MAX && h('p.dim', `and ${policies.length - DRAWN_MAX} more`)];
 }

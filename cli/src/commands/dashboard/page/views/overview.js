@@ -15,7 +15,7 @@ const UNUSED_DAYS = 30;
 
 /** @returns {Promise<Page>} */
 export async function overview() {
-  if (state.endpoints.size === 0 && state.cluster.members.length > 0) return { content: empty(), command: 'status --all' };
+  if (isNewCluster()) return { content: empty(), command: 'status --all' };
   /** @type {Promise<RuleUsage>} */
   const usage = query('ruleusages', { unusedSeconds: UNUSED_DAYS * 86400, limit: 3 });
   const [denied, history, unused] = await Promise.all([traffic([], { verdicts: DENIED, limit: ROWS }), orError(revisions(20)), orError(usage)]);
@@ -32,6 +32,12 @@ export async function overview() {
     ),
   ];
   return { content, command: 'status --all' };
+}
+
+/** Whether nobody has begun to protect a host, and there is nothing else to show. */
+function isNewCluster() {
+  const { members, alarms } = state.cluster;
+  return members.length > 0 && alarms.length === 0 && members.every(({ hostState }) => hostState?.protection === 'Open' && !hostState.gaps);
 }
 
 /**

@@ -1,0 +1,125 @@
+//! Collects what the state of this host depends on: the report of the dataplane, the stored endpoints, and the trial in force.
+
+use appliance_analysis::coverage::{Coverage, Interfaces};
+use appliance_analysis::evaluator::Changes;
+use appliance_consensus::Raft;
+use appliance_dataplane::interfaces::Monitor;
+use appliance_registry::policy_cache::changes;
+use appliance_registry::stored;
+use appliance_resources::host_state::HostState;
+use appliance_resources::node_configuration::for_node;
+use appliance_resources::packet::LOOPBACK;
+use appliance_resources::{
+    AnyResource, Kind, NodeReportStatus, ResourceKey, TrialState, is_visible_to_others,
+};
+use appliance_storage::{Key, Reader};
+use serde_json::Value;
+
+/// The kinds with which a trial can change the state of a host.
+const KINDS: [Kind; 3] = [Kind::HostEndpoint, Kind::FelixConfiguration, Kind::Node];
+
+/// Upper limit for the interfaces in an answer to another member, and for the addresses of each.
+const LISTED_MAX: usize = 64;
+
+/// This host at the time of a report.
+pub struct LocalHost<'a> {
+    pub name: &'a str,
+    pub report: &'a NodeReportStatus,
+    pub reader: &'a Reader,
+}
+
+impl LocalHost<'_> {
+    /// The state now. A node without a quorum does not learn of changes.
+    pub fn state(&self, raft: &Raft) -> HostState {
+        let mut state = self.reported_state();
+        state.policy_may_be_old |= !raft.status().has_quorum();
+        state
+    }
+
+    /// The state for the NodeReport. It does not depend on the quorum, because the report is sent only when it changes.
+    pub(crate) fn reported_state(&self) -> HostState {
+        let stored = self.stored_coverage();
+        let Some(trial) = self.trial() else { return stored.state() };
+        match self.tried_coverage(trial) {
+            Some(tried) => tried.state_on_trial(trial, &stored),
+            None => HostState { trial: Some(trial.to_owned()), ..HostState::default() },
+        }
+    }
+
+    /// The coverage, including the trial in force. `None` if the trial cannot be read.
+    pub(crate) fn coverage(&self) -> Option<Coverage> {
+        match self.trial() {
+            Some(trial) => self.tried_coverage(trial),
+            None => Some(self.stored_coverage()),
+        }
+    }
+
+    fn trial(&self) -> Option<&str> {
+        let trial = self.report.trial.as_ref().filter(|trial| trial.state == TrialState::InForce)?;
+        Some(&trial.name)
+    }
+
+    fn stored_coverage(&self) -> Coverage {
+        Coverage::of_report(self.report, |name| {
+            match self.find(&ResourceKey::global(Kind::HostEndpoint, name))? {
+                AnyResource::HostEndpoint(endpoint) => Some(endpoint),
+                _ => None,
+            }
+        })
+    }
+
+    fn tried_coverage(&self, trial: &str) -> Option<Coverage> {
+        let AnyResource::Trial(trial) = self.find(&ResourceKey::global(Kind::Trial, trial))? else {
+            return None;
+        };
+        let mut objects: Vec<Value> = trial.spec.put.into_iter().map(Value::Object).collect();
+        objects.retain(|object| KINDS.iter().any(|kind| object["kind"] == kind.name()));
+        let changes = changes::of_request(&objects, &trial.spec.delete).ok()?;
+        let changes_kind = |kind| changes.keys().any(|key| key.kind == kind);
+
+        let mut coverage = self.stored_coverage();
+        if changes_kind(Kind::HostEndpoint) {
+            coverage.change_endpoints(self.name, &changes, &interfaces());
+        }
+        if changes_kind(Kind::FelixConfiguration) || changes_kind(Kind::Node) {
+            coverage.ignores_ipv6 = self.ignores_ipv6_with(changes)?;
+        }
+        Some(coverage)
+    }
+
+    /// Whether `ipv6Support` is false for this host if these objects replace the stored ones.
+    fn ignores_ipv6_with(&self, mut objects: Changes) -> Option<bool> {
+        let node = ResourceKey::global(Kind::Node, self.name);
+        let node = objects.remove(&node).unwrap_or_else(|| self.find(&node));
+        let labels = node.map(|node| node.meta().labels.clone()).unwrap_or_default();
+        let (_, records) =
+            self.reader.list(&Key::from(ResourceKey::prefix(Kind::FelixConfiguration, None))).ok()?;
+        for record in records {
+            let key = ResourceKey::parse(record.key.as_str()?)?;
+            objects.entry(key).or_insert_with_key(|key| stored::decode(key, &record.value).ok());
+        }
+        let configurations = objects.values().filter_map(|object| match object {
+            Some(AnyResource::FelixConfiguration(configuration)) => Some(configuration),
+            _ => None,
+        });
+        Some(for_node(self.name, &labels, configurations).spec.ipv6_support == Some(false))
+    }
+
+    fn find(&self, key: &ResourceKey) -> Option<AnyResource> {
+        let record = self.reader.get(&Key::from(key.path())).ok()??;
+        stored::decode(key, &record.value).ok()
+    }
+}
+
+/// The interfaces that other hosts can reach. After an error there are none, so a new endpoint for one of them is a gap.
+pub(crate) fn interfaces() -> Interfaces {
+    let mut reachable = Interfaces::new();
+    for (name, interface) in Monitor::open().and_then(|mut monitor| monitor.list()).unwrap_or_default() {
+        let addresses: Vec<_> =
+            interface.addresses.into_iter().filter(is_visible_to_others).take(LISTED_MAX).collect();
+        if name != LOOPBACK && !addresses.is_empty() && reachable.len() < LISTED_MAX {
+            reachable.insert(name, addresses);
+        }
+    }
+    reachable
+}

@@ -1,0 +1,118 @@
+//! Remembers that the trial of a `protect` has expired, until the next `protect` or `unprotect` of its host.
+//!
+//! A script can start such a trial and never confirm it. Each host has a record of its own, because only the last trials are kept.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_cluster::records::record_store::{self, RecordStore, Versioned};
+use appliance_cluster::records::{self, EXPIRED_PROTECTIONS};
+use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
+use appliance_resources::protection::{self, Ssh};
+use appliance_resources::{AnyResource, ResourceKey};
+use appliance_storage::{Author, Key, Op, Reader};
+use serde::{Deserialize, Serialize};
+
+use crate::error::ApiError;
+use crate::open_trial::{self, OpenTrial};
+use crate::registry::Registry;
+
+/// The record of one host.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct ExpiredProtection {
+    host: String,
+    trial: String,
+    /// Whether the host had the endpoint of an earlier `protect`.
+    had_endpoint: bool,
+}
+
+/// The key of the record of a host. `protect` and `unprotect` delete it.
+pub fn key(host: &str) -> Key {
+    Key::from(format!("{EXPIRED_PROTECTIONS}{host}"))
+}
+
+/// The name of the expired trial, by host.
+pub fn by_host(registry: &Registry) -> Result<BTreeMap<String, String>, ApiError> {
+    let mut expired = BTreeMap::new();
+    for record in store(registry).list_local(EXPIRED_PROTECTIONS)? {
+        if !is_obsolete(registry.reader(), &record)? {
+            expired.insert(record.value.host, record.value.trial);
+        }
+    }
+    if let Some(open) = open_trial::read(registry.reader())? {
+        // The leader writes the records some seconds after the end, and only with a quorum.
+        if registry.trial_clock().time_left(&open).is_zero() {
+            for host in protected_hosts(registry, &open.value) {
+                expired.insert(host, open.value.name.clone());
+            }
+        } else if !expired.is_empty() {
+            // The open trial is the next `protect` of these hosts.
+            for host in protected_hosts(registry, &open.value) {
+                expired.remove(&host);
+            }
+        }
+    }
+    Ok(expired)
+}
+
+/// The writes for the hosts of a trial that expires.
+pub(crate) fn writes(registry: &Registry, trial: &OpenTrial) -> Result<Vec<Op>, ApiError> {
+    let mut writes = Vec::new();
+    for host in protected_hosts(registry, trial) {
+        let had_endpoint = registry.reader().contains(&Key::from(protection::endpoint_key(&host).path()));
+        let record = ExpiredProtection { host, trial: trial.name.clone(), had_endpoint };
+        writes.push(record_store::put(key(&record.host), &record)?);
+    }
+    Ok(writes)
+}
+
+/// Deletes the obsolete records. Otherwise a record would count again after the deletion of the newer endpoint.
+pub(crate) async fn delete_obsolete(registry: &Registry, author: &Author) -> Result<(), ApiError> {
+    let store = store(registry);
+    for record in store.list_local(EXPIRED_PROTECTIONS)? {
+        if is_obsolete(registry.reader(), &record)? {
+            store.txn(author.clone(), vec![record.unchanged()], vec![Op::Delete { key: record.key }]).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether the host has left, or its protection was changed by a client that does not delete the record.
+fn is_obsolete(reader: &Reader, record: &Versioned<ExpiredProtection>) -> Result<bool, ApiError> {
+    let host = &record.value.host;
+    let written = |key: ResourceKey| {
+        reader.get(&Key::from(key.path())).map(|found| found.map(|found| found.mod_revision))
+    };
+    let endpoint = written(protection::endpoint_key(host))?;
+    let configuration = written(protection::configuration_key(host))?;
+    let was_protected = endpoint.max(configuration) > Some(record.revision);
+    let was_unprotected = record.value.had_endpoint && endpoint.is_none();
+    Ok(was_protected || was_unprotected || !reader.contains(&records::name_key(host)))
+}
+
+/// The members whose endpoint or SSH ports a trial writes in the way that `protect` does.
+fn protected_hosts(registry: &Registry, trial: &OpenTrial) -> BTreeSet<String> {
+    let mut hosts = BTreeSet::new();
+    // A trial that this version cannot read must still expire.
+    for (key, object) in registry.trial_changes(&trial.name).unwrap_or_default() {
+        match object {
+            Some(AnyResource::HostEndpoint(endpoint))
+                if key == protection::endpoint_key(&endpoint.spec.node) =>
+            {
+                hosts.insert(endpoint.spec.node);
+            }
+            Some(AnyResource::FelixConfiguration(own)) if !Ssh::of(&own).ports.is_empty() => {
+                if let Some(host) = key.name.strip_prefix(NODE_PREFIX) {
+                    hosts.insert(host.to_owned());
+                }
+            }
+            _ => {}
+        }
+    }
+    hosts.retain(|host| registry.reader().contains(&records::name_key(host)));
+    hosts
+}
+
+fn store(registry: &Registry) -> RecordStore {
+    RecordStore::new(registry.raft().clone(), registry.reader().clone())
+}

@@ -1,0 +1,155 @@
+//! How well a host is protected. Its node calculates this, and all clients only show it.
+
+use crate::schema::{object, string_enum};
+
+object! {
+    /// How well a host is protected now.
+    #[derive(Eq)]
+    pub struct HostState {
+        /// Protected, Partial (it has gaps), OnTrial (its protection ends with the trial), Observed (it denies nothing), Disarmed,
+        /// Open or Unknown.
+        "protection" => protection: Protection,
+        /// What the host does not filter, or does not enforce as written.
+        "gaps" => gaps: Vec<Gap>,
+        /// The trial that the host enforces. The other fields include its changes.
+        "trial" => trial: Option<String>,
+        /// Whether the host may have missed a change of policy.
+        "policyMayBeOld" => policy_may_be_old: bool,
+    }
+
+    /// Something that a host does not filter, or does not enforce as written.
+    #[derive(Eq)]
+    pub struct Gap {
+        /// Interface (it has no endpoint), Ipv6 (ipv6Support is false), Endpoint (it has an error), Outdated (the kernel lacks the
+        /// current policy), Disarmed, Disabled (--no-enforce) or Other.
+        "kind" => kind: GapKind,
+        /// The name of the interface or of the endpoint.
+        "name" => name: String,
+        /// A description for the operator.
+        "message" => message: String,
+    }
+}
+
+string_enum! {
+    /// The summary of a [`HostState`].
+    #[derive(Default)]
+    pub enum Protection {
+        /// The policy applies to all packets from the network.
+        Protected,
+        /// The policy applies, except for the gaps.
+        Partial,
+        /// The host loses its protection, or a part of it, unless the trial is confirmed.
+        OnTrial,
+        /// The host only records what it would deny.
+        Observed,
+        /// An operator has opened the host for a limited time.
+        Disarmed,
+        /// No HostEndpoint applies to the host, or its node enforces nothing.
+        Open,
+        /// The node does not answer, has not read the policy yet, or reports a state of a newer version.
+        #[default]
+        #[serde(other)]
+        Unknown,
+    } or Default
+
+    /// The cause of a [`Gap`].
+    #[derive(Default)]
+    pub enum GapKind {
+        /// An interface with an address has no endpoint.
+        Interface,
+        /// `ipv6Support` is false.
+        Ipv6,
+        /// An endpoint has no interface, or its policy cannot be enforced.
+        Endpoint,
+        /// The kernel does not have the current policy.
+        Outdated,
+        /// An operator has run `appliance disarm`.
+        Disarmed,
+        /// The node runs with `--no-enforce`.
+        Disabled,
+        /// A node of another version has reported the gap.
+        #[default]
+        #[serde(other)]
+        Other,
+    } or Default
+}
+
+impl HostState {
+    /// Whether the host has a gap of this kind.
+    pub fn has_gap(&self, kind: GapKind) -> bool {
+        self.gaps.iter().any(|gap| gap.kind == kind)
+    }
+
+    /// Whether monitoring reports the host as unprotected. A node with `--no-enforce` is not meant to protect its host.
+    pub fn is_unprotected(&self) -> bool {
+        let is_open =
+            matches!(self.protection, Protection::Open | Protection::Observed | Protection::Disarmed);
+        is_open && !self.has_gap(GapKind::Disabled)
+    }
+
+    /// Whether packets may reach a port that the policy closes.
+    pub fn can_bypass_policy(&self) -> bool {
+        self.protection == Protection::Open || self.gaps.iter().any(|gap| gap.kind.bypasses_policy())
+    }
+}
+
+impl Protection {
+    /// All variants.
+    pub const ALL: [Protection; 7] = [
+        Protection::Protected,
+        Protection::Partial,
+        Protection::OnTrial,
+        Protection::Observed,
+        Protection::Disarmed,
+        Protection::Open,
+        Protection::Unknown,
+    ];
+}
+
+impl GapKind {
+    /// All variants.
+    pub const ALL: [GapKind; 7] = [
+        GapKind::Interface,
+        GapKind::Ipv6,
+        GapKind::Endpoint,
+        GapKind::Outdated,
+        GapKind::Disarmed,
+        GapKind::Disabled,
+        GapKind::Other,
+    ];
+
+    fn bypasses_policy(self) -> bool {
+        match self {
+            // An endpoint with an error is closed. An interface that it misses is a gap of its own.
+            GapKind::Endpoint => false,
+            GapKind::Interface
+            | GapKind::Ipv6
+            | GapKind::Outdated
+            | GapKind::Disarmed
+            | GapKind::Disabled
+            | GapKind::Other => true,
+        }
+    }
+}
+
+/// The message about a trial of `protect` that has ended without a decision.
+pub fn expired_trial_message(host: &str, trial: &str) -> String {
+    format!(
+        "trial {trial} has expired without a confirmation, so its protection of {host} was reverted; run `appliance ctl protect \
+         {host}` again with the same options, or `appliance ctl unprotect {host}`"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn state_of_a_newer_version_is_readable() {
+        let newer = json!({"protection": "Paused", "gaps": [{"kind": "Tunnel", "message": "m"}]});
+        let state: HostState = serde_json::from_value(newer).expect("readable");
+        assert_eq!((state.protection, state.gaps[0].kind), (Protection::Unknown, GapKind::Other));
+    }
+}
