@@ -31,12 +31,13 @@
 pub mod always_open;
 mod as_number;
 pub mod block;
-pub mod command;
 pub mod check;
+pub mod command;
 pub mod decode;
 mod duration;
 pub mod expiry;
 pub mod field_error;
+pub mod host_state;
 pub mod kinds;
 pub mod labels;
 pub mod live_trace;

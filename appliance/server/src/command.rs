@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use appliance_agent::services;
 use appliance_planner::plan::Plan;
 use appliance_planner::protect::{Protect, SshSearch};
 use appliance_planner::request::{Defaults, Request};
@@ -124,7 +125,8 @@ async fn add_hosts(api: &Api, call: &Call<'_>, protect: &mut Protect) -> Result<
                 &Scope { kind: Kind::FelixConfiguration, namespace: None, name: None },
             )?;
         }
-        replies = exposure::ask(api, &members, true).await;
+        let nodes = members.iter().map(|member| member.name.clone()).collect();
+        replies = exposure::ask(api, services::Request { nodes, ssh: true, ..Default::default() }).await;
     }
     let session = call.ssh_connection().map(|session| session.local.port());
     for member in members {

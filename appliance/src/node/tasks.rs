@@ -11,8 +11,8 @@ use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::members::lost_nodes;
 use appliance_cluster::recovery::{periodic_snapshots, successor};
 use appliance_cluster::tasks::{Lifetime, Tasks};
+use appliance_registry::failing_tests;
 use appliance_registry::history::compaction;
-use appliance_registry::published_ports;
 use appliance_registry::registry::Registry;
 use appliance_registry::write::{expiry, trial_expiry};
 
@@ -66,7 +66,7 @@ pub(super) fn of_policy(
     let addresses = address_reporter::run(cluster.clone(), !config.no_report_addresses, report.clone());
     tasks.spawn_with("address reporter", Lifetime::Finite, addresses);
     tasks.spawn("NAT reporter", nat_reporter::run(cluster.clone(), report));
-    tasks.spawn("published ports", published_ports::run(registry.clone(), cluster.alarms.clone()));
+    tasks.spawn("failing tests", failing_tests::run(registry.clone(), cluster.alarms.clone()));
     tasks.spawn("expiry", expiry::run(registry.clone(), node_name.clone()));
     tasks.spawn("trial expiry", trial_expiry::run(registry.clone(), node_name));
     tasks.spawn("policy cache", registry.prepare_for_writes());
