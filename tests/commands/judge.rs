@@ -281,7 +281,7 @@ fn check_effect(model: &Model, command: &Command, wanted: &Wanted, output: &Outp
         // The end of a deny promises no access, and a rule for everybody is not meant for blocked addresses.
         let is_obvious = (is_removed && [NO_RULE, "blocked"].contains(&cause))
             || (cause == "blocked" && rule.other == Who::Anybody);
-        let cause = if is_known(rule.other, &facts) { cause } else { "not protected" };
+        let cause = if is_removed || is_known(rule.other, &facts) { cause } else { "not protected" };
         if !is_as_stated && !is_obvious && !warns_of(cause) {
             return Err(format!("{probe:?} is {verdict:?}, and no warning says {cause:?}"));
         }

@@ -16,8 +16,6 @@ mod observed;
 mod step;
 mod verdicts;
 
-use std::collections::BTreeMap;
-
 use appliance_tests::rng::seed;
 
 use self::judge::{Counts, Fault};
@@ -65,13 +63,16 @@ fn run(steps: &[Step], counts: &mut Counts) -> Result<(), Fault> {
 /// Removes each step without which the sequence still fails.
 fn shrink(mut steps: Vec<Step>, mut fault: Fault) -> (Vec<Step>, Fault) {
     steps.truncate(fault.step + 1);
-    for index in (0..steps.len()).rev() {
+    let mut index = steps.len();
+    while index > 0 {
+        index -= 1;
         let mut fewer = steps.clone();
         fewer.remove(index);
-        if let Err(found) = run(&fewer, &mut BTreeMap::new()) {
-            (steps, fault) = (fewer, found);
+        if let Err(found) = run(&fewer, &mut Counts::new()) {
+            fewer.truncate(found.step + 1);
+            // Without this step, a later one may be needless too.
+            (index, steps, fault) = (fewer.len(), fewer, found);
         }
     }
-    steps.truncate(fault.step + 1);
     (steps, fault)
 }

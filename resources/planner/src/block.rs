@@ -4,12 +4,13 @@ use appliance_resources::block::{BLOCK, LIST};
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::short_hash;
+use appliance_resources::rule::cidr::net_text;
 use appliance_resources::{AnyResource, GlobalNetworkSet, GlobalNetworkSetSpec, Kind, ResourceKey};
 use ipnet::IpNet;
 
 use crate::fleet;
 use crate::list::{self, List, Purpose};
-use crate::nets::{self, entries};
+use crate::nets::entries;
 use crate::plan::{Plan, lasts, metadata};
 use crate::source::{PlanError, Source};
 use crate::text::{NAMED_MAX, first_names, slug, until};
@@ -61,7 +62,7 @@ fn block(
     by: Option<&str>,
     end: Option<Time>,
 ) -> Result<(), PlanError> {
-    let (key, text) = (key(net, by), nets::text(&net));
+    let (key, text) = (key(net, by), net_text(&net));
     let stored = source.get(&key)?;
     let mut spec = GlobalNetworkSetSpec { nets: vec![text.clone()] };
     if let Some(stored) = &stored {
@@ -116,7 +117,7 @@ fn unblock(source: &dyn Source, nets: &[IpNet], by: Option<&str>, now: Time) -> 
     }
     ended.iter().for_each(|set| plan.delete(set));
     for net in nets {
-        let (text, was_blocked) = (nets::text(net), ended.iter().any(|set| single_net(set) == Some(*net)));
+        let (text, was_blocked) = (net_text(net), ended.iter().any(|set| single_net(set) == Some(*net)));
         let overlaps = |entry: &IpNet| entry.contains(net) || net.contains(entry);
         let remaining =
             first_names(others.iter().filter_map(|set| find_entry(set, now, overlaps)), NAMED_MAX);
@@ -145,7 +146,7 @@ pub(crate) fn find_entry(set: &AnyResource, now: Time, is_wanted: impl Fn(&IpNet
     if Time::of(&metadata.annotations).is_some_and(|end| end <= now) {
         return None;
     }
-    let entry = nets::text(&entries(set).find(is_wanted)?);
+    let entry = net_text(&entries(set).find(is_wanted)?);
     Some(match metadata.labels.get(LIST) {
         Some(list) => format!("{entry} in the list {list}"),
         None => format!("{entry} in {}", set.key()),
@@ -159,7 +160,7 @@ pub(crate) fn step(seconds: Option<u64>) -> u64 {
 
 /// `block-203.0.113.7`, `block-198.51.100.0-24`, `block-2001-db8--1-128`.
 fn key(net: IpNet, by: Option<&str>) -> ResourceKey {
-    let text = if net.addr().is_ipv4() { nets::text(&net) } else { net.to_string() };
+    let text = if net.addr().is_ipv4() { net_text(&net) } else { net.to_string() };
     let by = by.map(|by| format!(".{}", slug(&format!("{} {by}", &short_hash(by)[..6])))).unwrap_or_default();
     ResourceKey::global(Kind::GlobalNetworkSet, format!("block-{}{by}", text.replace([':', '/'], "-")))
 }

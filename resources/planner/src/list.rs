@@ -7,6 +7,7 @@ use appliance_resources::block::{BLOCK, LIST};
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::{EXPIRES, Time};
 use appliance_resources::protection::short_hash;
+use appliance_resources::rule::cidr::net_text;
 use appliance_resources::validate::name;
 use appliance_resources::{
     AnyResource, GlobalNetworkSet, GlobalNetworkSetSpec, Kind, ObjectMeta, ResourceKey,
@@ -75,7 +76,7 @@ impl List {
         let count = self.nets.len().div_ceil(PART_ENTRIES).next_power_of_two();
         let mut contents = vec![Vec::new(); count];
         for net in &self.nets {
-            contents[hash(net) % count].push(nets::text(net));
+            contents[hash(net) % count].push(net_text(net));
         }
         let keys: Vec<ResourceKey> = (0..count).map(|index| part_key(name, index)).collect();
         // An older cluster needs several revisions, so an entry must be in its new part before it leaves the old one.
@@ -163,7 +164,7 @@ fn part_key(list: &str, index: usize) -> ResourceKey {
 /// `2 added (192.0.2.1, 192.0.2.2)`, for the entries of `these` that the sorted `those` lacks.
 fn difference(these: &[IpNet], those: &[IpNet], verb: &str) -> String {
     let missing = these.iter().filter(|net| those.binary_search(net).is_err());
-    let names: Vec<String> = missing.clone().take(NAMED_MAX).map(nets::text).collect();
+    let names: Vec<String> = missing.clone().take(NAMED_MAX).map(net_text).collect();
     match missing.count() {
         0 => format!("0 {verb}"),
         count @ ..=NAMED_MAX => format!("{count} {verb} ({})", names.join(", ")),

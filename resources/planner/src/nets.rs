@@ -43,11 +43,6 @@ pub(crate) fn looks_like_address(text: &str) -> bool {
     text.contains([':', '/']) || (text.contains('.') && !text.contains(char::is_alphabetic))
 }
 
-/// A network as people write it: an address has no length.
-pub fn text(net: &IpNet) -> String {
-    if net.prefix_len() == net.max_prefix_len() { net.addr().to_string() } else { net.to_string() }
-}
-
 /// An address, a network with a length or a mask, or a range.
 pub fn entry(text: &str) -> Option<Vec<IpNet>> {
     let address = |text: &str| text.parse::<IpAddr>().ok().map(|address| address.to_canonical());

@@ -5,6 +5,7 @@ use std::fmt;
 
 use appliance_resources::block::LIST;
 use appliance_resources::protection::{self, PROTECTED};
+use appliance_resources::rule::cidr::net_text;
 use appliance_resources::{EntityRule, Kind, ResourceKey};
 use ipnet::IpNet;
 
@@ -87,7 +88,7 @@ impl Peers {
     /// The canonical values of the flag that names these peers.
     pub fn values(&self) -> Vec<String> {
         let mut plain: Vec<String> =
-            self.nets.iter().map(nets::text).chain(self.names.iter().cloned()).collect();
+            self.nets.iter().map(net_text).chain(self.names.iter().cloned()).collect();
         if self.all {
             plain.push("all".to_owned());
         }

@@ -117,6 +117,16 @@ fn protect_in_an_ssh_session_is_a_trial_and_keeps_the_port_of_the_session() {
 }
 
 #[test]
+fn unprotect_of_an_open_host_ends_the_notice_of_its_expired_trial() {
+    let testbed = Testbed::new();
+    let has_notice = || ctl(&testbed.node, "status").success().contains("expired");
+    change(&testbed.node, "protect --yes --ssh-port 22 --confirm 5s --detach");
+    eventually_true("the notice", has_notice);
+    assert_has(&change(&testbed.node, "unprotect"), &["Not protected: h1"]);
+    assert!(!has_notice());
+}
+
+#[test]
 fn published_port_is_closed_until_it_is_allowed() {
     let testbed = protected();
     let (node, (container, _server)) = (&testbed.node, container(&testbed));

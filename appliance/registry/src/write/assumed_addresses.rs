@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use appliance_analysis::evaluator::Changes;
 use appliance_cluster::records::{self, MemberId, MemberRecord, reported_addresses};
 use appliance_resources::{AnyResource, is_visible_to_others};
-use appliance_storage::{Fatal, Reader};
+use appliance_storage::{Fatal, Key, Reader};
 
 /// Sets `expectedIPs` of each such endpoint to the addresses that the cluster uses for its host.
 pub(super) fn add(
@@ -14,11 +14,12 @@ pub(super) fn add(
     changes: &mut Changes,
     joining: Option<&MemberRecord>,
 ) -> Result<(), Fatal> {
-    for object in changes.values_mut() {
+    for (key, object) in changes {
         let Some(AnyResource::HostEndpoint(endpoint)) = object else { continue };
         let host = &endpoint.spec.node;
         if !endpoint.is_protected()
             || !endpoint.spec.expected_ips.is_empty()
+            || reader.contains(&Key::from(key.path()))
             || reader.contains(&reported_addresses::key(host))
         {
             continue;

@@ -7,15 +7,17 @@ use appliance_cluster::records::feature_level::{self, BULK_WRITES};
 use appliance_planner::plan::{Operation, Plan as Planned};
 use appliance_planner::request::Request;
 use appliance_resources::expiry::Time;
+use appliance_resources::protection::endpoint_key;
 use appliance_resources::{Kind, ObjectMeta, Reason, ResourceKey, Status, Trial, TrialDeletion, Writers};
 use appliance_storage::{Compare, Key, Op, Revision};
 
 use super::plan::{Plan, Refused};
 use super::transaction::{Action, Change};
-use super::{Outcome, Write, trial};
+use super::{Outcome, Write, trial, trial_expiry};
 use crate::error::ApiError;
 use crate::options::{DeleteOptions, WriteOptions};
 use crate::planner_source::StoreSource;
+use crate::{expired_protection, open_trial};
 
 /// Refused objects that an error names.
 const NAMED_MAX: usize = 100;
@@ -52,6 +54,14 @@ impl Write<'_> {
         if let Some(why) = feature_level::why_below(self.registry.reader(), BULK_WRITES, "this command")? {
             return Err(Status::forbidden_path(why).into());
         }
+        // The end of a trial writes records that the plan must see.
+        if let Some(open) = open_trial::read(self.registry.reader())?
+            && self.registry.trial_clock().time_left(&open).is_zero()
+            && matches!(command.request, Request::Protect(_) | Request::Unprotect(_))
+            && !options.dry_run
+        {
+            trial_expiry::expire(self.registry, &self.author, &open).await?;
+        }
         let outcome = self.run(None, options.dry_run, || Ok(self.plan_command(command, options)?)).await;
         Ok(match outcome.map_err(Refused::into_first)? {
             Outcome::Unstored { planned, ops, revision } => {
@@ -84,7 +94,25 @@ impl Write<'_> {
         };
         let mut plan = plan.map_err(|refused| describe(refused, &changes))?;
         add_conditions(&mut plan, &planned, &source);
+        self.forget_expired_trials(command, &mut plan);
         Ok((plan, planned))
+    }
+
+    /// `status` names the expired trial of a protection until the next decision about its host, even one that changes no object.
+    fn forget_expired_trials(&self, command: &Command<'_>, plan: &mut Plan) {
+        let hosts: Vec<&String> = match command.request {
+            Request::Protect(protect) => protect.hosts.keys().collect(),
+            Request::Unprotect(hosts) => hosts.iter().collect(),
+            _ => return,
+        };
+        for host in hosts {
+            let key = expired_protection::key(host);
+            if self.registry.reader().contains(&key)
+                && (command.authorise)(&deletion(endpoint_key(host))).is_ok()
+            {
+                plan.ops.push(Op::Delete { key });
+            }
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use appliance_planner::nets;
+use appliance_resources::rule::cidr::net_text;
 use appliance_resources::text;
 
 use super::list_file;
@@ -49,9 +49,9 @@ pub(super) fn read(
     let own = nets
         .iter()
         .filter(|net| private.iter().any(|private| private.contains(*net) || net.contains(private)));
-    let own = first_names(own.map(nets::text), NAMED_MAX);
+    let own = first_names(own.map(net_text), NAMED_MAX);
     if !own.is_empty() {
         env.console.warn(&format!("{name} has private or reserved networks, which your own machines may use: {own}; --public-only leaves them out"));
     }
-    Ok(nets.iter().map(nets::text).collect())
+    Ok(nets.iter().map(net_text).collect())
 }

@@ -136,7 +136,7 @@ mod tests {
     fn read(file: &str) -> String {
         parse(file).map_or_else(
             |(line, why)| format!("{line}: {why}"),
-            |nets| nets.iter().map(appliance_planner::nets::text).collect::<Vec<_>>().join(" "),
+            |nets| nets.iter().map(appliance_resources::rule::cidr::net_text).collect::<Vec<_>>().join(" "),
         )
     }
 

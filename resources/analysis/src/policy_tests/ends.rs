@@ -9,10 +9,12 @@ use std::str::FromStr;
 use appliance_resources::{AnyResource, Kind, PolicyTestEnd, ResourceKey, Selector, parse_net};
 
 use super::boundaries::Boundaries;
-use crate::evaluator::{AllLabels, Objects};
+use crate::evaluator::AllLabels;
+use crate::tracer::Tracer;
 
 /// Finds the addresses in one state of the cluster.
 pub(super) struct Ends<'a> {
+    tracer: &'a Tracer,
     endpoints: Vec<Endpoint<'a>>,
     pub(super) boundaries: &'a Boundaries,
     /// Many cases have the same ends.
@@ -31,7 +33,8 @@ struct Endpoint<'a> {
     key: &'a ResourceKey,
     labels: AllLabels<'a>,
     nets: &'a [String],
-    is_protected: bool,
+    /// Its node, if it is the endpoint of `protect`.
+    protected_host: Option<&'a str>,
 }
 
 /// The clients or the servers of a case.
@@ -48,7 +51,8 @@ pub(super) struct End {
 }
 
 impl<'a> Ends<'a> {
-    pub(super) fn new(objects: &'a Objects, boundaries: &'a Boundaries) -> Ends<'a> {
+    pub(super) fn new(tracer: &'a Tracer, boundaries: &'a Boundaries) -> Ends<'a> {
+        let objects = tracer.objects();
         let endpoint = |(key, object): (&'a ResourceKey, &'a AnyResource)| {
             let (labels, nets) = match object {
                 AnyResource::HostEndpoint(found) => {
@@ -59,10 +63,14 @@ impl<'a> Ends<'a> {
                 }
                 _ => return None,
             };
-            let is_protected = matches!(object, AnyResource::HostEndpoint(found) if found.is_protected());
-            Some(Endpoint { key, labels, nets, is_protected })
+            let protected_host = match object {
+                AnyResource::HostEndpoint(found) if found.is_protected() => Some(found.spec.node.as_str()),
+                _ => None,
+            };
+            Some(Endpoint { key, labels, nets, protected_host })
         };
         Ends {
+            tracer,
             endpoints: objects.all().filter_map(endpoint).collect(),
             boundaries,
             known: RefCell::default(),
@@ -104,13 +112,19 @@ impl<'a> Ends<'a> {
     fn of_endpoints(&self, is_selected: impl Fn(&Endpoint<'a>) -> bool) -> End {
         let mut end = End::default();
         for endpoint in self.endpoints.iter().filter(|endpoint| is_selected(endpoint)) {
-            if endpoint.nets.is_empty() && endpoint.is_protected {
-                end.unreported = Some(endpoint.key.clone());
-            } else if endpoint.nets.is_empty() {
-                end.unknown = Some(endpoint.key.clone());
-            }
-            let addresses: Vec<IpAddr> =
+            let mut addresses: Vec<IpAddr> =
                 endpoint.nets.iter().filter_map(|net| parse_net(net)).map(|net| net.addr()).collect();
+            match endpoint.protected_host {
+                _ if !endpoint.nets.is_empty() => {}
+                None => end.unknown = Some(endpoint.key.clone()),
+                // Until the host has reported its addresses, a write must not open it without a test.
+                Some(host) => {
+                    addresses = self.tracer.addresses_of(host);
+                    if addresses.is_empty() {
+                        end.unreported = Some(endpoint.key.clone());
+                    }
+                }
+            }
             for missing in
                 [4, 6].into_iter().filter(|wanted| addresses.iter().all(|found| version(found) != *wanted))
             {

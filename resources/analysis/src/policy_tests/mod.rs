@@ -55,7 +55,7 @@ pub enum TooLarge {
 /// This can take minutes. `may_continue` is called often. Once it returns false it must do so again, and there is no result.
 pub fn run(tracer: &Tracer, may_continue: &dyn Fn() -> bool) -> Option<Vec<CaseReport>> {
     let boundaries = boundaries(&[tracer]);
-    let ends = Ends::new(tracer.objects(), &boundaries);
+    let ends = Ends::new(tracer, &boundaries);
     let report = |(test, index, spec)| {
         let outcome = Case::new(spec, tracer, &ends, may_continue).run();
         may_continue().then(|| CaseReport::new(test, index, &outcome))
@@ -102,8 +102,7 @@ impl<'a> Check<'a> {
 
     fn compared(&self, may_continue: &dyn Fn() -> bool) -> usize {
         let comparison = Comparison::new(self.before, self.after);
-        let states =
-            [self.before, self.after].map(|state| (state, Ends::new(state.objects(), &self.boundaries)));
+        let states = [self.before, self.after].map(|state| (state, Ends::new(state, &self.boundaries)));
         let compared = |(.., spec): (_, _, _)| {
             let [before, after] =
                 states.each_ref().map(|(state, ends)| Case::new(spec, state, ends, may_continue));
@@ -125,7 +124,7 @@ impl<'a> Check<'a> {
     ) -> Option<Vec<CaseReport>> {
         let Check { before, after, ref boundaries } = *self;
         let comparison = Comparison::new(before, after);
-        let [ends_before, ends_after] = [before, after].map(|state| Ends::new(state.objects(), boundaries));
+        let [ends_before, ends_after] = [before, after].map(|state| Ends::new(state, boundaries));
         let own_cases = || cases(after).take(positions.end).skip(positions.start);
         // Each host is prepared only once. The threads begin at different hosts, so that they do not wait for each other.
         let ends = own_cases().take_while(|_| may_continue()).flat_map(|(.., spec)| [&spec.from, &spec.to]);
@@ -154,7 +153,7 @@ impl<'a> Check<'a> {
 }
 
 fn connections(tracer: &Tracer, boundaries: &Boundaries, may_continue: &dyn Fn() -> bool) -> usize {
-    let ends = Ends::new(tracer.objects(), boundaries);
+    let ends = Ends::new(tracer, boundaries);
     let all = cases(tracer).take_while(|_| may_continue());
     all.map(|(.., spec)| Case::new(spec, tracer, &ends, may_continue).size()).fold(0, usize::saturating_add)
 }

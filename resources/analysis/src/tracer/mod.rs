@@ -151,6 +151,11 @@ impl Tracer {
         labelled.collect()
     }
 
+    /// The known addresses of a host, such as those at which the other members reach it.
+    pub(crate) fn addresses_of(&self, node: &str) -> Vec<IpAddr> {
+        self.topology.of_node(node).iter().map(|site| site.address).collect()
+    }
+
     /// The hosts that have this address. A workload does not count as its host.
     pub(crate) fn hosts_with(&self, address: IpAddr) -> impl Iterator<Item = &str> {
         self.topology.with_address(address).filter(|site| !site.is_workload).map(|site| site.node.as_str())

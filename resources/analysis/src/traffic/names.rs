@@ -4,12 +4,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use appliance_planner::block::single_net;
-use appliance_planner::nets;
 use appliance_planner::rule::id::RuleId;
 use appliance_planner::text::command_line;
 use appliance_resources::block::LIST;
 use appliance_resources::packet::{ECHO_REQUEST, ECHO_REQUEST_V6, ICMP, ICMP_V6, SCTP, TCP, UDP};
 use appliance_resources::protection;
+use appliance_resources::rule::cidr::net_text;
 use appliance_resources::services::service_at;
 use appliance_resources::{AnyResource, Kind, ResourceKey};
 
@@ -86,7 +86,7 @@ impl<'a> Names<'a> {
             let block = self.owner(flow.key.source, true)?;
             return Some(match block.meta().labels.get(LIST) {
                 Some(list) => command_line(["unblock", "--list", list]),
-                None => command_line(["unblock", &nets::text(&single_net(block)?)]),
+                None => command_line(["unblock", &net_text(&single_net(block)?)]),
             });
         }
         if let Some(policy) = decision.policy.as_ref().filter(|_| decision.check.is_none()) {

@@ -70,3 +70,9 @@ export function summary({ spec: { reason, changes = [] } }) {
   if (reason || objects.length === 0) return reason ?? '';
   return `${objects[0].operation} ${objects[0].name}${objects.length > 1 ? ` and ${objects.length - 1} more` : ''}`;
 }
+
+/**
+ * One argument of a command that the user can paste into a shell. A link to the page can contain any text.
+ * @param {string} text
+ */
+export const shellWord = (text) => (/^[\w.,:/=-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);

@@ -7,7 +7,7 @@
 import { orError, query, traffic } from '../api.js';
 import { address, code, h, icon, link, select, station } from '../dom.js';
 import { DENIED, ends, service, tracePath } from '../flows.js';
-import { CHECK, decisionText, ruleText } from '../format.js';
+import { CHECK, decisionText, ruleText, shellWord } from '../format.js';
 import { state } from '../frame.js';
 
 /** @typedef {{tier?: string, policy?: Reference, check?: string, rule?: number, action?: string, message?: string, revision?: number, author?: string, reason?: string, content?: Rule, text?: string}} Step */
@@ -34,7 +34,7 @@ export async function trace(from = '', to = '', protocol = 'TCP', port = '443', 
   const result = h('', answer ? explain(question, answer, stored, flow) : verdict('none', 'Name a client and a server', h('p.dim', 'Each is a host of the cluster, or any address.')));
   return {
     content: h('.pair', form(question, flows), result),
-    command: `trace --rules --from ${from || 'CLIENT'} --to ${to ? server : 'SERVER:PORT'}${onTrial ? ' --trial' : ''}`,
+    command: `trace --rules --from ${shellWord(from || 'CLIENT')} --to ${shellWord(to ? server : 'SERVER:PORT')}${onTrial ? ' --trial' : ''}`,
     announcement: result.querySelector('h2')?.textContent ?? '',
   };
 }

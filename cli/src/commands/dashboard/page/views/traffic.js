@@ -6,7 +6,7 @@
 import { traffic } from '../api.js';
 import { button, code, h, icon, row, search, segments, select, table } from '../dom.js';
 import { DENIED, ends, missingHosts, service, spark, tag, why } from '../flows.js';
-import { decisionText, duration, many, number } from '../format.js';
+import { decisionText, duration, many, number, shellWord } from '../format.js';
 import { state } from '../frame.js';
 
 const FLOWS_MAX = 500;
@@ -53,7 +53,7 @@ export async function trafficView(kind) {
     h('.sheet', flows.length > 0 ? flowTable(flows) : h('.empty', h('h2', 'No flow matches'), h('p', 'Nothing in the last 15 minutes fits this filter.'))),
     !(answer instanceof Error) && [footnote(answer), missingHosts(answer)],
   ];
-  return { content, command: [command, filter.host, scans && '--scans'].filter(Boolean).join(' '), isPaused: filter.isPaused };
+  return { content, command: [command, filter.host && shellWord(filter.host), scans && '--scans'].filter(Boolean).join(' '), isPaused: filter.isPaused };
 }
 
 const tools = () =>
