@@ -13,7 +13,7 @@ PACKAGES := --workspace --exclude appliance-bench
 export APPLIANCE_SEED ?= 1
 export PROPTEST_RNG_SEED ?= 1
 
-.PHONY: help run build package image quick test test-all test-rest test-cluster test-random test-platforms test-boot test-web screenshots check demo bench bench-fleet deny clean
+.PHONY: help run build package image quick test test-all test-long test-interop test-older-releases test-fuzz test-random test-platforms test-boot test-web screenshots check demo bench bench-fleet deny clean
 .PHONY: setup setup-test setup-test-all setup-bench
 
 help:
@@ -23,7 +23,10 @@ help:
 	@echo 'make quick     unit tests and golden files of what has changed; needs no root'
 	@echo 'make test      also kernel and end-to-end tests with real packets'
 	@echo 'make test-all  also the Go, Python and Rust clients, upgrades from each release, fuzzing, long tests and simulations'
-	@echo 'make test-cluster    the long tests of failures and sizes, and the long simulations (part of test-all, but not of CI)'
+	@echo 'make test-long       the long tests of failures and sizes, and the long simulations (part of test-all)'
+	@echo 'make test-interop    the other clients, and the newest release (part of test-all)'
+	@echo 'make test-older-releases  rolling upgrades from the older releases (part of test-all, but not of CI)'
+	@echo 'make test-fuzz       each fuzz target with a fixed seed (part of test-all)'
 	@echo 'make test-random     make test with new seeds'
 	@echo 'make test-platforms  the packet tests with nft 1.1, and on kernel 6.1 in a virtual machine'
 	@echo 'make test-boot       install, reboot, upgrade and purge the package, and run the image, in virtual machines'
@@ -59,17 +62,24 @@ test: setup-test
 	@mkdir -p $(FUZZ_SEEDS)
 	@SUDO='$(ROOT)' tests/schedule test
 
-test-all: test test-rest test-cluster
-	tests/fuzz/run
+test-all: test test-long test-web test-interop test-older-releases test-fuzz
 
-test-rest: setup-test-all test-web
-	cargo test $(PACKAGES) $(RUNNER) --test kernel -- --test-threads 1 --ignored
-	cargo test $(PACKAGES) $(RUNNER) --test it -- --test-threads 4 interop::
-
-test-cluster: setup-test
+test-long: setup-test
 	@SUDO='$(ROOT)' tests/schedule long
 	SIM_SEEDS=2000 cargo test $(PACKAGES) --lib -- no_schedule_breaks_a_guarantee
 	SIM_SEEDS=10000 cargo test $(PACKAGES) --lib -- trial_simulation
+
+test-interop:
+	@tests/setup interop
+	cargo build $(PACKAGES) --bins --tests
+	cargo test $(PACKAGES) $(RUNNER) --test it -- --test-threads 4 interop::
+
+test-older-releases: setup-test-all
+	cargo build $(PACKAGES) --bins --tests
+	cargo test $(PACKAGES) $(RUNNER) --test it -- --test-threads 4 --ignored interop::
+
+test-fuzz: setup-test
+	tests/fuzz/run
 
 test-web screenshots:
 	@tests/setup web
@@ -122,7 +132,10 @@ check:
 	@tests/setup lint
 	tests/web/run check
 	cargo fmt --all --check
-	shellcheck -x tests/platforms tests/schedule tests/web/run tests/boot/* images/package images/image images/container/nft images/debian/p*
+	target/tools/lint/bin/ruff check --no-cache docs/examples/*.py
+	target/tools/lint/bin/python -m mypy --strict --cache-dir target/mypy docs/examples/*.py
+	shellcheck -x .ci/run tests/setup tests/platforms tests/schedule tests/fuzz/* tests/data/releases/generate tests/web/run tests/boot/*
+	shellcheck -x images/package images/image images/container/nft images/debian/p*
 	cargo clippy --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --document-private-items
 
