@@ -126,14 +126,15 @@ impl Model {
         wanted
     }
 
-    /// A command changes only its own hours, and only the option that it names.
+    /// A command changes only its own hours, and only the option that it names. `--for` extends a rule with its option.
     fn add(&self, subject: Subject, option: Option<u32>, lifetime: Option<usize>) -> Wanted {
         let mut hours = match self.stored.get(&subject) {
             Some(Fact::Hours(hours)) => hours.clone(),
             _ => BTreeMap::new(),
         };
+        let extended = if lifetime.is_some() { hours.values().last().copied().unwrap_or(0) } else { 0 };
         for hour in self.hour..lifetime.map_or(HOURS, |lifetime| self.hour + lifetime) {
-            let current = hours.entry(hour).or_default();
+            let current = hours.entry(hour).or_insert(extended);
             *current = option.unwrap_or(*current);
         }
         [(subject, Some(Fact::Hours(hours)))].into()

@@ -90,14 +90,21 @@ fn is_obsolete(reader: &Reader, record: &Versioned<ExpiredProtection>) -> Result
     Ok(was_protected || was_unprotected || !reader.contains(&records::name_key(host)))
 }
 
-/// The members whose endpoint or SSH ports a trial writes in the way that `protect` does.
+/// The hosts of a `protect` on trial. An older `ctl` sends only objects, so then its hosts follow from their endpoints and SSH ports.
 fn protected_hosts(registry: &Registry, trial: &OpenTrial) -> BTreeSet<String> {
+    if let Some(hosts) = &trial.protects {
+        return hosts.clone();
+    }
+    let closes_already = |key: &ResourceKey| {
+        let stored = registry.current(key).map(|current| current.resource);
+        matches!(stored, Ok(AnyResource::HostEndpoint(endpoint)) if !endpoint.is_observed())
+    };
     let mut hosts = BTreeSet::new();
     // A trial that this version cannot read must still expire.
     for (key, object) in registry.trial_changes(&trial.name).unwrap_or_default() {
         match object {
             Some(AnyResource::HostEndpoint(endpoint))
-                if key == protection::endpoint_key(&endpoint.spec.node) =>
+                if protection::is_own_endpoint(&endpoint) && !closes_already(&key) =>
             {
                 hosts.insert(endpoint.spec.node);
             }

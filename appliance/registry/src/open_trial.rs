@@ -28,6 +28,8 @@ pub struct OpenTrial {
     pub absent: BTreeSet<String>,
     /// Whether the user who has started it may not write Nodes. Then its confirmation changes no Node either.
     pub(crate) leaves_nodes: bool,
+    /// The hosts of its `protect`. `None` if the client has sent objects instead of a command.
+    pub(crate) protects: Option<BTreeSet<String>>,
     #[serde(flatten)]
     pub other: Other,
 }

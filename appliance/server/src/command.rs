@@ -18,7 +18,7 @@ use appliance_resources::command::{self as wire, CommandSpec, CommandStatus, War
 use appliance_resources::expiry::Time;
 use appliance_resources::packet::TCP;
 use appliance_resources::{Kind, ResourceKey, Status};
-use appliance_storage::{Author, Op};
+use appliance_storage::{Author, Op, Revision};
 use bytes::Bytes;
 use serde_json::json;
 
@@ -67,8 +67,8 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
             for message in call.warnings.take() {
                 plan.warn(WarningReason::TestFails, message);
             }
-            if matches!(request, Request::Rollback(_)) && trial.is_none() {
-                warn_of_objects(api, call, &mut plan, &unstored);
+            if plan.is_change() {
+                warn_of_objects(api, call, &request, &mut plan, revision, &unstored);
             }
             plan.into_status(shows_objects)
         }
@@ -165,10 +165,32 @@ fn authorise(call: &Call<'_>, Change { key, action }: &Change) -> Result<(), Api
     )
 }
 
-/// A rollback writes the objects of users, so it gets the warnings of a transaction too.
-fn warn_of_objects(api: &Api, call: &Call<'_>, plan: &mut Plan, unstored: &[Op]) {
-    let written: Vec<ResourceKey> = plan.changes().map(|step| step.key.clone()).collect();
-    for message in warnings::after_write(api.registry.reader(), unstored, &written, &api.ssh_ports(call)) {
-        plan.warn(WarningReason::Other, message);
+/// Adds those warnings of a transaction that the planner does not have: all for the objects of users, which a rollback writes, and
+/// those about failsafe ports for `protect`.
+fn warn_of_objects(
+    api: &Api,
+    call: &Call<'_>,
+    request: &Request,
+    plan: &mut Plan,
+    revision: Revision,
+    unstored: &[Op],
+) {
+    let reader = api.registry.reader();
+    let mut written: Vec<ResourceKey> = plan.changes().map(|step| step.key.clone()).collect();
+    let reason = match request {
+        Request::Protect(_) => {
+            written.retain(|key| key.kind == Kind::FelixConfiguration);
+            WarningReason::ClosesMore
+        }
+        Request::Rollback(_) => {
+            for message in warnings::unprotected::after_write(reader, revision, unstored) {
+                plan.warn(WarningReason::OpensMore, message);
+            }
+            WarningReason::Other
+        }
+        _ => return,
+    };
+    for message in warnings::after_write(reader, unstored, &written, &api.ssh_ports(call)) {
+        plan.warn(reason, message);
     }
 }

@@ -15,7 +15,7 @@ mod warnings;
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use appliance_client::{Body, Sender};
@@ -59,6 +59,7 @@ pub(crate) struct Client {
     server: AtomicUsize,
     idle: Mutex<Option<Sender>>,
     node: OnceLock<String>,
+    has_lost_response: AtomicBool,
 }
 
 /// What the requests of a command have in common.
@@ -104,6 +105,7 @@ impl Client {
             server: AtomicUsize::new(0),
             idle: Mutex::new(None),
             node: OnceLock::new(),
+            has_lost_response: AtomicBool::new(false),
         })
     }
 
@@ -197,6 +199,11 @@ impl Client {
         self.node.get().map(String::as_str)
     }
 
+    /// Whether a request had an unknown outcome, so that its retry may have found its work done.
+    pub(crate) fn has_lost_response(&self) -> bool {
+        self.has_lost_response.load(Ordering::Relaxed)
+    }
+
     /// Sends the next request on a new connection.
     pub(crate) async fn disconnect(&self) {
         *self.idle.lock().await = None;
@@ -260,6 +267,9 @@ impl Client {
                 Ok(response) => read_response_in_time(response, &outgoing.method).await,
                 Err(error) => Attempt::failed(error),
             };
+            if matches!(attempt, Attempt::OutcomeUnknown(_)) {
+                self.has_lost_response.store(true, Ordering::Relaxed);
+            }
             match retry.next(attempt, started.elapsed()) {
                 Decision::Done(result) => return result.map_err(|error| self.explain(error)),
                 Decision::NextServer(pause) => {

@@ -1,5 +1,7 @@
 //! `block` and `unblock`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use appliance_resources::block::{BLOCK, LIST};
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
@@ -10,10 +12,10 @@ use ipnet::IpNet;
 
 use crate::fleet;
 use crate::list::{self, List, Purpose};
-use crate::nets::entries;
+use crate::nets::{NetSet, entries};
 use crate::plan::{Plan, lasts, metadata};
 use crate::source::{PlanError, Source};
-use crate::text::{NAMED_MAX, first_names, slug, until};
+use crate::text::{NAMED_MAX, slug, until};
 
 /// The kernel has one set for all blocks with the same end. So an end is rounded up to one of these numbers of seconds, and to at
 /// most a sixtieth of the time.
@@ -116,11 +118,12 @@ fn unblock(source: &dyn Source, nets: &[IpNet], by: Option<&str>, now: Time) -> 
         others.extend(source.on_trial().values().flatten());
     }
     ended.iter().for_each(|set| plan.delete(set));
+    let ended: BTreeSet<IpNet> = ended.into_iter().filter_map(single_net).collect();
+    let named = NetSet::new(nets.to_vec());
+    let blocked = Blocked::find(others.into_iter(), now, |entry| named.overlaps(entry));
     for net in nets {
-        let (text, was_blocked) = (net_text(net), ended.iter().any(|set| single_net(set) == Some(*net)));
-        let overlaps = |entry: &IpNet| entry.contains(net) || net.contains(entry);
-        let remaining =
-            first_names(others.iter().filter_map(|set| find_entry(set, now, overlaps)), NAMED_MAX);
+        let (text, was_blocked) = (net_text(net), ended.contains(net));
+        let remaining = blocked.describe(blocked.nets.overlapping(net));
         if remaining.is_empty() {
             plan.say(format!("{}: {text}", if was_blocked { "Unblocked" } else { "Not blocked" }));
         } else {
@@ -140,17 +143,45 @@ pub fn single_net(set: &AnyResource) -> Option<IpNet> {
     entries(set).next()
 }
 
-/// Describes the first wanted entry of an object, if that is a block in force.
-pub(crate) fn find_entry(set: &AnyResource, now: Time, is_wanted: impl Fn(&IpNet) -> bool) -> Option<String> {
-    let metadata = &set.block()?.metadata;
-    if Time::of(&metadata.annotations).is_some_and(|end| end <= now) {
-        return None;
+/// Some entries of the blocks in force.
+pub(crate) struct Blocked<'a> {
+    pub(crate) nets: NetSet,
+    blocks: BTreeMap<IpNet, &'a AnyResource>,
+}
+
+impl<'a> Blocked<'a> {
+    pub(crate) fn find(
+        objects: impl Iterator<Item = &'a AnyResource>,
+        now: Time,
+        is_wanted: impl Fn(&IpNet) -> bool,
+    ) -> Blocked<'a> {
+        let mut blocks = BTreeMap::new();
+        for block in
+            objects.filter(|object| object.block().is_some() && object.expiries().all(|end| now < end))
+        {
+            blocks.extend(entries(block).filter(&is_wanted).map(|entry| (entry, block)));
+        }
+        Blocked { nets: NetSet::new(blocks.keys().copied().collect()), blocks }
     }
-    let entry = net_text(&entries(set).find(is_wanted)?);
-    Some(match metadata.labels.get(LIST) {
-        Some(list) => format!("{entry} in the list {list}"),
-        None => format!("{entry} in {}", set.key()),
-    })
+
+    /// Names the first of these entries, each with its block.
+    pub(crate) fn describe(&self, entries: &[IpNet]) -> String {
+        let mut texts = Vec::new();
+        for (entry, block) in
+            entries.iter().take(NAMED_MAX).filter_map(|entry| self.blocks.get_key_value(entry))
+        {
+            let place = block
+                .meta()
+                .labels
+                .get(LIST)
+                .map_or_else(|| block.key().to_string(), |list| format!("the list {list}"));
+            texts.push(format!("{} in {place}", net_text(entry)));
+        }
+        match entries.len() - texts.len() {
+            0 => texts.join(", "),
+            more => format!("{} and {more} more", texts.join(", ")),
+        }
+    }
 }
 
 /// The number of seconds to which the end of a block is rounded.

@@ -68,3 +68,30 @@ pub(crate) fn entries(set: &AnyResource) -> impl Iterator<Item = IpNet> {
     let nets = if let AnyResource::GlobalNetworkSet(set) = set { &set.spec.nets[..] } else { &[] };
     nets.iter().filter_map(|net| parse_net(net))
 }
+
+/// Networks for many lookups.
+pub(crate) struct NetSet(Vec<IpNet>);
+
+impl NetSet {
+    pub(crate) fn new(mut nets: Vec<IpNet>) -> NetSet {
+        // A network is sorted before those that it contains, which are then left out.
+        nets.sort_unstable_by_key(|net| (net.network(), net.prefix_len()));
+        nets.dedup_by(|next, one| one.contains(&*next));
+        NetSet(nets)
+    }
+
+    /// The networks, sorted and without overlaps.
+    pub(crate) fn all(&self) -> &[IpNet] {
+        &self.0
+    }
+
+    /// The networks that have an address of `net`.
+    pub(crate) fn overlapping(&self, net: &IpNet) -> &[IpNet] {
+        let rest = &self.0[self.0.partition_point(|own| own.broadcast() < net.network())..];
+        &rest[..rest.partition_point(|own| own.network() <= net.broadcast())]
+    }
+
+    pub(crate) fn overlaps(&self, net: &IpNet) -> bool {
+        !self.overlapping(net).is_empty()
+    }
+}

@@ -4,8 +4,8 @@ use appliance_resources::command::{CommandStatus, CommandWarning, WarningReason}
 use appliance_resources::expiry::Time;
 use appliance_resources::{AnyResource, ObjectMeta, ResourceKey};
 
-/// More warnings hide the important ones.
-const WARNINGS_MAX: usize = 32;
+/// The warnings with one reason. More would hide those with another.
+const WARNINGS_MAX: usize = 16;
 
 /// The result of planning. It holds only while each of its objects has the version that was read.
 #[derive(Debug, Default)]
@@ -86,10 +86,15 @@ impl Plan {
 
     /// Adds a warning, unless the plan has it already.
     pub fn warn(&mut self, reason: WarningReason, message: impl Into<String>) {
-        let warning = CommandWarning { reason, message: message.into() };
-        if self.warnings.len() < WARNINGS_MAX && !self.warnings.contains(&warning) {
-            self.warnings.push(warning);
+        let mut warning = CommandWarning { reason, message: message.into() };
+        let count = self.warnings.iter().filter(|known| known.reason == reason).count();
+        if count > WARNINGS_MAX || self.warnings.contains(&warning) {
+            return;
         }
+        if count == WARNINGS_MAX {
+            warning.message += " (further warnings of this kind are left out)";
+        }
+        self.warnings.push(warning);
     }
 
     /// The steps that write or delete.

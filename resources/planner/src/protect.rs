@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
+use appliance_resources::kinds::felix_configuration::{DEFAULT_NAME, NODE_PREFIX};
 use appliance_resources::protection::{self, OBSERVE, OUTGOING, Ssh};
 use appliance_resources::{
     Action, AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Node, PolicyType, ResourceKey,
@@ -18,6 +19,9 @@ use crate::rule::id::{Ends, RuleId};
 use crate::rule::warnings::Check;
 use crate::rule::{self, ssh};
 use crate::source::{PlanError, Source, as_configuration, as_endpoint};
+
+/// Upper limit for the rules of `--allow`.
+const RULES_MAX: usize = 10_000;
 
 /// A request to protect hosts.
 #[derive(Debug, Default)]
@@ -60,6 +64,10 @@ impl Protect {
 
     pub(crate) fn plan(&self, source: &dyn Source, now: Time) -> Result<Plan, PlanError> {
         let (stored, mut plan, mut allowed) = (Stored::read(source)?, Plan::default(), Vec::new());
+        if self.hosts.len() * self.allow.len() > RULES_MAX {
+            return Err(format!("--allow would write more than {RULES_MAX} rules, one for each host and port; use `allow --to all`").into());
+        }
+        stored.depend_on_shared_settings(source, &mut plan);
         add_shared_policies(source, &mut plan)?;
         for (host, search) in &self.hosts {
             let key = ResourceKey::global(Kind::Node, host);
@@ -70,7 +78,7 @@ impl Protect {
             let ends = Ends { own: Resolved::host(host), other: Resolved::default() };
             let ids: Vec<RuleId> = self.allow.iter().map(|ports| open_to_all(host, *ports)).collect();
             for id in &ids {
-                rule::add(source, &mut plan, id, &ends, rule::Wanted { option: None, end: None }, now)?;
+                rule::add_unless_permanent(source, &mut plan, id, &ends, now)?;
             }
             allowed.push((ids, ends));
         }
@@ -108,7 +116,11 @@ impl Protect {
                 format!("{host} is protected now, and --observe opens all its ports"),
             );
         }
-        labels.extend(self.labels.clone());
+        // The Node gets only the labels that change at the endpoint, and its labels select the settings.
+        let is_new = |(key, value): &(String, String)| {
+            old.is_none_or(|old| old.metadata.labels.get(key) != Some(value))
+        };
+        labels.extend(self.labels.clone().into_iter().filter(is_new));
         let own = stored.configuration(host);
         let ssh = self.ssh(host, search, own.map(Ssh::of).unwrap_or_default())?;
         let configuration = protection::configuration(host, &labels, &stored.configurations, &ssh);
@@ -182,6 +194,7 @@ pub fn join(
     let protect = Protect { labels: labels.clone(), ssh_ports, ..Protect::default() };
     protect.plan_host(&stored, &mut plan, &host, node.meta().labels.clone(), &SshSearch::default())?;
     plan.put(node, old.as_ref());
+    stored.depend_on_shared_settings(source, &mut plan);
     add_shared_policies(source, &mut plan)?;
     Ok(plan)
 }
@@ -233,6 +246,28 @@ impl Stored {
             }
         }
         Ok(own)
+    }
+
+    /// A host gets no failsafe ports of its own if the shared ones have its SSH port, so these must not change meanwhile.
+    fn depend_on_shared_settings(&self, source: &dyn Source, plan: &mut Plan) {
+        let tried = source
+            .on_trial()
+            .keys()
+            .filter(|key| key.kind == Kind::FelixConfiguration)
+            .map(|key| key.name.as_str());
+        let names = self
+            .configurations
+            .iter()
+            .map(|one| one.metadata.name.as_str())
+            .chain(tried)
+            .chain([DEFAULT_NAME]);
+        for name in BTreeSet::from_iter(names.filter(|name| !name.starts_with(NODE_PREFIX))) {
+            let stored = self.configurations.iter().find(|one| one.metadata.name == name).cloned();
+            plan.depend_on(
+                ResourceKey::global(Kind::FelixConfiguration, name),
+                stored.map(AnyResource::from).as_ref(),
+            );
+        }
     }
 
     fn configuration(&self, host: &str) -> Option<&FelixConfiguration> {

@@ -96,6 +96,7 @@ impl Rollback {
                  trial with --now; nothing was changed"
             ).into());
         }
+        self.warn_of_later_changes(&mut plan);
         if !source.on_trial().is_empty() {
             plan.warn(
                 WarningReason::Kept,
@@ -143,6 +144,18 @@ impl Rollback {
         Ok(States { past, now, after })
     }
 
+    /// An undo restores whole objects.
+    fn warn_of_later_changes(&self, plan: &mut Plan) {
+        let Some(undone) = self.undone() else { return };
+        let later = first_names(
+            plan.changes().filter(|step| step.version > undone).map(|step| step.key.to_string()),
+            NAMED_MAX,
+        );
+        if !later.is_empty() {
+            plan.warn(WarningReason::Replaced, format!("this also takes back the later changes of {later}"));
+        }
+    }
+
     fn names(&self, key: &ResourceKey) -> bool {
         matches!(&self.scope, Scope::Only(keys) if keys.contains(key))
     }
@@ -170,7 +183,7 @@ impl Rollback {
             let hosts = first_names(later.iter().map(|endpoint| &endpoint.spec.node), NAMED_MAX);
             let revision = self.revision;
             let message = format!(
-                "hosts that joined after revision {revision} stay protected, with the rules of that revision: {hosts}"
+                "hosts that joined after revision {revision} keep their protection, with the rules of that revision: {hosts}"
             );
             plan.warn(WarningReason::Kept, message);
         }
@@ -215,6 +228,9 @@ impl Rollback {
             if stored.is_none_or(|stored| !is_same(stored, object)) {
                 plan.put(object.clone(), stored);
                 plan.say(format!("restore {key}"));
+                if let Some(stored) = stored {
+                    warn_of_opening(stored, object, plan);
+                }
                 used.extend(object.tier().map(|tier| ResourceKey::global(Kind::Tier, tier)));
                 if has_protection([object].into_iter()) {
                     used.extend(protection::policies().map(|policy| policy.key()));
@@ -245,6 +261,24 @@ impl Rollback {
 /// The reason in the history, unless the user gives one. `revision` is the one that the user has named.
 pub fn reason(revision: u64, is_undo: bool) -> String {
     if is_undo { format!("undo revision {revision}") } else { format!("rollback to revision {revision}") }
+}
+
+/// A login during a trial does not show that a host is more open.
+fn warn_of_opening(now: &AnyResource, restored: &AnyResource, plan: &mut Plan) {
+    let is_observed = |object| as_endpoint(object).is_some_and(HostEndpoint::is_observed);
+    if is_observed(restored) && !is_observed(now) {
+        plan.warn(
+            WarningReason::OpensMore,
+            format!("{} was only observed then, so all its ports open", now.key()),
+        );
+    }
+    let limits_ssh = |object| as_configuration(object).is_some_and(|own| !Ssh::of(own).from.is_empty());
+    if limits_ssh(now) && !limits_ssh(restored) {
+        plan.warn(
+            WarningReason::OpensMore,
+            format!("{} had no --ssh-from then, so SSH opens to other networks", now.key()),
+        );
+    }
 }
 
 /// The configurations of the hosts that stay protected. Their SSH ports may be in a shared one that the rollback changes.

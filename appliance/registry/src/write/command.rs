@@ -10,9 +10,12 @@ use appliance_resources::expiry::Time;
 use appliance_resources::protection::endpoint_key;
 use appliance_resources::{Kind, ObjectMeta, Reason, ResourceKey, Status, Trial, TrialDeletion, Writers};
 use appliance_storage::{Compare, Key, Op, Revision};
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::task::block_in_place;
 
-use super::plan::{Plan, Refused};
+use super::plan::{Plan, Purpose, Refused};
 use super::transaction::{Action, Change};
+use super::trial::TrialHosts;
 use super::{Outcome, Write, trial, trial_expiry};
 use crate::error::ApiError;
 use crate::options::{DeleteOptions, WriteOptions};
@@ -45,7 +48,7 @@ pub struct Done {
     pub plan: Option<Planned>,
     /// The revision of the change, or else the one that was read.
     pub revision: Revision,
-    /// The changes of a dry run.
+    /// The changes of a dry run or a trial.
     pub unstored: Vec<Op>,
 }
 
@@ -62,14 +65,21 @@ impl Write<'_> {
         {
             trial_expiry::expire(self.registry, &self.author, &open).await?;
         }
-        let outcome = self.run(None, options.dry_run, || Ok(self.plan_command(command, options)?)).await;
-        Ok(match outcome.map_err(Refused::into_first)? {
+        let mut unstored = Vec::new();
+        let plan = || {
+            let (plan, planned) = off_runtime(|| self.plan_command(command, options))?;
+            unstored = match &plan.purpose {
+                Purpose::StartTrial(tried) => tried.clone(),
+                _ => Vec::new(),
+            };
+            Ok((plan, planned))
+        };
+        Ok(match self.run(None, options.dry_run, plan).await.map_err(Refused::into_first)? {
             Outcome::Unstored { planned, ops, revision } => {
-                Done { plan: Some(planned), revision, unstored: ops }
+                unstored.extend(ops);
+                Done { plan: Some(planned), revision, unstored }
             }
-            Outcome::Committed { planned, revision, .. } => {
-                Done { plan: planned, revision, unstored: Vec::new() }
-            }
+            Outcome::Committed { planned, revision, .. } => Done { plan: planned, revision, unstored },
         })
     }
 
@@ -88,7 +98,12 @@ impl Write<'_> {
         let plan = match command.trial {
             Some(new) if !changes.is_empty() => {
                 let trial = trial::opened(new.with(&changes), &self.author)?;
-                self.plan_start(&trial, &changes, &new.absent, options).map(|(plan, _)| plan)
+                let protects = match command.request {
+                    Request::Protect(protect) => protect.hosts.keys().cloned().collect(),
+                    _ => BTreeSet::new(),
+                };
+                let hosts = TrialHosts { absent: new.absent.clone(), protects: Some(protects) };
+                self.plan_start(&trial, &changes, &hosts, options).map(|(plan, _)| plan)
             }
             _ => self.plan_changes(&changes, options).map(|(plan, _)| plan),
         };
@@ -113,6 +128,14 @@ impl Write<'_> {
                 plan.ops.push(Op::Delete { key });
             }
         }
+    }
+}
+
+/// A long list takes seconds, during which the other tasks of this thread must go on. Only tests have a runtime with one thread.
+fn off_runtime<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::current().runtime_flavor() {
+        RuntimeFlavor::MultiThread => block_in_place(work),
+        _ => work(),
     }
 }
 

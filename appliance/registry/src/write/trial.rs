@@ -28,6 +28,12 @@ const ENDED_KEPT: usize = 20;
 /// The size of the ended trials that stay. Each has a copy of its objects.
 const ENDED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
+/// What the [`OpenTrial`] says about hosts.
+pub(super) struct TrialHosts {
+    pub(super) absent: BTreeSet<String>,
+    pub(super) protects: Option<BTreeSet<String>>,
+}
+
 impl Write<'_> {
     /// Stores a new trial. `changes` are its objects, which must be acceptable now. `absent` are the hosts that do not answer.
     pub async fn start_trial(
@@ -44,7 +50,8 @@ impl Write<'_> {
         if !options.dry_run {
             self.registry.wait_until_fresh(Freshness::Latest).await?;
         }
-        let plan = || self.plan_start(&trial, changes, absent, options);
+        let hosts = TrialHosts { absent: absent.clone(), protects: None };
+        let plan = || self.plan_start(&trial, changes, &hosts, options);
         Ok(match self.run(Some(&object), options.dry_run, plan).await? {
             Outcome::Unstored { planned, .. } => {
                 Written { key, value: planned.into(), revision: Revision::ZERO, dry_run: true }
@@ -58,7 +65,7 @@ impl Write<'_> {
         &self,
         trial: &Trial,
         changes: &[Change],
-        absent: &BTreeSet<String>,
+        hosts: &TrialHosts,
         options: &WriteOptions,
     ) -> Result<(Plan, Vec<u8>), Refused> {
         let (name, reader) = (&trial.metadata.name, self.registry.reader());
@@ -81,7 +88,7 @@ impl Write<'_> {
             AnyResource::from(trial.clone())
                 .validate()
                 .map_err(|errors| Status::invalid(Kind::Trial, name, &errors))?;
-            return self.plan_start(&trial, &changes, absent, options);
+            return self.plan_start(&trial, &changes, hosts, options);
         }
         if let Some(index) = effects.iter().position(|effect| *effect == Effect::Deleting) {
             let key = &changes[index].key;
@@ -106,7 +113,8 @@ impl Write<'_> {
             started_by: trial.status.started_by.clone(),
             duration_ms: u64::try_from(trial.spec.duration().as_millis()).unwrap_or(u64::MAX),
             objects: revisions.collect(),
-            absent: absent.clone(),
+            absent: hosts.absent.clone(),
+            protects: hosts.protects.clone(),
             leaves_nodes: !self.labels_nodes,
             other: Other::new(),
         };

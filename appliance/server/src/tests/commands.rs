@@ -140,6 +140,11 @@ async fn warnings_have_a_reason_and_only_a_cause_that_applies() {
         "Overridden",
         "GlobalNetworkPolicy(mail)",
     );
+    assert_warns(
+        &run(&api, json!({"allow": {"ports": ["smtp"], "limit": "6/m"}})).await,
+        "Overridden",
+        "this option does not apply",
+    );
     assert_warns(&run(&api, json!({"allow": {"ports": ["https"]}})).await, "Overridden", "the tier first");
 }
 
@@ -161,6 +166,11 @@ async fn labels_and_edits_of_users_are_not_lost_silently() {
     let api = protected().await;
     let path = path_of_policy(&run(&api, json!({"allow": {"ports": ["80"]}})).await);
     api.merge(&path, json!({"metadata": {"labels": {"repo": "git"}}, "spec": {"order": 5}})).await;
+    assert_warns(
+        &run(&api, json!({"protect": {"sshPorts": [2222], "allow": ["80"]}})).await,
+        "Kept",
+        "was edited",
+    );
     let timed =
         api.post(PATH, json!({"spec": {"allow": {"ports": ["80"], "forSeconds": 60}}})).await.summary();
     assert!(timed.contains("would replace it for good"), "{timed}");
@@ -203,6 +213,50 @@ async fn host_that_joined_later_keeps_its_ssh_port() {
         api.get("felixconfigurations/node.n2").await.value()["spec"]["failsafeInboundHostPorts"],
         ports
     );
+}
+
+#[tokio::test]
+async fn rollback_on_trial_says_what_it_opens() {
+    let api = protected().await;
+    create(&api, "felixconfigurations", "default", json!({"ipv6Support": false})).await;
+    let observed = run(&api, json!({"protect": {"sshPorts": [2222], "observe": true}})).await;
+    api.merge("felixconfigurations/default", json!({"spec": {"ipv6Support": true}})).await;
+    let closed =
+        run(&api, json!({"protect": {"sshPorts": [2222], "sshFrom": ["192.0.2.1"], "allow": ["2222"]}}))
+            .await;
+    assert_warns(&closed, "ClosesMore", "only for 192.0.2.1");
+    assert_warns(&closed, "Overridden", "in spite of --ssh-from");
+    let status = run(&api, json!({"rollback": {"revision": observed["revision"]}, "trial": "1m"})).await;
+    assert_warns(&status, "OpensMore", "only observed");
+    assert_warns(&status, "OpensMore", "no --ssh-from");
+    assert_warns(&status, "Other", "ipv6Support is false");
+}
+
+#[tokio::test]
+async fn protection_does_not_rely_on_failsafe_ports_that_the_host_lacks() {
+    let (api, ports) = (protected().await, json!([{"protocol": "TCP", "port": 2222}]));
+    create(
+        &api,
+        "felixconfigurations",
+        "db",
+        json!({"nodeSelector": "has(db)", "failsafeInboundHostPorts": ports}),
+    )
+    .await;
+    let label = json!({"metadata": {"labels": {"db": "1"}}});
+    assert_eq!(
+        api.as_role("user", Role::Operator).merge("hostendpoints/protected-n1", label).await.code,
+        200
+    );
+    let protect = json!({"protect": {"sshPorts": [2222], "labels": {"db": "1"}}});
+    run(&api, protect.clone()).await;
+    assert_eq!(
+        api.get("felixconfigurations/node.n1").await.value()["spec"]["failsafeInboundHostPorts"],
+        ports
+    );
+
+    let deletion = json!({"duration": "1m", "delete": [{"kind": "FelixConfiguration", "name": "db"}]});
+    create(&api, "/apis/appliance/v1/trials", "t", deletion).await;
+    assert_eq!(api.post(PATH, json!({"spec": protect})).await.code, 429);
 }
 
 #[tokio::test]

@@ -3,7 +3,8 @@
 use appliance_planner::plan::{Operation, Plan};
 use appliance_planner::protect::{Protect, SshSearch};
 use appliance_planner::request::{Defaults, Request};
-use appliance_resources::command::{CommandSpec, CommandStatus};
+use appliance_planner::source::Source;
+use appliance_resources::command::{CommandSpec, CommandStatus, WarningReason};
 use appliance_resources::packet::TCP;
 use appliance_resources::{Kind, parse_duration};
 use serde_json::json;
@@ -37,7 +38,15 @@ pub(super) async fn run(
         _ => {}
     }
     let trial = spec.trial.as_deref().and_then(parse_duration);
-    let read = || RemoteSource::calculate(client, |source| request.plan(source, now, trial.is_some()));
+    let read = || {
+        RemoteSource::calculate(client, |source| {
+            let plan = request.plan(source, now, trial.is_some())?;
+            if !is_dry_run {
+                check_open_trial(&plan, source)?;
+            }
+            Ok(plan)
+        })
+    };
     let mut plan = read().await?;
     if let Some(duration) = trial
         && plan.is_change()
@@ -52,7 +61,15 @@ pub(super) async fn run(
     }
     let mut attempts = 1;
     loop {
-        let error = match commit(client, &changes(&plan), is_dry_run).await {
+        let changes = changes(&plan);
+        let parts = parts(&changes);
+        if parts.len() > 1 {
+            plan.warn(
+                WarningReason::Other,
+                format!("this cluster needs {} revisions for a list of this size", parts.len()),
+            );
+        }
+        let error = match commit(client, &parts, is_dry_run).await {
             Ok(revision) => return Ok(CommandStatus { revision, ..plan.into_status(spec.show_objects) }),
             Err(error) => error,
         };
@@ -61,6 +78,19 @@ pub(super) async fn run(
             _ => return Err(error.into()),
         }
         attempts += 1;
+    }
+}
+
+/// The node checks only the objects that a transaction has.
+fn check_open_trial(plan: &Plan, source: &dyn Source) -> Result<(), String> {
+    let mut unchanged =
+        plan.steps.iter().filter(|step| matches!(step.operation, Operation::Keep(_) | Operation::Read));
+    match unchanged.find(|step| source.on_trial().contains_key(&step.key)) {
+        Some(step) => Err(format!(
+            "nothing was changed, because {} is part of the open trial; confirm or abort that first",
+            step.key
+        )),
+        None => Ok(()),
     }
 }
 
@@ -99,16 +129,16 @@ pub(super) fn changes(plan: &Plan) -> Vec<Change> {
 }
 
 /// Returns the last revision, or 0 if nothing was written.
-async fn commit(client: &Client, changes: &[Change], is_dry_run: bool) -> Result<u64, CommandError> {
-    let (parts, mut revision) = (parts(changes), 0);
+async fn commit(client: &Client, parts: &[&[Change]], is_dry_run: bool) -> Result<u64, CommandError> {
+    let mut revision = 0;
     // A refusal of the last part must not leave a part of a list.
     if is_dry_run || parts.len() > 1 {
-        for part in &parts {
+        for part in parts {
             transaction::commit(client, part, true).await?;
         }
     }
     if !is_dry_run {
-        for part in &parts {
+        for part in parts {
             revision =
                 transaction::commit(client, part, false).await?.first().map_or(0, |written| written.revision);
         }

@@ -52,7 +52,7 @@ impl Command {
         }
         let status = self.write(env, flags.dry_run.is_some()).await?;
         print(env, flags, &status);
-        if status.changed == Some(true) && flags.dry_run.is_none() {
+        if (status.changed == Some(true) || self.client.has_lost_response()) && flags.dry_run.is_none() {
             let waiting = WriteFlags { wait: flags.wait, timeout: flags.timeout, ..WriteFlags::default() };
             wait::until_enforced(&self.client, &waiting, status.revision, &[]).await?;
         }
@@ -105,6 +105,12 @@ impl Command {
             start::check_probes(flags).await?;
         }
         let status = match post(&self.client, &self.spec, false).await {
+            // The response to a retry has only the name and the revision of the trial.
+            Ok(CommandStatus { trial: trial @ Some(_), revision, written, deleted, .. })
+                if written.is_empty() && deleted.is_empty() =>
+            {
+                CommandStatus { trial, revision, ..self.preview.unwrap_or_default() }
+            }
             Ok(status) => status,
             Err(error) => return start::failed(env, error),
         };

@@ -53,10 +53,10 @@ pub struct Rules {
 
 /// What a command asks of a rule.
 #[derive(Clone, Copy)]
-pub(crate) struct Wanted {
+struct Wanted {
     /// `None` leaves the option of an existing rule.
-    pub(crate) option: Option<RuleOption>,
-    pub(crate) end: Option<Time>,
+    option: Option<RuleOption>,
+    end: Option<Time>,
 }
 
 impl Rules {
@@ -113,6 +113,12 @@ impl Rules {
         }
         if let Some(list) = &self.list {
             list.replace(source, plan, Purpose::Rules)?;
+            if self.end.is_some() && plan.changes().any(|step| step.version != 0) {
+                plan.warn(
+                    WarningReason::Replaced,
+                    format!("--for ends only the rule; the list {} keeps its new content", list.name),
+                );
+            }
         }
         if self.action == Action::Deny {
             return add_tier(source, plan);
@@ -131,8 +137,28 @@ impl Rules {
     }
 }
 
+/// Plans a rule of `protect --allow`. Scripts repeat that command, so it leaves a rule that a user has made narrower.
+pub(crate) fn add_unless_permanent(
+    source: &dyn Source,
+    plan: &mut Plan,
+    id: &RuleId,
+    ends: &Ends,
+    now: Time,
+) -> Result<(), PlanError> {
+    let is_permanent =
+        |stored: &AnyResource| stored.expiries().next().is_none() || Periods::of(stored).is_permanent();
+    let Some(stored) = source.get(&id.key())?.filter(is_permanent) else {
+        return add(source, plan, id, ends, Wanted { option: None, end: None }, now);
+    };
+    if stored.policy() != Some(&id.spec(ends, &Periods::of(&stored))?) {
+        plan.warn(WarningReason::Kept, format!("{} was edited, and stays as it is", stored.key()));
+    }
+    plan.keep(&stored);
+    Ok(())
+}
+
 /// Plans the policy of one rule.
-pub(crate) fn add(
+fn add(
     source: &dyn Source,
     plan: &mut Plan,
     id: &RuleId,

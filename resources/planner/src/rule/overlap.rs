@@ -6,7 +6,7 @@ use appliance_resources::{EntityRule, Kind, Labels, Port, Rule, Selector, parse_
 use ipnet::IpNet;
 
 use crate::fleet::Fleet;
-use crate::nets::entries;
+use crate::nets::{NetSet, entries};
 use crate::peers::Resolved;
 use crate::source::{PlanError, in_force};
 
@@ -14,8 +14,8 @@ use crate::source::{PlanError, in_force};
 pub(super) enum Machines {
     All,
     Some {
-        /// Their known addresses, sorted and without overlaps.
-        nets: Vec<IpNet>,
+        /// Their known addresses.
+        nets: NetSet,
         /// The labels of the endpoints and network sets that are among them, or have one of these addresses.
         owners: Vec<Labels>,
         /// The selectors of the command, which may match nothing yet.
@@ -39,17 +39,17 @@ impl Machines {
         let is_named = |owner: &Owner| parsed.iter().any(|selector| selector.matches(&owner.labels));
         let (mut owners, mut nets) = (owners(fleet)?, end.nets.clone());
         nets.extend(owners.iter().filter(|owner| is_named(owner)).flat_map(|owner| &owner.nets));
-        // A network is sorted before those that it contains.
-        nets.sort_unstable_by_key(|net| (net.network(), net.prefix_len()));
-        nets.dedup_by(|next, one| one.contains(&*next));
-        owners.retain(|owner| is_named(owner) || owner.nets.iter().any(|net| overlaps(&nets, net)));
+        let nets = NetSet::new(nets);
+        owners.retain(|owner| is_named(owner) || owner.nets.iter().any(|net| nets.overlaps(net)));
         Ok(Machines::Some { nets, owners: owners.into_iter().map(|owner| owner.labels).collect(), selectors })
     }
 
     pub(super) fn has_some_of(&self, net: &IpNet) -> bool {
         match self {
             Machines::All => true,
-            Machines::Some { nets, .. } => net.prefix_len() == 0 && nets.is_empty() || overlaps(nets, net),
+            Machines::Some { nets, .. } => {
+                nets.overlaps(net) || (net.prefix_len() == 0 && nets.all().is_empty())
+            }
         }
     }
 
@@ -70,7 +70,7 @@ impl Machines {
         } = end;
         let parse =
             |nets: &[String]| -> Vec<IpNet> { nets.iter().filter_map(|net| parse_net(net)).collect() };
-        let excluded = parse(not_nets);
+        let (own, excluded) = (own.all(), parse(not_nets));
         let is_excluded =
             !own.is_empty() && own.iter().all(|own| excluded.iter().any(|net| net.contains(own)));
         let selects = |selector: Selector| owners.iter().any(|labels| selector.matches(labels));
@@ -110,10 +110,4 @@ fn owners(fleet: &Fleet<'_>) -> Result<Vec<Owner>, PlanError> {
         }
     }
     Ok(owners)
-}
-
-/// `sorted` has no overlaps.
-fn overlaps(sorted: &[IpNet], net: &IpNet) -> bool {
-    let first = sorted.partition_point(|own| own.broadcast() < net.network());
-    sorted.get(first).is_some_and(|own| own.network() <= net.broadcast())
 }

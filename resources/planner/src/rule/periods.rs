@@ -5,10 +5,10 @@
 
 use std::fmt;
 
-use appliance_resources::AnyResource;
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::COMMAND;
 use appliance_resources::rule::options::{Limit, RuleOptions};
+use appliance_resources::{AnyResource, Rule};
 
 use crate::plan::lasts;
 
@@ -21,6 +21,17 @@ pub(crate) enum RuleOption {
     Plain,
     Limit(Limit),
     Reject,
+}
+
+impl RuleOption {
+    pub(crate) fn of(rule: &Rule) -> RuleOption {
+        let RuleOptions { rejects, limit, expires: _ } = rule.options();
+        match limit {
+            Some(limit) => RuleOption::Limit(limit),
+            None if rejects => RuleOption::Reject,
+            None => RuleOption::Plain,
+        }
+    }
 }
 
 /// A period begins at the end of the one before it.
@@ -39,12 +50,7 @@ impl Periods {
     pub(crate) fn of(policy: &AnyResource) -> Periods {
         let mut periods: Vec<Period> = Vec::new();
         for rule in policy.rules() {
-            let RuleOptions { rejects, limit, expires: end } = rule.options();
-            let option = match limit {
-                Some(limit) => RuleOption::Limit(limit),
-                None if rejects => RuleOption::Reject,
-                None => RuleOption::Plain,
-            };
+            let (option, end) = (RuleOption::of(rule), rule.options().expires);
             if periods.last().is_none_or(|last| !lasts(last.end, end)) {
                 periods.push(Period { option, end });
             }
@@ -62,7 +68,12 @@ impl Periods {
             self.0.retain(|period| !lasts(end, period.end));
             self.0.insert(0, Period { option, end });
         } else if self.0.last().is_none_or(|last| !lasts(last.end, end)) {
-            self.0.push(Period { option: RuleOption::Plain, end });
+            // A longer time extends the rule as it is. An option that was given for a time never becomes permanent.
+            let option = match (self.0.last(), end) {
+                (Some(last), Some(_)) => last.option,
+                _ => RuleOption::Plain,
+            };
+            self.0.push(Period { option, end });
         }
         let same_options = self.0.chunk_by(|one, next| one.option == next.option);
         self.0 = same_options.filter_map(<[Period]>::last).copied().collect();
@@ -72,9 +83,9 @@ impl Periods {
         self.0.last().is_some_and(|last| last.end.is_none())
     }
 
-    /// The flag that removes the current option, if there is one.
+    /// The flag that removes the option of the last period, if there is one.
     pub(crate) fn flag_without_option(&self) -> Option<&'static str> {
-        match self.0.first()?.option {
+        match self.0.last()?.option {
             RuleOption::Plain => None,
             RuleOption::Limit(_) => Some("--no-limit"),
             RuleOption::Reject => Some("--no-reject"),

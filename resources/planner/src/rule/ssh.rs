@@ -1,5 +1,7 @@
 //! Warnings about SSH and the other ports that no rule closes.
 
+use std::collections::BTreeSet;
+
 use appliance_resources::command::WarningReason;
 use appliance_resources::{Action, PolicyType, ProtoPort, ProtocolName, Selector, parse_net};
 
@@ -70,7 +72,7 @@ pub(super) fn check_closing(id: &RuleId, host: &Host, others: &Machines, plan: &
     }
 }
 
-/// Checks, for `protect`, whether earlier commands were meant to restrict SSH.
+/// Checks, for `protect`, whether earlier commands were meant to restrict SSH, or undo `--ssh-from`.
 pub(crate) fn check_earlier_rules(fleet: &Fleet<'_>, hosts: &[&Host], plan: &mut Plan) {
     for policy in &fleet.policies {
         let Some(id) = RuleId::of_policy(policy).filter(|id| id.direction == PolicyType::Ingress) else {
@@ -79,17 +81,34 @@ pub(crate) fn check_earlier_rules(fleet: &Fleet<'_>, hosts: &[&Host], plan: &mut
         let Some(selector) = policy.policy().and_then(|spec| spec.selector.parse::<Selector>().ok()) else {
             continue;
         };
-        let is_ignored = |host: &&&Host| {
-            host.ssh.ports.iter().any(|port| is_meant_to_restrict(&id, *port) && is_open_to_all(host, *port))
-                && selector.matches(host.labels())
-        };
-        let names = first_names(hosts.iter().filter(is_ignored).map(|host| &host.name), NAMED_MAX);
-        if !names.is_empty() {
-            let name = &policy.meta().name;
+        let opens_to_all = id.action == Action::Allow && id.other.is_anywhere();
+        let (mut not_restricted, mut opened) = (BTreeSet::new(), BTreeSet::new());
+        for host in hosts {
+            let ports = host.ssh.ports.iter().copied();
+            for port in
+                ports.filter(|port| id.ports.has(ProtocolName::Tcp, *port) && selector.matches(host.labels()))
+            {
+                if is_meant_to_restrict(&id, port) && is_open_to_all(host, port) {
+                    not_restricted.insert(&host.name);
+                } else if opens_to_all && !host.ssh.from.is_empty() {
+                    opened.insert(&host.name);
+                }
+            }
+        }
+        let name = &policy.meta().name;
+        if !not_restricted.is_empty() {
+            let hosts = first_names(not_restricted, NAMED_MAX);
             let message = format!(
-                "SSH of {names} stays open to everybody in spite of the rule {name}; use `protect --ssh-from NETWORK`"
+                "SSH of {hosts} stays open to everybody in spite of the rule {name}; use `protect --ssh-from NETWORK`"
             );
             plan.warn(WarningReason::AlwaysOpen, message);
+        }
+        if !opened.is_empty() {
+            let (hosts, remove) = (first_names(opened, NAMED_MAX), id.command_line("--remove"));
+            let message = format!(
+                "the rule {name} opens SSH of {hosts} to everybody in spite of --ssh-from; to take it back: {remove}"
+            );
+            plan.warn(WarningReason::Overridden, message);
         }
     }
 }

@@ -12,12 +12,13 @@ use super::id::{Ends, RuleId};
 use super::overlap::{Machines, has_same_ports};
 use super::periods::RuleOption;
 use super::ssh;
+use crate::block::Blocked;
 use crate::fleet::{self, Fleet, Host};
+use crate::peers;
 use crate::plan::Plan;
 use crate::ports::Ports;
 use crate::source::{PlanError, in_force};
 use crate::text::{NAMED_MAX, command_line, first_names};
-use crate::{block, peers};
 
 /// Other policies that get a warning each. The rest shares one.
 const POLICIES_MAX: usize = 10;
@@ -83,6 +84,24 @@ impl<'a> Check<'a> {
         if has_limit {
             fleet::warn_of_gaps(&self.hosts, plan);
         }
+        option.map_or(Ok(()), |option| self.other_options(option, plan))
+    }
+
+    /// An option has no effect where an earlier rule with the same action decides.
+    fn other_options(&self, option: RuleOption, plan: &mut Plan) -> Result<(), PlanError> {
+        let Some(own) = self.own_position() else { return Ok(()) };
+        let differs = |other: &Position<'_>, rule: &Rule| {
+            *other < own && rule.action == self.first.action && RuleOption::of(rule) != option
+        };
+        let keys: BTreeSet<_> = self.ids.iter().map(RuleId::key).collect();
+        let mut earlier = self.policies_with(differs)?;
+        earlier.retain(|policy| !keys.contains(&policy.key()));
+        warn_of_policies(
+            &earlier,
+            WarningReason::Overridden,
+            "comes first, so this option does not apply to its connections",
+            plan,
+        );
         Ok(())
     }
 
@@ -106,7 +125,8 @@ impl<'a> Check<'a> {
         };
         warn_of_policies(&remaining, WarningReason::OtherRuleRemains, effect, plan);
         if action == Action::Allow {
-            self.warn_of_open(&self.ends.own.hosts, "all its ports stay open", plan);
+            let hosts: Vec<String> = self.hosts.iter().map(|host| host.name.clone()).collect();
+            self.warn_of_open(&hosts, "all its ports stay open", plan);
             self.closing(plan);
         }
         Ok(())
@@ -114,12 +134,7 @@ impl<'a> Check<'a> {
 
     /// Warns of the rules that decide first, and differently.
     pub(crate) fn overriding_rules(&self, plan: &mut Plan) -> Result<(), PlanError> {
-        let names: BTreeSet<String> = self.ids.iter().map(|id| id.key().name).collect();
-        let own = self.fleet.policies.iter().filter(|policy| names.contains(&policy.meta().name));
-        let own = own
-            .filter_map(|policy| self.position(policy))
-            .reduce(|last, next| if next > last { next } else { last });
-        let Some(own) = own else { return Ok(()) };
+        let Some(own) = self.own_position() else { return Ok(()) };
         let overrides = |other: &Position<'_>, rule: &Rule| match rule.action {
             _ if *other >= own => false,
             Action::Log => false,
@@ -171,10 +186,8 @@ impl<'a> Check<'a> {
             return Ok(());
         }
         let blocks = in_force(self.fleet.source, Kind::GlobalNetworkSet, BLOCK)?;
-        let entries = blocks
-            .iter()
-            .filter_map(|set| block::find_entry(set, self.fleet.now, |net| self.others.has_some_of(net)));
-        let entries = first_names(entries, NAMED_MAX);
+        let blocked = Blocked::find(blocks.iter(), self.fleet.now, |net| self.others.has_some_of(net));
+        let entries = blocked.describe(blocked.nets.all());
         if !entries.is_empty() {
             plan.warn(
                 WarningReason::Overridden,
@@ -222,6 +235,7 @@ impl<'a> Check<'a> {
     }
 
     fn warn_of_open(&self, named: &[String], consequence: &str, plan: &mut Plan) {
+        let named = BTreeSet::from_iter(named);
         let open = self.fleet.hosts.iter().filter(|host| host.is_open && named.contains(&host.name));
         let open: BTreeSet<&String> = open.map(|host| &host.name).collect();
         if let Some(first) = open.first() {
@@ -295,6 +309,14 @@ impl<'a> Check<'a> {
         spec.types.contains(&self.first.direction)
             && spec.namespace_selector.is_empty()
             && (spec.selector == self.ends.selector() || spec.selector.parse().is_ok_and(selects))
+    }
+
+    /// The position of the last policy of the command.
+    fn own_position(&self) -> Option<Position<'a>> {
+        let names: BTreeSet<String> = self.ids.iter().map(|id| id.key().name).collect();
+        let own = self.fleet.policies.iter().filter(|policy| names.contains(&policy.meta().name));
+        own.filter_map(|policy| self.position(policy))
+            .reduce(|last, next| if next > last { next } else { last })
     }
 
     fn position<'p>(&self, policy: &'p AnyResource) -> Option<Position<'p>> {
