@@ -247,8 +247,8 @@ impl Decision {
     }
 
     /// Whether this has decided instead of a rule.
-    pub fn is(&self, check: impl Into<Check>) -> bool {
-        self.check == Some(check.into())
+    pub fn is(&self, check: Check) -> bool {
+        self.check == Some(check)
     }
 }
 

@@ -7,6 +7,7 @@ use appliance_planner::block::single_net;
 use appliance_planner::rule::id::RuleId;
 use appliance_planner::text::command_line;
 use appliance_resources::block::LIST;
+use appliance_resources::check::Check;
 use appliance_resources::packet::{ECHO_REQUEST, ECHO_REQUEST_V6, ICMP, ICMP_V6, SCTP, TCP, UDP};
 use appliance_resources::protection;
 use appliance_resources::rule::cidr::net_text;
@@ -53,7 +54,7 @@ impl<'a> Names<'a> {
 
     /// Adds the texts.
     pub fn describe(&self, flow: &mut Flow) {
-        let is_blocked = flow.decision.is("blocked");
+        let is_blocked = flow.decision.is(Check::Blocked);
         let own = |direction| (flow.direction == direction).then(|| flow.host.clone());
         let texts = [
             ("sourceName", own(Direction::Outgoing).or_else(|| self.name(flow.key.source, is_blocked))),
@@ -82,7 +83,7 @@ impl<'a> Names<'a> {
     fn remedy(&self, flow: &Flow) -> Option<String> {
         let decision = Some(&flow.decision)
             .filter(|decision| decision.verdict != Outcome::Allow && !flow.allowed_now)?;
-        if decision.is("blocked") {
+        if decision.is(Check::Blocked) {
             let block = self.owner(flow.key.source, true)?;
             return Some(match block.meta().labels.get(LIST) {
                 Some(list) => command_line(["unblock", "--list", list]),
@@ -94,8 +95,8 @@ impl<'a> Names<'a> {
                 self.tracer.objects().get(&ResourceKey::global(Kind::GlobalNetworkPolicy, &policy.name))?;
             return Some(RuleId::of_policy(stored)?.command_line("--remove"));
         }
-        let is_at_the_end =
-            decision.is("end") || (decision.is("end of tier") && decision.tier.as_deref() == Some("default"));
+        let is_at_the_end = decision.is(Check::End)
+            || (decision.is(Check::EndOfTier) && decision.tier.as_deref() == Some("default"));
         let (port, own) = (port(&flow.key).filter(|_| is_at_the_end)?, self.own_hosts(&flow.host)?);
         let other = |address: IpAddr| match self.host(address).filter(|host| self.is_protected(host)) {
             Some(host) => host.to_owned(),
