@@ -70,6 +70,9 @@ fn columns(line: &str) -> Result<Vec<IpNet>, String> {
         {
             entry(&format!("{first}/{length}"))
         }
+        [first, second, ..] if entry(first).is_none() && entry(second).is_some() => {
+            return Err("has its address in the second column; move it to the first".to_owned());
+        }
         [_, second, ..] if entry(second).is_some() => {
             return Err("has two addresses; put each into a line of its own, or write a range as FIRST-LAST"
                 .to_owned());
@@ -180,6 +183,7 @@ mod tests {
             ("192.0.2.9-192.0.2.1", "1: \"192.0.2.9-192.0.2.1\" is no address"),
             ("192.0.2.0 /24", "1: \"192.0.2.0 /24\" is no address"),
             ("192.0.2.1, 192.0.2.9", "1: has two addresses"),
+            ("note,ip\na,192.0.2.0/24", "2: has its address in the second column"),
             ("<!DOCTYPE html>", "1: \"<!DOCTYPE html>\" is no address"),
             (
                 "{\"cidr\":\"192.0.2.0/24\"}\n{\"cidr\":\"192.0.2.0/33\"}\n",
