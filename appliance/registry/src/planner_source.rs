@@ -80,7 +80,7 @@ pub async fn read_past(registry: &Registry, rollback: &mut Rollback) -> Result<(
         ))
         .into());
     }
-    let too_old = expired(rollback.revision, history.oldest()?.previous().0);
+    let too_old = expired(rollback.revision, history.oldest()?.0);
     if let Some(undone) = rollback.undone() {
         let outline = history.outline(Revision(undone))?.ok_or_else(|| too_old.clone())?;
         rollback
@@ -94,7 +94,10 @@ pub async fn read_past(registry: &Registry, rollback: &mut Rollback) -> Result<(
     let records = match history.rewind(current, prefixes, is_wanted, Revision(rollback.revision)).await {
         Ok(records) => records,
         Err(ListError::TooOld { .. }) => return Err(too_old.into()),
-        Err(error @ ListError::Removed { .. }) => return Err(Status::expired(error.to_string()).into()),
+        Err(error @ ListError::Removed { oldest, .. }) => {
+            let message = format!("{}: {error}", expired(rollback.revision, oldest.0).message);
+            return Err(Status::expired(message).into());
+        }
         Err(ListError::Fatal(error)) => return Err(error.into()),
     };
     rollback.past = records.iter().map(decode).collect::<Result<_, _>>()?;

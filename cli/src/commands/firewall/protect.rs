@@ -81,8 +81,10 @@ async fn show_preview(
     let exposure = status::ask(client, json!({"hosts": hosts, "objects": objects})).await?;
     let mut preview: String = exposure.hosts.iter().map(status::preview).collect();
     let asks = !objects.is_empty() && !args.yes && args.change.dry_run.is_none();
-    if asks && env.interactive {
+    if asks {
         send::warn(env, planned);
+    }
+    if asks && env.interactive {
         (env.discard_typed)();
         preview += "Continue? [y/N] ";
     }
