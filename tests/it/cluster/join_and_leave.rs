@@ -169,8 +169,9 @@ fn host_that_leaves_closed_stays_closed_and_can_join_again() {
         assert!(left.code == 0 && left.err.is_empty(), "{left:?}");
         two.testbed.node.stop();
         two.testbed.node.spawn();
-        let state = || two.testbed.node.ctl(&["get", "nodereport", "h1", "--stale", "-o", "yaml"]).out;
-        eventually("its own copy to be enforced", state, |report| report.contains("state: Enforcing"));
+        // A node that has applied its own removal has no NodeReport any more.
+        let state = || two.testbed.node.ctl(&["status", "-o", "yaml"]).out;
+        eventually("its own copy to be enforced", state, |status| status.contains(": Protected"));
     });
     assert!(sent > 0 && answered == 0, "{answered} of {sent}");
     two.assert_nothing_is_left_of_h1();

@@ -74,7 +74,8 @@ fn transaction_larger_than_a_log_entry_is_written_through_a_replica() {
         serde_json::json!({"operation": "create", "object": set})
     };
     let body = serde_json::json!({"operations": Vec::from_iter((0..40).map(create))});
-    let api = Api::new(cluster.nodes[replica].socket());
+    // A debug build compresses slowly, and shares the processors with other tests.
+    let api = Api::new(cluster.nodes[replica].socket()).with_timeout(std::time::Duration::from_secs(180));
     let answer = api.ask("POST", "/apis/appliance/v1/transactions", Some(&body)).expect("an answer");
     assert!(answer.body["message"].is_null(), "{}", answer.body);
 

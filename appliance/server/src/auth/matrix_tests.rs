@@ -127,7 +127,8 @@ fn each_route_has_a_row() {
     let mut tested = BTreeSet::new();
     for request in actions().into_iter().flat_map(|(_, requests)| requests) {
         let (method, path, _) = parts(&request);
-        let target = request::parse(&method.parse().expect("a method"), path, "")
+        let (path, query) = path.split_once('?').unwrap_or((path, ""));
+        let target = request::parse(&method.parse().expect("a method"), path, query)
             .unwrap_or_else(|error| panic!("{request}: {error:?}"));
         tested.insert(("Target", name(&format!("{target:?}"))));
         if let Target::Cluster(target) = target {

@@ -112,7 +112,7 @@ mod tests {
         let scope = Scope { kind: Kind::Tier, namespace: None, name: Some("x".into()) };
         assert_eq!(
             denial(&caller, Verb::Delete, &scope),
-            "User \"eve\" cannot delete resource \"tiers\" in API group \"projectcalico.org\" at the cluster scope"
+            "User \"eve\" cannot delete resource \"tiers\" in API group \"projectcalico.org\" at the cluster scope; this needs the role operator"
         );
     }
 }

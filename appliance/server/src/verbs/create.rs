@@ -260,7 +260,7 @@ mod tests {
         assert_eq!(node.post("nodes", json!({"metadata": {"name": "n1"}})).await.code, 201);
         assert_eq!(
             node.post("nodes", json!({"metadata": {"name": "n2"}})).await.summary(),
-            "403 Forbidden: nodes.projectcalico.org \"n2\" is forbidden: User \"system:node:n1\" cannot create resource \"nodes\" in API group \"projectcalico.org\" at the cluster scope"
+            "403 Forbidden: nodes.projectcalico.org \"n2\" is forbidden: User \"system:node:n1\" cannot create resource \"nodes\" in API group \"projectcalico.org\" at the cluster scope; this needs the role admin"
         );
     }
 
