@@ -20,7 +20,7 @@ use appliance_resources::packet::TCP;
 use appliance_resources::{Kind, ResourceKey, Status};
 use appliance_storage::{Author, Op, Revision};
 use bytes::Bytes;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
@@ -67,6 +67,14 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
             for message in call.warnings.take() {
                 plan.warn(WarningReason::TestFails, message);
             }
+            if request.end().is_some_and(|end| end <= call.now.into()) {
+                let message = format!(
+                    "the end of this command has passed already: it counts from {now}, but the clock of {} shows {}",
+                    api.options.node_name,
+                    Time::from(call.now)
+                );
+                plan.warn(WarningReason::NotEnforced, message);
+            }
             if plan.is_change() {
                 warn_of_objects(api, call, &request, &mut plan, revision, &unstored);
             }
@@ -95,7 +103,20 @@ struct Parsed {
 
 fn read_spec(call: &Call<'_>, body: Bytes) -> Result<CommandSpec, ApiError> {
     let object = queries::read_object(call, wire::KIND, &body)?;
+    refuse_empty_lists(&object["spec"]).map_err(Status::bad_request)?;
     Ok(wire::Command::from_value(object).map_err(Status::bad_request)?.spec)
+}
+
+/// Go sends an empty list as null, which the decoder reads like an omitted field. For these lists, that would widen the command.
+fn refuse_empty_lists(spec: &Value) -> Result<(), String> {
+    for (command, fields) in spec.as_object().into_iter().flatten() {
+        for list in ["ports", "from", "to", "hosts", "sshFrom", "only"] {
+            if fields.get(list).is_some_and(|value| value.is_null() || *value == json!([])) {
+                return Err(format!("spec.{command}.{list} is empty; to get its default, omit it"));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn parse(api: &Api, call: &Call<'_>, spec: CommandSpec) -> Result<Parsed, ApiError> {

@@ -79,6 +79,15 @@ impl Request {
         }
     }
 
+    /// The end that `--for` has set.
+    pub fn end(&self) -> Option<Time> {
+        match self {
+            Request::Rules(rules) => rules.end,
+            Request::Block(Block::List { end, .. } | Block::Addresses { end, .. }) => *end,
+            Request::Protect(_) | Request::Unprotect(_) | Request::Unblock(_) | Request::Rollback(_) => None,
+        }
+    }
+
     /// Plans the command. `is_trial` is whether the changes will be tried first.
     pub fn plan(&self, source: &dyn Source, now: Time, is_trial: bool) -> Result<Plan, PlanError> {
         match self {

@@ -3,6 +3,7 @@
 use appliance_cluster::access::role::Role;
 use appliance_cluster::records::{self, MemberId, MemberRecord, author, record_store};
 use appliance_resources::command::PATH;
+use appliance_resources::expiry::{EARLIEST, Time};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
@@ -71,6 +72,10 @@ async fn wrong_request_names_its_cause_and_changes_nothing() {
         (json!({"allow": {"ports": ["80"], "form": ["192.0.2.1"]}}), "unknown field \"spec.allow.form\""),
         (json!({"allow": {"ports": "80"}}), "spec.allow.ports"),
         (json!({"allow": {"ports": ["80"], "from": []}}), "is empty"),
+        (json!({"allow": {"ports": ["80"], "from": null}}), "spec.allow.from is empty"),
+        (json!({"allow": {"ports": [], "from": ["192.0.2.1"]}}), "spec.allow.ports is empty"),
+        (json!({"unprotect": {"hosts": null}}), "spec.unprotect.hosts is empty"),
+        (json!({"rollback": {"revision": 2, "only": null}}), "spec.rollback.only is empty"),
         (json!({"allow": {"ports": [""], "from": ["192.0.2.1"]}}), "name a port"),
         (json!({"allow": {"ports": ["80"], "reject": true}}), "reject only for deny"),
         (json!({"allow": {"ports": ["80"], "forSeconds": i64::MAX}}), "forSeconds must be"),
@@ -88,6 +93,20 @@ async fn wrong_request_names_its_cause_and_changes_nothing() {
         assert!(summary.starts_with('4') && summary.contains(expected), "{spec}: {summary}");
     }
     assert_eq!(api.registry.reader().revision(), revision);
+}
+
+#[tokio::test]
+async fn unexpected_end_or_limit_gives_a_warning() {
+    let api = protected().await;
+    run(&api, json!({"allow": {"ports": ["81"], "forSeconds": 3_600}})).await;
+    let status = run(&api, json!({"allow": {"ports": ["81"], "limit": "3/m"}})).await;
+    assert_warns(&status, "Replaced", "is permanent now");
+    let status = run(&api, json!({"allow": {"ports": ["81"], "from": ["192.0.2.1"]}})).await;
+    assert_warns(&status, "Kept", "its limit still applies");
+    let now = Time::from(EARLIEST).to_string();
+    let status =
+        run(&api, json!({"block": {"addresses": ["192.0.2.9"], "forSeconds": 60}, "now": now})).await;
+    assert_warns(&status, "NotEnforced", "has passed already");
 }
 
 #[tokio::test]

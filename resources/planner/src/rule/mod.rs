@@ -183,6 +183,17 @@ fn add(
         );
     }
     periods.remove_ended(now);
+    if let Some(end) = periods.end()
+        && wanted.option.is_some()
+        && wanted.end.is_none()
+    {
+        plan.warn(
+            WarningReason::Replaced,
+            format!(
+                "the rule would have ended at {end}, and is permanent now, because the command has no --for"
+            ),
+        );
+    }
     periods.set(wanted.option, wanted.end);
     let mut metadata = metadata(&key.name, stored.as_ref());
     metadata.annotations.insert(COMMAND.to_owned(), id.command());

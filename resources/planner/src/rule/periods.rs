@@ -79,6 +79,11 @@ impl Periods {
         self.0 = same_options.filter_map(<[Period]>::last).copied().collect();
     }
 
+    /// When the whole rule ends, if it does.
+    pub(crate) fn end(&self) -> Option<Time> {
+        self.0.last()?.end
+    }
+
     pub(crate) fn is_permanent(&self) -> bool {
         self.0.last().is_some_and(|last| last.end.is_none())
     }

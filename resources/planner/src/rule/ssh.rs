@@ -58,7 +58,15 @@ pub(super) fn check_closing(id: &RuleId, host: &Host, others: &Machines, plan: &
             continue;
         }
         if has_ssh && host.ssh.ports.contains(&open.port) {
-            plan.warn(WarningReason::AlwaysOpen, NO_RULE_CLOSES_SSH);
+            let message = if host.ssh.from.is_empty() {
+                NO_RULE_CLOSES_SSH.to_owned()
+            } else {
+                format!(
+                    "no rule closes SSH for {}, which `protect --ssh-from` admits",
+                    host.ssh.from.join(",")
+                )
+            };
+            plan.warn(WarningReason::AlwaysOpen, message);
         } else {
             ports.push(format!("{}/{}", open.port, open.protocol.as_str().to_lowercase()));
         }

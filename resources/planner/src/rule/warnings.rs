@@ -84,24 +84,30 @@ impl<'a> Check<'a> {
         if has_limit {
             fleet::warn_of_gaps(&self.hosts, plan);
         }
-        option.map_or(Ok(()), |option| self.other_options(option, plan))
+        self.other_options(option, plan)
     }
 
-    /// An option has no effect where an earlier rule with the same action decides.
-    fn other_options(&self, option: RuleOption, plan: &mut Plan) -> Result<(), PlanError> {
+    /// Where an earlier rule with the same action decides, its option applies. A limit drops connections, so it also matters to a
+    /// command without an option.
+    fn other_options(&self, option: Option<RuleOption>, plan: &mut Plan) -> Result<(), PlanError> {
         let Some(own) = self.own_position() else { return Ok(()) };
         let differs = |other: &Position<'_>, rule: &Rule| {
-            *other < own && rule.action == self.first.action && RuleOption::of(rule) != option
+            let is_unexpected = match option {
+                Some(option) => RuleOption::of(rule) != option,
+                None => rule.options().limit.is_some(),
+            };
+            *other < own && rule.action == self.first.action && is_unexpected
         };
         let keys: BTreeSet<_> = self.ids.iter().map(RuleId::key).collect();
         let mut earlier = self.policies_with(differs)?;
         earlier.retain(|policy| !keys.contains(&policy.key()));
-        warn_of_policies(
-            &earlier,
-            WarningReason::Overridden,
-            "comes first, so this option does not apply to its connections",
-            plan,
-        );
+        let (reason, effect) = match option {
+            Some(_) => {
+                (WarningReason::Overridden, "comes first, so this option does not apply to its connections")
+            }
+            None => (WarningReason::Kept, "comes first, so its limit still applies"),
+        };
+        warn_of_policies(&earlier, reason, effect, plan);
         Ok(())
     }
 
