@@ -12,6 +12,7 @@ use std::time::Duration;
 use appliance_analysis::policy_tests::CaseReport;
 use appliance_cluster::records::TEST_GUARD;
 use appliance_resources::kinds::safety_settings::SAFETY_SETTINGS;
+use appliance_resources::protection::endpoint_key;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status, StatusCause};
 use appliance_storage::{Author, Compare, Key, Op, Revision};
 use tokio::sync::MutexGuard;
@@ -164,7 +165,9 @@ impl<'a> Guard<'a> {
     /// Refuses to write the objects of the open trial. If its time is over, the trial is ended, so that it blocks nothing.
     async fn check_open_trial(&self, plan: &Plan) -> Result<(), ApiError> {
         let Some(trial) = open_trial::read(self.registry.reader())? else { return Ok(()) };
-        let object = plan.all_ops().map(Op::key).chain(&plan.relies_on).find(|key| trial.value.changes(key));
+        let protections: Vec<Key> = plan.all_ops().filter_map(protection_of_deleted_node).collect();
+        let keys = || plan.all_ops().map(Op::key).chain(&plan.relies_on).chain(&protections);
+        let object = keys().find(|key| trial.value.changes(key));
         let is_in_the_way = match plan.purpose {
             Purpose::StartTrial(_) => true,
             Purpose::EndTrial => false,
@@ -236,4 +239,11 @@ fn busy() -> ApiError {
         "other clients change the policy, and each change is tested; nothing was written, so try again",
     )
     .into()
+}
+
+/// A Node is deleted with its protection, which may so far exist only in a trial. The confirmation would then store it.
+fn protection_of_deleted_node(op: &Op) -> Option<Key> {
+    let Op::Delete { key } = op else { return None };
+    let node = ResourceKey::parse(key.as_str()?).filter(|key| key.kind == Kind::Node)?;
+    Some(Key::from(endpoint_key(&node.name).path()))
 }

@@ -110,6 +110,21 @@ async fn unexpected_end_or_limit_gives_a_warning() {
 }
 
 #[tokio::test]
+async fn node_is_not_deleted_while_its_protection_is_on_trial() {
+    let api = protected().await;
+    create(&api, "nodes", "n2", json!({})).await;
+    let endpoint = json!({
+        "apiVersion": "projectcalico.org/v3",
+        "kind": "HostEndpoint",
+        "metadata": {"name": "protected-n2"},
+        "spec": {"node": "n2", "interfaceName": "*"},
+    });
+    create(&api, "/apis/appliance/v1/trials", "t", json!({"duration": "10m", "put": [endpoint]})).await;
+    let summary = api.delete("nodes/n2", json!({})).await.summary();
+    assert!(summary.starts_with("429") && summary.contains("abort the trial"), "{summary}");
+}
+
+#[tokio::test]
 async fn refusal_names_the_role_that_is_needed() {
     let api = protected().await;
     for (role, spec, needed) in [
