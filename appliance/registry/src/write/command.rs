@@ -25,6 +25,9 @@ use crate::{expired_protection, open_trial};
 /// Refused objects that an error names.
 const NAMED_MAX: usize = 100;
 
+/// How often a refused command is planned again because of concurrent writes.
+const RETRIES_MAX: usize = 2;
+
 pub struct Command<'a> {
     pub request: &'a Request,
     pub now: Time,
@@ -67,7 +70,7 @@ impl Write<'_> {
         }
         let mut unstored = Vec::new();
         let plan = || {
-            let (plan, planned) = off_runtime(|| self.plan_command(command, options))?;
+            let (plan, planned) = off_runtime(|| self.plan_with_retries(command, options))?;
             unstored = match &plan.purpose {
                 Purpose::StartTrial(tried) => tried.clone(),
                 _ => Vec::new(),
@@ -81,6 +84,23 @@ impl Write<'_> {
             }
             Outcome::Committed { planned, revision, .. } => Done { plan: planned, revision, unstored },
         })
+    }
+
+    /// A refusal has no condition that the store could check. If another write has arrived during the planning, the refusal may
+    /// come from a mix of two states.
+    fn plan_with_retries(
+        &self,
+        command: &Command<'_>,
+        options: &WriteOptions,
+    ) -> Result<(Plan, Planned), ApiError> {
+        for _ in 0..RETRIES_MAX {
+            let before = self.registry.reader().revision();
+            let result = self.plan_command(command, options);
+            if result.is_ok() || self.registry.reader().revision() == before {
+                return result;
+            }
+        }
+        self.plan_command(command, options)
     }
 
     fn plan_command(
