@@ -39,7 +39,7 @@ pub mod saved_ruleset;
 pub mod traffic;
 pub mod trial;
 
-pub use nft::features::{Feature, kernel_features};
+pub use nft::features::{Feature, KernelSupport, kernel_features};
 pub use nft::ruleset::TABLE;
 pub use nft::{NftVersion, ProbeError, probe};
 pub use policy::Update;

@@ -34,7 +34,7 @@ pub struct Dhcp {
 /// What is open in addition to the failsafe ports. Calico has no such exceptions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AlwaysOpen {
-    /// [`NEIGHBOUR_DISCOVERY`] and [`DHCP`]. Without them, the host loses its addresses and its neighbours.
+    /// [`NEIGHBOUR_DISCOVERY`], IGMP and [`DHCP`]. Without them, the host loses its addresses, neighbours and multicast groups.
     pub neighbour_discovery: bool,
     /// Invalid packets that are forwarded through an endpoint without policy for them. A router may see only one direction of a connection.
     pub forwarded_without_policy: bool,
@@ -48,6 +48,8 @@ pub struct AlwaysOpen {
     pub awaits_members: bool,
     /// Workload interfaces without an endpoint, as long as the cluster has no workload endpoint at all.
     pub workloads_without_endpoints: bool,
+    /// The DNS servers of this host. A protected host reaches them over TCP, which large responses need.
+    pub resolvers: BTreeSet<IpAddr>,
 }
 
 impl AlwaysOpen {
@@ -61,6 +63,7 @@ impl AlwaysOpen {
             awaits_members: false,
             outbound: Arc::new(outbound),
             workloads_without_endpoints: true,
+            resolvers: BTreeSet::new(),
         }
     }
 }

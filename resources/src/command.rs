@@ -63,10 +63,16 @@ object! {
         "allow" => allow: Vec<String>,
         /// The only addresses and networks that can reach SSH, or any.
         "sshFrom" => ssh_from: Option<Vec<String>>,
+        /// The only interfaces at which SSH is open, or any.
+        "sshOn" => ssh_on: Option<Vec<String>>,
         /// The ports of SSH. If omitted, each host looks for its SSH server.
         "sshPorts" => ssh_ports: Vec<u16> as Shape::List(&Shape::Integer(1, 65_535)),
         /// With closed, outgoing connections except DNS need a rule.
         "outgoing" => outgoing: Option<String> as Shape::Enum(&["open", "closed"]),
+        /// With closed, forwarded connections need a rule, except those to published ports.
+        "forward" => forward: Option<String> as Shape::Enum(&["open", "closed"]),
+        /// The bridges of guests whose names are not well known, or none.
+        "guests" => guests: Option<Vec<String>>,
         /// Closes nothing, but records what would be denied. Without it, an observation ends.
         "observe" => observe: bool,
     }
@@ -79,7 +85,7 @@ object! {
 
     /// One rule for each port. An option that is omitted stays as it is.
     pub struct RuleSpec {
-        /// Such as 443/tcp, 53, 6000-6007/udp, https or any.
+        /// Such as 443/tcp, 53, 6000-6007/udp, https, vrrp, proto/103 or any.
         "ports" => ports: Vec<String>,
         /// The clients: addresses, networks, hosts, lists, labels such as role=web, all or any. If omitted, everybody; with out,
         /// the host of the socket.
@@ -88,6 +94,14 @@ object! {
         "to" => to: Option<Vec<String>>,
         /// The rule is for the outgoing connections of the clients.
         "out" => out: bool,
+        /// The rule is for the connections that hosts forward. Then an omitted from or to means everybody.
+        "forward" => forward: bool,
+        /// With forward: the hosts that forward, as names, labels or all. If omitted, the host of the socket.
+        "at" => at: Option<Vec<String>>,
+        /// The interfaces at which the connections arrive, or with out leave: names, or prefixes such as wg*.
+        "on" => on: Option<Vec<String>>,
+        /// With forward: the interfaces at which they leave.
+        "outOn" => out_on: Option<Vec<String>>,
         /// For allow: the rate of new connections from each address, such as 6/30s, or none.
         "limit" => limit: Option<String>,
         /// For deny: whether clients get an error.

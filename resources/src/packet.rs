@@ -7,6 +7,8 @@ use crate::stage::{HookPoint, InterfaceSide};
 
 /// The protocol number of ICMP.
 pub const ICMP: u8 = 1;
+/// The protocol number of IGMP.
+pub const IGMP: u8 = 2;
 /// The protocol number of IP in IP.
 pub const IP_IN_IP: u8 = 4;
 /// The protocol number of TCP.

@@ -7,6 +7,7 @@ use std::fmt;
 use crate::block::LIST;
 use crate::protection::{HOST, PROTECTED};
 use crate::rule::cidr::{net_text, parse_net};
+use crate::rule::interface;
 use crate::rule::options::RuleOptions;
 use crate::rule::port::Port;
 use crate::rule::protocol::Protocol;
@@ -25,11 +26,11 @@ pub struct RuleText {
     pub service: String,
     /// `IPv4` or `IPv6`.
     pub ip_version: Option<String>,
-    /// The addresses of the source.
+    /// The addresses and interfaces of the source.
     pub source: Option<String>,
     /// The ports of the source.
     pub source_ports: Option<String>,
-    /// The addresses of the destination.
+    /// The addresses and interfaces of the destination.
     pub destination: Option<String>,
 }
 
@@ -117,6 +118,7 @@ impl EndText {
             not_selector,
             not_ports,
             service_accounts,
+            interfaces,
         } = end;
         let mut parts = vec![nets_text(nets), selector_text(selector)];
         if !namespace_selector.is_empty() {
@@ -134,11 +136,12 @@ impl EndText {
             }
         }
         parts.retain(|part| !part.is_empty());
-        EndText {
-            addresses: joined(&parts, " and "),
-            ports: ports_text(ports),
-            not_ports: ports_text(not_ports),
+        let mut addresses = joined(&parts, " and ");
+        if let Some(names) = joined(interfaces, ",") {
+            let names = if names == interface::ANY { "any interface" } else { &names };
+            addresses = Some(format!("{} on {names}", addresses.as_deref().unwrap_or("anywhere")));
         }
+        EndText { addresses, ports: ports_text(ports), not_ports: ports_text(not_ports) }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The names of services that mean the same on every host.
+//! The names of services and protocols that mean the same on every host.
 
 /// The names, with their ports.
 const SERVICES: &str = "ssh openssh=22/tcp; http www=80/tcp; https=443/tcp; http3 quic=443/udp; dns domain=53; smtp=25/tcp; \
@@ -8,6 +8,13 @@ const SERVICES: &str = "ssh openssh=22/tcp; http www=80/tcp; https=443/tcp; http
     mysql mariadb=3306/tcp; rdp=3389/tcp; mdns=5353/udp; postgresql postgres=5432/tcp; amqp=5672/tcp; redis=6379/tcp; \
     prometheus=9090/tcp; node-exporter prometheus-node-exporter=9100/tcp; elasticsearch=9200/tcp; memcached=11211/tcp; \
     mongodb=27017/tcp; wireguard=51820/udp; mosh=60000-61000/udp";
+
+/// Protocols that have no ports, with their numbers.
+const PROTOCOLS: [(&str, u8); 7] =
+    [("igmp", 2), ("ipip", 4), ("gre", 47), ("esp", 50), ("ah", 51), ("ospf", 89), ("vrrp", 112)];
+
+/// Comes before the number of a protocol, because a number alone is a port.
+pub const PROTOCOL_PREFIX: &str = "proto/";
 
 /// The usual service at a port such as `22/tcp`.
 pub fn service_at(port: &str) -> Option<&'static str> {
@@ -19,4 +26,24 @@ pub fn service_at(port: &str) -> Option<&'static str> {
 pub fn services() -> impl Iterator<Item = (&'static str, &'static str)> {
     let entries = SERVICES.split(';').filter_map(|entry| entry.split_once('='));
     entries.flat_map(|(names, ports)| names.split_whitespace().map(move |name| (name, ports)))
+}
+
+/// The name of a protocol without ports, such as `vrrp`.
+pub fn protocol_name(number: u8) -> Option<&'static str> {
+    PROTOCOLS.into_iter().find(|(_, known)| *known == number).map(|(name, _)| name)
+}
+
+/// A protocol without ports as commands take it: `vrrp`, or `proto/103`.
+pub fn protocol_text(number: u8) -> String {
+    protocol_name(number).map_or_else(|| format!("{PROTOCOL_PREFIX}{number}"), str::to_owned)
+}
+
+/// The inverse of [`protocol_text`].
+pub fn protocol_number(text: &str) -> Option<u8> {
+    match text.strip_prefix(PROTOCOL_PREFIX) {
+        Some(number) => number.parse().ok().filter(|number| *number != 0),
+        None => {
+            PROTOCOLS.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(text)).map(|(_, number)| number)
+        }
+    }
 }

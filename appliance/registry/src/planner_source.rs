@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use appliance_analysis::evaluator::Changes;
-use appliance_cluster::records::{self, OPEN_TRIAL, reported_addresses};
+use appliance_cluster::records::{self, OPEN_TRIAL, feature_level, reported_addresses};
 use appliance_planner::rollback::Rollback;
 use appliance_planner::source::{PlanError, Source};
 use appliance_resources::{AnyResource, Kind, Reason, ReportedAddresses, ResourceKey, Status};
@@ -63,6 +63,10 @@ impl Source for StoreSource<'_> {
         let own =
             record.map(|record| (host.to_owned(), reported_addresses::decode(&record.key, &record.value)));
         Ok(ReportedAddresses::from_iter(own).of_interface(host, interface).into_iter().collect())
+    }
+
+    fn why_no_interfaces(&self) -> Result<Option<String>, PlanError> {
+        feature_level::why_below(self.reader, feature_level::INTERFACES, "this command").map_err(unreadable)
     }
 
     fn joined_after(&self, host: &str, revision: u64) -> Result<bool, PlanError> {

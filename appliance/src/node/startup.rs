@@ -104,7 +104,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     log_settings(&config);
     host::raise_open_files();
     let was_open = Enforcer::restore_last_ruleset(config.enforcer()).await;
-    let can_sample = Enforcer::check(config.enforcer())?;
+    let kernel = Enforcer::check(config.enforcer())?;
 
     let (data_dir, mode) = open_data_dir(&config).await?;
     let mut listeners = Listeners::bind(&config, is_restricted(&data_dir)).await?;
@@ -141,7 +141,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         reports: &cluster.reports,
         alarms: &cluster.alarms,
         tracer: &tracer,
-        can_sample,
+        kernel,
     };
     last_ruleset.release().await;
     let enforcer = Enforcer::start(&context, &registry, &mut tasks);

@@ -64,12 +64,21 @@ pub(crate) struct Protect {
     /// Keep SSH open only for these addresses and networks; `any` opens it for everyone again
     #[arg(long, value_name = "NETWORK", value_delimiter = ',')]
     pub(crate) ssh_from: Vec<String>,
+    /// Keep SSH open only at these interfaces, such as tailscale0; `any` opens it at all again
+    #[arg(long, value_name = "INTERFACE")]
+    pub(crate) ssh_on: Vec<String>,
     /// The port of SSH [default: those on which the host's SSH server listens]
     #[arg(long, value_name = "PORT", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) ssh_port: Vec<u16>,
     /// With `closed`, outgoing connections except DNS need `allow --out`
     #[arg(long, value_name = "open|closed", value_parser = ["open", "closed"], hide_possible_values = true)]
     pub(crate) outgoing: Option<String>,
+    /// With `closed`, forwarded connections need `allow --forward`, also those of containers and other guests
+    #[arg(long, value_name = "open|closed", value_parser = ["open", "closed"], hide_possible_values = true)]
+    pub(crate) forward: Option<String>,
+    /// Bridges of guests besides those of Docker, Podman, libvirt, LXC, LXD and Incus, such as vmbr1, or `none`
+    #[arg(long, value_name = "INTERFACE")]
+    pub(crate) guests: Vec<String>,
     /// Close nothing yet, but record what would be denied, for `drops` and `suggest`
     #[arg(long)]
     pub(crate) observe: bool,
@@ -102,6 +111,8 @@ pub(crate) struct Unprotect {
     appliance ctl allow https\n  \
     appliance ctl allow postgresql --from role=web --to role=db\n  \
     appliance ctl allow 8000-8100/tcp --from 10.0.0.0/24,backup1 --for 2h\n  \
+    appliance ctl allow mysql --on eth1\n  \
+    appliance ctl allow any --forward --on 'wg*' --out-on eth0\n  \
     appliance ctl allow ssh --limit 6/30s --to all\n\n  \
     # From the networks in a file, which become the list `cdn`\n  appliance ctl allow https -f ranges.txt --list cdn\n\n  \
     appliance ctl allow https --remove\n\n\
@@ -144,7 +155,8 @@ pub(crate) struct Deny {
 /// What `allow` and `deny` share.
 #[derive(Debug, Args)]
 pub(crate) struct RuleFlags {
-    /// 443/tcp, 53 for TCP and UDP, 6000-6007, a service such as https, a list of these with commas, or `any`
+    /// 443/tcp, 53 for TCP and UDP, 6000-6007, a service such as https, a protocol (ping, vrrp, esp, ah, gre, ospf, ipip, or a
+    /// number as proto/103), a list of these with commas, or `any`
     #[arg(value_name = "PORT")]
     pub(crate) ports: Vec<String>,
     /// Clients: addresses, networks, hosts, lists, labels (role=web), or `all` for all protected hosts [default: anywhere; with --out,
@@ -157,6 +169,18 @@ pub(crate) struct RuleFlags {
     /// The rule is for outgoing connections of the hosts in --from
     #[arg(long)]
     pub(crate) out: bool,
+    /// Only for connections that arrive at this interface, or with --out leave there: eth1, 'wg*'
+    #[arg(long, value_name = "INTERFACE")]
+    pub(crate) on: Vec<String>,
+    /// The rule is for connections that the host forwards; --to is then the server behind it [default: anywhere]
+    #[arg(long, conflicts_with = "out")]
+    pub(crate) forward: bool,
+    /// With --forward: only for connections that leave at this interface
+    #[arg(long, value_name = "INTERFACE")]
+    pub(crate) out_on: Vec<String>,
+    /// With --forward: the hosts that forward, as names, labels or `all` [default: this host]
+    #[arg(long, value_name = "HOSTS")]
+    pub(crate) at: Vec<String>,
     /// End the rule after this time: 30m, 2h, 7d
     #[arg(long = "for", value_name = "DURATION", value_parser = lifetime)]
     pub(crate) lifetime: Option<Duration>,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use appliance_planner::rule::id::DENY_TIER;
+use appliance_resources::protection::{DENY_TIER, FORWARD_TIER};
 use appliance_resources::{Kind, ResourceKey, protection};
 use serde_json::Value;
 
@@ -111,7 +111,7 @@ pub(super) async fn find(
     let nodes = manifests.iter().filter(|manifest| manifest.target.kind == Kind::Node);
     wanted.extend(nodes.map(|node| protection::endpoint_key(&node.target.name)));
     // `deny -o yaml` prints this tier, and other commands use it too.
-    wanted.insert(ResourceKey::global(Kind::Tier, DENY_TIER));
+    wanted.extend([DENY_TIER, FORWARD_TIER].map(|name| ResourceKey::global(Kind::Tier, name)));
     let mut surplus = Vec::new();
     for kind in Kind::ALL.iter().copied().filter(|kind| kind.is_stored() && !KEPT.contains(kind)) {
         let path = collection_path(kind, input.namespace.as_deref().filter(|_| kind.namespaced()));

@@ -8,6 +8,7 @@
 //! matches addresses starts with [`Expr::NfProto`].
 
 use appliance_resources::expiry::Time;
+use appliance_resources::rule::interface;
 use appliance_resources::rule::options::Limit;
 use ipnet::IpNet;
 
@@ -66,6 +67,8 @@ pub enum CtState {
     Established,
     /// Belongs to a known connection (ICMP errors, helpers).
     Related,
+    /// Part of a connection without a reply so far.
+    New,
 }
 
 /// What happens to a packet.
@@ -151,6 +154,8 @@ pub enum Expr {
         /// The name or `prefix*`.
         name: String,
     },
+    /// `meta oif != 0`: the packet has an interface on this side. nft refuses the name `*`.
+    HasInterface(Side),
     /// `iifname vmap @map`. If the interface is not in the map, the next rule is evaluated.
     Dispatch {
         /// In or out.
@@ -245,6 +250,10 @@ pub enum Expr {
     Dnat,
     /// `ct status & 0x1400 == 0x400`: an operator has ended the connection (`crate::connections`).
     Severed,
+    /// `ct label 97`: the connection has this bit of its label.
+    HasLabel(u8),
+    /// `ct label set 97`. It adds the bit, and has no effect on a packet without a connection.
+    SetLabel(u8),
     /// `fib saddr type != local`: the source address does not belong to this host.
     ForeignSource,
     /// `fib daddr type local`: the destination address belongs to this host.
@@ -293,11 +302,27 @@ pub enum Expr {
     Trace,
     /// `reject with icmpx port-unreachable`, for both families.
     Reject,
+    /// `reject with tcp reset`. It matches only TCP.
+    TcpReset,
     /// `accept`, `drop`, `return`, `jump`, `goto`.
     Verdict(Verdict),
 }
 
 impl Expr {
+    /// Matches the interfaces with a pattern of `appliance_resources::rule::interface`.
+    pub(crate) fn interfaces(side: Side, pattern: &str) -> Expr {
+        if pattern == interface::ANY {
+            Expr::HasInterface(side)
+        } else {
+            Expr::Interface { side, name: pattern.to_owned() }
+        }
+    }
+
+    /// Matches one port. Needs a match on the protocol before it.
+    pub(crate) fn port(side: Side, port: u16) -> Expr {
+        Expr::Port { side, op: Op::Eq, ports: vec![PortRange { min: port, max: port }] }
+    }
+
     /// `accept`.
     pub fn accept() -> Expr {
         Expr::Verdict(Verdict::Accept)

@@ -17,7 +17,19 @@ pub struct Feature {
     word: &'static str,
 }
 
-const FEATURES: [Feature; 6] = [
+/// An option of the kernel's configuration, which no module can add.
+const LABELS: &str = "NF_CONNTRACK_LABELS";
+
+/// The optional features on which the form of the rules depends.
+#[derive(Clone, Copy, Debug)]
+pub struct KernelSupport {
+    /// Samples of packets.
+    pub samples: bool,
+    /// Labels of connections.
+    pub labels: bool,
+}
+
+const FEATURES: [Feature; 7] = [
     Feature { module: "nft_ct", needed_by: None, rule: "ct state established", word: " ct " },
     Feature { module: "nft_fib_inet", needed_by: None, rule: "fib saddr type local", word: " fib " },
     Feature { module: "nft_log", needed_by: Some("rules with the action Log"), rule: "log", word: " log " },
@@ -34,6 +46,12 @@ const FEATURES: [Feature; 6] = [
         word: " reject ",
     },
     Feature { module: "nfnetlink_log", needed_by: Some("`ctl drops`"), rule: "log group 1", word: " group " },
+    Feature {
+        module: LABELS,
+        needed_by: Some("`protect --forward closed`"),
+        rule: "ct label 1",
+        word: " ct label ",
+    },
 ];
 
 /// Each feature, and whether the kernel has it. Empty if nft cannot check any rule. Nothing is changed.
@@ -62,14 +80,20 @@ pub(super) fn missing_for(nft: &Path, commands: &str) -> Option<String> {
     missing.map(|(feature, _)| feature.problem())
 }
 
-impl Feature {
-    /// Whether the samples of denied packets need it.
-    pub fn is_for_samples(&self) -> bool {
-        ["nfnetlink_log", "nft_limit"].contains(&self.module)
+impl KernelSupport {
+    /// For a kernel that lacks these features.
+    pub fn without(missing: &[Feature]) -> KernelSupport {
+        let has = |module| missing.iter().all(|feature| feature.module != module);
+        KernelSupport { samples: has("nfnetlink_log") && has("nft_limit"), labels: has(LABELS) }
     }
+}
 
+impl Feature {
     /// The message for a kernel without it.
     pub fn problem(&self) -> String {
+        if let (LABELS, Some(user)) = (self.module, self.needed_by) {
+            return format!("the kernel was built without {LABELS}, which is needed for {user}");
+        }
         format!(
             "the kernel lacks the module {}, which is needed for {}: load it with modprobe, or reboot if the kernel was upgraded",
             self.module,

@@ -17,6 +17,8 @@ pub(crate) fn exprs(exprs: &[Expr]) -> String {
 fn expr(expr: &Expr) -> String {
     match expr {
         Expr::Interface { side, name } => format!("{} {}", interface_key(*side), quoted(name)),
+        Expr::HasInterface(Side::Source) => "meta iif != 0".to_owned(),
+        Expr::HasInterface(Side::Destination) => "meta oif != 0".to_owned(),
         Expr::Dispatch { side, map } => format!("{} vmap @{map}", interface_key(*side)),
         Expr::NfProto(family) => format!("meta nfproto {}", family.nfproto()),
         Expr::NfProtoSet { set } => format!("meta nfproto @{set}"),
@@ -49,6 +51,8 @@ fn expr(expr: &Expr) -> String {
         }
         Expr::Dnat => "ct status & dnat != 0".to_owned(),
         Expr::Severed => format!("ct status & {SEVERED_MASK:#x} == {SEVERED:#x}"),
+        Expr::HasLabel(bit) => format!("ct label {bit}"),
+        Expr::SetLabel(bit) => format!("ct label set {bit}"),
         Expr::ForeignSource => "fib saddr type != local".to_owned(),
         Expr::OwnDestination => "fib daddr type local".to_owned(),
         Expr::Reply => "ct direction reply".to_owned(),
@@ -76,6 +80,7 @@ fn expr(expr: &Expr) -> String {
         Expr::TcpSyn => "tcp flags & (syn | ack) == syn".to_owned(),
         Expr::Trace => "meta nftrace set 1".to_owned(),
         Expr::Reject => "reject with icmpx port-unreachable".to_owned(),
+        Expr::TcpReset => "reject with tcp reset".to_owned(),
         Expr::Verdict(to) => verdict(to),
     }
 }
@@ -160,6 +165,7 @@ pub(crate) fn ct_state(state: CtState) -> &'static str {
         CtState::Invalid => "invalid",
         CtState::Established => "established",
         CtState::Related => "related",
+        CtState::New => "new",
     }
 }
 

@@ -54,6 +54,8 @@ fn statement(expr: &Expr) -> Option<Statement<'static>> {
     Some(match expr {
         Expr::Before(_) | Expr::NotBefore(_) | Expr::OverLimit { .. } => return None,
         Expr::Interface { side, name } => compare(interface_key(*side), Op::Eq, text(name)),
+        Expr::HasInterface(Side::Source) => compare(meta(MetaKey::Iif), Op::NotEq, number(0_u32)),
+        Expr::HasInterface(Side::Destination) => compare(meta(MetaKey::Oif), Op::NotEq, number(0_u32)),
         Expr::Dispatch { side, map } => Statement::VerdictMap(stmt::VerdictMap {
             key: interface_key(*side),
             data: text(format_args!("@{map}")),
@@ -95,6 +97,10 @@ fn statement(expr: &Expr) -> Option<Statement<'static>> {
         // A bit is set if the result is not zero.
         Expr::Dnat => compare(and(ct("status"), text("dnat")), Op::NotEq, number(0_u32)),
         Expr::Severed => compare(and(ct("status"), number(SEVERED_MASK)), Op::Eq, number(SEVERED)),
+        Expr::HasLabel(bit) => {
+            Statement::Match(stmt::Match { left: ct("label"), right: number(*bit), op: Operator::IN })
+        }
+        Expr::SetLabel(bit) => Statement::Mangle(stmt::Mangle { key: ct("label"), value: number(*bit) }),
         Expr::ForeignSource => compare(address_type(FibFlag::Saddr), Op::NotEq, text("local")),
         Expr::OwnDestination => compare(address_type(FibFlag::Daddr), Op::Eq, text("local")),
         Expr::Reply => compare(ct("direction"), Op::Eq, text("reply")),
@@ -141,6 +147,7 @@ fn statement(expr: &Expr) -> Option<Statement<'static>> {
             Some(stmt::RejectType::ICMPX),
             Some(RejectCode::PortUnreach),
         ))),
+        Expr::TcpReset => Statement::Reject(Some(stmt::Reject::new(Some(stmt::RejectType::TCPReset), None))),
         Expr::Verdict(verdict) => self::verdict(verdict),
     })
 }

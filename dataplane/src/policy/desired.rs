@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_resources::expiry::Time;
-use appliance_resources::protection::Bridge;
+use appliance_resources::protection::{Bridge, Scope};
 use appliance_resources::stage::PolicyClass;
 use appliance_resources::{PolicyType, ResourceKey, TierAction};
 use ipnet::IpNet;
@@ -50,8 +50,8 @@ pub struct Structure {
     pub has_workloads: bool,
     /// The networks of the ClusterAccess. `None`: everyone can reach the cluster's ports.
     pub cluster_access: Option<Vec<IpNet>>,
-    /// If `any_interface` is the endpoint of a protected host: the bridges of its guests that have no endpoint.
-    pub protected: Option<BTreeMap<String, Bridge>>,
+    /// `None` unless `any_interface` is the endpoint of a protected host.
+    pub protected: Option<Protected>,
     /// The sets with blocked addresses.
     pub blocks: BTreeMap<SetId, Blocked>,
     /// The policies of those endpoints, each once.
@@ -78,6 +78,15 @@ impl Structure {
             || self.policies.has_reject()
             || self.profiles.iter().any(|rules| rules.has_reject())
     }
+}
+
+/// What the rules of a protected host depend on, besides its policy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Protected {
+    /// The settings in its endpoint.
+    pub scope: Scope,
+    /// The bridges of its guests that have no endpoint.
+    pub bridges: BTreeMap<String, Bridge>,
 }
 
 /// Which blocked addresses a set has.
@@ -123,7 +132,7 @@ pub struct Settings {
     pub log_prefix: String,
     /// The rate limit of each Log rule.
     pub log_rate: Option<RateLimit>,
-    /// Denied packets are rejected with an ICMP error instead of dropped.
+    /// Denied packets are rejected instead of dropped.
     pub reject: bool,
     /// How often the whole table is compared with the kernel; `None` for never.
     pub refresh_interval: Option<Duration>,
@@ -141,7 +150,7 @@ pub struct Marks {
 }
 
 /// A port that no policy can close.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Failsafe {
     /// The transport protocol's number.
     pub protocol: u8,
@@ -149,6 +158,8 @@ pub struct Failsafe {
     pub port: u16,
     /// The addresses of the other side; `None` for all.
     pub net: Option<IpNet>,
+    /// The pattern of the interface; `None` for all.
+    pub interface: Option<String>,
 }
 
 /// How the packets of an endpoint are filtered.

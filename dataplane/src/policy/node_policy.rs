@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use appliance_resources::protection::Bridge;
+use appliance_resources::protection::Scope;
 use appliance_resources::{
     AnyResource, EndpointReport, EndpointState, Kind, Labels, Refusal, ResourceKey, Tier,
 };
@@ -12,7 +12,7 @@ use appliance_resources::{
 use crate::interfaces::Interfaces;
 use crate::policy::active_policies::ActivePolicies;
 use crate::policy::bindings::Bindings;
-use crate::policy::desired::{DesiredReport, Structure};
+use crate::policy::desired::{DesiredReport, Protected, Structure};
 use crate::policy::effective_labels::{labels_of, profiles_of};
 use crate::policy::inputs::Inputs;
 use crate::policy::ip_sets::is_network_set;
@@ -91,13 +91,14 @@ impl NodePolicyInputs<'_> {
         node_policy
     }
 
-    /// The bridges of a protected host.
-    fn protected(&self, local: &LocalEndpoints) -> Option<BTreeMap<String, Bridge>> {
+    fn protected(&self, local: &LocalEndpoints) -> Option<Protected> {
         let AnyResource::HostEndpoint(any) = &**self.endpoints.get(local.any_interface.as_ref()?)? else {
             return None;
         };
         let names = self.interfaces.keys().filter(|name| !local.interfaces.contains_key(*name));
-        any.is_protected().then(|| names.filter_map(|name| Some((name.clone(), Bridge::of(name)?))).collect())
+        let scope = Scope::of(any)?;
+        let bridges = names.filter_map(|name| Some((name.clone(), scope.bridge(name)?))).collect();
+        Some(Protected { scope, bridges })
     }
 
     fn resolve_endpoints(&self) -> BTreeMap<&ResourceKey, ResolvedEndpoint<'_>> {

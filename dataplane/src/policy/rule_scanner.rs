@@ -160,6 +160,7 @@ fn scan_entity(
         not_selector,
         not_ports,
         service_accounts: _,
+        interfaces,
     } = entity;
     if services.is_some() {
         return Err(ScanError::Services);
@@ -195,6 +196,7 @@ fn scan_entity(
         named_ports,
         not_ports: ranges(not_ports),
         not_named_ports,
+        interfaces: interfaces[..].into(),
     })
 }
 

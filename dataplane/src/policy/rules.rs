@@ -156,6 +156,8 @@ pub struct EntityMatch {
     pub not_ports: Vec<PortRange>,
     /// Address, protocol and port are in none of these sets.
     pub not_named_ports: Vec<SetId>,
+    /// The interface on this side has one of these patterns.
+    pub interfaces: Box<[String]>,
 }
 
 /// Identifies an IP set by its content, so equal selectors share one set. `s:…` for addresses, `n:…` for named ports,

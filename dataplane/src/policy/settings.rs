@@ -148,7 +148,12 @@ fn failsafes(ports: Option<&[ProtoPort]>) -> Vec<Failsafe> {
             None | Some("") => None,
             Some(text) => Some(parse_net(text)?.trunc()),
         };
-        Some(Failsafe { protocol: port.protocol.number(), port: port.port, net })
+        Some(Failsafe {
+            protocol: port.protocol.number(),
+            port: port.port,
+            net,
+            interface: port.interface.clone(),
+        })
     };
     let failsafes: BTreeSet<Failsafe> = ports.unwrap_or_default().iter().filter_map(parse).collect();
     failsafes.into_iter().collect()
@@ -266,7 +271,10 @@ mod tests {
             let port = ProtoPort { net: Some(String::new()), ..ProtoPort::open(ProtocolName::Tcp, 22) };
             object.spec.failsafe_inbound_host_ports = Some(vec![port]);
         })];
-        assert_eq!(settings(&objects, &[]).failsafe_inbound, [Failsafe { protocol: 6, port: 22, net: None }]);
+        assert_eq!(
+            settings(&objects, &[]).failsafe_inbound,
+            [Failsafe { protocol: 6, port: 22, net: None, interface: None }]
+        );
     }
 
     #[test]

@@ -130,6 +130,7 @@ impl<N: Nft> ControlLoop<N> {
                 table: options.table,
                 always_open,
                 samples: options.samples,
+                labels: options.labels,
                 ..RenderOptions::default()
             },
             rendered: Cache::default(),

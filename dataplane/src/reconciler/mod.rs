@@ -81,6 +81,8 @@ pub struct Options {
     pub always_open: watch::Receiver<AlwaysOpen>,
     /// Whether the rules send samples of the denied packets.
     pub samples: bool,
+    /// Whether the kernel has labels for connections.
+    pub labels: bool,
     /// Receives the policies to which the rules in the kernel belong.
     pub rule_names: watch::Sender<RuleNames>,
 }
@@ -96,6 +98,7 @@ impl Options {
             state_dir: None,
             always_open: watch::channel(render.always_open).1,
             samples: false,
+            labels: true,
             rule_names: watch::Sender::default(),
         }
     }

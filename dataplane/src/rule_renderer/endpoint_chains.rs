@@ -10,6 +10,7 @@
 use std::borrow::Cow;
 
 use appliance_resources::packet::UDP;
+use appliance_resources::protection::is_tier_of_commands;
 use appliance_resources::stage::{AtTheEnd, EndpointKind, Failsafes, OnAllow, PolicyClass, Stage, StageInfo};
 use appliance_resources::{ResourceKey, TierAction};
 use ipnet::IpNet;
@@ -39,6 +40,7 @@ pub(crate) fn render(table: &mut Table<'_>, stage: Stage) {
             label: [&names::object(key), " ", policy_chains::direction(info.direction())].concat(),
             rules: Vec::new(),
             pass_is_clear: false,
+            to_containers: None,
         };
         let interim =
             if endpoint.is_observed { chain.observe() } else { chain.enforce(stage, key, endpoint) };
@@ -55,6 +57,8 @@ struct EndpointChain<'a, 't> {
     rules: Vec<Draft>,
     /// Whether the Pass bit is known to be clear. Other programs can set any mark, so at first it is not.
     pass_is_clear: bool,
+    /// For the outgoing packets of a protected host: the jump that accepts those to its containers.
+    to_containers: Option<Expr>,
 }
 
 /// Whether a packet can leave a tier without a verdict.
@@ -77,6 +81,15 @@ impl<'a> EndpointChain<'a, '_> {
             let failsafes = failsafe_chains::of_endpoint(self.table, stage, key, endpoint);
             self.push("failsafes", vec![Expr::jump(failsafes)]);
         }
+        let structure = self.table.structure;
+        let protected =
+            if structure.any_interface.as_ref() == Some(key) { structure.protected.as_ref() } else { None };
+        if let (Some(host), Stage::Output | Stage::OutputTranslated) = (protected, stage) {
+            if let Some(jump) = protected_host::needed_connections(self.table, host) {
+                self.push("DNS and DHCP", vec![jump]);
+            }
+            self.to_containers = protected_host::own_containers(self.table, host);
+        }
         if !endpoint.staged.is_empty() {
             self.sample();
         }
@@ -86,8 +99,8 @@ impl<'a> EndpointChain<'a, '_> {
         // So far, each draft is one rule.
         let before_policy = self.rules.len();
         self.evaluate(endpoint);
-        if stage == Stage::ForwardIngress && self.table.structure.any_interface.as_ref() == Some(key) {
-            self.rules.push(Draft::Rendered(protected_host::close_containers(self.table)));
+        if let (Some(host), Stage::ForwardIngress) = (protected, stage) {
+            self.rules.push(Draft::Rendered(protected_host::end_of_forwarding(self.table, host)));
         }
         Interim::AtLeast(before_policy)
     }
@@ -125,7 +138,9 @@ impl<'a> EndpointChain<'a, '_> {
         let mut tiers = endpoint.tiers.get(&class).into_iter().flatten();
         let is_unpoliced = class == PolicyClass::Forward
             && !endpoint.denied.contains(&class)
-            && tiers.all(|tier| tier.policies(self.info.direction()).is_empty());
+            && tiers.all(|tier| {
+                is_tier_of_commands(&tier.name) || tier.policies(self.info.direction()).is_empty()
+            });
         self.table.structure.settings.allow_invalid
             || (is_unpoliced && self.table.options.always_open.forwarded_without_policy)
     }
@@ -212,7 +227,7 @@ impl<'a> EndpointChain<'a, '_> {
         self.rules.push(Draft::Rendered(jumps));
         if tier.default_action == TierAction::Deny && self.info.end != AtTheEnd::NextStage {
             let exprs = self.table.unless_passed(tier_has_pass);
-            self.deny_if(format!("{}{}", purposes::END_OF_TIER, tier.name), exprs);
+            self.deny_by_default(format!("{}{}", purposes::END_OF_TIER, tier.name), exprs);
             if !tier_has_pass {
                 return TierResult::AlwaysDecided;
             }
@@ -240,7 +255,15 @@ impl<'a> EndpointChain<'a, '_> {
                 ProfileRef::Missing(key) => return self.deny(format!("no profile {}", key.name)),
             }
         }
-        self.deny(purposes::END);
+        self.deny_by_default(purposes::END, Vec::new());
+    }
+
+    /// Denies the matching packets, about which no rule has decided.
+    fn deny_by_default(&mut self, what: impl Into<Cow<'static, str>>, exprs: Vec<Expr>) {
+        if let Some(jump) = self.to_containers.clone() {
+            self.push("containers", [&exprs[..], &[jump]].concat());
+        }
+        self.deny_if(what, exprs);
     }
 
     fn clear_pass(&mut self, what: impl Into<Cow<'static, str>>) {

@@ -1,4 +1,4 @@
-//! The chains for packets that no policy can deny: IPv6 neighbour discovery, DHCP, the ports and members of the cluster,
+//! The chains for packets that no policy can deny: IPv6 neighbour discovery, IGMP, DHCP, the ports and members of the cluster,
 //! and the configured failsafe ports.
 //!
 //! The limits of an endpoint also apply to the configured ports. Then the endpoint has a failsafe chain of its own.
@@ -9,11 +9,11 @@
 use std::collections::BTreeSet;
 
 use appliance_resources::always_open::{DHCP, Dhcp, NEIGHBOUR_DISCOVERY};
-use appliance_resources::packet::{TCP, UDP};
+use appliance_resources::packet::{IGMP, TCP, UDP};
 use appliance_resources::stage::{Failsafes, PolicyClass, Stage, StageInfo};
 use appliance_resources::{PolicyType, ResourceKey};
 
-use crate::nft::{Chain, Element, Elements, Expr, Family, Interim, Op, PortRange, Rule, Set, SetKind, Side};
+use crate::nft::{Chain, Element, Elements, Expr, Family, Interim, Op, Rule, Set, SetKind, Side};
 use crate::policy::desired::{Endpoint, Failsafe, ProfileRef};
 use crate::rule_renderer::rule_matches::kernel_rules;
 use crate::rule_renderer::{Table, names, policy_chains};
@@ -44,7 +44,7 @@ pub(crate) fn render(table: &mut Table<'_>) {
         .map(|info| (chain(&info), info.direction(), info.failsafes == Failsafes::PortsAndReplies))
         .collect();
     for (name, direction, with_replies) in used {
-        let mut rules: Vec<Rule> = neighbour_discovery(table).into_iter().collect();
+        let mut rules = link_protocols(table);
         rules.extend(ports(table, direction, Side::Destination));
         if with_replies {
             rules.extend(ports(table, opposite(direction), Side::Source));
@@ -97,7 +97,7 @@ fn limited_rules(table: &mut Table<'_>, endpoint: &Endpoint) -> Vec<Rule> {
 
 /// The rules for the arriving packets that the host needs to stay in its network and in its cluster.
 fn always_open_inbound(table: &mut Table<'_>) -> Vec<Rule> {
-    let mut rules: Vec<Rule> = neighbour_discovery(table).into_iter().collect();
+    let mut rules = link_protocols(table);
     rules.extend(local_ports(table, Side::Destination));
     rules.extend(DHCP.iter().filter_map(|packets| dhcp(table, PolicyType::Ingress, packets)));
     rules
@@ -121,20 +121,30 @@ fn opposite(direction: PolicyType) -> PolicyType {
     }
 }
 
-fn neighbour_discovery(table: &Table<'_>) -> Option<Rule> {
-    let types = NEIGHBOUR_DISCOVERY.to_vec();
-    let discovery = Expr::IcmpType { family: Family::V6, op: Op::Eq, types };
-    let exprs = vec![Expr::NfProto(Family::V6), discovery, Expr::accept()];
-    let is_needed = table.options.always_open.neighbour_discovery && table.structure.settings.ipv6;
-    is_needed.then(|| Rule::new("IPv6 neighbour discovery", exprs))
+/// Neighbour discovery, and the membership in multicast groups.
+fn link_protocols(table: &Table<'_>) -> Vec<Rule> {
+    let mut rules = Vec::new();
+    if !table.options.always_open.neighbour_discovery {
+        return rules;
+    }
+    if table.structure.settings.ipv6 {
+        let discovery =
+            Expr::IcmpType { family: Family::V6, op: Op::Eq, types: NEIGHBOUR_DISCOVERY.to_vec() };
+        rules.push(Rule::new(
+            "IPv6 neighbour discovery",
+            vec![Expr::NfProto(Family::V6), discovery, Expr::accept()],
+        ));
+    }
+    let igmp = Expr::L4Proto { op: Op::Eq, protocol: IGMP };
+    rules.push(Rule::new("IGMP", vec![Expr::NfProto(Family::V4), igmp, Expr::accept()]));
+    rules
 }
 
 fn dhcp(table: &Table<'_>, direction: PolicyType, packets: &Dhcp) -> Option<Rule> {
-    let port = |side, port| Expr::Port { side, op: Op::Eq, ports: vec![PortRange { min: port, max: port }] };
     let family = if packets.is_ipv4 { Family::V4 } else { Family::V6 };
     let mut exprs = vec![Expr::NfProto(family), Expr::L4Proto { op: Op::Eq, protocol: UDP }];
-    exprs.extend(packets.source.map(|source| port(Side::Source, source)));
-    exprs.extend([port(Side::Destination, packets.destination), Expr::accept()]);
+    exprs.extend(packets.source.map(|source| Expr::port(Side::Source, source)));
+    exprs.extend([Expr::port(Side::Destination, packets.destination), Expr::accept()]);
     let is_needed = table.options.always_open.neighbour_discovery
         && packets.is_ingress == (direction == PolicyType::Ingress)
         && (packets.is_ipv4 || table.structure.settings.ipv6);
@@ -158,15 +168,16 @@ fn configured_ports(table: &mut Table<'_>, direction: PolicyType, side: Side, ve
         PolicyType::Ingress => ("fs_in", &settings.failsafe_inbound),
         PolicyType::Egress => ("fs_out", &settings.failsafe_outbound),
     };
-    let for_all = configured
+    let (for_all, restricted): (Vec<_>, Vec<_>) =
+        configured.iter().partition(|failsafe| failsafe.net.is_none() && failsafe.interface.is_none());
+    let for_all = for_all
         .iter()
-        .filter(|failsafe| failsafe.net.is_none())
         .map(|failsafe| Element::ProtocolPort { protocol: failsafe.protocol, port: failsafe.port })
         .collect();
     let for_all = port_set(table, set, side, for_all, "failsafe ports", verdict);
-    let for_nets =
-        configured.iter().filter_map(|failsafe| for_one_net(table, direction, side, failsafe, verdict));
-    for_all.into_iter().chain(for_nets).collect()
+    let restricted =
+        restricted.iter().filter_map(|failsafe| restricted_port(table, direction, side, failsafe, verdict));
+    for_all.into_iter().chain(restricted).collect()
 }
 
 fn local_ports(table: &mut Table<'_>, side: Side) -> Vec<Rule> {
@@ -214,29 +225,34 @@ fn port_set(
     Some(Rule::new(label, vec![Expr::ProtocolPortSet { side, set: name.to_owned() }, verdict.clone()]))
 }
 
-/// The rule for a failsafe port that is open for one net only.
-fn for_one_net(
+/// The rule for a failsafe port that is open only for one net or at some interfaces.
+fn restricted_port(
     table: &Table<'_>,
     direction: PolicyType,
     side: Side,
     failsafe: &Failsafe,
     verdict: &Expr,
 ) -> Option<Rule> {
-    let net = failsafe.net?;
-    let family = Family::of(&net);
-    if family == Family::V6 && !table.structure.settings.ipv6 {
+    let (family, remote) = (failsafe.net.as_ref().map(Family::of), remote(direction, side));
+    if family == Some(Family::V6) && !table.structure.settings.ipv6 {
         return None;
     }
-    let mut exprs = vec![
-        Expr::NfProto(family),
-        Expr::L4Proto { op: Op::Eq, protocol: failsafe.protocol },
-        Expr::Port { side, op: Op::Eq, ports: vec![PortRange { min: failsafe.port, max: failsafe.port }] },
-    ];
-    if net.prefix_len() > 0 {
-        exprs.push(Expr::Address { side: remote(direction, side), op: Op::Eq, net });
+    let mut label = "failsafe port".to_owned();
+    let mut exprs = Vec::from_iter(family.map(Expr::NfProto));
+    exprs
+        .extend([Expr::L4Proto { op: Op::Eq, protocol: failsafe.protocol }, Expr::port(side, failsafe.port)]);
+    if let Some(net) = failsafe.net {
+        label += &format!(" for {net}");
+        if net.prefix_len() > 0 {
+            exprs.push(Expr::Address { side: remote, op: Op::Eq, net });
+        }
+    }
+    if let Some(pattern) = &failsafe.interface {
+        label += &format!(" on {pattern}");
+        exprs.push(Expr::interfaces(remote, pattern));
     }
     exprs.push(verdict.clone());
-    Some(Rule::new(&format!("failsafe port for {net}"), exprs))
+    Some(Rule::new(&label, exprs))
 }
 
 /// The side of the other host. A packet to a port of this host comes from there, and a reply goes there.

@@ -72,6 +72,8 @@ pub struct RenderOptions {
     pub always_open: AlwaysOpen,
     /// Whether the node receives samples of the denied packets.
     pub samples: bool,
+    /// Whether the kernel has labels for connections.
+    pub labels: bool,
     /// How long lists are divided.
     pub parts: PartSizes,
 }
@@ -84,6 +86,7 @@ impl Default for RenderOptions {
             prefix: String::new(),
             always_open,
             samples: false,
+            labels: true,
             parts: PartSizes::USUAL,
         }
     }
@@ -159,8 +162,8 @@ pub(crate) struct Table<'a> {
 
 impl Table<'_> {
     fn add_chain(&mut self, name: impl Into<String>, mut chain: Chain) {
-        if self.options.samples {
-            chain.rules_mut().iter_mut().for_each(samples::redirect);
+        for rule in chain.rules_mut() {
+            samples::redirect(rule, self.options.samples);
         }
         self.ruleset.chains.insert(name.into(), chain);
     }

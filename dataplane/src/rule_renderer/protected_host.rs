@@ -1,84 +1,161 @@
 //! The rules that the endpoint of a protected host adds (`appliance_resources::protection`).
 //!
 //! Before NAT, the kernel does not know whether a container publishes a port. So `published` sends each new connection to an
-//! address of the host through the chain of `input`, and sets a bit of the packet mark. With this bit, `input` does not evaluate
-//! the packet again, and `forward-ingress` clears it. It is the bit of `output-translated`, which no arriving packet needs.
+//! address of the host through the chain of `input`, and labels it. With this label, `input` does not evaluate the packet again.
+//! A bit of the packet mark would disturb mangle rules and policy routing, so only a kernel without labels gets one: that of
+//! `output-translated`, which no arriving packet needs.
 
-use appliance_resources::packet::LOOPBACK;
-use appliance_resources::protection::{BRIDGE_SERVICES, Bridge};
+use appliance_resources::packet::{LOOPBACK, TCP, UDP};
+use appliance_resources::protection::{BRIDGE_SERVICES, Bridge, DHCP_SERVER_PORTS, DNS_PORT};
 use appliance_resources::stage::{InterfaceSide, Stage};
+use ipnet::IpNet;
 
-use crate::nft::{Chain, CtState, Element, Expr, Interim, Rule, Set, SetKind, Side};
+use crate::nft::{Chain, CtState, Element, Expr, Family, Interim, Op, Rule, Set, SetKind, Side};
+use crate::policy::desired::Protected;
 use crate::rule_renderer::Table;
 
 /// The label of the rules that leave a packet to another stage.
 pub(crate) const OTHER_STAGE: &str = "for another stage";
 
+/// The bit in the label of a connection that `published` has evaluated.
+const EVALUATED: u8 = 97;
+
 const SERVICES: &str = "bridge_services";
 const TO_CONTAINER: &str = "to_container";
+const OWN_CONTAINERS: &str = "own_containers";
+const NEEDED: &str = "needed_out";
+const FOR_GUESTS: &str = "DNS and DHCP for guests";
+const PUBLISHED: &str = "published port";
 
 /// The first rules of a base chain.
 pub(super) fn before_dispatch(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
-    if table.structure.protected.is_none() {
-        return Vec::new();
+    let mut rules = Vec::new();
+    if let (Some(bit), Stage::Published | Stage::ForwardIngress) = (mark_bit(table), stage) {
+        rules.push(Rule::new("clear the mark", vec![Expr::clear_mark(bit)]));
     }
-    let clear = Rule::new("clear the mark", vec![clear(table)]);
-    let known = Expr::CtState(vec![CtState::Established, CtState::Related]);
-    match stage {
-        Stage::Published => vec![clear, Rule::new(OTHER_STAGE, vec![known, Expr::accept()])],
-        Stage::ForwardIngress => vec![clear],
-        _ => Vec::new(),
+    if stage == Stage::Published {
+        let known = Expr::CtState(vec![CtState::Established, CtState::Related]);
+        rules.push(Rule::new(OTHER_STAGE, vec![known, Expr::accept()]));
     }
+    rules
 }
 
 /// The rules that keep packets from the endpoint.
 pub(super) fn before_endpoint(table: &mut Table<'_>, stage: Stage) -> Vec<Rule> {
-    let Some(bridges) = &table.structure.protected else { return Vec::new() };
-    let side =
-        if stage.info().interface == InterfaceSide::Arriving { Side::Source } else { Side::Destination };
-    let at = |name: &str| Expr::Interface { side, name: name.to_owned() };
+    let Some(Protected { scope, bridges }) = &table.structure.protected else { return Vec::new() };
+    let at = if stage.info().interface == InterfaceSide::Arriving { from } else { to };
     let mut rules = vec![Rule::new("loopback", vec![at(LOOPBACK), Expr::accept()])];
-    if stage == Stage::Published {
+    let service = || Expr::ProtocolPortSet { side: Side::Destination, set: SERVICES.to_owned() };
+    if stage == Stage::Published && scope.filters_guests {
+        for name in bridges.keys() {
+            let [is_own, set_evaluated] = to_own_address(table);
+            rules.push(Rule::new(
+                FOR_GUESTS,
+                vec![at(name), service(), is_own, set_evaluated, Expr::accept()],
+            ));
+        }
+    } else if stage == Stage::Published {
         rules.extend(bridges.keys().map(|name| Rule::new(OTHER_STAGE, vec![at(name), Expr::accept()])));
     } else if stage == Stage::Input {
-        let evaluated = Expr::MarkSet(table.structure.settings.marks.translated);
-        rules.push(Rule::new(OTHER_STAGE, vec![evaluated, clear(table), Expr::accept()]));
+        let accept_evaluated = match mark_bit(table) {
+            Some(bit) => vec![Expr::MarkSet(bit), Expr::clear_mark(bit), Expr::accept()],
+            // The later packets of the connection must reach the rule for severed ones.
+            None => vec![Expr::CtState(vec![CtState::New]), Expr::HasLabel(EVALUATED), Expr::accept()],
+        };
+        rules.push(Rule::new(OTHER_STAGE, accept_evaluated));
         let ports = BRIDGE_SERVICES.map(|(protocol, port)| Element::ProtocolPort { protocol, port });
         table.add_set(SERVICES, Set::new(SetKind::ProtocolPorts, ports.into_iter().collect()));
-        let service = Expr::ProtocolPortSet { side: Side::Destination, set: SERVICES.to_owned() };
-        rules.extend(bridges.keys().map(|name| {
-            Rule::new("DNS and DHCP for guests", vec![at(name), service.clone(), Expr::accept()])
-        }));
+        rules.extend(
+            bridges.keys().map(|name| Rule::new(FOR_GUESTS, vec![at(name), service(), Expr::accept()])),
+        );
     }
     rules
 }
 
 /// The expressions before the `goto` from `published` to the endpoint.
 pub(super) fn to_own_address(table: &Table<'_>) -> [Expr; 2] {
-    [Expr::OwnDestination, Expr::set_mark(table.structure.settings.marks.translated)]
+    [Expr::OwnDestination, mark_bit(table).map_or(Expr::SetLabel(EVALUATED), Expr::set_mark)]
 }
 
-/// The last rules of the endpoint in `forward-ingress`. Without them, a neighbour could avoid the policy for a published port with a
-/// route to the address of the container.
-pub(super) fn close_containers(table: &mut Table<'_>) -> Vec<Rule> {
-    let Some(bridges) = &table.structure.protected else { return Vec::new() };
-    let from_guest = |name: &String| {
-        Rule::new(
-            "from a guest",
-            vec![Expr::Interface { side: Side::Source, name: name.clone() }, Expr::accept()],
-        )
-    };
-    let mut rules: Vec<Rule> = bridges.keys().map(from_guest).collect();
-    rules.push(Rule::new("published port", vec![Expr::Dnat, Expr::accept()]));
+/// The jump to the rules for the outgoing packets that no policy can deny.
+pub(super) fn needed_connections(table: &mut Table<'_>, host: &Protected) -> Option<Expr> {
+    let protocol = |protocol| Expr::L4Proto { op: Op::Eq, protocol };
+    let mut rules = Vec::new();
+    for name in host.bridges.keys() {
+        for port in DHCP_SERVER_PORTS {
+            rules.push(Rule::new(
+                FOR_GUESTS,
+                vec![protocol(UDP), Expr::port(Side::Source, port), to(name), Expr::accept()],
+            ));
+        }
+    }
+    for net in table.options.always_open.resolvers.iter().copied().map(IpNet::from) {
+        let (family, port) = (Expr::NfProto(Family::of(&net)), Expr::port(Side::Destination, DNS_PORT));
+        let address = Expr::Address { side: Side::Destination, op: Op::Eq, net };
+        rules.push(Rule::new(
+            "DNS server of the host",
+            vec![family, protocol(TCP), port, address, Expr::accept()],
+        ));
+    }
+    jump_unless_empty(table, NEEDED, rules)
+}
+
+/// The jump to the rules that accept connections from the host to its containers.
+pub(super) fn own_containers(table: &mut Table<'_>, host: &Protected) -> Option<Expr> {
+    let rules =
+        containers(host).map(|name| Rule::new("container of the host", vec![to(name), Expr::accept()]));
+    jump_unless_empty(table, OWN_CONTAINERS, rules.collect())
+}
+
+/// The last rules of the endpoint in `forward-ingress`.
+pub(super) fn end_of_forwarding(table: &mut Table<'_>, host: &Protected) -> Vec<Rule> {
+    if !host.scope.closes_forwarding {
+        return close_containers(table, host);
+    }
+    let mut rules = vec![Rule::new(PUBLISHED, vec![Expr::Dnat, Expr::HasLabel(EVALUATED), Expr::accept()])];
+    // With the module br_netfilter, bridged packets meet the hook for forwarded ones.
+    for name in host.bridges.keys() {
+        rules.push(Rule::new("within a bridge", vec![from(name), to(name), Expr::accept()]));
+    }
+    rules.push(Rule::new("forwarding is closed", vec![Expr::Counter, Expr::drop()]));
+    rules
+}
+
+/// Without these rules, a neighbour could avoid the policy for a published port with a route to the address of the container.
+fn close_containers(table: &mut Table<'_>, host: &Protected) -> Vec<Rule> {
+    let admitted = host.bridges.iter().filter(|(_, bridge)| host.scope.reaches_containers(**bridge));
+    let mut rules: Vec<Rule> =
+        admitted.map(|(name, _)| Rule::new("from a guest", vec![from(name), Expr::accept()])).collect();
+    rules.push(Rule::new(PUBLISHED, vec![Expr::Dnat, Expr::accept()]));
     rules.push(Rule::new("address of a container", vec![Expr::Counter, Expr::drop()]));
     table.add_chain(TO_CONTAINER, Chain::new(rules).with_interim(Interim::Whole));
-    let containers = bridges.iter().filter(|(_, bridge)| **bridge == Bridge::Containers);
-    let to = |name: &String| {
-        vec![Expr::Interface { side: Side::Destination, name: name.clone() }, Expr::goto(TO_CONTAINER)]
-    };
-    containers.map(|(name, _)| Rule::new("to a container", to(name))).collect()
+    containers(host)
+        .map(|name| Rule::new("to a container", vec![to(name), Expr::goto(TO_CONTAINER)]))
+        .collect()
 }
 
-fn clear(table: &Table<'_>) -> Expr {
-    Expr::clear_mark(table.structure.settings.marks.translated)
+/// The bit that replaces the label. Closed forwarding needs the label, because the bit is cleared before its rules.
+fn mark_bit(table: &Table<'_>) -> Option<u32> {
+    let uses_label = table.options.labels || table.structure.protected.as_ref()?.scope.closes_forwarding;
+    if uses_label { None } else { Some(table.structure.settings.marks.translated) }
+}
+
+fn jump_unless_empty(table: &mut Table<'_>, name: &str, rules: Vec<Rule>) -> Option<Expr> {
+    if rules.is_empty() {
+        return None;
+    }
+    table.add_chain(name, Chain::new(rules).with_interim(Interim::Whole));
+    Some(Expr::jump(name))
+}
+
+fn containers(host: &Protected) -> impl Iterator<Item = &String> {
+    host.bridges.iter().filter(|(_, bridge)| **bridge == Bridge::Containers).map(|(name, _)| name)
+}
+
+fn from(interface: &str) -> Expr {
+    Expr::Interface { side: Side::Source, name: interface.to_owned() }
+}
+
+fn to(interface: &str) -> Expr {
+    Expr::Interface { side: Side::Destination, name: interface.to_owned() }
 }

@@ -80,6 +80,7 @@ fn reads_addresses(rule: &PolicyRule) -> bool {
             named_ports,
             not_ports: _,
             not_named_ports,
+            interfaces: _,
         } = entity;
         !(nets.is_empty()
             && not_nets.is_empty()
@@ -118,7 +119,7 @@ fn for_family(
     head.extend(not_protocol.map(|number| l4_proto(Op::NotEq, number)));
     let (mut tail, mut lookups) = (lifetime(rule), Vec::new());
     for (side, entity) in [(Side::Source, source), (Side::Destination, destination)] {
-        // `port_alternatives` reads the other ports.
+        // `port_alternatives` reads the other ports, and `at_interfaces` the interfaces.
         let EntityMatch {
             nets,
             not_nets,
@@ -128,6 +129,7 @@ fn for_family(
             named_ports: _,
             not_ports,
             not_named_ports,
+            interfaces: _,
         } = entity;
         head.extend(excluded_ports(side, not_ports));
         let Some(family) = family else { continue };
@@ -155,10 +157,25 @@ fn for_family(
             alternatives.push(head.iter().chain(ports).chain(&tail).cloned().collect());
         }
     }
+    let alternatives = at_interfaces(alternatives, Side::Destination, &destination.interfaces);
+    let alternatives = at_interfaces(alternatives, Side::Source, &source.interfaces);
     let only_ports = [sources, destinations].into_iter().filter(|ports| ports.len() == 1).flatten().flatten();
     head.extend(only_ports.filter(|ports| ports.set().is_none()));
     let alternatives = Alternatives { label, guard: head, matches: alternatives, action };
     alternatives.with_lookups(&lookups, table.structure.settings.marks.pass)
+}
+
+/// Repeats the alternatives for each pattern, because a set of prefixes would be an anonymous interval set.
+fn at_interfaces(alternatives: Vec<Vec<Expr>>, side: Side, patterns: &[String]) -> Vec<Vec<Expr>> {
+    if patterns.is_empty() {
+        return alternatives;
+    }
+    let mut repeated = Vec::new();
+    for pattern in patterns {
+        let interface = [Expr::interfaces(side, pattern)];
+        repeated.extend(alternatives.iter().map(|matches| [&interface, &matches[..]].concat()));
+    }
+    repeated
 }
 
 /// The time in which a rule applies. On a host whose clock is not set, a rule that can admit packets counts as expired.

@@ -8,10 +8,11 @@
 //! The mark names the rule: a denied packet does not need it any more. The counter of `denied` has the exact total, because no
 //! change of policy writes that chain again. Endpoints that are observed or have staged policies also send their new connections.
 
+use appliance_resources::packet::TCP;
 use appliance_resources::rule::options::Limit;
 use sha2::{Digest as _, Sha256};
 
-use crate::nft::{Chain, Expr, Family, Interim, LogPrefix, Per, RateLimit, Rule, Set, SetKind, Verdict};
+use crate::nft::{Chain, Expr, Family, Interim, LogPrefix, Op, Per, RateLimit, Rule, Set, SetKind, Verdict};
 use crate::rule_renderer::{Table, names, trial_rules};
 
 /// The chains that end denied packets.
@@ -48,10 +49,10 @@ pub(crate) fn logs(chain: &str) -> bool {
     chain.trim_start_matches(trial_rules::PREFIX).starts_with(SAMPLE)
 }
 
-/// Leads a rule that denies to the chain that takes samples.
-pub(super) fn redirect(rule: &mut Rule) {
+/// Leads a rule that denies to the chain that takes samples. A rejection always needs its chain, which chooses the response.
+pub(super) fn redirect(rule: &mut Rule, takes_samples: bool) {
     let chain = match rule.exprs.last() {
-        Some(Expr::Verdict(Verdict::Drop)) => DENIED,
+        Some(Expr::Verdict(Verdict::Drop)) if takes_samples => DENIED,
         Some(Expr::Reject) => REJECTED,
         _ => return,
     };
@@ -75,15 +76,26 @@ pub(super) fn render(table: &mut Table<'_>) {
     };
     let (drops, rejects) = (goes_to(DENIED), table.structure.rejects() && goes_to(REJECTED));
 
-    // With `fwmark_reflect`, the answer would be routed by the mark.
-    let reject = vec![Expr::SetMark { keep: 0, set: 0 }, Expr::Reject];
-    for (is_used, name, end) in [(drops, DENIED, vec![Expr::drop()]), (rejects, REJECTED, reject)] {
-        if is_used {
-            let total = Rule::new(TOTAL, vec![Expr::Counter, logging_chain(table, OF_DENIED)]);
-            // `add_chain` would redirect the last rule too.
-            table.ruleset.chains.insert(name.to_owned(), Chain::new(vec![total, Rule::new(name, end)]));
-        }
+    if drops {
+        add_last_chain(table, DENIED, vec![vec![Expr::drop()]]);
     }
+    if rejects {
+        // With `fwmark_reflect`, the answer would be routed by the mark.
+        let clear = vec![Expr::SetMark { keep: 0, set: 0 }];
+        // The kernel limits the rate of ICMP errors, but not that of resets.
+        let reset = vec![Expr::L4Proto { op: Op::Eq, protocol: TCP }, Expr::TcpReset];
+        add_last_chain(table, REJECTED, vec![clear, reset, vec![Expr::Reject]]);
+    }
+}
+
+fn add_last_chain(table: &mut Table<'_>, name: &str, end: Vec<Vec<Expr>>) {
+    let mut rules = Vec::new();
+    if table.options.samples {
+        rules.push(Rule::new(TOTAL, vec![Expr::Counter, logging_chain(table, OF_DENIED)]));
+    }
+    rules.extend(end.into_iter().map(|exprs| Rule::new(name, exprs)));
+    // `add_chain` would redirect the last rule too.
+    table.ruleset.chains.insert(name.to_owned(), Chain::new(rules));
 }
 
 /// The expressions that send a new connection to the node. Connection tracking forgets those to a closed port at once.

@@ -17,6 +17,7 @@
 
 pub mod block;
 mod fleet;
+mod interfaces;
 pub mod list;
 pub mod nets;
 pub mod peers;

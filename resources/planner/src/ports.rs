@@ -2,14 +2,10 @@
 
 use std::fmt;
 
-use appliance_resources::services::services;
+use appliance_resources::services::{PROTOCOL_PREFIX, protocol_number, protocol_text, services};
 use appliance_resources::{Action, Port, Protocol, ProtocolName, Rule, parse_net};
 
 use crate::suggestion::closest;
-
-/// Protocols that have no ports, with their numbers.
-const PROTOCOLS: [(&str, u8); 7] =
-    [("igmp", 2), ("ipip", 4), ("gre", 47), ("esp", 50), ("ah", 51), ("ospf", 89), ("vrrp", 112)];
 
 /// What one rule is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,8 +14,8 @@ pub enum Ports {
     Any,
     /// Echo requests.
     Ping,
-    /// One of [`PROTOCOLS`].
-    Protocol(&'static str, u8),
+    /// All packets with this protocol number.
+    Protocol(u8),
     /// Without a protocol, TCP and UDP.
     Range {
         /// The first port.
@@ -63,7 +59,7 @@ impl Ports {
         let rule = |protocol| Rule { protocol: Some(protocol), ..Rule::new(action) };
         match self {
             Ports::Any => vec![Rule::new(action)],
-            Ports::Protocol(_, number) => vec![rule(Protocol::Number(number))],
+            Ports::Protocol(number) => vec![rule(Protocol::Number(number))],
             Ports::Ping => Rule::ping(action).into(),
             Ports::Range { first, last, protocol } => {
                 let with_ports = |name| {
@@ -86,7 +82,8 @@ impl Ports {
             Ports::Range { first, last, protocol } => {
                 protocol.is_none_or(|protocol| protocol == wanted) && (first..=last).contains(&port)
             }
-            Ports::Ping | Ports::Protocol(..) => false,
+            Ports::Protocol(number) => number == wanted.number(),
+            Ports::Ping => false,
         }
     }
 
@@ -100,7 +97,7 @@ impl fmt::Display for Ports {
         match self {
             Ports::Any => formatter.write_str("any"),
             Ports::Ping => formatter.write_str("ping"),
-            Ports::Protocol(name, _) => formatter.write_str(name),
+            Ports::Protocol(number) => formatter.write_str(&protocol_text(*number)),
             Ports::Range { first, last, protocol } => {
                 let end = if first == last { String::new() } else { format!("-{last}") };
                 let protocol =
@@ -112,6 +109,12 @@ impl fmt::Display for Ports {
 }
 
 fn one(text: &str, system: &str) -> Result<Ports, String> {
+    if let Some(number) = protocol_number(text) {
+        return Ok(Ports::Protocol(number));
+    }
+    if text.starts_with(PROTOCOL_PREFIX) {
+        return Err(format!("{text}: the numbers of protocols are from 1 to 255"));
+    }
     let (name, protocol) =
         match text.split_once('/').map(|(one, other)| (one, transport(one), other, transport(other))) {
             _ if parse_net(text).is_some() => {
@@ -133,10 +136,7 @@ fn one(text: &str, system: &str) -> Result<Ports, String> {
                 "{name:?} is no port; write it like this: 5432/tcp --from 10.0.0.0/24 --to db1"
             ));
         }
-        (None, _) => match PROTOCOLS.into_iter().find(|(known, _)| *known == text) {
-            Some((name, number)) => return Ok(Ports::Protocol(name, number)),
-            None => service(name, system)?,
-        },
+        (None, _) => service(name, system)?,
     };
     match (u16::try_from(first), u16::try_from(last)) {
         (Ok(first @ 1..), Ok(last)) if first <= last => {
@@ -206,7 +206,7 @@ mod tests {
             ("80, 443,8000:8010/tcp,", "80/tcp 443/tcp 8000-8010/tcp"),
             ("53,80/tcp,123/udp", "53 80/tcp 123/udp"),
             ("https,443/tcp|OpenSSH|dns|dns/udp|mosh", "443/tcp 22/tcp 53 53/udp 60000-61000/udp"),
-            ("any|any/udp|ping|vrrp", "any 1-65535/udp ping vrrp"),
+            ("any|any/udp|ping|vrrp|proto/50,proto/103", "any 1-65535/udp ping vrrp esp proto/103"),
         ] {
             assert_eq!(read(text), expected);
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
 use appliance_resources::kinds::felix_configuration::{DEFAULT_NAME, NODE_PREFIX};
-use appliance_resources::protection::{self, OBSERVE, OUTGOING, Ssh};
+use appliance_resources::protection::{self, FORWARD, GUESTS, OBSERVE, OUTGOING, Ssh};
 use appliance_resources::{
     Action, AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Node, PolicyType, ResourceKey,
 };
@@ -17,7 +17,7 @@ use crate::plan::Plan;
 use crate::ports::Ports;
 use crate::rule::id::{Ends, RuleId};
 use crate::rule::warnings::Check;
-use crate::rule::{self, ssh};
+use crate::rule::{self, protocols, ssh};
 use crate::source::{PlanError, Source, as_configuration, as_endpoint};
 
 /// Upper limit for the rules of `--allow`.
@@ -34,9 +34,15 @@ pub struct Protect {
     pub(crate) allow: Vec<Ports>,
     /// Empty for everybody.
     pub(crate) ssh_from: Option<BTreeSet<IpNet>>,
+    /// Empty for all interfaces.
+    pub(crate) ssh_on: Option<Vec<String>>,
     pub(crate) ssh_ports: BTreeSet<u16>,
     pub(crate) closes_outgoing: Option<bool>,
+    pub(crate) closes_forwarding: Option<bool>,
+    pub(crate) guests: Option<Vec<String>>,
     pub(crate) observe: bool,
+    /// A join has no preview and no trial, so it does not close the gaps of an endpoint that an older version has written.
+    pub(crate) is_join: bool,
 }
 
 /// What is known about the SSH server of a host.
@@ -54,6 +60,7 @@ pub struct SshSearch {
 struct Stored {
     endpoints: Vec<AnyResource>,
     configurations: Vec<FelixConfiguration>,
+    why_no_interfaces: Option<String>,
 }
 
 impl Protect {
@@ -67,6 +74,12 @@ impl Protect {
         if self.hosts.len() * self.allow.len() > RULES_MAX {
             return Err(format!("--allow would write more than {RULES_MAX} rules, one for each host and port; use `allow --to all`").into());
         }
+        let has_interfaces = self.ssh_on.iter().chain(&self.guests).any(|names| !names.is_empty());
+        if let Some(why) = &stored.why_no_interfaces
+            && (has_interfaces || self.closes_forwarding == Some(true))
+        {
+            return Err(why.clone().into());
+        }
         stored.depend_on_shared_settings(source, &mut plan);
         add_shared_policies(source, &mut plan)?;
         for (host, search) in &self.hosts {
@@ -75,10 +88,11 @@ impl Protect {
             plan.depend_on(key, node.as_ref());
             let labels = node.map(|node| node.meta().labels.clone()).unwrap_or_default();
             self.plan_host(&stored, &mut plan, host, labels, search)?;
-            let ends = Ends { own: Resolved::host(host), other: Resolved::default() };
+            let ends = Ends { own: Resolved::host(host), ..Ends::default() };
             let ids: Vec<RuleId> = self.allow.iter().map(|ports| open_to_all(host, *ports)).collect();
             for id in &ids {
                 rule::add_unless_permanent(source, &mut plan, id, &ends, now)?;
+                protocols::explain(id, &mut plan);
             }
             allowed.push((ids, ends));
         }
@@ -110,6 +124,12 @@ impl Protect {
         let old = stored.endpoint(host, plan)?;
         let mut endpoint = old.cloned().unwrap_or_else(|| protection::endpoint(host, labels.clone()));
         self.set_labels(&mut endpoint.metadata.labels);
+        if stored.why_no_interfaces.is_none() && (old.is_none() || !self.is_join) {
+            endpoint.metadata.labels.insert(GUESTS.to_owned(), "filtered".to_owned());
+        }
+        if let Some(guests) = &self.guests {
+            endpoint.spec.guest_bridges.clone_from(guests);
+        }
         if self.observe && old.is_some_and(|old| !old.is_observed()) {
             plan.warn(
                 WarningReason::OpensMore,
@@ -138,10 +158,12 @@ impl Protect {
 
     fn set_labels(&self, labels: &mut Labels) {
         labels.extend(self.labels.clone());
-        if self.closes_outgoing == Some(true) {
-            labels.insert(OUTGOING.to_owned(), "closed".to_owned());
-        } else if self.closes_outgoing == Some(false) {
-            labels.remove(OUTGOING);
+        for (key, closes) in [(OUTGOING, self.closes_outgoing), (FORWARD, self.closes_forwarding)] {
+            if closes == Some(true) {
+                labels.insert(key.to_owned(), "closed".to_owned());
+            } else if closes == Some(false) {
+                labels.remove(key);
+            }
         }
         if self.observe {
             labels.insert(OBSERVE.to_owned(), "true".to_owned());
@@ -168,7 +190,7 @@ impl Protect {
             Some(nets) => nets.iter().map(IpNet::to_string).collect(),
             None => earlier.from,
         };
-        Ok(Ssh { ports, from })
+        Ok(Ssh { ports, from, on: self.ssh_on.clone().unwrap_or(earlier.on) })
     }
 }
 
@@ -191,7 +213,7 @@ pub fn join(
         ssh_ports = stored.configuration(&host).map(Ssh::of).unwrap_or_default().ports;
         ssh_ports.insert(SSH_PORT);
     }
-    let protect = Protect { labels: labels.clone(), ssh_ports, ..Protect::default() };
+    let protect = Protect { labels: labels.clone(), ssh_ports, is_join: true, ..Protect::default() };
     protect.plan_host(&stored, &mut plan, &host, node.meta().labels.clone(), &SshSearch::default())?;
     plan.put(node, old.as_ref());
     stored.depend_on_shared_settings(source, &mut plan);
@@ -211,13 +233,22 @@ fn add_shared_policies(source: &dyn Source, plan: &mut Plan) -> Result<(), PlanE
 /// A rule of `--allow`.
 fn open_to_all(host: &str, ports: Ports) -> RuleId {
     let (own, other) = (Peers::host(host.to_owned()), Peers::default());
-    RuleId { action: Action::Allow, direction: PolicyType::Ingress, ports, own, other }
+    RuleId {
+        action: Action::Allow,
+        direction: PolicyType::Ingress,
+        ports,
+        own,
+        other,
+        on: Vec::new(),
+        forward: None,
+    }
 }
 
 impl Stored {
     fn read(source: &dyn Source) -> Result<Stored, PlanError> {
         let configurations = source.list(Kind::FelixConfiguration, "")?;
         Ok(Stored {
+            why_no_interfaces: source.why_no_interfaces()?,
             endpoints: source.list(Kind::HostEndpoint, "")?,
             configurations: configurations.iter().filter_map(as_configuration).cloned().collect(),
         })

@@ -17,9 +17,10 @@ use crate::ports::Ports;
 use crate::protect::Protect;
 use crate::rollback::{Rollback, Scope};
 use crate::rule::Rules;
+use crate::rule::id::{Forward, RuleId};
 use crate::rule::periods::RuleOption;
 use crate::source::{PlanError, Source};
-use crate::{nets, unprotect};
+use crate::{interfaces, nets, unprotect};
 
 /// Upper limit for `--for`.
 pub const FOR_SECONDS_MAX: u64 = 3_650 * 24 * 60 * 60;
@@ -121,50 +122,77 @@ impl Defaults<'_> {
             labels: spec.labels.clone(),
             allow: ports(&spec.allow)?,
             ssh_from: ssh_from.map(|from| from.nets),
+            ssh_on: interfaces::parse("--ssh-on", spec.ssh_on.as_deref(), interfaces::ANY)?,
             ssh_ports: spec.ssh_ports.iter().copied().collect(),
             closes_outgoing: spec.outgoing.as_ref().map(|outgoing| outgoing == "closed"),
+            closes_forwarding: spec.forward.as_ref().map(|forward| forward == "closed"),
+            guests: interfaces::parse("--guests", spec.guests.as_deref(), interfaces::NONE)?,
             observe: spec.observe,
+            is_join: false,
         }))
     }
 
     fn rules(self, action: Action, spec: &RuleSpec) -> Result<Request, String> {
-        let (from, to) = (peers("--from", spec.from.as_deref())?, peers("--to", spec.to.as_deref())?);
-        let (direction, own, other) =
-            if spec.out { (PolicyType::Egress, from, to) } else { (PolicyType::Ingress, to, from) };
-        let (own_flag, other_flag) = if spec.out { ("--from", "--to") } else { ("--to", "--from") };
-        let (mut other, name) = (other.unwrap_or_default(), list_name(spec.list.as_deref())?);
-        other.names.extend(name.clone());
+        let (mut common, name) = (self.rule_for_all_ports(action, spec)?, list_name(spec.list.as_deref())?);
+        common.other.names.extend(name.clone());
         let ports = ports(&spec.ports)?;
-        if ports.is_empty() && (!spec.ports.is_empty() || other.is_anywhere()) {
+        if ports.is_empty() && (!spec.ports.is_empty() || common.other.is_anywhere()) {
+            let flag = if spec.out { "--to" } else { "--from" };
             return Err(format!(
-                "name a port, such as 443/tcp or https, or say who is meant with {other_flag}"
+                "name a port, such as 443/tcp or https, or say who is meant with {flag}; for all ports, write `any`"
             ));
         }
         if spec.remove && (spec.for_seconds.is_some() || spec.addresses.is_some()) {
             return Err("remove excludes forSeconds and addresses".to_owned());
         }
-        let mut own = match own {
-            Some(own) => own,
-            None => Peers::host(self.this_host(&format!("name the hosts with {own_flag}"))?),
-        };
-        own.all |= own.is_anywhere();
         let list = match (name, &spec.addresses) {
             (Some(name), Some(addresses)) => Some(List::parse(name, addresses)?),
             (None, Some(_)) => return Err("addresses needs list; to name clients, use from".to_owned()),
             (_, None) => None,
         };
         let (option, end) = (option(action, spec)?, self.end(spec.for_seconds, 1)?);
-        Ok(Request::Rules(Box::new(Rules {
+        Ok(Request::Rules(Box::new(Rules { common, ports, option, end, list, removes: spec.remove })))
+    }
+
+    fn rule_for_all_ports(self, action: Action, spec: &RuleSpec) -> Result<RuleId, String> {
+        let (from, to) = (peers("--from", spec.from.as_deref())?, peers("--to", spec.to.as_deref())?);
+        let on = interfaces::parse("--on", spec.on.as_deref(), interfaces::ANY)?.unwrap_or_default();
+        let out_on = interfaces::parse("--out-on", spec.out_on.as_deref(), interfaces::ANY)?;
+        let at = peers("--at", spec.at.as_deref())?;
+        let (own_flag, own, other, forward) = match (spec.forward, spec.out) {
+            (true, true) => return Err("forward and out exclude each other".to_owned()),
+            (true, false) => {
+                let forward = Forward { to: to.unwrap_or_default(), out_on: out_on.unwrap_or_default() };
+                ("--at", at, from, Some(forward))
+            }
+            _ if out_on.is_some() => {
+                return Err(
+                    "--out-on needs --forward; for the host's own connections, write --out --on INTERFACE"
+                        .to_owned(),
+                );
+            }
+            _ if at.is_some() => {
+                return Err("--at needs --forward; otherwise name the hosts with --to, or with --out --from"
+                    .to_owned());
+            }
+            (false, true) => ("--from", from, to, None),
+            (false, false) => ("--to", to, from, None),
+        };
+        let mut own = match own {
+            Some(own) => own,
+            None => Peers::host(self.this_host(&format!("name the hosts with {own_flag}"))?),
+        };
+        own.all |= own.is_anywhere();
+        let direction = if spec.out { PolicyType::Egress } else { PolicyType::Ingress };
+        Ok(RuleId {
             action,
             direction,
-            ports,
+            ports: Ports::Any,
             own,
-            other,
-            option,
-            end,
-            list,
-            removes: spec.remove,
-        })))
+            other: other.unwrap_or_default(),
+            on,
+            forward,
+        })
     }
 
     fn block(self, spec: &BlockSpec) -> Result<Request, String> {

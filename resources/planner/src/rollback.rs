@@ -14,7 +14,6 @@ use appliance_resources::protection::{self, Ssh};
 use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey};
 
 use crate::plan::{Plan, manifest};
-use crate::rule::id::DENY_TIER;
 use crate::source::{PlanError, Source, as_configuration, as_endpoint};
 use crate::text::{NAMED_MAX, first_names};
 
@@ -195,11 +194,13 @@ impl Rollback {
         let tried = || source.on_trial().values().flatten();
         let mut needed: Vec<ResourceKey> =
             states.now.keys().filter(|key| is_built_in(key)).cloned().collect();
-        let deny_tier = ResourceKey::global(Kind::Tier, DENY_TIER);
-        if !self.names(&deny_tier)
-            && states.after.values().copied().chain(tried()).any(|object| object.tier() == Some(DENY_TIER))
-        {
-            needed.push(deny_tier);
+        for name in [protection::DENY_TIER, protection::FORWARD_TIER] {
+            let tier = ResourceKey::global(Kind::Tier, name);
+            if !self.names(&tier)
+                && states.after.values().copied().chain(tried()).any(|object| object.tier() == Some(name))
+            {
+                needed.push(tier);
+            }
         }
         for key in protection::policies().map(|policy| policy.key()) {
             // If a state has protected hosts without the policy, a user has deleted it on purpose.

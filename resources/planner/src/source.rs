@@ -36,6 +36,9 @@ pub trait Source {
     /// The addresses that a host reports for an interface, or for all with `*`.
     fn addresses(&self, host: &str, interface: &str) -> Result<Vec<IpAddr>, PlanError>;
 
+    /// Why the cluster cannot enforce interfaces in rules and the settings for guests and forwarding yet. `None` if it can.
+    fn why_no_interfaces(&self) -> Result<Option<String>, PlanError>;
+
     /// Whether a host has become a member after a revision.
     fn joined_after(&self, host: &str, revision: u64) -> Result<bool, PlanError>;
 }

@@ -7,7 +7,7 @@ use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey, protecti
 
 use crate::plan::Plan;
 use crate::source::{PlanError, Source, as_configuration, as_endpoint};
-use crate::text::{NAMED_MAX, first_names};
+use crate::text::{NAMED_MAX, command_line, first_names};
 
 pub(crate) fn plan(hosts: &BTreeSet<String>, source: &dyn Source) -> Result<Plan, PlanError> {
     let mut plan = Plan::default();
@@ -72,6 +72,13 @@ fn plan_host(host: &str, source: &dyn Source, plan: &mut Plan) -> Result<(), Pla
         }
     }
     plan.say(format!("Not protected any more: {host}"));
+    if !endpoint.spec.guest_bridges.is_empty() {
+        let protect = command_line(["protect", host, "--guests", &endpoint.spec.guest_bridges.join(",")]);
+        plan.warn(
+            WarningReason::Replaced,
+            format!("the next protection needs the guest bridges again: {protect}"),
+        );
+    }
     if let Some(node) = &node {
         warn_of_lost_labels(endpoint, node, plan);
     }

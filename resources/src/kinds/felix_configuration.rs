@@ -10,6 +10,7 @@ use regex_lite::Regex;
 use serde_json::{Map, Value};
 
 use super::{Definition, definition::KindInfo, kind};
+use crate::rule::interface;
 use crate::{
     duration::parse_duration,
     rule::{port::Port, protocol::ProtocolName},
@@ -205,10 +206,18 @@ object! {
         "port" => port: u16,
         /// The range of remote addresses; all addresses if omitted.
         "net" => net: Option<String>,
+        /// The interface, as a name or as a prefix such as "wg*"; all interfaces if omitted. Calico lacks this field.
+        "interface" => interface: Option<String>,
     }
 }
 
 impl FelixConfigurationSpec {
+    /// Whether a failsafe port is open only at certain interfaces.
+    pub fn has_failsafe_interfaces(&self) -> bool {
+        let lists = self.failsafe_inbound_host_ports.iter().chain(&self.failsafe_outbound_host_ports);
+        lists.flatten().any(|port| port.interface.is_some())
+    }
+
     /// The names of the settings in `other`, except for those that every object has.
     pub(crate) fn stored_settings(&self) -> impl Iterator<Item = &str> {
         let is_default =
@@ -246,7 +255,7 @@ impl FelixConfigurationSpec {
 impl ProtoPort {
     /// A port that is open for all remote addresses.
     pub const fn open(protocol: ProtocolName, port: u16) -> ProtoPort {
-        ProtoPort { protocol, port, net: None }
+        ProtoPort { protocol, port, net: None, interface: None }
     }
 }
 
@@ -271,6 +280,9 @@ fn check_failsafes(checker: &mut Checker, path: &str, ports: Option<&[ProtoPort]
     for (index, port) in ports.unwrap_or_default().iter().enumerate() {
         if let Some(net) = &port.net {
             checker.optional_text(&format!("{path}[{index}].net"), net, is_net);
+        }
+        if let Some(pattern) = &port.interface {
+            checker.text(&format!("{path}[{index}].interface"), pattern, interface::check);
         }
     }
 }

@@ -3,6 +3,7 @@
 use super::definition::{Cell, KindInfo, NAME, Writers, always, wide};
 use super::{Definition, kind};
 use crate::kinds::metadata::refuse_namespace_label;
+use crate::rule::interface;
 use crate::rule::protocol::Protocol;
 use crate::schema::object;
 use crate::validate::{Checker, check_port, is_address, name};
@@ -89,6 +90,9 @@ object! {
         "profiles" => profiles: Vec<String>,
         /// Names for ports of the endpoint. Rules can use the names.
         "ports" => ports: Vec<EndpointPort>,
+        /// For a protected host: the bridges of its guests, as names or as prefixes such as "vmbr*". Those of Docker, Podman,
+        /// libvirt, LXC, LXD and Incus need no entry. Calico lacks this field.
+        "guestBridges" => guest_bridges: Vec<String>,
     }
 
     /// A port with a name.
@@ -118,7 +122,15 @@ impl HostEndpoint {
 }
 
 fn check_protection(checker: &mut Checker, endpoint: &HostEndpoint) {
-    let Some(value) = endpoint.metadata.labels.get(PROTECTED) else { return };
+    let (path, bridges) = ("spec.guestBridges", &endpoint.spec.guest_bridges);
+    let Some(value) = endpoint.metadata.labels.get(PROTECTED) else {
+        if !bridges.is_empty() {
+            checker.forbidden(path, format!("needs the label {PROTECTED}"));
+        }
+        return;
+    };
+    checker.at_most(path, bridges.len(), interface::PATTERNS_MAX, "use a prefix such as vmbr*");
+    checker.unique_texts(path, bridges, interface::check);
     if value != "true" || endpoint.spec.interface_name != ANY_INTERFACE {
         let reason = format!("must be \"true\", and needs the interfaceName '{ANY_INTERFACE}'");
         checker.invalid(&format!("metadata.labels[{PROTECTED}]"), value.as_str(), reason);

@@ -15,6 +15,7 @@ use crate::rule::protocol::Protocol;
 use crate::schema::{Shape, object, string_enum};
 
 pub mod cidr;
+pub mod interface;
 pub mod options;
 pub mod overlap;
 pub mod port;
@@ -99,6 +100,10 @@ object! {
         "notPorts" => not_ports: Vec<Port>,
         /// Matches the addresses of workload endpoints with these service accounts.
         "serviceAccounts" => service_accounts: Option<ServiceAccountMatch>,
+        /// Interfaces of the host, as names or as prefixes such as "wg*": for the source where the packet arrives, for the destination
+        /// where it leaves. An ingress rule with interfaces of the destination matches only forwarded packets, and so does an egress
+        /// rule with those of the source. Calico lacks this field.
+        "interfaces" => interfaces: Vec<String>,
     }
 
     /// A Kubernetes service.
@@ -122,7 +127,7 @@ object! {
     /// The metadata of a rule.
     #[derive(Eq)]
     pub struct RuleMetadata {
-        /// Annotations. Three have an effect: appliance/reject: "true" makes a Deny rule answer with an ICMP error,
+        /// Annotations. Three have an effect: appliance/reject: "true" makes a Deny rule answer with an error,
         /// appliance/limit: 6/30s limits the new connections that an Allow rule accepts from each address, and
         /// appliance/expires: 2027-03-01T18:00:00Z ends the rule.
         "annotations" => annotations: Labels,
@@ -133,5 +138,10 @@ impl Rule {
     /// A rule without conditions.
     pub fn new(action: Action) -> Rule {
         Rule { action, ..Rule::default() }
+    }
+
+    /// Whether it matches only at certain interfaces.
+    pub fn has_interfaces(&self) -> bool {
+        !self.source.interfaces.is_empty() || !self.destination.interfaces.is_empty()
     }
 }

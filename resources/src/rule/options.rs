@@ -11,7 +11,7 @@ use crate::expiry::{EXPIRES, Time};
 use crate::labels::Labels;
 use crate::rule::{Rule, RuleMetadata};
 
-/// The annotation of a Deny rule that answers with an ICMP error.
+/// The annotation of a Deny rule that answers with a TCP reset or an ICMP error.
 pub const REJECT: &str = "appliance/reject";
 /// The annotation of an Allow rule with its [`Limit`].
 pub const LIMIT: &str = "appliance/limit";

@@ -6,6 +6,7 @@ use std::cell::Cell;
 
 use ipnet::IpNet;
 
+use super::interface;
 use super::{
     Action, EntityRule, Icmp, Rule,
     cidr::parse_net,
@@ -183,6 +184,7 @@ impl End<'_> {
             not_selector,
             not_ports,
             service_accounts: _,
+            interfaces: _,
         } = self.entity;
         if !self.nets.is_empty() && nets_contain(&self.not_nets, &self.nets) {
             Some("notNets excludes all of its nets")
@@ -207,10 +209,12 @@ impl End<'_> {
             not_selector: _,
             not_ports,
             service_accounts: _,
+            interfaces,
         } = self.entity;
         let other = narrow.entity;
         (self.nets.is_empty() || self.has_all_nets() || (!narrow.nets.is_empty() && nets_contain(&self.nets, &narrow.nets)))
             && (ports.is_empty() || (!other.ports.is_empty() && ports_contain(ports, &other.ports)))
+            && interface::covers(interfaces, &other.interfaces)
             && nets_contain(&narrow.not_nets, &self.not_nets)
             && ports_contain(&other.not_ports, not_ports)
             && (!self.selects() || self.selects_like(narrow))
@@ -230,6 +234,7 @@ impl End<'_> {
             not_selector: _,
             not_ports: _,
             service_accounts: _,
+            interfaces,
         } = self.entity;
         let excludes = |a: &End<'_>, b: &End<'_>| {
             (!b.nets.is_empty() && nets_contain(&a.not_nets, &b.nets))
@@ -240,6 +245,7 @@ impl End<'_> {
                 && if b.selects() { !a.selects_like(b) } else { !b.nets.is_empty() && !b.has_all_nets() }
         };
         lists_overlap(&self.nets, &other.nets, |a, b| a.contains(b) || b.contains(a))
+            && interface::overlap(interfaces, &other.entity.interfaces)
             && lists_overlap(ports, &other.entity.ports, |a, b| match (a, b) {
                 (Port::Range { min, max }, Port::Range { min: other_min, max: other_max }) => {
                     min <= other_max && other_min <= max
@@ -265,6 +271,7 @@ impl End<'_> {
             not_selector,
             not_ports: _,
             service_accounts,
+            interfaces: _,
         } = self.entity;
         [selector, not_selector, namespace_selector].iter().any(|text| !text.is_empty())
             || service_accounts.is_some()
@@ -282,6 +289,7 @@ impl End<'_> {
             not_selector,
             not_ports: _,
             service_accounts,
+            interfaces: _,
         } = self.entity;
         let b = other.entity;
         (selector, not_selector, namespace_selector, service_accounts, services)

@@ -11,7 +11,7 @@ use crate::rule::cidr::{parse_cidr, parse_net};
 use crate::rule::options::{LIMIT, Limit, REJECT};
 use crate::rule::port::Port;
 use crate::rule::protocol::Protocol;
-use crate::rule::{Action, EntityRule, Icmp, Rule};
+use crate::rule::{Action, EntityRule, Icmp, Rule, interface};
 use crate::selector::Expr;
 use crate::validate::metadata::check_annotations;
 
@@ -80,6 +80,9 @@ fn check(checker: &mut Checker, path: &str, rule: &Rule) {
         check_selectors(checker, &path, entity);
         check_ports(checker, &path, entity, *protocol);
         check_services(checker, &path, entity);
+        let path = format!("{path}.interfaces");
+        checker.at_most(&path, entity.interfaces.len(), interface::PATTERNS_MAX, "use a prefix such as wg*");
+        checker.unique_texts(&path, &entity.interfaces, interface::check);
     }
     let has_ports = !(destination.ports.is_empty() && destination.not_ports.is_empty());
     if destination.services.is_some() && has_ports {
@@ -264,6 +267,7 @@ fn check_services(checker: &mut Checker, path: &str, entity: &EntityRule) {
         not_selector,
         not_ports: _,
         service_accounts,
+        interfaces: _,
     } = entity;
     let Some(services) = services else { return };
     let path = format!("{path}.services");
@@ -311,9 +315,10 @@ pub(crate) fn refuse_unenforced(checker: &mut Checker, path: &str, rules: &[Rule
             checker.forbidden(&format!("{path}[{index}].http"), "HTTP conditions cannot be enforced");
         }
         let excluded = rule.source.not_ports.iter().chain(&rule.destination.not_ports);
-        if excluded.map(expressions).sum::<usize>() > EXCLUDED_PORTS_EXPRESSIONS_MAX {
+        let of_interfaces = if rule.has_interfaces() { 4 } else { 0 };
+        if excluded.map(expressions).sum::<usize>() + of_interfaces > EXCLUDED_PORTS_EXPRESSIONS_MAX {
             let reason = "the kernel cannot exclude so many port ranges in one rule: source.notPorts and destination.notPorts \
-                          may have 48 ranges together (a port name counts as two, a single port as none)";
+                          may have 48 ranges together (a port name or interfaces count as two, a single port as none)";
             checker.forbidden(&format!("{path}[{index}]"), reason);
         }
     }

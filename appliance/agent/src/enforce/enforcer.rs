@@ -18,7 +18,8 @@ use appliance_dataplane::nft::NftError;
 use appliance_dataplane::saved_ruleset::{self, Restored};
 use appliance_dataplane::traffic::RuleNames;
 use appliance_dataplane::{
-    Options, ProbeError, StartError, TABLE, filtered_endpoints, kernel_features, probe, reconciler,
+    KernelSupport, Options, ProbeError, StartError, TABLE, filtered_endpoints, kernel_features, probe,
+    reconciler,
 };
 use appliance_registry::registry::Registry;
 use appliance_resources::always_open::AlwaysOpen;
@@ -98,7 +99,7 @@ pub struct EnforcerContext<'a> {
     pub alarms: &'a Alarms,
     pub tracer: &'a LocalTracer,
     /// The result of [`Enforcer::check`].
-    pub can_sample: bool,
+    pub kernel: KernelSupport,
 }
 
 /// The running tasks.
@@ -142,14 +143,14 @@ enum Enforcement {
 }
 
 impl Enforcer {
-    /// Checks that nft works and may be used, unless enforcement is off. Returns whether the kernel can send samples of packets.
-    pub fn check(settings: EnforcerSettings<'_>) -> Result<bool, EnforcerError> {
-        let mut can_sample = true;
+    /// Checks that nft works and may be used, unless enforcement is off. Returns what the kernel supports.
+    pub fn check(settings: EnforcerSettings<'_>) -> Result<KernelSupport, EnforcerError> {
+        let mut missing = Vec::new();
         if settings.enforce {
             let version = probe(settings.nft)?;
             tracing::info!("nft is {version}");
             for (feature, _) in kernel_features(settings.nft).into_iter().filter(|(_, is_there)| !is_there) {
-                can_sample &= !feature.is_for_samples();
+                missing.push(feature);
                 match feature.needed_by {
                     None => return Err(EnforcerError::Kernel(feature.problem())),
                     Some(_) => tracing::warn!("{}", feature.problem()),
@@ -158,7 +159,7 @@ impl Enforcer {
         } else {
             tracing::warn!("enforcement is off (--no-enforce): the firewall of this host is not changed");
         }
-        Ok(can_sample)
+        Ok(KernelSupport::without(&missing))
     }
 
     /// Loads the last enforced ruleset if our table is missing or empty.
@@ -232,8 +233,13 @@ impl Enforcer {
             };
             let (names, file) =
                 (watch::Sender::default(), context.data_dir.join(layout::DATAPLANE).join(layout::TRAFFIC));
-            let traffic =
-                Traffic::open(context.settings.traffic, file, local, names.subscribe(), context.can_sample);
+            let traffic = Traffic::open(
+                context.settings.traffic,
+                file,
+                local,
+                names.subscribe(),
+                context.kernel.samples,
+            );
             (start_tasks(context, registry, report_sender, refusals_sender, names), traffic)
         } else {
             report_sender.send_replace(switched_off());
@@ -301,7 +307,8 @@ fn start_tasks(
         nft: context.settings.nft.to_owned(),
         state_dir: Some(context.data_dir.join(layout::DATAPLANE)),
         always_open: context.always_open.clone(),
-        samples: context.can_sample && context.settings.traffic.bytes > 0,
+        labels: context.kernel.labels,
+        samples: context.kernel.samples && context.settings.traffic.bytes > 0,
         rule_names,
         ..Options::new(context.node_name)
     };

@@ -9,8 +9,9 @@
 //! level, are refused by the transport ([`oldest_protocol`]), and receive no new policy.
 
 use appliance_consensus::transport;
+use appliance_resources::protection::Scope;
 use appliance_resources::rule::options::RuleOptions;
-use appliance_resources::{AnyResource, Kind};
+use appliance_resources::{AnyResource, Kind, Rule};
 use appliance_storage::{Fatal, Key, Reader};
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +20,7 @@ use crate::records::{self, MEMBERS, MemberRecord, Other};
 
 /// The level that this version supports. Increase it, and add an entry to [`FEATURES`], when older versions must not
 /// ignore something new, such as a field below `spec`.
-const SUPPORTED: u32 = 10;
+const SUPPORTED: u32 = 11;
 
 /// From this level on, many objects can be written in one revision.
 pub const BULK_WRITES: u32 = 3;
@@ -42,6 +43,9 @@ pub const PROTECTION: u32 = 9;
 
 /// From this level on, a write that is too large for one command is uploaded in parts.
 pub const UPLOADED_WRITES: u32 = 10;
+
+/// From this level on, rules and failsafe ports can name interfaces, and a protected host filters its guests and can close forwarding.
+pub const INTERFACES: u32 = 11;
 
 /// What members below a level cannot enforce completely. The last entry is for tests.
 const FEATURES: &[Feature] = &[
@@ -88,6 +92,26 @@ const FEATURES: &[Feature] = &[
         level: PROTECTION,
         name: "a rule that rejects, has a limit or expires",
         used_by: |object| object.rules().any(|rule| rule.options() != RuleOptions::default()),
+    },
+    Feature {
+        level: INTERFACES,
+        name: "a rule with interfaces",
+        used_by: |object| object.rules().any(Rule::has_interfaces),
+    },
+    Feature {
+        level: INTERFACES,
+        name: "a failsafe port with an interface",
+        used_by: |object| matches!(object, AnyResource::FelixConfiguration(own) if own.spec.has_failsafe_interfaces()),
+    },
+    Feature {
+        level: INTERFACES,
+        name: "a protected host with settings for guests or forwarding",
+        used_by: |object| match object {
+            AnyResource::HostEndpoint(endpoint) => {
+                Scope::of(endpoint).is_some_and(|scope| scope != Scope::default())
+            }
+            _ => false,
+        },
     },
     Feature { level: SUPPORTED + 1, name: "an annotation for tests", used_by: faults::uses_newer_feature },
 ];

@@ -4,8 +4,9 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_dataplane::policy::{NodeSettings, effective_settings};
-use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::kinds::host_endpoint::{ANY_INTERFACE, PROTECTED};
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
+use appliance_resources::packet::LOOPBACK;
 use appliance_resources::{FelixConfiguration, Kind, Labels, ResourceKey};
 
 use super::objects::{Labelled, Objects};
@@ -43,6 +44,7 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>) -> Vec<String>
     let (new, old): (Vec<_>, Vec<_>) = all.iter().partition(|(key, _)| written.contains(key));
     let mut warnings = ignored(objects, new.iter().chain(old.iter().filter(|_| all_can_change)).copied());
     warnings.extend(duplicates(&all, written));
+    warnings.extend(outside_protection(&all, &new));
     warnings.extend(missing_profiles(objects, &new));
     warnings
 }
@@ -135,6 +137,24 @@ fn duplicates(all: &[(ResourceKey, Labelled)], written: &Written<'_>) -> Vec<Str
         )
     };
     pairs.into_iter().map(warning).collect()
+}
+
+/// An interface has one endpoint, so an endpoint of its own takes it out of `protect`.
+fn outside_protection(all: &[(ResourceKey, Labelled)], new: &[&(ResourceKey, Labelled)]) -> Vec<String> {
+    let protected = all.iter().filter(|(_, endpoint)| endpoint.metadata.labels.contains_key(PROTECTED));
+    let protected: BTreeSet<&String> = protected.map(|(_, endpoint)| &endpoint.spec.node).collect();
+    let mut warnings = Vec::new();
+    for (key, endpoint) in new {
+        let (node, name) = (&endpoint.spec.node, endpoint.spec.interface_name.as_str());
+        if protected.contains(node) && ![ANY_INTERFACE, LOOPBACK].contains(&name) {
+            let interface = if name.is_empty() { "its interface" } else { name };
+            warnings.push(format!(
+                "{key} takes {interface} out of the protection of {node}: the rules for that host do not apply there, and published \
+                 ports are open. For a rule at one interface, use `appliance ctl allow PORT --on INTERFACE` instead"
+            ));
+        }
+    }
+    warnings
 }
 
 fn missing_profiles(objects: &Objects<'_>, endpoints: &[&(ResourceKey, Labelled)]) -> Vec<String> {

@@ -158,6 +158,7 @@ fn overriding_port(
             // The operator expects that other peers cannot use the port.
             Action::Allow => {
                 failsafe.net.is_none_or(|net| net.prefix_len() == 0)
+                    && failsafe.interface.is_none()
                     && destination.ports.contains(&Port::single(failsafe.port))
                     && restricts_addresses(peer)
             }
@@ -182,8 +183,10 @@ fn restricts_addresses(peer: &EntityRule) -> bool {
         not_selector,
         not_ports: _,
         service_accounts,
+        interfaces,
     } = peer;
     nets.iter().any(|net| !net.ends_with("/0"))
+        || !interfaces.is_empty()
         || !not_nets.is_empty()
         || !selector.is_empty()
         || !not_selector.is_empty()
@@ -197,6 +200,7 @@ fn accepting_rule(failsafe: &Failsafe, direction: PolicyType) -> Rule {
     let mut rule = Rule { protocol: Some(Protocol::Number(failsafe.protocol)), ..Rule::new(Action::Allow) };
     rule.destination.ports = vec![Port::single(failsafe.port)];
     let peer = if direction == PolicyType::Ingress { &mut rule.source } else { &mut rule.destination };
+    peer.interfaces.extend(failsafe.interface.clone());
     peer.nets.extend(failsafe.net.map(|net| net.to_string()));
     rule
 }

@@ -4,7 +4,9 @@
 
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::node_configuration::is_specific;
-use appliance_resources::protection::{self, HOST, OBSERVE, OUTGOING, PROTECTED, is_own_endpoint};
+use appliance_resources::protection::{
+    self, FORWARD, GUESTS, HOST, OBSERVE, OUTGOING, PROTECTED, is_own_endpoint,
+};
 use appliance_resources::{AnyResource, FelixConfiguration, Kind, Labels, ResourceKey};
 use appliance_storage::{Compare, Key, Op, Reader, Record};
 
@@ -44,14 +46,14 @@ impl Plan {
         let own: &[&str] = match &resource {
             // A manifest of the Node that lacks these must not open the host.
             AnyResource::HostEndpoint(endpoint) if is_own_endpoint(endpoint) => {
-                &[PROTECTED, HOST, OUTGOING, OBSERVE]
+                &[PROTECTED, HOST, OUTGOING, FORWARD, GUESTS, OBSERVE]
             }
             AnyResource::HostEndpoint(_) => return Ok(()),
             _ => &[],
         };
         if stored.is_none() {
-            // The Node keeps this label for the next protection. If that one lacks it, the user has opened the host.
-            before.insert(OUTGOING.to_owned(), String::new());
+            // The Node keeps these labels for the next protection. If that one lacks them, the user has opened the host.
+            before.extend([OUTGOING, FORWARD].map(|key| (key.to_owned(), String::new())));
         }
         if repeat(&before, after, &mut resource.meta_mut().labels, own) {
             resource.meta_mut().resource_version = None;

@@ -28,6 +28,9 @@ pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<Exi
         ssh_from: if_given(&args.ssh_from),
         ssh_ports: args.ssh_port.clone(),
         outgoing: args.outgoing.clone(),
+        ssh_on: if_given(&args.ssh_on),
+        forward: args.forward.clone(),
+        guests: if_given(&args.guests),
         observe: args.observe,
     };
     let mut command =

@@ -86,6 +86,13 @@ impl RemoteSource {
 }
 
 impl Source for RemoteSource {
+    fn why_no_interfaces(&self) -> Result<Option<String>, PlanError> {
+        Ok(Some(
+            "the node is too old for interfaces, guests and forwarding in commands; upgrade all members"
+                .to_owned(),
+        ))
+    }
+
     fn get(&self, key: &ResourceKey) -> Result<Option<AnyResource>, PlanError> {
         Ok(self.read(Read::Object(key.clone())).first().cloned())
     }

@@ -3,7 +3,7 @@
 use appliance_analysis::exposure::{Block, EndpointExposure, ExposureStatus, HostExposure, Service};
 use appliance_resources::expiry::Time;
 use appliance_resources::host_state::{GapKind, Protection, expired_trial_message};
-use appliance_resources::protection::{HOST, OBSERVE, OUTGOING, PROTECTED};
+use appliance_resources::protection::{GUESTS, HOST, OBSERVE, OUTGOING, PROTECTED};
 use appliance_resources::services::service_at;
 use appliance_resources::yaml;
 use appliance_sockets::listeners;
@@ -265,7 +265,7 @@ fn open_by_gap(host: &HostExposure, limit: usize) -> Option<String> {
 fn labels(host: &HostExposure) -> String {
     let labels = host.exposure.endpoints.iter().flat_map(|endpoint| &endpoint.labels);
     let mut labels: Vec<String> = labels
-        .filter(|(key, _)| ![PROTECTED, HOST, OBSERVE].contains(&key.as_str()))
+        .filter(|(key, _)| ![PROTECTED, HOST, OBSERVE, GUESTS].contains(&key.as_str()))
         .map(|(key, value)| format!("{key}={value}"))
         .collect();
     labels.sort_unstable();

@@ -75,10 +75,13 @@ impl<'a> Difference<'a> {
         let Some(rules) = &self.rules else { return true };
         let differs = |packet: &Packet| {
             let Packet { protocol, icmp, source, destination, .. } = *packet;
-            let seen = Seen { protocol, icmp, source, destination };
-            let action = |rule: Option<&Rule>| {
-                rule.filter(|rule| !rule.excludes_port(destination.port()) && rule.mismatch(&seen).is_none())
-                    .map(|rule| rule.action)
+            // Each stage sees other interfaces, so a rule counts as changed wherever they differ.
+            let seen = Seen { protocol, icmp, source, destination, arriving: None, leaving: None };
+            let action = |rule: Option<&'a Rule>| {
+                rule.filter(|rule| {
+                    !rule.excludes_port(destination.port()) && rule.mismatch_of_headers(&seen).is_none()
+                })
+                .map(|rule| (rule.action, rule.interfaces()))
             };
             rules.iter().any(|[before, after]| action(*before) != action(*after))
         };
@@ -107,7 +110,7 @@ fn compare_endpoints<'a>(before: &'a Endpoint, after: &'a Endpoint, rules: &mut 
     };
     let outline = |endpoint| tiers(endpoint).map(|(stage, tier)| (stage, &tier.name, tier.default_action));
     let is_alike = before.sources == after.sources
-        && (before.is_protected, before.is_observed) == (after.is_protected, after.is_observed)
+        && (&before.scope, before.is_observed) == (&after.scope, after.is_observed)
         && before.closed.keys().eq(after.closed.keys())
         && before.profiles.len() == after.profiles.len()
         && outline(before).eq(outline(after));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::iter;
 use std::sync::Arc;
 
+use appliance_resources::protection::Scope;
 use appliance_resources::stage::{AtTheEnd, EndpointKind, PolicyClass, Stage, StageInfo};
 use appliance_resources::{AnyResource, Kind, ResourceKey};
 
@@ -21,8 +22,8 @@ pub(super) struct Endpoint {
     pub(super) profiles: Vec<Profile>,
     /// The stages that are closed, and the object that cannot be used.
     pub(super) closed: BTreeMap<Stage, ResourceKey>,
-    /// Whether it is the endpoint of a protected host.
-    pub(super) is_protected: bool,
+    /// `None` unless it is the endpoint of a protected host.
+    pub(super) scope: Option<Scope>,
     /// Whether it denies nothing.
     pub(super) is_observed: bool,
     kind: EndpointKind,
@@ -49,7 +50,10 @@ impl Endpoint {
         });
         let mut endpoint = Endpoint {
             kind,
-            is_protected: matches!(objects.get(&key)?, AnyResource::HostEndpoint(found) if found.is_protected()),
+            scope: match objects.get(&key)? {
+                AnyResource::HostEndpoint(found) => Scope::of(found),
+                _ => None,
+            },
             is_observed: matches!(objects.get(&key)?, AnyResource::HostEndpoint(found) if found.is_observed()),
             sources: AddressSet::parse(&nets).into(),
             tiers: BTreeMap::new(),
@@ -78,6 +82,10 @@ impl Endpoint {
             _ => None,
         });
         policies.map(|policy| &**policy).chain(profiles)
+    }
+
+    pub(super) fn is_protected(&self) -> bool {
+        self.scope.is_some()
     }
 
     /// Whether a policy applies in this stage, or would apply if it could be used.

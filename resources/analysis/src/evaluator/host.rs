@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::kinds::felix_configuration::{FelixConfigurationSpec, ProtoPort};
 use appliance_resources::parse_net;
+use appliance_resources::rule::interface;
 use ipnet::IpNet;
 use regex_lite::Regex;
 
@@ -45,6 +46,7 @@ pub(super) struct Failsafe {
     pub(super) protocol: u8,
     pub(super) port: u16,
     pub(super) net: Option<IpNet>,
+    pub(super) interface: Option<String>,
 }
 
 /// An interface that never gets an endpoint of its own.
@@ -92,8 +94,11 @@ impl Settings {
 }
 
 impl Failsafe {
-    pub(super) fn matches(&self, protocol: u8, port: u16, remote: IpAddr) -> bool {
-        self.protocol == protocol && self.port == port && self.net.is_none_or(|net| net.contains(&remote))
+    pub(super) fn matches(&self, protocol: u8, port: u16, remote: IpAddr, at: Option<&str>) -> bool {
+        self.protocol == protocol
+            && self.port == port
+            && self.net.is_none_or(|net| net.contains(&remote))
+            && interface::admits(self.interface.as_slice(), at)
     }
 }
 
@@ -129,7 +134,12 @@ fn failsafes(setting: &Option<Vec<ProtoPort>>) -> Vec<Failsafe> {
             // A range that cannot be parsed opens nothing.
             Some(net) => Some(parse_net(net)?),
         };
-        Some(Failsafe { protocol: port.protocol.number(), port: port.port, net })
+        Some(Failsafe {
+            protocol: port.protocol.number(),
+            port: port.port,
+            net,
+            interface: port.interface.clone(),
+        })
     };
     ports.filter_map(parse).collect()
 }

@@ -29,6 +29,7 @@ mod members;
 mod objects;
 mod open_ports;
 mod policies;
+mod protected_host;
 mod region;
 mod rule;
 mod selectors;

@@ -92,7 +92,7 @@ impl<'a> OpenPorts<'a> {
         }
         let last = match delivery {
             // A protected host decides before the translation.
-            _ if self.endpoint.is_protected => (Stage::Input, port),
+            _ if self.endpoint.is_protected() => (Stage::Input, port),
             Delivery::Local(port) => (Stage::Input, port),
             Delivery::Forwarded(port) => (Stage::ForwardIngress, port),
         };

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use appliance_resources::expiry::{EARLIEST, Time};
 use appliance_resources::packet::{ICMP, ICMP_V6, IcmpMessage, Packet, Path};
+use appliance_resources::rule::interface;
 use appliance_resources::rule::options::RuleOptions;
-use appliance_resources::stage::{InterfaceSide, StageInfo};
+use appliance_resources::stage::{HookPoint, InterfaceSide, StageInfo};
 use appliance_resources::{
     Action, EntityRule, Icmp, Port, Protocol, ProtocolName, ResourceKey, Selector, parse_net,
 };
@@ -20,22 +21,42 @@ use super::selectors::{Peers, peers};
 use super::trace::{Condition, EntityCondition};
 
 /// A packet as the rules of one stage see it.
-pub(super) struct Seen {
+pub(super) struct Seen<'p> {
     pub(super) protocol: u8,
     pub(super) icmp: Option<IcmpMessage>,
     pub(super) source: SocketAddr,
     pub(super) destination: SocketAddr,
+    /// Only the hook for forwarded packets has both interfaces.
+    pub(super) arriving: Option<&'p str>,
+    pub(super) leaving: Option<&'p str>,
 }
 
-impl Seen {
-    pub(super) fn new(packet: &Packet, info: &StageInfo) -> Seen {
+impl<'p> Seen<'p> {
+    pub(super) fn new(packet: &'p Packet, info: &StageInfo) -> Seen<'p> {
         // A packet that arrives at `lo` was translated when it left.
         let has_left = packet.path == Path::Loopback && info.interface == InterfaceSide::Arriving;
         let destination = match info.is_before_translation() && !has_left {
             true => packet.destination,
             false => packet.final_destination(),
         };
-        Seen { protocol: packet.protocol, icmp: packet.icmp, source: packet.source, destination }
+        let (from, to) =
+            (packet.path.interface(InterfaceSide::Arriving), packet.path.interface(InterfaceSide::Leaving));
+        let (arriving, leaving) = match info.hook {
+            HookPoint::Prerouting | HookPoint::Input => (from, None),
+            HookPoint::Forward => (from, to),
+            HookPoint::Output if info.is_before_translation() => {
+                (None, packet.leaves_untranslated.as_deref().or(to))
+            }
+            HookPoint::Output | HookPoint::Postrouting => (None, to),
+        };
+        Seen {
+            protocol: packet.protocol,
+            icmp: packet.icmp,
+            source: packet.source,
+            destination,
+            arriving,
+            leaving,
+        }
     }
 }
 
@@ -66,6 +87,7 @@ struct Entity {
     not_selected: Option<Arc<Addresses>>,
     ports: Option<Ports>,
     not_ports: Option<Ports>,
+    interfaces: Box<[String]>,
 }
 
 #[derive(PartialEq)]
@@ -117,7 +139,8 @@ impl Rule {
     /// Whether the rule depends on other objects only through address sets that pass this test.
     pub(super) fn uses_only(&self, is_unchanged: impl Fn(&Arc<Addresses>) -> bool) -> bool {
         [&self.source, &self.destination].into_iter().all(|entity| {
-            let Entity { nets: _, not_nets: _, selected, not_selected, ports, not_ports } = entity;
+            let Entity { nets: _, not_nets: _, selected, not_selected, ports, not_ports, interfaces: _ } =
+                entity;
             selected.iter().chain(not_selected).all(&is_unchanged)
                 && ports.iter().chain(not_ports).all(|ports| ports.named.is_empty())
         })
@@ -129,7 +152,25 @@ impl Rule {
     }
 
     /// The first condition that is not true for the packet. `None` if the rule matches.
-    pub(super) fn mismatch(&self, packet: &Seen) -> Option<Condition> {
+    pub(super) fn mismatch(&self, packet: &Seen<'_>) -> Option<Condition> {
+        if let Some(condition) = self.mismatch_of_headers(packet) {
+            Some(condition)
+        } else if !interface::admits(&self.source.interfaces, packet.arriving) {
+            Some(Condition::Source(EntityCondition::Interfaces))
+        } else if !interface::admits(&self.destination.interfaces, packet.leaving) {
+            Some(Condition::Destination(EntityCondition::Interfaces))
+        } else {
+            None
+        }
+    }
+
+    /// The patterns for the arriving and for the leaving interface.
+    pub(super) fn interfaces(&self) -> [&[String]; 2] {
+        [&self.source.interfaces, &self.destination.interfaces]
+    }
+
+    /// The first condition that is not true on any path.
+    pub(super) fn mismatch_of_headers(&self, packet: &Seen<'_>) -> Option<Condition> {
         let Rule {
             action: _,
             options: _,
@@ -201,8 +242,12 @@ impl Rule {
             return None;
         }
         let has_all_addresses = |end: &Entity| {
-            let Entity { nets, not_nets, selected, not_selected, ports: _, not_ports: _ } = end;
-            nets.is_none() && not_nets.is_none() && selected.is_none() && not_selected.is_none()
+            let Entity { nets, not_nets, selected, not_selected, ports: _, not_ports: _, interfaces } = end;
+            interfaces.is_empty()
+                && nets.is_none()
+                && not_nets.is_none()
+                && selected.is_none()
+                && not_selected.is_none()
         };
         Some(
             is_ipv4.is_none()
@@ -237,7 +282,7 @@ impl Rule {
 
     /// The outer region, and one for each condition. The rule treats two packets alike if they are in the same regions.
     pub(super) fn regions(&self, is_ipv4: bool) -> Vec<Region> {
-        // The outer region has the positive conditions.
+        // The outer region has the positive conditions. Interfaces are no part of a region: each path has a search of its own.
         let Rule {
             action: _,
             options: _,
@@ -257,7 +302,8 @@ impl Rule {
             outer.clone().map(|area| with_message(area, *not_icmp)),
         ];
         for (entity, address, port) in self.ends() {
-            let Entity { nets: _, not_nets, selected, not_selected, ports, not_ports } = entity;
+            let Entity { nets: _, not_nets, selected, not_selected, ports, not_ports, interfaces: _ } =
+                entity;
             let sets = [not_nets.as_ref(), selected.as_deref(), not_selected.as_deref()];
             regions.extend(
                 sets.into_iter().flatten().map(|set| outer.clone().with_addresses(address, Some(set))),
@@ -298,6 +344,7 @@ impl Entity {
             not_selector: _,
             not_ports,
             service_accounts: _,
+            interfaces,
         } = entity;
         let peers = peers(entity, policy.namespace.as_deref()).map_err(|_| policy.clone())?;
         let Peers { selector, not_selector } = peers;
@@ -309,11 +356,13 @@ impl Entity {
             not_selected: not_selector.map(|selector| members.addresses(&selector)).transpose()?,
             ports: Ports::new(ports, &owners, members)?,
             not_ports: Ports::new(not_ports, &owners, members)?,
+            interfaces: interfaces[..].into(),
         })
     }
 
     fn mismatch(&self, protocol: u8, peer: SocketAddr) -> Option<EntityCondition> {
-        let Entity { nets, not_nets, selected, not_selected, ports, not_ports } = self;
+        // `Rule::mismatch` compares the interfaces.
+        let Entity { nets, not_nets, selected, not_selected, ports, not_ports, interfaces: _ } = self;
         let address = peer.ip();
         let within = |set: &Addresses| set.contains(address);
         let has_port = |ports: &Ports| ports.contain(protocol, peer);
@@ -368,7 +417,7 @@ fn implied_family(rule: &appliance_resources::Rule) -> Option<bool> {
 }
 
 /// Whether the packet is this ICMP message. A missing code stands for all codes.
-fn is_message(wanted: Icmp, packet: &Seen) -> bool {
+fn is_message(wanted: Icmp, packet: &Seen<'_>) -> bool {
     let same = |message: IcmpMessage| {
         wanted.r#type.is_none_or(|wanted| wanted == message.r#type)
             && wanted.code.is_none_or(|wanted| wanted == message.code)

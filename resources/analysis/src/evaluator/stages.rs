@@ -2,7 +2,7 @@
 
 use appliance_resources::always_open::NEIGHBOUR_DISCOVERY;
 use appliance_resources::packet::{ConnectionState, LOOPBACK, Packet, Path, TCP, UNPOLICED};
-use appliance_resources::protection::Bridge;
+use appliance_resources::protection::{Bridge, Scope};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::stage::{
     AnyInterface, EndpointKind, InterfaceSide, OnAllow, PacketClass, Stage, StageInfo,
@@ -11,7 +11,7 @@ use appliance_resources::stage::{
 use super::Evaluator;
 use super::endpoint::Endpoint;
 use super::trace::{Evaluation, Reason, StageTrace, Steps};
-use super::visit::{Visit, is_dhcp};
+use super::visit::{Visit, is_dhcp, is_igmp};
 
 /// The endpoint whose policy applies in a stage.
 enum At<'a> {
@@ -102,7 +102,8 @@ impl Evaluator {
             open.inbound.contains(&packet.destination.port()) && self.is_to_own_address(packet);
         let is_dhcp = is_dhcp(packet.protocol, packet.source, packet.destination, true);
         packet.path == Path::Loopback
-            || (open.neighbour_discovery && (is_dhcp || packet.is_icmp_v6(NEIGHBOUR_DISCOVERY)))
+            || (open.neighbour_discovery
+                && (is_dhcp || is_igmp(packet) || packet.is_icmp_v6(NEIGHBOUR_DISCOVERY)))
             || (packet.protocol == TCP && (is_to_cluster || open.outbound.contains(&packet.source)))
     }
 
@@ -124,18 +125,27 @@ impl Evaluator {
     }
 
     /// Whether the endpoint of a protected host decides about the packet before its translation.
-    fn was_published(&self, packet: &Packet) -> bool {
-        let from = packet.path.interface(InterfaceSide::Arriving).filter(|_| packet.translated_to.is_some());
-        from.is_some_and(|from| {
-            matches!(self.endpoint_at(from, Stage::Input, &Stage::Input.info()), At::Endpoint(endpoint) if endpoint.is_protected)
-                && self.bridge(from).is_none()
-                && self.is_to_own_address(packet)
-        })
+    pub(super) fn was_published(&self, packet: &Packet) -> bool {
+        let (Some(from), Some(_)) = (packet.path.interface(InterfaceSide::Arriving), packet.translated_to)
+        else {
+            return false;
+        };
+        let At::Endpoint(Endpoint { scope: Some(scope), .. }) =
+            self.endpoint_at(from, Stage::Input, &Stage::Input.info())
+        else {
+            return false;
+        };
+        (scope.filters_guests || self.bridge(from).is_none()) && self.is_to_own_address(packet)
     }
 
-    /// The kind of an interface, if it is a bridge for guests without an endpoint of its own.
+    /// How this host treats guests and forwarded packets, if it is protected.
+    pub fn scope(&self) -> Option<&Scope> {
+        self.endpoints.get(self.interfaces.any.as_ref()?)?.scope.as_ref()
+    }
+
+    /// The kind of an interface of a protected host, if it is a bridge for guests without an endpoint of its own.
     pub(super) fn bridge(&self, interface: &str) -> Option<Bridge> {
-        Bridge::of(interface).filter(|_| !self.interfaces.own.contains_key(interface))
+        if self.interfaces.own.contains_key(interface) { None } else { self.scope()?.bridge(interface) }
     }
 
     /// Whether the packet goes to a port of the cluster, from a network that the ClusterAccess does not name.
@@ -240,7 +250,7 @@ impl Evaluator {
             AnyInterface::HostInterfaces if is_workload => None,
             _ => self.interfaces.any.as_ref().and_then(|key| self.endpoints.get(key)),
         };
-        let any = any.filter(|any| !(any.is_protected && interface == LOOPBACK));
+        let any = any.filter(|any| !(any.is_protected() && interface == LOOPBACK));
         let has_policy = |endpoint: &&Endpoint| endpoint.has_policy(stage);
         let found = match info.any_interface {
             AnyInterface::WithoutPolicy => own.filter(has_policy).or(any.filter(has_policy)).or(own),

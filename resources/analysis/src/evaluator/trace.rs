@@ -76,6 +76,9 @@ pub struct RuleResult {
     pub mismatch: Option<Condition>,
 }
 
+/// What a stage does with a packet, and why.
+pub(super) type Decision<'a> = (Verdict, Reason<'a>);
+
 /// Why a stage let a packet continue, or denied it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason<'a> {
@@ -103,6 +106,14 @@ pub enum Reason<'a> {
     BridgeService,
     /// The packet goes to the address of a container of a protected host, and not to a published port.
     ContainerAddress,
+    /// A protected host connects to one of its containers, and no rule denies that.
+    OwnContainer,
+    /// A protected host connects to one of its DNS servers.
+    Resolver,
+    /// A protected host forwards only what a rule allows.
+    ForwardingClosed,
+    /// The packet is IGMP, without which a switch stops forwarding multicast.
+    MulticastMembership,
     /// The endpoint only records what it would deny.
     Observed,
     /// The source has exceeded the limit of the rule in the last step.
@@ -166,6 +177,8 @@ pub enum EntityCondition {
     Ports,
     /// `notPorts`.
     NotPorts,
+    /// `interfaces`.
+    Interfaces,
 }
 
 impl ConnectionEvaluation<'_> {
@@ -210,6 +223,7 @@ impl fmt::Display for EntityCondition {
             EntityCondition::NotSelector => "notSelector",
             EntityCondition::Ports => "ports",
             EntityCondition::NotPorts => "notPorts",
+            EntityCondition::Interfaces => "interfaces",
         })
     }
 }

@@ -3,20 +3,19 @@
 use std::net::{IpAddr, SocketAddr};
 
 use appliance_resources::always_open::{DHCP, NEIGHBOUR_DISCOVERY};
-use appliance_resources::packet::{ConnectionState, IP_IN_IP, Packet, Path, TCP, UDP};
-use appliance_resources::protection::{BRIDGE_SERVICES, Bridge};
+use appliance_resources::packet::{ConnectionState, IGMP, IP_IN_IP, Packet, Path, TCP, UDP};
+use appliance_resources::protection::is_tier_of_commands;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::stage::{
-    AtTheEnd, EndpointKind, Failsafes, InterfaceSide, OnAllow, PolicyClass, Stage, StageInfo,
-};
+use appliance_resources::stage::{AtTheEnd, EndpointKind, Failsafes, OnAllow, PolicyClass, Stage, StageInfo};
 use appliance_resources::{Action, TierAction};
 
 use super::Evaluator;
 use super::endpoint::Endpoint;
 use super::host::Failsafe;
 use super::policies::{Profile, Rules};
+use super::protected_host::ProtectedHost;
 use super::rule::Seen;
-use super::trace::{Reason, RuleResult, Step, Steps};
+use super::trace::{Decision, Reason, RuleResult, Step, Steps};
 
 /// A packet at an endpoint.
 pub(super) struct Visit<'a, 'p> {
@@ -27,13 +26,10 @@ pub(super) struct Visit<'a, 'p> {
     stage: Stage,
     info: &'p StageInfo,
     packet: &'p Packet,
-    seen: Seen,
+    seen: Seen<'p>,
     /// Whether the rule that has decided has a limit.
     is_limited: bool,
 }
-
-/// What the stage does with the packet, and why.
-type Decision<'a> = (Verdict, Reason<'a>);
 
 impl<'a, 'p> Visit<'a, 'p> {
     pub(super) fn new(
@@ -69,11 +65,13 @@ impl<'a, 'p> Visit<'a, 'p> {
                 undecided
             };
         }
+        let protected = ProtectedHost::new(self.evaluator, self.endpoint, self.stage, self.packet);
         let early = self
             .workload_checks()
-            .or_else(|| self.bridge_service())
+            .or_else(|| protected.as_ref()?.service_for_guests())
             .or_else(|| self.connection())
-            .or_else(|| self.always_open());
+            .or_else(|| self.always_open())
+            .or_else(|| protected.as_ref()?.needed_connection());
         if let Some(decision) = early {
             return decision;
         }
@@ -82,8 +80,9 @@ impl<'a, 'p> Visit<'a, 'p> {
         }
         let decision = match self.tiers() {
             None if self.info.end == AtTheEnd::TiersAndProfiles => self.profiles(),
-            decision => decision.or_else(|| self.container_address()).unwrap_or(undecided),
+            decision => decision.unwrap_or(undecided),
         };
+        let decision = protected.and_then(|host| host.instead_of(decision.1)).unwrap_or(decision);
         if self.is_limited && self.is_over_limit() {
             return (Verdict::Deny, Reason::OverLimit);
         }
@@ -123,8 +122,10 @@ impl<'a, 'p> Visit<'a, 'p> {
     }
 
     fn accepts_invalid(&self) -> bool {
-        let is_unpoliced =
-            self.info.policies == PolicyClass::Forward && !self.endpoint.has_policy(self.stage);
+        let mut tiers = self.endpoint.tiers.get(&self.stage).into_iter().flatten();
+        let is_unpoliced = self.info.policies == PolicyClass::Forward
+            && !self.endpoint.closed.contains_key(&self.stage)
+            && tiers.all(|tier| is_tier_of_commands(&tier.name));
         self.evaluator.settings.accepts_invalid
             || (is_unpoliced && self.evaluator.host.always_open.forwarded_without_policy)
     }
@@ -138,6 +139,8 @@ impl<'a, 'p> Visit<'a, 'p> {
         let Seen { protocol, source, destination, .. } = self.seen;
         let reason = if always_open.neighbour_discovery && self.packet.is_icmp_v6(NEIGHBOUR_DISCOVERY) {
             Reason::NeighbourDiscovery
+        } else if always_open.neighbour_discovery && is_igmp(self.packet) {
+            Reason::MulticastMembership
         } else if self.is_cluster_connection() {
             Reason::ClusterConnection
         } else if always_open.neighbour_discovery
@@ -175,29 +178,6 @@ impl<'a, 'p> Visit<'a, 'p> {
         self.evaluator.exceeds_limits && self.packet.connection == ConnectionState::New && !has_left
     }
 
-    /// What a protected host does for its guests before any policy.
-    fn bridge_service(&self) -> Option<Decision<'a>> {
-        let is_service = self.endpoint.is_protected
-            && self.stage == Stage::Input
-            && BRIDGE_SERVICES.contains(&(self.seen.protocol, self.seen.destination.port()))
-            && self.bridge(InterfaceSide::Arriving).is_some();
-        is_service.then_some((Verdict::Allow, Reason::BridgeService))
-    }
-
-    /// What a protected host does with a packet for one of its containers if no policy decides.
-    fn container_address(&self) -> Option<Decision<'a>> {
-        let is_direct = self.endpoint.is_protected
-            && self.stage == Stage::ForwardIngress
-            && self.packet.translated_to.is_none()
-            && self.bridge(InterfaceSide::Leaving) == Some(Bridge::Containers)
-            && self.bridge(InterfaceSide::Arriving).is_none();
-        is_direct.then_some((Verdict::Deny, Reason::ContainerAddress))
-    }
-
-    fn bridge(&self, side: InterfaceSide) -> Option<Bridge> {
-        self.evaluator.bridge(self.packet.path.interface(side)?)
-    }
-
     fn is_cluster_connection(&self) -> bool {
         let open = &self.evaluator.host.always_open;
         let (source, destination) = (self.seen.source, self.seen.destination);
@@ -215,7 +195,9 @@ impl<'a, 'p> Visit<'a, 'p> {
             true => (&settings.failsafe_inbound, &settings.failsafe_outbound, seen.source.ip()),
             false => (&settings.failsafe_outbound, &settings.failsafe_inbound, seen.destination.ip()),
         };
-        let has = |list: &[Failsafe], port| list.iter().any(|open| open.matches(seen.protocol, port, remote));
+        let at = seen.arriving.or(seen.leaving);
+        let has =
+            |list: &[Failsafe], port| list.iter().any(|open| open.matches(seen.protocol, port, remote, at));
         let replies = self.info.failsafes == Failsafes::PortsAndReplies;
         has(own, seen.destination.port()) || (replies && has(other, seen.source.port()))
     }
@@ -298,4 +280,8 @@ pub(super) fn is_dhcp(protocol: u8, source: SocketAddr, destination: SocketAddr,
                 == (source.is_ipv4(), is_ingress, destination.port())
                 && dhcp.source.is_none_or(|port| port == source.port())
         })
+}
+
+pub(super) fn is_igmp(packet: &Packet) -> bool {
+    packet.protocol == IGMP && packet.source.is_ipv4()
 }

@@ -217,6 +217,14 @@ fn decision(trace: &StageTrace<'_>) -> Option<(bool, Step)> {
         Reason::ContainerAddress => {
             (true, step(deny, Check::ProtectedHost, "containers are reachable only at published ports"))
         }
+        Reason::OwnContainer => (true, step(allow, Check::ProtectedHost, "it can connect to its containers")),
+        Reason::Resolver => (false, step(allow, Check::ProtectedHost, "it can connect to its DNS servers")),
+        Reason::ForwardingClosed => {
+            (true, step(deny, Check::ProtectedHost, "forwarding is closed, and no rule allows the packet"))
+        }
+        Reason::MulticastMembership => {
+            (false, step(allow, Check::NeighbourDiscovery, "multicast needs IGMP"))
+        }
         Reason::Observed => (false, step(allow, Check::Observed, "the host only records what it would deny")),
         Reason::OverLimit => (true, step(deny, Check::Limit, "the source has opened too many connections")),
         Reason::NeighbourDiscovery => {

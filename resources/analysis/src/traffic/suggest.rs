@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use appliance_resources::packet::{ICMP, ICMP_V6, WITH_PORTS};
-use appliance_resources::protection::{OBSERVE, OUTGOING};
+use appliance_resources::protection::{FORWARD, GUESTS, OBSERVE, OUTGOING};
 use appliance_resources::rule::Icmp;
 use appliance_resources::{Action, EntityRule, Kind, Port, Protocol, ProtocolName, Rule};
 use ipnet::IpNet;
@@ -320,8 +320,11 @@ fn labels(
     for (object, addresses) in names.owners.iter().filter(|(object, _)| object.block().is_none()) {
         let seen: Vec<IpAddr> = left.iter().copied().filter(|address| addresses.contains(*address)).collect();
         let has_scanner = forbidden.iter().any(|scanner| addresses.contains(*scanner));
-        for label in
-            object.meta().labels.iter().filter(|(key, _)| ![OBSERVE, OUTGOING].contains(&key.as_str()))
+        for label in object
+            .meta()
+            .labels
+            .iter()
+            .filter(|(key, _)| ![OBSERVE, OUTGOING, FORWARD, GUESTS].contains(&key.as_str()))
         {
             let candidate = candidates.entry(label).or_default();
             candidate.objects += 1;

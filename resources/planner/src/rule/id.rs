@@ -1,23 +1,26 @@
 //! One rule of `allow` or `deny`: its name, its command and its policy.
 //!
 //! An Allow is a policy without an order in the tier `default`, so all policies with an order come before it. A Deny is in an
-//! earlier tier of its own, which passes all other packets on, so it closes nothing else.
+//! earlier tier of its own, which passes all other packets on, so it closes nothing else. The same is true for a
+//! forwarded Allow, in a later tier: in `default`, it would deny all other forwarded packets.
 
 use std::fmt;
 
 use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
-use appliance_resources::protection::{COMMAND, PROTECTED, short_hash};
+use appliance_resources::protection::{COMMAND, DENY_TIER, FORWARD_TIER, PROTECTED, short_hash};
+use appliance_resources::rule::interface;
 use appliance_resources::{
     Action, AnyResource, EntityRule, Kind, PolicySpec, PolicyType, ResourceKey, Rule, Selector,
 };
 
 use super::periods::Periods;
+use crate::interfaces;
 use crate::peers::{Peers, Resolved};
 use crate::ports::Ports;
 use crate::text::{command_line, slug};
 
-/// The tier of `deny`.
-pub const DENY_TIER: &str = "ctl-deny";
+/// The flags with values, in the order of the canonical command.
+const FLAGS: [&str; 5] = ["--on", "--out-on", "--from", "--to", "--at"];
 
 /// What identifies a rule. Its options do not, so another command can change them.
 #[derive(Clone, Debug)]
@@ -27,14 +30,30 @@ pub struct RuleId {
     pub(crate) ports: Ports,
     /// The hosts that enforce it.
     pub(crate) own: Peers,
-    /// The other end.
+    /// The other end. For forwarded connections, the clients.
     pub(crate) other: Peers,
+    /// The interfaces that lead to the other end. Empty for all.
+    pub(crate) on: Vec<String>,
+    /// `None` for the connections of the hosts themselves.
+    pub(crate) forward: Option<Forward>,
 }
 
-/// The two ends of a rule in the terms of a policy.
+/// Where forwarded connections go.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Forward {
+    /// The servers.
+    pub(crate) to: Peers,
+    /// The interfaces that lead to them. Empty for all.
+    pub(crate) out_on: Vec<String>,
+}
+
+/// The ends of a rule in the terms of a policy.
+#[derive(Default)]
 pub(crate) struct Ends {
     pub(crate) own: Resolved,
     pub(crate) other: Resolved,
+    /// The servers of forwarded connections.
+    pub(crate) forwarded_to: Resolved,
 }
 
 impl RuleId {
@@ -44,19 +63,25 @@ impl RuleId {
         let action = if words.next()? == "allow" { Action::Allow } else { Action::Deny };
         let ports = *Ports::parse(&[words.next()?.to_owned()], "").ok()?.first()?;
         let is_outgoing = words.next_if_eq(&"--out").is_some();
-        let mut peers = |flag| {
+        let is_forwarded = words.next_if_eq(&"--forward").is_some();
+        let [on, out_on, from, to, at] = FLAGS.map(|flag| {
             let mut values = Vec::new();
             while words.next_if_eq(&flag).is_some() {
-                values.push(words.next()?.to_owned());
+                values.extend(words.next().map(str::to_owned));
             }
-            Peers::parse(flag, &values).ok()
+            values
+        });
+        // An invalid value counts as missing, which leads to another name.
+        let [from, to, at] = [from, to, at].map(|values| Peers::parse("", &values).unwrap_or_default());
+        let [on, out_on] = [on, out_on].map(|values| {
+            interfaces::parse("", Some(&values), interfaces::ANY).ok().flatten().unwrap_or_default()
+        });
+        let (direction, own, other, forward) = match (is_forwarded, is_outgoing) {
+            (true, _) => (PolicyType::Ingress, at, from, Some(Forward { to, out_on })),
+            (false, true) => (PolicyType::Egress, from, to, None),
+            (false, false) => (PolicyType::Ingress, to, from, None),
         };
-        let (from, to) = (peers("--from")?, peers("--to")?);
-        let id = if is_outgoing {
-            RuleId { action, direction: PolicyType::Egress, ports, own: from, other: to }
-        } else {
-            RuleId { action, direction: PolicyType::Ingress, ports, own: to, other: from }
-        };
+        let id = RuleId { action, direction, ports, own, other, on, forward };
         (id.key() == policy.key()).then_some(id)
     }
 
@@ -82,7 +107,8 @@ impl RuleId {
             return Err("--from and --to have no addresses of the same IP version".to_owned());
         }
         let mut spec = PolicySpec {
-            tier: if self.action == Action::Deny { DENY_TIER } else { DEFAULT_TIER }.to_owned(),
+            tier: self.tier().to_owned(),
+            apply_on_forward: self.forward.is_some(),
             order: periods.order(),
             selector: ends.selector(),
             types: vec![self.direction],
@@ -95,15 +121,55 @@ impl RuleId {
         Ok(spec)
     }
 
+    pub(crate) fn tier(&self) -> &'static str {
+        match (self.action, &self.forward) {
+            (Action::Deny, _) => DENY_TIER,
+            (_, Some(_)) => FORWARD_TIER,
+            (_, None) => DEFAULT_TIER,
+        }
+    }
+
+    /// Whether another rule of the same direction can match at the interfaces of this one.
+    pub(crate) fn shares_interfaces(&self, rule: &Rule) -> bool {
+        let (other, own) = match self.direction {
+            PolicyType::Ingress => (&rule.source, &rule.destination),
+            PolicyType::Egress => (&rule.destination, &rule.source),
+        };
+        let shares_own = match &self.forward {
+            Some(forward) => interface::overlap(&forward.out_on, &own.interfaces),
+            None => own.interfaces.is_empty(),
+        };
+        shares_own && interface::overlap(&self.on, &other.interfaces)
+    }
+
+    /// Whether neither an address nor an interface restricts the other end.
+    pub(crate) fn is_for_everybody(&self) -> bool {
+        self.other.is_anywhere() && self.on.is_empty()
+    }
+
+    /// The leaving interfaces of forwarded connections. Without any, their rule would match the host's own connections too.
+    fn forwarded_at(&self) -> Vec<String> {
+        match &self.forward {
+            Some(forward) if forward.out_on.is_empty() => vec![interface::ANY.to_owned()],
+            Some(forward) => forward.out_on.clone(),
+            None => Vec::new(),
+        }
+    }
+
     fn rules(&self, ends: &Ends) -> Vec<Rule> {
         // Hosts that are named by their addresses are not known in advance, so all protected ones get the rule.
-        let own =
-            if ends.own.selectors.is_empty() { ends.own.entities() } else { vec![EntityRule::default()] };
+        let own = match &self.forward {
+            Some(_) => ends.forwarded_to.entities(),
+            None if ends.own.selectors.is_empty() => ends.own.entities(),
+            None => vec![EntityRule::default()],
+        };
         let mut rules = Vec::new();
         for rule in self.ports.rules(self.action) {
             for own in &own {
                 for other in ends.other.entities() {
-                    let (source, mut destination) = self.client_and_server(own.clone(), other);
+                    let own = EntityRule { interfaces: self.forwarded_at(), ..own.clone() };
+                    let other = EntityRule { interfaces: self.on.clone(), ..other };
+                    let (source, mut destination) = self.client_and_server(own, other);
                     destination.ports.clone_from(&rule.destination.ports);
                     rules.push(Rule { source, destination, ..rule.clone() });
                 }
@@ -113,14 +179,21 @@ impl RuleId {
         rules
     }
 
-    fn arguments(&self) -> Vec<String> {
+    pub(crate) fn arguments(&self) -> Vec<String> {
         let mut arguments = vec![self.action.as_str().to_lowercase(), self.ports.to_string()];
         if self.direction == PolicyType::Egress {
             arguments.push("--out".to_owned());
         }
-        let (from, to) = self.client_and_server(&self.own, &self.other);
-        for (flag, peers) in [("--from", from), ("--to", to)] {
-            for value in peers.values() {
+        let joined = |names: &[String]| if names.is_empty() { Vec::new() } else { vec![names.join(",")] };
+        let values = if let Some(Forward { to, out_on }) = &self.forward {
+            arguments.push("--forward".to_owned());
+            [joined(&self.on), joined(out_on), self.other.values(), to.values(), self.own.values()]
+        } else {
+            let (from, to) = self.client_and_server(&self.own, &self.other);
+            [joined(&self.on), Vec::new(), from.values(), to.values(), Vec::new()]
+        };
+        for (flag, values) in FLAGS.into_iter().zip(values) {
+            for value in values {
                 arguments.extend([flag.to_owned(), value]);
             }
         }
@@ -135,10 +208,18 @@ impl RuleId {
 /// `443/tcp from anywhere to web1`.
 impl fmt::Display for RuleId {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (from, to) = self.client_and_server(&self.own, &self.other);
-        let outgoing = if self.direction == PolicyType::Egress { "outgoing " } else { "" };
-        let noun = if self.ports == Ports::Any { " port" } else { "" };
-        write!(formatter, "{outgoing}{}{noun} from {from} to {to}", self.ports)
+        let at = |peers: &Peers, names: &[String]| {
+            if names.is_empty() { peers.to_string() } else { format!("{peers} on {}", names.join(",")) }
+        };
+        let ports = if self.ports == Ports::Any { "any port".to_owned() } else { self.ports.to_string() };
+        let (own, other) = (&self.own, at(&self.other, &self.on));
+        match (&self.forward, self.direction) {
+            (Some(Forward { to, out_on }), _) => {
+                write!(formatter, "{ports} from {other} to {}, forwarded by {own}", at(to, out_on))
+            }
+            (None, PolicyType::Ingress) => write!(formatter, "{ports} from {other} to {own}"),
+            (None, PolicyType::Egress) => write!(formatter, "outgoing {ports} from {own} to {other}"),
+        }
     }
 }
 

@@ -1,28 +1,29 @@
 //! `allow` and `deny`.
 //!
 //! [`id`] has the name and the policy of one rule, and [`periods`] its options over time. `warnings` says why a rule does less or
-//! more than its command states, with the help of `overlap` and `ssh`.
+//! more than its command states, with the help of `overlap`, `protocols` and `ssh`.
 
 pub mod id;
 mod overlap;
 pub mod periods;
+pub(crate) mod protocols;
 pub(crate) mod ssh;
 pub(crate) mod warnings;
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
-use appliance_resources::protection::COMMAND;
+use appliance_resources::protection::{COMMAND, DENY_TIER, FORWARD_TIER};
 use appliance_resources::{
     Action, AnyResource, GlobalNetworkPolicy, Kind, ObjectMeta, PolicyType, ResourceKey, Tier, TierAction,
     TierSpec,
 };
 
-use self::id::{DENY_TIER, Ends, RuleId};
+use self::id::{Ends, RuleId};
 use self::periods::{Periods, RuleOption};
 use self::warnings::Check;
 use crate::fleet::Fleet;
 use crate::list::{List, Purpose};
-use crate::peers::{Peers, Unknown};
+use crate::peers::{Resolved, Unknown};
 use crate::plan::{Plan, metadata};
 use crate::ports::Ports;
 use crate::source::{PlanError, Source};
@@ -30,6 +31,8 @@ use crate::text::{NAMED_MAX, first_names};
 
 /// The tier of `deny` comes before all built-in tiers.
 const DENY_TIER_ORDER: f64 = 100.0;
+/// The tier of `allow --forward` comes after `default`, so that the policies of users come first, as for any `allow`.
+const FORWARD_TIER_ORDER: f64 = 2_000_000.0;
 
 /// Upper limit for the number of ports times the number of clients times the number of servers in one command.
 const COMBINATIONS_MAX: usize = 1_000_000;
@@ -37,13 +40,10 @@ const COMBINATIONS_MAX: usize = 1_000_000;
 /// A request to add or remove rules that differ only in their ports.
 #[derive(Debug)]
 pub struct Rules {
-    pub(crate) action: Action,
-    pub(crate) direction: PolicyType,
+    /// What the rules have in common, for all ports.
+    pub(crate) common: RuleId,
     /// Empty if the command names no port, which means all.
     pub(crate) ports: Vec<Ports>,
-    /// The hosts that enforce the rules.
-    pub(crate) own: Peers,
-    pub(crate) other: Peers,
     pub(crate) option: Option<RuleOption>,
     pub(crate) end: Option<Time>,
     /// The new content of a list in `other`.
@@ -66,8 +66,12 @@ impl Rules {
         let unknown = if self.removes { Unknown::IsHost } else { Unknown::Refuse };
         let new_list = self.list.as_ref().map(|list| list.name.as_str());
         let ends = Ends {
-            own: self.own.resolve(source, None, unknown)?,
-            other: self.other.resolve(source, new_list, unknown)?,
+            own: self.common.own.resolve(source, None, unknown)?,
+            other: self.common.other.resolve(source, new_list, unknown)?,
+            forwarded_to: match &self.common.forward {
+                Some(forward) => forward.to.resolve(source, new_list, unknown)?,
+                None => Resolved::default(),
+            },
         };
         if self.removes {
             ids.iter().try_for_each(|id| remove(source, &mut plan, id))?;
@@ -86,17 +90,15 @@ impl Rules {
     }
 
     fn ids(&self) -> Result<Vec<RuleId>, String> {
-        let Rules { action, direction, ref own, ref other, .. } = *self;
+        let RuleId { own, other, forward, .. } = &self.common;
+        let own = forward.as_ref().map_or(own, |forward| &forward.to);
         let ports = if self.ports.is_empty() { &[Ports::Any] } else { &self.ports[..] };
         if ports.len().saturating_mul(own.count()).saturating_mul(other.count()) > COMBINATIONS_MAX {
             return Err(format!(
                 "the command has more than {COMBINATIONS_MAX} combinations of port, client and server; use a list, or ranges"
             ));
         }
-        Ok(ports
-            .iter()
-            .map(|ports| RuleId { action, direction, ports: *ports, own: own.clone(), other: other.clone() })
-            .collect())
+        Ok(ports.iter().map(|ports| RuleId { ports: *ports, ..self.common.clone() }).collect())
     }
 
     /// Checks that the rules can be added, and plans the objects that they need.
@@ -107,8 +109,20 @@ impl Rules {
         ends: &Ends,
         is_trial: bool,
     ) -> Result<(), PlanError> {
-        if !ends.own.selectors.is_empty() && (!ends.own.nets.is_empty() || !ends.own.lists.is_empty()) {
-            let flag = if self.direction == PolicyType::Ingress { "--to" } else { "--from" };
+        let is_forwarded = self.common.forward.is_some();
+        if (is_forwarded || !self.common.on.is_empty())
+            && let Some(why) = source.why_no_interfaces()?
+        {
+            return Err(why.into());
+        }
+        let has_addresses = !ends.own.nets.is_empty() || !ends.own.lists.is_empty();
+        if is_forwarded && has_addresses {
+            return Err("--at takes only hosts, labels and `all`; name the servers with --to"
+                .to_owned()
+                .into());
+        }
+        if !ends.own.selectors.is_empty() && has_addresses {
+            let flag = if self.common.direction == PolicyType::Ingress { "--to" } else { "--from" };
             return Err(format!("{flag} has hosts and addresses; use one command for each").into());
         }
         if let Some(list) = &self.list {
@@ -120,17 +134,20 @@ impl Rules {
                 );
             }
         }
-        if self.action == Action::Deny {
-            return add_tier(source, plan);
+        if self.common.action == Action::Deny {
+            return add_tier(source, plan, DENY_TIER, DENY_TIER_ORDER);
         }
         if self.ports.is_empty() {
             let message = format!(
                 "the command names no port, so it opens every port for {}; if you mean that, write `allow any`",
-                self.other
+                self.common.other
             );
             plan.warn(WarningReason::OpensMore, message);
         }
-        if !is_trial && !self.own.labels.is_empty() {
+        if is_forwarded {
+            return add_tier(source, plan, FORWARD_TIER, FORWARD_TIER_ORDER);
+        }
+        if !is_trial && !self.common.own.labels.is_empty() {
             refuse_closing(source, ends)?;
         }
         Ok(())
@@ -229,18 +246,18 @@ fn remove(source: &dyn Source, plan: &mut Plan, id: &RuleId) -> Result<(), PlanE
     Ok(())
 }
 
-fn add_tier(source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
-    match source.get(&ResourceKey::global(Kind::Tier, DENY_TIER))? {
+fn add_tier(source: &dyn Source, plan: &mut Plan, name: &str, order: f64) -> Result<(), PlanError> {
+    match source.get(&ResourceKey::global(Kind::Tier, name))? {
         Some(AnyResource::Tier(tier)) if tier.spec.default_action != Some(TierAction::Pass) => {
             return Err(format!(
-                "the tier {DENY_TIER} would deny all other packets too; set its defaultAction to Pass"
+                "the tier {name} would deny all other packets too; set its defaultAction to Pass"
             )
             .into());
         }
         Some(tier) => plan.keep(&tier),
         None => {
-            let spec = TierSpec { order: Some(DENY_TIER_ORDER), default_action: Some(TierAction::Pass) };
-            plan.put(Tier { metadata: ObjectMeta::named(DENY_TIER), spec, ..Tier::default() }.into(), None);
+            let spec = TierSpec { order: Some(order), default_action: Some(TierAction::Pass) };
+            plan.put(Tier { metadata: ObjectMeta::named(name), spec, ..Tier::default() }.into(), None);
         }
     }
     Ok(())

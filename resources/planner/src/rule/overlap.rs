@@ -56,7 +56,8 @@ impl Machines {
     /// Whether one end of a rule can match one of the machines.
     pub(super) fn meets(&self, end: &EntityRule) -> bool {
         let Machines::Some { nets: own, owners, selectors } = self else { return true };
-        // `has_same_ports` compares the ports. The other ignored fields only make a rule narrower.
+        // `has_same_ports` compares the ports, and `RuleId` the interfaces.
+        // The other ignored fields only make a rule narrower.
         let EntityRule {
             nets,
             not_nets,
@@ -66,6 +67,7 @@ impl Machines {
             not_selector: _,
             namespace_selector: _,
             service_accounts: _,
+            interfaces: _,
             services: _,
         } = end;
         let parse =

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use appliance_resources::command::WarningReason;
+use appliance_resources::rule::interface;
 use appliance_resources::{Action, PolicyType, ProtoPort, ProtocolName, Selector, parse_net};
 
 use super::id::RuleId;
@@ -20,17 +21,23 @@ const NO_RULE_CLOSES_SSH: &str = "no rule closes SSH; use `block ADDRESS`, or `p
 pub(super) fn check_opening(id: &RuleId, host: &Host, has_limit: bool, plan: &mut Plan) {
     let Some(port) = ssh_port(id, host, plan) else { return };
     let (name, from) = (&host.name, host.ssh.from.join(","));
-    if id.other.is_anywhere() && !from.is_empty() {
+    if id.is_for_everybody() && !from.is_empty() {
         let message = format!(
             "this opens SSH of {name} to everybody, and not only to {from}; to keep that, remove the rule and add it with --from {from}"
         );
         plan.warn(WarningReason::OpensMore, message);
+    } else if !interface::covers(&host.ssh.on, &id.on) {
+        let on = host.ssh.on.join(",");
+        plan.warn(
+            WarningReason::OpensMore,
+            format!("this opens SSH of {name} at other interfaces than {on}, in spite of --ssh-on"),
+        );
     } else if has_limit {
         plan.warn(WarningReason::ClosesMore, "the limit applies to your own logins too");
     } else if is_meant_to_restrict(id, port) && is_open_to_all(host, port) {
         plan.warn(
             WarningReason::AlwaysOpen,
-            "SSH stays open to everybody else too; use `protect --ssh-from NETWORK`",
+            format!("SSH stays open to everybody else too; use {}", remedy(id)),
         );
     }
 }
@@ -57,8 +64,13 @@ pub(super) fn check_closing(id: &RuleId, host: &Host, others: &Machines, plan: &
         if open.net.as_deref().and_then(parse_net).is_some_and(|net| !others.has_some_of(&net)) {
             continue;
         }
+        if !interface::overlap(open.interface.as_slice(), &id.on) {
+            continue;
+        }
         if has_ssh && host.ssh.ports.contains(&open.port) {
-            let message = if host.ssh.from.is_empty() {
+            let message = if !id.on.is_empty() {
+                format!("no rule closes SSH; name the interfaces at which it stays open with {}", remedy(id))
+            } else if host.ssh.from.is_empty() {
                 NO_RULE_CLOSES_SSH.to_owned()
             } else {
                 format!(
@@ -83,14 +95,17 @@ pub(super) fn check_closing(id: &RuleId, host: &Host, others: &Machines, plan: &
 /// Checks, for `protect`, whether earlier commands were meant to restrict SSH, or undo `--ssh-from`.
 pub(crate) fn check_earlier_rules(fleet: &Fleet<'_>, hosts: &[&Host], plan: &mut Plan) {
     for policy in &fleet.policies {
-        let Some(id) = RuleId::of_policy(policy).filter(|id| id.direction == PolicyType::Ingress) else {
+        let Some(id) = RuleId::of_policy(policy)
+            .filter(|id| id.direction == PolicyType::Ingress && id.forward.is_none())
+        else {
             continue;
         };
         let Some(selector) = policy.policy().and_then(|spec| spec.selector.parse::<Selector>().ok()) else {
             continue;
         };
-        let opens_to_all = id.action == Action::Allow && id.other.is_anywhere();
-        let (mut not_restricted, mut opened) = (BTreeSet::new(), BTreeSet::new());
+        let opens_to_all = id.action == Action::Allow && id.is_for_everybody();
+        let (mut not_restricted, mut opened, mut elsewhere) =
+            (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         for host in hosts {
             let ports = host.ssh.ports.iter().copied();
             for port in
@@ -100,6 +115,8 @@ pub(crate) fn check_earlier_rules(fleet: &Fleet<'_>, hosts: &[&Host], plan: &mut
                     not_restricted.insert(&host.name);
                 } else if opens_to_all && !host.ssh.from.is_empty() {
                     opened.insert(&host.name);
+                } else if id.action == Action::Allow && !interface::covers(&host.ssh.on, &id.on) {
+                    elsewhere.insert(&host.name);
                 }
             }
         }
@@ -107,18 +124,29 @@ pub(crate) fn check_earlier_rules(fleet: &Fleet<'_>, hosts: &[&Host], plan: &mut
         if !not_restricted.is_empty() {
             let hosts = first_names(not_restricted, NAMED_MAX);
             let message = format!(
-                "SSH of {hosts} stays open to everybody in spite of the rule {name}; use `protect --ssh-from NETWORK`"
+                "SSH of {hosts} stays open to everybody in spite of the rule {name}; use {}",
+                remedy(&id)
             );
             plan.warn(WarningReason::AlwaysOpen, message);
         }
-        if !opened.is_empty() {
-            let (hosts, remove) = (first_names(opened, NAMED_MAX), id.command_line("--remove"));
-            let message = format!(
-                "the rule {name} opens SSH of {hosts} to everybody in spite of --ssh-from; to take it back: {remove}"
-            );
-            plan.warn(WarningReason::Overridden, message);
+        for (hosts, how) in [
+            (opened, "to everybody in spite of --ssh-from"),
+            (elsewhere, "at other interfaces in spite of --ssh-on"),
+        ] {
+            if !hosts.is_empty() {
+                let (hosts, remove) = (first_names(hosts, NAMED_MAX), id.command_line("--remove"));
+                plan.warn(
+                    WarningReason::Overridden,
+                    format!("the rule {name} opens SSH of {hosts} {how}; to take it back: {remove}"),
+                );
+            }
         }
     }
+}
+
+/// The command that restricts SSH as the author of a rule has meant it.
+fn remedy(id: &RuleId) -> &'static str {
+    if id.on.is_empty() { "`protect --ssh-from NETWORK`" } else { "`protect --ssh-on INTERFACE`" }
 }
 
 /// The port of the host's SSH server, if the rule has it. Warns if the rule has only the usual port.
@@ -135,16 +163,18 @@ fn ssh_port(id: &RuleId, host: &Host, plan: &mut Plan) -> Option<u16> {
 
 /// Whether a rule is only for this port, and its author expects that some clients cannot reach it.
 fn is_meant_to_restrict(id: &RuleId, port: u16) -> bool {
-    id.ports.is_only_tcp_port(port) && (id.action == Action::Deny || !id.other.is_anywhere())
+    id.ports.is_only_tcp_port(port) && (id.action == Action::Deny || !id.is_for_everybody())
 }
 
 fn is_open_to_all(host: &Host, port: u16) -> bool {
     if host.is_open {
-        return host.ssh.from.is_empty();
+        return !host.ssh.is_restricted();
     }
     let is_for_all =
         |open: &ProtoPort| open.net.as_deref().and_then(parse_net).is_none_or(|net| net.prefix_len() == 0);
-    failsafes(host, PolicyType::Ingress).iter().any(|open| open.port == port && is_for_all(open))
+    failsafes(host, PolicyType::Ingress)
+        .iter()
+        .any(|open| open.port == port && open.interface.is_none() && is_for_all(open))
 }
 
 fn failsafes(host: &Host, direction: PolicyType) -> &[ProtoPort] {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::block::BLOCK;
 use appliance_resources::command::WarningReason;
+use appliance_resources::protection::Scope;
 use appliance_resources::{
     Action, AnyResource, Kind, PolicySpec, PolicyType, Rule, Selector, TierAction, TierSpec,
 };
@@ -11,7 +12,7 @@ use appliance_resources::{
 use super::id::{Ends, RuleId};
 use super::overlap::{Machines, has_same_ports};
 use super::periods::RuleOption;
-use super::ssh;
+use super::{protocols, ssh};
 use crate::block::Blocked;
 use crate::fleet::{self, Fleet, Host};
 use crate::peers;
@@ -69,8 +70,11 @@ impl<'a> Check<'a> {
         let has_limit = matches!(option, Some(RuleOption::Limit(_)));
         if self.first.action == Action::Deny {
             self.closing(plan);
+        } else if self.first.forward.is_some() {
+            self.blocks(plan)?;
+            self.open_forwarding("other forwarded connections pass too", plan);
         } else if self.first.direction == PolicyType::Ingress {
-            if self.first.other.is_anywhere() && self.ids.iter().any(|id| id.ports == Ports::Any) {
+            if self.first.is_for_everybody() && self.ids.iter().any(|id| id.ports == Ports::Any) {
                 plan.warn(
                     WarningReason::OpensMore,
                     "this opens all ports to everybody; name the clients with --from",
@@ -81,6 +85,7 @@ impl<'a> Check<'a> {
                 self.ids.iter().for_each(|id| ssh::check_opening(id, host, has_limit, plan));
             }
         }
+        self.ids.iter().for_each(|id| protocols::explain(id, plan));
         if has_limit {
             fleet::warn_of_gaps(&self.hosts, plan);
         }
@@ -115,7 +120,8 @@ impl<'a> Check<'a> {
         let action = self.first.action;
         let profiles = in_force(self.fleet.source, Kind::Profile, "")?;
         let is_used = |profile: &&AnyResource| {
-            self.hosts.iter().any(|host| host.endpoint.spec.profiles.contains(&profile.meta().name))
+            self.first.forward.is_none()
+                && self.hosts.iter().any(|host| host.endpoint.spec.profiles.contains(&profile.meta().name))
         };
         let mut remaining = self.policies_with(|_, rule| rule.action == action)?;
         remaining.extend(
@@ -133,6 +139,9 @@ impl<'a> Check<'a> {
         if action == Action::Allow {
             let hosts: Vec<String> = self.hosts.iter().map(|host| host.name.clone()).collect();
             self.warn_of_open(&hosts, "all its ports stay open", plan);
+            if self.first.forward.is_some() {
+                self.open_forwarding("such connections can still pass", plan);
+            }
             self.closing(plan);
         }
         Ok(())
@@ -206,15 +215,36 @@ impl<'a> Check<'a> {
     /// Warns of what stays open although the command closes it.
     fn closing(&self, plan: &mut Plan) {
         fleet::warn_of_gaps(&self.hosts, plan);
+        if self.first.forward.is_some() {
+            return;
+        }
         for host in &self.hosts {
             self.ids.iter().for_each(|id| ssh::check_closing(id, host, &self.others, plan));
         }
     }
 
+    /// An Allow restricts nothing on a host that forwards everything.
+    fn open_forwarding(&self, consequence: &str, plan: &mut Plan) {
+        let forwards_all = |host: &&&Host| {
+            !host.is_open && Scope::of(&host.endpoint).is_some_and(|scope| !scope.closes_forwarding)
+        };
+        let open: BTreeSet<&String> = self.hosts.iter().filter(forwards_all).map(|host| &host.name).collect();
+        if let Some(first) = open.first() {
+            let (hosts, protect) =
+                (first_names(&open, NAMED_MAX), command_line(["protect", first, "--forward", "closed"]));
+            plan.warn(
+                WarningReason::AlwaysOpen,
+                format!("forwarding is open on {hosts}, so {consequence} until: {protect}"),
+            );
+        }
+    }
+
     /// A host is named by the labels of its endpoint, so a rule waits for `protect`.
     fn missing_hosts(&self, plan: &mut Plan) -> Result<(), PlanError> {
-        let mut named = [&self.ends.own.hosts[..], &self.ends.other.hosts].concat();
-        for labels in self.first.own.labels.iter().chain(&self.first.other.labels) {
+        let mut named =
+            [&self.ends.own.hosts[..], &self.ends.other.hosts, &self.ends.forwarded_to.hosts].concat();
+        let of_servers = self.first.forward.iter().flat_map(|forward| &forward.to.labels);
+        for labels in self.first.own.labels.iter().chain(&self.first.other.labels).chain(of_servers) {
             let has_them =
                 |host: &&Host| labels.iter().all(|(key, value)| host.labels().get(key) == Some(value));
             let (open, matched): (Vec<&Host>, Vec<&Host>) =
@@ -277,7 +307,9 @@ impl<'a> Check<'a> {
     ) -> Result<Vec<&'a AnyResource>, PlanError> {
         let mut found = Vec::new();
         // Most commands name hosts, and a rule for any of their addresses counts.
-        let own = if self.ends.own.selectors.is_empty() {
+        let own = if self.first.forward.is_some() {
+            Machines::new(self.fleet, &self.ends.forwarded_to)?
+        } else if self.ends.own.selectors.is_empty() {
             Machines::new(self.fleet, &self.ends.own)?
         } else {
             Machines::All
@@ -305,6 +337,7 @@ impl<'a> Check<'a> {
         let other =
             if self.first.direction == PolicyType::Ingress { &rule.source } else { &rule.destination };
         rule.options().expires.is_none_or(|end| self.fleet.now < end)
+            && self.first.shares_interfaces(rule)
             && has_same_ports(&self.ports, rule)
             && self.others.meets(other)
     }
@@ -313,6 +346,7 @@ impl<'a> Check<'a> {
     fn applies(&self, spec: &PolicySpec) -> bool {
         let selects = |selector: Selector| self.hosts.iter().any(|host| selector.matches(host.labels()));
         spec.types.contains(&self.first.direction)
+            && (spec.apply_on_forward || self.first.forward.is_none())
             && spec.namespace_selector.is_empty()
             && (spec.selector == self.ends.selector() || spec.selector.parse().is_ok_and(selects))
     }

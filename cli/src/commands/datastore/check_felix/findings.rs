@@ -2,14 +2,14 @@
 //!
 //! * Felix reads profiles and workload endpoints from Kubernetes, so it sees none of ours. The profiles of an endpoint become one
 //!   policy in a tier after all others, and workload endpoints become network sets.
-//! * Felix knows no blocks, no protected hosts, and no options of rules.
+//! * Felix knows no blocks, no protected hosts, and no options or interfaces of rules.
 //! * In nftables mode, the kernel refuses a rule with both an ICMP type and a code, and a rule with `notICMP` and the number of
 //!   ICMP as protocol. Felix then loads no rules at all, so its host is open after a restart.
 
 use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
-use appliance_resources::protection::PROTECTED;
+use appliance_resources::protection::{FORWARD, PROTECTED};
 use appliance_resources::rule::options::RuleOptions;
-use appliance_resources::{EntityRule, Rule};
+use appliance_resources::{EntityRule, FelixConfigurationSpec, Rule};
 use serde_json::{Map, Value, json};
 
 use crate::object::{self, array, text};
@@ -24,6 +24,7 @@ pub(super) struct Objects {
     pub(super) policies: Vec<Value>,
     /// The GlobalNetworkSets that are blocks.
     pub(super) blocks: Vec<Value>,
+    pub(super) configurations: Vec<Value>,
 }
 
 /// An object that Felix does not enforce as written.
@@ -48,14 +49,7 @@ pub(super) fn findings(objects: &Objects) -> Vec<Finding> {
     let policies = objects.policies.iter().filter_map(policy_with_icmp_fault);
     let workloads = objects.workload_endpoints.iter().map(workload_endpoint);
     let options = objects.policies.iter().chain(&objects.profiles).filter_map(with_options);
-    let protected =
-        objects.host_endpoints.iter().filter(|endpoint| !endpoint["metadata"]["labels"][PROTECTED].is_null());
-    let protected = protected.map(|endpoint| {
-        without_replacement(
-            endpoint,
-            "Felix applies it to lo too, and leaves the ports open that containers publish".to_owned(),
-        )
-    });
+    let protected = objects.host_endpoints.iter().filter_map(protected_host);
     let blocks = objects.blocks.first().map(|first| {
         without_replacement(
             first,
@@ -65,10 +59,36 @@ pub(super) fn findings(objects: &Objects) -> Vec<Finding> {
             ),
         )
     });
-    policies.chain(profiles(objects)).chain(workloads).chain(options).chain(protected).chain(blocks).collect()
+    policies
+        .chain(profiles(objects))
+        .chain(workloads)
+        .chain(options)
+        .chain(protected)
+        .chain(blocks)
+        .chain(objects.configurations.iter().filter_map(failsafe_with_interface))
+        .collect()
 }
 
-/// Felix ignores the annotations of rules.
+fn protected_host(endpoint: &Value) -> Option<Finding> {
+    let labels = &endpoint["metadata"]["labels"];
+    labels.get(PROTECTED)?;
+    let mut why = "Felix applies it to lo too, and leaves the ports open that containers publish".to_owned();
+    if labels[FORWARD] == "closed" {
+        why += ". It does not close forwarding";
+    }
+    if !array(endpoint, "/spec/guestBridges").is_empty() {
+        why += ". It ignores guestBridges";
+    }
+    Some(without_replacement(endpoint, why))
+}
+
+fn failsafe_with_interface(configuration: &Value) -> Option<Finding> {
+    let spec: FelixConfigurationSpec = serde_json::from_value(configuration["spec"].clone()).ok()?;
+    let why = "Felix opens its failsafe ports at all interfaces";
+    spec.has_failsafe_interfaces().then(|| without_replacement(configuration, why.to_owned()))
+}
+
+/// Felix ignores the annotations and interfaces of rules.
 fn with_options(object: &Value) -> Option<Finding> {
     let mut effects = Vec::new();
     for direction in ["ingress", "egress"] {
@@ -84,7 +104,7 @@ fn with_options(object: &Value) -> Option<Finding> {
 }
 
 fn differences_in_felix(rule: &Rule) -> Vec<&'static str> {
-    // Felix knows all of these fields. A new match that it lacks needs a finding.
+    // Felix knows all of these fields but `interfaces`. A new match that it lacks needs a finding.
     let Rule {
         action: _,
         ip_version: _,
@@ -107,9 +127,13 @@ fn differences_in_felix(rule: &Rule) -> Vec<&'static str> {
         not_selector: _,
         not_ports: _,
         service_accounts: _,
+        interfaces: _,
     } = source;
     let RuleOptions { rejects, limit, expires } = rule.options();
     let mut differences = Vec::new();
+    if rule.has_interfaces() {
+        differences.push("applies at all interfaces");
+    }
     if rejects {
         differences.push("drops instead of rejecting");
     }

@@ -29,6 +29,7 @@ pub(super) async fn run(args: &CheckFelix, env: &mut Environment) -> Result<Exit
             list(&client, Kind::StagedNetworkPolicy).await?,
         ]
         .concat(),
+        configurations: list(&client, Kind::FelixConfiguration).await?,
         blocks: object::items(&client.get(&blocks).await?).to_vec(),
     };
     let found = findings(&objects);

@@ -6,18 +6,25 @@
 //! * Its policy sees a port that a container publishes as a port of the host (the stage `published`).
 //! * Containers and virtual machines behind a [`Bridge`] can use the DNS and DHCP servers of the host.
 //! * No other network can reach a container by its own address, unless a policy with `applyOnForward` allows it.
+//! * The host reaches its containers unless a rule denies that, because Docker's proxy serves published ports in this way.
+
+mod scope;
 
 use std::collections::BTreeSet;
 
 use sha2::{Digest as _, Sha256};
 
+pub use self::scope::{
+    BRIDGE_SERVICES, Bridge, DENY_TIER, DHCP_SERVER_PORTS, DNS_PORT, FORWARD, FORWARD_TIER, GUESTS, Scope,
+    is_tier_of_commands,
+};
 use crate::Protocol;
 use crate::kinds::felix_configuration::NODE_PREFIX;
 use crate::kinds::host_endpoint::ANY_INTERFACE;
 pub use crate::kinds::host_endpoint::{OBSERVE, PROTECTED};
 use crate::node_configuration::for_node;
+use crate::packet::TCP;
 use crate::packet::{ECHO_REQUEST, ECHO_REQUEST_V6};
-use crate::packet::{TCP, UDP};
 use crate::rule::Icmp;
 use crate::{
     Action, AnyResource, FelixConfiguration, GlobalNetworkPolicy, HostEndpoint, HostEndpointSpec, Kind,
@@ -33,43 +40,16 @@ pub const COMMAND: &str = "appliance/command";
 /// The annotation of a FelixConfiguration with the settings that the protection has added, separated by commas.
 pub const ADDED: &str = "appliance/added-by-protect";
 
-/// Its annotations with the [`Ssh`] ports and clients.
+/// Its annotations with the [`Ssh`] ports, clients and interfaces.
 const SSH_PORTS: &str = "appliance/ssh-ports";
 const SSH_FROM: &str = "appliance/ssh-from";
+const SSH_ON: &str = "appliance/ssh-on";
 
 /// The names of the settings for failsafe ports.
 pub const FAILSAFE_SETTINGS: [&str; 2] = ["failsafeInboundHostPorts", "failsafeOutboundHostPorts"];
 
-/// The services of the host for its containers and virtual machines, as protocol and port: DNS, DHCP and DHCPv6.
-pub const BRIDGE_SERVICES: [(u8, u16); 4] = [(TCP, 53), (UDP, 53), (UDP, 67), (UDP, 547)];
-
 /// The maximum length of a label value.
 const VALUE_BYTES_MAX: usize = 63;
-
-/// A bridge that a well-known program has created for the guests of this host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bridge {
-    /// Of Docker or Podman.
-    Containers,
-    /// Of libvirt, LXC, LXD or Incus. Their networks can be routed.
-    Machines,
-}
-
-impl Bridge {
-    /// The names must match completely: `br-lan` is a port of a router.
-    pub fn of(interface: &str) -> Option<Bridge> {
-        let is_numbered =
-            |prefix: &str| interface.strip_prefix(prefix).is_some_and(|rest| rest.parse::<u16>().is_ok());
-        let is_id = |id: &str| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-        if interface == "docker_gwbridge"
-            || interface.strip_prefix("br-").is_some_and(is_id)
-            || ["docker", "podman", "cni-podman"].into_iter().any(is_numbered)
-        {
-            return Some(Bridge::Containers);
-        }
-        ["virbr", "lxcbr", "lxdbr", "incusbr"].into_iter().any(is_numbered).then_some(Bridge::Machines)
-    }
-}
 
 /// The value of [`HOST`]: the name of the node, or its beginning and a hash.
 pub fn host_label(node: &str) -> String {
@@ -122,7 +102,7 @@ pub fn configuration_key(node: &str) -> ResourceKey {
 
 /// Whether a user may choose this label for a host.
 pub fn check_label(key: &str, value: &str) -> Result<(), String> {
-    if [PROTECTED, HOST, OBSERVE, crate::labels::NAMESPACE].contains(&key) {
+    if [PROTECTED, HOST, OBSERVE, GUESTS, crate::labels::NAMESPACE].contains(&key) {
         return Err(format!("the label {key} is reserved"));
     }
     let checked =
@@ -180,6 +160,8 @@ pub struct Ssh {
     pub ports: BTreeSet<u16>,
     /// The networks of its clients. Empty if the command has named none.
     pub from: Vec<String>,
+    /// The interfaces at which they arrive. Empty if the command has named none.
+    pub on: Vec<String>,
 }
 
 impl Ssh {
@@ -189,31 +171,55 @@ impl Ssh {
         Ssh {
             ports: items(SSH_PORTS).filter_map(|port| port.parse().ok()).collect(),
             from: items(SSH_FROM).map(str::to_owned).collect(),
+            on: items(SSH_ON).map(str::to_owned).collect(),
         }
     }
 
-    /// The failsafe ports that an administrator has chosen, with these. A new port is open to the same networks as port 22.
+    /// Whether only some clients can reach it.
+    pub fn is_restricted(&self) -> bool {
+        !self.from.is_empty() || !self.on.is_empty()
+    }
+
+    /// The failsafe ports that an administrator has chosen, with these. A new port is open to the same clients as port 22.
     fn add_to(&self, chosen: &[ProtoPort]) -> Vec<ProtoPort> {
         let is_at = |open: &ProtoPort, port: u16| (open.protocol.number(), open.port) == (TCP, port);
-        let mut nets: Vec<Option<String>> = self.from.iter().cloned().map(Some).collect();
         let mut all = chosen.to_vec();
-        all.retain(|open| nets.is_empty() || !self.ports.iter().any(|port| is_at(open, *port)));
-        if nets.is_empty() {
-            nets.extend(chosen.iter().filter(|open| is_at(open, 22)).map(|open| open.net.clone()));
-        }
-        if nets.is_empty() {
-            nets.push(None);
+        if self.is_restricted() {
+            all.retain(|open| !self.ports.iter().any(|port| is_at(open, *port)));
         }
         for port in self.ports.iter().copied() {
-            if !all.iter().any(|open| is_at(open, port)) {
-                all.extend(nets.iter().cloned().map(|net| ProtoPort {
-                    protocol: ProtocolName::Tcp,
-                    port,
-                    net,
-                }));
+            let like = if chosen.iter().any(|open| is_at(open, port)) { port } else { 22 };
+            let mut entries: Vec<ProtoPort> =
+                chosen.iter().filter(|open| is_at(open, like)).cloned().collect();
+            if entries.is_empty() {
+                entries.push(ProtoPort::open(ProtocolName::Tcp, port));
+            }
+            for entry in entries.iter().flat_map(|entry| self.restrict(entry, port)) {
+                if !all.contains(&entry) {
+                    all.push(entry);
+                }
             }
         }
         all
+    }
+
+    /// Copies of an entry for each of the networks and interfaces. What the command has not named stays as in the entry.
+    fn restrict(&self, entry: &ProtoPort, port: u16) -> Vec<ProtoPort> {
+        let values = |named: &[String], other: &Option<String>| {
+            if named.is_empty() { vec![other.clone()] } else { named.iter().cloned().map(Some).collect() }
+        };
+        let mut copies = Vec::new();
+        for net in values(&self.from, &entry.net) {
+            for interface in values(&self.on, &entry.interface) {
+                copies.push(ProtoPort { protocol: entry.protocol, port, net: net.clone(), interface });
+            }
+        }
+        copies
+    }
+
+    fn record_clients(&self, own: &mut FelixConfiguration) {
+        annotate(own, SSH_FROM, self.from.join(","));
+        annotate(own, SSH_ON, self.on.join(","));
     }
 }
 
@@ -229,7 +235,14 @@ pub fn configuration(
     let stored = all.iter().find(|stored| stored.metadata.name == name).cloned();
     let mut own = stored
         .unwrap_or_else(|| FelixConfiguration { metadata: ObjectMeta::named(&name), ..Default::default() });
+    let earlier = Ssh::of(&own);
     remove_protection(&mut own);
+    // In a list that an administrator has chosen, an earlier `--ssh-on` has changed the entries themselves.
+    for open in own.spec.failsafe_inbound_host_ports.iter_mut().flatten() {
+        if open.protocol == ProtocolName::Tcp && ssh.ports.contains(&open.port) {
+            open.interface.take_if(|name| earlier.on.contains(name));
+        }
+    }
     let merged = for_node(node, labels, all.iter().filter(|other| other.metadata.name != name).chain([&own]));
     let ([inbound, outbound], mut added) = (FAILSAFE_SETTINGS, Vec::new());
 
@@ -240,31 +253,34 @@ pub fn configuration(
     }
     if !merged.sources.contains_key(outbound) {
         // Members can have names.
-        own.spec.failsafe_outbound_host_ports =
-            Some(vec![ProtoPort { protocol: ProtocolName::Udp, port: 53, net: None }]);
+        own.spec.failsafe_outbound_host_ports = Some(vec![ProtoPort::open(ProtocolName::Udp, DNS_PORT)]);
         added.push(outbound);
     }
     let ports: Vec<String> = ssh.ports.iter().map(u16::to_string).collect();
-    for (key, list) in
-        [(ADDED, added.join(",")), (SSH_PORTS, ports.join(",")), (SSH_FROM, ssh.from.join(","))]
-    {
-        own.metadata.annotations.extend((!list.is_empty()).then(|| (key.to_owned(), list)));
-    }
+    annotate(&mut own, ADDED, added.join(","));
+    annotate(&mut own, SSH_PORTS, ports.join(","));
+    ssh.record_clients(&mut own);
     own
 }
 
 /// Removes the settings that [`configuration`] has added. `None` if nothing is left of the object.
 pub fn without_protection(mut own: FelixConfiguration) -> Option<FelixConfiguration> {
-    let Ssh { ports, from } = Ssh::of(&own);
+    let ssh = Ssh::of(&own);
     remove_protection(&mut own);
     // The next protection must not open SSH to everybody.
-    own.metadata.annotations.extend((!from.is_empty()).then(|| (SSH_FROM.to_owned(), from.join(","))));
-    (ports.is_empty() || !from.is_empty() || own.spec != Default::default()).then_some(own)
+    ssh.record_clients(&mut own);
+    (ssh.ports.is_empty() || ssh.is_restricted() || own.spec != Default::default()).then_some(own)
+}
+
+fn annotate(own: &mut FelixConfiguration, key: &str, list: String) {
+    if !list.is_empty() {
+        own.metadata.annotations.insert(key.to_owned(), list);
+    }
 }
 
 fn remove_protection(own: &mut FelixConfiguration) {
-    let [added, ..] =
-        [ADDED, SSH_PORTS, SSH_FROM].map(|key| own.metadata.annotations.remove(key).unwrap_or_default());
+    let [added, ..] = [ADDED, SSH_PORTS, SSH_FROM, SSH_ON]
+        .map(|key| own.metadata.annotations.remove(key).unwrap_or_default());
     let [inbound, outbound] = FAILSAFE_SETTINGS.map(|setting| added.split(',').any(|added| added == setting));
     own.spec.failsafe_inbound_host_ports.take_if(|_| inbound);
     own.spec.failsafe_outbound_host_ports.take_if(|_| outbound);
@@ -285,19 +301,8 @@ mod tests {
             "h",
             &Labels::new(),
             all,
-            &Ssh { ports: ssh.iter().copied().collect(), from: Vec::new() },
+            &Ssh { ports: ssh.iter().copied().collect(), ..Ssh::default() },
         )
-    }
-
-    #[test]
-    fn only_the_names_of_known_programs_are_bridges() {
-        let containers = ["docker0", "br-0123456789ab", "podman1", "cni-podman0", "docker_gwbridge"];
-        assert_eq!(containers.map(Bridge::of), [Some(Bridge::Containers); 5]);
-        assert_eq!(["virbr0", "lxdbr0"].map(Bridge::of), [Some(Bridge::Machines); 2]);
-        assert_eq!(
-            ["br-lan", "br0", "docker", "podman-ext", "virbr0-nic", "vmbr0"].map(Bridge::of),
-            [None; 6]
-        );
     }
 
     #[test]
@@ -338,7 +343,7 @@ mod tests {
     #[test]
     fn moved_port_replaces_the_old_one() {
         let at = |port, all: &[FelixConfiguration], from| {
-            configuration("h", &Labels::new(), all, &Ssh { ports: [port].into(), from })
+            configuration("h", &Labels::new(), all, &Ssh { ports: [port].into(), from, on: Vec::new() })
         };
         let before = at(22, &[], vec!["10.0.0.0/8".to_owned()]);
         let after = at(2222, std::slice::from_ref(&before), Ssh::of(&before).from);
@@ -346,6 +351,25 @@ mod tests {
             json!(after.spec)["failsafeInboundHostPorts"],
             json!([{"protocol": "TCP", "port": 2222, "net": "10.0.0.0/8"}])
         );
+    }
+
+    #[test]
+    fn interface_narrows_chosen_ports_and_can_be_taken_back() {
+        let on = |names: &[&str], own: &FelixConfiguration| {
+            let ssh = Ssh {
+                ports: [22].into(),
+                from: Vec::new(),
+                on: names.iter().map(|name| (*name).to_owned()).collect(),
+            };
+            configuration("h", &Labels::new(), std::slice::from_ref(own), &ssh)
+        };
+        let mut office = json!({"protocol": "TCP", "port": 22, "net": "10.0.0.0/8"});
+        let narrowed = on(&["wg0"], &stored("node.h", json!({"failsafeInboundHostPorts": [office]})));
+        assert_eq!(on(&["wg0"], &narrowed), narrowed);
+        assert_eq!(json!(on(&[], &narrowed).spec)["failsafeInboundHostPorts"], json!([office]));
+        office["interface"] = json!("wg0");
+        assert_eq!(json!(narrowed.spec)["failsafeInboundHostPorts"], json!([office]));
+        assert_eq!(Ssh::of(&without_protection(narrowed).unwrap()).on, ["wg0"]);
     }
 
     #[test]

@@ -1,0 +1,98 @@
+//! What the endpoint of a protected host decides without a rule (`appliance_resources::protection`).
+
+use appliance_resources::packet::{Packet, TCP, UDP};
+use appliance_resources::protection::{BRIDGE_SERVICES, Bridge, DHCP_SERVER_PORTS, DNS_PORT, Scope};
+use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::stage::Stage;
+
+use super::Evaluator;
+use super::endpoint::Endpoint;
+use super::rule::Seen;
+use super::trace::{Decision, Reason};
+
+/// A packet at the endpoint of a protected host.
+pub(super) struct ProtectedHost<'a> {
+    evaluator: &'a Evaluator,
+    scope: &'a Scope,
+    stage: Stage,
+    packet: &'a Packet,
+    seen: Seen<'a>,
+}
+
+impl<'a> ProtectedHost<'a> {
+    /// `None` for any other endpoint.
+    pub(super) fn new(
+        evaluator: &'a Evaluator,
+        endpoint: &'a Endpoint,
+        stage: Stage,
+        packet: &'a Packet,
+    ) -> Option<ProtectedHost<'a>> {
+        let scope = endpoint.scope.as_ref()?;
+        Some(ProtectedHost { evaluator, scope, stage, packet, seen: Seen::new(packet, &stage.info()) })
+    }
+
+    /// Accepts the requests of guests for DNS and DHCP.
+    pub(super) fn service_for_guests(&self) -> Option<Decision<'static>> {
+        let is_service = matches!(self.stage, Stage::Input | Stage::Published)
+            && BRIDGE_SERVICES.contains(&(self.seen.protocol, self.seen.destination.port()))
+            && self.bridge(self.seen.arriving).is_some();
+        is_service.then_some((Verdict::Allow, Reason::BridgeService))
+    }
+
+    /// Accepts the outgoing packets that no policy can deny.
+    pub(super) fn needed_connection(&self) -> Option<Decision<'static>> {
+        let Seen { protocol, source, destination, leaving, .. } = self.seen;
+        let resolvers = &self.evaluator.host.always_open.resolvers;
+        if !self.is_outgoing() {
+            None
+        } else if protocol == UDP
+            && DHCP_SERVER_PORTS.contains(&source.port())
+            && self.bridge(leaving).is_some()
+        {
+            Some((Verdict::Allow, Reason::BridgeService))
+        } else if protocol == TCP && destination.port() == DNS_PORT && resolvers.contains(&destination.ip()) {
+            Some((Verdict::Allow, Reason::Resolver))
+        } else {
+            None
+        }
+    }
+
+    /// Replaces the result for a packet that no rule has decided.
+    pub(super) fn instead_of(&self, reason: Reason<'_>) -> Option<Decision<'static>> {
+        match reason {
+            Reason::Undecided if self.stage == Stage::ForwardIngress => {
+                Some((Verdict::Deny, self.why_not_forwarded()?))
+            }
+            Reason::TierDefault { .. } | Reason::NothingAllows
+                if self.is_outgoing() && self.is_to_container() =>
+            {
+                Some((Verdict::Allow, Reason::OwnContainer))
+            }
+            _ => None,
+        }
+    }
+
+    fn why_not_forwarded(&self) -> Option<Reason<'static>> {
+        let from = self.bridge(self.seen.arriving);
+        if self.scope.closes_forwarding {
+            let stays_in_bridge = from.is_some() && self.seen.arriving == self.seen.leaving;
+            let passes = stays_in_bridge || self.evaluator.was_published(self.packet);
+            return (!passes).then_some(Reason::ForwardingClosed);
+        }
+        let is_direct = self.is_to_container() && self.packet.translated_to.is_none();
+        let may_connect = from.is_some_and(|from| self.scope.reaches_containers(from));
+        (is_direct && !may_connect).then_some(Reason::ContainerAddress)
+    }
+
+    fn is_outgoing(&self) -> bool {
+        matches!(self.stage, Stage::Output | Stage::OutputTranslated)
+    }
+
+    fn is_to_container(&self) -> bool {
+        self.bridge(self.seen.leaving) == Some(Bridge::Containers)
+    }
+
+    fn bridge(&self, interface: Option<&str>) -> Option<Bridge> {
+        self.evaluator.bridge(interface?)
+    }
+}

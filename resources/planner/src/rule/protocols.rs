@@ -1,0 +1,39 @@
+//! What users must know about a rule for a certain protocol.
+
+use appliance_resources::command::WarningReason;
+use appliance_resources::packet::IGMP;
+use appliance_resources::protection::DNS_PORT;
+use appliance_resources::{Action, PolicyType, ProtocolName};
+
+use super::id::RuleId;
+use crate::plan::Plan;
+use crate::ports::Ports;
+use crate::text::command_line;
+
+const FTP_PORT: u16 = 21;
+
+/// An example: each FTP server has its own range.
+const PASSIVE_PORTS: Ports = Ports::Range { first: 40_000, last: 40_100, protocol: Some(ProtocolName::Tcp) };
+
+pub(crate) fn explain(id: &RuleId, plan: &mut Plan) {
+    if id.action == Action::Allow && id.ports.is_only_tcp_port(FTP_PORT) {
+        let example = command_line(RuleId { ports: PASSIVE_PORTS, ..id.clone() }.arguments());
+        let message = format!(
+            "FTP sends listings and files through passive ports, which this rule does not open. Set their range in the server, and \
+             allow it too, for example: {example}"
+        );
+        plan.warn(WarningReason::Kept, message);
+    }
+    if id.action != Action::Deny || id.forward.is_some() {
+        return;
+    }
+    if id.ports == Ports::Protocol(IGMP) {
+        plan.warn(
+            WarningReason::AlwaysOpen,
+            "no rule closes IGMP, which keeps a host in its multicast groups",
+        );
+    }
+    if id.direction == PolicyType::Egress && id.ports.is_only_tcp_port(DNS_PORT) {
+        plan.warn(WarningReason::AlwaysOpen, "no rule keeps a protected host from its own DNS servers");
+    }
+}

@@ -1,0 +1,101 @@
+//! How a protected host treats its guests, and the packets that it forwards.
+
+use crate::HostEndpoint;
+use crate::packet::{LOOPBACK, TCP, UDP};
+use crate::rule::interface;
+
+/// With the value `closed`, the connections that a protected host forwards need a rule.
+pub const FORWARD: &str = "appliance/forward";
+/// With the value `filtered`, the policy for published ports applies to guests too. Older versions wrote endpoints without it,
+/// and an upgrade must not close anything.
+pub const GUESTS: &str = "appliance/guests";
+
+/// The tier of `deny`.
+pub const DENY_TIER: &str = "ctl-deny";
+/// The tier of `allow --forward`.
+pub const FORWARD_TIER: &str = "ctl-forward";
+
+/// The port of DNS.
+pub const DNS_PORT: u16 = 53;
+/// The UDP ports of DHCP servers. Connection tracking does not relate their responses to a broadcast request.
+pub const DHCP_SERVER_PORTS: [u16; 2] = [67, 547];
+/// The services of the host for its containers and virtual machines, as protocol and port: DNS, DHCP and DHCPv6.
+pub const BRIDGE_SERVICES: [(u8, u16); 4] = [(TCP, 53), (UDP, 53), (UDP, 67), (UDP, 547)];
+
+/// What the endpoint of a protected host says beyond its policy.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Scope {
+    /// Whether forwarded connections need a rule, except those to published ports and those within one guest bridge.
+    pub closes_forwarding: bool,
+    /// Whether the policy for published ports applies to guests, and only containers reach the addresses of containers.
+    pub filters_guests: bool,
+    /// The patterns of further guest bridges.
+    pub declared: Vec<String>,
+}
+
+impl Scope {
+    /// `None` if this is not the endpoint of a protected host.
+    pub fn of(endpoint: &HostEndpoint) -> Option<Scope> {
+        let has =
+            |key: &str, wanted: &str| endpoint.metadata.labels.get(key).is_some_and(|value| value == wanted);
+        endpoint.is_protected().then(|| Scope {
+            closes_forwarding: has(FORWARD, "closed"),
+            filters_guests: has(GUESTS, "filtered"),
+            declared: endpoint.spec.guest_bridges.clone(),
+        })
+    }
+
+    /// The kind of an interface, if it leads to guests.
+    pub fn bridge(&self, name: &str) -> Option<Bridge> {
+        let is_declared =
+            name != LOOPBACK && self.declared.iter().any(|pattern| interface::matches(pattern, name));
+        match Bridge::of(name) {
+            None if is_declared => Some(Bridge::Machines),
+            known => known,
+        }
+    }
+
+    /// Whether the guests behind such a bridge can connect to the addresses of containers.
+    pub fn reaches_containers(&self, from: Bridge) -> bool {
+        from == Bridge::Containers || !self.filters_guests
+    }
+}
+
+/// A bridge for the guests of this host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bridge {
+    /// Of Docker or Podman.
+    Containers,
+    /// Of libvirt, LXC, LXD or Incus, or a declared one. Their networks can be routed.
+    Machines,
+}
+
+impl Bridge {
+    /// The bridge of a well-known program. The names must match completely: `br-lan` is a port of a router.
+    pub fn of(interface: &str) -> Option<Bridge> {
+        let is_numbered =
+            |prefix: &str| interface.strip_prefix(prefix).is_some_and(|rest| rest.parse::<u16>().is_ok());
+        let is_id = |id: &str| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+        if interface == "docker_gwbridge"
+            || interface.strip_prefix("br-").is_some_and(is_id)
+            || ["docker", "podman", "cni-podman"].into_iter().any(is_numbered)
+        {
+            return Some(Bridge::Containers);
+        }
+        ["virbr", "lxcbr", "lxdbr", "incusbr"].into_iter().any(is_numbered).then_some(Bridge::Machines)
+    }
+}
+
+/// Whether commands write the policies of this tier. A command closes only what it names, so these policies do not make a router
+/// drop the connections of which it sees only one direction.
+pub fn is_tier_of_commands(name: &str) -> bool {
+    [DENY_TIER, FORWARD_TIER].contains(&name)
+}
+
+#[test]
+fn only_the_names_of_known_programs_are_bridges() {
+    let containers = ["docker0", "br-0123456789ab", "podman1", "cni-podman0", "docker_gwbridge"];
+    assert_eq!(containers.map(Bridge::of), [Some(Bridge::Containers); 5]);
+    assert_eq!(["virbr0", "lxdbr0"].map(Bridge::of), [Some(Bridge::Machines); 2]);
+    assert_eq!(["br-lan", "br0", "docker", "podman-ext", "virbr0-nic", "vmbr0"].map(Bridge::of), [None; 6]);
+}
