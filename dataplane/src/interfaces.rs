@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use rustix::io::Errno;
 use rustix::net::RecvFlags;
 use tokio::io::unix::AsyncFd;
@@ -28,6 +29,10 @@ pub struct Interface {
     pub up: bool,
     /// All addresses of both families.
     pub addresses: BTreeSet<IpAddr>,
+    /// The same addresses with their prefix lengths, in the order of the kernel.
+    pub networks: Vec<IpNet>,
+    /// The type in `ip link`. A card has none.
+    pub kind: String,
     /// The bridge, bond or VRF to which it belongs as a port. Then its packets arrive at that interface.
     pub port_of: Option<String>,
     /// For a macvlan and the like: the interface from which it takes packets. A VLAN is an interface of its own.
@@ -117,18 +122,7 @@ impl Monitor {
 
     /// Lists the interfaces. Fails with `Interrupted` if they keep changing, because such a listing can lack any of them.
     pub fn list(&mut self) -> io::Result<Interfaces> {
-        let mut links = Links::new();
-        for _ in 0..LIST_ATTEMPTS {
-            links.clear();
-            let mut list = |kind, header: &[u8]| {
-                let add = |answer: Message<'_>| add(&mut links, &answer);
-                self.requests.ask(kind, NLM_F_DUMP, |request| request.raw(header), add)
-            };
-            if [list(GET_LINK, &[0; LINK_BYTES])?, list(GET_ADDRESS, &[0; ADDRESS_BYTES])?] == [true; 2] {
-                return Ok(with_names(links));
-            }
-        }
-        Err(io::Error::new(io::ErrorKind::Interrupted, "they changed during each listing"))
+        list(&mut self.requests)
     }
 
     /// The first value for [`follow`]. `None` if the interfaces keep changing: those changes cause the next listing.
@@ -143,25 +137,43 @@ impl Monitor {
     pub async fn changed(&mut self) -> io::Result<()> {
         loop {
             let mut guard = self.events.readable().await?;
-            let read_all = |socket: &AsyncFd<OwnedFd>| {
-                let (mut changed, mut buffer) = (false, [0_u8; EVENT_BYTES]);
-                for _ in 0..EVENTS_MAX {
-                    match rustix::net::recv(socket, &mut buffer[..], RecvFlags::empty()) {
-                        // Without buffer space, the kernel has discarded events.
-                        Ok(_) | Err(Errno::NOBUFS) => changed = true,
-                        Err(Errno::INTR) => {}
-                        Err(Errno::AGAIN) if changed => break,
-                        Err(errno) => return Err(io::Error::from(errno)),
-                    }
-                }
-                Ok(())
-            };
-            match guard.try_io(read_all) {
+            match guard.try_io(|socket| Ok(discard_events(socket.get_ref())?)) {
                 Ok(result) => return result,
                 Err(_would_block) => {}
             }
         }
     }
+}
+
+/// See [`Monitor::list`].
+pub(crate) fn list(requests: &mut Socket) -> io::Result<Interfaces> {
+    let mut links = Links::new();
+    for _ in 0..LIST_ATTEMPTS {
+        links.clear();
+        let mut list = |kind, header: &[u8]| {
+            let add = |answer: Message<'_>| add(&mut links, &answer);
+            requests.ask(kind, NLM_F_DUMP, |request| request.raw(header), add)
+        };
+        if [list(GET_LINK, &[0; LINK_BYTES])?, list(GET_ADDRESS, &[0; ADDRESS_BYTES])?] == [true; 2] {
+            return Ok(with_names(links));
+        }
+    }
+    Err(io::Error::new(io::ErrorKind::Interrupted, "they changed during each listing"))
+}
+
+/// Reads the waiting events. Fails with `AGAIN` if there are none.
+pub(crate) fn discard_events(socket: &OwnedFd) -> Result<(), Errno> {
+    let (mut changed, mut buffer) = (false, [0_u8; EVENT_BYTES]);
+    for _ in 0..EVENTS_MAX {
+        match rustix::net::recv(socket, &mut buffer[..], RecvFlags::empty()) {
+            // Without buffer space, the kernel has discarded events.
+            Ok(_) | Err(Errno::NOBUFS) => changed = true,
+            Err(Errno::INTR) => {}
+            Err(Errno::AGAIN) if changed => break,
+            Err(errno) => return Err(errno),
+        }
+    }
+    Ok(())
 }
 
 /// Sends the interfaces whenever they change. Many changes within `LIST_INTERVAL` are sent together.
@@ -198,7 +210,8 @@ fn add(links: &mut Links, message: &Message<'_>) {
             if let Some((index, address)) = address(message.payload)
                 && let Some(link) = links.get_mut(&index)
             {
-                link.interface.addresses.insert(address);
+                link.interface.addresses.insert(address.addr());
+                link.interface.networks.push(address);
             }
         }
         _ => {}
@@ -236,6 +249,7 @@ fn link(payload: &[u8]) -> Option<(u32, Link)> {
     let interface = Interface {
         up: flags & IFF_UP != 0 && matches!(state, OPERSTATE_UNKNOWN | OPERSTATE_UP),
         index: Some(index),
+        kind: find(LINK_INFO).and_then(|info| attribute(info, INFO_KIND)).map(text).unwrap_or_default(),
         is_vrf: is_one_of(INFO_KIND, &["vrf"]),
         hardware: hardware.filter(|_| !is_one_of(INFO_KIND, &WITHOUT_OWN_ADDRESS)).and_then(ethernet_address),
         alternative_names: properties
@@ -256,10 +270,11 @@ fn ethernet_address(bytes: &[u8]) -> Option<String> {
     Some(bytes.map(|byte| format!("{byte:02x}")).join(":"))
 }
 
-fn address(payload: &[u8]) -> Option<(u32, IpAddr)> {
+fn address(payload: &[u8]) -> Option<(u32, IpNet)> {
     let index = u32::from_ne_bytes(payload.get(4..8)?.try_into().ok()?);
     let find = |kind| attribute(payload.get(ADDRESS_BYTES..)?, kind);
-    Some((index, ip_address(find(LOCAL).or_else(|| find(ADDRESS))?)?))
+    let address = ip_address(find(LOCAL).or_else(|| find(ADDRESS))?)?;
+    Some((index, IpNet::new(address, *payload.get(1)?).ok()?))
 }
 
 #[cfg(test)]

@@ -30,6 +30,7 @@ pub mod filtered_endpoints;
 pub mod interfaces;
 pub mod live_trace;
 pub mod nat;
+pub mod network;
 pub mod nft;
 pub mod policy;
 pub mod reconciler;

@@ -45,6 +45,7 @@ pub mod managed_fields;
 pub mod manifest;
 pub mod meta;
 pub mod nat;
+pub mod network;
 pub mod no_effect;
 pub mod node_configuration;
 mod number;

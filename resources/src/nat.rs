@@ -57,6 +57,11 @@ pub struct NatTarget {
 }
 
 impl NatRule {
+    /// Stands for rules that are not known, and so may translate any packet.
+    pub fn unknown(table: &str) -> NatRule {
+        NatRule { table: table.to_owned(), conditions: Vec::new(), unless: Vec::new(), target: None }
+    }
+
     /// Whether the host has understood all of it.
     pub fn is_known(&self) -> bool {
         self.target.is_some() && !self.conditions.contains(&NatCondition::Unknown)

@@ -112,6 +112,16 @@ pub const UNPOLICED: &str = "";
 pub const LOOPBACK: &str = "lo";
 
 impl Path {
+    /// The path from one interface to another. `None` stands for a process of the host.
+    pub fn between(arriving: Option<&str>, leaving: Option<&str>) -> Path {
+        match (arriving.map(str::to_owned), leaving.map(str::to_owned)) {
+            (None, None) => Path::Loopback,
+            (None, Some(to)) => Path::Out { to },
+            (Some(from), None) => Path::In { from },
+            (Some(from), Some(to)) => Path::Through { from, to },
+        }
+    }
+
     /// The interface on one side.
     pub fn interface(&self, side: InterfaceSide) -> Option<&str> {
         match (self, side) {

@@ -3,7 +3,7 @@
 use appliance_agent::connections::local::LocalConnections;
 use appliance_agent::connections::{after_repair, blocked};
 use appliance_agent::disarm_reporter::DisarmReporter;
-use appliance_agent::enforce::{address_reporter, nat_reporter};
+use appliance_agent::enforce::{address_reporter, network_reporter};
 use appliance_cluster::data_dir::layout;
 use appliance_cluster::data_dir::node_identity::NodeIdentity;
 use appliance_cluster::join::search;
@@ -65,7 +65,10 @@ pub(super) fn of_policy(
     // The reporter returns if it is switched off, and after its alarm that it cannot list the interfaces.
     let addresses = address_reporter::run(cluster.clone(), !config.no_report_addresses, report.clone());
     tasks.spawn_with("address reporter", Lifetime::Finite, addresses);
-    tasks.spawn("NAT reporter", nat_reporter::run(cluster.clone(), report));
+    tasks.spawn(
+        "network reporter",
+        network_reporter::run(cluster.clone(), !config.no_report_addresses, report),
+    );
     tasks.spawn("failing tests", failing_tests::run(registry.clone(), cluster.alarms.clone()));
     tasks.spawn("expiry", expiry::run(registry.clone(), node_name.clone()));
     tasks.spawn("trial expiry", trial_expiry::run(registry.clone(), node_name));

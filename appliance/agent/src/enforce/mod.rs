@@ -2,11 +2,11 @@
 //!
 //! [`syncer`] passes the records of the store to the dataplane, which programs nftables; [`translator`] decodes them.
 //! [`status_writer`] writes the result to this node's NodeReport. [`enforcer`] starts and stops them.
-//! [`address_reporter`] tells the other hosts the addresses of this one, and [`nat_reporter`] its DNAT rules.
+//! [`address_reporter`] tells the other hosts the addresses of this one, and [`network_reporter`] its routes and DNAT rules.
 
 pub mod address_reporter;
 pub mod enforcer;
-pub mod nat_reporter;
+pub mod network_reporter;
 pub(crate) mod status_writer;
 pub(crate) mod syncer;
 pub(crate) mod translator;

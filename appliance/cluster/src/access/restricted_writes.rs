@@ -10,9 +10,10 @@ use sha2::{Digest, Sha256};
 
 use crate::address::{ADVERTISE_ADDRESSES_MAX, parse_member_address};
 use crate::records::author::{self, Provenance};
+use crate::records::host_network::NetworkRecord;
 use crate::records::record_store::{self, Versioned};
 use crate::records::reported_addresses::{self, AddressRecord};
-use crate::records::{self, MemberId, MemberRecord, NatRecord, new_metadata};
+use crate::records::{self, MemberId, MemberRecord, new_metadata};
 
 /// Conditions of one write.
 const COMPARES_MAX: usize = 4;
@@ -78,14 +79,18 @@ fn own_record(
 ) -> Result<Op, Refusal> {
     let MemberRecord { name, seen, .. } = &member.value;
     let object_key = |kind| Key::from(ResourceKey::global(kind, name).path());
-    let (addresses, nat) = (reported_addresses::key(name), records::nat_key(name));
+    let (addresses, network) = (reported_addresses::key(name), records::network_key(name));
     Ok(match op {
-        Op::Delete { key } if key == addresses || key == nat => Op::Delete { key },
+        Op::Delete { key } if key == addresses || key == network => Op::Delete { key },
         Op::Put { key, value } if key == addresses => {
             let interfaces = decode::<AddressRecord>(&value)?.interfaces.only(seen);
             record_store::put(key, &AddressRecord { interfaces, ..AddressRecord::default() })?
         }
-        Op::Put { key, value } if key == nat => record_store::put(key, &decode::<NatRecord>(&value)?)?,
+        Op::Put { key, value } if key == network => {
+            let mut record = decode::<NetworkRecord>(&value)?;
+            record.network = record.network.map(|network| network.summary());
+            record_store::put(key, &record)?
+        }
         Op::Put { key, value } if key == member.key => {
             let record = member.value.clone().with_report(decode(&value)?);
             check_report(&record)?;
@@ -192,7 +197,7 @@ mod tests {
     async fn other_keys_and_commands_are_refused() {
         let member = cluster().await;
         let object = |kind, name: &str| Key::from(ResourceKey::global(kind, name).path());
-        let own = || put(records::nat_key("edge"), &json!({"rules": []}));
+        let own = || put(records::network_key("edge"), &json!({"rules": []}));
         let keys = [
             object(Kind::GlobalNetworkPolicy, "edge"),
             object(Kind::HostEndpoint, "edge"),
@@ -201,7 +206,7 @@ mod tests {
             object(Kind::Disarm, "edge2"),
             records::member_key(MemberId(1)),
             records::name_key("edge"),
-            records::nat_key("edge2"),
+            records::network_key("edge2"),
             reported_addresses::key("n1"),
             records::token_key("a"),
             records::credential_key("a"),
@@ -218,7 +223,7 @@ mod tests {
         let others = [
             txn(Vec::new(), vec![own(), own()]),
             txn(vec![Compare::NoneNewer { prefix: Key::all(), than }], vec![own()]),
-            txn(Vec::new(), vec![put(records::nat_key("edge"), &json!("no record"))]),
+            txn(Vec::new(), vec![put(records::network_key("edge"), &json!("no record"))]),
             Command::Txn {
                 author: Author::default(),
                 compare: Vec::new(),

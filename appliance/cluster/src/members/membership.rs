@@ -211,7 +211,7 @@ async fn remove_absent(
         .is_none()
     {
         then.extend(
-            [reported_addresses::key(&member.name), records::nat_key(&member.name)]
+            [reported_addresses::key(&member.name), records::network_key(&member.name)]
                 .map(|key| Op::Delete { key }),
         );
     }
@@ -299,7 +299,7 @@ pub async fn delete_records(
         then.push(Op::Delete { key: name_key });
         then.push(Op::Delete { key: Key::from(report.path()) });
         then.push(Op::Delete { key: reported_addresses::key(&member.name) });
-        then.push(Op::Delete { key: records::nat_key(&member.name) });
+        then.push(Op::Delete { key: records::network_key(&member.name) });
     }
     // After a conflict another member may have the name now. The cleanup of the leader tries again.
     cluster.records.audited(author, &format!("removed {member}"), compare, then).await.map(drop)

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use appliance_dataplane::network::resolvers;
 use appliance_resources::always_open::AlwaysOpen;
 use appliance_storage::{Event, Key, Reader, Record, Revision, Watcher};
 use tokio::sync::watch;
@@ -20,6 +21,9 @@ pub(crate) use crate::peers::peer_records::Peers;
 use crate::peers::peers_file::{self, MemberAddresses};
 use crate::records::{self, MemberId, MemberRecord, feature_level};
 use crate::tasks::Tasks;
+
+/// How often the files with the DNS servers of this host are read.
+const RESOLVER_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How often host names are looked up again.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(60);
@@ -188,12 +192,19 @@ impl Publisher {
         if self.published.group.borrow().follows_member { REPLICA_COALESCE } else { COALESCE }
     }
 
+    fn follow_resolvers(&self) {
+        if resolvers::read() != self.published.always_open.borrow().resolvers {
+            self.publish_always_open();
+        }
+    }
+
     fn publish_always_open(&self) {
         let addresses = self.all_addresses().filter_map(|address| address.parse().ok());
         let OwnAddresses { api_port, peer_port, .. } = self.local.addresses;
         let addresses = addresses.chain(self.names.addresses()).collect();
         let ports = if self.local.restricted { BTreeSet::new() } else { [api_port, peer_port].into() };
         let mut always_open = AlwaysOpen::for_node(ports, addresses);
+        always_open.resolvers = resolvers::read();
         always_open.awaits_members = *self.published.awaits_members.borrow();
         let (peers, group) = (self.published.peers.borrow(), self.published.group.borrow());
         let used = peers.seen.iter().filter(|(id, _)| !group.follows_member || group.members.contains(&id.0));
@@ -262,6 +273,8 @@ async fn follow(mut publisher: Publisher, reader: Reader, mut revision: Revision
     let mut group = publisher.published.group.subscribe();
     // Raft may have set it before this task began.
     group.mark_changed();
+    let mut resolver_check = tokio::time::interval(RESOLVER_INTERVAL);
+    resolver_check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut learned = publisher.published.learned.subscribe();
     let mut awaits_members = publisher.published.awaits_members.subscribe();
     loop {
@@ -276,6 +289,7 @@ async fn follow(mut publisher: Publisher, reader: Reader, mut revision: Revision
                         break;
                     }
                     _ = refresh.tick() => publisher.names.refresh(),
+                    _ = resolver_check.tick() => publisher.follow_resolvers(),
                     Ok(()) = group.changed() => publisher.use_group(),
                     Ok(()) = learned.changed() => publisher.use_group(),
                     Ok(()) = awaits_members.changed() => publisher.publish_always_open(),

@@ -8,6 +8,7 @@ pub mod audit;
 pub mod author;
 mod credentials;
 pub mod feature_level;
+pub mod host_network;
 mod member_id;
 mod members;
 pub mod proposal;
@@ -17,10 +18,9 @@ pub mod reported_addresses;
 use std::collections::BTreeMap;
 
 use appliance_resources::ObjectMeta;
-use appliance_resources::nat::NatRule;
 use appliance_storage::Key;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -55,8 +55,8 @@ pub const CREDENTIALS: &str = "/appliance/v1/credentials/";
 /// [`AddressRecord`](self::reported_addresses::AddressRecord), by node name.
 pub const ADDRESSES: &str = "/appliance/v1/addresses/";
 
-/// [`NatRecord`], by node name.
-pub const NAT: &str = "/appliance/v1/nat/";
+/// [`host_network::NetworkRecord`], by node name. In older versions, it has only the DNAT rules.
+pub const NETWORKS: &str = "/appliance/v1/nat/";
 
 /// [`CaRecord`]
 pub(crate) const CA: &str = "/appliance/v1/ca";
@@ -103,15 +103,6 @@ pub(crate) const PROTOCOL_WITH_UPLOADS: u32 = 6;
 /// Fields of newer versions.
 pub type Other = BTreeMap<String, serde_json::Value>;
 
-/// The DNAT rules of the other tables on a host. Only traces and tests use them.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct NatRecord {
-    pub rules: Vec<NatRule>,
-    /// The interfaces that an `interfaceName` stands for, where these are others: after a rename, or below a bridge.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub interfaces: BTreeMap<String, Vec<String>>,
-}
-
 /// Why a value cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("is not readable by this version: {0}")]
@@ -133,8 +124,8 @@ pub fn name_key(node_name: &str) -> Key {
     Key::from(format!("{NAMES}{node_name}"))
 }
 
-pub fn nat_key(node_name: &str) -> Key {
-    Key::from(format!("{NAT}{node_name}"))
+pub fn network_key(node_name: &str) -> Key {
+    Key::from(format!("{NETWORKS}{node_name}"))
 }
 
 pub fn removed_key(id: MemberId) -> Key {

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use appliance_cluster::records::NETWORKS;
 use appliance_resources::{AnyResource, Kind, ResourceKey};
 use appliance_storage::{Fatal, Key, Reader, Record, Revision};
 use tokio::runtime::Handle;
@@ -53,7 +54,8 @@ impl HostPolicy {
 fn prefixes() -> Vec<Key> {
     let prefix = |kind| Key::from(ResourceKey::prefix(kind, None));
     let mut prefixes = prepared::prefixes();
-    prefixes.retain(|other| *other != prefix(Kind::PolicyTest));
+    // The host reads its own network from the kernel, and needs no other.
+    prefixes.retain(|other| *other != prefix(Kind::PolicyTest) && *other != Key::from(NETWORKS));
     prefixes.extend([Kind::StagedGlobalNetworkPolicy, Kind::StagedNetworkPolicy].map(prefix));
     prefixes
 }

@@ -6,9 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::tracer::{KINDS, Member, Tracer};
 use appliance_cluster::clock;
-use appliance_cluster::records::{
-    self, ADDRESSES, MEMBERS, MemberRecord, NAT, NatRecord, reported_addresses,
-};
+use appliance_cluster::records::host_network::NetworkRecord;
+use appliance_cluster::records::{self, ADDRESSES, MEMBERS, MemberRecord, NETWORKS, reported_addresses};
 use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::expiry::Time;
 use appliance_resources::{Kind, ReportedAddresses, ResourceKey};
@@ -19,7 +18,7 @@ use crate::parallel::in_parts;
 use crate::stored;
 
 /// The records about the hosts.
-const HOST_PREFIXES: [&str; 3] = [MEMBERS, ADDRESSES, NAT];
+const HOST_PREFIXES: [&str; 3] = [MEMBERS, ADDRESSES, NETWORKS];
 
 /// The policy and its tests, prepared for many questions. The default is an empty store.
 #[derive(Default)]
@@ -29,7 +28,7 @@ pub struct Prepared {
     pub tracer: Arc<Tracer>,
     /// The stored objects.
     pub records: Records,
-    /// The records of the members, of their addresses and of their DNAT rules.
+    /// The records of the members, of their addresses and of their networks.
     hosts: Vec<Record>,
     /// The last change that was tried, and its result. It often becomes the next revision.
     last_change: Mutex<Option<(Changes, Arc<Tracer>)>>,
@@ -135,21 +134,24 @@ fn changes(before: &Records, after: &Records, also: Option<Kind>) -> Changes {
 }
 
 fn decode_hosts(host_records: &[Record]) -> (ReportedAddresses, Vec<Member>) {
-    let (mut members, mut reported, mut nat) = (Vec::new(), ReportedAddresses::default(), BTreeMap::new());
+    let (mut members, mut reported, mut networks) =
+        (Vec::new(), ReportedAddresses::default(), BTreeMap::new());
     for Record { key, value, .. } in host_records {
         if let Some(node) = reported_addresses::node_of(key) {
             reported.set(node, reported_addresses::decode(key, value));
-        } else if let Some(node) = key.as_str().and_then(|key| key.strip_prefix(NAT)) {
-            nat.insert(node, records::decode::<NatRecord>(value).unwrap_or_default());
+        } else if let Some(node) = key.as_str().and_then(|key| key.strip_prefix(NETWORKS)) {
+            networks.insert(node, records::decode::<NetworkRecord>(value).unwrap_or_default());
         } else {
             members.extend(records::decode::<MemberRecord>(value));
         }
     }
-    let with_nat = |member: Member| {
-        let NatRecord { rules, interfaces } = nat.remove(&*member.name).unwrap_or_default();
-        Member { nat: rules, real_interfaces: interfaces, ..member }
+    let with_network = |mut member: Member| {
+        let mut record = networks.remove(&*member.name).unwrap_or_default();
+        member.real_interfaces = std::mem::take(&mut record.interfaces);
+        member.network = record.into_network();
+        member
     };
-    (reported, hosts(&members).into_iter().map(with_nat).collect())
+    (reported, hosts(&members).into_iter().map(with_network).collect())
 }
 
 /// The members, with the connections that their policy cannot close. The addresses of a restricted one are only its claims.
@@ -165,6 +167,7 @@ fn hosts(members: &[MemberRecord]) -> Vec<Member> {
             .map(|address| address.ip())
             .filter(|address| !address.is_loopback() && (!member.restricted || member.seen.contains(address)))
             .collect(),
+        is_restricted: member.restricted,
         always_open: AlwaysOpen {
             inbound: member
                 .peer

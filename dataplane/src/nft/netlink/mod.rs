@@ -246,13 +246,7 @@ impl Socket {
         body: impl FnOnce(&mut Writer),
         mut each: impl FnMut(Message<'_>),
     ) -> io::Result<bool> {
-        let sequence = self.sequence;
-        self.sequence = sequence.wrapping_add(1);
-        let mut request = Writer::default();
-        let message = request.message(kind, NLM_F_REQUEST | flags, sequence);
-        body(&mut request);
-        request.end_message(message);
-        self.send(request.bytes())?;
+        let sequence = self.request(kind, flags, body)?;
         let (mut failed, mut consistent) = (None, true);
         let is_listing = flags & NLM_F_DUMP != 0;
         while !self.receive(|answer| {
@@ -269,6 +263,36 @@ impl Socket {
             is_last
         })? {}
         failed.map_or(Ok(consistent), |errno| Err(io::Error::from_raw_os_error(errno)))
+    }
+
+    /// The payloads of a listing, which ends once it has at least `count`. Only closing the socket ends a listing early.
+    pub(crate) fn list_first(mut self, kind: u16, header: &[u8], count: usize) -> io::Result<Vec<Vec<u8>>> {
+        self.request(kind, NLM_F_DUMP, |request| request.raw(header))?;
+        let (mut payloads, mut failed, mut is_done) = (Vec::new(), None, false);
+        while !is_done && payloads.len() < count {
+            is_done = self.receive(|answer| {
+                let is_last = matches!(answer.kind, NLMSG_ERROR | NLMSG_DONE);
+                if is_last {
+                    failed = answer.errno().filter(|errno| *errno > 0);
+                } else {
+                    payloads.push(answer.payload.to_vec());
+                }
+                is_last
+            })?;
+        }
+        failed.map_or(Ok(payloads), |errno| Err(io::Error::from_raw_os_error(errno)))
+    }
+
+    /// Sends a request, and returns its sequence number.
+    fn request(&mut self, kind: u16, flags: u16, body: impl FnOnce(&mut Writer)) -> io::Result<u32> {
+        let sequence = self.sequence;
+        self.sequence = sequence.wrapping_add(1);
+        let mut request = Writer::default();
+        let message = request.message(kind, NLM_F_REQUEST | flags, sequence);
+        body(&mut request);
+        request.end_message(message);
+        self.send(request.bytes())?;
+        Ok(sequence)
     }
 
     /// Sends a batch with one call, as the kernel requires. The socket's buffer must be large enough.

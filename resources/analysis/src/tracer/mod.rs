@@ -11,7 +11,6 @@
 
 mod answer;
 mod comparison;
-mod nat;
 mod places;
 mod question;
 mod route;
@@ -26,6 +25,7 @@ use std::sync::OnceLock;
 
 use appliance_resources::expiry::Time;
 use appliance_resources::nat::NatRule;
+use appliance_resources::network::HostNetwork;
 use appliance_resources::protection::OBSERVE;
 use appliance_resources::rule_text::RuleText;
 use appliance_resources::stage::Stage;
@@ -129,6 +129,39 @@ impl Tracer {
         protected: BTreeMap<String, String>,
     ) -> Evaluator {
         self.evaluator_for(Host { interfaces, protected, ..self.topology.host(node) })
+    }
+
+    /// The network of a host. `None` if the host has not described it.
+    pub fn network(&self, node: &str) -> Option<&HostNetwork> {
+        self.topology.network(node)
+    }
+
+    /// The policy of a host with this network.
+    pub fn evaluator_in(&self, node: &str, network: &HostNetwork) -> Evaluator {
+        let mut host = self.topology.host(node);
+        host.interfaces = network.addresses();
+        host.protected = self.inherited_endpoints(node, network);
+        host.always_open.resolvers.clone_from(&network.resolvers);
+        self.evaluator_for(host)
+    }
+
+    /// The HostEndpoint of each interface that gets the packets of the one that the endpoint names, as its bridge does.
+    fn inherited_endpoints(&self, node: &str, network: &HostNetwork) -> BTreeMap<String, String> {
+        let mut endpoints = BTreeMap::new();
+        for object in self.of_kind(Kind::HostEndpoint) {
+            if let AnyResource::HostEndpoint(HostEndpoint { metadata, spec }) = object
+                && spec.node == node
+            {
+                let names = match self.topology.real_interfaces(node, &spec.interface_name) {
+                    Some(reported) => reported.iter().map(String::as_str).collect(),
+                    None => network.above(&spec.interface_name),
+                };
+                for name in names {
+                    endpoints.entry(name.to_owned()).or_insert_with(|| metadata.name.clone());
+                }
+            }
+        }
+        endpoints
     }
 
     /// The objects of a kind.

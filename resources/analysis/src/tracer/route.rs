@@ -6,12 +6,12 @@ use std::net::{IpAddr, SocketAddr};
 
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::nat::NatTarget;
+use appliance_resources::network::{Arrival, Translation};
 use appliance_resources::packet::{Packet, Path};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::stage::InterfaceSide;
 
 use super::Tracer;
-use super::nat::{Arrival, Translation};
 use super::question::Question;
 use super::topology::{Site, Topology};
 use crate::evaluator::{ConnectionEvaluation, Steps};

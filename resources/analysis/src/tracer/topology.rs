@@ -9,6 +9,7 @@ use std::sync::Arc;
 use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::nat::NatRule;
+use appliance_resources::network::HostNetwork;
 use appliance_resources::{AnyResource, HostEndpoint, ReportedAddresses, parse_net};
 
 use crate::evaluator::{Host, Objects};
@@ -22,9 +23,11 @@ pub struct Member {
     pub addresses: BTreeSet<IpAddr>,
     /// The connections that its policy cannot close.
     pub always_open: AlwaysOpen,
-    /// The DNAT rules of its other tables, in their order.
-    pub nat: Vec<NatRule>,
-    /// The names that these rules see, for each `interfaceName` that stands for other interfaces.
+    /// Whether its description is only a claim.
+    pub is_restricted: bool,
+    /// Its network, as it describes it.
+    pub network: HostNetwork,
+    /// The names that packets have, for each `interfaceName` that stands for other interfaces.
     pub real_interfaces: BTreeMap<String, Vec<String>>,
 }
 
@@ -58,8 +61,16 @@ impl Topology {
     }
 
     pub(super) fn without_nat(&self) -> Topology {
-        let members = self.members.values().map(|member| Member { nat: Vec::new(), ..member.clone() });
-        Topology::new(&self.reported, members.collect())
+        let mut members: Vec<Member> = self.members.values().cloned().collect();
+        for member in &mut members {
+            member.network.nat.clear();
+        }
+        Topology::new(&self.reported, members)
+    }
+
+    /// The network of a node, if the node has described it.
+    pub(super) fn network(&self, node: &str) -> Option<&HostNetwork> {
+        Some(&self.members.get(node)?.network).filter(|network| network.is_described())
     }
 
     pub(super) fn real_interfaces(&self, node: &str, interface: &str) -> Option<&[String]> {
@@ -67,7 +78,7 @@ impl Topology {
     }
 
     pub(super) fn nat(&self, node: &str) -> &[NatRule] {
-        self.members.get(node).map_or(&[], |member| &member.nat)
+        self.members.get(node).map_or(&[], |member| &member.network.nat)
     }
 
     /// The same hosts with these objects. The HostEndpoints must have the reported addresses already.
@@ -196,10 +207,13 @@ impl Topology {
             }
         }
         interfaces.insert("lo".to_owned(), vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]);
-        let always_open = match self.members.get(node) {
+        let mut always_open = match self.members.get(node) {
             Some(member) => member.always_open.clone(),
             None => AlwaysOpen::for_node(BTreeSet::new(), BTreeSet::new()),
         };
+        if let Some(network) = self.network(node) {
+            always_open.resolvers.clone_from(&network.resolvers);
+        }
         Host { name: node.to_owned(), interfaces, always_open, ..Host::default() }
     }
 }

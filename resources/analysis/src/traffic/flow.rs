@@ -209,22 +209,6 @@ pub(super) fn service(protocol: u8, port: u16) -> String {
     }
 }
 
-/// Whether an address belongs to the internet.
-pub fn is_public(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(address) => {
-            let is_shared = matches!(address.octets(), [100, 64..=127, ..]);
-            !(address.is_private()
-                || is_shared
-                || address.is_link_local()
-                || address.is_loopback()
-                || address.is_unspecified())
-                && address.octets()[0] < 224
-        }
-        IpAddr::V6(address) => address.segments()[0] >> 13 == 1,
-    }
-}
-
 impl Decision {
     /// What has decided in an evaluation.
     pub fn of(verdict: Outcome, evaluation: &Evaluation<'_>) -> Decision {

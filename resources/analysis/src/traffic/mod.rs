@@ -6,8 +6,10 @@ mod suggest;
 #[cfg(test)]
 mod tests;
 
+pub use appliance_resources::network::is_public;
+
 pub use self::flow::{
-    Decision, Direction, Filter, Flow, HostTraffic, Key, Outcome, Scans, Total, TrafficStatus, is_public,
+    Decision, Direction, Filter, Flow, HostTraffic, Key, Outcome, Scans, Total, TrafficStatus,
 };
 pub use self::names::Names;
 pub use self::suggest::{Observation, Observed, PUBLIC_PEERS_MAX, SCAN_PORTS, SuggestedRule, Suggestion};

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use appliance_resources::network::is_public;
 use appliance_resources::packet::{ICMP, ICMP_V6, WITH_PORTS};
 use appliance_resources::protection::{FORWARD, GUESTS, OBSERVE, OUTGOING};
 use appliance_resources::rule::Icmp;
@@ -13,7 +14,7 @@ use appliance_resources::{Action, EntityRule, Kind, Port, Protocol, ProtocolName
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::flow::{is_public, service};
+use super::flow::service;
 use super::names::Names;
 
 /// A client is a scanner if it has tried this many ports of a host without an answer.

@@ -4,29 +4,34 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use appliance_resources::nat::{NatCondition, NatRule, NatTarget};
+use crate::nat::{NatCondition, NatRule, NatTarget};
 
 /// A packet that arrives at a host.
-pub(super) struct Arrival<'a> {
+pub struct Arrival<'a> {
     /// `None` for an interface to the network whose name is not known.
-    pub(super) interface: Option<&'a str>,
-    pub(super) protocol: u8,
-    pub(super) source: IpAddr,
-    pub(super) destination: SocketAddr,
-    pub(super) is_local: bool,
+    pub interface: Option<&'a str>,
+    /// The protocol number.
+    pub protocol: u8,
+    /// The client.
+    pub source: IpAddr,
+    /// The destination in the packet.
+    pub destination: SocketAddr,
+    /// Whether the host has that address.
+    pub is_local: bool,
 }
 
 /// What the rules of a host do with a packet.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Translation<'a> {
+pub struct Translation<'a> {
     /// The table and the target of the first rule that is known to match.
-    pub(super) found: Option<(&'a str, &'a NatTarget)>,
+    pub found: Option<(&'a str, &'a NatTarget)>,
     /// The table of an earlier rule that may match.
-    pub(super) doubt: Option<&'a str>,
+    pub doubt: Option<&'a str>,
 }
 
 impl Arrival<'_> {
-    pub(super) fn translate<'r>(&self, rules: &'r [NatRule]) -> Translation<'r> {
+    /// Finds the rule that applies.
+    pub fn translate<'r>(&self, rules: &'r [NatRule]) -> Translation<'r> {
         let mut translation = Translation::default();
         for rule in rules {
             let exceptions =

@@ -1,0 +1,102 @@
+//! Reads the network of this host. It lists the interfaces and the routes again only after the kernel has announced a change.
+
+use std::collections::BTreeMap;
+use std::os::fd::OwnedFd;
+use std::{fs, io};
+
+use appliance_resources::nat::NatRule;
+use appliance_resources::network::{HostNetwork, Interface};
+use rustix::io::Errno;
+
+use super::{resolvers, routing};
+use crate::interfaces;
+use crate::nat::NatReader;
+use crate::nft::netlink::{Socket, socket};
+
+/// `RTNLGRP_LINK`, and the groups for the addresses, routes, rules and settings of both IP versions.
+const GROUPS: [u32; 9] = [1, 5, 7, 8, 9, 11, 19, 24, 25];
+
+/// Reads the network namespace of the calling thread once.
+pub fn read() -> io::Result<HostNetwork> {
+    NetworkReader::open()?.read().cloned()
+}
+
+/// Reads the network namespace of the calling thread repeatedly.
+pub struct NetworkReader {
+    events: OwnedFd,
+    nat: Option<NatReader>,
+    network: HostNetwork,
+    /// The names of the interfaces by index, which a rename does not change.
+    names: BTreeMap<u32, String>,
+    is_outdated: bool,
+}
+
+impl NetworkReader {
+    /// Fails without netlink.
+    pub fn open() -> io::Result<NetworkReader> {
+        Ok(NetworkReader {
+            events: socket(None, GROUPS.iter().map(|group| 1 << (group - 1)).sum())?,
+            nat: None,
+            network: HostNetwork::default(),
+            names: BTreeMap::new(),
+            is_outdated: true,
+        })
+    }
+
+    /// The network as it is now.
+    pub fn read(&mut self) -> io::Result<&HostNetwork> {
+        self.is_outdated |= interfaces::discard_events(&self.events) != Err(Errno::AGAIN);
+        if self.is_outdated {
+            self.read_interfaces()?;
+            self.network.routing = routing::read(&self.network, &self.names)?;
+            self.network.forwards_ipv4 = self.names.values().any(|name| forwards("ipv4", name));
+            self.network.forwards_ipv6 = forwards("ipv6", "all");
+            self.is_outdated = false;
+        }
+        self.network.nat = self.read_nat();
+        self.network.resolvers = resolvers::read();
+        Ok(&self.network)
+    }
+
+    /// The name of the interface with this index at the last reading.
+    pub fn name_of(&self, index: u32) -> Option<&str> {
+        self.names.get(&index).map(String::as_str)
+    }
+
+    fn read_interfaces(&mut self) -> io::Result<()> {
+        let listed = interfaces::list(&mut Socket::open(None)?)?;
+        let mut earlier = std::mem::take(&mut self.network.interfaces);
+        let mut earlier_names = std::mem::take(&mut self.names);
+        for (name, found) in listed {
+            let Some(index) = found.index else { continue };
+            let mut interface = Interface {
+                addresses: found.networks,
+                kind: found.kind,
+                port_of: found.port_of,
+                on_top_of: found.on_top_of,
+                former_names: found.alternative_names.into_iter().collect(),
+            };
+            if let Some(former) = earlier_names.remove(&index) {
+                interface.former_names.extend(earlier.remove(&former).unwrap_or_default().former_names);
+                interface.former_names.insert(former);
+                interface.former_names.remove(&name);
+            }
+            self.names.insert(index, name.clone());
+            self.network.interfaces.insert(name, interface);
+        }
+        Ok(())
+    }
+
+    fn read_nat(&mut self) -> Vec<NatRule> {
+        let opened = self.nat.take().map_or_else(NatReader::open, Ok);
+        opened.and_then(|opened| self.nat.insert(opened).rules()).unwrap_or_else(|error| {
+            tracing::debug!("cannot read the DNAT rules of this host: {error}");
+            vec![NatRule::unknown("(unreadable)")]
+        })
+    }
+}
+
+fn forwards(version: &str, interface: &str) -> bool {
+    let setting = fs::read_to_string(format!("/proc/sys/net/{version}/conf/{interface}/forwarding"));
+    setting.is_ok_and(|value| value.trim() != "0")
+}

@@ -1,0 +1,233 @@
+//! The network of one host, and the way of a packet through it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use super::routing::{Route, RouteKind, Routing, interfaces_of};
+use super::translation::{Arrival, Translation};
+use crate::is_visible_to_others;
+use crate::nat::{NatRule, NatTarget};
+use crate::packet::{LOOPBACK, Message, Packet, Path};
+
+/// What decides about the way of a packet through a host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct HostNetwork {
+    /// The interfaces by name, also those that are down or have no address.
+    pub interfaces: BTreeMap<String, Interface>,
+    /// Whether the host has too many interfaces to list them all.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub omits_interfaces: bool,
+    /// The routes.
+    pub routing: Routing,
+    /// Whether any interface forwards IPv4.
+    pub forwards_ipv4: bool,
+    /// Whether the host forwards IPv6.
+    pub forwards_ipv6: bool,
+    /// The DNAT rules of other programs, in their order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub nat: Vec<NatRule>,
+    /// The DNS servers that the host or its local cache asks.
+    pub resolvers: BTreeSet<IpAddr>,
+}
+
+/// One interface.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Interface {
+    /// The addresses with the prefix lengths of their links, the primary one first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<IpNet>,
+    /// The type in `ip link`, such as `bridge` or `wireguard`. A card has none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub kind: String,
+    /// The bridge, bond or VRF at which its packets arrive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub port_of: Option<String>,
+    /// For a macvlan and the like: the interface from which it takes packets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_top_of: Option<String>,
+    /// Its names before a rename, and its alternative names. Packets have none of these.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub former_names: BTreeSet<String>,
+}
+
+/// What a host does with an arriving packet, if its policy allows it.
+#[derive(Debug)]
+pub struct Received<'a> {
+    /// The packet with its path and its translation, once for each interface at which it can leave. Empty without a route.
+    pub packets: Vec<Packet>,
+    /// The DNAT rule that applies.
+    pub nat: Translation<'a>,
+}
+
+impl HostNetwork {
+    /// Older nodes, and those that must not report addresses, describe only their DNAT rules.
+    pub fn is_described(&self) -> bool {
+        !self.interfaces.is_empty()
+    }
+
+    /// The addresses by interface.
+    pub fn addresses(&self) -> BTreeMap<String, Vec<IpAddr>> {
+        let addresses = |interface: &Interface| interface.addresses.iter().map(IpNet::addr).collect();
+        self.interfaces.iter().map(|(name, interface)| (name.clone(), addresses(interface))).collect()
+    }
+
+    /// Each address with the name of its interface.
+    pub fn links(&self) -> impl Iterator<Item = (&str, IpNet)> {
+        self.interfaces
+            .iter()
+            .flat_map(|(name, interface)| interface.addresses.iter().map(|net| (name.as_str(), *net)))
+    }
+
+    /// The interface that has this address.
+    pub fn interface_with(&self, address: IpAddr) -> Option<&str> {
+        self.links().find(|(_, net)| net.addr() == address).map(|(name, _)| name)
+    }
+
+    /// Whether the address belongs to the host.
+    pub fn is_own(&self, address: IpAddr) -> bool {
+        let is_local = |route: &Route| route.kind == RouteKind::Local && route.to.contains(&address);
+        address.is_loopback()
+            || self.interface_with(address).is_some()
+            || self.routing.routes.iter().any(is_local)
+    }
+
+    /// Whether this is a multicast or broadcast address. The host receives such packets, and does not forward them.
+    pub fn is_group(&self, address: IpAddr) -> bool {
+        let is_broadcast_of =
+            |net: IpNet| address.is_ipv4() && net.prefix_len() < 31 && net.broadcast() == address;
+        address.is_multicast()
+            || address == Ipv4Addr::BROADCAST
+            || self.links().any(|(_, net)| is_broadcast_of(net))
+    }
+
+    /// Whether the host forwards packets with the IP version of this address.
+    pub fn forwards(&self, address: IpAddr) -> bool {
+        if address.is_ipv4() { self.forwards_ipv4 } else { self.forwards_ipv6 }
+    }
+
+    /// The interfaces at which the packets of this one can arrive instead: its bond, its bridge, and their macvlans.
+    pub fn above<'a>(&'a self, name: &'a str) -> Vec<&'a str> {
+        let mut found = Vec::new();
+        let mut pending = vec![name];
+        while let Some(lower) = pending.pop() {
+            let master = self.interfaces.get(lower).and_then(|interface| interface.port_of.as_ref());
+            for (upper, interface) in &self.interfaces {
+                let is_above = master == Some(upper) || interface.on_top_of.as_deref() == Some(lower);
+                if is_above && !found.contains(&upper.as_str()) {
+                    found.push(upper.as_str());
+                    pending.push(upper);
+                }
+            }
+        }
+        found
+    }
+
+    /// The present name of an interface that no longer has this one.
+    pub fn renamed_to(&self, former: &str) -> Option<&str> {
+        if self.interfaces.contains_key(former) {
+            return None;
+        }
+        let (name, _) =
+            self.interfaces.iter().find(|(_, interface)| interface.former_names.contains(former))?;
+        Some(name)
+    }
+
+    /// Adds the former names from an earlier description, because the kernel does not keep them.
+    pub fn keep_former_names(&mut self, earlier: &HostNetwork) {
+        for (name, interface) in &mut self.interfaces {
+            if let Some(known) = earlier.interfaces.get(name) {
+                interface.former_names.extend(known.former_names.iter().cloned());
+            }
+        }
+    }
+
+    /// Where a packet usually arrives: at the interface by which its reply leaves. Without such a route, as for a link-local
+    /// source, this is the interface that has the destination.
+    pub fn arriving(&self, source: IpAddr, destination: IpAddr) -> Vec<&str> {
+        let routed = interfaces_of(self.routes_of_reply(source, destination));
+        if routed.is_empty() { self.link_of(destination) } else { routed }
+    }
+
+    /// The same, and then the other uplinks if the source is in the internet.
+    pub fn possible_arrivals(&self, source: IpAddr, destination: IpAddr) -> Vec<&str> {
+        let mut names = self.arriving(source, destination);
+        if self.routes_of_reply(source, destination).last().is_none_or(|route| route.is_default()) {
+            for uplink in self.routing.uplinks(source.is_ipv4()) {
+                if !names.contains(&uplink) {
+                    names.push(uplink);
+                }
+            }
+        }
+        names
+    }
+
+    /// Where a packet leaves. `arriving` is `None` for a packet of the host itself.
+    pub fn leaving(&self, arriving: Option<&str>, source: IpAddr, destination: IpAddr) -> Vec<&str> {
+        if destination.is_multicast() || destination == Ipv4Addr::BROADCAST || is_on_every_link(destination) {
+            return self.link_of(source);
+        }
+        interfaces_of(self.routing.find(arriving.unwrap_or(LOOPBACK), source, destination))
+    }
+
+    /// Translates and routes the first packet of a connection. The caller checks whether the host [`forwards`](Self::forwards).
+    pub fn receive(
+        &self,
+        interface: &str,
+        message: Message,
+        source: IpAddr,
+        destination: IpAddr,
+    ) -> Received<'_> {
+        let is_local = self.is_own(destination);
+        let destination = SocketAddr::new(destination, message.port);
+        let arrival =
+            Arrival { interface: Some(interface), protocol: message.protocol, source, destination, is_local };
+        let nat = arrival.translate(&self.nat);
+        let translated_to = nat.found.map(|(_, target)| self.translated(target, interface, destination));
+        let last = translated_to.unwrap_or(destination).ip();
+        let packet = |path| Packet { translated_to, ..message.first_packet(path, source, destination) };
+        if self.is_own(last) || self.is_group(last) {
+            return Received { packets: vec![packet(Path::In { from: interface.to_owned() })], nat };
+        }
+        let through = |to: &str| packet(Path::Through { from: interface.to_owned(), to: to.to_owned() });
+        Received {
+            packets: self.leaving(Some(interface), source, last).into_iter().map(through).collect(),
+            nat,
+        }
+    }
+
+    /// The new destination of a packet. A redirection leads to the primary address of the arriving interface.
+    pub fn translated(&self, target: &NatTarget, arriving: &str, destination: SocketAddr) -> SocketAddr {
+        let mut addresses = self.links().filter(|(name, _)| *name == arriving).map(|(_, net)| net.addr());
+        let primary =
+            addresses.find(|own| own.is_ipv4() == destination.is_ipv4() && is_visible_to_others(own));
+        target.apply(SocketAddr::new(primary.unwrap_or(destination.ip()), destination.port()))
+    }
+
+    fn routes_of_reply(&self, source: IpAddr, destination: IpAddr) -> Vec<&Route> {
+        if is_on_every_link(source) {
+            return Vec::new();
+        }
+        let mut reply_arrives = LOOPBACK;
+        if !self.routing.rules.is_empty() && !self.is_own(destination) {
+            reply_arrives = self.leaving(None, source, destination).first().copied().unwrap_or(LOOPBACK);
+        }
+        self.routing.find(reply_arrives, destination, source)
+    }
+
+    /// The interfaces to a network that have this address.
+    fn link_of(&self, own: IpAddr) -> Vec<&str> {
+        self.links()
+            .filter(|(name, net)| net.addr() == own && *name != LOOPBACK)
+            .map(|(name, _)| name)
+            .collect()
+    }
+}
+
+fn is_on_every_link(address: IpAddr) -> bool {
+    matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
+}

@@ -1,0 +1,19 @@
+//! The description of a host's network: which way a packet takes through the host, before any policy applies.
+//!
+//! [`HostNetwork`] has the interfaces, and combines `routing` with the `translation` of destinations. `summary` reduces it to what
+//! the cluster stores. The dataplane reads it from the kernel, and `protection::Scope` says which interfaces lead to guests.
+
+mod address;
+mod host;
+pub mod resolvers;
+mod routing;
+mod summary;
+#[cfg(test)]
+mod tests;
+mod translation;
+
+pub use self::address::{is_internal_bridge_address, is_public};
+pub use self::host::{HostNetwork, Interface, Received};
+pub use self::routing::{MAIN_TABLE, Route, RouteKind, Routing, RoutingRule};
+pub use self::summary::{STORED_INTERFACES_MAX, STORED_ROUTES_MAX};
+pub use self::translation::{Arrival, Translation};

@@ -1,0 +1,119 @@
+//! Reduces a description to what every member of the cluster stores: it has a bounded size, and seldom changes.
+
+use std::collections::BTreeMap;
+
+use ipnet::IpNet;
+
+use super::host::{HostNetwork, Interface};
+use super::resolvers::RESOLVERS_MAX;
+use super::routing::{Route, RouteKind, Routing};
+use crate::{REPORTED_ADDRESSES_MAX, is_visible_to_others};
+
+/// Upper limit for the interfaces of a host. Those with an address are preferred.
+pub const STORED_INTERFACES_MAX: usize = 128;
+
+/// Upper limit for the routes of a host, and for its routing rules.
+pub const STORED_ROUTES_MAX: usize = 256;
+
+/// Upper limit for the former names of an interface.
+const FORMER_NAMES_MAX: usize = 8;
+
+impl HostNetwork {
+    /// The description without link-local addresses and the bridge ports of guests, and within the limits.
+    #[must_use]
+    pub fn summary(&self) -> HostNetwork {
+        let mut listed = Vec::new();
+        for (name, interface) in &self.interfaces {
+            if !is_port_of_guest(name, interface) && is_printable(name, interface) {
+                let mut interface = interface.clone();
+                interface.addresses.retain(|net| is_visible_to_others(&net.addr()));
+                interface.former_names = interface.former_names.into_iter().take(FORMER_NAMES_MAX).collect();
+                listed.push((name.clone(), interface));
+            }
+        }
+        let uplinks = [self.routing.uplinks(true), self.routing.uplinks(false)].concat();
+        listed.sort_by_key(|(name, interface)| {
+            (!uplinks.contains(&name.as_str()), interface.addresses.is_empty())
+        });
+        let omits_interfaces = self.omits_interfaces || listed.len() > STORED_INTERFACES_MAX;
+        listed.truncate(STORED_INTERFACES_MAX);
+        // One address is reserved for each interface.
+        let mut room = REPORTED_ADDRESSES_MAX - listed.len();
+        for (_, interface) in &mut listed {
+            interface.addresses.truncate(room + 1);
+            room -= interface.addresses.len().saturating_sub(1);
+        }
+        let interfaces: BTreeMap<String, Interface> = listed.into_iter().collect();
+
+        let mut routes = self.routing.routes.clone();
+        for route in &mut routes {
+            route.interfaces.retain(|name| interfaces.contains_key(name));
+        }
+        let rules = self.routing.rules.iter().take(STORED_ROUTES_MAX).cloned().collect();
+        HostNetwork {
+            interfaces,
+            omits_interfaces,
+            routing: Routing::new(self.fewer_routes(routes), rules),
+            forwards_ipv4: self.forwards_ipv4,
+            forwards_ipv6: self.forwards_ipv6,
+            nat: self.nat.clone(),
+            resolvers: self.resolvers.iter().copied().take(RESOLVERS_MAX).collect(),
+        }
+    }
+
+    /// Replaces the routes of the interfaces that have the most by one partial route each, until the limit is met.
+    fn fewer_routes(&self, routes: Vec<Route>) -> Vec<Route> {
+        let mut count = routes.len();
+        if count <= STORED_ROUTES_MAX {
+            return routes;
+        }
+        let mut kept = Vec::new();
+        let mut groups: BTreeMap<_, Vec<Route>> = BTreeMap::new();
+        for route in routes {
+            let is_link = self.links().any(|(_, net)| net.trunc() == route.to);
+            if is_link || route.is_default() || route.kind != RouteKind::Usual {
+                kept.push(route);
+            } else {
+                let key = (route.table, route.to.addr().is_ipv4(), route.interfaces.clone());
+                groups.entry(key).or_default().push(route);
+            }
+        }
+        kept.sort_by_key(|route| !route.is_default());
+        let mut groups: Vec<Vec<Route>> = groups.into_values().collect();
+        groups.sort_by_key(Vec::len);
+        for group in groups.into_iter().rev() {
+            if count > STORED_ROUTES_MAX && group.len() > 1 {
+                count -= group.len() - 1;
+                let to = group.iter().map(|route| route.to).fold(group[0].to, common_network);
+                kept.push(Route { to, kind: RouteKind::Partial, ..group[0].clone() });
+            } else {
+                kept.extend(group);
+            }
+        }
+        kept.truncate(STORED_ROUTES_MAX);
+        kept
+    }
+}
+
+/// Each start of a container or a virtual machine adds such a port, and its packets arrive at the bridge.
+fn is_port_of_guest(name: &str, interface: &Interface) -> bool {
+    let has_address = interface.addresses.iter().any(|net| is_visible_to_others(&net.addr()));
+    interface.port_of.is_some() && !has_address && (name.starts_with("veth") || interface.kind == "tun")
+}
+
+/// Operators read these texts in their terminals, also those of a restricted host.
+fn is_printable(name: &String, interface: &Interface) -> bool {
+    let Interface { addresses: _, kind, port_of, on_top_of, former_names } = interface;
+    let mut texts = [name, kind].into_iter().chain(port_of).chain(on_top_of).chain(former_names);
+    !name.is_empty() && texts.all(|text| !text.contains(char::is_control))
+}
+
+/// The smallest network that contains both.
+fn common_network(mut net: IpNet, other: IpNet) -> IpNet {
+    while !net.contains(&other)
+        && let Some(larger) = net.supernet()
+    {
+        net = larger;
+    }
+    net
+}
