@@ -68,7 +68,8 @@ impl Judge<'_> {
                 self.one(command).await?;
             }
             Step::Twice(command) => {
-                if self.one(command).await? && !command.on_trial {
+                // Without its protection, nothing may be left of a host that has no Node. Then its name is unknown.
+                if self.one(command).await? && !command.on_trial && !is_impossible(&self.model, command) {
                     self.repeat(command).await?;
                 }
             }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::step::{Action, Command, Machine, OPERATOR, Protect, Rule, Who};
 
 /// No sequence lasts longer.
-const HOURS: usize = 16;
+pub(crate) const HOURS: usize = 16;
 
 pub(crate) const ROLE: &str = "role";
 pub(crate) const OUTGOING: &str = "appliance/outgoing";

@@ -13,7 +13,7 @@ use appliance_resources::rule::verdict::Verdict::Allow;
 use appliance_resources::{AnyResource, FelixConfigurationSpec, Kind, ResourceKey};
 
 use crate::cluster::{Cluster, INTERFACE, Objects};
-use crate::model::{Labels, Model, OUTGOING, ROLE, labels};
+use crate::model::{Fact, HOURS, Labels, Model, OUTGOING, ROLE, Subject, labels};
 use crate::step::{HOSTS, Machine, address};
 use crate::verdicts::{Probe, Verdict};
 
@@ -31,8 +31,16 @@ pub(crate) fn compare(cluster: &Cluster, model: &Model) -> Result<(), String> {
             labels(&facts, host),
         )?;
     }
-    let rules = model.rules(&facts).into_iter().map(|(rule, option)| (rule.to_string(), option));
-    equal("the rules with their options", options(&objects, now), rules.collect())?;
+    let rules =
+        |facts| model.rules(facts).into_iter().map(|(rule, option)| (rule.to_string(), option)).collect();
+    equal("the rules with their options", options(&objects, now), rules(&facts))?;
+    // Two commands at the same time can differ in their orders only by what remains when a timed rule has ended.
+    let permanent = facts.iter().filter_map(|fact| match fact {
+        (Subject::Rule(rule), Fact::Hours(hours)) => Some((rule.to_string(), *hours.get(&(HOURS - 1))?)),
+        _ => None,
+    });
+    equal("the permanent rules", options(&objects, Time(u64::MAX)), permanent.collect())?;
+    equal("the stored rules", options(&stored, now), rules(&model.stored))?;
     for probes in model.probes().chunk_by(|one, next| one.host == next.host) {
         for (probe, found) in probes.iter().zip(verdicts(&objects, now, probes)) {
             equal(probe, found, model.decide(&facts, *probe).0)?;

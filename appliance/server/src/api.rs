@@ -123,14 +123,18 @@ impl Api {
         written: Written,
         mut warnings: Vec<String>,
     ) -> Answer {
-        let Written { key, value, revision, dry_run } = written;
+        let Written { key, value, revision, dry_run, is_unchanged } = written;
         let unreadable = || Status::internal(format!("{key} is not the key of an object"));
         let object = key.as_str().and_then(ResourceKey::parse).ok_or_else(unreadable)?;
         let body = renderer.object(Stored { kind: object.kind, value: &value, revision })?;
         let unstored: Vec<Op> = dry_run.then(|| Op::Put { key, value: value.to_vec() }).into_iter().collect();
-        let written = [object];
         let reader = self.registry.reader();
-        warnings.extend(warnings::unprotected::after_write(reader, revision, &unstored));
+        if is_unchanged {
+            warnings.extend(warnings::overridden_by_trial(reader, &object));
+        } else {
+            warnings.extend(warnings::unprotected::after_write(reader, revision, &unstored));
+        }
+        let written = [object];
         let mut of_state = warnings::after_write(reader, &unstored, &written, &self.ssh_ports(call));
         if code == StatusCode::CREATED {
             of_state.extend(warnings::notes(written.iter()));

@@ -113,7 +113,9 @@ fn unblock(source: &dyn Source, nets: &[IpNet], by: Option<&str>, now: Time) -> 
         blocks = source.list(Kind::GlobalNetworkSet, BLOCK)?;
     }
     let is_ended = |set: &&AnyResource| single_net(set).is_some_and(|net| nets.binary_search(&net).is_ok());
-    let (ended, mut others): (Vec<_>, Vec<_>) = blocks.iter().partition(is_ended);
+    let (ended, others): (Vec<_>, Vec<_>) = blocks.iter().partition(is_ended);
+    let (replaced, mut others): (Vec<_>, Vec<_>) =
+        others.into_iter().partition(|set| source.on_trial().contains_key(&set.key()));
     if by.is_none() {
         others.extend(source.on_trial().values().flatten());
     }
@@ -121,11 +123,19 @@ fn unblock(source: &dyn Source, nets: &[IpNet], by: Option<&str>, now: Time) -> 
     let ended: BTreeSet<IpNet> = ended.into_iter().filter_map(single_net).collect();
     let named = NetSet::new(nets.to_vec());
     let blocked = Blocked::find(others.into_iter(), now, |entry| named.overlaps(entry));
+    let after_trial = Blocked::find(replaced.into_iter(), now, |entry| named.overlaps(entry));
     for net in nets {
         let (text, was_blocked) = (net_text(net), ended.contains(net));
         let remaining = blocked.describe(blocked.nets.overlapping(net));
         if remaining.is_empty() {
             plan.say(format!("{}: {text}", if was_blocked { "Unblocked" } else { "Not blocked" }));
+            let returning = after_trial.describe(after_trial.nets.overlapping(net));
+            if !returning.is_empty() {
+                plan.warn(
+                    WarningReason::Kept,
+                    format!("unless the open trial is confirmed, {text} is blocked again, by {returning}"),
+                );
+            }
         } else {
             let own = if was_blocked { "; only its own block has ended" } else { "" };
             plan.warn(WarningReason::StillBlocked, format!("{text} is still blocked, by {remaining}{own}"));

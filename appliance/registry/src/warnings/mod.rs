@@ -14,13 +14,15 @@ pub mod unprotected;
 
 use std::collections::BTreeSet;
 
+use appliance_resources::protection::endpoint_key;
 use appliance_resources::rule::overlap::Comparer;
 use appliance_resources::{Kind, ResourceKey};
-use appliance_storage::{Op, Reader};
+use appliance_storage::{Key, Op, Reader};
 
 pub use self::felix_configuration::SshPorts;
 use self::objects::Objects;
 use self::selectors::Matcher;
+use crate::open_trial;
 
 /// More warnings hide the important ones.
 pub const WARNINGS_MAX: usize = 32;
@@ -43,6 +45,17 @@ pub fn after_write(
     warnings.extend(policy_order::check(&objects, &written, &matcher, &comparer));
     warnings.extend(rules::check(&objects, &written, &matcher, &comparer));
     warnings
+}
+
+/// The guard for trials refuses only writes that change something. This is the warning for the others.
+pub fn overridden_by_trial(reader: &Reader, unchanged: &ResourceKey) -> Option<String> {
+    // The labels of a Node have their effect through its protection.
+    let key = if unchanged.kind == Kind::Node { endpoint_key(&unchanged.name) } else { unchanged.clone() };
+    let trial = open_trial::read(reader).ok()??.value;
+    let is_tried = trial.changes(&Key::from(key.path()));
+    is_tried.then(|| {
+        format!("the hosts enforce {key} as trial {} has it, which this write does not change", trial.name)
+    })
 }
 
 /// The notes about kinds without an effect on packets.

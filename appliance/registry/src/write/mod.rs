@@ -83,6 +83,8 @@ pub struct Written {
     /// Its revision. Zero if a dry run would have created it.
     pub revision: Revision,
     pub dry_run: bool,
+    /// Whether the object was already as the client wants it. Then the revision is that of an earlier write.
+    pub is_unchanged: bool,
 }
 
 impl Written {
@@ -95,7 +97,7 @@ impl Written {
 
     fn stored(record: Record) -> Written {
         let Record { key, value, mod_revision: revision, .. } = record;
-        Written { key, value, revision, dry_run: false }
+        Written { key, value, revision, dry_run: false, is_unchanged: false }
     }
 }
 

@@ -27,9 +27,13 @@ impl Write<'_> {
             }
         };
         match self.run(Some(&object), dry_run, plan).await.map_err(Refused::into_first)? {
-            Outcome::Unstored { planned, .. } => {
-                Ok(Written { key, value: planned.into(), revision: Revision::ZERO, dry_run })
-            }
+            Outcome::Unstored { planned, .. } => Ok(Written {
+                key,
+                value: planned.into(),
+                revision: Revision::ZERO,
+                dry_run,
+                is_unchanged: false,
+            }),
             Outcome::Committed { replies, .. } => Written::of(replies),
         }
     }
@@ -61,7 +65,7 @@ impl Write<'_> {
                 plan = deletion::removal(&record, dependents(reader, key)?, &time);
                 encode(&next)?
             } else if next == resource {
-                return Ok((plan, (Written::stored(record), false)));
+                return Ok((plan, (Written { is_unchanged: true, ..Written::stored(record) }, false)));
             } else {
                 plan.put(reader, &next, Some(&record))?
             };

@@ -53,9 +53,13 @@ impl Write<'_> {
         let hosts = TrialHosts { absent: absent.clone(), protects: None };
         let plan = || self.plan_start(&trial, changes, &hosts, options);
         Ok(match self.run(Some(&object), options.dry_run, plan).await? {
-            Outcome::Unstored { planned, .. } => {
-                Written { key, value: planned.into(), revision: Revision::ZERO, dry_run: true }
-            }
+            Outcome::Unstored { planned, .. } => Written {
+                key,
+                value: planned.into(),
+                revision: Revision::ZERO,
+                dry_run: true,
+                is_unchanged: false,
+            },
             Outcome::Committed { revision, .. } => self.written_at(&key, revision)?,
         })
     }

@@ -307,3 +307,23 @@ async fn openapi_has_the_path_and_the_fields() {
         assert_eq!(document.pointer(&ports), Some(&json!("array")));
     }
 }
+
+#[tokio::test]
+async fn unblock_names_the_list_that_returns_after_the_open_trial() {
+    let api = protected().await;
+    run(&api, json!({"block": {"list": "bad", "addresses": ["192.0.2.1"]}})).await;
+    run(&api, json!({"unblock": {"list": "bad"}, "trial": "1m"})).await;
+    let status = run(&api, json!({"unblock": {"addresses": ["192.0.2.1"]}})).await;
+    assert_eq!(status["messages"], json!(["Not blocked: 192.0.2.1"]));
+    assert_warns(&status, "Kept", "blocked again");
+}
+
+#[tokio::test]
+async fn write_without_a_change_names_the_trial_that_overrides_it() {
+    let api = protected().await;
+    run(&api, json!({"protect": {"sshPorts": [2222], "labels": {"role": "db"}}, "trial": "1m"})).await;
+    for path in ["nodes/n1", "hostendpoints/protected-n1"] {
+        let warnings = api.merge(path, json!({})).await.warnings().concat();
+        assert!(warnings.contains("as trial t-"), "{path}: {warnings}");
+    }
+}
