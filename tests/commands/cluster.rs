@@ -30,9 +30,7 @@ use tempfile::TempDir;
 use time::OffsetDateTime;
 use tokio::net::UnixListener;
 
-use crate::step::{DATABASE, HOSTS, Machine, OPERATOR, STRANGER, USERS, address};
-
-pub(crate) const INTERFACE: &str = "eth0";
+use crate::step::{DATABASE, HOSTS, Machine, OPERATOR, PUBLIC, STRANGER, USERS, address};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -112,8 +110,9 @@ impl Cluster {
                 reader.contains(&endpoint) || trial.iter().any(|trial| trial.value.changes(&endpoint));
             let op = match (has_endpoint && reader.contains(&records::name_key(host)), reader.contains(&key))
             {
-                (true, false) => record_store::put(key, &json!({"interfaces": {INTERFACE: [address(host)]}}))
-                    .expect("JSON"),
+                (true, false) => {
+                    record_store::put(key, &json!({"interfaces": {PUBLIC: [address(host)]}})).expect("JSON")
+                }
                 (false, true) => Op::Delete { key },
                 _ => continue,
             };

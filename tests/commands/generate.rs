@@ -3,7 +3,8 @@
 use appliance_tests::rng::Rng;
 
 use crate::step::{
-    Action, Command, HOSTS, Machine, OFFICE, OPERATOR, PORTS, Protect, ROLES, Rule, STRANGER, Step, Who,
+    Action, Command, HOSTS, Machine, OFFICE, OPERATOR, PORTS, PUBLIC, Protect, ROLES, Rule, STRANGER, Step,
+    VPN, Way, Who,
 };
 
 /// The steps of a sequence, after the joins and the settings.
@@ -117,6 +118,8 @@ impl Generator {
                 role: self.maybe(30, &ROLES),
                 outgoing: self.maybe(35, &["open", "closed"]),
                 ssh_from: self.maybe(25, &[OFFICE, OFFICE, "any"]),
+                ssh_on: self.maybe(20, &[VPN, VPN, "any"]),
+                forward: self.maybe(30, &["open", "closed", "closed"]),
                 allow: self.maybe(15, &PORTS),
                 observe: self.rng.percent(20),
             }),
@@ -152,7 +155,8 @@ impl Generator {
         };
         let rule = Rule {
             allows: self.rng.percent(65),
-            is_outgoing: self.rng.percent(15),
+            way: self.maybe(30, &[Way::Out, Way::Forwarded]).unwrap_or(Way::In),
+            on: self.maybe(25, &[PUBLIC, VPN, "wg*"]),
             port: self.maybe(90, &PORTS),
             own: self.hosts(),
             other,

@@ -7,7 +7,7 @@ use appliance_cli::testing::Output;
 use crate::cluster::Cluster;
 use crate::model::{Model, Subject, Wanted, changed, labels};
 use crate::observed;
-use crate::step::{Action, Command, HOSTS, OPERATOR, Rule, Step, Who};
+use crate::step::{Action, Command, HOSTS, OPERATOR, Rule, Step, Way, Who};
 use crate::verdicts::{NO_RULE, Verdict, is_known};
 
 /// The beginnings of the lines with which a command says that it has done something.
@@ -238,13 +238,15 @@ fn is_impossible(model: &Model, command: &Command) -> bool {
     }
 }
 
-/// Whether the open trial can have an object of the command. Protected hosts share policies, and denials share a tier.
+/// Whether the open trial can have an object of the command. Protected hosts share policies, and denials and forwarded rules a tier.
 fn meets_trial(model: &Model, command: &Command) -> bool {
     let Some((_, tried)) = &model.trial else { return false };
     match command.action {
         Action::Confirm | Action::Abort | Action::Leave(_) | Action::Join { role: None, .. } => false,
         // Later, the trial of a rollback can have expired objects, which the model has forgotten.
-        Action::Add { rule: Rule { allows: true, .. }, .. } | Action::Remove(_) | Action::Block { .. }
+        Action::Add { rule: Rule { allows: true, way: Way::In | Way::Out, .. }, .. }
+        | Action::Remove(_)
+        | Action::Block { .. }
             if !command.on_trial && model.hour == 0 =>
         {
             model.wanted(&command.action).keys().any(|subject| tried.contains_key(subject))

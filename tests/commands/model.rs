@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::step::{Action, Command, Machine, OPERATOR, Protect, Rule, Who};
+use crate::step::{Action, Command, Machine, OPERATOR, Protect, Rule, Way, Who};
 
 /// No sequence lasts longer.
 pub(crate) const HOURS: usize = 16;
 
 pub(crate) const ROLE: &str = "role";
 pub(crate) const OUTGOING: &str = "appliance/outgoing";
+pub(crate) const FORWARD: &str = "appliance/forward";
 
 pub(crate) type Labels = BTreeMap<&'static str, &'static str>;
 
@@ -18,6 +19,8 @@ pub(crate) enum Subject {
     Protection(Machine),
     /// Only the office can reach SSH.
     SshFrom(Machine),
+    /// SSH is open only at the VPN.
+    SshOn(Machine),
     Rule(Rule),
     Block(Machine),
     List(Machine),
@@ -87,24 +90,29 @@ impl Model {
             }
             Action::Rollback { steps, only } => self.rollback(self.position(steps), only),
             Action::Confirm => self.trial.clone().unwrap_or_default().1,
-            Action::DeleteNode(host) => {
-                [(Subject::Protection(host), None), (Subject::SshFrom(host), None)].into()
-            }
+            Action::DeleteNode(host) => [
+                (Subject::Protection(host), None),
+                (Subject::SshFrom(host), None),
+                (Subject::SshOn(host), None),
+            ]
+            .into(),
             Action::Abort | Action::Join { .. } | Action::Leave(_) => Wanted::new(),
         }
     }
 
-    /// Labels and `--ssh-from` stay, unless the command has others.
+    /// Labels and the restrictions of SSH stay, unless the command has others.
     fn protect(&self, protect: &Protect) -> Wanted {
-        let Protect { host, role, outgoing, ssh_from, allow, observe } = *protect;
+        let Protect { host, role, outgoing, ssh_from, ssh_on, forward, allow, observe } = *protect;
         let mut labels = labels(&self.stored, host).or(self.nodes.get(host)).cloned().unwrap_or_default();
         if let Some(role) = role {
             labels.insert(ROLE, role);
         }
-        if outgoing == Some("closed") {
-            labels.insert(OUTGOING, "closed");
-        } else if outgoing.is_some() {
-            labels.remove(OUTGOING);
+        for (key, value) in [(OUTGOING, outgoing), (FORWARD, forward)] {
+            if value == Some("closed") {
+                labels.insert(key, "closed");
+            } else if value.is_some() {
+                labels.remove(key);
+            }
         }
         let mut wanted = Wanted::from([(
             Subject::Protection(host),
@@ -113,10 +121,14 @@ impl Model {
         if let Some(from) = ssh_from {
             wanted.insert(Subject::SshFrom(host), exists(from != "any"));
         }
+        if let Some(on) = ssh_on {
+            wanted.insert(Subject::SshOn(host), exists(on != "any"));
+        }
         if allow.is_some() {
             let rule = Rule {
                 allows: true,
-                is_outgoing: false,
+                way: Way::In,
+                on: None,
                 port: allow,
                 own: Who::One(host),
                 other: Who::Anybody,
@@ -149,12 +161,12 @@ impl Model {
         let past = &self.history[position].1;
         let is_protected = |facts: &Facts, host| labels(facts, host).is_some();
         let is_restored = |subject: &&Subject| match (**subject, only) {
-            (Subject::Protection(host) | Subject::SshFrom(host), None) => {
+            (Subject::Protection(host) | Subject::SshFrom(host) | Subject::SshOn(host), None) => {
                 let joined_later = self.members.get(host).is_some_and(|joined| *joined > position);
                 !joined_later || !is_protected(&self.stored, host)
             }
             (Subject::Protection(host), Some(named)) => host == named,
-            (Subject::SshFrom(host), Some(named)) => {
+            (Subject::SshFrom(host) | Subject::SshOn(host), Some(named)) => {
                 host == named && is_protected(past, host) && !is_protected(&self.stored, host)
             }
             _ => only.is_none(),
@@ -196,10 +208,10 @@ impl Model {
     fn label_nodes(&mut self, after: &Facts) {
         for (host, node) in &mut self.nodes {
             let Some(new) = labels(after, host) else { continue };
-            for key in [ROLE, OUTGOING] {
+            for key in [ROLE, OUTGOING, FORWARD] {
                 let is_changed = match labels(&self.stored, host) {
                     Some(old) => old.get(key) != new.get(key),
-                    None => new.contains_key(key) || key == OUTGOING,
+                    None => new.contains_key(key) || key != ROLE,
                 };
                 if is_changed {
                     node.remove(key);

@@ -12,9 +12,9 @@ use appliance_resources::protection::{COMMAND, endpoint_key};
 use appliance_resources::rule::verdict::Verdict::Allow;
 use appliance_resources::{AnyResource, FelixConfigurationSpec, Kind, ResourceKey};
 
-use crate::cluster::{Cluster, INTERFACE, Objects};
-use crate::model::{Fact, HOURS, Labels, Model, OUTGOING, ROLE, Subject, labels};
-use crate::step::{HOSTS, Machine, address};
+use crate::cluster::{Cluster, Objects};
+use crate::model::{FORWARD, Fact, HOURS, Labels, Model, OUTGOING, ROLE, Subject, labels};
+use crate::step::{HOSTS, Machine, PUBLIC, Way, address};
 use crate::verdicts::{Probe, Verdict};
 
 /// Compares verdicts, options and labels. So it finds each change that no command has named.
@@ -76,7 +76,7 @@ fn options(objects: &Objects, now: Time) -> BTreeMap<String, u32> {
 /// The verdicts for some probes of one host.
 fn verdicts(objects: &Objects, now: Time, probes: &[Probe]) -> Vec<Verdict> {
     let name = probes[0].host;
-    let interfaces = [(INTERFACE.to_owned(), vec![address(name)])].into();
+    let interfaces = [(PUBLIC.to_owned(), vec![address(name)])].into();
     let evaluator =
         Evaluator::at(now, Host { name: name.to_owned(), interfaces, ..Host::default() }, objects.values());
     let passes = |evaluator: &Evaluator| -> Vec<bool> {
@@ -92,10 +92,12 @@ fn verdicts(objects: &Objects, now: Time, probes: &[Probe]) -> Vec<Verdict> {
 }
 
 fn packet(probe: &Probe) -> Packet {
-    let (path, client, server) = if probe.is_outgoing {
-        (Path::Out { to: INTERFACE.to_owned() }, probe.host, probe.other)
-    } else {
-        (Path::In { from: INTERFACE.to_owned() }, probe.other, probe.host)
+    let (path, client, server) = match probe.way {
+        Way::In => (Path::In { from: probe.on.to_owned() }, probe.other, probe.host),
+        Way::Out => (Path::Out { to: probe.on.to_owned() }, probe.host, probe.other),
+        Way::Forwarded => {
+            (Path::Through { from: probe.on.to_owned(), to: "lan".to_owned() }, probe.other, "192.168.0.2")
+        }
     };
     Packet::new(
         path,
@@ -106,9 +108,9 @@ fn packet(probe: &Probe) -> Packet {
 }
 
 fn equal_labels(what: &str, object: Option<&AnyResource>, expected: Option<&Labels>) -> Result<(), String> {
-    let found =
-        object.map(|object| [ROLE, OUTGOING].map(|key| object.meta().labels.get(key).map(String::as_str)));
-    equal(what, found, expected.map(|labels| [ROLE, OUTGOING].map(|key| labels.get(key).copied())))
+    let found = object
+        .map(|object| [ROLE, OUTGOING, FORWARD].map(|key| object.meta().labels.get(key).map(String::as_str)));
+    equal(what, found, expected.map(|labels| [ROLE, OUTGOING, FORWARD].map(|key| labels.get(key).copied())))
 }
 
 fn equal<T: PartialEq + Debug>(what: impl Debug, found: T, expected: T) -> Result<(), String> {

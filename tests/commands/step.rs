@@ -15,6 +15,10 @@ pub(crate) const WEB: u16 = 80;
 pub(crate) const DATABASE: u16 = 5432;
 pub(crate) const PORTS: [u16; 3] = [SSH, WEB, DATABASE];
 
+/// The interfaces of each host.
+pub(crate) const PUBLIC: &str = "eth0";
+pub(crate) const VPN: &str = "wg0";
+
 /// The user with the role operator. The others are administrators.
 pub(crate) const OPERATOR: &str = "operator";
 pub(crate) const USERS: [&str; 3] = ["root", "admin", OPERATOR];
@@ -97,6 +101,8 @@ pub(crate) struct Protect {
     pub(crate) role: Option<&'static str>,
     pub(crate) outgoing: Option<&'static str>,
     pub(crate) ssh_from: Option<Machine>,
+    pub(crate) ssh_on: Option<&'static str>,
+    pub(crate) forward: Option<&'static str>,
     pub(crate) allow: Option<u16>,
     pub(crate) observe: bool,
 }
@@ -104,12 +110,21 @@ pub(crate) struct Protect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rule {
     pub(crate) allows: bool,
-    pub(crate) is_outgoing: bool,
+    pub(crate) way: Way,
+    /// The pattern of the interfaces that lead to `other`.
+    pub(crate) on: Option<&'static str>,
     /// `None` for all ports.
     pub(crate) port: Option<u16>,
     /// The hosts that enforce it.
     pub(crate) own: Who,
     pub(crate) other: Who,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Way {
+    In,
+    Out,
+    Forwarded,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -165,11 +180,13 @@ impl Command {
 impl Action {
     fn line(&self) -> String {
         match self {
-            Action::Protect(Protect { host, role, outgoing, ssh_from, allow, observe }) => [
+            Action::Protect(Protect { host, role, outgoing, ssh_from, ssh_on, forward, allow, observe }) => [
                 format!("protect {host} --yes --ssh-port {SSH}"),
                 flag("--label role=", *role),
                 flag("--outgoing ", *outgoing),
                 flag("--ssh-from ", *ssh_from),
+                flag("--ssh-on ", *ssh_on),
+                flag("--forward ", *forward),
                 flag("--allow tcp/", *allow),
                 if *observe { " --observe" } else { "" }.to_owned(),
             ]
@@ -223,15 +240,24 @@ impl fmt::Display for Rule {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verb = if self.allows { "allow" } else { "deny" };
         let port = self.port.map_or("any".to_owned(), |port| format!("{port}/tcp"));
-        let (out, from, to) =
-            if self.is_outgoing { (" --out", self.own, self.other) } else { ("", self.other, self.own) };
+        let (way, from, last_flag, last) = match self.way {
+            Way::In => ("", self.other, "--to ", self.own),
+            Way::Out => (" --out", self.own, "--to ", self.other),
+            Way::Forwarded => (" --forward", self.other, "--at ", self.own),
+        };
         let text = |who| match who {
             Who::Anybody => None,
             Who::All => Some("all".to_owned()),
             Who::Role(role) => Some(format!("role={role}")),
             Who::One(machine) => Some(machine.to_owned()),
         };
-        write!(formatter, "{verb} {port}{out}{}{}", flag("--from ", text(from)), flag("--to ", text(to)))
+        write!(
+            formatter,
+            "{verb} {port}{way}{}{}{}",
+            flag("--on ", self.on),
+            flag("--from ", text(from)),
+            flag(last_flag, text(last))
+        )
     }
 }
 

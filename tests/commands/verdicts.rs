@@ -1,14 +1,16 @@
 //! What the manual says that a host does with a connection.
 
-use crate::model::{Fact, Facts, Model, OUTGOING, ROLE, Subject, labels};
-use crate::step::{DATABASE, HOSTS, Machine, OFFICE, PORTS, Rule, SSH, STRANGER, WEB, Who};
+use crate::model::{FORWARD, Fact, Facts, Model, OUTGOING, ROLE, Subject, labels};
+use crate::step::{DATABASE, HOSTS, Machine, OFFICE, PORTS, PUBLIC, Rule, SSH, STRANGER, VPN, WEB, Way, Who};
 
 /// A TCP connection, as one host sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Probe {
     pub(crate) host: Machine,
     pub(crate) other: Machine,
-    pub(crate) is_outgoing: bool,
+    pub(crate) way: Way,
+    /// The interface that leads to `other`.
+    pub(crate) on: &'static str,
     pub(crate) port: u16,
 }
 
@@ -32,8 +34,10 @@ impl Model {
         for host in self.members.keys().copied() {
             for other in self.members.keys().copied().chain([OFFICE, STRANGER]).filter(|other| *other != host)
             {
-                for is_outgoing in [false, true] {
-                    probes.extend(PORTS.map(|port| Probe { host, other, is_outgoing, port }));
+                for way in [Way::In, Way::Out, Way::Forwarded] {
+                    for on in [PUBLIC, VPN] {
+                        probes.extend(PORTS.map(|port| Probe { host, other, way, on, port }));
+                    }
                 }
             }
         }
@@ -50,9 +54,9 @@ impl Model {
     }
 
     pub(crate) fn decide(&self, facts: &Facts, probe: Probe) -> Decision {
-        let Probe { host, other, is_outgoing, port } = probe;
+        let Probe { host, other, way, on, port } = probe;
         let has = |subject| facts.contains_key(&subject);
-        if !is_outgoing && (has(Subject::Block(other)) || has(Subject::List(other))) {
+        if way != Way::Out && (has(Subject::Block(other)) || has(Subject::List(other))) {
             return (Verdict::Closed, "blocked");
         }
         let labels = match facts.get(&Subject::Protection(host)) {
@@ -64,17 +68,21 @@ impl Model {
         rules.retain(|(rule, _)| probe.is_named_by(rule, facts) && is_known(rule.other, facts));
         let is_limited = rules.iter().any(|(rule, limit)| rule.allows && *limit > 0);
         let open = if is_limited { Verdict::Limited } else { Verdict::Open };
-        if !is_outgoing && port == SSH && (other == OFFICE || !has(Subject::SshFrom(host))) {
+        let may_log_in =
+            (other == OFFICE || !has(Subject::SshFrom(host))) && (on == VPN || !has(Subject::SshOn(host)));
+        if way == Way::In && port == SSH && may_log_in {
             (open, "SSH")
         } else if rules.iter().any(|(rule, _)| !rule.allows) {
             (Verdict::Closed, "deny")
-        } else if !is_outgoing && (other, port) == (STRANGER, WEB) && has(Subject::GitWeb) {
+        } else if way == Way::In && (other, port) == (STRANGER, WEB) && has(Subject::GitWeb) {
             (Verdict::Closed, "git-web")
-        } else if !is_outgoing && (other, port) == (OFFICE, DATABASE) && has(Subject::GitDatabase) {
+        } else if way == Way::In && (other, port) == (OFFICE, DATABASE) && has(Subject::GitDatabase) {
             (Verdict::Open, "git-database")
         } else if !rules.is_empty() {
             (open, "allow")
-        } else if is_outgoing && !labels.contains_key(OUTGOING) {
+        } else if way == Way::Forwarded && !labels.contains_key(FORWARD) {
+            (Verdict::Open, "forwarding")
+        } else if way == Way::Out && !labels.contains_key(OUTGOING) {
             (Verdict::Open, "outgoing")
         } else {
             (Verdict::Closed, NO_RULE)
@@ -85,7 +93,7 @@ impl Model {
     pub(crate) fn passes_test(&self, facts: &Facts) -> bool {
         let mut databases = HOSTS.into_iter().filter(|host| is(Who::Role("db"), host, facts));
         databases.all(|host| {
-            let probe = Probe { host, other: STRANGER, is_outgoing: false, port: DATABASE };
+            let probe = Probe { host, other: STRANGER, way: Way::In, on: PUBLIC, port: DATABASE };
             self.decide(facts, probe).0 == Verdict::Closed
         })
     }
@@ -93,7 +101,8 @@ impl Model {
 
 impl Probe {
     pub(crate) fn is_named_by(self, rule: &Rule, facts: &Facts) -> bool {
-        rule.is_outgoing == self.is_outgoing
+        rule.way == self.way
+            && rule.on.is_none_or(|pattern| self.on.starts_with(pattern.trim_end_matches('*')))
             && rule.port.is_none_or(|port| port == self.port)
             && is(rule.own, self.host, facts)
             && is(rule.other, self.other, facts)

@@ -62,7 +62,7 @@ impl Scope {
 }
 
 /// A bridge for the guests of this host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Bridge {
     /// Of Docker or Podman.
     Containers,

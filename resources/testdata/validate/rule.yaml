@@ -393,7 +393,7 @@
 - id: excluded ports
   rule: {action: Allow, protocol: TCP, source: {notPorts: {$times: ["1#:2#", 24]}}, destination: {notPorts: {$times: ["3#:4#", 25]}}}
   errors:
-  - 'spec.ingress[0]: Forbidden: the kernel cannot exclude so many port ranges in one rule: source.notPorts and destination.notPorts may have 48 ranges together (a port name counts as two, a single port as none)'
+  - 'spec.ingress[0]: Forbidden: the kernel cannot exclude so many port ranges in one rule: source.notPorts and destination.notPorts may have 48 ranges together (a port name or interfaces count as two, a single port as none)'
 
 # All conditions for services and HTTP are refused, because the policies of these cases are enforced.
 - id: calico/service-without-name

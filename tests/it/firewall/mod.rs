@@ -3,7 +3,9 @@
 mod blocks;
 mod fleet;
 mod host_state;
+mod interfaces;
 mod lists;
+mod needed_traffic;
 mod protect;
 mod rules;
 

@@ -323,7 +323,8 @@ async fn write_without_a_change_names_the_trial_that_overrides_it() {
     let api = protected().await;
     run(&api, json!({"protect": {"sshPorts": [2222], "labels": {"role": "db"}}, "trial": "1m"})).await;
     for path in ["nodes/n1", "hostendpoints/protected-n1"] {
-        let warnings = api.merge(path, json!({})).await.warnings().concat();
+        let reply = api.merge(path, json!({})).await;
+        let warnings = reply.headers["warning"].to_str().unwrap();
         assert!(warnings.contains("as trial t-"), "{path}: {warnings}");
     }
 }

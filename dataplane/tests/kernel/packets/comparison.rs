@@ -4,6 +4,7 @@
 //! `testdata/differences.jsonl`, which has the format of the recorded verdicts: another test replays it. `APPLIANCE_SEED=N` begins with the policy that has this seed, and `APPLIANCE_COMPARE=N` compares N
 //! policies instead of 2,000. In some of the cases, the answers of `ctl trace` must agree, too.
 
+use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -212,6 +213,7 @@ pub(super) fn read(case: &Value) -> Option<Scenario> {
     if case["alwaysOpen"] == true {
         let members = ["10.0.0.10:2379", "[fd00:b::10]:8056"].map(|text| text.parse().expect("an address"));
         scenario.host.always_open = AlwaysOpen::for_node([8055].into(), members.into());
+        scenario.host.always_open.resolvers = members.map(|member: SocketAddr| member.ip()).into();
     }
     if case["reportsAddresses"] == true {
         let reported = reported(&scenario);

@@ -1,8 +1,10 @@
-//! Adds to random policy what Calico does not have: options of rules, blocks and protected hosts.
+//! Adds to random policy what Calico does not have: options and interfaces of rules, blocks and protected hosts.
+
+use std::collections::BTreeSet;
 
 use appliance_resources::block::BLOCK;
 use appliance_resources::expiry::{EXPIRES, Time};
-use appliance_resources::protection::{OBSERVE, PROTECTED};
+use appliance_resources::protection::{FORWARD, GUESTS, OBSERVE, PROTECTED};
 use appliance_resources::rule::options::{LIMIT, REJECT};
 use serde_json::{Value, json};
 
@@ -13,6 +15,8 @@ use crate::rng::Rng;
 pub(super) const NOW: Time = Time(1_900_000_000);
 const ENDS: [&str; 2] = ["2026-01-01T00:00:00Z", "2199-01-01T00:00:00Z"];
 
+const INTERFACES: [&str; 7] = ["eth0", "eth1", "eth*", "cali*", "lo", "*", "eth"];
+
 pub(super) fn add(rng: &mut Rng, objects: &mut Vec<Value>) {
     for list in ["ingress", "egress"] {
         let rules = objects.iter_mut().filter_map(|object| object["spec"].get_mut(list)?.as_array_mut());
@@ -22,9 +26,23 @@ pub(super) fn add(rng: &mut Rng, objects: &mut Vec<Value>) {
                 Some("Deny") => Some((REJECT, "true")),
                 _ => None,
             };
+            for side in ["source", "destination"] {
+                if rng.percent(25) {
+                    rule[side]["interfaces"] =
+                        json!(BTreeSet::from([rng.choose(&INTERFACES), rng.choose(&INTERFACES)]));
+                }
+            }
             let end = (EXPIRES, *rng.choose(&ENDS));
             for (name, value) in option.into_iter().chain([end]).filter(|_| rng.percent(35)) {
                 rule["metadata"]["annotations"][name] = json!(value);
+            }
+        }
+    }
+    for setting in ["failsafeInboundHostPorts", "failsafeOutboundHostPorts"] {
+        let ports = objects.iter_mut().filter_map(|object| object["spec"].get_mut(setting)?.as_array_mut());
+        for port in ports.flatten() {
+            if rng.percent(50) {
+                port["interface"] = json!(rng.choose(&INTERFACES));
             }
         }
     }
@@ -33,6 +51,13 @@ pub(super) fn add(rng: &mut Rng, objects: &mut Vec<Value>) {
             endpoint["spec"]["interfaceName"] = json!("*");
             endpoint["metadata"]["labels"][PROTECTED] = json!("true");
             endpoint["metadata"]["labels"][OBSERVE] = json!(rng.percent(20).to_string());
+            endpoint["metadata"]["labels"][FORWARD] = json!(rng.choose(&["open", "closed"]));
+            if rng.percent(70) {
+                endpoint["metadata"]["labels"][GUESTS] = json!("filtered");
+            }
+            if rng.percent(50) {
+                endpoint["spec"]["guestBridges"] = json!([rng.choose(&INTERFACES)]);
+            }
         }
     }
     for number in 0..rng.below(4) {

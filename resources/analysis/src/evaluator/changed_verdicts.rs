@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use appliance_resources::packet::{ICMP, ICMP_V6, IP_IN_IP, Path, TCP, UDP, UNPOLICED, WITH_PORTS};
+use appliance_resources::packet::{ICMP, ICMP_V6, IGMP, IP_IN_IP, Path, TCP, UDP, WITH_PORTS};
+use appliance_resources::protection::{BRIDGE_SERVICES, DHCP_SERVER_PORTS, DNS_PORT};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{Kind, PolicyType, ResourceKey, parse_net};
 
@@ -16,6 +17,7 @@ use super::address_classes::AddressClasses;
 use super::address_set::AddressSet;
 use super::area::{Area, Dimension};
 use super::difference::{self, Difference};
+use super::paths::{Variant, paths};
 use super::policies::Profile;
 use super::region::{Region, SetsInUse};
 
@@ -40,7 +42,7 @@ const OVERHEAD: usize = 20;
 pub(crate) struct ChangedVerdict {
     /// The endpoint.
     pub(crate) endpoint: ResourceKey,
-    /// Its interface, if the change moves the endpoint from one to another.
+    /// Its interface, if the change moves the endpoint from one to another or concerns only some interfaces.
     pub(crate) interface: Option<String>,
     /// The direction, seen from the endpoint.
     pub(crate) direction: PolicyType,
@@ -137,10 +139,11 @@ pub(crate) fn changed_verdicts(
             let conditions: Vec<&Condition> = conditions.iter().collect();
             for (path, direction) in paths(interface, endpoint.kind) {
                 let is_forwarded = matches!(path, Path::Through { .. });
+                let variants = Variant::all([before, after], interface, &path, direction);
                 let cell_cost = conditions.len() + OVERHEAD;
                 let mut search =
                     Search { before, after, path, cell_cost, cells: 0, classes: &classes, budget };
-                for (verdict, cell) in search.divide(&Area::all(is_ipv4), &Dimension::ALL, &conditions) {
+                for (variant, verdict, cell) in search.variants(variants, is_ipv4, &conditions) {
                     // This is the work of `ChangedVerdict::packets`.
                     search.budget.comparisons += classes.range_count();
                     if search.budget.comparisons > 2 * COMPARISONS_MAX {
@@ -148,7 +151,7 @@ pub(crate) fn changed_verdicts(
                     }
                     changed.push(ChangedVerdict {
                         endpoint: endpoint.clone(),
-                        interface: has_moved.then(|| interface.to_owned()),
+                        interface: variant.text().or_else(|| has_moved.then(|| interface.to_owned())),
                         direction,
                         is_forwarded,
                         verdict,
@@ -165,21 +168,26 @@ pub(crate) fn changed_verdicts(
     changed
 }
 
-/// The paths that use an interface. What arrives at the host from a workload is the egress of the workload.
-pub(super) fn paths(interface: &str, endpoint: Kind) -> [(Path, PolicyType); 4] {
-    let (arriving, leaving) = match endpoint {
-        Kind::WorkloadEndpoint => (PolicyType::Egress, PolicyType::Ingress),
-        _ => (PolicyType::Ingress, PolicyType::Egress),
-    };
-    [
-        (Path::In { from: interface.into() }, arriving),
-        (Path::Out { to: interface.into() }, leaving),
-        (Path::Through { from: interface.into(), to: UNPOLICED.into() }, arriving),
-        (Path::Through { from: UNPOLICED.into(), to: interface.into() }, leaving),
-    ]
-}
-
 impl Search<'_, '_> {
+    /// Finds the changes on the path, and those of each variant that has other changes than the more general ones.
+    fn variants<'v>(
+        &mut self,
+        variants: Vec<Variant<'v>>,
+        is_ipv4: bool,
+        conditions: &[&Condition],
+    ) -> Vec<(Variant<'v>, Verdict, Area)> {
+        let (general, mut known, mut changes) = (self.path.clone(), BTreeMap::new(), Vec::new());
+        for variant in variants {
+            self.path = variant.of(&general);
+            let found = self.divide(&Area::all(is_ipv4), &Dimension::ALL, conditions);
+            if variant.more_general().iter().all(|other| known.get(other) != Some(&found)) {
+                changes.extend(found.iter().map(|(verdict, cell)| (variant, *verdict, cell.clone())));
+            }
+            known.insert(variant, found);
+        }
+        changes
+    }
+
     /// Finds the changes in a cell, which all `conditions` overlap. The result has values only for the remaining `dimensions`.
     fn divide(&mut self, cell: &Area, dimensions: &[Dimension], conditions: &[&Condition]) -> Found {
         let Some((&dimension, rest)) = dimensions.split_first() else { return self.evaluate(cell) };
@@ -314,7 +322,7 @@ fn built_in_regions(host: &Evaluator, is_ipv4: bool) -> Vec<Region> {
         |number: u8, port: u16| protocol(number).map(|area| area.with_value(Dimension::Port, Some(port)));
     let (settings, open) = (&host.settings, &host.host.always_open);
     let mut regions: Vec<Region> =
-        WITH_PORTS.into_iter().chain([ICMP, ICMP_V6, IP_IN_IP]).map(protocol).collect();
+        WITH_PORTS.into_iter().chain([ICMP, ICMP_V6, IGMP, IP_IN_IP]).map(protocol).collect();
     for (number, types) in SPECIAL_TYPES {
         regions.extend(types.iter().map(|message| port(number, (*message).into())));
     }
@@ -335,6 +343,18 @@ fn built_in_regions(host: &Evaluator, is_ipv4: bool) -> Vec<Region> {
     }
     regions.extend(settings.blocked_vxlan_port.map(|number| port(UDP, number)));
     regions.extend(open.inbound.iter().map(|number| port(TCP, *number)));
+    if host.scope().is_some() {
+        regions.extend(BRIDGE_SERVICES.map(|(protocol, number)| port(protocol, number)));
+        regions
+            .extend(DHCP_SERVER_PORTS.map(|number| {
+                protocol(UDP).map(|area| area.with_value(Dimension::SourcePort, Some(number)))
+            }));
+        regions.extend(
+            open.resolvers
+                .iter()
+                .map(|server| port(TCP, DNS_PORT).with_net(Dimension::Destination, Some((*server).into()))),
+        );
+    }
     if !host.blocks.is_empty() {
         regions
             .push(Region::from(Area::all(is_ipv4)).with_addresses(Dimension::Source, Some(&host.blocks.all)));

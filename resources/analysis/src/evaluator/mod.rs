@@ -28,6 +28,7 @@ mod interfaces;
 mod members;
 mod objects;
 mod open_ports;
+mod paths;
 mod policies;
 mod protected_host;
 mod region;

@@ -63,6 +63,8 @@ const OBJECTS: &[Limit] = &[
         .past(|count| apply(&[], &policy("p", json!({"ingress": vec![json!({"action": "Allow"}); count]})))),
     limit("networks in one list of a rule", "resources/src/validate/rule.rs NETS_MAX", Count, "put them into a network set, and select it")
         .past(|count| rule(json!({"source": {"nets": nets(count)}}))),
+    limit("interfaces in one list of a rule", "resources/src/rule/interface.rs PATTERNS_MAX", Count, "use a prefix such as wg*")
+        .past(|count| rule(json!({"source": {"interfaces": Vec::from_iter((0..count).map(|number| format!("eth{number}")))}}))),
     limit("ports in one list of a rule", "resources/src/validate/rule.rs PORTS_MAX", Count, "use ranges, or a second rule")
         .past(|count| rule(json!({"protocol": "TCP", "destination": {"ports": Vec::from_iter(1..=count)}}))),
     limit("excluded ports of a rule; a range counts as 2, a name as 4, a single port as 0", "resources/src/validate/rule.rs EXCLUDED_PORTS_EXPRESSIONS_MAX", Count, "use a Deny rule before it"),

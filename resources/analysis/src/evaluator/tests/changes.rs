@@ -3,10 +3,11 @@
 use appliance_resources::packet::Path;
 use appliance_resources::{AnyResource, Kind};
 
-use super::host;
 use super::random::RandomPolicy;
+use super::{evaluator, host};
 use crate::evaluator::area::number;
-use crate::evaluator::changed_verdicts::{changed_verdicts, paths};
+use crate::evaluator::changed_verdicts::changed_verdicts;
+use crate::evaluator::paths::paths;
 use crate::evaluator::{Area, Budget, ClusterPolicy, Difference, Dimension, Evaluator};
 
 const SEEDS: u32 = 24;
@@ -99,5 +100,30 @@ fn policy_after_many_changes_equals_one_that_is_prepared_at_once() {
                 [&cluster, &prepare(objects(&cluster))].map(|state| Evaluator::in_cluster(host(), state));
             assert!(Difference::of_host(&changed, &new).is_empty(), "seed {seed}, round {round}");
         }
+    }
+}
+
+#[test]
+fn change_at_some_interfaces_names_them() {
+    let with = |rule: &str| {
+        evaluator(&format!(
+            "HostEndpoint | name: all | node: h1, interfaceName: '*'
+             GlobalNetworkPolicy | name: p | applyOnForward: true, ingress: [{{action: Allow, protocol: 50, source: {{interfaces: [eth0]}}}}, {rule}]"
+        ))
+    };
+    for (conditions, expected) in [
+        ("source: {}", &[(None, false), (None, true)][..]),
+        ("source: {interfaces: ['wg*']}", &[(Some("from wg*"), false), (Some("from wg*"), true)]),
+        ("destination: {interfaces: ['*']}", &[(None, true)]),
+        (
+            "source: {interfaces: [wg0]}, destination: {interfaces: [eth1]}",
+            &[(Some("from wg0 to eth1"), true)],
+        ),
+    ] {
+        let after = with(&format!("{{action: Allow, ipVersion: 4, protocol: 47, {conditions}}}"));
+        let found = changed_verdicts(&with(""), &after, &mut Budget::new(&|| true));
+        let places: Vec<_> =
+            found.iter().map(|change| (change.interface.as_deref(), change.is_forwarded)).collect();
+        assert_eq!(places, expected, "{conditions}");
     }
 }
