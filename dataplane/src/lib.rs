@@ -28,6 +28,7 @@ pub mod connections;
 pub mod disarm;
 pub mod filtered_endpoints;
 pub mod interfaces;
+pub mod listeners;
 pub mod live_trace;
 pub mod nat;
 pub mod network;

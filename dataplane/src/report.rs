@@ -67,6 +67,7 @@ impl Reporter {
         self.desired = Arc::clone(desired);
         self.report.refusals.clone_from(&desired.refusals);
         self.report.uncovered.clone_from(&desired.uncovered);
+        self.report.renamed.clone_from(&desired.renamed);
         self.report.settings.clone_from(&desired.settings);
         for (key, reason) in quarantined {
             self.add_quarantined(key, reason);

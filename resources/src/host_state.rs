@@ -21,9 +21,10 @@ object! {
     #[derive(Eq)]
     pub struct Gap {
         /// Interface (it has no endpoint), Ipv6 (ipv6Support is false), Endpoint (it has an error), Outdated (the kernel lacks the
-        /// current policy), Disarmed, Disabled (--no-enforce) or Other.
+        /// current policy), Disarmed, Disabled (--no-enforce), Guests (they bypass the protection of an older version),
+        /// RenamedInterface (a Deny rule or a failsafe port no longer matches it) or Other.
         "kind" => kind: GapKind,
-        /// The name of the interface or of the endpoint.
+        /// The name of the interface or of the object.
         "name" => name: String,
         /// A description for the operator.
         "message" => message: String,
@@ -67,6 +68,10 @@ string_enum! {
         Disarmed,
         /// The node runs with `--no-enforce`.
         Disabled,
+        /// An older version has protected the host, so its guests reach published ports or containers without a rule.
+        Guests,
+        /// A Deny rule or a failsafe port no longer matches an interface, because that has another name.
+        RenamedInterface,
         /// A node of another version has reported the gap.
         #[default]
         #[serde(other)]
@@ -85,6 +90,13 @@ impl HostState {
         let is_open =
             matches!(self.protection, Protection::Open | Protection::Observed | Protection::Disarmed);
         is_open && !self.has_gap(GapKind::Disabled)
+    }
+
+    /// Whether the kernel may accept any packet, whatever the policy says.
+    pub fn may_ignore_policy(&self) -> bool {
+        [GapKind::Outdated, GapKind::Disarmed, GapKind::Disabled, GapKind::Other]
+            .into_iter()
+            .any(|kind| self.has_gap(kind))
     }
 
     /// Whether packets may reach a port that the policy closes.
@@ -108,13 +120,15 @@ impl Protection {
 
 impl GapKind {
     /// All variants.
-    pub const ALL: [GapKind; 7] = [
+    pub const ALL: [GapKind; 9] = [
         GapKind::Interface,
         GapKind::Ipv6,
         GapKind::Endpoint,
         GapKind::Outdated,
         GapKind::Disarmed,
         GapKind::Disabled,
+        GapKind::Guests,
+        GapKind::RenamedInterface,
         GapKind::Other,
     ];
 
@@ -122,6 +136,8 @@ impl GapKind {
         match self {
             // An endpoint with an error is closed. An interface that it misses is a gap of its own.
             GapKind::Endpoint => false,
+            // The evaluator knows the packets that these gaps admit.
+            GapKind::Guests | GapKind::RenamedInterface => false,
             GapKind::Interface
             | GapKind::Ipv6
             | GapKind::Outdated

@@ -40,6 +40,7 @@ pub mod field_error;
 pub mod host_state;
 pub mod kinds;
 pub mod labels;
+pub mod listener;
 pub mod live_trace;
 pub mod managed_fields;
 pub mod manifest;

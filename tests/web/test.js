@@ -153,6 +153,7 @@ describe('the page', () => {
   it('shows the state that the node reports for an observed, an open and a partly protected host', async () => {
     await show(page, 'hosts/web2');
     await sees('Everything else is denied');
+    await page.getByRole('table', { name: 'Listening' }).getByRole('row', { name: /TCP 6443.*outside/ }).waitFor();
     cluster.ctl('protect web2 --observe --ssh-port 22 --yes');
     await sees('It is only observed');
     await sees('Everything else would be denied');

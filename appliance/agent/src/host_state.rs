@@ -2,6 +2,7 @@
 
 use appliance_analysis::coverage::{Coverage, Interfaces};
 use appliance_analysis::evaluator::Changes;
+use appliance_cluster::records::{feature_level, host_network};
 use appliance_consensus::Raft;
 use appliance_dataplane::interfaces::Monitor;
 use appliance_registry::policy_cache::changes;
@@ -9,8 +10,9 @@ use appliance_registry::stored;
 use appliance_resources::host_state::HostState;
 use appliance_resources::node_configuration::for_node;
 use appliance_resources::packet::LOOPBACK;
+use appliance_resources::protection::{self, Scope};
 use appliance_resources::{
-    AnyResource, Kind, NodeReportStatus, ResourceKey, TrialState, is_visible_to_others,
+    AnyResource, HostEndpoint, Kind, NodeReportStatus, ResourceKey, TrialState, is_visible_to_others,
 };
 use appliance_storage::{Key, Reader};
 use serde_json::Value;
@@ -60,12 +62,28 @@ impl LocalHost<'_> {
     }
 
     fn stored_coverage(&self) -> Coverage {
-        Coverage::of_report(self.report, |name| {
-            match self.find(&ResourceKey::global(Kind::HostEndpoint, name))? {
-                AnyResource::HostEndpoint(endpoint) => Some(endpoint),
-                _ => None,
-            }
-        })
+        let mut coverage = Coverage::of_report(self.report, |name| self.endpoint(name));
+        // `protect` can close this gap only after all members are upgraded, and older ones would take it for a worse one.
+        if let Some(own) = self.older_endpoint()
+            && let Ok(None) = feature_level::why_below(self.reader, feature_level::INTERFACES, "protect")
+            && let Ok(Some(network)) = host_network::read(self.reader, self.name)
+        {
+            coverage.add_guests(&own, &network);
+        }
+        coverage
+    }
+
+    /// The endpoint of `protect`, if an older version has written it. Then the state depends on the network of the host too.
+    pub(crate) fn older_endpoint(&self) -> Option<HostEndpoint> {
+        let own = self.endpoint(&protection::endpoint_key(self.name).name)?;
+        if Scope::of(&own)?.filters_guests { None } else { Some(own) }
+    }
+
+    fn endpoint(&self, name: &str) -> Option<HostEndpoint> {
+        match self.find(&ResourceKey::global(Kind::HostEndpoint, name))? {
+            AnyResource::HostEndpoint(endpoint) => Some(endpoint),
+            _ => None,
+        }
     }
 
     fn tried_coverage(&self, trial: &str) -> Option<Coverage> {

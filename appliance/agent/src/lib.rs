@@ -11,6 +11,7 @@ pub mod disarm_reporter;
 pub mod enforce;
 pub mod host_state;
 mod keys;
+pub mod listeners;
 pub mod live_trace;
 pub mod questions;
 #[cfg(test)]

@@ -1,30 +1,32 @@
 //! Answers what listens on this host, and how well it is protected.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::time::Duration;
 
 use appliance_analysis::coverage::{Coverage, Interfaces};
-use appliance_analysis::exposure::Service;
+use appliance_analysis::exposure::{Inventory, Service};
 use appliance_cluster::host;
+use appliance_cluster::records::host_network;
+use appliance_dataplane::network;
 use appliance_resources::EnforcementState;
 use appliance_resources::host_state::{GapKind, HostState};
-use appliance_resources::nat::NatRule;
-use appliance_sockets::listeners::{self, Transport};
+use appliance_resources::network::HostNetwork;
+use appliance_sockets::listeners::groups;
+use appliance_storage::Reader;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
 use crate::connections::local::LocalConnections;
 use crate::host_state::{self, LocalHost};
+use crate::listeners;
 
 /// How long the answers of the nodes may take.
 pub const TIME_LIMIT: Duration = Duration::from_secs(4);
 
 /// How long an answer waits until the kernel has the policy of the question.
 const ENFORCEMENT_WAIT: Duration = Duration::from_secs(2);
-
-/// Upper limit for the listening ports in an answer, and for the published ones. One rule can publish thousands.
-const SERVICES_MAX: usize = 250;
 
 /// Upper limit for the problems in an answer.
 const PROBLEMS_MAX: usize = 5;
@@ -41,6 +43,8 @@ pub struct Request {
     pub ssh: bool,
     /// Whether the answer has the coverage and the interfaces, from which a preview is calculated.
     pub preview: bool,
+    /// Whether the answer has the inventory. Older members cannot use it.
+    pub inventory: bool,
     /// The revision of the member that asks.
     pub revision: u64,
 }
@@ -57,6 +61,7 @@ pub struct Reply {
     pub state: Option<HostState>,
     pub coverage: Option<Coverage>,
     pub interfaces: Interfaces,
+    pub inventory: Option<Inventory>,
 }
 
 impl Reply {
@@ -80,34 +85,36 @@ impl Reply {
         let mut state = own.state(local.registry.raft());
         state.policy_may_be_old |= is_behind;
         let mut problems = problems(&state);
-        let listening = listeners::list()
+        let inventory = inventory(local)
             .inspect_err(|error| problems.push(format!("cannot list its ports: {error}")))
-            .unwrap_or_default();
-        let service = |((transport, port), process): ((Transport, u16), String)| Service {
-            protocol: transport as u8,
-            port,
-            process,
-            ..Service::default()
-        };
-        let mut services: Vec<Service> = listening.into_iter().take(SERVICES_MAX).map(service).collect();
-        let translated = |rule: &NatRule, (protocol, port, to)| {
-            let (redirected_to, published_as) =
-                if rule.is_redirection() { (Some(to), None) } else { (None, Some(to)) };
-            Service { protocol, port, published_as, redirected_to, ..Service::default() }
-        };
-        let rules = host::nat_rules();
-        let translated = rules.iter().flat_map(|rule| rule.published().map(|ports| translated(rule, ports)));
-        services.extend(translated.take(SERVICES_MAX));
+            .ok();
+        let mut services = inventory.as_ref().map(Inventory::services).unwrap_or_default();
+        services.retain(|service| service.port != 0);
         Reply {
             services,
             problems,
             open_interfaces: report.uncovered.iter().map(|interface| interface.name.clone()).collect(),
             ssh_ports: if request.ssh { host::ssh_ports().into_iter().collect() } else { Vec::new() },
+            inventory: if request.inventory { inventory } else { None },
             state: Some(state),
             coverage: if request.preview { own.coverage() } else { None },
             interfaces: if request.preview { host_state::interfaces() } else { Interfaces::new() },
         }
     }
+}
+
+fn inventory(local: &LocalConnections) -> io::Result<Inventory> {
+    let listeners = listeners::read(&host::interfaces().unwrap_or_default())?;
+    Ok(Inventory::new(own_network(local.registry.reader(), &local.node_name)?, listeners, groups()))
+}
+
+/// The network of this host now, with the former names of its interfaces. The call blocks.
+pub fn own_network(reader: &Reader, node: &str) -> io::Result<HostNetwork> {
+    let mut network = network::read()?;
+    if let Ok(Some(stored)) = host_network::read(reader, node) {
+        network.keep_former_names(&stored);
+    }
+    Ok(network)
 }
 
 /// The gaps that older versions expect as text. They add those of interfaces and of IPv6 themselves.

@@ -7,6 +7,7 @@ use appliance_analysis::evaluator::Changes;
 use appliance_cluster::records::{self, OPEN_TRIAL, feature_level, reported_addresses};
 use appliance_planner::rollback::Rollback;
 use appliance_planner::source::{PlanError, Source};
+use appliance_resources::network::HostNetwork;
 use appliance_resources::{AnyResource, Kind, Reason, ReportedAddresses, ResourceKey, Status};
 use appliance_storage::{Key, Reader, Record, Revision};
 
@@ -63,6 +64,10 @@ impl Source for StoreSource<'_> {
         let own =
             record.map(|record| (host.to_owned(), reported_addresses::decode(&record.key, &record.value)));
         Ok(ReportedAddresses::from_iter(own).of_interface(host, interface).into_iter().collect())
+    }
+
+    fn network(&self, host: &str) -> Result<Option<HostNetwork>, PlanError> {
+        records::host_network::read(self.reader, host).map_err(unreadable)
     }
 
     fn why_no_interfaces(&self) -> Result<Option<String>, PlanError> {

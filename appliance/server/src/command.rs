@@ -4,11 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_agent::services;
+use appliance_agent::{listeners, services};
 use appliance_planner::plan::Plan;
 use appliance_planner::protect::{Protect, SshSearch};
 use appliance_planner::request::{Defaults, Request};
 use appliance_planner::rollback::reason;
+use appliance_planner::rule::network::OwnHost;
 use appliance_registry::error::ApiError;
 use appliance_registry::options::{Freshness, WriteOptions};
 use appliance_registry::write::command::{Command, Done, NewTrial};
@@ -45,6 +46,7 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
     api.registry.wait_until_fresh(Freshness::Latest).await?;
     match &mut request {
         Request::Protect(protect) => add_hosts(api, call, protect).await?,
+        Request::Rules(rules) => rules.own_host = describe_own_host(api).await,
         Request::Rollback(rollback) => {
             planner_source::read_past(&api.registry, rollback).await?;
             if author.reason.is_empty() {
@@ -134,11 +136,23 @@ fn own_host<'a>(api: &'a Api, call: &Call<'_>) -> Option<&'a str> {
     call.caller.is_at_socket().then_some(&api.options.node_name)
 }
 
+/// A script can add an interface or a container just before a rule, and the store does not have that yet.
+async fn describe_own_host(api: &Api) -> Option<Box<OwnHost>> {
+    let (name, reader) = (api.options.node_name.clone(), api.registry.reader().clone());
+    let read = move || {
+        let network = services::own_network(&reader, &name).ok()?.summary();
+        let listening = if network.nat.is_empty() { BTreeSet::new() } else { listeners::ports().ok()? };
+        Some(Box::new(OwnHost { name, network, listening }))
+    };
+    tokio::task::spawn_blocking(read).await.ok()?
+}
+
 /// Finds the members to protect, and asks them for their SSH ports.
 async fn add_hosts(api: &Api, call: &Call<'_>, protect: &mut Protect) -> Result<(), ApiError> {
     let members = exposure::members(api, &protect.named, protect.named.is_empty())?;
     let mut replies = BTreeMap::new();
-    if protect.searches_ssh() {
+    let ssh = protect.searches_ssh();
+    if ssh || protect.names_interfaces() {
         // The hosts connect to their own ports for this, which a viewer must not cause.
         if transaction::authorise(call).is_err() {
             call.authorise(
@@ -147,7 +161,8 @@ async fn add_hosts(api: &Api, call: &Call<'_>, protect: &mut Protect) -> Result<
             )?;
         }
         let nodes = members.iter().map(|member| member.name.clone()).collect();
-        replies = exposure::ask(api, services::Request { nodes, ssh: true, ..Default::default() }).await;
+        replies =
+            exposure::ask(api, services::Request { nodes, ssh, inventory: true, ..Default::default() }).await;
     }
     let session = call.ssh_connection().map(|session| session.local.port());
     for member in members {
@@ -160,6 +175,7 @@ async fn add_hosts(api: &Api, call: &Call<'_>, protect: &mut Protect) -> Result<
                 .filter(|service| service.protocol == TCP)
                 .map(|service| service.port)
                 .collect(),
+            network: reply.inventory.map(|inventory| inventory.bounded().network),
             session: if own_host(api, call) == Some(&member.name) { session } else { None },
         };
         protect.hosts.insert(member.name, search);

@@ -1,19 +1,120 @@
-//! The ports on which processes wait for clients on other hosts.
+//! The sockets on which processes wait for packets from other hosts, and the multicast groups that they have joined.
 
-use std::collections::BTreeMap;
-use std::io;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::{fs, io};
 
-use crate::table;
-pub use crate::table::Transport;
+use crate::table::{self, Row, Transport};
 
-/// The name of the process for each port. It is empty if it is not known.
-pub fn list() -> io::Result<BTreeMap<(Transport, u16), String>> {
-    let (mut listeners, owners) = (BTreeMap::new(), table::owners(|_| true));
+/// A raw socket for one of these protocols offers no service. It watches ICMP, IGMP, TCP or UDP, which the kernel handles, or
+/// it only sends.
+const NO_SERVICE: [u8; 7] = [0, 1, 2, 6, 17, 58, 255];
+
+/// A socket that waits for packets.
+#[derive(Debug)]
+pub struct Listening {
+    /// The protocol number.
+    pub protocol: u8,
+    /// The bound address. A raw socket has the port 0.
+    pub local: SocketAddr,
+    /// The number of the socket in the kernel.
+    pub inode: u64,
+    /// The name of the process. It is empty if it is not known.
+    pub process: String,
+}
+
+/// The TCP, UDP and raw sockets.
+pub fn list() -> io::Result<Vec<Listening>> {
+    list_with(&table::owners(|_| true))
+}
+
+/// Only their protocols and ports, which needs no look into the processes.
+pub fn ports() -> io::Result<BTreeSet<(u8, u16)>> {
+    Ok(list_with(&BTreeMap::new())?.iter().map(|socket| (socket.protocol, socket.local.port())).collect())
+}
+
+fn list_with(owners: &BTreeMap<u64, String>) -> io::Result<Vec<Listening>> {
+    let describe = |row: &Row, protocol, port| Listening {
+        protocol,
+        local: SocketAddr::new(row.local.ip(), port),
+        inode: row.inode,
+        process: owners.get(&row.inode).cloned().unwrap_or_default(),
+    };
+    let mut sockets = Vec::new();
     for transport in [Transport::Tcp, Transport::Udp] {
         for row in table::read(transport)?.iter().filter(|row| row.listens(transport)) {
-            listeners
-                .insert((transport, row.local.port()), owners.get(&row.inode).cloned().unwrap_or_default());
+            sockets.push(describe(row, transport as u8, row.local.port()));
         }
     }
-    Ok(listeners)
+    for row in table::read_raw()? {
+        if let Ok(protocol) = u8::try_from(row.local.port())
+            && !NO_SERVICE.contains(&protocol)
+            && !row.local.ip().is_loopback()
+        {
+            sockets.push(describe(&row, protocol, 0));
+        }
+    }
+    Ok(sockets)
+}
+
+/// The multicast groups by interface, without those that the kernel joins by itself. A kernel can lack either table.
+pub fn groups() -> BTreeMap<String, BTreeSet<IpAddr>> {
+    let read = |path| fs::read_to_string(path).unwrap_or_default();
+    parse_groups(&read("/proc/net/igmp"), &read("/proc/net/igmp6"))
+}
+
+fn parse_groups(igmp: &str, igmp6: &str) -> BTreeMap<String, BTreeSet<IpAddr>> {
+    let mut groups: BTreeMap<String, BTreeSet<IpAddr>> = BTreeMap::new();
+    let mut add = |interface: &str, group: IpAddr| {
+        if !is_of_kernel(group) {
+            groups.entry(interface.to_owned()).or_default().insert(group);
+        }
+    };
+    // The line of an interface is followed by an indented line for each group.
+    let mut interface = "";
+    for line in igmp.lines() {
+        let [first, second, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else { continue };
+        if !line.starts_with('\t') {
+            interface = second.trim_end_matches(':');
+        } else if let Ok(number) = u32::from_str_radix(first, 16) {
+            add(interface, Ipv4Addr::from(number.to_ne_bytes()).into());
+        }
+    }
+    for line in igmp6.lines() {
+        if let [_, interface, group, ..] = line.split_whitespace().collect::<Vec<_>>()[..]
+            && let Ok(number) = u128::from_str_radix(group, 16)
+        {
+            add(interface, Ipv6Addr::from_bits(number).into());
+        }
+    }
+    groups
+}
+
+/// Whether the group is that of all hosts, all routers, all snooping bridges, or a solicited node.
+fn is_of_kernel(group: IpAddr) -> bool {
+    match group {
+        IpAddr::V4(group) => matches!(group.octets(), [224, 0, 0, 1 | 106]),
+        IpAddr::V6(group) => {
+            matches!(
+                group.segments(),
+                [_, 0, 0, 0, 0, 0, 0, 1 | 2 | 106] | [0xff02, 0, 0, 0, 0, 1, 0xff00..=0xffff, _]
+            )
+        }
+    }
+}
+
+#[test]
+#[cfg(target_endian = "little")]
+fn groups_of_programs_are_read() {
+    let igmp = "Idx\tDevice    : Count Querier\tGroup    Users Timer\tReporter
+1\tlo        :     1      V3
+\t\t\t\t010000E0     1 0:00000000\t\t0
+2\tenp0s31f6.10:     2      V3
+\t\t\t\t120000E0     1 0:00000000\t\t0";
+    let igmp6 = "3    eth1            ff0200000000000000000001ff000001     1 00000004 0
+3    eth1            ff020000000000000000000000000005     1 00000004 0";
+    assert_eq!(
+        format!("{:?}", parse_groups(igmp, igmp6)),
+        r#"{"enp0s31f6.10": {224.0.0.18}, "eth1": {ff02::5}}"#
+    );
 }

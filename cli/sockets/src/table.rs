@@ -12,7 +12,7 @@ const LISTENING: u8 = 0x0a;
 
 /// A protocol, with its number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Transport {
+pub(crate) enum Transport {
     /// TCP.
     Tcp = 6,
     /// UDP.
@@ -39,7 +39,15 @@ impl Row {
 
 /// The sockets of both families. A kernel without IPv6 has only the first table.
 pub(crate) fn read(transport: Transport) -> io::Result<Vec<Row>> {
-    let path = if transport == Transport::Tcp { "/proc/net/tcp" } else { "/proc/net/udp" };
+    read_both(if transport == Transport::Tcp { "/proc/net/tcp" } else { "/proc/net/udp" })
+}
+
+/// The raw sockets. Each has its protocol in place of the local port.
+pub(crate) fn read_raw() -> io::Result<Vec<Row>> {
+    read_both("/proc/net/raw")
+}
+
+fn read_both(path: &str) -> io::Result<Vec<Row>> {
     let mut rows = parse(&fs::read_to_string(path)?);
     match fs::read_to_string(format!("{path}6")) {
         Ok(table) => rows.extend(parse(&table)),

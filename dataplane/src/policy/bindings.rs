@@ -9,7 +9,7 @@ use crate::interfaces::Interface;
 /// Names, and hardware addresses, that an endpoint remembers. A virtual interface gets a new address whenever it is created.
 const REMEMBERED_MAX: usize = 64;
 
-/// By the name of the endpoint.
+/// By the name of the endpoint. `renamed` adds entries for the interfaces that rules name.
 pub(crate) type Bindings = BTreeMap<String, Binding>;
 
 /// What identifies the interfaces of one endpoint.
@@ -19,6 +19,9 @@ pub(crate) struct Binding {
     pub(super) chosen_by: Vec<String>,
     pub(super) names: BTreeSet<String>,
     hardware: BTreeSet<String>,
+    /// For a rule: the interfaces that have existed beside its own.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) others: BTreeSet<String>,
     /// After a boot, other interfaces have these numbers.
     #[serde(skip)]
     indexes: BTreeSet<u32>,
@@ -38,6 +41,10 @@ impl Binding {
                     || interface.hardware.as_ref().is_some_and(|hardware| self.hardware.contains(hardware))
                     || interface.alternative_names.iter().any(|name| self.names.contains(name))
             })
+    }
+
+    pub(super) fn add_others(&mut self, names: BTreeSet<String>) {
+        remember(&mut self.others, names);
     }
 
     /// Adds the interfaces that the endpoint protects now.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use appliance_resources::host_state::Gap;
 use appliance_resources::{EndpointReport, Refusal, SettingReport, SharedList, UncoveredInterface};
 
 use crate::policy::policy_list::PolicyList;
@@ -21,6 +22,8 @@ pub struct DesiredReport {
     pub refusals: Vec<Refusal>,
     /// The open interfaces of a host that has endpoints.
     pub uncovered: Vec<UncoveredInterface>,
+    /// The interfaces that rules no longer match.
+    pub renamed: Vec<Gap>,
     /// The effective settings.
     pub settings: Vec<SettingReport>,
 }

@@ -38,6 +38,7 @@ mod policy_resolver;
 mod policy_sorter;
 pub(crate) mod prefix_set;
 mod profiles;
+mod renamed;
 mod rule_scanner;
 pub(crate) mod rules;
 mod selected;
@@ -239,6 +240,7 @@ impl Calculator {
                 self.ip_sets.set_active(&node_policy.sets);
                 self.notices.extend(self.new_refusals(&node_policy.not_enforced));
                 self.found_bindings = node_policy.local_endpoints.bindings.clone();
+                self.found_bindings.extend(node_policy.rule_bindings);
                 self.local_endpoints = Some(node_policy.local_endpoints);
                 (Arc::new(node_policy.structure), Arc::new(node_policy.report))
             }

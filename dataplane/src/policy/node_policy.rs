@@ -20,6 +20,7 @@ use crate::policy::local_endpoints::{self, LocalEndpoints};
 use crate::policy::policy_list::Edit;
 use crate::policy::policy_resolver::{self, ResolvedEndpoint, Tiered};
 use crate::policy::profiles::Profiles;
+use crate::policy::renamed::Renamed;
 use crate::policy::selected::UsedSets;
 use crate::policy::settings::{self, NodeSettings};
 
@@ -32,6 +33,8 @@ pub(crate) struct NodePolicy {
     /// Valid resources that are not enforced as written. Also in the report.
     pub(crate) not_enforced: Vec<Refusal>,
     pub(crate) local_endpoints: Arc<LocalEndpoints>,
+    /// The interfaces that rules have matched.
+    pub(crate) rule_bindings: Bindings,
 }
 
 /// The input.
@@ -72,6 +75,7 @@ impl NodePolicyInputs<'_> {
             report,
             not_enforced,
             local_endpoints: Arc::clone(&local_endpoints),
+            rule_bindings: Bindings::new(),
         };
         resolved.retain(|key, _| in_use.contains(key));
         self.add_rules(resolved.values(), &mut node_policy);
@@ -88,6 +92,9 @@ impl NodePolicyInputs<'_> {
         node_policy.structure.interfaces = local_endpoints.interfaces.clone();
         node_policy.structure.vrfs = local_endpoints.vrfs.clone();
         node_policy.structure.any_interface = local_endpoints.any_interface.clone();
+        let renamed = Renamed::find(self.node, &node_policy.structure, self.interfaces, self.bindings);
+        node_policy.report.renamed = renamed.gaps;
+        node_policy.rule_bindings = renamed.bindings;
         node_policy
     }
 
@@ -257,6 +264,7 @@ impl NodePolicyInputs<'_> {
             policies,
             refusals,
             uncovered: local_endpoints.uncovered.clone(),
+            renamed: Vec::new(),
             settings: Vec::new(),
         }
     }

@@ -8,10 +8,13 @@ use std::net::IpAddr;
 
 use appliance_resources::host_state::{Gap, GapKind, HostState, Protection};
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::network::{Arrival, HostNetwork};
 use appliance_resources::packet::LOOPBACK;
+use appliance_resources::protection::{Bridge, Scope};
 use appliance_resources::{
     AnyResource, EndpointState, EnforcementState, HostEndpoint, Kind, NodeReportStatus,
 };
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::evaluator::Changes;
@@ -60,7 +63,7 @@ impl Coverage {
                 .settings
                 .iter()
                 .any(|setting| setting.name == "ipv6Support" && setting.value == "false"),
-            other_gaps: Vec::from_iter(enforcement_gap(report)),
+            other_gaps: enforcement_gap(report).into_iter().chain(report.renamed.iter().cloned()).collect(),
         };
         for reported in &report.endpoints {
             let has_error = reported.state == EndpointState::Error;
@@ -80,8 +83,37 @@ impl Coverage {
         coverage
     }
 
+    /// Adds the gap of an endpoint that an older `protect` has written, if the host has guests that can use it.
+    pub fn add_guests(&mut self, endpoint: &HostEndpoint, network: &HostNetwork) {
+        let Some(scope) = Scope::of(endpoint).filter(|scope| !scope.filters_guests) else { return };
+        let has_own_endpoint = |name: &str| self.covered().any(|covered| covered == name);
+        let mut bridges: Vec<_> = network.links().collect();
+        bridges.retain(|(name, own)| {
+            scope.bridge(name).is_some() && !has_own_endpoint(name) && network.forwards(own.addr())
+        });
+        let of_kind = |kind| bridges.iter().find(|(name, _)| scope.bridge(name) == Some(kind));
+        let bypass = if let Some((name, _)) =
+            bridges.iter().find(|(name, own)| reaches_published_port(network, name, *own))
+        {
+            format!("the guests on {name} reach published ports")
+        } else if let (Some((machines, _)), Some((containers, _))) =
+            (of_kind(Bridge::Machines), of_kind(Bridge::Containers))
+            && !scope.closes_forwarding
+        {
+            format!("the guests on {machines} reach the containers on {containers}")
+        } else {
+            return;
+        };
+        let message = format!(
+            "an older version has protected it, so {bypass} without a rule; to close that: appliance ctl protect {}",
+            endpoint.spec.node
+        );
+        self.other_gaps.push(Gap { kind: GapKind::Guests, name: endpoint.metadata.name.clone(), message });
+    }
+
     /// Applies the HostEndpoints among changes that are not stored.
     pub fn change_endpoints(&mut self, node: &str, changes: &Changes, interfaces: &Interfaces) {
+        self.other_gaps.retain(|gap| !is_closed_by(gap, changes));
         let before = self.endpoints.clone();
         for (key, object) in changes.iter().filter(|(key, _)| key.kind == Kind::HostEndpoint) {
             let earlier = self.endpoints.remove(&key.name);
@@ -197,6 +229,43 @@ impl EndpointCoverage {
         let error = interfaces.is_empty().then(|| "it applies to no interface with an address".to_owned());
         EndpointCoverage { interface_name, interfaces, is_observed, error }
     }
+}
+
+/// Whether a DNAT rule translates the packets of a guest to an address of the host. Docker excludes the bridge of the container.
+fn reaches_published_port(network: &HostNetwork, bridge: &str, link: IpNet) -> bool {
+    let own: Vec<IpAddr> = network
+        .links()
+        .map(|(_, own)| own.addr())
+        .filter(|own| own.is_ipv4() == link.addr().is_ipv4())
+        .collect();
+    network.published().filter(|published| published.at.is_none() && published.target.is_some()).any(
+        |published| {
+            own.iter().any(|own| {
+                let destination = (*own, published.port).into();
+                let arrival = Arrival {
+                    interface: Some(bridge),
+                    protocol: published.protocol,
+                    source: link.network(),
+                    destination,
+                    is_local: true,
+                };
+                let translation = arrival.translate(&network.nat);
+                translation.found.is_some() || translation.doubt.is_some()
+            })
+        },
+    )
+}
+
+/// Whether changes replace the object that causes a gap.
+fn is_closed_by(gap: &Gap, changes: &Changes) -> bool {
+    changes.iter().filter(|(key, _)| key.name == gap.name).any(|(key, object)| match (gap.kind, object) {
+        (GapKind::Guests, Some(AnyResource::HostEndpoint(endpoint))) => {
+            Scope::of(endpoint).is_none_or(|scope| scope.filters_guests)
+        }
+        (GapKind::Guests, None) => key.kind == Kind::HostEndpoint,
+        (GapKind::RenamedInterface, _) => key.kind == Kind::FelixConfiguration || object.is_none(),
+        _ => false,
+    })
 }
 
 fn enforcement_gap(report: &NodeReportStatus) -> Option<Gap> {

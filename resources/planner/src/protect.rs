@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
 use appliance_resources::kinds::felix_configuration::{DEFAULT_NAME, NODE_PREFIX};
+use appliance_resources::network::{HostNetwork, NoPackets};
+use appliance_resources::packet::LOOPBACK;
 use appliance_resources::protection::{self, FORWARD, GUESTS, OBSERVE, OUTGOING, Ssh};
 use appliance_resources::{
     Action, AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Node, PolicyType, ResourceKey,
@@ -16,6 +18,7 @@ use crate::peers::{Peers, Resolved};
 use crate::plan::Plan;
 use crate::ports::Ports;
 use crate::rule::id::{Ends, RuleId};
+use crate::rule::network::usable_interfaces;
 use crate::rule::warnings::Check;
 use crate::rule::{self, protocols, ssh};
 use crate::source::{PlanError, Source, as_configuration, as_endpoint};
@@ -54,6 +57,8 @@ pub struct SshSearch {
     pub listening: Vec<u16>,
     /// The port of the user's session, if that is on this host.
     pub session: Option<u16>,
+    /// The network of the host, if it has answered.
+    pub network: Option<HostNetwork>,
 }
 
 /// The stored objects that a protection builds on.
@@ -69,14 +74,18 @@ impl Protect {
         self.ssh_ports.is_empty()
     }
 
+    /// Whether the caller should ask the hosts for their networks.
+    pub fn names_interfaces(&self) -> bool {
+        self.ssh_on.iter().chain(&self.guests).any(|names| !names.is_empty())
+    }
+
     pub(crate) fn plan(&self, source: &dyn Source, now: Time) -> Result<Plan, PlanError> {
         let (stored, mut plan, mut allowed) = (Stored::read(source)?, Plan::default(), Vec::new());
         if self.hosts.len() * self.allow.len() > RULES_MAX {
             return Err(format!("--allow would write more than {RULES_MAX} rules, one for each host and port; use `allow --to all`").into());
         }
-        let has_interfaces = self.ssh_on.iter().chain(&self.guests).any(|names| !names.is_empty());
         if let Some(why) = &stored.why_no_interfaces
-            && (has_interfaces || self.closes_forwarding == Some(true))
+            && (self.names_interfaces() || self.closes_forwarding == Some(true))
         {
             return Err(why.clone().into());
         }
@@ -88,6 +97,7 @@ impl Protect {
             plan.depend_on(key, node.as_ref());
             let labels = node.map(|node| node.meta().labels.clone()).unwrap_or_default();
             self.plan_host(&stored, &mut plan, host, labels, search)?;
+            self.check_interfaces(source, &stored, &mut plan, host, search)?;
             let ends = Ends { own: Resolved::host(host), ..Ends::default() };
             let ids: Vec<RuleId> = self.allow.iter().map(|ports| open_to_all(host, *ports)).collect();
             for id in &ids {
@@ -153,6 +163,47 @@ impl Protect {
             (false, false) => "Already protected",
         };
         plan.say(format!("{state}: {host}"));
+        Ok(())
+    }
+
+    /// Refuses to close SSH at all interfaces of a host, also with the `--ssh-on` of an earlier command.
+    fn check_interfaces(
+        &self,
+        source: &dyn Source,
+        stored: &Stored,
+        plan: &mut Plan,
+        host: &str,
+        search: &SshSearch,
+    ) -> Result<(), PlanError> {
+        let earlier = stored.configuration(host).map(Ssh::of).unwrap_or_default().on;
+        let ssh_on = self.ssh_on.as_ref().unwrap_or(&earlier);
+        if ssh_on.is_empty() && !self.names_interfaces() {
+            return Ok(());
+        }
+        let Some(network) = search.network.clone().or(source.network(host)?) else {
+            if ssh_on.is_empty() || *ssh_on == earlier {
+                return Ok(());
+            }
+            return Err(format!("nothing was changed, because {host} does not answer, so its interfaces for --ssh-on are not known").into());
+        };
+        let problem = |pattern: &String| match network.why_no_packets(pattern) {
+            Some(NoPackets::Absent) => Some(format!("{host} has no interface {pattern}")),
+            Some(NoPackets::Renamed(name)) => Some(format!("{pattern} has the name {name} on {host}")),
+            Some(NoPackets::PortOf(parent)) => Some(format!("{pattern} is a port of {parent} on {host}")),
+            None if pattern == LOOPBACK => Some("no other machine connects through lo".to_owned()),
+            None => None,
+        };
+        let problems: Vec<String> = ssh_on.iter().filter_map(problem).collect();
+        if !problems.is_empty() && problems.len() == ssh_on.len() {
+            return Err(format!(
+                "nothing was changed, because nobody could reach SSH: {}. Give --ssh-on `any`, or one of its interfaces: {}",
+                problems.join(", and "),
+                usable_interfaces(&network)
+            ).into());
+        }
+        for problem in problems.into_iter().chain(self.guests.iter().flatten().filter_map(problem)) {
+            plan.warn(WarningReason::NoMatch, format!("{problem}, so that name has no effect now"));
+        }
         Ok(())
     }
 

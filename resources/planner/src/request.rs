@@ -151,7 +151,15 @@ impl Defaults<'_> {
             (_, None) => None,
         };
         let (option, end) = (option(action, spec)?, self.end(spec.for_seconds, 1)?);
-        Ok(Request::Rules(Box::new(Rules { common, ports, option, end, list, removes: spec.remove })))
+        Ok(Request::Rules(Box::new(Rules {
+            common,
+            ports,
+            option,
+            end,
+            list,
+            own_host: None,
+            removes: spec.remove,
+        })))
     }
 
     fn rule_for_all_ports(self, action: Action, spec: &RuleSpec) -> Result<RuleId, String> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use appliance_resources::network::HostNetwork;
 use appliance_resources::{AnyResource, FelixConfiguration, HostEndpoint, Kind, ResourceKey};
 
 /// Why there is no plan.
@@ -35,6 +36,9 @@ pub trait Source {
 
     /// The addresses that a host reports for an interface, or for all with `*`.
     fn addresses(&self, host: &str, interface: &str) -> Result<Vec<IpAddr>, PlanError>;
+
+    /// The network of a host. `None` if it has not described it.
+    fn network(&self, host: &str) -> Result<Option<HostNetwork>, PlanError>;
 
     /// Why the cluster cannot enforce interfaces in rules and the settings for guests and forwarding yet. `None` if it can.
     fn why_no_interfaces(&self) -> Result<Option<String>, PlanError>;

@@ -10,7 +10,7 @@ use super::{
     definition::{APPLIANCE, Cell, KindInfo, NAME, always, wide},
     kind,
 };
-use crate::host_state::HostState;
+use crate::host_state::{Gap, HostState};
 use crate::schema::shared_list::SharedList;
 use crate::schema::{FieldType, Missing, Shape, object, string_enum};
 
@@ -72,6 +72,8 @@ object! {
         "endpoints" => endpoints: Vec<EndpointReport>,
         /// On a host with endpoints: the interfaces that have an address and no endpoint. They accept all traffic.
         "uncovered" => uncovered: Vec<UncoveredInterface>,
+        /// The interfaces that a Deny rule or a failsafe port no longer matches, because they have another name.
+        "renamed" => renamed: Vec<Gap>,
         /// The objects that the host cannot enforce.
         "refusals" => refusals: Vec<Refusal>,
         /// Changes of other programs in the rules of the host, which it has repaired.

@@ -5,6 +5,8 @@
 
 mod address;
 mod host;
+mod patterns;
+mod published;
 pub mod resolvers;
 mod routing;
 mod summary;
@@ -14,6 +16,8 @@ mod translation;
 
 pub use self::address::{is_internal_bridge_address, is_public};
 pub use self::host::{HostNetwork, Interface, Received};
+pub use self::patterns::NoPackets;
+pub use self::published::Published;
 pub use self::routing::{MAIN_TABLE, Route, RouteKind, Routing, RoutingRule};
 pub use self::summary::{STORED_INTERFACES_MAX, STORED_ROUTES_MAX};
 pub use self::translation::{Arrival, Translation};

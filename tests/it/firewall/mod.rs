@@ -1,6 +1,7 @@
 //! The commands that need no manifest: `protect`, `allow`, `deny`, `block` and `status`.
 
 mod blocks;
+mod exposure;
 mod fleet;
 mod host_state;
 mod interfaces;

@@ -23,6 +23,9 @@ use crate::host_state::LocalHost;
 /// The shortest time between two reports.
 const INTERVAL: Duration = Duration::from_secs(1);
 
+/// How often a state that depends on the network of the host is calculated again.
+const NETWORK_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Refused objects in a report. Further ones are only counted, because the size of a record is limited.
 const REFUSALS_MAX: usize = 256;
 
@@ -48,6 +51,7 @@ impl StatusWriter {
             let status = status(&self.report.borrow_and_update(), &self.refusals.borrow_and_update());
             let host = LocalHost { name: &self.node_name, report: &status, reader: self.registry.reader() };
             let host_state = Some(host.reported_state());
+            let depends_on_network = host.older_endpoint().is_some();
             let status = NodeReportStatus { alarms: self.alarms.texts(), host_state, ..status };
             if written.as_ref() != Some(&status) {
                 match self.write(&status).await {
@@ -61,6 +65,7 @@ impl StatusWriter {
                     Ok(()) = self.report.changed() => {}
                     Ok(()) = self.refusals.changed() => {}
                     _ = alarms.changed() => {}
+                    () = tokio::time::sleep(NETWORK_INTERVAL), if depends_on_network => {}
                 }
             }
         }

@@ -19,8 +19,8 @@ use std::collections::BTreeMap;
 
 use appliance_resources::ObjectMeta;
 use appliance_storage::Key;
-use serde::de::DeserializeOwned;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 

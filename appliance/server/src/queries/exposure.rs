@@ -10,7 +10,9 @@ use appliance_agent::questions::Question;
 use appliance_agent::questions::ask_nodes::AskNodes;
 use appliance_agent::services::{self, Reply, Request, TIME_LIMIT};
 use appliance_analysis::evaluator::Changes;
-use appliance_analysis::exposure::{self, Detail, Exposure, ExposureStatus, HostExposure, OpenTrial};
+use appliance_analysis::exposure::{
+    self, Detail, Exposure, ExposureStatus, HostExposure, Inventory, OpenTrial,
+};
 use appliance_analysis::tracer::Tracer;
 use appliance_cluster::data_dir::left_open;
 use appliance_cluster::records::{MemberRecord, reported_addresses};
@@ -67,6 +69,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     let request = Request {
         nodes: members.iter().map(|member| member.name.clone()).collect(),
         ssh: spec.ssh,
+        inventory: true,
         preview: !preview.is_empty(),
         revision: registry.reader().revision().0,
     };
@@ -83,7 +86,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         });
     }
     let detail = if hosts.len() != 1 || spec.all {
-        Detail::WithoutRules
+        if preview.is_empty() { Detail::WithoutRules } else { Detail::WithPaths }
     } else if spec.tiers {
         Detail::WithTiers
     } else {
@@ -181,7 +184,7 @@ impl Policy<'_> {
     /// Adds the answer of a host, and what the policy means for its services.
     fn describe(&self, host: &mut HostExposure, reply: Option<Reply>) {
         host.answered = reply.is_some();
-        let Reply { services, problems, open_interfaces, ssh_ports, state, coverage, interfaces } =
+        let Reply { services, problems, open_interfaces, ssh_ports, state, coverage, interfaces, inventory } =
             reply.unwrap_or_default();
         host.problems = problems;
         host.open_interfaces = open_interfaces;
@@ -189,7 +192,16 @@ impl Policy<'_> {
         // A host does not enforce the open trial if it has refused it, or has restarted since.
         let has_no_trial = state.as_ref().is_some_and(|state| state.trial.is_none());
         let tracer = if has_no_trial && self.preview.is_empty() { self.stored } else { self.changed };
-        host.exposure = Exposure::new(tracer, &host.name, services, self.detail);
+        let inventory = inventory.map(Inventory::bounded).filter(Inventory::has_routes);
+        host.exposure = match &inventory {
+            Some(inventory) => Exposure::new(tracer, &host.name, inventory, self.detail),
+            None => Exposure::of_ports(tracer, &host.name, &services, self.detail),
+        };
+        if let Some(inventory) = &inventory
+            && !self.preview.is_empty()
+        {
+            host.exposure.compare(Exposure::new(self.stored, &host.name, inventory, Detail::WithPaths));
+        }
 
         // An older node does not say whether it enforces the trial.
         let mut state = state.unwrap_or_else(|| HostState {
@@ -209,6 +221,11 @@ impl Policy<'_> {
         if state.protection == Protection::Disarmed {
             // No packet meets the tiers.
             host.exposure.tiers.clear();
+        }
+        if let Some(inventory) = &inventory
+            && state.may_ignore_policy()
+        {
+            host.exposure.ignore_policy(tracer, &host.name, inventory, self.detail);
         }
         host.set_state(state);
     }

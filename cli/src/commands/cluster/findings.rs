@@ -7,6 +7,7 @@ use time::format_description::well_known::Rfc3339;
 use time::{Duration, OffsetDateTime};
 
 use crate::node_reports::Report;
+use crate::output::printable;
 
 /// Fewer repairs can come from a restart of another firewall.
 const REPAIRS_MIN: u64 = 3;
@@ -16,10 +17,20 @@ const REPAIRS_RECENT: Duration = Duration::HOUR;
 
 /// One line for each member whose protection needs an operator, and for each whose rules another program keeps changing.
 pub(crate) fn of_reports(status: &ClusterStatus, reports: &[Report], now: OffsetDateTime) -> Vec<String> {
-    let states =
-        status.members.iter().filter_map(|member| protection(&member.name, member.host_state.as_ref()?));
+    let mut findings = Vec::new();
+    for member in &status.members {
+        let Some(state) = &member.host_state else { continue };
+        findings.extend(protection(&member.name, state));
+        // The messages of these gaps have their remedy.
+        for gap in
+            state.gaps.iter().filter(|gap| matches!(gap.kind, GapKind::Guests | GapKind::RenamedInterface))
+        {
+            findings.push(printable(&format!("{} is only partly protected: {}", member.name, gap.message)));
+        }
+    }
     let reports = reports.iter().filter(|report| status.member(&report.node).is_some());
-    states.chain(reports.filter_map(|report| drift(report, now))).collect()
+    findings.extend(reports.filter_map(|report| drift(report, now)));
+    findings
 }
 
 fn protection(host: &str, state: &HostState) -> Option<String> {

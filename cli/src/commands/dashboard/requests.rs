@@ -62,7 +62,7 @@ macro_rules! files {
     ($($name:literal),+) => { [$(($name, include_str!(concat!("page", $name)))),+] };
 }
 
-const FILES: [(&str, &str); 14] = files!(
+const FILES: [(&str, &str); 15] = files!(
     "/index.html",
     "/style.css",
     "/app.js",
@@ -71,6 +71,7 @@ const FILES: [(&str, &str); 14] = files!(
     "/format.js",
     "/flows.js",
     "/frame.js",
+    "/ports.js",
     "/views/overview.js",
     "/views/hosts.js",
     "/views/traffic.js",

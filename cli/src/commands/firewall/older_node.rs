@@ -101,6 +101,7 @@ async fn add_hosts(client: &Client, protect: &mut Protect, own: Option<&str>) ->
         let services = host.exposure.services.iter().filter(|service| service.protocol == TCP);
         let session = if own == Some(&host.name) { client.ssh_session() } else { None };
         let search = SshSearch {
+            network: None,
             found: host.ssh_ports,
             listening: services.map(|service| service.port).collect(),
             session: session.map(|session| session.local.port()),

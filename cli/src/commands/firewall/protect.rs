@@ -8,7 +8,7 @@ use appliance_resources::command::{CommandSpec, CommandStatus, ProtectSpec, Unpr
 use serde_json::json;
 
 use super::send::{self, Command, if_given};
-use super::{rule, status};
+use super::{preview, rule, status};
 use crate::args::firewall::{Protect, Unprotect};
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
@@ -82,7 +82,7 @@ async fn show_preview(
 ) -> Result<(), CommandError> {
     let objects: Vec<_> = send::changes(planned).into_iter().map(|change| change.object).collect();
     let exposure = status::ask(client, json!({"hosts": hosts, "objects": objects})).await?;
-    let mut preview: String = exposure.hosts.iter().map(status::preview).collect();
+    let mut preview: String = exposure.hosts.iter().map(preview::render).collect();
     let asks = !objects.is_empty() && !args.yes && args.change.dry_run.is_none();
     if asks {
         send::warn(env, planned);

@@ -10,6 +10,7 @@ use std::net::IpAddr;
 use appliance_planner::rollback::Rollback;
 use appliance_planner::source::{PlanError, Source};
 use appliance_resources::command::ObjectName;
+use appliance_resources::network::HostNetwork;
 use appliance_resources::{AnyResource, Kind, ResourceKey, TrialPhase, Unknown};
 
 use super::stored;
@@ -111,6 +112,10 @@ impl Source for RemoteSource {
             self.read(Read::List(Kind::Node, String::new())).iter().find(|node| node.meta().name == host);
         let Some(AnyResource::Node(node)) = node else { return Ok(Vec::new()) };
         Ok(node.spec.addresses.iter().filter_map(|entry| entry.address.parse().ok()).collect())
+    }
+
+    fn network(&self, _host: &str) -> Result<Option<HostNetwork>, PlanError> {
+        Ok(None)
     }
 
     fn joined_after(&self, host: &str, revision: u64) -> Result<bool, PlanError> {

@@ -12,12 +12,15 @@ pub(super) fn render(exposure: &Exposure, endpoint: &EndpointExposure, limit: us
     let row = |cells: [&str; 4]| cells.map(str::to_owned).to_vec();
     let mut rows = Vec::new();
     for open in &exposure.failsafes {
-        rows.push(row([
-            &port(open.protocol, open.port),
-            "allow",
-            open.net.as_deref().unwrap_or("anywhere"),
-            "(failsafe port)",
-        ]));
+        let mut from = open.net.as_deref().unwrap_or("anywhere").to_owned();
+        let mut rule = "(failsafe port)".to_owned();
+        if let Some(interface) = &open.interface {
+            from += &format!(" on {interface}");
+            if open.is_absent {
+                rule += &absence(interface);
+            }
+        }
+        rows.push(row([&port(open.protocol, open.port), "allow", &from, &rule]));
     }
     if !exposure.cluster_ports.is_empty() {
         let ports =
@@ -55,12 +58,22 @@ pub(super) fn port(protocol: u8, port: u16) -> String {
 }
 
 fn rule_row(
-    RuleExposure { policy, rule, is_hidden, .. }: &RuleExposure,
+    RuleExposure { policy, rule, is_hidden, absent_interfaces, .. }: &RuleExposure,
     direction: PolicyType,
 ) -> Vec<String> {
     let kind = if policy.kind == Kind::Profile.name() { "profile " } else { "" };
-    let note = if *is_hidden { " (no effect: an earlier rule decides)" } else { "" };
+    let note = if *is_hidden {
+        " (no effect: an earlier rule decides)".to_owned()
+    } else if absent_interfaces.is_empty() {
+        String::new()
+    } else {
+        absence(&absent_interfaces.join(","))
+    };
     cells(rule, direction).into_iter().chain([format!("{kind}{}{note}", policy.name)]).collect()
+}
+
+fn absence(interface: &str) -> String {
+    format!(" (interface {interface} is absent)")
 }
 
 /// The port, the action and the other end.
@@ -74,16 +87,24 @@ pub(super) fn cells(rule: &Rule, direction: PolicyType) -> [String; 3] {
     if direction == PolicyType::Egress {
         action += " out";
     }
+    let is_forwarded = direction == PolicyType::Ingress && !rule.destination.interfaces.is_empty();
+    if is_forwarded {
+        action += " forward";
+    }
     if let Some(limit) = options.limit {
         action += &format!(" {limit}");
     }
     if let Some(end) = options.expires {
         action += &format!(" until {end}");
     }
-    if let Some(own) = own {
-        service += &format!(" at {own}");
-    }
     let mut peers = format!("{preposition}{}", other.as_deref().unwrap_or("anywhere"));
+    match own {
+        Some(servers) if is_forwarded => {
+            peers += &format!(" to {}", servers.trim_end_matches(" on any interface"))
+        }
+        Some(own) => service += &format!(" at {own}"),
+        None => {}
+    }
     if let Some(version) = ip_version {
         peers += &format!(", {version}");
     }

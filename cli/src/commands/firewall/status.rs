@@ -1,14 +1,16 @@
-//! `status`, and the preview of `protect`.
+//! `status`.
 
-use appliance_analysis::exposure::{Block, EndpointExposure, ExposureStatus, HostExposure, Service};
+use std::collections::BTreeSet;
+
+use appliance_analysis::exposure::{Block, ExposureStatus, Forwarding, HostExposure, Service};
 use appliance_resources::expiry::Time;
 use appliance_resources::host_state::{GapKind, Protection, expired_trial_message};
-use appliance_resources::protection::{GUESTS, HOST, OBSERVE, OUTGOING, PROTECTED};
-use appliance_resources::services::service_at;
+use appliance_resources::protection::{GUESTS, HOST, OBSERVE, PROTECTED};
 use appliance_resources::yaml;
 use appliance_sockets::listeners;
 use serde_json::{Value, json};
 
+use super::service_lines::{INTERFACES_MAX, ServiceLines, line};
 use super::{rule_table, stored};
 use crate::args::cluster::OutputFormat;
 use crate::args::firewall::Status;
@@ -58,51 +60,28 @@ pub(super) async fn ask(client: &Client, spec: Value) -> Result<ExposureStatus, 
         state.trial = status.trial.as_ref().map(|trial| trial.name.clone());
         host.set_state(state);
     }
-    // This process may look into more processes than the node.
-    let own = status.hosts.iter_mut().find(|host| client.is_local() && client.node() == Some(&host.name));
-    let mut unnamed: Vec<&mut Service> =
-        own.into_iter().flat_map(|host| &mut host.exposure.services).collect();
-    unnamed.retain(|service| service.process.is_empty() && service.published_as.is_none());
-    for ((transport, port), process) in
-        (!unnamed.is_empty()).then(listeners::list).into_iter().flatten().flatten()
+    if let Some(own) =
+        status.hosts.iter_mut().find(|host| client.is_local() && client.node() == Some(&host.name))
     {
-        if let Some(service) =
-            unnamed.iter_mut().find(|service| (service.protocol, service.port) == (transport as u8, port))
-        {
-            service.process = process;
-        }
+        add_processes(own);
     }
     Ok(status)
 }
 
-/// What `protect` will do with the services of a host.
-pub(super) fn preview(host: &HostExposure) -> String {
-    let ssh = host.exposure.failsafes.iter().map(|open| {
-        let from = match (&open.net, &open.opened_by) {
-            (_, Some(policy)) => format!(" from anywhere, because of the rule {policy}"),
-            (net, None) => net.as_ref().map(|net| format!(" from {net}")).unwrap_or_default(),
-        };
-        rule_table::port(open.protocol, open.port) + &from
-    });
-    let mut lines =
-        vec![format!("{}:", host.name), format!("  SSH stays open at: {}", first_names(ssh, usize::MAX))];
-    if host.answered {
-        lines.push(format!("  Stays open:        {}", services(host, |service| service.is_open, usize::MAX)));
-        lines
-            .push(format!("  Will be closed:    {}", services(host, |service| !service.is_open, usize::MAX)));
-        if let Some(line) = open_by_gap(host, usize::MAX) {
-            lines.push(format!("  {line}"));
+/// This process may look into more processes than the node.
+fn add_processes(own: &mut HostExposure) {
+    let mut unnamed: Vec<&mut Service> = own.exposure.all_services().collect();
+    unnamed.retain(|service| service.process.is_empty() && service.published_as.is_none());
+    if unnamed.is_empty() {
+        return;
+    }
+    let sockets = listeners::list().unwrap_or_default();
+    for service in unnamed {
+        let port = (service.protocol, service.port);
+        if let Some(socket) = sockets.iter().find(|socket| (socket.protocol, socket.local.port()) == port) {
+            service.process.clone_from(&socket.process);
         }
     }
-    let is_closed =
-        |endpoint: &EndpointExposure| endpoint.labels.get(OUTGOING).is_some_and(|value| value == "closed");
-    if host.exposure.endpoints.iter().any(is_closed) {
-        lines.push(
-            "  Outgoing:          closed, except DNS and `allow --out`; open for containers".to_owned(),
-        );
-    }
-    lines.extend(problems(host).iter().map(|problem| format!("  Problem: {problem}")));
-    text(&lines)
 }
 
 fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
@@ -135,21 +114,42 @@ fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
     }
     let mut tail = Vec::new();
     if host.answered {
-        tail.push(format!(
-            "Listening, open:   {}",
-            services(host, |service| service.is_open, limit(SERVICES_MAX))
-        ));
-        tail.push(format!(
-            "Listening, closed: {}",
-            services(host, |service| !service.is_open, limit(SERVICES_MAX))
-        ));
-        tail.extend(open_by_gap(host, limit(SERVICES_MAX)));
+        let services = ServiceLines { exposure, limit: limit(SERVICES_MAX) };
+        tail.push(services.always("Listening, open", |service| service.port != 0 && service.is_open));
+        tail.push(services.always("Listening, closed", |service| service.port != 0 && !service.is_open));
+        tail.extend(services.if_any("Protocols, open", |service| service.port == 0 && service.is_open));
+        tail.extend(services.if_any("Protocols, closed", |service| service.port == 0 && !service.is_open));
+        tail.extend(services.restrictions());
+    }
+    if let Some(forwarding) = &exposure.forwarding {
+        tail.extend(forwarding_lines(forwarding, limit(INTERFACES_MAX)));
     }
     if !host.nat_addresses.is_empty() {
         let addresses = first_names(host.nat_addresses.iter().map(ToString::to_string), usize::MAX);
         tail.push(format!("Behind NAT:        other hosts see it as {addresses}; rules for its connections need that address"));
     }
     format!("{}\n{tables}{}", text(&head), text(&tail))
+}
+
+/// The setting for connections without a rule for their port, and the paths that differ from it.
+fn forwarding_lines(forwarding: &Forwarding, limit: usize) -> Vec<String> {
+    let mut lines = Vec::new();
+    if forwarding.is_closed || !forwarding.ip_versions.is_empty() {
+        let mut exceptions = BTreeSet::new();
+        for path in forwarding.paths.iter().filter(|path| path.partly || path.is_open == forwarding.is_closed)
+        {
+            exceptions.insert(path.to_string());
+        }
+        let mut state = if forwarding.is_closed { "closed" } else { "open" }.to_owned();
+        if !exceptions.is_empty() {
+            state += &format!(", except {}", first_names(exceptions, limit));
+        }
+        lines.push(line("Forwarding", &state));
+    }
+    if !forwarding.guest_bridges.is_empty() {
+        lines.push(line("Guest bridges", &first_names(&forwarding.guest_bridges, limit)));
+    }
+    lines
 }
 
 fn all_hosts(hosts: &[HostExposure], services_max: usize) -> String {
@@ -161,8 +161,11 @@ fn all_hosts(hosts: &[HostExposure], services_max: usize) -> String {
             .services
             .iter()
             .filter(|service| service.is_open && !host.exposure.cluster_ports.contains(&service.port));
-        let open =
-            first_names(open.map(|service| rule_table::port(service.protocol, service.port)), services_max);
+        let mut open: Vec<String> =
+            open.map(|service| rule_table::port(service.protocol, service.port)).collect();
+        // A port can be published at several addresses.
+        open.dedup();
+        let open = first_names(open, services_max);
         let rows = if problems.is_empty() && host.state().protection == Protection::Protected {
             &mut others
         } else {
@@ -236,7 +239,7 @@ fn all_problems(host: &HostExposure) -> Vec<String> {
     problems
 }
 
-fn problems(host: &HostExposure) -> Vec<String> {
+pub(super) fn problems(host: &HostExposure) -> Vec<String> {
     let state = host.state();
     let mut problems = host.problems.clone();
     for gap in &state.gaps {
@@ -252,15 +255,6 @@ fn problems(host: &HostExposure) -> Vec<String> {
     problems
 }
 
-/// The line about the services that the policy closes and a gap leaves open, if there are any.
-fn open_by_gap(host: &HostExposure, limit: usize) -> Option<String> {
-    let is_listed = |service: &Service| service.is_open_by_gap;
-    if !host.exposure.services.iter().any(is_listed) {
-        return None;
-    }
-    Some(format!("Open until the problems are solved: {}", services(host, is_listed, limit)))
-}
-
 /// The labels that users have chosen.
 fn labels(host: &HostExposure) -> String {
     let labels = host.exposure.endpoints.iter().flat_map(|endpoint| &endpoint.labels);
@@ -271,22 +265,6 @@ fn labels(host: &HostExposure) -> String {
     labels.sort_unstable();
     labels.dedup();
     labels.join(",")
-}
-
-fn services(host: &HostExposure, is_listed: fn(&Service) -> bool, limit: usize) -> String {
-    let describe = |service: &Service| {
-        let port = rule_table::port(service.protocol, service.port);
-        match (service.published_as, service.process.as_str(), service_at(&port)) {
-            (Some(_), ..) => format!("{port} (published)"),
-            _ if service.redirected_to.is_some() => format!("{port} (redirected)"),
-            _ if host.exposure.cluster_ports.contains(&service.port) => format!("{port} (cluster)"),
-            (None, "", None) => port,
-            (None, "", Some(name)) | (None, name, _) => format!("{port} ({name})"),
-        }
-    };
-    let names =
-        first_names(host.exposure.services.iter().filter(|service| is_listed(service)).map(describe), limit);
-    if names.is_empty() { "nothing".to_owned() } else { names }
 }
 
 /// Hosts choose the names of their processes.

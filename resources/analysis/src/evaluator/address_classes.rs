@@ -93,6 +93,10 @@ impl AddressClasses {
         ranges.filter(move |(_, class)| wanted[**class]).map(|(range, _)| range)
     }
 
+    pub(crate) fn class_of(&self, address: u128) -> usize {
+        self.classes[self.starts.partition_point(|start| *start <= address) - 1]
+    }
+
     /// One address of each class in a range.
     pub(crate) fn one_of_each(&self, first: u128, last: u128) -> impl Iterator<Item = u128> {
         let from = self.starts.partition_point(|start| *start <= first) - 1;

@@ -10,7 +10,8 @@
 //! selectors. [`Evaluator::evaluate`] then leads a packet through the stages of [`appliance_resources::stage`].
 //!
 //! Two evaluators of a host can be compared: `difference` finds the rules that differ, and `changed_verdicts` all packets that get
-//! another verdict. `open_ports` finds the rules that admit any client to a port.
+//! another verdict. `open_ports` finds the rules that admit any client to a port, and `distinctions` the packets
+//! that stand for all others to it.
 //!
 //! The rules in the kernel are calculated by other code from the same table of stages. Tests compare both with each other,
 //! so the evaluator must not use that code.
@@ -22,6 +23,7 @@ mod blocks;
 mod changed_verdicts;
 mod cluster_policy;
 mod difference;
+mod distinctions;
 mod endpoint;
 mod host;
 mod interfaces;
@@ -56,8 +58,9 @@ pub(crate) use self::{
     changed_verdicts::{Budget, ChangedVerdict, changed_verdicts},
     cluster_policy::ClusterPolicy,
     difference::Difference,
+    distinctions::{Distinctions, DistinctionsId},
     objects::{AllLabels, Objects},
-    open_ports::{Delivery, OpenPorts},
+    open_ports::OpenPorts,
     trace::Steps,
 };
 pub use self::{

@@ -1,14 +1,21 @@
-//! Which rules of an endpoint admit any client to a port. If that depends on more than the rules show, the port counts as open.
+//! What an exposure needs to know: the rules of each endpoint, which of them admit any client to a port, and the settings.
 
-use appliance_resources::always_open::DHCP;
-use appliance_resources::packet::{TCP, UDP};
-use appliance_resources::stage::{AnyInterface, AtTheEnd, Failsafes, Stage};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::packet::Packet;
+use appliance_resources::protection::Bridge;
+use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::stage::{AtTheEnd, Stage};
 use appliance_resources::{Action, Kind, PolicyType, ResourceKey, TierAction};
 use ipnet::IpNet;
 
 use super::Evaluator;
 use super::endpoint::Endpoint;
 use super::policies::{Profile, Rules};
+use super::trace::Steps;
 
 /// A policy or profile, and the position of a rule in its list.
 pub(crate) type RuleRef<'a> = (&'a ResourceKey, usize);
@@ -19,17 +26,7 @@ pub(super) const FROM_HOST: [Stage; 2] = [Stage::UntrackedEgress, Stage::Output]
 
 /// One HostEndpoint of the host.
 pub(crate) struct OpenPorts<'a> {
-    evaluator: &'a Evaluator,
     endpoint: &'a Endpoint,
-}
-
-/// Where the host delivers the connections to a port.
-#[derive(Clone, Copy)]
-pub(crate) enum Delivery {
-    /// To a process with this port, which differs after a redirection.
-    Local(u16),
-    /// To this port of a container or of another host.
-    Forwarded(u16),
 }
 
 /// What a list of rules does with the connections to a port.
@@ -46,12 +43,55 @@ enum Reach {
 impl Evaluator {
     pub(crate) fn open_ports(&self) -> impl Iterator<Item = OpenPorts<'_>> {
         let endpoints = self.endpoints.values().filter(|endpoint| endpoint.key.kind == Kind::HostEndpoint);
-        endpoints.map(|endpoint| OpenPorts { evaluator: self, endpoint })
+        endpoints.map(|endpoint| OpenPorts { endpoint })
     }
 
-    /// The failsafe ports for incoming connections: protocol, port, and the clients if these are not all.
-    pub(crate) fn failsafe_ports(&self) -> impl Iterator<Item = (u8, u16, Option<IpNet>)> {
-        self.settings.failsafe_inbound.iter().map(|open| (open.protocol, open.port, open.net))
+    /// The same policy for clients that are not blocked.
+    pub(crate) fn without_blocks(self) -> Evaluator {
+        Evaluator { blocks: Arc::default(), ..self }
+    }
+
+    /// The same host while its kernel enforces nothing. It keeps its guest bridges.
+    pub(crate) fn without_enforcement(mut self) -> Evaluator {
+        for endpoint in self.endpoints.values_mut() {
+            endpoint.is_observed = true;
+        }
+        self.interfaces.closes_unknown_workloads = false;
+        Evaluator { cluster_access: None, ..self }
+    }
+
+    /// Whether a packet gets through, whatever happens to its reply.
+    pub(crate) fn passes(&self, packet: Packet) -> bool {
+        self.packet(packet, Steps::Omitted, false).verdict == Verdict::Allow
+    }
+
+    pub(crate) fn leads_to_guests(&self, interface: &str) -> bool {
+        if self.scope().is_some() {
+            self.bridge(interface).is_some()
+        } else {
+            Bridge::of(interface).is_some()
+        }
+    }
+
+    /// The interfaces that have a HostEndpoint, with their addresses. `*` stands for all others.
+    pub(crate) fn policed_interfaces(&self) -> BTreeMap<String, Vec<IpAddr>> {
+        let mut interfaces = BTreeMap::new();
+        for (name, _) in self.interfaces.own.iter().filter(|(_, key)| key.kind == Kind::HostEndpoint) {
+            interfaces.insert(name.clone(), self.host.interfaces.get(name).cloned().unwrap_or_default());
+        }
+        if self.interfaces.any.is_some() || interfaces.is_empty() {
+            interfaces
+                .insert(ANY_INTERFACE.to_owned(), self.host.interfaces.values().flatten().copied().collect());
+        }
+        interfaces
+    }
+
+    /// The failsafe ports for incoming connections: protocol and port, and the clients and the interface if these are not all.
+    pub(crate) fn failsafe_ports(&self) -> impl Iterator<Item = (u8, u16, Option<IpNet>, Option<String>)> {
+        self.settings
+            .failsafe_inbound
+            .iter()
+            .map(|open| (open.protocol, open.port, open.net, open.interface.clone()))
     }
 
     pub(crate) fn has_cluster_access(&self) -> bool {
@@ -85,86 +125,32 @@ impl<'a> OpenPorts<'a> {
         })
     }
 
-    /// Whether any client can connect to a port.
-    pub(crate) fn is_open(&self, protocol: u8, port: u16, delivery: Delivery) -> bool {
-        if self.endpoint.is_observed {
-            return true;
-        }
-        let last = match delivery {
-            // A protected host decides before the translation.
-            _ if self.endpoint.is_protected() => (Stage::Input, port),
-            Delivery::Local(port) => (Stage::Input, port),
-            Delivery::Forwarded(port) => (Stage::ForwardIngress, port),
-        };
-        let is_usable = !self.endpoint.closed.contains_key(&last.0);
-        for (stage, port) in [(Stage::UntrackedIngress, port), (Stage::PreDnat, port), last] {
-            let mut allowing = Vec::new();
-            let some_continue = self.follow(&[stage], protocol, port, &mut allowing);
-            if is_usable && !allowing.is_empty() {
-                return true;
-            }
-            if !some_continue && !self.can_skip_policy(stage, protocol, port) {
-                return false;
-            }
-        }
-        true
-    }
-
-    /// Whether some packets to a port pass a stage without meeting its policy.
-    fn can_skip_policy(&self, stage: Stage, protocol: u8, port: u16) -> bool {
-        let (evaluator, info) = (self.evaluator, stage.info());
-        if info.any_interface == AnyInterface::Nowhere
-            && evaluator.interfaces.any.as_ref() == Some(self.key())
-        {
-            return true;
-        }
-        let is_always_open = evaluator.failsafe_ports().any(|open| (open.0, open.1) == (protocol, port))
-            || (protocol == TCP && evaluator.cluster_ports().any(|open| open == port))
-            || (protocol == UDP && DHCP.iter().any(|dhcp| dhcp.is_ingress && dhcp.destination == port));
-        // A client can choose a source port that makes its packet look like a reply.
-        let accepts_replies =
-            evaluator.settings.failsafe_outbound.iter().any(|open| open.protocol == protocol)
-                || (protocol == TCP && !evaluator.host.always_open.outbound.is_empty());
-        match info.failsafes {
-            Failsafes::None => false,
-            Failsafes::Ports => is_always_open,
-            Failsafes::PortsAndReplies => is_always_open || accepts_replies,
-        }
-    }
-
     /// The rules that admit some clients to a port of the host.
     pub(crate) fn allowing(&self, protocol: u8, port: u16) -> Vec<RuleRef<'a>> {
         let mut allowing = Vec::new();
-        self.follow(&TO_HOST, protocol, port, &mut allowing);
-        allowing
-    }
-
-    /// Collects the Allow rules that connections can reach. Returns whether some pass all stages without a decision.
-    fn follow(&self, stages: &[Stage], protocol: u8, port: u16, allowing: &mut Vec<RuleRef<'a>>) -> bool {
-        if stages.iter().any(|stage| self.endpoint.closed.contains_key(stage)) {
-            return false;
+        if TO_HOST.iter().any(|stage| self.endpoint.closed.contains_key(stage)) {
+            return allowing;
         }
-        for stage in stages {
+        for stage in &TO_HOST {
             let end = stage.info().end;
             for tier in self.endpoint.tiers.get(stage).into_iter().flatten() {
                 let ends_here = end != AtTheEnd::NextStage && tier.default_action == TierAction::Deny;
-                match reach(tier.policies.iter().map(|policy| &**policy), protocol, port, allowing) {
-                    Reach::Decided => return false,
-                    Reach::End if ends_here => return false,
+                match reach(tier.policies.iter().map(|policy| &**policy), protocol, port, &mut allowing) {
+                    Reach::Decided => return allowing,
+                    Reach::End if ends_here => return allowing,
                     Reach::Passed | Reach::End => {}
                 }
             }
             if end == AtTheEnd::TiersAndProfiles {
                 for profile in &self.endpoint.profiles {
                     let Profile::Found(rules) = profile else { break };
-                    if reach([rules].into_iter(), protocol, port, allowing) == Reach::Decided {
+                    if reach([rules].into_iter(), protocol, port, &mut allowing) == Reach::Decided {
                         break;
                     }
                 }
-                return false;
             }
         }
-        true
+        allowing
     }
 }
 

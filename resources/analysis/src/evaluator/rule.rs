@@ -1,6 +1,6 @@
 //! The rules of policies and profiles, prepared for fast comparison with packets.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use appliance_resources::expiry::{EARLIEST, Time};
@@ -258,6 +258,68 @@ impl Rule {
                 && ports.as_ref().is_none_or(has_number)
                 && !not_ports.as_ref().is_some_and(has_name),
         )
+    }
+
+    /// False if the rule matches no packet to this port. It can be true for others, too.
+    pub(super) fn may_match(&self, protocol: u8, port: u16) -> bool {
+        !self.excludes_port(port) && !self.is_expired && self.protocol.is_none_or(|only| only == protocol)
+    }
+
+    /// The sets in all conditions. Those of the source are the last.
+    pub(super) fn address_sets(&self) -> impl Iterator<Item = &Addresses> {
+        [&self.destination, &self.source].into_iter().flat_map(|entity| {
+            let Entity { nets, not_nets, selected, not_selected, ports: _, not_ports: _, interfaces: _ } =
+                entity;
+            [nets.as_ref(), not_nets.as_ref(), selected.as_deref(), not_selected.as_deref()]
+                .into_iter()
+                .flatten()
+        })
+    }
+
+    pub(super) fn owners_of_named_ports(&self) -> impl Iterator<Item = IpAddr> {
+        let ports = [&self.source, &self.destination]
+            .into_iter()
+            .flat_map(|end| end.ports.iter().chain(&end.not_ports));
+        ports.flat_map(|ports| &ports.named).flat_map(|named| &named.members).map(|(_, _, owner)| *owner)
+    }
+
+    /// The source ports on both sides of each end of a range.
+    pub(super) fn source_port_edges(&self) -> impl Iterator<Item = u16> {
+        let ranges = self.source.ports.iter().chain(&self.source.not_ports).flat_map(|ports| {
+            let named =
+                ports.named.iter().flat_map(|named| &named.members).map(|(_, port, _)| (*port, *port));
+            ports.ranges.iter().copied().chain(named)
+        });
+        ranges.flat_map(|(min, max)| [min.saturating_sub(1).max(1), min, max.saturating_add(1)])
+    }
+
+    /// The set that has the source, if the rule has no other condition for its address and port.
+    pub(super) fn clients(&self) -> Option<&Addresses> {
+        let Entity {
+            nets,
+            not_nets: None,
+            selected,
+            not_selected: None,
+            ports: None,
+            not_ports: None,
+            interfaces: _,
+        } = &self.source
+        else {
+            return None;
+        };
+        nets.as_ref().xor(selected.as_deref())
+    }
+
+    /// Whether both rules do the same, each for its own [`Rule::clients`].
+    pub(super) fn differs_only_in_clients(&self, other: &Rule) -> bool {
+        let header = |rule: &Rule| {
+            (rule.action, rule.is_ipv4, rule.protocol, rule.not_protocol, rule.icmp, rule.not_icmp)
+        };
+        self.clients().is_some()
+            && other.clients().is_some()
+            && header(self) == header(other)
+            && self.source.interfaces == other.source.interfaces
+            && self.destination == other.destination
     }
 
     pub(super) fn is_expired(&self) -> bool {

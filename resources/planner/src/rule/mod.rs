@@ -1,9 +1,11 @@
 //! `allow` and `deny`.
 //!
 //! [`id`] has the name and the policy of one rule, and [`periods`] its options over time. `warnings` says why a rule does less or
-//! more than its command states, with the help of `overlap`, `protocols` and `ssh`.
+//! more than its command states, with the help of `overlap`, `protocols` and `ssh`. [`network`] compares it with the networks
+//! of its hosts.
 
 pub mod id;
+pub mod network;
 mod overlap;
 pub mod periods;
 pub(crate) mod protocols;
@@ -19,6 +21,7 @@ use appliance_resources::{
 };
 
 use self::id::{Ends, RuleId};
+use self::network::{NetworkCheck, OwnHost};
 use self::periods::{Periods, RuleOption};
 use self::warnings::Check;
 use crate::fleet::Fleet;
@@ -49,6 +52,8 @@ pub struct Rules {
     /// The new content of a list in `other`.
     pub(crate) list: Option<List>,
     pub(crate) removes: bool,
+    /// The caller can add this before it plans.
+    pub own_host: Option<Box<OwnHost>>,
 }
 
 /// What a command asks of a rule.
@@ -86,7 +91,25 @@ impl Rules {
             Some(check) => check.added(self.option, &mut plan)?,
             None => {}
         }
+        if !self.removes {
+            NetworkCheck::new(&fleet, self.own_host.as_deref(), &ids, &ends, self.option_flags(now))?
+                .run(&mut plan);
+        }
         Ok(plan)
+    }
+
+    /// The flags with which another rule gets the same option and the same duration.
+    fn option_flags(&self, now: Time) -> Vec<String> {
+        let mut flags = match self.option {
+            Some(RuleOption::Limit(limit)) => vec!["--limit".to_owned(), limit.to_string()],
+            Some(RuleOption::Reject) => vec!["--reject".to_owned()],
+            _ => Vec::new(),
+        };
+        if let Some(end) = self.end {
+            // The end is rounded up by one second.
+            flags.extend(["--for".to_owned(), format!("{}s", end.0.saturating_sub(now.0 + 1))]);
+        }
+        flags
     }
 
     fn ids(&self) -> Result<Vec<RuleId>, String> {

@@ -99,7 +99,9 @@ const PROTECTION: &[Limit] = &[
     limit("file of a list", "cli/src/commands/firewall/list.rs FILE_BYTES_MAX", Bytes, "remove its comments, or divide it"),
     limit("labels of a join token", "appliance/server/src/admin/tokens.rs LABELS_MAX", Count, "use fewer"),
     limit("SSH ports that a host finds", "cli/sockets/src/ssh.rs PORTS_MAX", Count, "the highest are closed, unless `--ssh-port` names them"),
-    limit("listening ports in `status`", "appliance/agent/src/services.rs SERVICES_MAX", Count, "the others are not shown"),
+    limit("listening ports in `status`", "resources/analysis/src/exposure/inventory.rs SERVICES_MAX", Count, "the others are not shown"),
+    limit("packets that `status` evaluates for one host", "resources/analysis/src/exposure/probe.rs PACKETS_MAX", Count, "the remaining ports count as open"),
+    limit("interfaces in the forwarded paths of `status`", "resources/analysis/src/exposure/forwarding.rs INTERFACES_MAX", Count, "the others are not shown"),
 ];
 
 #[rustfmt::skip]

@@ -11,8 +11,8 @@ export const DENIED = ['Deny', 'WouldDeny'];
 /** @type {Record<number, string>} */
 const PROTOCOLS = { 1: 'ICMP', 6: 'TCP', 17: 'UDP', 58: 'ICMPv6', 132: 'SCTP' };
 
-/** @param {Flow} flow */
-const protocolOf = flow => PROTOCOLS[flow.protocol] ?? String(flow.protocol);
+/** @param {{protocol: number}} flow */
+export const protocolOf = flow => PROTOCOLS[flow.protocol] ?? String(flow.protocol);
 
 /** @param {Flow} flow */
 export const service = flow => `${protocolOf(flow)} ${protocolOf(flow).startsWith('ICMP') ? 'type ' : ''}${flow.port}`;

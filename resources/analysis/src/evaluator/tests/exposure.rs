@@ -1,15 +1,18 @@
 //! Compares the ports that an Exposure calls closed with the verdicts of the evaluator.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use appliance_resources::ReportedAddresses;
+use appliance_resources::listener::{Listener, any_address};
 use appliance_resources::packet::UDP;
 use appliance_resources::protection::{OBSERVE, PROTECTED};
+use serde_json::json;
 
 use super::random::RandomPolicy;
 use super::*;
 use crate::coverage::tests::with_objects;
-use crate::exposure::{Detail, Exposure, Service};
+use crate::exposure::{Detail, Exposure, Inventory, Service};
 use crate::tracer::Tracer;
 
 const SEEDS: u32 = 400;
@@ -26,7 +29,7 @@ fn port_is_open_if_the_evaluator_allows_any_packet_to_it() {
         let evaluator = tracer.evaluator_with("h1", interfaces.clone(), BTreeMap::new());
         coverage.ignores_ipv6 = !evaluator.filters_ipv6();
 
-        let mut exposure = Exposure::new(&tracer, "h1", services(seed), Detail::WithoutRules);
+        let mut exposure = Exposure::of_ports(&tracer, "h1", &services(seed), Detail::WithoutRules);
         exposure.add_gaps(&coverage.state());
 
         for service in exposure.services.iter().filter(|service| !service.is_open) {
@@ -43,6 +46,36 @@ fn port_is_open_if_the_evaluator_allows_any_packet_to_it() {
         }
     }
     assert!(closed > SEEDS, "only {closed} ports are closed, so the test has compared too little");
+}
+
+#[test]
+fn each_packet_agrees_with_the_openings_of_its_port() {
+    let route = |to| json!({"table": 254, "to": to, "interfaces": ["eth0"]});
+    let network = json!({
+        "interfaces": {"eth0": {"addresses": ["10.0.0.1/24", "fd00:a::1/64"]}},
+        "routing": {"routes": [route("0.0.0.0/0"), route("::/0")]},
+    });
+    let mut listeners = BTreeSet::new();
+    for Service { protocol, port, .. } in services(0) {
+        listeners.extend([true, false].map(|is_ipv4| Listener::new(protocol, any_address(is_ipv4), port)));
+    }
+    let inventory = Inventory::new(serde_json::from_value(network).unwrap(), listeners, BTreeMap::new());
+    let mut compared = BTreeSet::new();
+    for seed in 0..SEEDS {
+        let tracer = Tracer::new(cluster(seed), &ReportedAddresses::default(), Vec::new());
+        let evaluator = tracer.evaluator_in("h1", &inventory.network).without_blocks();
+        for service in Exposure::new(&tracer, "h1", &inventory, Detail::WithoutRules).services {
+            for packet in packets(&service, "eth0") {
+                let open =
+                    service.open_on.iter().find(|open| (open.ip_version == 4) == packet.source.is_ipv4());
+                if !inventory.network.is_own(packet.source.ip()) && open.is_none_or(|open| !open.partly) {
+                    assert_eq!(evaluator.passes(packet.clone()), open.is_some(), "seed {seed}: {packet:?}");
+                    compared.insert(open.is_some());
+                }
+            }
+        }
+    }
+    assert_eq!(compared.len(), 2, "some ports are open, and some are closed");
 }
 
 /// A random policy. Some seeds add a protected or an observed host, an outgoing failsafe port, or unfiltered IPv6.
@@ -112,7 +145,7 @@ fn untracked_deny_does_not_close_a_port_for_the_source_port_of_a_failsafe() {
     assert_eq!(Evaluator::new(host(), &objects).verdict(&from_dns), Verdict::Allow);
     let tracer = Tracer::new(objects, &ReportedAddresses::default(), Vec::new());
     let service = Service { protocol: UDP, port: 80, ..Service::default() };
-    assert!(Exposure::new(&tracer, "h1", vec![service], Detail::WithoutRules).services[0].is_open);
+    assert!(Exposure::of_ports(&tracer, "h1", &[service], Detail::WithoutRules).services[0].is_open);
 }
 
 #[test]

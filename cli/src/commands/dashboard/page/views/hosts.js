@@ -1,14 +1,16 @@
-// The list of hosts, and for one of them what it denies and which policies a packet meets.
+// The list of hosts, and for one of them what it denies, to whom its ports are open, and which policies a packet meets.
 
 /** @import {Reference} from '../api.js' */
 /** @import {Page} from '../app.js' */
 /** @import {Content} from '../dom.js' */
+/** @import {Exposure} from '../ports.js' */
 
 import { orError, query, request, traffic } from '../api.js';
 import { address, code, h, icon, link, pages, search, sheet, station } from '../dom.js';
 import { DENIED, deniedTable } from '../flows.js';
 import { ago, duration, many } from '../format.js';
 import { hosts, state } from '../frame.js';
+import { portsSheet } from '../ports.js';
 
 /** @typedef {Reference & {interfaces?: string[], reason?: string, ingressPolicies?: string[], egressPolicies?: string[], unlistedPolicies?: number, profiles?: string[]}} EndpointReport */
 /** @typedef {{message?: string, endpoints?: EndpointReport[], settings?: {name: string, value: string}[], drift?: {lastRepair?: string, lastChange?: string}}} Report */
@@ -52,7 +54,7 @@ export async function hostsView(name) {
 async function describe(host) {
   /** @type {Promise<{status: Report}>} */
   const reported = request(`/apis/appliance/v1/nodereports/${host.name}`);
-  const [answer, tiers, denied] = await Promise.all([orError(reported), host.reachable ? readTiers(host.name) : [], host.reachable && traffic([host.name], { verdicts: DENIED, limit: 8 })]);
+  const [answer, exposure, denied] = await Promise.all([orError(reported), host.reachable ? readExposure(host.name) : undefined, host.reachable && traffic([host.name], { verdicts: DENIED, limit: 8 })]);
   const report = answer instanceof Error ? { message: `Its report is not known: ${answer.message}` } : answer.status;
   const fact = (/** @type {string} */ title, /** @type {string} */ value) => h('', h('dt', title), h('dd', value));
   const expires = host.certificateExpires && (Date.parse(host.certificateExpires) - Date.now()) / 1000;
@@ -72,19 +74,20 @@ async function describe(host) {
     h(
       '.stack',
       denied && sheet('Denied here now', link(['traffic'], 'All traffic'), deniedTable('Denied here now', denied)),
-      report.endpoints?.slice(0, DRAWN_MAX).map(endpoint => endpointSheet(host.name, endpoint, report, tiers)),
+      exposure?.answered && portsSheet(exposure),
+      report.endpoints?.slice(0, DRAWN_MAX).map(endpoint => endpointSheet(host.name, endpoint, report, exposure?.tiers ?? [])),
     ),
   ];
 }
 
 /**
- * The tiers of the endpoints of a host. An older node refuses the query.
+ * The ports of a host, and the tiers of its endpoints. An older node refuses the query.
  * @param {string} host
  */
-async function readTiers(host) {
-  /** @type {{hosts: {tiers?: EndpointTiers[]}[]} | Error} */
+async function readExposure(host) {
+  /** @type {{hosts: (Exposure & {tiers?: EndpointTiers[]})[]} | Error} */
   const answer = await orError(query('exposures', { hosts: [host], tiers: true }));
-  return answer instanceof Error ? [] : (answer.hosts[0].tiers ?? []);
+  return answer instanceof Error ? undefined : answer.hosts[0];
 }
 
 /**

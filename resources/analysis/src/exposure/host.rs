@@ -1,10 +1,11 @@
-//! What one host offers to the network: its rules for incoming connections, and which of its services they leave open.
+//! The response to a query: the rules and services of each host, and the blocks.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use appliance_resources::expiry::Time;
 use appliance_resources::host_state::{GapKind, HostState, Protection};
+use appliance_resources::network::HostNetwork;
 use appliance_resources::origin::Reference;
 use appliance_resources::{
     Action, AnyResource, EnforcementState, EntityRule, HostEndpoint, Kind, Labels, PolicyType, Port,
@@ -13,8 +14,13 @@ use appliance_resources::{
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use super::forwarding::Forwarding;
+use super::inventory::Inventory;
+use super::probe::Probe;
+use super::reach;
+use super::service::{Opening, Service};
 use crate::coverage::{Coverage, EndpointCoverage, gap};
-use crate::evaluator::{Delivery, EndpointTiers, OpenPorts};
+use crate::evaluator::{EndpointTiers, Evaluator, OpenPorts};
 use crate::tracer::Tracer;
 
 /// The exposure of one host.
@@ -33,6 +39,12 @@ pub struct Exposure {
     pub ignores_ipv6: bool,
     /// The ports on which processes listen, and the published ones.
     pub services: Vec<Service>,
+    /// The protocols without ports that it uses.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub protocols: Vec<Service>,
+    /// What it forwards. `None` if the host has not described its network.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forwarding: Option<Forwarding>,
     /// The tiers of its endpoints, if the request asks for them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tiers: Vec<EndpointTiers>,
@@ -45,6 +57,8 @@ pub enum Detail {
     WithRules,
     /// It does not.
     WithoutRules,
+    /// It does not, but it has the forwarded paths, as those with rules or tiers have.
+    WithPaths,
     /// It lists the tiers instead.
     WithTiers,
 }
@@ -78,6 +92,9 @@ pub struct RuleExposure {
     /// Whether it allows ports whose connections never reach it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_hidden: bool,
+    /// The interfaces that it names, and at which no packet of the host arrives now.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub absent_interfaces: Vec<String>,
 }
 
 /// A failsafe port.
@@ -91,33 +108,15 @@ pub struct FailsafePort {
     /// The network of the clients. `None` for all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub net: Option<String>,
-    /// The policy that opens it for all clients in spite of `net`.
+    /// The pattern of the arriving interface. `None` for all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub interface: Option<String>,
+    /// Whether the host has no such interface now.
+    #[serde(rename = "isAbsent", skip_serializing_if = "std::ops::Not::not")]
+    pub is_absent: bool,
+    /// The policy that opens it for all clients in spite of `net` and `interface`.
     #[serde(rename = "openedBy", skip_serializing_if = "Option::is_none")]
     pub opened_by: Option<String>,
-}
-
-/// A port on which something waits for connections.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct Service {
-    /// The protocol number.
-    pub protocol: u8,
-    /// The port of the host.
-    pub port: u16,
-    /// The name of the process, if it is known.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub process: String,
-    /// The port of the container or other host to which a DNAT rule forwards the connections.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub published_as: Option<u16>,
-    /// The port of this host to which a DNAT rule redirects them.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub redirected_to: Option<u16>,
-    /// Whether any client can connect.
-    pub is_open: bool,
-    /// Whether the policy closes the port, but some packets do not meet the policy.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_open_by_gap: bool,
 }
 
 /// The status of an Exposure in the API.
@@ -192,39 +191,112 @@ pub struct Block {
 }
 
 impl Exposure {
-    /// Of two services with the same port, the later one counts.
-    pub fn new(tracer: &Tracer, node: &str, found: Vec<Service>, detail: Detail) -> Exposure {
-        let evaluator = tracer.evaluator_of(node);
-        let endpoints: Vec<OpenPorts<'_>> = evaluator.open_ports().collect();
-        let mut services = BTreeMap::new();
-        for service in found {
-            let delivery = match service.published_as {
-                Some(port) => Delivery::Forwarded(port),
-                None => Delivery::Local(service.redirected_to.unwrap_or(service.port)),
-            };
-            let is_open = endpoints.is_empty()
-                || endpoints.iter().any(|open| open.is_open(service.protocol, service.port, delivery));
-            services.insert((service.port, service.protocol), Service { is_open, ..service });
+    /// The exposure of a host that has described itself.
+    pub fn new(tracer: &Tracer, node: &str, inventory: &Inventory, detail: Detail) -> Exposure {
+        let evaluator = tracer.evaluator_in(node, &inventory.network).without_blocks();
+        let mut exposure = Exposure::of_policy(tracer, &evaluator, Some(&inventory.network), detail);
+        exposure.examine(&evaluator, inventory, detail);
+        exposure
+    }
+
+    /// The exposure of a host that has told only its ports, or nothing. It does not say to whom they are open.
+    pub fn of_ports(tracer: &Tracer, node: &str, ports: &[Service], detail: Detail) -> Exposure {
+        let inventory = Inventory::assumed(tracer.evaluator_of(node).policed_interfaces(), ports);
+        let evaluator = tracer.evaluator_in(node, &inventory.network).without_blocks();
+        let mut exposure = Exposure::of_policy(tracer, &evaluator, tracer.network(node), detail);
+        let probe = Probe::new(&evaluator, &inventory);
+        for service in inventory.services() {
+            let Service { protocol, port, process, published_as, redirected_to, open_on, .. } =
+                reach::examine(&probe, service);
+            // Unfiltered IPv6 is a gap, which the state of the host adds.
+            let is_open = open_on.iter().any(|open| open.ip_version == 4 || !exposure.ignores_ipv6);
+            exposure.services.push(Service {
+                protocol,
+                port,
+                process,
+                published_as,
+                redirected_to,
+                is_open,
+                ..Service::default()
+            });
         }
-        Exposure {
-            endpoints: endpoints.iter().filter_map(|open| endpoint(tracer, open, detail)).collect(),
-            failsafes: evaluator.failsafe_ports().map(|open| failsafe(tracer, &endpoints, open)).collect(),
-            cluster_ports: evaluator.cluster_ports().collect(),
-            has_cluster_access: evaluator.has_cluster_access(),
-            ignores_ipv6: !evaluator.filters_ipv6(),
-            services: services.into_values().collect(),
-            tiers: if detail == Detail::WithTiers { evaluator.endpoint_tiers() } else { Vec::new() },
+        exposure
+    }
+
+    /// Replaces what the policy says by what happens while the kernel does not enforce it.
+    pub fn ignore_policy(&mut self, tracer: &Tracer, node: &str, inventory: &Inventory, detail: Detail) {
+        let were_open: Vec<bool> = self.all_services().map(|service| service.is_open).collect();
+        let evaluator = tracer.evaluator_in(node, &inventory.network).without_blocks().without_enforcement();
+        self.examine(&evaluator, inventory, detail);
+        for (service, was_open) in self.all_services().zip(were_open) {
+            service.is_open_by_gap = service.is_open && !was_open;
         }
     }
 
-    /// Marks all services as open if packets can bypass the policy.
+    /// Notes what closes. `before` is the exposure for the same inventory before a change.
+    pub fn compare(&mut self, mut before: Exposure) {
+        for (service, earlier) in self.all_services().zip(before.all_services()) {
+            service.compare(earlier);
+        }
+        if let (Some(forwarding), Some(earlier)) = (&mut self.forwarding, &before.forwarding) {
+            forwarding.compare(earlier);
+        }
+    }
+
+    /// The ports, and then the protocols without ports.
+    pub fn all_services(&mut self) -> impl Iterator<Item = &mut Service> {
+        self.services.iter_mut().chain(&mut self.protocols)
+    }
+
+    fn of_policy(
+        tracer: &Tracer,
+        evaluator: &Evaluator,
+        network: Option<&HostNetwork>,
+        detail: Detail,
+    ) -> Exposure {
+        let endpoints: Vec<OpenPorts<'_>> = evaluator.open_ports().collect();
+        Exposure {
+            endpoints: endpoints.iter().filter_map(|open| endpoint(tracer, network, open, detail)).collect(),
+            failsafes: evaluator
+                .failsafe_ports()
+                .map(|open| failsafe(tracer, network, &endpoints, open))
+                .collect(),
+            cluster_ports: evaluator.cluster_ports().collect(),
+            has_cluster_access: evaluator.has_cluster_access(),
+            ignores_ipv6: !evaluator.filters_ipv6(),
+            tiers: if detail == Detail::WithTiers { evaluator.endpoint_tiers() } else { Vec::new() },
+            ..Exposure::default()
+        }
+    }
+
+    fn examine(&mut self, evaluator: &Evaluator, inventory: &Inventory, detail: Detail) {
+        let probe = Probe::new(evaluator, inventory);
+        let services = inventory.services().into_iter().map(|service| reach::examine(&probe, service));
+        (self.protocols, self.services) = services.partition(|service| service.port == 0);
+        let forwarding = self.forwarding.insert(Forwarding::new(&probe));
+        if detail != Detail::WithoutRules {
+            forwarding.add_paths(&probe);
+        }
+    }
+
+    /// Marks the services that are open only because packets bypass the policy.
     pub(crate) fn add_gaps(&mut self, state: &HostState) {
         if !state.can_bypass_policy() {
             return;
         }
-        for service in self.services.iter_mut().filter(|service| !service.is_open) {
-            service.is_open = true;
-            service.is_open_by_gap = true;
+        let is_gap = |open: &Opening| {
+            (open.ip_version == 6 && state.has_gap(GapKind::Ipv6))
+                || state.gaps.iter().any(|gap| gap.kind == GapKind::Interface && gap.name == open.interface)
+        };
+        // Without the network of the host, each gap may lead to each service.
+        let is_described = self.forwarding.is_some();
+        for service in self.all_services() {
+            if is_described {
+                service.is_open_by_gap |= service.is_open && service.open_on.iter().all(is_gap);
+            } else if !service.is_open {
+                service.is_open = true;
+                service.is_open_by_gap = true;
+            }
         }
     }
 }
@@ -280,20 +352,33 @@ impl HostExposure {
 
 fn failsafe(
     tracer: &Tracer,
+    network: Option<&HostNetwork>,
     endpoints: &[OpenPorts<'_>],
-    (protocol, port, net): (u8, u16, Option<IpNet>),
+    (protocol, port, net, interface): (u8, u16, Option<IpNet>, Option<String>),
 ) -> FailsafePort {
     let admits_all = |(policy, index): &(&ResourceKey, usize)| {
         let rule = tracer.objects().get(policy).and_then(|policy| policy.rules().nth(*index));
-        rule.is_none_or(|rule| rule.source == EntityRule::default())
+        rule.is_none_or(|rule| rule.source == EntityRule::default() && rule.destination.interfaces.is_empty())
     };
-    let mut allowing =
-        endpoints.iter().filter(|_| net.is_some()).flat_map(|open| open.allowing(protocol, port));
-    let opened_by = allowing.find(admits_all).map(|(policy, _)| policy.name.clone());
-    FailsafePort { protocol, port, net: net.map(|net| net.to_string()), opened_by }
+    let mut opened_by = None;
+    if net.is_some() || interface.is_some() {
+        let mut allowing = endpoints.iter().flat_map(|open| open.allowing(protocol, port));
+        opened_by = allowing.find(admits_all).map(|(policy, _)| policy.name.clone());
+    }
+    let is_absent = interface.as_ref().is_some_and(|pattern| is_absent(network, pattern));
+    FailsafePort { protocol, port, net: net.map(|net| net.to_string()), interface, is_absent, opened_by }
 }
 
-fn endpoint(tracer: &Tracer, open: &OpenPorts<'_>, detail: Detail) -> Option<EndpointExposure> {
+fn is_absent(network: Option<&HostNetwork>, pattern: &str) -> bool {
+    network.is_some_and(|network| network.why_no_packets(pattern).is_some())
+}
+
+fn endpoint(
+    tracer: &Tracer,
+    network: Option<&HostNetwork>,
+    open: &OpenPorts<'_>,
+    detail: Detail,
+) -> Option<EndpointExposure> {
     let AnyResource::HostEndpoint(stored) = tracer.objects().get(open.key())? else { return None };
     let describe = |direction, (policy, index): (_, usize)| {
         // Only the profile that allows everything can be missing.
@@ -308,9 +393,12 @@ fn endpoint(tracer: &Tracer, open: &OpenPorts<'_>, detail: Detail) -> Option<End
         let ports = &rule.destination.ports;
         let is_hidden = direction == PolicyType::Ingress
             && rule.action == Action::Allow
+            && rule.destination.interfaces.is_empty()
             && !ports.is_empty()
             && !ports.iter().any(is_reached);
-        RuleExposure { policy: policy.into(), number: index + 1, rule, is_hidden }
+        let patterns = rule.source.interfaces.iter().chain(&rule.destination.interfaces);
+        let absent_interfaces = patterns.filter(|pattern| is_absent(network, pattern)).cloned().collect();
+        RuleExposure { policy: policy.into(), number: index + 1, rule, is_hidden, absent_interfaces }
     };
     let rules = |direction| {
         let listed = open.rules(direction).take_while(|_| detail == Detail::WithRules);

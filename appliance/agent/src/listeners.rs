@@ -1,0 +1,47 @@
+//! Collects the listeners of this host from its sockets, its tunnels and IPsec.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::Ipv6Addr;
+
+use appliance_dataplane::interfaces::Interfaces;
+use appliance_dataplane::listeners::tunnels::Tunnels;
+use appliance_dataplane::listeners::{ipsec, socket_options};
+use appliance_resources::listener::{Listener, any_address};
+use appliance_resources::packet::{TCP, UDP};
+use appliance_sockets::listeners;
+pub use appliance_sockets::listeners::ports;
+
+/// All listeners, sorted by port. Without sock_diag, a socket counts for all interfaces, and one at `::` for IPv4 too.
+pub(crate) fn read(interfaces: &Interfaces) -> io::Result<BTreeSet<Listener>> {
+    let tunnels = Tunnels::list()?;
+    let mut options = BTreeMap::new();
+    for protocol in [TCP, UDP] {
+        options.extend(socket_options::list(protocol).unwrap_or_default());
+    }
+    let own = interfaces.values().flat_map(|interface| &interface.addresses).copied().collect();
+    // A kernel without xfrm has no IPsec.
+    let mut all = ipsec::list(&own).unwrap_or_default();
+    all.extend(tunnels.without_socket);
+    for socket in listeners::list()? {
+        let options = options.get(&socket.inode).copied().unwrap_or_default();
+        let bound_to = interfaces.iter().find(|(_, interface)| interface.index == Some(options.interface));
+        let mut listener = Listener {
+            interface: bound_to.map(|(name, _)| name.clone()),
+            name: socket.process,
+            ..Listener::new(socket.protocol, socket.local.ip(), socket.local.port())
+        };
+        if listener.protocol == UDP
+            && let Some(kind) = tunnels.udp_ports.get(&listener.port)
+        {
+            listener.name.clone_from(kind);
+            listener.is_tunnel = true;
+        }
+        let is_raw = listener.port == 0;
+        if listener.address == Ipv6Addr::UNSPECIFIED && !options.is_ipv6_only && !is_raw {
+            all.insert(Listener { address: any_address(true), ..listener.clone() });
+        }
+        all.insert(listener);
+    }
+    Ok(all)
+}

@@ -1,0 +1,166 @@
+//! What `protect` will close on a host and what it leaves open, with the commands that change that.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_analysis::exposure::{FailsafePort, ForwardedPath, Forwarding, HostExposure, Service};
+use appliance_planner::text::command_line;
+use appliance_resources::protection::OUTGOING;
+use appliance_resources::rule::interface::PATTERNS_MAX;
+
+use super::service_lines::{self, INTERFACES_MAX, ServiceLines, line};
+use super::{rule_table, status};
+use crate::output::{first_names, printable};
+
+/// Paths in one line, and lines of advice about published ports.
+const PATHS_MAX: usize = 12;
+const ADVICE_MAX: usize = 5;
+
+pub(super) fn render(host: &HostExposure) -> String {
+    let exposure = &host.exposure;
+    let mut lines =
+        vec![line("SSH stays open at", &first_names(exposure.failsafes.iter().map(failsafe), usize::MAX))];
+    let services = ServiceLines { exposure, limit: usize::MAX };
+    if host.answered {
+        lines.push(services.always("Stays open", |service| service.is_open));
+        lines.push(services.always("Will be closed", |service| !service.is_open));
+        lines.extend(services.restrictions());
+    }
+    let mut advice = advice_for_services(&host.name, &services);
+    if let Some(forwarding) = &exposure.forwarding {
+        let closes_for_guests = |service: &Service| {
+            !service.closes_on.is_empty()
+                && service.closes_on.iter().all(|name| forwarding.guest_bridges.contains(name))
+        };
+        lines.extend(services.if_any("Closes for guests", closes_for_guests));
+        for service in services
+            .all()
+            .filter(|service| closes_for_guests(service) && service.forwarded_at.is_none())
+            .take(ADVICE_MAX)
+        {
+            let (port, on) = (service_lines::name(service), joined(&service.closes_on));
+            let command = command_line(["allow", &port, "--on", &on, "--to", &host.name]);
+            advice.push(format!("To keep {port} for guests: {command}"));
+        }
+        lines.extend(paths(forwarding));
+        advice.extend(advice_for_paths(&host.name, forwarding));
+    }
+    if exposure
+        .endpoints
+        .iter()
+        .any(|endpoint| endpoint.labels.get(OUTGOING).is_some_and(|value| value == "closed"))
+    {
+        let is_closed = exposure.forwarding.as_ref().is_some_and(|forwarding| forwarding.is_closed);
+        let containers = if is_closed { "containers need `allow --forward`" } else { "open for containers" };
+        lines.push(line("Outgoing", &format!("closed, except DNS and `allow --out`; {containers}")));
+        lines.push(line(
+            "Also closed for",
+            "rootless containers and those in the host's network, which connect as the host",
+        ));
+    }
+    lines.append(&mut advice);
+    lines.extend(status::problems(host).iter().map(|problem| format!("Problem: {problem}")));
+    let lines: String = lines.iter().map(|line| format!("  {}\n", printable(line))).collect();
+    format!("{}:\n{lines}", printable(&host.name))
+}
+
+fn failsafe(open: &FailsafePort) -> String {
+    let mut text = rule_table::port(open.protocol, open.port);
+    if let Some(policy) = &open.opened_by {
+        return format!("{text} from anywhere, because of the rule {policy}");
+    }
+    if let Some(net) = &open.net {
+        text += &format!(" from {net}");
+    }
+    if let Some(interface) = &open.interface {
+        text += &format!(" on {interface}");
+    }
+    text
+}
+
+fn advice_for_services(host: &str, services: &ServiceLines<'_>) -> Vec<String> {
+    let mut advice = Vec::new();
+    for service in services.all() {
+        let name = service_lines::name(service);
+        if service.port == 0 && !service.is_open {
+            advice.push(format!("To keep {name}: add --allow {name}"));
+        } else if service.port == 0 && !service.closes_on.is_empty() {
+            let interfaces = first_names(&service.closes_on, INTERFACES_MAX);
+            advice.push(format!("To keep {name} for all peers on {interfaces}: add --allow {name}"));
+        }
+        if service.cannot_send {
+            let condition = if service.port == 0 { "" } else { " to peers with the same port" };
+            let command = command_line(["allow", &name, "--out", "--from", host]);
+            advice.push(format!("To keep sending {name}{condition}: {command}"));
+        }
+    }
+    advice.extend(
+        services.all().filter_map(|service| advice_for_load_balancer(host, service)).take(ADVICE_MAX),
+    );
+    advice
+}
+
+fn advice_for_load_balancer(host: &str, service: &Service) -> Option<String> {
+    let at = service.forwarded_at.as_ref()?;
+    let (goal, verb) = if !service.closes_on.is_empty() {
+        ("keep", "allow")
+    } else if service.open_on.iter().any(|open| !open.guests) {
+        ("close", "deny")
+    } else {
+        return None;
+    };
+    let port = rule_table::port(service.protocol, service.published_as?);
+    let targets = joined(service.targets.iter().map(|target| target.ip()));
+    let command = command_line([verb, &port, "--forward", "--to", &targets, "--at", host]);
+    Some(format!("To {goal} {} at {at}, which is forwarded: {command}", service_lines::name(service)))
+}
+
+fn paths(forwarding: &Forwarding) -> Vec<String> {
+    let list = |is_listed: fn(&ForwardedPath) -> bool| {
+        let listed = forwarding.paths.iter().filter(|path| is_listed(path));
+        first_names(listed.map(ForwardedPath::to_string).collect::<BTreeSet<_>>(), PATHS_MAX)
+    };
+    let open = list(|path| path.is_open && path.from != path.to);
+    let closing = list(|path| path.closes);
+    let mut lines = Vec::new();
+    if !open.is_empty() {
+        lines.push(line("Still forwarded", &open));
+    }
+    if !closing.is_empty() {
+        lines.push(line("Not forwarded", &closing));
+    }
+    lines
+}
+
+/// One command for each arriving interface.
+fn advice_for_paths(host: &str, forwarding: &Forwarding) -> Vec<String> {
+    let mut closing: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for path in forwarding.paths.iter().filter(|path| path.closes) {
+        closing.entry(&path.from).or_default().insert(&path.to);
+    }
+    let mut advice = Vec::new();
+    for (from, leaving) in closing {
+        let is_direct = !forwarding.is_closed
+            && leaving.iter().all(|to| forwarding.guest_bridges.iter().any(|name| name == to));
+        let what = if is_direct { "direct access to containers" } else { "forwarding" };
+        for to in Vec::from_iter(leaving).chunks(PATTERNS_MAX) {
+            let command = command_line([
+                "allow",
+                "any",
+                "--forward",
+                "--on",
+                from,
+                "--out-on",
+                &joined(to),
+                "--at",
+                host,
+            ]);
+            advice.push(format!("To keep {what} from {from}: {command}"));
+        }
+    }
+    advice
+}
+
+/// The value of a flag.
+fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
+}

@@ -1,0 +1,87 @@
+//! The lines about ports and protocols that `status` and the preview of `protect` share.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_analysis::exposure::{Audience, Exposure, Service};
+use appliance_resources::services::{protocol_text, service_at};
+
+use super::rule_table;
+use crate::output::first_names;
+
+/// Interfaces in one title or list.
+pub(super) const INTERFACES_MAX: usize = 8;
+
+/// The services of one host.
+pub(super) struct ServiceLines<'a> {
+    pub(super) exposure: &'a Exposure,
+    /// Services in one line.
+    pub(super) limit: usize,
+}
+
+impl ServiceLines<'_> {
+    /// The ports, and then the protocols without ports.
+    pub(super) fn all(&self) -> impl Iterator<Item = &Service> {
+        self.exposure.services.iter().chain(&self.exposure.protocols)
+    }
+
+    /// A line that says `nothing` if no service is listed.
+    pub(super) fn always(&self, title: &str, is_listed: impl Fn(&Service) -> bool) -> String {
+        self.if_any(title, is_listed).unwrap_or_else(|| line(title, "nothing"))
+    }
+
+    pub(super) fn if_any(&self, title: &str, is_listed: impl Fn(&Service) -> bool) -> Option<String> {
+        let listed = self.all().filter(|service| is_listed(service));
+        let names = first_names(listed.map(|service| self.describe(service)), self.limit);
+        if names.is_empty() { None } else { Some(line(title, &names)) }
+    }
+
+    /// The lines about the open services that are not simply open, and about those that cannot send.
+    pub(super) fn restrictions(&self) -> Vec<String> {
+        let mut by_interfaces: BTreeMap<BTreeSet<&str>, Vec<String>> = BTreeMap::new();
+        for service in self.all().filter(|service| service.audience == Some(Audience::Interfaces)) {
+            let interfaces = service.open_on.iter().map(|open| open.interface.as_str()).collect();
+            by_interfaces.entry(interfaces).or_default().push(self.describe(service));
+        }
+        let mut lines = Vec::new();
+        for (interfaces, services) in by_interfaces {
+            let title = format!("Only on {}", first_names(interfaces, INTERFACES_MAX));
+            lines.push(line(&title, &first_names(services, self.limit)));
+        }
+        lines.extend(self.if_any("Only for guests", |service| service.audience == Some(Audience::Guests)));
+        lines.extend(self.if_any("Open until the problems are solved", |service| service.is_open_by_gap));
+        lines.extend(self.if_any("Cannot send", |service| service.cannot_send));
+        lines
+    }
+
+    fn describe(&self, service: &Service) -> String {
+        let name = name(service);
+        let note = if let Some(address) = &service.forwarded_at {
+            &format!("published at {address}")
+        } else if service.published_as.is_some() {
+            "published"
+        } else if service.redirected_to.is_some() {
+            "redirected"
+        } else if self.exposure.cluster_ports.contains(&service.port) {
+            "cluster"
+        } else if service.process.is_empty() {
+            service_at(&name).unwrap_or_default()
+        } else {
+            &service.process
+        };
+        if note.is_empty() { name } else { format!("{name} ({note})") }
+    }
+}
+
+/// The port or protocol as `allow` takes it.
+pub(super) fn name(service: &Service) -> String {
+    if service.port == 0 {
+        protocol_text(service.protocol)
+    } else {
+        rule_table::port(service.protocol, service.port)
+    }
+}
+
+/// A line whose text begins in the same column as that of the others.
+pub(super) fn line(title: &str, text: &str) -> String {
+    format!("{:18} {text}", format!("{title}:"))
+}

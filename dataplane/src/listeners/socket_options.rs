@@ -1,0 +1,58 @@
+//! The options that limit which packets a listening socket gets, from sock_diag.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use appliance_resources::packet::TCP;
+use rustix::net::netlink::SOCK_DIAG;
+
+use crate::nft::netlink::Socket;
+use crate::nft::netlink::wire::{NLM_F_DUMP, Writer, attribute};
+
+const GET_SOCKETS: u16 = 20;
+/// `AF_INET` and `AF_INET6`.
+const FAMILIES: [u8; 2] = [2, 10];
+const LISTENING: u32 = 1 << 10;
+const UNCONNECTED: u32 = 1 << 7;
+/// `struct inet_diag_sockid`.
+const ID_BYTES: usize = 48;
+/// `struct inet_diag_msg`, and the positions of its fields.
+const MESSAGE_BYTES: usize = 72;
+const INTERFACE_POSITION: usize = 40;
+const INODE_POSITION: usize = 68;
+/// `INET_DIAG_SKV6ONLY`.
+const IPV6_ONLY: u16 = 11;
+
+/// The options of one socket.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SocketOptions {
+    /// Whether a socket at `::` refuses IPv4.
+    pub is_ipv6_only: bool,
+    /// The index of the interface to which it is bound, or 0.
+    pub interface: u32,
+}
+
+/// The options of the listening sockets of TCP or UDP, by inode.
+pub fn list(protocol: u8) -> io::Result<BTreeMap<u64, SocketOptions>> {
+    let states = if protocol == TCP { LISTENING } else { UNCONNECTED };
+    let mut socket = Socket::open(Some(SOCK_DIAG))?;
+    let mut found = BTreeMap::new();
+    for family in FAMILIES {
+        let request = |request: &mut Writer| {
+            request.raw(&[family, protocol, 0, 0]);
+            request.raw(&states.to_ne_bytes());
+            request.raw(&[0; ID_BYTES]);
+        };
+        socket.ask(GET_SOCKETS, NLM_F_DUMP, request, |answer| found.extend(read(answer.payload)))?;
+    }
+    Ok(found)
+}
+
+fn read(payload: &[u8]) -> Option<(u64, SocketOptions)> {
+    let number = |position: usize| Some(u32::from_ne_bytes(*payload.get(position..)?.first_chunk()?));
+    let options = SocketOptions {
+        is_ipv6_only: attribute(payload.get(MESSAGE_BYTES..)?, IPV6_ONLY) == Some(&[1]),
+        interface: number(INTERFACE_POSITION)?,
+    };
+    Some((number(INODE_POSITION)?.into(), options))
+}

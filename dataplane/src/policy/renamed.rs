@@ -1,0 +1,169 @@
+//! Finds the interfaces that a Deny rule or a failsafe port has matched, and no longer matches because they have another name.
+//!
+//! An interface that never existed may still appear, and a VPN may be down, so absence alone is no gap. What a list of patterns has
+//! matched is remembered among the `bindings`, which survive a reboot.
+
+use std::collections::BTreeMap;
+
+use appliance_resources::host_state::{Gap, GapKind};
+use appliance_resources::protection::configuration_key;
+use appliance_resources::rule::interface::{ANY, admits, matches};
+use appliance_resources::{Action, is_visible_to_others};
+
+use crate::interfaces::{Interface, Interfaces};
+use crate::policy::bindings::{Binding, Bindings};
+use crate::policy::desired::Structure;
+
+/// Upper limit for the gaps in a report.
+const GAPS_MAX: usize = 16;
+
+/// What names some interfaces.
+enum User<'a> {
+    /// The first policy or profile with such a Deny rule.
+    Deny(&'a str),
+    Failsafe,
+}
+
+/// The gaps, and what the next search needs to know.
+#[derive(Default)]
+pub(super) struct Renamed {
+    pub(super) gaps: Vec<Gap>,
+    pub(super) bindings: Bindings,
+}
+
+impl Renamed {
+    pub(super) fn find(
+        node: &str,
+        structure: &Structure,
+        interfaces: &Interfaces,
+        earlier: &Bindings,
+    ) -> Renamed {
+        let mut denied: BTreeMap<&[String], User<'_>> = BTreeMap::new();
+        for rules in structure.rules().filter(|rules| !rules.is_staged()) {
+            for rule in rules.ingress.iter().chain(&rules.egress).filter(|rule| rule.action == Action::Deny) {
+                for patterns in [&rule.source.interfaces, &rule.destination.interfaces] {
+                    denied.entry(patterns).or_insert(User::Deny(&rules.key.name));
+                }
+            }
+        }
+        let mut of_failsafes = Vec::new();
+        if !structure.endpoints.is_empty() {
+            of_failsafes
+                .extend(structure.settings.failsafe_inbound.iter().filter_map(|open| open.interface.clone()));
+            of_failsafes.sort();
+            of_failsafes.dedup();
+        }
+
+        let mut renamed = Renamed::default();
+        for (patterns, user) in [(&of_failsafes[..], User::Failsafe)].into_iter().chain(denied) {
+            if admits(patterns, Some(ANY)) {
+                continue;
+            }
+            // No endpoint has a blank in its name.
+            let key = format!("on {}", patterns.join(","));
+            let mut binding = earlier.get(&key).cloned().unwrap_or_default();
+            if let Some(change) = find_change(patterns, interfaces, &mut binding)
+                && renamed.gaps.len() < GAPS_MAX
+            {
+                renamed.gaps.push(user.gap(node, &change));
+            }
+            renamed.bindings.insert(key, binding);
+        }
+        renamed
+    }
+}
+
+/// Describes how an interface has stopped matching, and adds the present interfaces to the binding.
+fn find_change(patterns: &[String], interfaces: &Interfaces, binding: &mut Binding) -> Option<String> {
+    let (matching, others): (Vec<_>, Vec<_>) =
+        interfaces.iter().partition(|(name, _)| admits(patterns, Some(name)));
+    let (ports, matching): (Vec<_>, Vec<_>) =
+        matching.into_iter().partition(|(_, one)| one.port_of.is_some());
+    binding.add(&matching);
+    if let Some((name, _)) = others.iter().find(|(name, interface)| binding.has(name, Some(interface))) {
+        return Some(format!("the interface {} is called {name} now", patterns.join(" or ")));
+    }
+    for (name, port) in ports {
+        if let Some(parent) = &port.port_of
+            && patterns.contains(name)
+            && !admits(patterns, Some(parent))
+        {
+            return Some(format!("the packets of {name} arrive at {parent}"));
+        }
+    }
+
+    // After a reboot, nothing identifies a virtual interface. It may be any one that is new.
+    let is_lost = |pattern: &&String| {
+        binding.names.iter().any(|name| matches(pattern, name))
+            && !interfaces.keys().any(|name| matches(pattern, name))
+    };
+    let mut others = others.into_iter().filter(|(_, interface)| has_address(interface)).map(|(name, _)| name);
+    let Some(lost) = patterns.iter().find(is_lost) else {
+        binding.add_others(others.cloned().collect());
+        return None;
+    };
+    let new = others.find(|name| !binding.others.contains(*name))?;
+    Some(format!("the interface {lost} is gone, and may be the new {new}"))
+}
+
+fn has_address(interface: &Interface) -> bool {
+    interface.addresses.iter().any(is_visible_to_others)
+}
+
+impl User<'_> {
+    fn gap(&self, node: &str, change: &str) -> Gap {
+        let (name, consequence) = match self {
+            User::Deny(policy) => (
+                (*policy).to_owned(),
+                format!("the rule {policy} denies nothing there; remove it, and add it again with that name"),
+            ),
+            User::Failsafe => (
+                configuration_key(node).name,
+                "SSH is no failsafe port there; give that name to `appliance ctl protect --ssh-on`"
+                    .to_owned(),
+            ),
+        };
+        Gap { kind: GapKind::RenamedInterface, name, message: format!("{change}, so {consequence}") }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The result after the last boot. Each boot has interfaces as `name` or `name=hardware`.
+    fn after(pattern: &str, boots: &[&str]) -> Option<String> {
+        let interface = |word: &str| {
+            let mut parts = word.split('=').map(str::to_owned);
+            let name = parts.next().unwrap();
+            let addresses = [[10, 0, 0, 1].into()].into();
+            (name, Interface { hardware: parts.next(), addresses, ..Interface::default() })
+        };
+        let mut binding = Binding::default();
+        let mut change = None;
+        for boot in boots {
+            binding = serde_json::from_value(serde_json::json!(binding)).unwrap();
+            change =
+                find_change(&[pattern.to_owned()], &boot.split(' ').map(interface).collect(), &mut binding);
+        }
+        change
+    }
+
+    #[test]
+    fn new_name_is_found_after_each_boot() {
+        for (pattern, boots, expected) in [
+            ("eth*", ["eth0=a eth1=b", "eth0=a lan=b", "eth0=a lan=b"], "eth* is called lan now"),
+            ("eth1", ["eth0=a eth1=b", "eth0=b eth1=a", "eth0=b eth1=a"], "eth1 is called eth0 now"),
+            ("wg0", ["eth0 wg0", "eth0 vpn", "eth0 vpn"], "wg0 is gone, and may be the new vpn"),
+        ] {
+            assert_eq!(after(pattern, &boots), Some(format!("the interface {expected}")));
+        }
+    }
+
+    #[test]
+    fn interface_that_is_only_absent_or_has_its_name_again_is_no_gap() {
+        assert_eq!(after("wg0", &["eth0", "eth0 eth1"]), None);
+        assert_eq!(after("wg0", &["eth0 wg0", "eth0"]), None);
+        assert_eq!(after("eth1", &["eth1=b", "lan=b", "eth1=b"]), None);
+    }
+}

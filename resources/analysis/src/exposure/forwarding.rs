@@ -1,0 +1,135 @@
+//! Between which interfaces a host forwards the connections for whose port it has no rule.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::ops::Not;
+
+use appliance_resources::packet::{Packet, Path};
+use serde::{Deserialize, Serialize};
+
+use super::probe::Probe;
+use super::sides::Side;
+
+/// A protocol for experiments (RFC 3692), which stands for all that no rule names.
+const UNNAMED_PROTOCOL: u8 = 253;
+
+/// Upper limit for the interfaces whose paths are listed. Those with an address are preferred.
+const INTERFACES_MAX: usize = 32;
+
+/// What a host does with packets for other machines.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Forwarding {
+    /// The IP versions that its kernel forwards.
+    pub ip_versions: Vec<u8>,
+    /// Whether it is protected with `--forward closed`.
+    pub is_closed: bool,
+    /// The interfaces that lead to its containers and virtual machines.
+    pub guest_bridges: Vec<String>,
+    /// Each pair of interfaces, in a preview and in the response about one host.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub paths: Vec<ForwardedPath>,
+}
+
+/// The connections from one interface to another, without DNAT and without a rule for their protocol or port.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ForwardedPath {
+    /// The arriving interface.
+    pub from: String,
+    /// The leaving interface.
+    pub to: String,
+    /// 4 or 6.
+    pub ip_version: u8,
+    /// Whether any such connection passes.
+    pub is_open: bool,
+    /// Whether others do not.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub partly: bool,
+    /// In a preview: whether the change closes it for some or all clients.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub closes: bool,
+}
+
+impl Forwarding {
+    /// The state without the paths.
+    pub(super) fn new(probe: &Probe<'_>) -> Forwarding {
+        let network = &probe.inventory.network;
+        let versions = [(4, network.forwards_ipv4), (6, network.forwards_ipv6)];
+        Forwarding {
+            ip_versions: versions
+                .into_iter()
+                .filter(|(_, forwards)| *forwards)
+                .map(|(version, _)| version)
+                .collect(),
+            is_closed: probe.evaluator.scope().is_some_and(|scope| scope.closes_forwarding),
+            guest_bridges: network
+                .interfaces
+                .keys()
+                .filter(|name| probe.evaluator.leads_to_guests(name))
+                .cloned()
+                .collect(),
+            paths: Vec::new(),
+        }
+    }
+
+    pub(super) fn add_paths(&mut self, probe: &Probe<'_>) {
+        for version in &self.ip_versions {
+            let samples = probe.samples(UNNAMED_PROTOCOL, 0, &BTreeSet::new());
+            let mut sides: Vec<&Side<'_>> = probe
+                .sides
+                .iter()
+                .filter(|side| side.ip_version() == *version && !side.routed.is_empty())
+                .collect();
+            let uplinks = probe.inventory.network.routing.uplinks(*version == 4);
+            sides.sort_by_key(|side| (!uplinks.contains(&side.interface), side.own.is_unspecified()));
+            sides.truncate(INTERFACES_MAX);
+            for (from, to) in sides.iter().flat_map(|from| sides.iter().map(move |to| (from, to))) {
+                if from.interface == to.interface && !connects_its_clients(probe, from) {
+                    continue;
+                }
+                // Routes of other tables can lead elsewhere, so each range needs its own packets.
+                let destinations: Vec<_> =
+                    to.routed.iter().flat_map(|range| samples.addresses(&[*range], to.is_ipv4)).collect();
+                let path = Path::Through { from: from.interface.to_owned(), to: to.interface.to_owned() };
+                let takes_path = |packet: &Packet| packet.translated_to.is_none() && packet.path == path;
+                let outcome = probe.arrive(from, &samples, &from.routed, &destinations, takes_path);
+                if !outcome.is_empty() {
+                    self.paths.push(ForwardedPath {
+                        from: from.interface.to_owned(),
+                        to: to.interface.to_owned(),
+                        ip_version: *version,
+                        is_open: outcome.some_pass,
+                        partly: outcome.is_partial(),
+                        closes: false,
+                    });
+                }
+            }
+        }
+    }
+
+    /// Marks the paths that were open to more clients `before`.
+    pub(super) fn compare(&mut self, before: &Forwarding) {
+        for path in &mut self.paths {
+            let is_same = |one: &&ForwardedPath| {
+                (&one.from, &one.to, one.ip_version) == (&path.from, &path.to, path.ip_version)
+            };
+            if let Some(earlier) = before.paths.iter().find(is_same) {
+                path.closes = earlier.is_open && (!path.is_open || (path.partly && !earlier.partly));
+            }
+        }
+    }
+}
+
+/// `eth0 to docker0`.
+impl fmt::Display for ForwardedPath {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} to {}{}", self.from, self.to, if self.partly { " (partly)" } else { "" })
+    }
+}
+
+/// The peers of a VPN reach each other through the host. With `br_netfilter`, the ports of a bridge do too.
+fn connects_its_clients(probe: &Probe<'_>, side: &Side<'_>) -> bool {
+    let interface = probe.inventory.network.interfaces.get(side.interface);
+    interface.is_some_and(|interface| ["wireguard", "tun", "bridge"].contains(&interface.kind.as_str()))
+}

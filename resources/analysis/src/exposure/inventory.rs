@@ -1,0 +1,158 @@
+//! The network and the listeners of a host at one moment, and the services that follow from them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use appliance_resources::listener::{Groups, Listener, any_address, protocol_of_group};
+use appliance_resources::nat::{NatCondition, NatRule, NatTarget};
+use appliance_resources::network::{HostNetwork, Interface, MAIN_TABLE, Route, RouteKind, Routing};
+use appliance_resources::packet::{LOOPBACK, UNPOLICED};
+use appliance_resources::rule::cidr::net_text;
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use super::service::Service;
+
+/// Upper limit for the listening ports of a host, and for the published ones. One rule can publish thousands.
+const SERVICES_MAX: usize = 250;
+
+/// Upper limit for the listeners of a host. A port can have one for each address, and IPsec has one for each peer.
+const LISTENERS_MAX: usize = 2_000;
+const LISTENERS_OF_PORT_MAX: usize = 256;
+
+/// Upper limit for the multicast groups of an interface.
+const GROUPS_MAX: usize = 32;
+
+/// Documentation addresses for a host whose own are not known, and for its container.
+const ASSUMED_OWN: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(192, 0, 2, 254)),
+    IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0xfffe)),
+];
+const ASSUMED_TARGET: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 253));
+
+/// What a host tells about itself.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Inventory {
+    /// The summary of its network.
+    pub network: HostNetwork,
+    /// The link-local IPv6 address of each interface, which that summary omits.
+    pub(super) link_local: BTreeMap<String, IpAddr>,
+    pub(super) listeners: Vec<Listener>,
+    pub(super) groups: Groups,
+}
+
+impl Inventory {
+    /// Takes the complete description of a host.
+    pub fn new(network: HostNetwork, listeners: BTreeSet<Listener>, groups: Groups) -> Inventory {
+        let mut link_local = BTreeMap::new();
+        for (name, net) in network.links().filter(|(_, net)| is_link_local(net.addr())) {
+            link_local.insert(name.to_owned(), net.addr());
+        }
+        Inventory { network, link_local, listeners: listeners.into_iter().collect(), groups }.bounded()
+    }
+
+    /// The same within the limits. The member that asks applies them again, because a restricted host can send anything.
+    #[must_use]
+    pub fn bounded(mut self) -> Inventory {
+        self.network = self.network.summary();
+        let ports =
+            self.listeners.chunk_by(|one, next| (one.port, one.protocol) == (next.port, next.protocol));
+        let listeners = ports.take(SERVICES_MAX).flat_map(|port| port.iter().take(LISTENERS_OF_PORT_MAX));
+        self.listeners = listeners.take(LISTENERS_MAX).cloned().collect();
+        self.link_local.retain(|name, _| self.network.interfaces.contains_key(name));
+        self.groups.retain(|name, _| self.network.interfaces.contains_key(name));
+        for groups in self.groups.values_mut() {
+            *groups = groups.iter().copied().take(GROUPS_MAX).collect();
+        }
+        self
+    }
+
+    /// Whether the host is connected to a network. If not, its clients are not known yet.
+    pub fn has_routes(&self) -> bool {
+        self.network.routing.routes.iter().flat_map(|route| &route.interfaces).any(|name| name != LOOPBACK)
+    }
+
+    /// For a host that tells only its ports: each listens everywhere, and any client can arrive at each of these interfaces.
+    pub(super) fn assumed(interfaces: BTreeMap<String, Vec<IpAddr>>, services: &[Service]) -> Inventory {
+        let route = |to, interfaces| Route { table: MAIN_TABLE, to, interfaces, kind: RouteKind::Usual };
+        let mut routes = vec![route(ASSUMED_TARGET.into(), vec![UNPOLICED.to_owned()])];
+        for own in ASSUMED_OWN {
+            routes.push(route(IpNet::new_assert(own, 0).trunc(), interfaces.keys().cloned().collect()));
+        }
+        let mut network = HostNetwork {
+            routing: Routing::new(routes, Vec::new()),
+            forwards_ipv4: true,
+            ..HostNetwork::default()
+        };
+        for (name, addresses) in interfaces {
+            let addresses = addresses.into_iter().chain(ASSUMED_OWN).map(IpNet::from).collect();
+            network.interfaces.insert(name, Interface { addresses, ..Interface::default() });
+        }
+        let mut listeners = Vec::new();
+        for service in services.iter().take(2 * SERVICES_MAX) {
+            for is_ipv4 in [true, false] {
+                let listener = Listener::new(service.protocol, any_address(is_ipv4), service.port);
+                listeners.push(Listener { name: service.process.clone(), ..listener });
+            }
+            network.nat.extend(assumed_rule(service));
+        }
+        Inventory { network, listeners, ..Inventory::default() }
+    }
+
+    /// The services, sorted by port, without a statement about who reaches them.
+    pub fn services(&self) -> Vec<Service> {
+        let mut services: BTreeMap<(u16, u8, Option<IpNet>), Service> = BTreeMap::new();
+        for listener in &self.listeners {
+            let service = services.entry((listener.port, listener.protocol, None)).or_default();
+            service.addresses.insert(listener.address);
+            if service.process.is_empty() {
+                service.process.clone_from(&listener.name);
+            }
+            let joined = self.groups.values().flatten();
+            service
+                .groups
+                .extend(joined.filter(|group| protocol_of_group(**group) == Some(listener.protocol)));
+        }
+        let limit = services.len() + SERVICES_MAX;
+        for published in self.network.published() {
+            let key = (published.port, published.protocol, published.at);
+            if services.len() >= limit && !services.contains_key(&key) {
+                continue;
+            }
+            let service = services.entry(key).or_default();
+            if let Some(address) = published.target {
+                service.published_as = Some(published.target_port);
+                service.targets.insert(SocketAddr::new(address, published.target_port));
+            } else {
+                service.redirected_to = Some(published.target_port);
+            }
+        }
+        let complete = |((port, protocol, at), service): ((u16, u8, Option<IpNet>), Service)| Service {
+            protocol,
+            port,
+            forwarded_at: at.as_ref().map(net_text),
+            ..service
+        };
+        services.into_iter().map(complete).collect()
+    }
+}
+
+fn assumed_rule(service: &Service) -> Option<NatRule> {
+    let mut conditions = vec![
+        NatCondition::Protocols(vec![service.protocol]),
+        NatCondition::Ports(vec![(service.port, service.port)]),
+    ];
+    let mut target =
+        NatTarget { port: Some(service.published_as.or(service.redirected_to)?), ..NatTarget::default() };
+    if service.published_as.is_some() {
+        conditions.push(NatCondition::Ipv4(true));
+        target.address = Some(ASSUMED_TARGET);
+        target.interface = Some(UNPOLICED.to_owned());
+    }
+    Some(NatRule { conditions, target: Some(target), ..NatRule::unknown("") })
+}
+
+pub(super) fn is_link_local(address: IpAddr) -> bool {
+    matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
+}

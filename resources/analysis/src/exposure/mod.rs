@@ -1,0 +1,22 @@
+//! What one host offers to the network: its rules, who reaches its services, and what it forwards.
+//!
+//! A host answers with its `inventory`. `sides` finds the clients behind each of its interfaces, and `probe` asks the evaluator about
+//! one packet of each class of them. `reach` and `forwarding` choose the packets, and `host` puts the results together.
+
+mod forwarding;
+mod host;
+mod inventory;
+mod probe;
+mod reach;
+mod service;
+mod sides;
+#[cfg(test)]
+mod tests;
+
+pub use self::forwarding::{ForwardedPath, Forwarding};
+pub use self::host::{
+    Block, Detail, EndpointExposure, Exposure, ExposureStatus, FailsafePort, HostExposure, OpenTrial,
+    RuleExposure, blocks,
+};
+pub use self::inventory::Inventory;
+pub use self::service::{Audience, Opening, Service};

@@ -1,0 +1,184 @@
+//! Sends packets through the network of a host and through its evaluator, one for each class of addresses.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::rc::Rc;
+
+use appliance_resources::nat::NatCondition;
+use appliance_resources::network::HostNetwork;
+use appliance_resources::packet::{CLIENT_PORT, Message, Packet, Path};
+
+use super::inventory::{Inventory, is_link_local};
+use super::sides::{Range, Side};
+use crate::evaluator::{AddressClasses, Distinctions, DistinctionsId, Evaluator, address};
+
+/// Upper limit for the packets for one host. What is undecided then counts as partly open.
+const PACKETS_MAX: usize = 200_000;
+
+/// One host with one policy.
+pub(super) struct Probe<'a> {
+    pub(super) evaluator: &'a Evaluator,
+    pub(super) inventory: &'a Inventory,
+    pub(super) sides: Vec<Side<'a>>,
+    /// The network if all conditions of DNAT rules that the host cannot read are true.
+    all_translated: HostNetwork,
+    /// Most ports have the same classes, and those of a long list take time.
+    classes: RefCell<BTreeMap<DistinctionsId, Rc<[AddressClasses; 2]>>>,
+    packets_left: Cell<usize>,
+}
+
+/// The packets to one port that can have different verdicts.
+pub(super) struct Samples {
+    pub(super) messages: Vec<Message>,
+    /// For IPv6 and for IPv4.
+    classes: Rc<[AddressClasses; 2]>,
+}
+
+/// The results of some packets.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Outcome {
+    pub(super) some_pass: bool,
+    pub(super) some_fail: bool,
+}
+
+impl<'a> Probe<'a> {
+    pub(super) fn new(evaluator: &'a Evaluator, inventory: &'a Inventory) -> Probe<'a> {
+        let mut all_translated = inventory.network.clone();
+        for rule in &mut all_translated.nat {
+            rule.conditions.retain(|condition| *condition != NatCondition::Unknown);
+            rule.unless.retain(|conditions| !conditions.contains(&NatCondition::Unknown));
+        }
+        Probe {
+            evaluator,
+            inventory,
+            sides: Side::all(inventory, evaluator),
+            all_translated,
+            classes: RefCell::default(),
+            packets_left: Cell::new(PACKETS_MAX),
+        }
+    }
+
+    /// The samples for a port. Each of `bound` gets a class of its own.
+    pub(super) fn samples(&self, protocol: u8, port: u16, bound: &BTreeSet<IpAddr>) -> Samples {
+        let mut distinctions = Distinctions::default();
+        distinctions
+            .nets
+            .extend(bound.iter().filter(|one| !one.is_unspecified()).map(|one| ipnet::IpNet::from(*one)));
+        let excludes_port = |condition: &NatCondition| match condition {
+            NatCondition::Protocols(numbers) => !numbers.contains(&protocol),
+            NatCondition::Ports(ranges) => {
+                !ranges.iter().any(|(first, last)| (*first..=*last).contains(&port))
+            }
+            _ => false,
+        };
+        let mut ports = BTreeSet::from([port]);
+        for rule in
+            self.inventory.network.nat.iter().filter(|rule| !rule.conditions.iter().any(excludes_port))
+        {
+            distinctions.nets.extend(rule.nets().flatten());
+            ports.extend(rule.target.as_ref().and_then(|target| target.port));
+        }
+        for port in ports {
+            distinctions.add(self.evaluator, protocol, port);
+        }
+        let mut source_ports = vec![0];
+        if port != 0 {
+            source_ports = vec![CLIENT_PORT];
+            source_ports.extend(&distinctions.source_ports);
+        }
+        let mut known = self.classes.borrow_mut();
+        let classes = known
+            .entry(distinctions.id())
+            .or_insert_with(|| Rc::new([distinctions.classes(false), distinctions.classes(true)]));
+        let message = |source_port| Message { protocol, source_port, port, icmp: None };
+        Samples { messages: source_ports.into_iter().map(message).collect(), classes: Rc::clone(classes) }
+    }
+
+    /// What happens to the packets of some clients. `is_wanted` gets each packet after translation and routing, and a
+    /// destination without a wanted packet does not count.
+    pub(super) fn arrive(
+        &self,
+        side: &Side<'_>,
+        samples: &Samples,
+        clients: &[Range],
+        destinations: &[IpAddr],
+        is_wanted: impl Fn(&Packet) -> bool,
+    ) -> Outcome {
+        let clients = samples.addresses(clients, side.is_ipv4);
+        let mut total = Outcome::default();
+        for destination in destinations {
+            let mut outcome = Outcome::default();
+            let mut some_are_lost = false;
+            for (client, message) in
+                clients.iter().flat_map(|client| samples.messages.iter().map(move |one| (client, one)))
+            {
+                if outcome.is_partial() || total.is_partial() || !self.may_send() {
+                    return Outcome { some_pass: true, some_fail: true };
+                }
+                let mut packets = self.receive(side.interface, *message, *client, *destination);
+                packets.retain(&is_wanted);
+                some_are_lost |= packets.is_empty();
+                for packet in packets {
+                    let passes = self.evaluator.passes(packet);
+                    outcome.add(Outcome { some_pass: passes, some_fail: !passes });
+                }
+            }
+            outcome.some_fail |= outcome.some_pass && some_are_lost;
+            total.add(outcome);
+        }
+        total
+    }
+
+    /// Counts one packet. Returns false at the limit.
+    pub(super) fn may_send(&self) -> bool {
+        self.packets_left.replace(self.packets_left.get().saturating_sub(1)) > 0
+    }
+
+    /// Each way that a packet can take through the host.
+    fn receive(&self, interface: &str, message: Message, client: IpAddr, destination: IpAddr) -> Vec<Packet> {
+        let network = &self.inventory.network;
+        // The description lacks link-local addresses.
+        if is_link_local(destination) {
+            let path = Path::In { from: interface.to_owned() };
+            return vec![message.first_packet(path, client, (destination, message.port).into())];
+        }
+        let received = network.receive(interface, message, client, destination);
+        let mut packets = received.packets;
+        if received.nat.doubt.is_some() {
+            packets.extend(self.all_translated.receive(interface, message, client, destination).packets);
+        }
+        if !network.forwards(client) || is_link_local(client) {
+            packets.retain(|packet| matches!(packet.path, Path::In { .. }));
+        }
+        packets
+    }
+}
+
+impl Samples {
+    /// One address of each class in these ranges.
+    pub(super) fn addresses(&self, ranges: &[Range], is_ipv4: bool) -> Vec<IpAddr> {
+        let classes = &self.classes[usize::from(is_ipv4)];
+        let mut by_class = BTreeMap::new();
+        for number in ranges.iter().flat_map(|(first, last)| classes.one_of_each(*first, *last)) {
+            by_class.entry(classes.class_of(number)).or_insert(address(number, is_ipv4));
+        }
+        by_class.into_values().collect()
+    }
+}
+
+impl Outcome {
+    pub(super) fn add(&mut self, other: Outcome) {
+        self.some_pass |= other.some_pass;
+        self.some_fail |= other.some_fail;
+    }
+
+    pub(super) fn is_partial(self) -> bool {
+        self.some_pass && self.some_fail
+    }
+
+    /// Whether no packet has counted.
+    pub(super) fn is_empty(self) -> bool {
+        !self.some_pass && !self.some_fail
+    }
+}

@@ -1,0 +1,213 @@
+//! Finds out who reaches a service, and whether a tunnel or a routing protocol can send.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+
+use appliance_resources::listener::Listener;
+use appliance_resources::network::RouteKind;
+use appliance_resources::packet::{Packet, Path, UDP};
+use appliance_resources::parse_net;
+use ipnet::IpNet;
+
+use super::probe::{Outcome, Probe, Samples};
+use super::service::{Audience, Opening, Service};
+use super::sides::{LINK_LOCAL, Range, Side, intersection, range_of};
+
+/// One service under examination.
+struct Reach<'a> {
+    probe: &'a Probe<'a>,
+    service: &'a Service,
+    listeners: Vec<&'a Listener>,
+    samples: Samples,
+}
+
+/// Adds to a service what the policy means for it.
+pub(super) fn examine(probe: &Probe<'_>, service: Service) -> Service {
+    let is_own = |listener: &&Listener| {
+        service.forwarded_at.is_none()
+            && (listener.protocol, listener.port) == (service.protocol, service.port)
+    };
+    let reach = Reach {
+        probe,
+        service: &service,
+        listeners: probe.inventory.listeners.iter().filter(is_own).collect(),
+        samples: probe.samples(service.protocol, service.port, &service.addresses),
+    };
+    let mut open_on = Vec::new();
+    for side in &probe.sides {
+        let outcome = if service.port == 0 { reach.protocol_at(side) } else { reach.port_at(side) };
+        if outcome.some_pass {
+            open_on.push(Opening {
+                interface: side.interface.to_owned(),
+                ip_version: side.ip_version(),
+                guests: side.has_guests,
+                partly: outcome.some_fail,
+            });
+        }
+    }
+    let cannot_send = reach.cannot_send();
+    Service {
+        is_open: !open_on.is_empty(),
+        audience: audience(&probe.sides, &open_on),
+        open_on,
+        cannot_send,
+        ..service
+    }
+}
+
+fn audience(sides: &[Side<'_>], open_on: &[Opening]) -> Option<Audience> {
+    let is_closed = |side: &Side<'_>| {
+        !side.has_guests
+            && !side.routed.is_empty()
+            && open_on.iter().all(|open| open.interface != side.interface)
+    };
+    if open_on.is_empty() {
+        None
+    } else if open_on.iter().all(|open| open.guests) {
+        Some(Audience::Guests)
+    } else if sides.iter().any(is_closed) {
+        Some(Audience::Interfaces)
+    } else {
+        Some(Audience::Outside)
+    }
+}
+
+impl Reach<'_> {
+    fn port_at(&self, side: &Side<'_>) -> Outcome {
+        let is_served = |packet: &Packet| {
+            packet.translated_to.is_some()
+                || self.listeners.iter().any(|listener| self.receives(listener, side, packet))
+        };
+        let mut destinations = self.destinations(side);
+        let mut outcome = self.probe.arrive(side, &self.samples, &side.routed, &destinations, is_served);
+        // These clients can make a port open, but a rule for all others leaves it completely open.
+        if !outcome.some_pass {
+            if !side.is_ipv4 {
+                destinations.extend(self.probe.inventory.link_local.get(side.interface));
+            }
+            outcome.add(self.probe.arrive(side, &self.samples, &side.unrouted, &destinations, is_served));
+        }
+        outcome
+    }
+
+    fn protocol_at(&self, side: &Side<'_>) -> Outcome {
+        let groups = self.groups(side);
+        let destinations = if groups.is_empty() { self.destinations(side) } else { groups };
+        let mut outcome = Outcome::default();
+        for listener in &self.listeners {
+            let is_served = |packet: &Packet| self.receives(listener, side, packet);
+            outcome.add(self.probe.arrive(
+                side,
+                &self.samples,
+                &self.peers(listener, side),
+                &destinations,
+                is_served,
+            ));
+        }
+        outcome
+    }
+
+    /// Whether the policy denies all packets of a sender to one of its peers or links.
+    fn cannot_send(&self) -> bool {
+        let is_denied = |listener: &&Listener| {
+            let mut total = Outcome::default();
+            for side in self.probe.sides.iter().filter(|side| !side.has_guests) {
+                total.add(self.send(listener, side));
+            }
+            !total.is_empty() && !total.some_pass
+        };
+        self.listeners.iter().filter(|listener| listener.is_tunnel || listener.port == 0).any(is_denied)
+    }
+
+    /// The peers of a tunnel over UDP are assumed to have the same port.
+    fn send(&self, listener: &Listener, side: &Side<'_>) -> Outcome {
+        let mut destinations = self.samples.addresses(&self.peers(listener, side), side.is_ipv4);
+        let groups = self.groups(side);
+        if !destinations.is_empty() && !groups.is_empty() {
+            destinations = groups;
+        }
+        let is_bound = !listener.address.is_unspecified() && !listener.address.is_multicast();
+        let source = SocketAddr::new(if is_bound { listener.address } else { side.own }, listener.port);
+        let mut outcome = Outcome::default();
+        for destination in destinations {
+            let path = Path::Out { to: side.interface.to_owned() };
+            let packet =
+                Packet::new(path, listener.protocol, source, SocketAddr::new(destination, listener.port));
+            if !self.probe.may_send() || self.probe.evaluator.passes(packet) {
+                outcome.some_pass = true;
+                break;
+            }
+            outcome.some_fail = true;
+        }
+        outcome
+    }
+
+    /// The addresses at which clients may find the service. Linux accepts each address of the host at each interface.
+    fn destinations(&self, side: &Side<'_>) -> Vec<IpAddr> {
+        let inventory = self.probe.inventory;
+        let mut nets: Vec<IpNet> = Vec::new();
+        if let Some(at) = &self.service.forwarded_at {
+            nets.extend(parse_net(at));
+        } else {
+            nets.extend(inventory.network.links().map(|(_, own)| IpNet::from(own.addr())));
+            let local =
+                inventory.network.routing.routes.iter().filter(|route| route.kind == RouteKind::Local);
+            nets.extend(local.map(|route| route.to));
+            if self.service.protocol == UDP {
+                let bound = self.service.addresses.iter().filter(|one| inventory.network.is_group(**one));
+                let joined = inventory.groups.get(side.interface).into_iter().flatten();
+                nets.extend(bound.chain(joined).map(|group| IpNet::from(*group)));
+            }
+        }
+        nets.retain(|net| net.addr().is_ipv4() == side.is_ipv4 && !net.addr().is_loopback());
+        let ranges: Vec<Range> = nets.into_iter().map(range_of).collect();
+        self.samples.addresses(&ranges, side.is_ipv4)
+    }
+
+    /// The groups of a protocol without ports that the host has joined on this side.
+    fn groups(&self, side: &Side<'_>) -> Vec<IpAddr> {
+        let none = BTreeSet::new();
+        let joined = self.probe.inventory.groups.get(side.interface).unwrap_or(&none);
+        joined
+            .intersection(&self.service.groups)
+            .copied()
+            .filter(|group| group.is_ipv4() == side.is_ipv4)
+            .collect()
+    }
+
+    /// The addresses on this side with which a listener may exchange packets.
+    fn peers(&self, listener: &Listener, side: &Side<'_>) -> Vec<Range> {
+        if listener.address.is_ipv4() != side.is_ipv4 {
+            Vec::new()
+        } else if let Some(peer) = listener.peer {
+            intersection(&[&side.routed[..], &side.unrouted].concat(), &[range_of(peer.into())])
+        } else if self.groups(side).is_empty() {
+            side.routed.clone()
+        } else if side.is_ipv4 {
+            // No router forwards the packets to these groups.
+            let links = self
+                .probe
+                .inventory
+                .network
+                .links()
+                .filter(|(name, net)| *name == side.interface && net.addr().is_ipv4());
+            let neighbours =
+                intersection(&side.routed, &links.map(|(_, net)| range_of(net)).collect::<Vec<_>>());
+            if neighbours.is_empty() { side.routed.clone() } else { neighbours }
+        } else {
+            vec![LINK_LOCAL]
+        }
+    }
+
+    fn receives(&self, listener: &Listener, side: &Side<'_>, packet: &Packet) -> bool {
+        let destination = packet.destination.ip();
+        let has_address = listener.address == destination
+            || (listener.address.is_unspecified() && listener.address.is_ipv4() == side.is_ipv4);
+        // A socket that is bound to a VRF gets the packets of its ports.
+        let vrf =
+            self.probe.inventory.network.interfaces.get(side.interface).and_then(|one| one.port_of.as_ref());
+        let has_interface =
+            listener.interface.as_ref().is_none_or(|name| name == side.interface || Some(name) == vrf);
+        has_address && has_interface
+    }
+}

@@ -1,0 +1,99 @@
+//! A port or protocol that a host uses, and to whom it is open.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::ops::Not;
+
+use serde::{Deserialize, Serialize};
+
+/// A port on which something waits for connections, or a protocol without ports that is in use.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Service {
+    /// The protocol number.
+    pub protocol: u8,
+    /// The port of the host, or 0.
+    pub port: u16,
+    /// The name of the process or tunnel, if it is known.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub process: String,
+    /// The addresses to which its sockets are bound.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub addresses: BTreeSet<IpAddr>,
+    /// For a protocol without ports: its multicast groups that the host has joined.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub groups: BTreeSet<IpAddr>,
+    /// The port of the container or other host to which a DNAT rule forwards the connections.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub published_as: Option<u16>,
+    /// The port of this host to which a DNAT rule redirects them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub redirected_to: Option<u16>,
+    /// The address or network at which it is published, if the host does not have that. Only rules for forwarding apply.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forwarded_at: Option<String>,
+    /// The destinations after DNAT.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub targets: BTreeSet<SocketAddr>,
+    /// Whether any client can connect.
+    pub is_open: bool,
+    /// Whether the policy closes the port, but some packets do not meet the policy.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub is_open_by_gap: bool,
+    /// The summary of `open_on`. Both are missing for the host of an older node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub audience: Option<Audience>,
+    /// Where clients can connect.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub open_on: Vec<Opening>,
+    /// In a preview: where the change closes it for some or all clients.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub closes_on: BTreeSet<String>,
+    /// For a tunnel or a protocol without ports: whether the policy denies the packets that the host sends first.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub cannot_send: bool,
+}
+
+/// To whom a service is open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Audience {
+    /// Only to the containers and virtual machines of the host.
+    Guests,
+    /// To clients at some of the other interfaces.
+    Interfaces,
+    /// To clients at each interface that does not lead to guests.
+    #[serde(other)]
+    Outside,
+}
+
+/// An interface and an IP version with which clients reach a service.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Opening {
+    /// The arriving interface.
+    pub interface: String,
+    /// 4 or 6.
+    pub ip_version: u8,
+    /// Whether the interface leads to guests.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub guests: bool,
+    /// Whether only some of its clients can connect, or only to some addresses of the service.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub partly: bool,
+}
+
+impl Service {
+    /// Notes where the service was open to more clients `before`.
+    pub(super) fn compare(&mut self, before: &Service) {
+        for earlier in &before.open_on {
+            let stays = self.open_on.iter().any(|now| {
+                (&now.interface, now.ip_version) == (&earlier.interface, earlier.ip_version)
+                    && (earlier.partly || !now.partly)
+            });
+            if !stays {
+                self.closes_on.insert(earlier.interface.clone());
+            }
+        }
+    }
+}

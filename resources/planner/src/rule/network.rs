@@ -1,0 +1,446 @@
+//! Compares a new rule with the networks of its hosts. If it misses the packets that its author probably means, a warning has the
+//! command that matches them.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_resources::command::WarningReason;
+use appliance_resources::network::{HostNetwork, NoPackets, Published};
+use appliance_resources::packet::LOOPBACK;
+use appliance_resources::protection::Scope;
+use appliance_resources::rule::cidr::net_text;
+use appliance_resources::{Action, PolicyType, ProtocolName};
+use ipnet::IpNet;
+
+use super::id::{Ends, Forward, RuleId};
+use crate::fleet::Fleet;
+use crate::peers::Peers;
+use crate::plan::Plan;
+use crate::ports::Ports;
+use crate::source::PlanError;
+use crate::text::{NAMED_MAX, command_line, first_names};
+
+/// Upper limit for the addresses of a command that are compared with each host, and for its ports.
+const COMPARED_MAX: usize = 64;
+
+/// What the node that plans knows about its own host. This is more than the store has, and newer.
+#[derive(Debug)]
+pub struct OwnHost {
+    /// The name of the node.
+    pub name: String,
+    /// Its network now.
+    pub network: HostNetwork,
+    /// The protocols and ports on which it listens. They matter only beside published ports.
+    pub listening: BTreeSet<(u8, u16)>,
+}
+
+/// The rules of one command, and the hosts that enforce them.
+pub(super) struct NetworkCheck<'a> {
+    ids: &'a [RuleId],
+    ends: &'a Ends,
+    /// The flags for the options of the command, which each advice keeps.
+    options: Vec<String>,
+    hosts: Vec<Host<'a>>,
+    /// Whether each of the hosts has described its network.
+    knows_all: bool,
+}
+
+struct Host<'a> {
+    name: &'a str,
+    network: Cow<'a, HostNetwork>,
+    scope: Option<Scope>,
+    /// Empty if it is not known.
+    listening: BTreeSet<(u8, u16)>,
+}
+
+impl<'a> NetworkCheck<'a> {
+    pub(super) fn new(
+        fleet: &'a Fleet<'a>,
+        own: Option<&'a OwnHost>,
+        ids: &'a [RuleId],
+        ends: &'a Ends,
+        options: Vec<String>,
+    ) -> Result<NetworkCheck<'a>, PlanError> {
+        let selector = ends.parsed_selector()?;
+        let mut check = NetworkCheck { ids, ends, options, hosts: Vec::new(), knows_all: true };
+        for host in fleet.hosts.iter().filter(|host| selector.matches(host.labels())) {
+            let (network, listening) = if let Some(own) = own.filter(|own| own.name == host.name) {
+                (Cow::Borrowed(&own.network), own.listening.clone())
+            } else if let Some(stored) = fleet.source.network(&host.name)? {
+                (Cow::Owned(stored), BTreeSet::new())
+            } else {
+                check.knows_all = false;
+                continue;
+            };
+            check.hosts.push(Host { name: &host.name, network, scope: Scope::of(&host.endpoint), listening });
+        }
+        Ok(check)
+    }
+
+    pub(super) fn run(&self, plan: &mut Plan) {
+        let Some(id) = self.ids.first() else { return };
+        let leaving = id.forward.iter().flat_map(|forward| &forward.out_on);
+        for pattern in id.on.iter().chain(leaving) {
+            self.interface(id, pattern, plan);
+        }
+        if id.forward.is_some() {
+            self.forwarding(plan);
+            self.forwarded_ends(id, plan);
+        }
+        for net in self.ends.own.nets.iter().take(COMPARED_MAX) {
+            self.own_address(id, *net, plan);
+        }
+        if id.direction == PolicyType::Egress {
+            return;
+        }
+        for id in self.ids.iter().take(COMPARED_MAX) {
+            let check = |host| match id.forward {
+                Some(_) => self.before_translation(id, host),
+                None => self.load_balancer(id, host).or_else(|| self.port_of_container(id, host)),
+            };
+            for message in self.hosts.iter().filter_map(check).take(NAMED_MAX) {
+                plan.warn(WarningReason::NoMatch, message);
+            }
+        }
+    }
+
+    fn interface(&self, id: &RuleId, pattern: &str, plan: &mut Plan) {
+        if pattern == LOOPBACK && self.hosts.iter().any(|host| host.scope.is_some()) {
+            plan.warn(
+                WarningReason::NoMatch,
+                "a protected host does not filter lo, so the rule matches nothing there",
+            );
+        }
+        let mut lacking: Vec<&Host<'_>> = Vec::new();
+        let mut replaced: BTreeMap<(&str, &str), BTreeSet<&str>> = BTreeMap::new();
+        for host in &self.hosts {
+            let replacement = match host.network.why_no_packets(pattern) {
+                Some(NoPackets::PortOf(parent)) => ("is a port of", parent),
+                Some(NoPackets::Renamed(name)) => ("has the name", name),
+                Some(NoPackets::Absent) => {
+                    lacking.push(host);
+                    continue;
+                }
+                None => continue,
+            };
+            replaced.entry(replacement).or_default().insert(host.name);
+        }
+        for ((relation, name), hosts) in replaced {
+            let mut better = id.clone();
+            let leaving = better.forward.iter_mut().flat_map(|forward| &mut forward.out_on);
+            for named in better.on.iter_mut().chain(leaving).filter(|named| *named == pattern) {
+                name.clone_into(named);
+            }
+            let (hosts, command) = (first_names(hosts, NAMED_MAX), self.for_all_ports(&better));
+            let message = format!(
+                "{pattern} {relation} {name} on {hosts}, so the rule matches nothing there; use: {command}"
+            );
+            plan.warn(WarningReason::NoMatch, message);
+        }
+        if let Some(first) = lacking.first() {
+            let hosts = first_names(lacking.iter().map(|host| host.name), NAMED_MAX);
+            let message = format!(
+                "there is no interface {pattern} on {hosts}, so the rule matches nothing there until it appears; {} has {}",
+                first.name,
+                usable_interfaces(&first.network)
+            );
+            plan.warn(WarningReason::NoMatch, message);
+        }
+    }
+
+    fn forwarding(&self, plan: &mut Plan) {
+        let nets = || self.ends.other.nets.iter().chain(&self.ends.forwarded_to.nets);
+        let forwards = |network: &HostNetwork| match nets().next() {
+            Some(_) => nets().any(|net| network.forwards(net.addr())),
+            None => network.forwards_ipv4 || network.forwards_ipv6,
+        };
+        let hosts = self.hosts.iter().filter(|host| !forwards(&host.network));
+        let hosts = first_names(hosts.map(|host| host.name), NAMED_MAX);
+        if !hosts.is_empty() {
+            let is_ipv6 = nets().next().is_some_and(|net| net.addr().is_ipv6());
+            let setting = if is_ipv6 { "net.ipv6.conf.all.forwarding" } else { "net.ipv4.ip_forward" };
+            let message = format!(
+                "the kernel of {hosts} does not forward such packets, so the rule matches nothing there until: sysctl {setting}=1"
+            );
+            plan.warn(WarningReason::NoMatch, message);
+        }
+    }
+
+    /// A host does not forward its own connections. Another host of the rule may forward them.
+    fn forwarded_ends(&self, id: &RuleId, plan: &mut Plan) {
+        let ([host], Some(Forward { to, out_on })) = (&self.hosts[..], &id.forward) else { return };
+        let own_part = |peers: &Peers| {
+            if peers.names.contains(host.name) {
+                return Some(Peers::host(host.name.to_owned()));
+            }
+            let is_own =
+                |net: &&IpNet| net.prefix_len() == net.max_prefix_len() && host.network.is_own(net.addr());
+            peers.nets.iter().take(COMPARED_MAX).find(is_own).map(|net| addresses([*net]))
+        };
+        let better = if let Some(own) = own_part(to) {
+            RuleId { own, forward: None, ..id.clone() }
+        } else if let Some(own) = own_part(&id.other) {
+            RuleId {
+                direction: PolicyType::Egress,
+                own,
+                other: to.clone(),
+                on: out_on.clone(),
+                forward: None,
+                ..id.clone()
+            }
+        } else {
+            return;
+        };
+        let command = self.for_all_ports(&better);
+        let message = format!(
+            "{} does not forward its own connections, so the rule matches nothing for {}; use: {command}",
+            host.name, better.own
+        );
+        plan.warn(WarningReason::NoMatch, message);
+    }
+
+    /// Checks an address that stands for the hosts that enforce the rule.
+    fn own_address(&self, id: &RuleId, net: IpNet, plan: &mut Plan) {
+        let text = net_text(&net);
+        let mut is_known = false;
+        for host in &self.hosts {
+            is_known |= host.has_address_in(net) || host.network.is_group(net.addr());
+            // `load_balancer` has better advice for such an address.
+            is_known |= id.direction == PolicyType::Ingress && self.load_balancer(id, host).is_some();
+            let inside: BTreeSet<&str> = host
+                .network
+                .links()
+                .filter(|(_, own)| net.contains(&own.addr()))
+                .map(|(name, _)| name)
+                .collect();
+            let [interface] = Vec::from_iter(inside)[..] else { continue };
+            let has_guests = host.scope.as_ref().is_some_and(|scope| scope.bridge(interface).is_some());
+            if has_guests && net.prefix_len() < net.max_prefix_len() {
+                let command = self.for_all_ports(&forwarded(id, addresses([net]), host.name));
+                let message = format!(
+                    "of {text}, the rule matches only the address of {} itself; for its guests: {command}",
+                    host.name
+                );
+                plan.warn(WarningReason::NoMatch, message);
+            } else {
+                self.other_interfaces(id, net, host, interface, plan);
+            }
+        }
+        if is_known || self.hosts.is_empty() {
+            return;
+        }
+        let routers = || self.hosts.iter().filter(|host| host.network.forwards(net.addr()));
+        let nearest = routers().find(|host| host.has_route_to(net));
+        if nearest.is_none() && !self.knows_all {
+            return;
+        }
+        let advice = if let Some(router) = nearest.or_else(|| routers().next()) {
+            let command = self.for_all_ports(&forwarded(id, addresses([net]), router.name));
+            format!("for the connections that {} forwards: {command}", router.name)
+        } else {
+            let (direction, words) = match id.direction {
+                PolicyType::Ingress => (PolicyType::Egress, "to"),
+                PolicyType::Egress => (PolicyType::Ingress, "from"),
+            };
+            let better = RuleId { direction, own: id.other.clone(), other: addresses([net]), ..id.clone() };
+            format!("for a host's connections {words} that address: {}", self.for_all_ports(&better))
+        };
+        let message = format!(
+            "no host is known to have the address {text}, so the rule matches nothing for it; {advice}"
+        );
+        plan.warn(WarningReason::NoMatch, message);
+    }
+
+    /// Linux accepts the packets for each of its addresses at each interface.
+    fn other_interfaces(&self, id: &RuleId, net: IpNet, host: &Host<'_>, interface: &str, plan: &mut Plan) {
+        if id.action != Action::Allow
+            || id.direction != PolicyType::Ingress
+            || !id.is_for_everybody()
+            || interface == LOOPBACK
+        {
+            return;
+        }
+        let others =
+            host.network.links().map(|(name, _)| name).filter(|name| ![LOOPBACK, interface].contains(name));
+        let others = first_names(BTreeSet::from_iter(others), NAMED_MAX);
+        if !others.is_empty() {
+            let better = RuleId { on: vec![interface.to_owned()], own: addresses([net]), ..id.clone() };
+            let message = format!(
+                "clients on {others} of {} can reach {} too; for {interface} alone, take this rule back with --remove, and use: {}",
+                host.name,
+                net_text(&net),
+                self.for_all_ports(&better)
+            );
+            plan.warn(WarningReason::OpensMore, message);
+        }
+    }
+
+    /// The rules of a host do not apply to a port that it publishes at an address that it does not have.
+    fn load_balancer(&self, id: &RuleId, host: &Host<'_>) -> Option<String> {
+        let named = &self.ends.own.nets;
+        if named.is_empty()
+            && (id.ports == Ports::Any || (id.action == Action::Allow && host.serves(id.ports)))
+        {
+            return None;
+        }
+        let is_meant = |one: &Published| {
+            has_port(id.ports, one.protocol, one.port)
+                && one.target.is_some()
+                && one.at.is_some_and(|at| named.is_empty() || overlaps(named, at))
+        };
+        let first = host.network.published().find(is_meant)?;
+        let better = RuleId {
+            ports: port(first.protocol, first.target_port),
+            ..forwarded(id, host.targets(&first), host.name)
+        };
+        Some(format!(
+            "{} forwards {} at {}, which is not its own address, so the rule does not apply there; use: {}",
+            host.name,
+            port(first.protocol, first.port),
+            net_text(&first.at?),
+            self.command(better.arguments())
+        ))
+    }
+
+    /// A protected host decides before the translation.
+    fn port_of_container(&self, id: &RuleId, host: &Host<'_>) -> Option<String> {
+        let named = &self.ends.own.nets;
+        let is_named =
+            named.is_empty() || named.iter().take(COMPARED_MAX).any(|net| host.has_address_in(*net));
+        if host.scope.is_none() || !is_named || host.serves(id.ports) {
+            return None;
+        }
+        let is_meant = |one: &Published| {
+            one.at.is_none() && one.target.is_some() && has_port(id.ports, one.protocol, one.target_port)
+        };
+        let first = host.network.published().find(is_meant)?;
+        let better = RuleId { ports: port(first.protocol, first.port), ..id.clone() };
+        Some(format!(
+            "the rule does not apply to port {} of {}, which {} publishes as {}; for that one: {}",
+            first.target_port,
+            first.target?,
+            host.name,
+            better.ports,
+            self.command(better.arguments())
+        ))
+    }
+
+    /// A rule for forwarded connections sees their address and port after the translation.
+    fn before_translation(&self, id: &RuleId, host: &Host<'_>) -> Option<String> {
+        let forward = id.forward.as_ref()?;
+        let named = &self.ends.forwarded_to.nets;
+        let has_target = |one: &Published| {
+            one.target.is_some_and(|target| forward.to.is_anywhere() || overlaps(named, target.into()))
+        };
+        let is_missed = |one: &Published| {
+            let is_meant =
+                one.target.is_some() && (has_target(one) || one.at.is_some_and(|at| overlaps(named, at)));
+            is_meant
+                && has_port(id.ports, one.protocol, one.port)
+                && !(has_target(one) && has_port(id.ports, one.protocol, one.target_port))
+        };
+        let first = host.network.published().find(is_missed)?;
+        let better = if first.at.is_some() {
+            let forward = Forward { to: host.targets(&first), ..forward.clone() };
+            RuleId { ports: port(first.protocol, first.target_port), forward: Some(forward), ..id.clone() }
+        } else {
+            RuleId { ports: port(first.protocol, first.port), forward: None, ..id.clone() }
+        };
+        Some(format!(
+            "{} translates {} to port {} of {} before this rule applies, so it misses those connections; for them: {}",
+            host.name,
+            port(first.protocol, first.port),
+            first.target_port,
+            first.target?,
+            self.command(better.arguments())
+        ))
+    }
+
+    /// The command for a rule with all ports of this one.
+    fn for_all_ports(&self, id: &RuleId) -> String {
+        let mut arguments = id.arguments();
+        arguments.splice(1..2, self.ids.iter().map(|id| id.ports.to_string()));
+        self.command(arguments)
+    }
+
+    fn command(&self, mut arguments: Vec<String>) -> String {
+        arguments.extend_from_slice(&self.options);
+        command_line(arguments)
+    }
+}
+
+impl Host<'_> {
+    fn has_address_in(&self, net: IpNet) -> bool {
+        self.network.is_own(net.addr()) || self.network.links().any(|(_, own)| net.contains(&own.addr()))
+    }
+
+    /// Whether a route other than the default one leads there.
+    fn has_route_to(&self, net: IpNet) -> bool {
+        self.network.routing.routes.iter().any(|route| !route.is_default() && overlaps(&[route.to], net))
+    }
+
+    /// Whether it is known to offer one of these ports at its own addresses.
+    fn serves(&self, ports: Ports) -> bool {
+        self.listening.iter().any(|(protocol, port)| has_port(ports, *protocol, *port))
+            || self.network.published().any(|one| one.at.is_none() && has_port(ports, one.protocol, one.port))
+    }
+
+    /// All servers behind a published port, in both IP versions.
+    fn targets(&self, published: &Published) -> Peers {
+        let is_same = |one: &Published| {
+            let is_other_version = one
+                .at
+                .zip(published.at)
+                .is_some_and(|(one, other)| one.addr().is_ipv4() != other.addr().is_ipv4());
+            (one.at == published.at || is_other_version)
+                && (one.protocol, one.port, one.target_port)
+                    == (published.protocol, published.port, published.target_port)
+        };
+        addresses(self.network.published().filter(is_same).filter_map(|one| one.target).map(IpNet::from))
+    }
+}
+
+/// The interfaces that a rule can name, for a message.
+pub(crate) fn usable_interfaces(network: &HostNetwork) -> String {
+    let names: BTreeSet<&str> =
+        network.links().map(|(name, _)| name).filter(|name| *name != LOOPBACK).collect();
+    if names.is_empty() { "none with an address".to_owned() } else { first_names(names, 2 * NAMED_MAX) }
+}
+
+/// The same rule for machines behind a host instead of the host itself.
+fn forwarded(id: &RuleId, machines: Peers, host: &str) -> RuleId {
+    let own = Peers::host(host.to_owned());
+    match id.direction {
+        PolicyType::Ingress => {
+            RuleId { own, forward: Some(Forward { to: machines, out_on: Vec::new() }), ..id.clone() }
+        }
+        PolicyType::Egress => RuleId {
+            direction: PolicyType::Ingress,
+            own,
+            other: machines,
+            on: Vec::new(),
+            forward: Some(Forward { to: id.other.clone(), out_on: id.on.clone() }),
+            ..id.clone()
+        },
+    }
+}
+
+fn addresses(nets: impl IntoIterator<Item = IpNet>) -> Peers {
+    Peers { nets: nets.into_iter().collect(), ..Peers::default() }
+}
+
+fn overlaps(nets: &[IpNet], other: IpNet) -> bool {
+    nets.iter().take(COMPARED_MAX).any(|net| net.contains(&other) || other.contains(net))
+}
+
+fn port(protocol: u8, port: u16) -> Ports {
+    Ports::Range { first: port, last: port, protocol: protocol_name(protocol) }
+}
+
+fn has_port(ports: Ports, protocol: u8, port: u16) -> bool {
+    protocol_name(protocol).is_some_and(|name| ports.has(name, port))
+}
+
+fn protocol_name(number: u8) -> Option<ProtocolName> {
+    ProtocolName::ALL.iter().copied().find(|name| name.number() == number)
+}

@@ -1,0 +1,70 @@
+//! What waits for packets on a host: sockets, and the tunnels of the kernel, which have none.
+//!
+//! This part of a host's network changes too often for the store, so a host reads it when it is asked.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use serde::{Deserialize, Serialize};
+
+/// The multicast groups that a host has joined, by interface. The kernel does not tell for which socket.
+pub type Groups = BTreeMap<String, BTreeSet<IpAddr>>;
+
+/// A receiver of packets of one IP version. A socket for both versions is two listeners.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Listener {
+    /// The port, or 0 for a protocol without ports.
+    pub port: u16,
+    /// The protocol number.
+    pub protocol: u8,
+    /// The bound address. An unspecified one stands for all addresses of its IP version.
+    pub address: IpAddr,
+    /// The only interface from which it accepts packets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub interface: Option<String>,
+    /// The other end of a tunnel that has only one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peer: Option<IpAddr>,
+    /// The name of the process or of the tunnel, if it is known.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub name: String,
+    /// Whether it is a tunnel, which also sends packets that are no replies.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_tunnel: bool,
+}
+
+impl Listener {
+    /// A socket of an unknown process, for all interfaces.
+    pub fn new(protocol: u8, address: IpAddr, port: u16) -> Listener {
+        Listener {
+            port,
+            protocol,
+            address,
+            interface: None,
+            peer: None,
+            name: String::new(),
+            is_tunnel: false,
+        }
+    }
+}
+
+/// The address with which a socket listens at all addresses of one IP version.
+pub fn any_address(is_ipv4: bool) -> IpAddr {
+    if is_ipv4 { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
+}
+
+/// The protocol without ports to which IANA has assigned a multicast group: OSPF, EIGRP, PIM or VRRP.
+pub fn protocol_of_group(group: IpAddr) -> Option<u8> {
+    let number = match group {
+        IpAddr::V4(group) => u128::from(group.to_bits().checked_sub(Ipv4Addr::new(224, 0, 0, 0).to_bits())?),
+        IpAddr::V6(group) => group.to_bits().checked_sub(0xff02 << 112)?,
+    };
+    match number {
+        5 | 6 => Some(89),
+        10 => Some(88),
+        13 => Some(103),
+        18 => Some(112),
+        _ => None,
+    }
+}

@@ -1,0 +1,38 @@
+//! Whether the packets of a host can have the interface that a rule names.
+
+use super::host::HostNetwork;
+use crate::rule::interface::matches;
+
+/// Why no packet has an interface.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoPackets<'a> {
+    /// The host has none with this name.
+    Absent,
+    /// It has this name now.
+    Renamed(&'a str),
+    /// Its packets arrive at this bridge or bond.
+    PortOf(&'a str),
+}
+
+impl HostNetwork {
+    /// `None` if packets can match the pattern, or if the description is too incomplete to tell.
+    pub fn why_no_packets(&self, pattern: &str) -> Option<NoPackets<'_>> {
+        let mut reason = None;
+        for name in self.interfaces.keys().filter(|name| matches(pattern, name)) {
+            let parent = self.parent(name)?;
+            // A bond can be a port of a bridge.
+            reason = Some(NoPackets::PortOf(self.parent(parent).unwrap_or(parent)));
+        }
+        if reason.is_some() || self.omits_interfaces {
+            return reason;
+        }
+        Some(self.renamed_to(pattern).map_or(NoPackets::Absent, NoPackets::Renamed))
+    }
+
+    /// The bridge or bond of a port. The port of a VRF routes packets itself.
+    fn parent(&self, port: &str) -> Option<&str> {
+        let parent = self.interfaces.get(port)?.port_of.as_deref()?;
+        let is_vrf = self.interfaces.get(parent).is_some_and(|interface| interface.kind == "vrf");
+        if is_vrf { None } else { Some(parent) }
+    }
+}

@@ -1,0 +1,73 @@
+//! The ports that the DNAT rules of a host publish, at its own addresses and at others.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use super::host::HostNetwork;
+use crate::nat::{NatCondition, NatRule};
+
+/// Upper limit for the ports of one rule, and for those of a host. A rule can have all ports at many addresses.
+const PORTS_OF_RULE_MAX: usize = 256;
+const PORTS_MAX: usize = 4_096;
+
+/// One port of one rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Published {
+    /// The protocol number.
+    pub protocol: u8,
+    /// The port to which clients connect.
+    pub port: u16,
+    /// The addresses to which they connect, as those of a load balancer. `None` for the host's own.
+    pub at: Option<IpNet>,
+    /// The new destination. `None` if that is the host itself.
+    pub target: Option<IpAddr>,
+    /// The port there.
+    pub target_port: u16,
+}
+
+impl HostNetwork {
+    /// The published ports in the order of their rules.
+    pub fn published(&self) -> impl Iterator<Item = Published> {
+        self.nat.iter().flat_map(|rule| self.published_by(rule).take(PORTS_OF_RULE_MAX)).take(PORTS_MAX)
+    }
+
+    fn published_by(&self, rule: &NatRule) -> impl Iterator<Item = Published> {
+        let target = match &rule.target {
+            Some(target) if !rule.is_redirection() => target.address,
+            _ => None,
+        };
+        self.destinations_of(rule).into_iter().flat_map(move |at| {
+            rule.published().map(move |(protocol, port, target_port)| Published {
+                protocol,
+                port,
+                at,
+                target,
+                target_port,
+            })
+        })
+    }
+
+    /// A rule that names no destination counts for the addresses of the host.
+    fn destinations_of(&self, rule: &NatRule) -> Vec<Option<IpNet>> {
+        let named = rule.conditions.iter().rev().find_map(|condition| match condition {
+            NatCondition::Destination(nets) => Some(nets),
+            _ => None,
+        });
+        let Some(nets) = named else { return vec![None] };
+        if rule.conditions.contains(&NatCondition::Local) {
+            return vec![None];
+        }
+        let mut destinations = Vec::new();
+        for net in nets {
+            let is_own = self.is_own(net.network()) && self.is_own(net.broadcast());
+            if is_own || self.links().any(|(_, own)| net.contains(&own.addr())) {
+                destinations.push(None);
+            }
+            if !is_own {
+                destinations.push(Some(*net));
+            }
+        }
+        destinations
+    }
+}
