@@ -106,7 +106,9 @@ impl<'a> EndpointChain<'a, '_> {
     }
 
     fn sample(&mut self) {
-        if self.info.end == AtTheEnd::TiersAndProfiles
+        // Connection tracking does not say at which interface a forwarded connection has arrived.
+        let is_forwarded_in = self.info.policies == PolicyClass::Forward && self.info.is_ingress();
+        if (self.info.end == AtTheEnd::TiersAndProfiles || is_forwarded_in)
             && let Some(exprs) = samples::of_new_connection(self.table)
         {
             self.push("sample", exprs);
