@@ -1,5 +1,7 @@
 //! The past of the data: the revision that a text means, and the objects at a revision.
 
+use std::net::IpAddr;
+
 use appliance_resources::{Kind, ResourceKey, Revision};
 use serde_json::Value;
 use time::OffsetDateTime;
@@ -54,6 +56,10 @@ pub(crate) fn parse_time(text: &str, now: OffsetDateTime) -> Result<OffsetDateTi
 /// The objects whose changes are wanted.
 pub(crate) enum Subject {
     All,
+    /// All but bans.
+    Edits,
+    /// The bans of one address, or all.
+    Bans(Option<IpAddr>),
     Kind(Kind),
     Object(ResourceKey),
 }
@@ -62,6 +68,7 @@ pub(crate) enum Subject {
 pub(crate) struct Revisions<'a> {
     client: &'a Client,
     field_selector: Option<String>,
+    bans: Option<String>,
     page: std::vec::IntoIter<Value>,
     /// The continue token of the next page; empty for the first page, `None` after the last one.
     token: Option<String>,
@@ -70,11 +77,18 @@ pub(crate) struct Revisions<'a> {
 impl Revisions<'_> {
     pub(crate) fn new<'a>(client: &'a Client, subject: &Subject) -> Revisions<'a> {
         let field_selector = match subject {
-            Subject::All => None,
+            Subject::All | Subject::Edits => None,
+            Subject::Bans(_) => Some(format!("spec.changes={}", Kind::GlobalNetworkSet)),
             Subject::Kind(kind) => Some(format!("spec.changes={kind}")),
             Subject::Object(key) => Some(format!("spec.changes={}/{}", key.kind, key.full_name())),
         };
-        Revisions { client, field_selector, page: Vec::new().into_iter(), token: Some(String::new()) }
+        let bans = match subject {
+            Subject::Edits => Some("none".to_owned()),
+            Subject::Bans(None) => Some("only".to_owned()),
+            Subject::Bans(Some(address)) => Some(address.to_string()),
+            Subject::All | Subject::Kind(_) | Subject::Object(_) => None,
+        };
+        Revisions { client, field_selector, bans, page: Vec::new().into_iter(), token: Some(String::new()) }
     }
 
     pub(crate) async fn next(&mut self) -> Result<Option<Value>, CommandError> {
@@ -83,6 +97,7 @@ impl Revisions<'_> {
                 ("limit", Some(PAGE_REVISIONS)),
                 ("continue", Some(token.as_str())),
                 ("fieldSelector", self.field_selector.as_deref()),
+                ("bans", self.bans.as_deref()),
                 ("audit", self.field_selector.is_none().then_some("true")),
             ];
             let list = list_revisions(self.client, &query).await?;

@@ -30,6 +30,7 @@
 
 pub mod always_open;
 mod as_number;
+pub mod ban;
 pub mod block;
 pub mod check;
 pub mod command;

@@ -129,6 +129,8 @@ impl Generator {
                 let options: &[u32] = if hours.is_some() { &[1, 2] } else { &[0, 1, 2] };
                 Action::Add { rule, option: self.maybe(40, options), hours }
             }
+            85..92 if self.rng.percent(30) => Action::Unban(self.outsider()),
+            85..92 => Action::Ban { machine: self.outsider(), hours },
             _ => Action::Block { machine: self.outsider(), as_list: self.rng.percent(30), hours },
         }
     }

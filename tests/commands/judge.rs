@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use appliance_cli::testing::Output;
 
 use crate::cluster::Cluster;
-use crate::model::{Model, Subject, Wanted, changed, labels};
+use crate::model::{Model, Subject, Wanted, changed, labels, without_bans};
 use crate::observed;
 use crate::step::{Action, Command, HOSTS, OPERATOR, Rule, Step, Way, Who};
 use crate::verdicts::{NO_RULE, Verdict, is_known};
@@ -184,7 +184,9 @@ impl Judge<'_> {
 /// Checks that the manual allows the success or the refusal, and changes the model.
 fn follow(model: &mut Model, command: &Command, output: &Output) -> Result<(), String> {
     let after = changed(&model.stored, &model.wanted(&command.action));
-    let is_exempt = command.on_trial || matches!(command.action, Action::Confirm | Action::Join { .. });
+    let is_ban = matches!(command.action, Action::Ban { .. } | Action::Unban(_));
+    let is_exempt =
+        command.on_trial || is_ban || matches!(command.action, Action::Confirm | Action::Join { .. });
     let needs_trial = model.requires_trial && !is_exempt;
     // The member runs the tests with the real clock, and has no addresses of other hosts than members.
     let is_member = |host| {
@@ -203,13 +205,17 @@ fn follow(model: &mut Model, command: &Command, output: &Output) -> Result<(), S
         let says = |words: &str| output.err.contains(words);
         let is_justified = is_impossible(model, command)
             || (needs_trial && says("require a trial"))
-            || (model.has_test && !(knows_test && model.passes_test(&after)) && says("PolicyTest"))
+            || (model.has_test
+                && !is_ban
+                && !(knows_test && model.passes_test(&after))
+                && says("PolicyTest"))
             || (meets_trial(model, command) && says("trial"))
             || (command.user == OPERATOR && may_need_admin(&command.action) && says("admin"));
         return if is_justified { Ok(()) } else { Err("refused without a reason".to_owned()) };
     }
     let has_started_trial = command.on_trial && output.out.contains("Trial t-");
-    if after != model.stored && (needs_trial || (command.on_trial && !has_started_trial)) {
+    let is_edit = without_bans(&after) != without_bans(&model.stored);
+    if (is_edit && needs_trial) || (after != model.stored && command.on_trial && !has_started_trial) {
         return Err("a change has needed no trial".to_owned());
     }
     if model.has_test && knows_test && model.passes_test(&model.stored) && !model.passes_test(&after) {
@@ -247,6 +253,8 @@ fn meets_trial(model: &Model, command: &Command) -> bool {
         Action::Add { rule: Rule { allows: true, way: Way::In | Way::Out, .. }, .. }
         | Action::Remove(_)
         | Action::Block { .. }
+        | Action::Ban { .. }
+        | Action::Unban(_)
             if !command.on_trial && model.hour == 0 =>
         {
             model.wanted(&command.action).keys().any(|subject| tried.contains_key(subject))

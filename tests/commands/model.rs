@@ -23,6 +23,7 @@ pub(crate) enum Subject {
     SshOn(Machine),
     Rule(Rule),
     Block(Machine),
+    Ban(Machine),
     List(Machine),
     GitWeb,
     GitDatabase,
@@ -76,7 +77,11 @@ impl Model {
             Action::Remove(rule) => [(Subject::Rule(rule), None)].into(),
             Action::Block { machine, as_list: true, hours } => self.add(Subject::List(machine), None, hours),
             Action::Block { machine, hours, .. } => self.add(Subject::Block(machine), None, hours),
-            Action::Unblock(machine) => [(Subject::Block(machine), None)].into(),
+            Action::Unblock(machine) => {
+                [(Subject::Block(machine), None), (Subject::Ban(machine), None)].into()
+            }
+            Action::Ban { machine, hours } => self.add(Subject::Ban(machine), None, hours),
+            Action::Unban(machine) => [(Subject::Ban(machine), None)].into(),
             Action::Label { host, role, .. } => {
                 let mut protection = self.stored.get(&Subject::Protection(host)).cloned();
                 if let Some(Fact::Protected { labels, .. }) = &mut protection {
@@ -169,6 +174,7 @@ impl Model {
             (Subject::SshFrom(host) | Subject::SshOn(host), Some(named)) => {
                 host == named && is_protected(past, host) && !is_protected(&self.stored, host)
             }
+            (Subject::Ban(_), _) => false,
             _ => only.is_none(),
         };
         let subjects = past.keys().chain(self.stored.keys()).filter(is_restored);
@@ -259,6 +265,13 @@ pub(crate) fn changed(facts: &Facts, changes: &Wanted) -> Facts {
             None => facts.remove(subject),
         };
     }
+    facts
+}
+
+/// The facts that trials and PolicyTests guard.
+pub(crate) fn without_bans(facts: &Facts) -> Facts {
+    let mut facts = facts.clone();
+    facts.retain(|subject, _| !matches!(subject, Subject::Ban(_)));
     facts
 }
 

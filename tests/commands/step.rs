@@ -69,6 +69,12 @@ pub(crate) enum Action {
         hours: Option<usize>,
     },
     Unblock(Machine),
+    /// A block that a program owns.
+    Ban {
+        machine: Machine,
+        hours: Option<usize>,
+    },
+    Unban(Machine),
     Label {
         host: Machine,
         role: &'static str,
@@ -209,6 +215,8 @@ impl Action {
             Action::Block { machine, hours, .. } => {
                 format!("block -f - --list {machine}{}", lifetime(*hours))
             }
+            Action::Ban { machine, hours } => format!("block {machine} --by jail{}", lifetime(*hours)),
+            Action::Unban(machine) => format!("unblock {machine} --by jail"),
             Action::Unblock(machine) => format!("unblock {machine}"),
             Action::Label { host, role, at_node: true } => {
                 format!("label node {host} role={role} --overwrite")

@@ -1,6 +1,6 @@
 //! What the manual says that a host does with a connection.
 
-use crate::model::{FORWARD, Fact, Facts, Model, OUTGOING, ROLE, Subject, labels};
+use crate::model::{FORWARD, Fact, Facts, Model, OUTGOING, ROLE, Subject, labels, without_bans};
 use crate::step::{DATABASE, HOSTS, Machine, OFFICE, PORTS, PUBLIC, Rule, SSH, STRANGER, VPN, WEB, Way, Who};
 
 /// A TCP connection, as one host sees it.
@@ -56,7 +56,9 @@ impl Model {
     pub(crate) fn decide(&self, facts: &Facts, probe: Probe) -> Decision {
         let Probe { host, other, way, on, port } = probe;
         let has = |subject| facts.contains_key(&subject);
-        if way != Way::Out && (has(Subject::Block(other)) || has(Subject::List(other))) {
+        if way != Way::Out
+            && (has(Subject::Block(other)) || has(Subject::Ban(other)) || has(Subject::List(other)))
+        {
             return (Verdict::Closed, "blocked");
         }
         let labels = match facts.get(&Subject::Protection(host)) {
@@ -91,6 +93,7 @@ impl Model {
 
     /// Whether the stranger reaches no database.
     pub(crate) fn passes_test(&self, facts: &Facts) -> bool {
+        let facts = &without_bans(facts);
         let mut databases = HOSTS.into_iter().filter(|host| is(Who::Role("db"), host, facts));
         databases.all(|host| {
             let probe = Probe { host, other: STRANGER, way: Way::In, on: PUBLIC, port: DATABASE };

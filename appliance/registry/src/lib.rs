@@ -5,12 +5,14 @@
 //! | [`write`](mod@write) | the pipeline of every write: plan, admit, guard, commit |
 //! | [`history`] | past revisions, compaction and the archive |
 //! | [`policy_cache`] | the stored policy, prepared for the evaluator |
+//! | [`bans`] | the blocks of programs, which are kept apart from the policy |
 //! | [`warnings`] | what a write probably does not mean |
 //! | [`error`] | why a request failed |
 
 // The crate is a part of one program. Names and types explain many of its items.
 #![allow(missing_docs)]
 
+pub mod bans;
 pub mod changed_keys;
 pub(crate) mod cluster_access;
 pub mod default_content;

@@ -10,7 +10,10 @@ use appliance_planner::source::{PlanError, Source};
 use appliance_resources::network::HostNetwork;
 use appliance_resources::{AnyResource, Kind, Reason, ReportedAddresses, ResourceKey, Status};
 use appliance_storage::{Key, Reader, Record, Revision};
+use ipnet::IpNet;
 
+use crate::bans::Bans;
+use crate::bans::records::net_in_key;
 use crate::error::{ApiError, expired};
 use crate::history::ListError;
 use crate::registry::Registry;
@@ -20,6 +23,7 @@ use crate::stored;
 /// The store, for one attempt of a write.
 pub(crate) struct StoreSource<'a> {
     reader: &'a Reader,
+    bans: &'a Bans,
     /// The revision before the first read.
     pub(crate) revision: Revision,
     /// The revision of the record of the open trial. Zero without a trial.
@@ -35,7 +39,13 @@ impl StoreSource<'_> {
             reader.get(&Key::from(OPEN_TRIAL))?.map_or(Revision::ZERO, |record| record.mod_revision);
         // A trial that only a newer version can read must not stop all commands. The guard still protects its objects.
         let on_trial = registry.open_trial_name()?.and_then(|name| registry.trial_changes(&name).ok());
-        Ok(StoreSource { reader, revision, trial_revision, on_trial: on_trial.unwrap_or_default() })
+        Ok(StoreSource {
+            reader,
+            bans: registry.bans(),
+            revision,
+            trial_revision,
+            on_trial: on_trial.unwrap_or_default(),
+        })
     }
 }
 
@@ -47,12 +57,26 @@ impl Source for StoreSource<'_> {
     /// An object that cannot be read has no effect on the hosts, and is left out.
     fn list(&self, kind: Kind, labels: &str) -> Result<Vec<AnyResource>, PlanError> {
         let selection = Selection::parse(kind, labels, "")?;
-        let (_, records) = self.reader.list(&prefix(kind)).map_err(unreadable)?;
+        let listed = match kind {
+            Kind::GlobalNetworkSet => self.bans.list_others(self.reader, &[prefix(kind)], |_| None),
+            _ => self.reader.list(&prefix(kind)),
+        };
+        let (_, records) = listed.map_err(unreadable)?;
         Ok(records
             .iter()
             .filter(|record| selection.selects(record))
             .filter_map(|record| decode(record).ok())
             .collect())
+    }
+
+    fn bans(&self, is_wanted: &dyn Fn(&IpNet) -> bool, limit: usize) -> Result<Vec<AnyResource>, PlanError> {
+        let mut found = Vec::new();
+        for key in self.bans.find(self.reader, is_wanted, limit).map_err(unreadable)? {
+            if let Some(record) = self.reader.get(&key).map_err(unreadable)? {
+                found.push(decode(&record)?);
+            }
+        }
+        Ok(found)
     }
 
     fn on_trial(&self) -> &Changes {
@@ -97,7 +121,10 @@ pub async fn read_past(registry: &Registry, rollback: &mut Rollback) -> Result<(
     }
     let keys: Option<BTreeSet<Key>> =
         rollback.keys().map(|keys| keys.iter().map(|key| Key::from(key.path())).collect());
-    let is_wanted = move |key: &Key| keys.as_ref().is_none_or(|keys| keys.contains(key));
+    let is_wanted = move |key: &Key| match &keys {
+        Some(keys) => keys.contains(key),
+        None => net_in_key(key).is_none(),
+    };
     let prefixes = Kind::POLICY.map(prefix).to_vec();
     let (_, current) = registry.reader().list_again(&prefixes, &is_wanted, |_| None)?;
     let records = match history.rewind(current, prefixes, is_wanted, Revision(rollback.revision)).await {

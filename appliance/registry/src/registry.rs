@@ -9,6 +9,7 @@ use appliance_consensus::Raft;
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status, Unknown};
 use appliance_storage::{Fatal, Key, Reader, Record, Revision};
 
+use crate::bans::Bans;
 use crate::error::{ApiError, expired, too_new, unavailable};
 use crate::history::History;
 use crate::open_trial::{self, TrialClock};
@@ -71,7 +72,11 @@ impl Registry {
         }
     }
 
-    /// The policy in the state of this node, prepared for the evaluator.
+    pub fn bans(&self) -> &Bans {
+        &self.policy.bans
+    }
+
+    /// The policy in the state of this node without bans, prepared for the evaluator.
     pub async fn policy(&self) -> Result<Arc<Prepared>, ApiError> {
         self.policy.current(&self.reader).await
     }

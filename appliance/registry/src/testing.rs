@@ -6,8 +6,9 @@ use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::records::author;
 use appliance_cluster::testing::{TestMember, upgrade};
 use appliance_consensus::Raft;
-use appliance_resources::{AnyResource, Unknown};
-use appliance_storage::Author;
+use appliance_resources::expiry::Time;
+use appliance_resources::{AnyResource, Kind, ResourceKey, Unknown};
+use appliance_storage::{Author, Op};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -64,4 +65,13 @@ pub fn with_role(kind: &str, name: &str, spec: &Value) -> Value {
 pub fn costly_policy(kind: &str, rules: usize) -> Value {
     let rule = |number| json!({"action": "Deny", "source": {"selector": format!("role != 's{number}'")}});
     with_role(kind, "p", &json!({"ingress": Vec::from_iter((0..rules).map(rule))}))
+}
+
+/// The operation that stores the ban of the address with this number.
+pub fn put_ban(number: u32, end: Time) -> Op {
+    let address = std::net::Ipv4Addr::from_bits(0x6440_0000 + number);
+    let key = ResourceKey::global(Kind::GlobalNetworkSet, format!("block-{address}.abe067-jail"));
+    let metadata = json!({"name": key.name, "labels": {"appliance/block": "true"}, "annotations": {"appliance/expires": end.to_string()}});
+    let object = json!({"apiVersion": key.kind.api_version(), "kind": key.kind.name(), "metadata": metadata, "spec": {"nets": [address]}});
+    Op::Put { key: key.path().into(), value: object.to_string().into_bytes() }
 }

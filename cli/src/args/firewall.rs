@@ -262,7 +262,7 @@ pub(crate) struct Unblock {
     `-o wide` lists all rules and blocks. For the members and their quorum, see `cluster status`."
 )]
 pub(crate) struct Status {
-    /// Name of a host [default: this host]
+    /// Name of a host, or an address to see whether and why it is blocked [default: this host]
     #[arg(value_name = "HOST")]
     pub(crate) host: Option<String>,
     /// One line for each host, those with problems first

@@ -7,7 +7,7 @@ use crate::duration;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct History {
-    /// Only the changes of a kind, or of one object
+    /// Only the changes of a kind, or of one object; or `bans`, or an address for its bans
     #[arg(value_name = "KIND NAME")]
     pub(crate) words: Vec<String>,
     /// Namespace of the object

@@ -1,5 +1,7 @@
 //! `history`: shows the changes and the administrative actions of the past, with their authors and reasons.
 
+use std::net::IpAddr;
+
 use appliance_resources::{Kind, Revision};
 
 use crate::args::History;
@@ -13,7 +15,14 @@ use crate::response::decode;
 
 pub(super) async fn run(args: &History, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let format = Format::parse(&args.output)?;
-    let subject = parse_subject(&args.words, args.namespace.as_deref())?;
+    let is_table = matches!(format, Format::Table | Format::Wide);
+    let subject = match &args.words[..] {
+        // Programs that read the history get all of it.
+        [] if is_table => Subject::Edits,
+        [word] if word == "bans" => Subject::Bans(None),
+        [word] if word.parse::<IpAddr>().is_ok() => Subject::Bans(word.parse().ok()),
+        words => parse_subject(words, args.namespace.as_deref())?,
+    };
     let client = env.client()?;
     let (mut history, mut revisions) = (Revisions::new(&client, &subject), Vec::new());
     while revisions.len() <= args.limit
@@ -21,14 +30,14 @@ pub(super) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
     {
         // `history trial` has them.
         let is_only_trial = decode::<Revision>(&revision).is_ok_and(|revision| revision.spec.is_only_trial());
-        if !(is_only_trial && matches!(subject, Subject::All)) {
+        if !(is_only_trial && matches!(subject, Subject::All | Subject::Edits)) {
             revisions.push(revision);
         }
     }
     let has_older = revisions.len() > args.limit;
     revisions.truncate(args.limit);
     env.console.out(&get::render_list(&format, Kind::Revision, revisions)?);
-    if has_older && matches!(format, Format::Table | Format::Wide) {
+    if has_older && is_table {
         env.console.err("There are older revisions: use a higher --limit.\n");
     }
     Ok(ExitStatus::Success)

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use appliance_resources::ban::{Ban, net_in_name, owner_in_name};
 use appliance_resources::expiry::Time;
 use appliance_resources::{GlobalNetworkSet, parse_net};
 use ipnet::IpNet;
@@ -13,41 +14,70 @@ use crate::nft::{ByFamily, Family, Set, SetKind};
 use crate::policy::desired::{Blocked, SetId};
 use crate::policy::prefix_set::{PrefixSet, is_address, members_of};
 
-/// The members of all sets, by their end and by whether they are single addresses. No set is empty.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Blocks(BTreeMap<(Blocked, bool), ByFamily<PrefixSet>>);
+pub(crate) struct Blocks {
+    /// The members of all sets, by their end and by whether they are single addresses. No set is empty.
+    sets: BTreeMap<(Blocked, bool), ByFamily<PrefixSet>>,
+    /// The end of each ban, by its owner and its address.
+    bans: BTreeMap<String, BTreeMap<IpNet, Option<Time>>>,
+}
 
 impl Blocks {
     /// Replaces one version of a block by another. `None` stands for an object that does not exist, or is no block.
     pub(crate) fn on_change(&mut self, before: Option<&GlobalNetworkSet>, now: Option<&GlobalNetworkSet>) {
-        self.change(now, PrefixSet::add);
-        self.change(before, PrefixSet::remove);
-        self.0.retain(|_, members| {
-            Family::ALL.iter().any(|family| !members.get(*family).elements().is_empty())
-        });
+        self.change_block(now, PrefixSet::add);
+        self.change_block(before, PrefixSet::remove);
     }
 
-    fn change(&mut self, block: Option<&GlobalNetworkSet>, change: fn(&mut PrefixSet, IpNet)) {
-        let Some(block) = block else { return };
-        let sets = match Time::of(&block.metadata.annotations) {
-            Some(end) => vec![Blocked::Timed, Blocked::Until(end)],
-            None => vec![Blocked::Always],
+    /// Replaces the ban with this name. `None` stands for an object that does not exist, or is no ban.
+    pub(crate) fn on_ban(&mut self, name: &str, ban: Option<Ban>) {
+        let (Some(owner), Some(net)) = (owner_in_name(name), net_in_name(name)) else { return };
+        let owned = self.bans.entry(owner.to_owned()).or_default();
+        let before = match ban {
+            Some(ban) => owned.insert(net, ban.end),
+            None => owned.remove(&net),
         };
+        if owned.is_empty() {
+            self.bans.remove(owner);
+        }
+        if let Some(ban) = ban {
+            self.change(net, ban.end, PrefixSet::add);
+        }
+        if let Some(end) = before {
+            self.change(net, end, PrefixSet::remove);
+        }
+    }
+
+    fn change_block(&mut self, block: Option<&GlobalNetworkSet>, change: fn(&mut PrefixSet, IpNet)) {
+        let Some(block) = block else { return };
+        let end = Time::of(&block.metadata.annotations);
         for net in block.spec.nets.iter().filter_map(|net| parse_net(net)).flat_map(members_of) {
-            for set in &sets {
-                change(self.0.entry((*set, is_address(&net))).or_default().get_mut(Family::of(&net)), net);
+            self.change(net, end, change);
+        }
+    }
+
+    fn change(&mut self, net: IpNet, end: Option<Time>, change: fn(&mut PrefixSet, IpNet)) {
+        let sets: &[Blocked] = match end {
+            Some(end) => &[Blocked::Timed, Blocked::Until(end)],
+            None => &[Blocked::Always],
+        };
+        for key in sets.iter().map(|set| (*set, is_address(&net))) {
+            let members = self.sets.entry(key).or_default();
+            change(members.get_mut(Family::of(&net)), net);
+            if members.v4.elements().is_empty() && members.v6.elements().is_empty() {
+                self.sets.remove(&key);
             }
         }
     }
 
     /// What each set has.
     pub(crate) fn ends(&self) -> BTreeMap<SetId, Blocked> {
-        self.0.keys().map(|(blocked, are_addresses)| (id(*blocked, *are_addresses), *blocked)).collect()
+        self.sets.keys().map(|(blocked, are_addresses)| (id(*blocked, *are_addresses), *blocked)).collect()
     }
 
     /// The kernel sets. Cheap, because clones share the members.
     pub(crate) fn kernel_sets(&self) -> impl Iterator<Item = (SetId, ByFamily<Set>)> {
-        self.0.iter().map(|((blocked, are_addresses), members)| {
+        self.sets.iter().map(|((blocked, are_addresses), members)| {
             let kind = if *are_addresses { SetKind::Addresses } else { SetKind::Nets };
             let sets =
                 ByFamily::from_fn(|family| Set::new(kind(family), members.get(family).elements().clone()));

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use appliance_resources::ban::Ban;
 use appliance_resources::{
     AnyResource, InterfaceAddresses, Kind, NodeStatus, ObjectMeta, Refusal, ResourceKey,
 };
@@ -23,6 +24,13 @@ pub(crate) const POLICIES: [Kind; 4] = [
 pub enum Update {
     /// The resource exists. Boxed, because the kinds differ much in size.
     Set(Box<AnyResource>),
+    /// The GlobalNetworkSet exists, and is a ban.
+    Ban {
+        /// Its name.
+        name: String,
+        /// Its content.
+        ban: Ban,
+    },
     /// The resource does not exist or cannot be decoded.
     Deleted(ResourceKey),
     /// What a host reports about its interfaces.

@@ -148,12 +148,18 @@ impl Calculator {
 
     /// Stores one change. The expensive part of the calculation happens in `flush`.
     pub fn on_update(&mut self, update: Update) {
-        let change = match update {
-            Update::Set(resource) => self.inputs.on_resource(resource.key(), Some(*resource)),
-            Update::Deleted(key) => self.inputs.on_resource(key, None),
+        let (key, resource, ban) = match update {
+            Update::Set(resource) => (resource.key(), Some(*resource), None),
+            Update::Ban { name, ban } => (ResourceKey::global(Kind::GlobalNetworkSet, name), None, Some(ban)),
+            Update::Deleted(key) => (key, None, None),
             Update::Addresses { node, interfaces } => return self.on_addresses(&node, interfaces),
         };
-        if let Some(change) = change {
+        // An edit can turn a ban into another set, and back.
+        if key.names_ban() {
+            self.blocks.on_ban(&key.name, ban);
+            self.changed = self.changed.max(Changed::Members);
+        }
+        if let Some(change) = self.inputs.on_resource(key, resource) {
             self.on_change(&change);
         }
     }

@@ -462,6 +462,9 @@ fn result_of(updates: &[Update], delivery: Delivery, before: &Interfaces, after:
         calculator.on_update(update.clone());
         match update {
             Update::Set(resource) => current.insert(resource.key(), update.clone()),
+            Update::Ban { name, .. } => {
+                current.insert(ResourceKey::global(Kind::GlobalNetworkSet, name), update.clone())
+            }
             Update::Deleted(key) => current.remove(key),
             // No resource has this key.
             Update::Addresses { node, .. } => {

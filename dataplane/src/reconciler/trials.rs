@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_resources::kinds::trial::{DURATION_MAX, RETURN_DELAY};
-use appliance_resources::{AnyResource, EndpointState, ResourceKey, TrialReport, TrialState};
+use appliance_resources::{AnyResource, EndpointState, Kind, ResourceKey, TrialReport, TrialState};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -106,6 +106,9 @@ impl Trials {
         let is_overridden = match update {
             Update::Set(resource) => running.keys.contains(&resource.key()),
             Update::Deleted(key) => running.keys.contains(key),
+            Update::Ban { name, .. } => {
+                running.keys.contains(&ResourceKey::global(Kind::GlobalNetworkSet, name))
+            }
             Update::Addresses { .. } => false,
         };
         if !is_overridden {

@@ -9,6 +9,7 @@
 //! The dataplane must not use this crate: tests compare the two, so each finds the errors of the other. Like `appliance-resources`,
 //! it has no I/O, no clock, no threads and no random order.
 
+pub mod blocked_address;
 pub mod coverage;
 pub mod evaluator;
 pub mod exposure;

@@ -7,7 +7,7 @@ use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::short_hash;
 use appliance_resources::rule::cidr::net_text;
-use appliance_resources::{AnyResource, GlobalNetworkSet, GlobalNetworkSetSpec, Kind, ResourceKey};
+use appliance_resources::{AnyResource, GlobalNetworkSet, GlobalNetworkSetSpec, Kind, ResourceKey, ban};
 use ipnet::IpNet;
 
 use crate::fleet;
@@ -20,6 +20,9 @@ use crate::text::{NAMED_MAX, slug, until};
 /// The kernel has one set for all blocks with the same end. So an end is rounded up to one of these numbers of seconds, and to at
 /// most a sixtieth of the time.
 const STEPS: [u64; 14] = [86_400, 43_200, 21_600, 7_200, 3_600, 1_800, 600, 300, 120, 60, 30, 10, 5, 2];
+
+/// Upper limit for the bans that a warning counts.
+pub(crate) const COUNTED_BANS_MAX: usize = 1_000;
 
 /// A request to block. It never shortens a block.
 #[derive(Debug)]
@@ -108,9 +111,13 @@ fn unblock(source: &dyn Source, nets: &[IpNet], by: Option<&str>, now: Time) -> 
             None => plan.depend_on(key(*net, by), None),
         }
     }
+    let named = NetSet::new(nets.to_vec());
     // A program that ends its own block needs no list of all.
     if by.is_none() {
         blocks = source.list(Kind::GlobalNetworkSet, BLOCK)?;
+        let is_named = |net: &IpNet| nets.binary_search(net).is_ok();
+        blocks.extend(source.bans(&is_named, usize::MAX)?);
+        blocks.extend(source.bans(&|net| named.overlaps(net) && !is_named(net), COUNTED_BANS_MAX)?);
     }
     let is_ended = |set: &&AnyResource| single_net(set).is_some_and(|net| nets.binary_search(&net).is_ok());
     let (ended, others): (Vec<_>, Vec<_>) = blocks.iter().partition(is_ended);
@@ -121,7 +128,6 @@ fn unblock(source: &dyn Source, nets: &[IpNet], by: Option<&str>, now: Time) -> 
     }
     ended.iter().for_each(|set| plan.delete(set));
     let ended: BTreeSet<IpNet> = ended.into_iter().filter_map(single_net).collect();
-    let named = NetSet::new(nets.to_vec());
     let blocked = Blocked::find(others.into_iter(), now, |entry| named.overlaps(entry));
     let after_trial = Blocked::find(replaced.into_iter(), now, |entry| named.overlaps(entry));
     for net in nets {
@@ -199,11 +205,12 @@ pub(crate) fn step(seconds: Option<u64>) -> u64 {
     STEPS.into_iter().find(|step| step * 60 <= seconds.unwrap_or(0)).unwrap_or(1)
 }
 
-/// `block-203.0.113.7`, `block-198.51.100.0-24`, `block-2001-db8--1-128`.
 fn key(net: IpNet, by: Option<&str>) -> ResourceKey {
-    let text = if net.addr().is_ipv4() { net_text(&net) } else { net.to_string() };
-    let by = by.map(|by| format!(".{}", slug(&format!("{} {by}", &short_hash(by)[..6])))).unwrap_or_default();
-    ResourceKey::global(Kind::GlobalNetworkSet, format!("block-{}{by}", text.replace([':', '/'], "-")))
+    let mut name = ban::name_without_owner(net);
+    if let Some(by) = by {
+        name += &format!(".{}", slug(&format!("{} {by}", &short_hash(by)[..ban::OWNER_HASH_DIGITS])));
+    }
+    ResourceKey::global(Kind::GlobalNetworkSet, name)
 }
 
 #[test]

@@ -31,7 +31,7 @@ pub struct Rollback {
 /// The objects of a rollback.
 #[derive(Debug)]
 pub enum Scope {
-    /// All policy.
+    /// All policy except bans, which belong to their programs.
     All,
     /// The user has named these.
     Only(BTreeSet<ResourceKey>),
@@ -122,8 +122,10 @@ impl Rollback {
     }
 
     fn states<'a>(&'a self, stored: &'a [AnyResource]) -> Result<States<'a>, String> {
-        let (past, now) = (by_key(&self.past), by_key(stored));
+        let (mut past, mut now) = (by_key(&self.past), by_key(stored));
         let (Scope::Only(keys) | Scope::Undo(keys)) = &self.scope else {
+            past.retain(|key, _| !key.names_ban());
+            now.retain(|key, _| !key.names_ban());
             return Ok(States { after: past.clone(), past, now });
         };
         let mut after = now.clone();

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use appliance_resources::network::HostNetwork;
 use appliance_resources::{AnyResource, FelixConfiguration, HostEndpoint, Kind, ResourceKey};
+use ipnet::IpNet;
 
 /// Why there is no plan.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -28,8 +29,11 @@ pub trait Source {
     /// `None` if the object does not exist.
     fn get(&self, key: &ResourceKey) -> Result<Option<AnyResource>, PlanError>;
 
-    /// The objects of a kind that match a label selector of Kubernetes. An empty one matches all.
+    /// The objects of a kind that match a label selector of Kubernetes. An empty one matches all. Bans can be missing.
     fn list(&self, kind: Kind, labels: &str) -> Result<Vec<AnyResource>, PlanError>;
+
+    /// The wanted bans that [`Source::list`] omits, up to a number.
+    fn bans(&self, is_wanted: &dyn Fn(&IpNet) -> bool, limit: usize) -> Result<Vec<AnyResource>, PlanError>;
 
     /// The changes of the open trial. `None` is a deletion.
     fn on_trial(&self) -> &BTreeMap<ResourceKey, Option<AnyResource>>;

@@ -24,6 +24,11 @@ pub struct ResourceKey {
 }
 
 impl ResourceKey {
+    /// Whether it has the kind and the name of a [ban](crate::ban).
+    pub fn names_ban(&self) -> bool {
+        self.kind == Kind::GlobalNetworkSet && crate::ban::net_in_name(&self.name).is_some()
+    }
+
     /// The object that a trial deletes. `None` if its kind is unknown.
     pub fn of_deletion(deletion: &TrialDeletion) -> Option<ResourceKey> {
         let kind = Kind::from_name(&deletion.kind)?;

@@ -1,5 +1,6 @@
 //! The commands that need no manifest: `protect`, `allow`, `deny`, `block` and `status`.
 
+mod bans;
 mod blocks;
 mod exposure;
 mod fleet;

@@ -10,7 +10,8 @@ use std::time::Duration;
 use appliance_cluster::records::{ADDRESSES, feature_level};
 use appliance_consensus::{Raft, ReadError};
 use appliance_dataplane::Input;
-use appliance_registry::stored;
+use appliance_registry::bans::records::has_owner;
+use appliance_registry::{bans, stored};
 use appliance_resources::{Kind, Refusal, ResourceKey};
 use appliance_storage::{Fatal, Key, Reader, Revision, WatchClosed, Watcher};
 use tokio::sync::{mpsc, watch};
@@ -150,11 +151,23 @@ impl Syncer {
 
     /// Sends the list as one message, so that the dataplane never sees a part of it.
     async fn list(&mut self) -> Result<Option<State>, Fatal> {
-        let (revision, mut records) = self.reader.list_several(&stored::enforced_prefixes())?;
-        // These can be newer than `revision`. Then the watch repeats their last changes.
+        let prefixes = stored::enforced_prefixes();
+        let (revision, mut records) = self.reader.list_again(&prefixes, |key| !has_owner(key), |_| None)?;
+        // The addresses and the bans can be newer than `revision`. Then the watch repeats their last changes.
         records.extend(self.reader.list(&Key::from(ADDRESSES))?.1);
-        let updates = self.translator.on_list(&records);
-        drop(records);
+        // The records of all bans together would need more memory than the node.
+        let mut failure = None;
+        let owned = self.reader.keys(&bans::records::prefix()).into_iter().filter(has_owner);
+        let owned = owned.filter_map(|key| {
+            self.reader.get(&key).unwrap_or_else(|error| {
+                failure = Some(error);
+                None
+            })
+        });
+        let updates = self.translator.on_list(records.into_iter().chain(owned));
+        if let Some(error) = failure {
+            return Err(error);
+        }
         let list = Input::Updates { revision: revision.0, updates, trials: self.trials.on_list() };
         let listed =
             self.pass_on(list).await? && self.pass_on(Input::InSync { revision: revision.0 }).await?;

@@ -4,11 +4,13 @@
 //! passed on as deleted, and the NodeReport lists it. NodeReports have another key prefix,
 //! so the status never influences policy.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use appliance_cluster::records::reported_addresses;
 use appliance_dataplane::Update;
+use appliance_registry::bans;
 use appliance_registry::stored::{Unreadable, decode, is_enforced};
 use appliance_resources::{InterfaceAddresses, Refusal, ResourceKey};
 use appliance_storage::{Event, Key, Record};
@@ -28,12 +30,13 @@ pub(crate) struct Translator {
 
 impl Translator {
     /// Returns an update for each record, and a deletion for each earlier object that no longer exists.
-    pub(crate) fn on_list(&mut self, records: &[Record]) -> Vec<Update> {
+    pub(crate) fn on_list(&mut self, records: impl IntoIterator<Item = impl Borrow<Record>>) -> Vec<Update> {
         let mut missing = std::mem::take(&mut self.passed_on);
         let mut silent = std::mem::take(&mut self.reporting);
         self.refusals.clear();
-        let mut updates: Vec<Update> = Vec::with_capacity(records.len());
+        let mut updates: Vec<Update> = Vec::new();
         for record in records {
+            let record = record.borrow();
             if let Some(node) = reported_addresses::node_of(&record.key) {
                 silent.remove(node);
                 updates.push(self.set_addresses(node, record));
@@ -76,11 +79,15 @@ impl Translator {
     }
 
     fn set(&mut self, key: ResourceKey, record: &Record) -> Update {
-        match decode(&key, &record.value) {
-            Ok(resource) => {
+        let update = match bans::records::decode(&record.key, &record.value) {
+            Some(ban) => Ok(Update::Ban { name: key.name.clone(), ban }),
+            None => decode(&key, &record.value).map(|resource| Update::Set(Box::new(resource))),
+        };
+        match update {
+            Ok(update) => {
                 self.refusals.remove(&key);
                 self.passed_on.insert(record.key.clone());
-                Update::Set(Box::new(resource))
+                update
             }
             Err(unreadable) => {
                 match &unreadable {
@@ -155,6 +162,7 @@ mod tests {
     fn text(updates: &[Update]) -> Vec<String> {
         let line = |update: &Update| match update {
             Update::Set(resource) => format!("+{}", resource.meta().name),
+            Update::Ban { name, .. } => format!("+{name}"),
             Update::Deleted(key) => format!("-{}", key.name),
             Update::Addresses { node, interfaces } if interfaces.is_empty() => format!("{node} is silent"),
             Update::Addresses { node, .. } => format!("{node} reports"),
@@ -169,9 +177,9 @@ mod tests {
     #[test]
     fn second_list_reports_missing_objects_as_deleted() {
         let mut translator = Translator::default();
-        assert_eq!(text(&translator.on_list(&[good("a"), good("b")])), ["+a", "+b"]);
-        assert_eq!(text(&translator.on_list(&[good("b"), good("c")])), ["+b", "+c", "-a"]);
-        assert_eq!(text(&translator.on_list(&[good("b"), good("c")])), ["+b", "+c"], "only once");
+        assert_eq!(text(&translator.on_list([good("a"), good("b")])), ["+a", "+b"]);
+        assert_eq!(text(&translator.on_list([good("b"), good("c")])), ["+b", "+c", "-a"]);
+        assert_eq!(text(&translator.on_list([good("b"), good("c")])), ["+b", "+c"], "only once");
     }
 
     #[test]

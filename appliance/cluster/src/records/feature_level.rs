@@ -47,6 +47,9 @@ pub const UPLOADED_WRITES: u32 = 10;
 /// From this level on, rules and failsafe ports can name interfaces, and a protected host filters its guests and can close forwarding.
 pub const INTERFACES: u32 = 11;
 
+/// From this level on, the history can lack changes of bans between the changes of policy.
+pub const BANS: u32 = 11;
+
 /// What members below a level cannot enforce completely. The last entry is for tests.
 const FEATURES: &[Feature] = &[
     Feature { level: 3, name: "a NetworkSet", used_by: |object| object.kind() == Kind::NetworkSet },

@@ -10,7 +10,7 @@
 
 use std::time::{Duration, Instant};
 
-use appliance_cluster::records::feature_level::{self, LARGE_VALUES};
+use appliance_cluster::records::feature_level::{self, BANS, LARGE_VALUES};
 use appliance_cluster::records::record_store::{RecordStore, RecordStoreError};
 use appliance_cluster::records::{ARCHIVE, author};
 use appliance_storage::{Command, Fatal, Key, Revision};
@@ -28,7 +28,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// The length of the history is checked in one of this many intervals.
 const INTERVALS_FOR_LENGTH: usize = 12;
 
-/// Changes of policy that are kept, and as many rewrites of large objects.
+/// Changes of policy that are kept, and as many rewrites of large objects and changes of bans.
 const POLICY_CHANGES: usize = 10_000;
 
 /// Runs until it is aborted.
@@ -106,11 +106,12 @@ impl Compactor {
             archive::Writer::new(store, author::node(&self.node_name, "compaction"), limit.is_some())?;
         let archived = archive::range(reader)?;
         let mut classes = self.history.classes().await?;
-        if limit.is_none() {
-            classes
-                .values_mut()
-                .filter(|class| **class == Class::LargePolicy)
-                .for_each(|class| *class = Class::Policy);
+        // Older members need each of these changes to read a past state.
+        let knows_bans = feature_level::of_cluster(reader)? >= BANS;
+        for class in classes.values_mut() {
+            if (*class == Class::LargePolicy && limit.is_none()) || (*class == Class::Ban && !knows_bans) {
+                *class = Class::Policy;
+            }
         }
         let mut retained = Retained::newest(&classes, self.kept);
         retained.policy = retained.policy.max(archived.start);

@@ -2,7 +2,7 @@
 //!
 //! The index is only in memory. It covers a range of revisions, and grows at both ends when a read needs more.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use appliance_storage::{Fatal, Key, KeyChange, Reader, Revision};
@@ -12,8 +12,8 @@ use super::retention::{Class, is_archive};
 
 #[derive(Default)]
 pub(crate) struct Index {
-    /// The revisions are sorted. Most keys have only one.
-    changes: BTreeMap<Key, VecDeque<Revision>>,
+    /// Most keys have only one revision, so a list for each would be mostly overhead.
+    changes: BTreeSet<(Key, Revision)>,
     pub(crate) classes: BTreeMap<Revision, Class>,
     /// The index has all changes that the store and the archive have of these revisions.
     covered: Range<Revision>,
@@ -34,12 +34,11 @@ impl Index {
         self.covered.start
     }
 
-    /// The keys with a prefix, and the revisions that changed each of them.
-    pub(crate) fn under<'a>(
-        &'a self,
-        prefix: &'a Key,
-    ) -> impl Iterator<Item = (&'a Key, &'a VecDeque<Revision>)> {
-        self.changes.range(prefix..).take_while(move |(key, _)| key.starts_with(prefix))
+    /// The changes of the keys with a prefix, by key and then by revision.
+    pub(crate) fn under<'a>(&'a self, prefix: &'a Key) -> impl Iterator<Item = &'a (Key, Revision)> {
+        self.changes
+            .range((prefix.clone(), Revision::ZERO)..)
+            .take_while(move |(key, _)| key.starts_with(prefix))
     }
 
     fn remove_compacted(&mut self, reader: &Reader) -> Result<(), Fatal> {
@@ -54,10 +53,7 @@ impl Index {
         let kept = archive::revisions(reader, &archived);
         let is_kept = |revision: &Revision| *revision >= archived.end || kept.binary_search(revision).is_ok();
         self.classes.retain(|revision, _| is_kept(revision));
-        self.changes.retain(|_, revisions| {
-            revisions.retain(is_kept);
-            !revisions.is_empty()
-        });
+        self.changes.retain(|(_, revision)| is_kept(revision));
         Ok(())
     }
 
@@ -101,10 +97,8 @@ impl Index {
     fn add(&mut self, reader: &Reader, revision: Revision, changes: Vec<KeyChange>) {
         self.classes.extend(Class::of(&changes).map(|class| (revision, class)));
         for KeyChange { key, .. } in changes.into_iter().filter(|change| !is_archive(&change.key)) {
-            let revisions = self.changes.entry(reader.shared_key(key)).or_insert_with(|| [revision].into());
-            if let Err(place) = revisions.binary_search(&revision) {
-                revisions.insert(place, revision);
-            }
+            let known = self.under(&key).next().map(|(known, _)| known.clone()).filter(|known| *known == key);
+            self.changes.insert((known.unwrap_or_else(|| reader.shared_key(key)), revision));
         }
     }
 }

@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 
 use super::archive;
 use super::index::Index;
-use super::retention::{Class, is_policy};
+use super::retention::{Class, is_ban, is_policy};
 use crate::parallel::{self, MayContinue, in_parts};
 
 /// Reads of many changes that run at the same time. Others wait.
@@ -73,6 +73,12 @@ impl History {
         Ok(archive::revisions(&self.reader, &archived).into_iter().chain(recent.map(Revision)).collect())
     }
 
+    /// The same without those that change only bans.
+    pub async fn revisions_without_bans(&self) -> Result<Vec<Revision>, Fatal> {
+        let classes = self.classes().await?.into_iter();
+        Ok(classes.filter(|(_, class)| *class != Class::Ban).map(|(revision, _)| revision).collect())
+    }
+
     /// The last revision until a time, in whole seconds since 1970. `None` if the history begins later. If clocks were set back,
     /// there can be several such revisions; the result is one of them.
     pub fn last_until(&self, seconds: u64) -> Result<Option<Revision>, Fatal> {
@@ -97,7 +103,7 @@ impl History {
         self.on_thread(move |history, _| {
             let index = history.index_from(Revision::ZERO)?;
             let keys = prefixes.iter().flat_map(|prefix| index.under(prefix));
-            let revisions = keys.filter(|(key, _)| is_wanted(key)).flat_map(|(_, revisions)| revisions);
+            let revisions = keys.filter(|(key, _)| is_wanted(key)).map(|(_, revision)| revision);
             Ok(revisions.copied().collect::<BTreeSet<_>>().into_iter().collect())
         })
         .await
@@ -197,10 +203,9 @@ impl History {
         let index = self.index_from(first)?;
         // A compaction may have deleted changes of the archive before the index has read them.
         check(index.first().max(self.oldest()?))?;
-        for (key, revisions) in
-            prefixes.iter().flat_map(|prefix| index.under(prefix)).filter(|(key, _)| is_wanted(key))
-        {
-            if let Some(changed) = revisions.get(revisions.partition_point(|changed| *changed < first)) {
+        let mut last_key = None;
+        for (key, changed) in prefixes.iter().flat_map(|prefix| index.under(prefix)) {
+            if *changed >= first && last_key.replace(key) != Some(key) && is_wanted(key) {
                 undone.entry(*changed).or_default().insert(key.clone());
             }
         }
@@ -224,7 +229,10 @@ impl History {
             let oldest = archive::large_start(&self.reader)?.previous();
             return Err(ListError::Removed { key: missing.key.clone(), wanted: revision, oldest });
         }
-        records.retain(|record| !record.value.is_empty());
+        // Before the history of bans begins, only those are known that have not changed since.
+        records.retain(
+            |record| if is_ban(&record.key) { !is_missing(record) } else { !record.value.is_empty() },
+        );
         Ok(records)
     }
 

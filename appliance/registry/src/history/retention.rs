@@ -1,13 +1,15 @@
 //! Decides which changes the archive keeps.
 //!
 //! Rewrites of large objects are counted by themselves, and are the first to go when the archive is full. So a block list that
-//! changes every minute does not push other changes out.
+//! changes every minute does not push other changes out. The same is true for bans.
 
 use std::collections::BTreeMap;
 
 use appliance_cluster::records::{ARCHIVE, AUDIT};
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Key, KeyChange, LARGE_VALUE_BYTES, Revision};
+
+use crate::bans::records::net_in_key;
 
 /// What a revision has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +18,8 @@ pub(crate) enum Class {
     Policy,
     /// Only existing large objects of policy. Without such a change, a reader still sees that a version is missing.
     LargePolicy,
+    /// Only bans.
+    Ban,
     /// An administrative action.
     Audit,
     /// Other objects.
@@ -32,6 +36,7 @@ pub(crate) struct Retained {
     pub(crate) large: Revision,
     pub(crate) objects: Revision,
     pub(crate) audit: Revision,
+    pub(crate) bans: Revision,
 }
 
 impl Class {
@@ -44,6 +49,8 @@ impl Class {
             Some(if policy.all(is_large_rewrite) { Class::LargePolicy } else { Class::Policy })
         } else if changes.iter().any(|change| change.key.as_str() == Some(AUDIT)) {
             Some(Class::Audit)
+        } else if changes.iter().any(|change| is_ban(&change.key)) {
+            Some(Class::Ban)
         } else if changes.iter().any(|change| object_key(&change.key).is_some()) {
             Some(Class::Object)
         } else {
@@ -53,7 +60,7 @@ impl Class {
 }
 
 impl Retained {
-    /// The newest changes of each class. Other objects stay as long as the store would keep them without large rewrites.
+    /// The newest changes of each class. Other objects stay as long as the store would keep them without large rewrites and bans.
     pub(crate) fn newest(classes: &BTreeMap<Revision, Class>, count: usize) -> Retained {
         let first = |counts: fn(Class) -> bool| {
             let mut counted = classes.iter().rev().filter(|(_, class)| counts(**class));
@@ -62,7 +69,8 @@ impl Retained {
         Retained {
             policy: first(|class| class == Class::Policy),
             large: first(|class| class == Class::LargePolicy),
-            objects: first(|class| class != Class::LargePolicy),
+            objects: first(|class| class != Class::LargePolicy && class != Class::Ban),
+            bans: first(|class| class == Class::Ban),
             audit: first(|class| class == Class::Audit),
         }
     }
@@ -74,6 +82,7 @@ impl Retained {
                 Class::LargePolicy => revision >= self.large,
                 Class::Object => revision >= self.objects,
                 Class::Audit => revision >= self.audit,
+                Class::Ban => revision >= self.bans,
                 Class::Internal => false,
             }
     }
@@ -83,7 +92,13 @@ impl Retained {
         let mut kept: Vec<_> =
             records.iter().filter(|(revision, class, _)| self.keeps(*revision, *class)).collect();
         kept.sort_by_key(|(revision, class, _)| {
-            (*class == Class::Policy, *class == Class::Audit, *class == Class::Object, *revision)
+            (
+                *class == Class::Policy,
+                *class == Class::Audit,
+                *class == Class::Object,
+                *class != Class::Ban,
+                *revision,
+            )
         });
         let (mut retained, mut bytes) = (self, kept.iter().map(|(.., bytes)| bytes).sum::<u64>());
         for (revision, class, size) in kept {
@@ -94,6 +109,7 @@ impl Retained {
                 Class::LargePolicy => &mut retained.large,
                 Class::Object | Class::Internal => &mut retained.objects,
                 Class::Audit => &mut retained.audit,
+                Class::Ban => &mut retained.bans,
                 Class::Policy => &mut retained.policy,
             };
             (*first, bytes) = (revision.next(), bytes - size);
@@ -103,7 +119,11 @@ impl Retained {
 }
 
 pub(crate) fn is_policy(key: &Key) -> bool {
-    object_key(key).is_some_and(|key| Kind::POLICY.contains(&key.kind))
+    object_key(key).is_some_and(|key| Kind::POLICY.contains(&key.kind) && !key.names_ban())
+}
+
+pub(crate) fn is_ban(key: &Key) -> bool {
+    net_in_key(key).is_some()
 }
 
 pub(crate) fn is_archive(key: &Key) -> bool {
@@ -124,7 +144,7 @@ mod tests {
             policy: Revision(policy),
             large: Revision(large),
             objects: Revision(objects),
-            audit: Revision(0),
+            ..Retained::default()
         }
     }
 

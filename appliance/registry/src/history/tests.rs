@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use appliance_cluster::records::ARCHIVE;
 use appliance_cluster::records::record_store::RecordStore;
 use appliance_cluster::testing::upgrade;
+use appliance_resources::expiry::Time;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Author, Command, Key, Op, Record, Revision};
 
@@ -12,7 +13,7 @@ use super::compaction::Compactor;
 use super::limit::Limit;
 use super::past::{History, ListError};
 use crate::rng::{Rng, seed};
-use crate::testing::TestRegistry;
+use crate::testing::{TestRegistry, put_ban};
 
 const KEPT: usize = 5;
 
@@ -284,4 +285,21 @@ async fn history_from_before_the_upgrade_counts_only_for_a_limit_that_is_set() {
     put(store, Kind::SafetySettings, "default", br#"{"spec": {"historyLimitMiB": 1}}"#).await;
     compactor(store).compact_if_due(false).await.unwrap();
     assert!(reader.compacted() > Revision::ZERO);
+}
+
+#[tokio::test]
+async fn bans_have_a_bounded_history_and_push_nothing_out() {
+    let local = TestRegistry::start_upgraded().await;
+    let (store, reader, history) =
+        (&local.cluster.records, local.registry.reader(), local.registry.history());
+    let (leader, sets) = (compactor(store), Key::from(ResourceKey::prefix(Kind::GlobalNetworkSet, None)));
+    let (edit, copy) = write(store, vec![1]).await;
+    for number in 0..40 {
+        store.txn(Author::default(), Vec::new(), vec![put_ban(number, Time(0))]).await.unwrap();
+        leader.compact(reader.revision()).await.unwrap();
+    }
+    assert_eq!(history.list_at(tiers(), |_| true, edit).await.unwrap(), copy);
+    assert_eq!(history.list_at(sets.clone(), |_| true, edit).await.unwrap(), []);
+    assert!(history.change(edit.next()).unwrap().is_some(), "the change of the Node stays too");
+    assert_eq!(history.revisions_of(vec![sets], |_| true).await.unwrap().len(), KEPT);
 }

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use super::host_policy::{HostPolicy, HostScope};
 use super::prepared::{Prepared, now};
+use crate::bans::Bans;
 use crate::error::ApiError;
 use crate::history::History;
 
@@ -35,6 +36,8 @@ pub(crate) struct PolicyCache {
     kept: Arc<Mutex<Option<Kept>>>,
     /// This has its own lock, so that the recorder does not wait for the update of a client.
     copies: Arc<std::sync::Mutex<Copies>>,
+    /// What the copies leave out.
+    pub(crate) bans: Bans,
 }
 
 /// The copies from which a new one can start.
@@ -87,7 +90,7 @@ impl PolicyCache {
     /// The complete policy at the current revision, which the cache does not keep. The call blocks.
     pub(crate) fn temporary(&self, reader: &Reader) -> Result<Prepared, Fatal> {
         let base = self.copies().largest();
-        Prepared::read(reader, &base)
+        Prepared::read(reader, &self.bans, &base)
     }
 
     /// The policy of this host. The call blocks.

@@ -11,6 +11,7 @@ use appliance_storage::{Fatal, Key, Reader, Record, Revision};
 use tokio::runtime::Handle;
 
 use super::prepared::{self, Prepared, object_key};
+use crate::bans::records::has_owner;
 use crate::history::History;
 use crate::stored;
 
@@ -36,7 +37,8 @@ impl HostPolicy {
         base: &Prepared,
     ) -> Result<HostPolicy, Fatal> {
         let HostScope { revision, is_excluded } = scope;
-        let is_wanted = move |key: &Key| !object_key(key).is_some_and(|key| is_excluded(&key));
+        let is_wanted =
+            move |key: &Key| !has_owner(key) && !object_key(key).is_some_and(|key| is_excluded(&key));
         let known = |key: &Key| base.records.get(&object_key(key)?);
         let (current, mut records) = reader.list_again(&prefixes(), &is_wanted, known)?;
         if current > revision {

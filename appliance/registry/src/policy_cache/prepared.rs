@@ -1,6 +1,7 @@
 //! The policy of this member at one revision, and what else decides about packets: addresses and members.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use appliance_analysis::evaluator::Changes;
@@ -14,6 +15,7 @@ use appliance_resources::{Kind, ReportedAddresses, ResourceKey};
 use appliance_storage::{Fatal, Key, Reader, Record, Revision};
 use time::OffsetDateTime;
 
+use crate::bans::{self, Bans};
 use crate::parallel::in_parts;
 use crate::stored;
 
@@ -39,9 +41,9 @@ pub type Records = BTreeMap<ResourceKey, Record>;
 
 impl Prepared {
     /// Reads the current state. Objects that are the same as in an `earlier` state are not prepared again.
-    pub(crate) fn read(reader: &Reader, earlier: &Prepared) -> Result<Prepared, Fatal> {
+    pub(crate) fn read(reader: &Reader, bans: &Bans, earlier: &Prepared) -> Result<Prepared, Fatal> {
         let (revision, records) =
-            reader.list_again(&prefixes(), |_| true, |key| earlier.records.get(&object_key(key)?))?;
+            bans.list_others(reader, &prefixes(), |key| earlier.records.get(&object_key(key)?))?;
         Ok(Prepared::new(revision, records, earlier, now(reader)))
     }
 
@@ -69,6 +71,19 @@ impl Prepared {
         };
         let tracer = tracer.at(now).map_or(tracer, Arc::new);
         Prepared { revision, tracer, records, hosts, last_change: Mutex::default() }
+    }
+
+    /// The same state with the stored bans of these addresses. The call blocks.
+    pub fn with_bans(
+        self: Arc<Self>,
+        reader: &Reader,
+        addresses: impl IntoIterator<Item = IpAddr>,
+    ) -> Result<Arc<Prepared>, Fatal> {
+        let bans = bans::records::of_addresses(reader, addresses)?;
+        if bans.is_empty() {
+            return Ok(self);
+        }
+        Ok(Arc::new(Prepared::new(self.revision, [self.list(), bans].concat(), &self, now(reader))))
     }
 
     /// All records of this state.

@@ -14,7 +14,7 @@ use appliance_storage::{Fatal, Key, Op, Reader, Revision};
 use crate::changed_keys::changed_keys;
 use crate::error::ApiError;
 use crate::parallel::{self, MayContinue};
-use crate::stored;
+use crate::{bans, stored};
 
 /// Upper limit for the networks in all GlobalNetworkSets and NetworkSets together.
 const NETWORKS_MAX: usize = 1_000_000;
@@ -124,8 +124,10 @@ impl Known {
         let (revision, keys) =
             changed_keys(reader, &[&SETS[..], &WITH_RULES].concat(), self.revision, self.objects.keys());
         for key in keys {
-            let cost =
-                reader.get(&key)?.zip(object_key(&key)).map(|(record, key)| decode(&key, &record.value));
+            // Bans have a limit of their own.
+            let record =
+                reader.get(&key)?.filter(|record| bans::records::decode(&key, &record.value).is_none());
+            let cost = record.zip(object_key(&key)).map(|(record, key)| decode(&key, &record.value));
             self.set(key, cost.unwrap_or_default());
         }
         self.revision = revision;

@@ -10,6 +10,8 @@ use appliance_storage::{Key, Op, Reader};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
+use crate::bans::records::has_owner;
+
 /// A write does not wait until more objects of a kind are read. Then nothing is said about them.
 const OBJECTS_MAX: usize = 50_000;
 
@@ -45,7 +47,12 @@ impl<'a> Objects<'a> {
 
     /// The number of stored objects of a kind, but at most one more than `max`. It reads no object.
     pub(crate) fn count(&self, kind: Kind, max: usize) -> usize {
-        self.reader.count(&Key::from(ResourceKey::prefix(kind, None)), max + 1)
+        let prefix = Key::from(ResourceKey::prefix(kind, None));
+        if kind == Kind::GlobalNetworkSet {
+            // No selector matches a block, so many bans must not switch the warnings off.
+            return self.reader.keys(&prefix).into_iter().filter(|key| !has_owner(key)).take(max + 1).count();
+        }
+        self.reader.count(&prefix, max + 1)
     }
 
     /// All objects of a kind, in the order of their names. `None` if there are too many, or if they cannot be read.
@@ -59,7 +66,8 @@ impl<'a> Objects<'a> {
             return None;
         }
         let prefix = Key::from(ResourceKey::prefix(kind, None));
-        let (_, stored) = self.reader.list(&prefix).ok()?;
+        let (_, stored) =
+            self.reader.list_again(std::slice::from_ref(&prefix), |key| !has_owner(key), |_| None).ok()?;
         let mut values: BTreeMap<&Key, &[u8]> =
             stored.iter().map(|record| (&record.key, &*record.value)).collect();
         for (key, value) in self.unstored.iter().filter(|(key, _)| key.starts_with(&prefix)) {

@@ -19,14 +19,14 @@ use crate::error::ApiError;
 use crate::options::{DeleteOptions, WriteOptions};
 use crate::policy_cache::prepared::now;
 use crate::registry::Registry;
-use crate::{open_trial, stored};
+use crate::{bans, open_trial, stored};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Objects in one transaction.
 const BATCH_MAX: usize = 1_000;
 
-/// The objects that can expire, at one revision.
+/// The objects other than bans that can expire, at one revision.
 #[derive(Default)]
 pub struct Known {
     revision: Revision,
@@ -59,24 +59,28 @@ impl Known {
         if registry.reader().revision() != self.revision {
             self.update(registry)?;
         }
-        let changes = self.changes(registry, now)?;
-        if changes.is_empty() {
-            return Ok(());
+        let expired = self.objects.iter().filter(|(_, (_, end))| *end <= now);
+        let edits = expired.map(|(key, (revision, _))| (key.clone(), *revision)).collect();
+        // Bans have a history of their own, so they do not share a revision with other objects.
+        for expired in [edits, registry.bans().ended(registry.reader(), now)?] {
+            let changes = Known::changes(registry, &expired, now)?;
+            if !changes.is_empty() {
+                let write = Write::by_node(registry, author::node(node_name, "expired"));
+                write.transact(&changes, &WriteOptions::default()).await.map_err(Refused::into_first)?;
+            }
         }
-        let write = Write::by_node(registry, author::node(node_name, "expired"));
-        write.transact(&changes, &WriteOptions::default()).await.map(drop).map_err(Refused::into_first)
+        Ok(())
     }
 
     /// An object on trial stays until the trial has ended.
-    fn changes(&self, registry: &Registry, now: Time) -> Result<Vec<Change>, ApiError> {
-        let mut expired = self.objects.iter().filter(|(_, (_, end))| *end <= now).peekable();
-        if expired.peek().is_none() {
+    fn changes(registry: &Registry, expired: &[(Key, Revision)], now: Time) -> Result<Vec<Change>, ApiError> {
+        if expired.is_empty() {
             return Ok(Vec::new());
         }
         let trial = open_trial::read(registry.reader())?;
         let is_on_trial = |key: &Key| trial.as_ref().is_some_and(|trial| trial.value.changes(key));
         let mut changes = Vec::new();
-        for (key, (revision, _)) in expired.filter(|(key, _)| !is_on_trial(key)).take(BATCH_MAX) {
+        for (key, revision) in expired.iter().filter(|(key, _)| !is_on_trial(key)).take(BATCH_MAX) {
             let Some(key) = key.as_str().and_then(ResourceKey::parse) else { continue };
             // A list can be large, and nothing remains of it.
             let policy = if key.kind == Kind::GlobalNetworkPolicy {
@@ -114,6 +118,9 @@ impl Known {
 /// When an object or a part of it is removed.
 fn end(record: &Record) -> Option<Time> {
     str::from_utf8(&record.value).ok().filter(|text| text.contains(EXPIRES))?;
+    if bans::records::decode(&record.key, &record.value).is_some() {
+        return None;
+    }
     let object = stored::decode(&ResourceKey::parse(record.key.as_str()?)?, &record.value).ok()?;
     if object.meta().deletion_timestamp.is_some() {
         return None;

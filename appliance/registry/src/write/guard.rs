@@ -1,5 +1,5 @@
 //! The guards of a write: a required trial, the open trial, the access of the client, the limits for network sets,
-//! and the PolicyTests.
+//! and the PolicyTests. Bans need no trial, and the tests do not see them.
 //!
 //! Two writes can pass the tests alone, and break one together. So while tests exist, each write of policy changes the record
 //! [`TEST_GUARD`], on the condition that the record is unchanged since the plan began. The second write fails this condition,
@@ -21,12 +21,12 @@ use tokio::time::timeout;
 use super::plan::{Plan, Purpose};
 use super::test_check::{TestCheck, refusal};
 use super::{ClientAddresses, assumed_addresses, own_blocks, trial_expiry};
-use crate::cluster_access;
 use crate::error::{ApiError, unavailable};
 use crate::open_trial::{self, OpenTrial};
 use crate::policy_cache::changes;
 use crate::policy_cache::prepared::object_key;
 use crate::registry::Registry;
+use crate::{bans, cluster_access};
 
 /// How often a write is tested again because clients of other members have written policy.
 const OVERTAKEN_MAX: usize = 10;
@@ -85,7 +85,7 @@ impl<'a> Guard<'a> {
 
     /// Of two tested writes at once only one could succeed, so they take turns. Returns whether this one got its turn just now.
     pub(super) async fn wait_for_turn(&mut self, plan: &Plan) -> Result<bool, ApiError> {
-        let is_tested = self.client.is_some() && first_object(plan.all_ops()).is_some();
+        let is_tested = self.client.is_some() && first_object(self.edits(plan.all_ops())).is_some();
         if self.dry_run || self.turn.is_some() || !is_tested || !self.has_tests(plan.all_ops()) {
             return Ok(false);
         }
@@ -102,13 +102,17 @@ impl<'a> Guard<'a> {
             self.check_open_trial(plan).await?;
         }
         let Some(client) = self.client else { return Ok(()) };
-        let ops: Cow<'_, [Op]> = match &plan.purpose {
+        let mut ops: Cow<'_, [Op]> = match &plan.purpose {
             Purpose::StartTrial(tried) => tried.into(),
             _ if plan.steps.is_empty() => (&plan.ops).into(),
             _ => plan.all_ops().cloned().collect(),
         };
         self.addresses.outsider.map_or(Ok(()), |address| cluster_access::check_write(&ops, address))?;
         own_blocks::check(self.registry.reader(), &ops, &self.addresses.own)?;
+        self.registry.bans().check_limit(self.registry.reader(), &ops)?;
+        if ops.iter().any(|op| bans::records::has_owner(op.key())) {
+            ops = self.edits(ops.iter()).cloned().collect();
+        }
         self.registry.set_budget.check_write(self.registry.reader(), &ops).await?;
         let Some(object) = first_object(ops.iter()) else { return Ok(()) };
         self.is_tested = true;
@@ -137,12 +141,17 @@ impl<'a> Guard<'a> {
         }
     }
 
+    /// The operations that are not about bans.
+    fn edits<'o>(&self, ops: impl Iterator<Item = &'o Op>) -> impl Iterator<Item = &'o Op> {
+        ops.filter(|op| !bans::records::is_change(self.registry.reader(), op))
+    }
+
     /// Refuses a direct change of policy if the `SafetySettings` require a trial. Staged policies have no effect on packets.
     fn check_required_trial(&self, plan: &Plan) -> Result<(), ApiError> {
         if self.client.is_none() || !matches!(plan.purpose, Purpose::Object | Purpose::Transaction) {
             return Ok(());
         }
-        let keys = plan.all_ops().map(Op::key).chain(&plan.deleted_later);
+        let keys = self.edits(plan.all_ops()).map(Op::key).chain(&plan.deleted_later);
         let mut objects = keys.filter_map(|key| ResourceKey::parse(key.as_str()?));
         let is_staged =
             |kind: Kind| kind.enforced_kind().is_some() || kind == Kind::StagedKubernetesNetworkPolicy;

@@ -10,14 +10,12 @@ use appliance_agent::questions::Question;
 use appliance_agent::questions::ask_nodes::AskNodes;
 use appliance_agent::services::{self, Reply, Request, TIME_LIMIT};
 use appliance_analysis::evaluator::Changes;
-use appliance_analysis::exposure::{
-    self, Detail, Exposure, ExposureStatus, HostExposure, Inventory, OpenTrial,
-};
+use appliance_analysis::exposure::{Detail, Exposure, ExposureStatus, HostExposure, Inventory, OpenTrial};
 use appliance_analysis::tracer::Tracer;
 use appliance_cluster::data_dir::left_open;
 use appliance_cluster::records::{MemberRecord, reported_addresses};
 use appliance_registry::error::ApiError;
-use appliance_registry::policy_cache::{changes, prepared};
+use appliance_registry::policy_cache::changes;
 use appliance_registry::{expired_protection, open_trial};
 use appliance_resources::host_state::{HostState, Protection};
 use appliance_resources::{Kind, ReportedAddresses, Status};
@@ -28,11 +26,8 @@ use time::OffsetDateTime;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
-use crate::queries::{self, trace};
+use crate::queries::{self, blocks, trace};
 use crate::request::{Scope, Verb};
-
-/// Upper limit for the blocks in a response.
-const BLOCKS_MAX: usize = 10_000;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
@@ -47,6 +42,8 @@ struct ExposureSpec {
     objects: Vec<Value>,
     /// Whether a response about one host lists its tiers instead of its rules.
     tiers: bool,
+    /// With this, the response says only whether and why this address is blocked.
+    address: Option<IpAddr>,
 }
 
 pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
@@ -63,6 +60,10 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         .filter(|(left, _)| !left.is_zero())
         .map(|(left, name)| OpenTrial { name, seconds_left: left.as_secs() + 1 });
     let mut changes = if trial.is_some() { trace::state::trial_changes(registry)? } else { Changes::new() };
+    if let Some(address) = spec.address {
+        let status = blocks::of_address(registry, address.to_canonical(), changes, is_current).await?;
+        return queries::created("Exposure", &json!({}), &status);
+    }
     let preview = changes::of_request(&spec.objects, &[])?;
     changes.extend(preview.clone());
     registry.check_preview(&changes).await?;
@@ -74,7 +75,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         revision: registry.reader().revision().0,
     };
     let (stored, mut replies) = tokio::join!(registry.policy(), ask(api, request));
-    let (stored, now) = (stored?, prepared::now(registry.reader()));
+    let stored = stored?;
     let mut expired = expired_protection::by_host(registry)?;
     let mut hosts = Vec::new();
     for member in &members {
@@ -93,6 +94,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         Detail::WithRules
     };
     let has_left_open = api.cluster().removed && left_open::is_set(&api.cluster().data_dir);
+    let (registry, changed_keys) = (registry.clone(), changes.keys().map(|key| key.path().into()).collect());
     let status = queries::calculate(move |may_continue| {
         let changed = (!changes.is_empty()).then(|| stored.tracer.with_changes(changes));
         let tracer = changed.as_ref().unwrap_or(&stored.tracer);
@@ -108,11 +110,11 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
             let reply = replies.remove(&host.name);
             policy.describe(host, reply);
         }
-        let mut blocks = if has_left_open { Vec::new() } else { exposure::blocks(tracer, now) };
-        let more_blocks = blocks.drain(BLOCKS_MAX.min(blocks.len())..).count();
-        ExposureStatus { revision: stored.revision.0, hosts, blocks, more_blocks, trial }
+        let (blocks, more_blocks) =
+            if has_left_open { (Vec::new(), 0) } else { blocks::first(&registry, tracer, &changed_keys)? };
+        Ok::<_, ApiError>(ExposureStatus { revision: stored.revision.0, hosts, blocks, more_blocks, trial })
     });
-    queries::created("Exposure", &json!({}), &status.await?)
+    queries::created("Exposure", &json!({}), &status.await??)
 }
 
 /// The named members, or all. Without either, this one.

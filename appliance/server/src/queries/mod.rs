@@ -2,6 +2,7 @@
 //!
 //! Nothing is stored. The answer is the same object with a `status`, as for a SelfSubjectAccessReview.
 
+mod blocks;
 pub(crate) mod exposure;
 pub(crate) mod impact;
 pub(crate) mod rule_usage;

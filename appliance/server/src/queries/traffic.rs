@@ -71,7 +71,7 @@ pub(crate) async fn flows(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     filter.limit = (FLOWS_OF_ALL_MAX / hosts.len().max(1)).max(FLOWS_OF_HOST_MIN).min(limit);
     filter.seconds = if filter.seconds == 0 { SECONDS_KEPT } else { filter.seconds };
     let (stored, replies) = tokio::join!(api.registry.policy(), ask(api, hosts, Subject::Flows(filter)));
-    let (stored, now) = (stored?, OffsetDateTime::now_utc());
+    let (stored, reader, now) = (stored?, api.registry.reader().clone(), OffsetDateTime::now_utc());
     let status = queries::calculate(move |_| {
         let (mut status, names) = (TrafficStatus::default(), Names::new(&stored.tracer));
         for (host, reply) in replies {
@@ -84,6 +84,8 @@ pub(crate) async fn flows(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
             status.hosts += 1;
         }
         status.traffic.finish(limit, &|flow| names.is_between_hosts(flow));
+        let stored = stored.with_bans(&reader, status.traffic.flows.iter().map(|flow| flow.key.source))?;
+        let names = Names::new(&stored.tracer);
         for flow in &mut status.traffic.flows {
             flow.texts.clear();
             for (name, age) in [("first", flow.first_seconds_ago), ("last", flow.last_seconds_ago)] {
@@ -92,9 +94,9 @@ pub(crate) async fn flows(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
             }
             names.describe(flow);
         }
-        status
+        Ok::<_, ApiError>(status)
     });
-    queries::created("Traffic", &json!({}), &status.await?)
+    queries::created("Traffic", &json!({}), &status.await??)
 }
 
 pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {

@@ -4,6 +4,7 @@
 //! value of another parameter is refused: 400 for text that cannot be parsed, 422 for a value that is not allowed.
 
 use std::borrow::Cow;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use appliance_registry::error::ApiError;
@@ -38,6 +39,19 @@ pub(crate) struct ListOptions {
     pub(crate) until: Option<OffsetDateTime>,
     /// For revisions: also those of administrative actions.
     pub(crate) audit: bool,
+    /// For revisions: which changes of bans.
+    pub(crate) bans: Option<BanFilter>,
+}
+
+/// The values of the parameter `bans`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BanFilter {
+    /// `none`: the revisions that change anything else.
+    Without,
+    /// `only`: the revisions that change a ban.
+    Only,
+    /// The revisions that change a ban of this address.
+    Of(IpAddr),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -173,7 +187,17 @@ pub(crate) fn list_options(kind: Kind, query: &str) -> Result<ListOptions, ApiEr
         let detail = "must be a time such as 2026-12-24T18:00:00Z";
         OffsetDateTime::parse(&text, &Rfc3339).map_err(|_| list_invalid("until", Rule::Forbidden, detail))
     });
+    let bans = match query.get("bans").as_deref() {
+        None => None,
+        Some("none") => Some(BanFilter::Without),
+        Some("only") => Some(BanFilter::Only),
+        Some(text) => {
+            let invalid = |_| list_invalid("bans", Rule::Forbidden, "must be none, only or an address");
+            Some(BanFilter::Of(text.parse().map_err(invalid)?))
+        }
+    };
     Ok(ListOptions {
+        bans,
         selection: query.selection(kind)?,
         freshness: freshness(version, exact),
         limit: limit.filter(|limit| *limit > 0),

@@ -6,6 +6,8 @@
 use appliance_cluster::records::audit::AuditRecord;
 use appliance_cluster::records::author::Provenance;
 use appliance_cluster::records::{self, AUDIT};
+use appliance_registry::bans;
+use appliance_registry::bans::records::net_in_key;
 use appliance_registry::error::ApiError;
 use appliance_registry::history::History;
 use appliance_registry::registry::Registry;
@@ -14,7 +16,7 @@ use appliance_resources::{
     ChangeOperation, Kind, ObjectChange, ObjectMeta, Reason, ResourceKey, Revision as Object, RevisionSpec,
     Status,
 };
-use appliance_storage::{Author, Event, Key, KeyChange, Outline, PastChange, Record, Revision};
+use appliance_storage::{Author, Event, Fatal, Key, KeyChange, Outline, PastChange, Record, Revision};
 use http::StatusCode;
 use time::OffsetDateTime;
 use tokio::task::coop::consume_budget;
@@ -22,7 +24,7 @@ use tokio::task::coop::consume_budget;
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::request::continue_token::ContinueToken;
-use crate::request::options::{ListOptions, get_options, list_options};
+use crate::request::options::{BanFilter, ListOptions, get_options, list_options};
 use crate::request::{Scope, Verb};
 use crate::response;
 use crate::response::representation::{ListMetadata, Stored};
@@ -101,14 +103,16 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
     let limit = options.limit.unwrap_or(usize::MAX);
     let mut records: Vec<Record> = Vec::new();
     let mut next = None;
-    let revisions = match options.selection.changed().cloned() {
-        Some(objects) => {
-            history.revisions_of(vec![objects.prefix()], move |key| objects.contain(key)).await?
+    for revision in
+        candidates(history, options).await?.into_iter().rev().filter(|revision| *revision < before)
+    {
+        let Some(mut outline) = history.outline(revision)? else { continue };
+        if let Some(BanFilter::Of(address)) = options.bans {
+            // One revision can end a thousand bans.
+            outline
+                .changes
+                .retain(|change| net_in_key(&change.key).is_some_and(|net| net.contains(&address)));
         }
-        None => history.revisions()?,
-    };
-    for revision in revisions.into_iter().rev().filter(|revision| *revision < before) {
-        let Some(outline) = history.outline(revision)? else { continue };
         let spec = outline_spec(history, revision, &outline, options.audit)?;
         let record = spec.map(|spec| record(revision, spec)).transpose()?;
         if let Some(record) = record.filter(|record| options.selection.selects(record)) {
@@ -123,6 +127,23 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
     }
     let next = next.map(|next| next.to_string());
     Ok((ListMetadata { revision: newest, next, remaining: None }, records))
+}
+
+/// The revisions that a list can have, in ascending order.
+async fn candidates(history: &History, options: &ListOptions) -> Result<Vec<Revision>, Fatal> {
+    match (options.bans, options.selection.changed().cloned()) {
+        (Some(BanFilter::Of(address)), _) => {
+            history.revisions_of(bans::records::prefixes_of(address), |_| true).await
+        }
+        (Some(BanFilter::Only), _) => {
+            history.revisions_of(vec![bans::records::prefix()], |key| net_in_key(key).is_some()).await
+        }
+        (_, Some(objects)) => {
+            history.revisions_of(vec![objects.prefix()], move |key| objects.contain(key)).await
+        }
+        (Some(BanFilter::Without), None) => history.revisions_without_bans().await,
+        (None, None) => history.revisions(),
+    }
 }
 
 /// What a list shows about a revision. `None` if it has changed only the cluster's own records.

@@ -3,6 +3,7 @@
 //!
 //! [`status`] only reads, and [`rule_table`] prints its rules. [`list`] and [`list_file`] read what the user has downloaded.
 
+mod address_status;
 pub(super) mod block;
 pub(super) mod flows;
 mod list;

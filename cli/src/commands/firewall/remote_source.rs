@@ -102,6 +102,11 @@ impl Source for RemoteSource {
         Ok(self.read(Read::List(kind, labels.to_owned())).to_vec())
     }
 
+    /// The lists of the API have the bans.
+    fn bans(&self, _: &dyn Fn(&ipnet::IpNet) -> bool, _: usize) -> Result<Vec<AnyResource>, PlanError> {
+        Ok(Vec::new())
+    }
+
     fn on_trial(&self) -> &BTreeMap<ResourceKey, Option<AnyResource>> {
         &self.on_trial
     }

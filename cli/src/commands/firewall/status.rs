@@ -11,7 +11,7 @@ use appliance_sockets::listeners;
 use serde_json::{Value, json};
 
 use super::service_lines::{INTERFACES_MAX, ServiceLines, line};
-use super::{rule_table, stored};
+use super::{address_status, rule_table, stored};
 use crate::args::cluster::OutputFormat;
 use crate::args::firewall::Status;
 use crate::client::Client;
@@ -34,7 +34,15 @@ pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStat
         &client,
         json!({"hosts": Vec::from_iter(args.host.iter().map(|host| host.to_lowercase())), "all": args.all}),
     )
-    .await?;
+    .await;
+    // A host can have an address as its name, so the node is asked for that host first.
+    if status.is_err()
+        && let Some(address) = args.host.as_ref().and_then(|text| text.parse().ok())
+    {
+        env.console.out(&address_status::text(&client, address, args.format.output).await?);
+        return Ok(ExitStatus::Success);
+    }
+    let status = status?;
     let limit = |limit| if args.format.output == OutputFormat::Wide { usize::MAX } else { limit };
     let text = match (args.format.output, &status.hosts[..]) {
         (OutputFormat::Json, _) => output::json::render(&json!(status)),

@@ -13,7 +13,7 @@ use super::id::{Ends, RuleId};
 use super::overlap::{Machines, has_same_ports};
 use super::periods::RuleOption;
 use super::{protocols, ssh};
-use crate::block::Blocked;
+use crate::block::{Blocked, COUNTED_BANS_MAX};
 use crate::fleet::{self, Fleet, Host};
 use crate::peers;
 use crate::plan::Plan;
@@ -200,7 +200,8 @@ impl<'a> Check<'a> {
         if self.ends.other.nets.is_empty() && self.ends.other.lists.is_empty() {
             return Ok(());
         }
-        let blocks = in_force(self.fleet.source, Kind::GlobalNetworkSet, BLOCK)?;
+        let mut blocks = in_force(self.fleet.source, Kind::GlobalNetworkSet, BLOCK)?;
+        blocks.extend(self.fleet.source.bans(&|net| self.others.has_some_of(net), COUNTED_BANS_MAX)?);
         let blocked = Blocked::find(blocks.iter(), self.fleet.now, |net| self.others.has_some_of(net));
         let entries = blocked.describe(blocked.nets.all());
         if !entries.is_empty() {

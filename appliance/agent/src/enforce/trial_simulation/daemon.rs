@@ -34,7 +34,7 @@ async fn sync(mut store: watch::Receiver<Cluster>, inputs: mpsc::Sender<Input>) 
     let send = async |input| inputs.send(input).await.expect("the control loop runs");
     loop {
         let mut seen = store.borrow().applied;
-        let updates = translator.on_list(&store.borrow().list());
+        let updates = translator.on_list(store.borrow().list());
         send(Input::Updates { revision: seen as u64, updates, trials: events.on_list() }).await;
         send(Input::InSync { revision: seen as u64 }).await;
         loop {

@@ -85,7 +85,7 @@ fn check(spec: &Spec) -> Result<Option<Duration>, String> {
 }
 
 async fn policy(api: &Api, revision: Option<u64>) -> Result<Arc<Prepared>, ApiError> {
-    prepare(api, &Spec { revision, ..Spec::default() }).await
+    prepare(api, &Spec { revision, ..Spec::default() }, None).await
 }
 
 /// Adds the last change to each rule that matched. The number of a rule belongs to the revision that its host enforced.

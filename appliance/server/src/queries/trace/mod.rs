@@ -11,11 +11,11 @@ pub(crate) mod authors;
 pub(crate) mod live;
 pub(super) mod state;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_analysis::tracer::{Question, QuestionError, TraceStatus};
+use appliance_analysis::tracer::{Peer, Question, QuestionError, TraceStatus};
 use appliance_registry::error::ApiError;
 use appliance_registry::history::History;
 use appliance_registry::options::Freshness;
@@ -85,7 +85,8 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     }
     let is_current = spec.revision.is_none() && spec.time.is_none();
     let may_be_old = is_current && !catch_up(api).await;
-    let prepared = prepare(api, &spec).await?;
+    let client = if let Peer::Address(address) = question.from { Some(address) } else { None };
+    let prepared = prepare(api, &spec, client).await?;
     let history = api.registry.history().clone();
     let mut status = queries::calculate(move |may_continue| {
         let status = answer(&history, &prepared, &question, may_continue);
@@ -136,14 +137,14 @@ fn question(spec: &Spec) -> Result<Question, QuestionError> {
     })
 }
 
-/// The policy for an answer.
-async fn prepare(api: &Api, spec: &Spec) -> Result<Arc<Prepared>, ApiError> {
+/// The policy for an answer, with the bans of one client.
+async fn prepare(api: &Api, spec: &Spec, client: Option<IpAddr>) -> Result<Arc<Prepared>, ApiError> {
     let registry = &api.registry;
     let mut changes = if spec.trial { state::trial_changes(registry)? } else { Default::default() };
     changes.extend(policy_cache::changes::of_request(&spec.objects, &[])?);
     let stored = match state::revision(registry.history(), spec.revision, spec.time)? {
-        None => registry.policy().await?,
-        Some(revision) => Arc::new(state::at(registry, revision).await?),
+        None => state::with_bans(registry, Vec::from_iter(client)).await?,
+        Some(revision) => Arc::new(state::at(registry, revision, client).await?),
     };
     if changes.is_empty() {
         return Ok(stored);

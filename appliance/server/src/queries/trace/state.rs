@@ -1,7 +1,11 @@
 //! The policy that a trace asks about: that of an earlier revision, or with the open trial.
 
+use std::net::IpAddr;
+use std::sync::Arc;
+
 use appliance_analysis::evaluator::Changes;
 use appliance_cluster::records::{self, OPEN_TRIAL};
+use appliance_registry::bans::records::net_in_key;
 use appliance_registry::error::ApiError;
 use appliance_registry::history::{History, ListError};
 use appliance_registry::open_trial::OpenTrial;
@@ -10,7 +14,7 @@ use appliance_registry::policy_cache::prepared::{Prepared, prefixes};
 use appliance_registry::registry::Registry;
 use appliance_resources::Status;
 use appliance_resources::expiry::{EARLIEST, Time};
-use appliance_storage::Revision;
+use appliance_storage::{Key, Revision};
 use time::OffsetDateTime;
 
 use crate::queries;
@@ -30,23 +34,38 @@ pub(crate) fn revision(
     }
 }
 
-/// The policy of an earlier revision. Most of its objects are those of the current one, and are prepared already.
-pub(crate) async fn at(registry: &Registry, revision: Revision) -> Result<Prepared, ApiError> {
+/// The current policy with the bans of these addresses.
+pub(crate) async fn with_bans(
+    registry: &Registry,
+    addresses: Vec<IpAddr>,
+) -> Result<Arc<Prepared>, ApiError> {
+    let (policy, reader) = (registry.policy().await?, registry.reader().clone());
+    Ok(queries::calculate(move |_| policy.with_bans(&reader, addresses)).await??)
+}
+
+/// The policy of an earlier revision, with the bans of one client.
+/// Most of its objects are those of the current one, and are prepared already.
+pub(crate) async fn at(
+    registry: &Registry,
+    revision: Revision,
+    client: Option<IpAddr>,
+) -> Result<Prepared, ApiError> {
     if registry.is_future(revision.0) {
         registry.wait_until_fresh(Freshness::Latest).await?;
     }
-    let current = registry.policy().await?;
+    let current = with_bans(registry, Vec::from_iter(client)).await?;
     if revision > current.revision {
         let message = format!("there is no revision {revision}; the newest one is {}", current.revision);
         return Err(Status::bad_request(message).into());
     }
-    let records =
-        registry.history().rewind(current.list(), prefixes(), |_| true, revision).await.map_err(|error| {
-            match error {
-                ListError::TooOld { .. } | ListError::Removed { .. } => Status::expired(error.to_string()),
-                ListError::Fatal(error) => Status::internal(error),
-            }
-        })?;
+    let is_wanted =
+        move |key: &Key| net_in_key(key).is_none_or(|net| client.is_some_and(|client| net.contains(&client)));
+    let records = registry.history().rewind(current.list(), prefixes(), is_wanted, revision).await.map_err(
+        |error| match error {
+            ListError::TooOld { .. } | ListError::Removed { .. } => Status::expired(error.to_string()),
+            ListError::Fatal(error) => Status::internal(error),
+        },
+    )?;
     // Without the time of the revision, the rules that were stored then count as not expired.
     let time = registry
         .reader()

@@ -105,7 +105,7 @@ export const traffic = (hosts, filter) => orError(query('traffics', { hosts, fil
  */
 export async function revisions(limit, token = '') {
   /** @type {{items: Revision[], metadata: {continue?: string}}} */
-  const list = await request(`/apis/appliance/v1/revisions?${new URLSearchParams({ limit: String(limit), continue: token })}`);
+  const list = await request(`/apis/appliance/v1/revisions?${new URLSearchParams({ limit: String(limit), continue: token, bans: 'none' })}`);
   const isPolicy = (/** @type {Revision} */ { spec }) => spec.changes?.some(({ kind }) => !['Trial', 'NodeReport'].includes(kind));
   return { ...list, items: list.items.filter(isPolicy) };
 }

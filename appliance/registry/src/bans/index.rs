@@ -1,0 +1,174 @@
+//! The revision and the end of each stored ban. The index is made at its first use, and each use reads the changes since the last.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use appliance_resources::ban::Ban;
+use appliance_resources::expiry::Time;
+use appliance_resources::{Kind, Status};
+use appliance_storage::{Fatal, Key, Op, Reader, Record, Revision};
+use ipnet::IpNet;
+
+use super::records::{decode, has_owner, net_in_key};
+use crate::changed_keys::changed_keys;
+use crate::error::ApiError;
+
+/// Upper limit for the bans of a cluster. Each costs memory on every host.
+const BANS_MAX: usize = 250_000;
+
+/// The end of a permanent ban. An `Option` would make each entry larger.
+const NEVER: Time = Time(u64::MAX);
+
+/// Clones share the index. The first call reads all bans, so it can block for a second.
+#[derive(Clone, Default)]
+pub struct Bans(Arc<Mutex<Index>>);
+
+#[derive(Default)]
+struct Index {
+    revision: Revision,
+    /// The keys share their memory with those of the store.
+    bans: BTreeMap<Key, Entry>,
+    /// The sets that have an owner in their name, but are no bans: networks, and what users have edited.
+    others: Arc<BTreeSet<Key>>,
+}
+
+struct Entry {
+    revision: Revision,
+    end: Time,
+}
+
+/// The bans that have not ended.
+#[derive(Default)]
+pub struct InForce {
+    pub count: usize,
+    /// Some of them, the last one first.
+    pub newest: Vec<Ban>,
+}
+
+impl Bans {
+    /// [`Reader::list_again`] for all records but bans.
+    pub(crate) fn list_others<'a>(
+        &self,
+        reader: &Reader,
+        prefixes: &[Key],
+        known: impl Fn(&Key) -> Option<&'a Record>,
+    ) -> Result<(Revision, Vec<Record>), Fatal> {
+        loop {
+            let others = Arc::clone(&self.current(reader)?.others);
+            let listed =
+                reader.list_again(prefixes, |key| !has_owner(key) || others.contains(key), &known)?;
+            // The list is newer than the index, so it could lack a set that was written in between.
+            if self.current(reader)?.others.is_subset(&others) {
+                return Ok(listed);
+            }
+        }
+    }
+
+    /// The keys of the wanted bans, up to a number.
+    pub(crate) fn find(
+        &self,
+        reader: &Reader,
+        is_wanted: &dyn Fn(&IpNet) -> bool,
+        limit: usize,
+    ) -> Result<Vec<Key>, Fatal> {
+        let index = self.current(reader)?;
+        let wanted = index.bans.keys().filter(|key| net_in_key(key).is_some_and(|net| is_wanted(&net)));
+        Ok(wanted.take(limit).cloned().collect())
+    }
+
+    /// The bans in force, of which it names `limit`. It leaves out those with the keys `replaced`.
+    pub fn in_force(
+        &self,
+        reader: &Reader,
+        now: Time,
+        replaced: &BTreeSet<Key>,
+        limit: usize,
+    ) -> Result<InForce, Fatal> {
+        let index = self.current(reader)?;
+        let mut bans: Vec<_> =
+            index.bans.iter().filter(|(key, entry)| now < entry.end && !replaced.contains(key)).collect();
+        bans.sort_by_key(|(_, entry)| Reverse(entry.revision));
+        let ban = |(key, entry): &(&Key, &Entry)| {
+            Some(Ban { net: net_in_key(key)?, end: (entry.end != NEVER).then_some(entry.end) })
+        };
+        Ok(InForce { count: bans.len(), newest: bans.iter().take(limit).filter_map(ban).collect() })
+    }
+
+    /// The bans that have ended, with their revisions.
+    pub(crate) fn ended(&self, reader: &Reader, now: Time) -> Result<Vec<(Key, Revision)>, Fatal> {
+        let index = self.current(reader)?;
+        let ended = index.bans.iter().filter(|(_, entry)| entry.end <= now);
+        Ok(ended.map(|(key, entry)| (key.clone(), entry.revision)).collect())
+    }
+
+    /// Refuses new bans beyond the limit.
+    pub(crate) fn check_limit(&self, reader: &Reader, ops: &[Op]) -> Result<(), ApiError> {
+        self.check_count(reader, ops, BANS_MAX)
+    }
+
+    fn check_count(&self, reader: &Reader, ops: &[Op], limit: usize) -> Result<(), ApiError> {
+        // Nearly all writes end here, so a replica needs no index for them.
+        if reader.records() + ops.len() as u64 <= limit as u64 {
+            return Ok(());
+        }
+        let is_new = |op: &&Op| matches!(op, Op::Put { key, value } if decode(key, value).is_some() && !reader.contains(key));
+        let new = ops.iter().filter(is_new).count();
+        if new == 0 || self.current(reader)?.bans.len() + new <= limit {
+            return Ok(());
+        }
+        let message = format!(
+            "the cluster would have more than {limit} bans; shorten their time, or put the addresses into a list"
+        );
+        Err(Status::bad_request(message).into())
+    }
+
+    fn current(&self, reader: &Reader) -> Result<MutexGuard<'_, Index>, Fatal> {
+        // An update that has panicked has not changed the revision, so it is repeated.
+        let mut index = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = index.bans.keys().chain(index.others.iter());
+        let (revision, keys) = changed_keys(reader, &[Kind::GlobalNetworkSet], index.revision, known);
+        for key in keys.into_iter().filter(has_owner) {
+            let record = reader.get(&key)?;
+            index.set(reader.shared_key(key), record);
+        }
+        index.revision = revision;
+        Ok(index)
+    }
+}
+
+impl Index {
+    fn set(&mut self, key: Key, record: Option<Record>) {
+        self.bans.remove(&key);
+        Arc::make_mut(&mut self.others).remove(&key);
+        let Some(record) = record else { return };
+        if let Some(ban) = decode(&key, &record.value) {
+            self.bans.insert(key, Entry { revision: record.mod_revision, end: ban.end.unwrap_or(NEVER) });
+        } else {
+            Arc::make_mut(&mut self.others).insert(key);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use appliance_storage::Author;
+
+    use super::*;
+    use crate::testing::{TestRegistry, put_ban};
+
+    #[tokio::test]
+    async fn limit_refuses_only_new_bans() {
+        let node = TestRegistry::start().await;
+        node.cluster
+            .records
+            .txn(Author::default(), Vec::new(), vec![put_ban(1, Time(0)), put_ban(2, Time(0))])
+            .await
+            .unwrap();
+        let check = |number, limit| {
+            Bans::default().check_count(node.registry.reader(), &[put_ban(number, Time(0))], limit)
+        };
+        assert!(check(3, 3).is_ok() && check(2, 1).is_ok());
+        assert!(check(3, 2).unwrap_err().to_string().contains("more than 2 bans"));
+    }
+}

@@ -1,0 +1,98 @@
+//! Recognises, finds and decodes the records of bans.
+
+use std::net::IpAddr;
+use std::sync::LazyLock;
+
+use appliance_resources::ban::{self, Ban};
+use appliance_resources::block::{BLOCK, LIST};
+use appliance_resources::expiry::Time;
+use appliance_resources::{Kind, Labels, ResourceKey};
+use appliance_storage::{Fatal, Key, Op, Reader, Record};
+use ipnet::IpNet;
+use serde::Deserialize;
+
+static SETS: LazyLock<String> = LazyLock::new(|| ResourceKey::prefix(Kind::GlobalNetworkSet, None));
+
+/// The fields that decide whether a set is a ban. They are faster to decode than the whole object.
+#[derive(Deserialize)]
+struct Set {
+    metadata: Metadata,
+    spec: Spec,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Metadata {
+    labels: Labels,
+    annotations: Labels,
+    finalizers: Vec<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Spec {
+    nets: Vec<String>,
+}
+
+/// The ban in a record.
+pub fn decode(key: &Key, value: &[u8]) -> Option<Ban> {
+    if !has_owner(key) {
+        return None;
+    }
+    let Set { metadata, spec } = serde_json::from_slice(value).ok()?;
+    if !metadata.labels.contains_key(BLOCK)
+        || metadata.labels.contains_key(LIST)
+        || !metadata.finalizers.is_empty()
+    {
+        return None;
+    }
+    Ban::new(name(key)?, &spec.nets, Time::of(&metadata.annotations))
+}
+
+/// The common beginning of the keys of bans, and of other blocks of one network.
+pub fn prefix() -> Key {
+    Key::from(format!("{}{}", *SETS, ban::NAME_PREFIX))
+}
+
+/// Whether the name in a key is that of a block with an owner. Each ban has such a key.
+pub fn has_owner(key: &Key) -> bool {
+    name(key).and_then(ban::owner_in_name).is_some()
+}
+
+/// The address or the /64, if the key has the name of a ban.
+pub fn net_in_key(key: &Key) -> Option<IpNet> {
+    ban::net_in_name(name(key)?)
+}
+
+/// The beginnings of the keys of all bans that have an address.
+pub fn prefixes_of(address: IpAddr) -> Vec<Key> {
+    let nets = ban::nets_with(address).into_iter();
+    nets.map(|net| Key::from(format!("{}{}.", *SETS, ban::name_without_owner(net)))).collect()
+}
+
+/// The stored bans that have one of these addresses.
+pub fn of_addresses(
+    reader: &Reader,
+    addresses: impl IntoIterator<Item = IpAddr>,
+) -> Result<Vec<Record>, Fatal> {
+    let mut prefixes: Vec<Key> = addresses.into_iter().flat_map(prefixes_of).collect();
+    prefixes.sort_unstable();
+    prefixes.dedup();
+    Ok(reader.list_several(&prefixes)?.1)
+}
+
+/// Whether an operation only adds, changes or ends a ban. The name is not enough, because a client chooses it.
+pub(crate) fn is_change(reader: &Reader, op: &Op) -> bool {
+    let leaves_no_other_set = match op {
+        Op::Put { key, value } => decode(key, value).is_some(),
+        Op::Delete { key } | Op::Get { key } => has_owner(key),
+    };
+    leaves_no_other_set
+        && reader
+            .get(op.key())
+            .is_ok_and(|stored| stored.is_none_or(|stored| decode(&stored.key, &stored.value).is_some()))
+}
+
+fn name(key: &Key) -> Option<&str> {
+    str::from_utf8(key.as_bytes().strip_prefix(SETS.as_bytes())?).ok()
+}

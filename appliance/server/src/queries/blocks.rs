@@ -1,0 +1,69 @@
+//! The part of an Exposure that is about blocks.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use appliance_analysis::blocked_address::BlockedAddress;
+use appliance_analysis::evaluator::Changes;
+use appliance_analysis::exposure::{self, Block};
+use appliance_analysis::tracer::Tracer;
+use appliance_registry::error::ApiError;
+use appliance_registry::policy_cache::prepared::now;
+use appliance_registry::registry::Registry;
+use appliance_resources::origin::Origin;
+use appliance_resources::rule::cidr::net_text;
+use appliance_resources::{Kind, ResourceKey};
+use appliance_storage::{Fatal, Key};
+
+use super::trace::authors::Authors;
+use super::trace::state::with_bans;
+use crate::queries;
+
+/// Upper limit for the blocks in a response.
+const BLOCKS_MAX: usize = 10_000;
+
+/// The first blocks, and the number of the others. Bans come last, so that they do not hide what people have written.
+///
+/// `changed` are the keys of the objects in which `tracer` differs from the store.
+pub(super) fn first(
+    registry: &Registry,
+    tracer: &Tracer,
+    changed: &BTreeSet<Key>,
+) -> Result<(Vec<Block>, usize), Fatal> {
+    let now = now(registry.reader());
+    let mut blocks = exposure::blocks(tracer, now);
+    let bans = registry.bans().in_force(registry.reader(), now, changed, BLOCKS_MAX)?;
+    let count = blocks.len() + bans.count;
+    for ban in bans.newest {
+        let expires = ban.end.map(|end| end.to_string());
+        blocks.push(Block { name: net_text(&ban.net), entries: 1, expires, ..Block::default() });
+    }
+    blocks.truncate(BLOCKS_MAX);
+    let more = count - blocks.len();
+    Ok((blocks, more))
+}
+
+/// The blocks of one address, with the changes of the open trial. `is_current` is whether a leader has confirmed this member's state.
+pub(super) async fn of_address(
+    registry: &Registry,
+    address: IpAddr,
+    tried: Changes,
+    is_current: bool,
+) -> Result<BlockedAddress, ApiError> {
+    let (stored, history, now) =
+        (with_bans(registry, vec![address]).await?, registry.history().clone(), now(registry.reader()));
+    queries::calculate(move |may_continue| {
+        let policy = stored.with_changes(tried);
+        let mut answer = BlockedAddress::new(&policy.tracer, address, now);
+        let mut authors = Authors::new(&history, &policy.records, may_continue);
+        for block in &mut answer.blocks {
+            let key = ResourceKey::global(Kind::GlobalNetworkSet, &block.name);
+            block.change = authors.of(&Origin { key, rule: None })?;
+        }
+        if !is_current {
+            answer.notes.push("This node cannot reach a leader, so its blocks may be old.".to_owned());
+        }
+        Ok(answer)
+    })
+    .await?
+}

@@ -1,0 +1,87 @@
+//! Whether one address is blocked, why, and until when.
+
+use std::net::IpAddr;
+
+use appliance_resources::block::LIST;
+use appliance_resources::expiry::Time;
+use appliance_resources::origin::Change;
+use appliance_resources::rule::cidr::net_text;
+use appliance_resources::{Kind, ban, parse_net};
+use serde::{Deserialize, Serialize};
+
+use crate::tracer::Tracer;
+
+/// The answer of `status ADDRESS`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct BlockedAddress {
+    /// The address.
+    pub address: String,
+    /// Whether the hosts drop its packets.
+    pub blocked: bool,
+    /// When its last block ends. `None` if one has no end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires: Option<String>,
+    /// The blocks that have it.
+    pub blocks: Vec<Cause>,
+    /// What else decides.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+}
+
+/// A block that has the address.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Cause {
+    /// The name of its GlobalNetworkSet.
+    pub name: String,
+    /// Its entry with the address.
+    pub net: String,
+    /// The list of which it is a part.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub list: Option<String>,
+    /// The program that owns it, as its name has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+    /// When it ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires: Option<String>,
+    /// Its last change. `None` while it is on trial.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub change: Option<Change>,
+}
+
+impl BlockedAddress {
+    /// The answer without the changes, which only the history has.
+    pub fn new(tracer: &Tracer, address: IpAddr, now: Time) -> BlockedAddress {
+        let (mut blocks, mut ends) = (Vec::new(), Vec::new());
+        for set in tracer.of_kind(Kind::GlobalNetworkSet).filter_map(|object| object.block()) {
+            let (name, end) = (&set.metadata.name, Time::of(&set.metadata.annotations));
+            let entry =
+                set.spec.nets.iter().filter_map(|net| parse_net(net)).find(|net| net.contains(&address));
+            if let Some(net) = entry
+                && end.is_none_or(|end| now < end)
+            {
+                let owner = ban::owner_in_name(name)
+                    .map(|owner| owner.split_once('-').map_or(owner, |(_hash, words)| words));
+                ends.push(end);
+                blocks.push(Cause {
+                    name: name.clone(),
+                    net: net_text(&net),
+                    list: set.metadata.labels.get(LIST).cloned(),
+                    owner: owner.map(str::to_owned),
+                    expires: end.map(|end| end.to_string()),
+                    change: None,
+                });
+            }
+        }
+        let last_end = if ends.contains(&None) { None } else { ends.into_iter().flatten().max() };
+        BlockedAddress {
+            address: address.to_string(),
+            blocked: !blocks.is_empty(),
+            expires: last_end.map(|end| end.to_string()),
+            blocks,
+            notes: Vec::new(),
+        }
+    }
+}

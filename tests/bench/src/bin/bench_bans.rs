@@ -1,0 +1,136 @@
+//! `make bench`: the memory of a node with many bans, and a month of a public server.
+//!
+//! In the month, each day has a new version of a list, an edit, and single bans, which end three days later. A day lasts only as long
+//! as its writes, so the store keeps its largest history, which real days never reach.
+
+use std::net::Ipv4Addr;
+use std::ops::Range;
+use std::thread;
+use std::time::Duration;
+
+use appliance_bench::targets::{median, milliseconds, print_heading, print_row};
+use appliance_tests::api::Api;
+use appliance_tests::netns::Lan;
+use appliance_tests::node::Node;
+use appliance_tests::prerequisites;
+use appliance_tests::process::{disk, rss};
+use serde_json::{Value, json};
+
+const OWNER: &str = "fail2ban web1 sshd";
+const COMMANDS: &str = "/apis/appliance/v1/commands";
+
+/// The node returns free memory every five seconds.
+const SETTLING: Duration = Duration::from_secs(11);
+
+/// The leader compacts the history once a minute.
+const COMPACTION: Duration = Duration::from_secs(75);
+
+const DAYS: u32 = 30;
+const BANS_PER_DAY: u32 = 3_334;
+const DAYS_OF_BAN: u32 = 3;
+const LIST_ENTRIES: u32 = 20_000;
+const CLIENTS: u32 = 16;
+
+fn main() {
+    prerequisites::check();
+    let (lan, part) = (Lan::new(), std::env::args().nth(1));
+    print_heading();
+    if part.as_deref() != Some("month") {
+        in_force(Node::start(&lan.host(2), "h1"));
+    }
+    if part.as_deref() != Some("memory") {
+        month(&Node::start(&lan.host(3), "h1"));
+    }
+}
+
+fn in_force(mut node: Node) {
+    ctl(&node, "protect --yes --ssh-port 22");
+    for (numbers, target) in [(0..20_000, 50.0), (20_000..200_000, 150.0)] {
+        let (api, count) = (Api::new(node.socket()), numbers.end);
+        for first in numbers.step_by(500) {
+            send(
+                &api,
+                json!({"block": {"addresses": addresses(first..first + 500), "by": OWNER, "forSeconds": 30 * 86_400}}),
+            );
+        }
+        print_row(
+            &format!("memory with {count} bans, after status and trace, MB"),
+            memory_after_use(&node),
+            Some(target),
+        );
+    }
+    print_row(
+        "ctl status with these bans, ms",
+        median(|_| milliseconds(|| drop(ctl(&node, "status")))),
+        None,
+    );
+    let ban = |round| milliseconds(|| drop(ctl(&node, &format!("block 192.0.2.{round} --by bench --wait"))));
+    print_row("one more ban is enforced, ms", median(ban), None);
+    node.stop();
+    node.run();
+    print_row("memory after a restart, MB", memory_after_use(&node), Some(150.0));
+}
+
+fn month(node: &Node) {
+    ctl(node, "protect --yes --ssh-port 22");
+    let bans_of = |day: u32| day * BANS_PER_DAY..(day + 1) * BANS_PER_DAY;
+    for day in 0..DAYS {
+        ctl(node, &format!("allow {}/tcp --reason edit-{day}-", 8_000 + day));
+        let first = 1_000_000 + day * LIST_ENTRIES / 10;
+        send(
+            &Api::new(node.socket()),
+            json!({"block": {"list": "feed", "addresses": addresses(first..first + LIST_ENTRIES)}}),
+        );
+        one_by_one(node, "block", bans_of(day));
+        if let Some(earlier) = day.checked_sub(DAYS_OF_BAN) {
+            one_by_one(node, "unblock", bans_of(earlier));
+        }
+        if [20, 25, DAYS].contains(&(day + 1)) {
+            thread::sleep(COMPACTION);
+            print_row(&format!("memory after day {}, MB", day + 1), memory_after_use(node), None);
+            print_row(&format!("disk after day {}, MB", day + 1), disk(&node.data_dir()) as f64 / 1e6, None);
+        }
+    }
+    let history = ctl(node, "history --limit 1000 -o wide");
+    let lost = (0..DAYS).filter(|day| !history.contains(&format!("edit-{day}-"))).count();
+    print_row("edits that the history has lost", lost as f64, Some(0.0));
+}
+
+fn one_by_one(node: &Node, verb: &str, numbers: Range<u32>) {
+    thread::scope(|scope| {
+        for client in 0..CLIENTS {
+            let (socket, own) =
+                (node.socket(), numbers.clone().filter(move |number| number % CLIENTS == client));
+            scope.spawn(move || {
+                let api = Api::new(socket);
+                own.for_each(|number| {
+                    send(&api, json!({verb: {"addresses": addresses(number..number + 1), "by": OWNER}}))
+                });
+            });
+        }
+    });
+}
+
+fn memory_after_use(node: &Node) -> f64 {
+    node.wait_enforced();
+    ctl(node, "status");
+    ctl(node, "trace --from 198.51.100.1 --to h1:22/tcp");
+    thread::sleep(SETTLING);
+    rss(node.pid().expect("a running node")) as f64 / 1e6
+}
+
+/// Addresses that are scattered over 32.0.0.0/8, as those of real clients are.
+fn addresses(numbers: Range<u32>) -> Vec<Ipv4Addr> {
+    numbers
+        .map(|number| Ipv4Addr::from_bits(0x2000_0000 | (number.wrapping_mul(2_654_435_761) & 0x00ff_ffff)))
+        .collect()
+}
+
+fn send(api: &Api, spec: Value) {
+    let response = api.ask("POST", COMMANDS, Some(&json!({"spec": spec}))).expect("a response");
+    assert_eq!(response.status, 201, "{}", response.body);
+}
+
+fn ctl(node: &Node, line: &str) -> String {
+    node.ctl(&line.split(' ').collect::<Vec<_>>()).success()
+}

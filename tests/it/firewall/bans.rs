@@ -1,0 +1,93 @@
+//! Bans beside trials, tests, rollback and the history.
+
+use appliance_tests::eventually::{eventually, eventually_true};
+use appliance_tests::node::Node;
+use appliance_tests::testbed::{Testbed, object};
+
+use super::{assert_has, change, ctl, protected};
+
+const BAN: &str = "block 172.17.0.9 --by jail --for 1h --reason guesses";
+
+fn name_of_ban(node: &Node) -> String {
+    let sets = ctl(node, "get globalnetworksets").success();
+    sets.split_whitespace().find(|word| word.starts_with("block-172.17.0.9.")).expect("a ban").to_owned()
+}
+
+fn block(name: &str, nets: &str) -> String {
+    object(
+        "GlobalNetworkSet",
+        &format!("name: {name}, labels: {{appliance/block: 'true'}}"),
+        &format!("nets: [{nets}]"),
+    )
+}
+
+#[test]
+fn every_query_knows_a_ban_after_a_restart() {
+    let mut testbed = protected();
+    let before = testbed.revision();
+    change(&testbed.node, BAN);
+    change(&testbed.node, "block 2001:db8:1:2::/64 --by jail");
+    testbed.node.stop();
+    testbed.node.run();
+    let node = &testbed.node;
+    change(node, "allow https");
+    assert!(!testbed.reaches(22) && testbed.h2_reaches(22));
+    let (banned, trace) = (testbed.revision(), "trace --from 172.17.0.9 --to 172.17.0.2:22/tcp");
+    assert_has(&ctl(node, trace).out, &["Deny", "block-172.17.0.9.", "guesses"]);
+    assert_has(&ctl(node, &format!("{trace} --at {before}")).out, &["Allow at"]);
+    assert_has(&ctl(node, "status").success(), &["2001:db8:1:2::/64 172.17.0.9 until"]);
+    assert_has(
+        &ctl(node, "status 172.17.0.9").success(),
+        &["is blocked until", "banned by jail", "root", "guesses"],
+    );
+    assert_has(&ctl(node, "status 2001:DB8:1:2::7").success(), &["is blocked without an end"]);
+    assert_eq!(ctl(node, "status 172.17.0.90").success(), "172.17.0.90 is not blocked.\n");
+    assert_has(&ctl(node, "allow 8055 --from 172.17.0.8/29").err, &["these stay blocked: 172.17.0.9"]);
+    eventually("the remedy", || ctl(node, "drops -o json").out, |text| text.contains("unblock 172.17.0.9"));
+
+    assert_has(&change(node, "unblock 172.17.0.9 --reason mistake"), &["Unblocked"]);
+    assert!(testbed.reaches(22));
+    assert_has(&ctl(node, &format!("{trace} --at {banned}")).out, &["Deny at"]);
+    for command in ["history 172.17.0.9", "history bans", "history -o json"] {
+        assert_has(&ctl(node, command).success(), &["guesses", "mistake"]);
+    }
+    for command in ["history", "history 2001:db8:1:2::7"] {
+        assert!(!ctl(node, command).success().contains("guesses"), "{command}");
+    }
+}
+
+#[test]
+fn only_a_real_ban_needs_no_trial() {
+    let testbed = protected();
+    let node = &testbed.node;
+    node.apply("{apiVersion: appliance/v1, kind: SafetySettings, metadata: {name: default}, spec: {requireTrial: true}}");
+    change(node, BAN);
+    assert!(!testbed.reaches(22));
+    let wider = block(&name_of_ban(node), "172.17.0.9, 192.0.2.0/24");
+    assert_has(&node.ctl_with(&["apply", "-f", "-"], &wider).failure(), &["require a trial"]);
+    assert_has(&ctl(node, "block 192.0.2.0/24 --by jail").failure(), &["require a trial"]);
+    assert_has(&ctl(node, "block 172.17.0.2 --by jail").failure(), &["member h1"]);
+    change(node, "unblock 172.17.0.9 --by jail");
+    assert!(testbed.reaches(22));
+}
+
+#[test]
+fn edited_ban_is_an_ordinary_block_and_rollback_needs_its_name() {
+    let testbed = Testbed::new();
+    let (node, before) = (&testbed.node, testbed.revision());
+    change(node, BAN);
+    let name = name_of_ban(node);
+    node.apply(&block(&name, "172.17.0.3"));
+    assert!(testbed.reaches(22) && !testbed.h2_reaches(22));
+    assert_has(&ctl(node, "status 172.17.0.3").success(), &["is blocked"]);
+    node.apply(&block(&name, "172.17.0.9"));
+    change(node, &format!("rollback {before} --now"));
+    assert!(!testbed.reaches(22) && testbed.h2_reaches(22));
+    change(node, &format!("rollback {before} --now --only globalnetworkset/{name}"));
+    assert!(testbed.reaches(22));
+
+    change(node, "block 172.17.0.9 --by jail --for 1s");
+    eventually_true("the leader deletes the ban", || {
+        !ctl(node, "get globalnetworksets").success().contains(&name)
+    });
+}
