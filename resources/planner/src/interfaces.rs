@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::rule::interface::{self, PATTERNS_MAX};
+use appliance_resources::validate::name::interface_pattern;
 
 /// The word for all interfaces.
 pub(crate) const ANY: &str = "any";
@@ -38,7 +39,7 @@ pub(crate) fn parse(
                 "{flag} {LOOPBACK}: a protected host does not filter its connections to itself"
             ));
         }
-        interface::check(pattern).map_err(|why| format!("{flag} {pattern:?}: {why}"))?;
+        interface_pattern(pattern).map_err(|why| format!("{flag} {pattern:?}: {why}"))?;
     }
     Ok(Some(patterns.into_iter().map(str::to_owned).collect()))
 }

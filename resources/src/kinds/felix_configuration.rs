@@ -10,7 +10,7 @@ use regex_lite::Regex;
 use serde_json::{Map, Value};
 
 use super::{Definition, definition::KindInfo, kind};
-use crate::rule::interface;
+use crate::validate::name::interface_pattern;
 use crate::{
     duration::parse_duration,
     rule::{port::Port, protocol::ProtocolName},
@@ -282,7 +282,7 @@ fn check_failsafes(checker: &mut Checker, path: &str, ports: Option<&[ProtoPort]
             checker.optional_text(&format!("{path}[{index}].net"), net, is_net);
         }
         if let Some(pattern) = &port.interface {
-            checker.text(&format!("{path}[{index}].interface"), pattern, interface::check);
+            checker.text(&format!("{path}[{index}].interface"), pattern, interface_pattern);
         }
     }
 }

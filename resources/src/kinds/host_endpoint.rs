@@ -130,7 +130,7 @@ fn check_protection(checker: &mut Checker, endpoint: &HostEndpoint) {
         return;
     };
     checker.at_most(path, bridges.len(), interface::PATTERNS_MAX, "use a prefix such as vmbr*");
-    checker.unique_texts(path, bridges, interface::check);
+    checker.unique_texts(path, bridges, name::interface_pattern);
     if value != "true" || endpoint.spec.interface_name != ANY_INTERFACE {
         let reason = format!("must be \"true\", and needs the interfaceName '{ANY_INTERFACE}'");
         checker.invalid(&format!("metadata.labels[{PROTECTED}]"), value.as_str(), reason);

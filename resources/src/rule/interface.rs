@@ -1,7 +1,5 @@
 //! The interfaces in rules and failsafe ports: a name such as `eth1`, or a prefix with a star such as `wg*`.
 
-use crate::validate::name;
-
 /// The pattern for all interfaces. A packet that has no interface on that side does not match it.
 pub const ANY: &str = "*";
 
@@ -33,27 +31,6 @@ pub fn overlap(one: &[String], other: &[String]) -> bool {
         || one.iter().any(|pattern| admits(other, Some(pattern)))
 }
 
-/// Checks a pattern. The error has the right form of what `ip link` prints and what iptables takes.
-pub fn check(pattern: &str) -> Result<(), String> {
-    if pattern == ANY {
-        return Ok(());
-    }
-    if let Some(prefix) = pattern.strip_suffix('+') {
-        return Err(format!("a prefix is written with a star: '{prefix}*'"));
-    }
-    if pattern.parse::<std::net::IpAddr>().is_ok() {
-        return Err(
-            "must be the name of an interface, not its address; `ip -br address` lists them".to_owned()
-        );
-    }
-    if let Some((name, _)) = pattern.split_once(['@', ':']) {
-        return Err(format!("packets have only the name of the interface itself: {name}"));
-    }
-    // nft counts the star as a character of the name.
-    let name = pattern.strip_suffix('*').map_or(pattern.to_owned(), |prefix| format!("{prefix}0"));
-    name::interface(&name).map_err(|why| format!("{why}; the last one can be '*'"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -83,21 +60,6 @@ mod tests {
                 (is_covered, has_overlap),
                 "{wide:?} {narrow:?}"
             );
-        }
-    }
-
-    #[test]
-    fn error_has_the_right_form() {
-        for (pattern, expected) in [
-            ("wg+", "'wg*'"),
-            ("eth0.7@eth0", "itself: eth0.7"),
-            ("eth0:1", "itself: eth0"),
-            ("10.0.0.1", "not its address"),
-            ("w*g", "the last one can be '*'"),
-            ("fifteen-letters*", "1 to 15"),
-            ("", "1 to 15"),
-        ] {
-            assert!(check(pattern).unwrap_err().contains(expected), "{pattern}");
         }
     }
 }

@@ -83,6 +83,27 @@ pub fn interface(text: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// An interface name, or a prefix with a star. The error has the right form of what `ip link` prints and what iptables takes.
+pub fn interface_pattern(pattern: &str) -> Result<(), String> {
+    if pattern == crate::rule::interface::ANY {
+        return Ok(());
+    }
+    if let Some(prefix) = pattern.strip_suffix('+') {
+        return Err(format!("a prefix is written with a star: '{prefix}*'"));
+    }
+    if pattern.parse::<std::net::IpAddr>().is_ok() {
+        return Err(
+            "must be the name of an interface, not its address; `ip -br address` lists them".to_owned()
+        );
+    }
+    if let Some((name, _)) = pattern.split_once(['@', ':']) {
+        return Err(format!("packets have only the name of the interface itself: {name}"));
+    }
+    // nft counts the star as a character of the name.
+    let name = pattern.strip_suffix('*').map_or(pattern.to_owned(), |prefix| format!("{prefix}0"));
+    interface(&name).map_err(|why| format!("{why}; the last one can be '*'"))
+}
+
 /// A port name, as in Kubernetes.
 pub fn port(text: &str) -> Result<(), String> {
     let legal = text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
@@ -198,5 +219,20 @@ mod tests {
             subdomain(&"a".repeat(256)),
             Err("name is too long by 3 bytes, the limit is 253".to_owned())
         );
+    }
+
+    #[test]
+    fn error_for_an_interface_has_the_right_form() {
+        for (pattern, expected) in [
+            ("wg+", "'wg*'"),
+            ("eth0.7@eth0", "itself: eth0.7"),
+            ("eth0:1", "itself: eth0"),
+            ("10.0.0.1", "not its address"),
+            ("w*g", "the last one can be '*'"),
+            ("fifteen-letters*", "1 to 15"),
+            ("", "1 to 15"),
+        ] {
+            assert!(interface_pattern(pattern).unwrap_err().contains(expected), "{pattern}");
+        }
     }
 }

@@ -82,7 +82,7 @@ fn check(checker: &mut Checker, path: &str, rule: &Rule) {
         check_services(checker, &path, entity);
         let path = format!("{path}.interfaces");
         checker.at_most(&path, entity.interfaces.len(), interface::PATTERNS_MAX, "use a prefix such as wg*");
-        checker.unique_texts(&path, &entity.interfaces, interface::check);
+        checker.unique_texts(&path, &entity.interfaces, super::name::interface_pattern);
     }
     let has_ports = !(destination.ports.is_empty() && destination.not_ports.is_empty());
     if destination.services.is_some() && has_ports {
