@@ -87,16 +87,16 @@ pub(crate) struct Trace {
     /// The client
     #[arg(long, value_name = "PEER")]
     pub(crate) from: String,
-    /// The server: PEER:PORT/tcp, PEER:PORT/udp, PEER/icmp:TYPE, or another protocol
+    /// The server: PEER:PORT/tcp, PEER:PORT/udp, PEER/icmp:TYPE, or PEER/ with vrrp, esp, ah, gre, ospf, igmp or a protocol number
     #[arg(long, value_name = "PEER:PORT/PROTOCOL")]
     pub(crate) to: String,
-    /// Where the packet arrives at the server or at the router
+    /// Where the packet arrives at the server or at the router [default: by its route to the client]
     #[arg(long, value_name = "NAME")]
     pub(crate) interface: Option<String>,
     /// Where the packet leaves the client or the router
     #[arg(long, value_name = "NAME")]
     pub(crate) out_interface: Option<String>,
-    /// The host that forwards the packet
+    /// The host that forwards the packet, or the one that is meant if several have an address
     #[arg(long, value_name = "NODE")]
     pub(crate) via: Option<String>,
     /// The new destination, if a host translates it

@@ -49,9 +49,9 @@ pub(crate) struct FlowFlags {
     /// Only flows from or to this address or network
     #[arg(long, value_name = "ADDRESS", value_parser = address)]
     pub(crate) address: Option<IpNet>,
-    /// Only flows to this port: 5432, 53/udp, or a service such as https
+    /// Only flows to this port: 5432, 53/udp, a service such as https, or a protocol: vrrp, esp, ah, gre, ospf, igmp, proto/NUMBER
     #[arg(long, value_name = "PORT", value_parser = port)]
-    pub(crate) port: Option<(u16, Option<u8>)>,
+    pub(crate) port: Option<PortFilter>,
     /// Only flows with this verdict: allow, deny or would-deny
     #[arg(
         long,
@@ -75,6 +75,13 @@ pub(crate) struct FlowFlags {
     pub(crate) watch: bool,
     #[command(flatten)]
     pub(crate) format: OutputFlag,
+}
+
+/// A port, a protocol, or both.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PortFilter {
+    pub(crate) port: Option<u16>,
+    pub(crate) protocol: Option<u8>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -149,9 +156,11 @@ fn address(text: &str) -> Result<IpNet, String> {
     })
 }
 
-/// The port, and the protocol if the user has written one.
-fn port(text: &str) -> Result<(u16, Option<u8>), String> {
+fn port(text: &str) -> Result<PortFilter, String> {
     let text = text.to_lowercase();
+    if let Some(protocol) = appliance_resources::services::protocol_number(&text) {
+        return Ok(PortFilter { port: None, protocol: Some(protocol) });
+    }
     let (name, protocol) =
         text.split_once('/').map_or((&text[..], None), |(name, protocol)| (name, Some(protocol)));
     let known = appliance_resources::services::services().find(|(known, _)| *known == name);
@@ -164,5 +173,9 @@ fn port(text: &str) -> Result<(u16, Option<u8>), String> {
     };
     number
         .zip(protocol.map_or(Some(None), find))
-        .ok_or_else(|| "must be one port, such as 5432, 53/udp or https".to_owned())
+        .map(|(port, protocol)| PortFilter { port: Some(port), protocol })
+        .ok_or_else(|| {
+            "must be one port, such as 5432, 53/udp or https, or a protocol, such as vrrp or proto/103"
+                .to_owned()
+        })
 }

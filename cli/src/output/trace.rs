@@ -46,10 +46,11 @@ fn choices(revision: u64, choices: &[Choice]) -> Vec<String> {
 }
 
 /// The flags that choose one of several ways, with their values.
-fn flags(choice: &Choice) -> [(&'static str, Option<&str>); 4] {
+fn flags(choice: &Choice) -> [(&'static str, Option<&str>); 5] {
     [
         ("--from", Some(&choice.from)),
         ("--to", Some(&choice.to)),
+        ("--via", choice.via.as_deref()),
         ("--interface", choice.interface.as_deref()),
         ("--out-interface", choice.out_interface.as_deref()),
     ]

@@ -13,12 +13,12 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use appliance_resources::packet::{Packet, Path};
+use appliance_resources::network::HostNetwork;
+use appliance_resources::packet::{LOOPBACK, Packet, Path};
 
 pub use self::connection::{Connection, Progress};
 use self::conntrack::Conntrack;
 use self::routes::Routes;
-use crate::interfaces::Interfaces;
 
 /// Maximum number of connections in a list. They need about 12 MB.
 pub const CONNECTIONS_MAX: usize = 50_000;
@@ -27,13 +27,12 @@ pub const CONNECTIONS_MAX: usize = 50_000;
 pub struct Connections {
     conntrack: Conntrack,
     routes: Routes,
-    interfaces: Interfaces,
 }
 
 impl Connections {
     /// Opens the netlink sockets.
-    pub fn open(interfaces: Interfaces) -> io::Result<Connections> {
-        Ok(Connections { conntrack: Conntrack::open()?, routes: Routes::open()?, interfaces })
+    pub fn open() -> io::Result<Connections> {
+        Ok(Connections { conntrack: Conntrack::open()?, routes: Routes::open()? })
     }
 
     /// Lists the open connections. `sockets` are the local and the remote end of each TCP socket of this host: conntrack does not
@@ -62,39 +61,39 @@ impl Connections {
 
     /// The packets with which the client could open the connection again, the most probable one first.
     ///
-    /// A packet usually arrives where the answers leave. With asymmetric routes, it arrives at the interface that has its destination.
-    pub fn first_packets(&mut self, connection: &Connection) -> io::Result<Vec<Packet>> {
+    /// A packet arrives where a sample has `seen` one, or else where the answers leave. The kernel is asked for that route, because
+    /// the description of a large router lacks most. With asymmetric routes, the packet arrives at another uplink, or at the
+    /// interface that has its destination.
+    pub fn first_packets(
+        &mut self,
+        connection: &Connection,
+        network: &HostNetwork,
+        seen: Option<&str>,
+    ) -> io::Result<Vec<Packet>> {
         let Connection { client, server, final_server, .. } = *connection;
         let (from, to) = self.routes.interfaces(client.ip(), final_server.ip())?;
         // Each interface has a route to link-local addresses.
-        let on_link = |own: SocketAddr| {
-            self.interface_with(own.ip())
-                .filter(|_| matches!(own.ip(), IpAddr::V6(own) if own.is_unicast_link_local()))
+        let on_link = |own: SocketAddr| match own.ip() {
+            IpAddr::V6(address) if address.is_unicast_link_local() => network.interface_with(own.ip()),
+            _ => None,
         };
-        let (from, to) = (
-            from.map(|name| on_link(server).unwrap_or(name)),
-            to.map(|name| on_link(client).unwrap_or(name)),
-        );
-        let other =
-            self.interface_with(server.ip()).filter(|name| from.as_ref().is_some_and(|from| from != name));
-        let packet = |from| {
-            let path = match (from, to.clone()) {
-                (None, None) => Path::Loopback,
-                (None, Some(to)) => Path::Out { to },
-                (Some(from), None) => Path::In { from },
-                (Some(from), Some(to)) => Path::Through { from, to },
-            };
-            let translated_to = (final_server != server).then_some(final_server);
-            Packet { translated_to, ..connection.message().first_packet(path, client.ip(), server) }
+        let to = to.as_deref().map(|routed| on_link(client).unwrap_or(routed));
+        let translated_to = (final_server != server).then_some(final_server);
+        let packet = |from: Option<&str>| Packet {
+            translated_to,
+            ..connection.message().first_packet(Path::between(from, to), client.ip(), server)
         };
-        Ok([from].into_iter().chain(other.map(Some)).map(packet).collect())
-    }
-
-    /// The interface to a network that has this address.
-    fn interface_with(&self, address: IpAddr) -> Option<String> {
-        let mut all = self.interfaces.iter();
-        all.find(|(name, interface)| *name != "lo" && interface.addresses.contains(&address))
-            .map(|(name, _)| name.clone())
+        let Some(routed) = from.as_deref() else { return Ok(vec![packet(None)]) };
+        let mut arrivals = Vec::from_iter(seen);
+        if let Some(link) = on_link(server) {
+            arrivals.push(link);
+        } else {
+            arrivals.push(routed);
+            arrivals.extend(network.possible_arrivals(client.ip(), server.ip()));
+            arrivals.extend(network.interface_with(server.ip()).filter(|name| *name != LOOPBACK));
+        }
+        arrivals.dedup();
+        Ok(arrivals.into_iter().map(|name| packet(Some(name))).collect())
     }
 
     /// Ends a connection.

@@ -209,6 +209,7 @@ pub(crate) fn built_in(label: &str) -> Step {
     match purpose {
         purposes::END => check(Check::End, "no policy and no profile allows the packet"),
         purposes::INVALID => check(Check::ConnectionTracking, "the packet belongs to no known connection"),
+        purposes::FORWARDING_CLOSED | purposes::CONTAINER_ADDRESS => check(Check::ProtectedHost, purpose),
         purposes::BLOCKED => check(Check::Blocked, ""),
         purposes::OBSERVED => check(Check::Observed, ""),
         other => check(other.into(), ""),

@@ -12,7 +12,7 @@ use ipnet::IpNet;
 
 use crate::nft::{Chain, CtState, Element, Expr, Family, Interim, Op, Rule, Set, SetKind, Side};
 use crate::policy::desired::Protected;
-use crate::rule_renderer::Table;
+use crate::rule_renderer::{Table, purposes};
 
 /// The label of the rules that leave a packet to another stage.
 pub(crate) const OTHER_STAGE: &str = "for another stage";
@@ -117,7 +117,7 @@ pub(super) fn end_of_forwarding(table: &mut Table<'_>, host: &Protected) -> Vec<
     for name in host.bridges.keys() {
         rules.push(Rule::new("within a bridge", vec![from(name), to(name), Expr::accept()]));
     }
-    rules.push(Rule::new("forwarding is closed", vec![Expr::Counter, Expr::drop()]));
+    rules.push(Rule::new(purposes::FORWARDING_CLOSED, vec![Expr::Counter, Expr::drop()]));
     rules
 }
 
@@ -127,7 +127,7 @@ fn close_containers(table: &mut Table<'_>, host: &Protected) -> Vec<Rule> {
     let mut rules: Vec<Rule> =
         admitted.map(|(name, _)| Rule::new("from a guest", vec![from(name), Expr::accept()])).collect();
     rules.push(Rule::new(PUBLISHED, vec![Expr::Dnat, Expr::accept()]));
-    rules.push(Rule::new("address of a container", vec![Expr::Counter, Expr::drop()]));
+    rules.push(Rule::new(purposes::CONTAINER_ADDRESS, vec![Expr::Counter, Expr::drop()]));
     table.add_chain(TO_CONTAINER, Chain::new(rules).with_interim(Interim::Whole));
     containers(host)
         .map(|name| Rule::new("to a container", vec![to(name), Expr::goto(TO_CONTAINER)]))

@@ -8,3 +8,5 @@ pub(crate) const INVALID: &str = "invalid";
 /// The name of the tier follows.
 pub(crate) const END_OF_TIER: &str = "end of tier ";
 pub(crate) const END: &str = "no rule matched";
+pub(crate) const FORWARDING_CLOSED: &str = "forwarding is closed";
+pub(crate) const CONTAINER_ADDRESS: &str = "address of a container";

@@ -17,6 +17,7 @@ mod interfaces;
 mod leak;
 mod listing;
 mod netns;
+mod network;
 mod packets;
 mod reconciler;
 #[path = "../../../resources/analysis/examples/verdicts/recorded.rs"]

@@ -31,8 +31,9 @@ fn trace_agrees_with_packets_on_a_router() {
         "applyOnForward: true, ingress: [{action: Allow, protocol: TCP, destination: {ports: [8055]}}]",
     );
     routed.node.apply(&[endpoint("eth0", "h1", ""), endpoint("eth1", "far", ""), web].concat());
-    check("h1:8055/tcp", 2, "--to 198.51.100.1:8055/tcp --interface eth1");
-    check("h1:8055/tcp --interface eth0", 0, "default/web rule 1");
+    check("h1:8055/tcp --interface eth1", 1, "HostEndpoint r-eth1");
+    check("h1:8055/tcp", 0, "the packet arrives at h1 on eth0");
+    assert!(packets::tcp(&routed.p0.namespace, [198, 51, 100, 1].into(), 8055));
     let denied = check("h1:8056/tcp", 1, "Deny at revision");
     assert!(reaches_router(8055) && !reaches_router(8056));
 
@@ -51,5 +52,5 @@ fn trace_agrees_with_packets_on_a_router() {
     let revision = denied.split_whitespace().nth(3).expect("a revision");
     routed.r1.remove_address("eth1", [198, 51, 100, 1].into());
     check("198.51.100.1:8056/tcp", 0, "not policed");
-    check(&format!("198.51.100.1:8056/tcp --at {revision}"), 1, "HostEndpoint r-eth1");
+    check(&format!("198.51.100.1:8056/tcp --at {revision}"), 1, "HostEndpoint r-eth0");
 }

@@ -83,7 +83,7 @@ fn end_connections(local: &LocalConnections, sets: Vec<Key>) -> io::Result<usize
             && !client.is_loopback()
             && !interfaces.values().any(|interface| interface.addresses.contains(&client))
     };
-    let mut kernel = Connections::open(interfaces.clone())?;
+    let mut kernel = Connections::open()?;
     let connections =
         kernel.list(established()?.into_iter().map(|socket| (socket.local, socket.remote)).collect())?;
     Ok(connections

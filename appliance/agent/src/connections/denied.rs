@@ -8,8 +8,9 @@ use std::net::IpAddr;
 use appliance_analysis::evaluator::{Evaluator, Host};
 use appliance_analysis::tracer::Tracer;
 use appliance_dataplane::connections::{CONNECTIONS_MAX, Connection, Connections};
-use appliance_dataplane::interfaces::Monitor;
+use appliance_dataplane::network;
 use appliance_registry::parallel::MayContinue;
+use appliance_resources::network::HostNetwork;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_sockets::connections::established;
 
@@ -25,11 +26,9 @@ pub(crate) fn search(
     search: &Search,
     may_continue: MayContinue<'_>,
 ) -> io::Result<Found> {
-    let listed = Monitor::open()?.list()?;
-    let interfaces =
-        listed.iter().map(|(name, interface)| (name.clone(), interface.addresses.iter().copied().collect()));
-    let evaluator = policy.evaluator_for(Host { interfaces: interfaces.collect(), ..host });
-    let mut kernel = Connections::open(listed)?;
+    let network = network::read()?;
+    let evaluator = policy.evaluator_for(Host { interfaces: network.addresses(), ..host });
+    let mut kernel = Connections::open()?;
     let sockets = established()?.into_iter().map(|socket| (socket.local, socket.remote));
     let connections = kernel.list(sockets.collect())?;
     let mut found = Found::default();
@@ -39,7 +38,7 @@ pub(crate) fn search(
     let ends_them = matches!(search.purpose, Purpose::Sever);
     let mut counts = BTreeMap::new();
     for connection in connections.into_iter().take_while(|_| may_continue()) {
-        let is_denied = is_denied(&evaluator, &mut kernel, &connection);
+        let is_denied = is_denied(&evaluator, &mut kernel, &network, &connection);
         if is_denied != Ok(true) {
             found.problem = is_denied.err().or(found.problem);
             continue;
@@ -71,12 +70,13 @@ pub(crate) fn search(
 fn is_denied(
     evaluator: &Evaluator,
     kernel: &mut Connections,
+    network: &HostNetwork,
     connection: &Connection,
 ) -> Result<bool, String> {
     let port = connection.server.port();
     let mut denies = |connection: &Connection| {
         let packets = kernel
-            .first_packets(connection)
+            .first_packets(connection, network, None)
             .map_err(|error| format!("has no route for a connection to port {port}: {error}"))?;
         match packets.iter().position(|packet| evaluator.verdict(packet) == Verdict::Allow) {
             None => Ok(true),

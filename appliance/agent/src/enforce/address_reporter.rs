@@ -5,18 +5,21 @@
 //! cluster, because the members accept no other.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use appliance_cluster::members::cluster_handle::ClusterHandle;
-use appliance_cluster::records;
 use appliance_cluster::records::record_store::{self, RecordStoreError, TxnResult};
 use appliance_cluster::records::reported_addresses::{self, AddressRecord};
+use appliance_cluster::records::{self, MemberRecord};
 use appliance_dataplane::interfaces::{self, Interfaces, Monitor};
 use appliance_dataplane::policy::{NodeSettings, effective_settings};
 use appliance_registry::changed_keys::changed_keys;
 use appliance_registry::open_trial;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
+use appliance_resources::network::is_internal_bridge_address;
 use appliance_resources::node_configuration::is_for_other_node;
+use appliance_resources::protection::Scope;
 use appliance_resources::{
     EndpointReport, EnforcementState, FelixConfiguration, HostEndpoint, InterfaceAddresses, Kind, Node,
     NodeReportStatus, ResourceKey, Trial,
@@ -161,7 +164,8 @@ fn wanted(
 ) -> Result<InterfaceAddresses, Fatal> {
     let mut silent = silent.read(reader, node)?;
     let tried = silent_on_trial(reader, node)?;
-    let named: BTreeSet<&str> = silent.values().chain(tried.values()).map(String::as_str).collect();
+    let named: BTreeSet<&str> =
+        silent.values().chain(tried.values()).map(|endpoint| endpoint.spec.interface_name.as_str()).collect();
     if named.is_empty() {
         return Ok(InterfaceAddresses::default());
     }
@@ -176,20 +180,51 @@ fn wanted(
         reported.map(|(name, interface)| (name.clone(), interface.addresses.clone())).collect();
     silent.extend(tried);
     for endpoint in protected.iter().filter(|endpoint| endpoint.kind == Kind::HostEndpoint.name()) {
-        let Some(name) = silent.get(&endpoint.name) else { continue };
+        let Some(HostEndpoint { spec, .. }) = silent.get(&endpoint.name) else { continue };
         let addresses = endpoint
             .interfaces
             .iter()
             .filter_map(|name| interfaces.get(name))
             .flat_map(|interface| &interface.addresses);
-        reported.entry(name.clone()).or_default().extend(addresses);
+        reported.entry(spec.interface_name.clone()).or_default().extend(addresses);
+    }
+    let internal = internal_addresses(reader, &silent, interfaces)?;
+    for addresses in reported.values_mut() {
+        addresses.retain(|address| !internal.contains(address));
     }
     Ok(reported.into())
 }
 
-/// The endpoints of this host without `expectedIPs` in the open trial, each with its interface. Without their addresses, the other
+/// The addresses of guest bridges that are not the identity of a protected host. An endpoint of an older `protect` keeps them,
+/// because an upgrade must not close anything.
+fn internal_addresses(
+    reader: &Reader,
+    endpoints: &BTreeMap<String, HostEndpoint>,
+    interfaces: &Interfaces,
+) -> Result<BTreeSet<IpAddr>, Fatal> {
+    let Some(scope) = endpoints.values().filter_map(Scope::of).find(|scope| scope.filters_guests) else {
+        return Ok(BTreeSet::new());
+    };
+    let has_endpoint = |name: &str| endpoints.values().any(|endpoint| endpoint.spec.interface_name == name);
+    let bridges = interfaces.iter().filter(|(name, _)| scope.bridge(name).is_some() && !has_endpoint(name));
+    let mut nets: Vec<_> = bridges.flat_map(|(_, bridge)| bridge.networks.clone()).collect();
+    if nets.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let (_, members) = reader.list_again(&[Key::from(records::MEMBERS)], |_| true, |_| None)?;
+    for member in members.iter().filter_map(|record| records::decode::<MemberRecord>(&record.value).ok()) {
+        let mut addresses = member.seen.clone();
+        if !member.restricted {
+            addresses.extend(member.socket_addresses().map(|address| address.ip()));
+        }
+        nets.retain(|net| is_internal_bridge_address(*net, addresses.iter().copied()));
+    }
+    Ok(nets.iter().map(|net| net.addr()).collect())
+}
+
+/// The endpoints of this host without `expectedIPs` in the open trial, by name. Without their addresses, the other
 /// hosts would try other rules than they enforce after the confirmation.
-fn silent_on_trial(reader: &Reader, node: &str) -> Result<BTreeMap<String, String>, Fatal> {
+fn silent_on_trial(reader: &Reader, node: &str) -> Result<BTreeMap<String, HostEndpoint>, Fatal> {
     let Some(open) = open_trial::read(reader)? else { return Ok(BTreeMap::new()) };
     let trial: Option<Trial> =
         reader.get(&open.value.object())?.and_then(|record| serde_json::from_slice(&record.value).ok());
@@ -200,7 +235,7 @@ fn silent_on_trial(reader: &Reader, node: &str) -> Result<BTreeMap<String, Strin
             && spec.node == node
             && spec.expected_ips.is_empty()
         {
-            endpoints.insert(metadata.name, spec.interface_name);
+            endpoints.insert(metadata.name.clone(), HostEndpoint { metadata, spec });
         }
     }
     Ok(endpoints)
@@ -210,13 +245,12 @@ fn silent_on_trial(reader: &Reader, node: &str) -> Result<BTreeMap<String, Strin
 #[derive(Default)]
 struct SilentEndpoints {
     revision: Revision,
-    /// The name of each, and the name of its interface.
-    known: BTreeMap<Key, (String, String)>,
+    known: BTreeMap<Key, HostEndpoint>,
 }
 
 impl SilentEndpoints {
-    /// The name of the interface by the name of the endpoint.
-    fn read(&mut self, reader: &Reader, node: &str) -> Result<BTreeMap<String, String>, Fatal> {
+    /// The endpoints by name.
+    fn read(&mut self, reader: &Reader, node: &str) -> Result<BTreeMap<String, HostEndpoint>, Fatal> {
         let (revision, keys) = changed_keys(reader, &[Kind::HostEndpoint], self.revision, self.known.keys());
         for key in keys {
             let endpoint = reader
@@ -225,14 +259,12 @@ impl SilentEndpoints {
             match endpoint
                 .filter(|endpoint| endpoint.spec.node == node && endpoint.spec.expected_ips.is_empty())
             {
-                Some(endpoint) => {
-                    self.known.insert(key, (endpoint.metadata.name, endpoint.spec.interface_name))
-                }
+                Some(endpoint) => self.known.insert(key, endpoint),
                 None => self.known.remove(&key),
             };
         }
         self.revision = revision;
-        Ok(self.known.values().cloned().collect())
+        Ok(self.known.values().map(|endpoint| (endpoint.metadata.name.clone(), endpoint.clone())).collect())
     }
 }
 
@@ -259,7 +291,6 @@ fn configurations(reader: &Reader, node: &str) -> Result<Vec<FelixConfiguration>
 #[cfg(test)]
 mod tests {
     use appliance_cluster::members::membership::{self, MemberRef};
-    use appliance_cluster::records::MemberRecord;
     use appliance_cluster::records::author;
     use appliance_dataplane::interfaces::Interface;
     use appliance_registry::testing::TestRegistry;

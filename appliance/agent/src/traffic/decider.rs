@@ -6,20 +6,22 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use appliance_analysis::evaluator::{Changes, Evaluation, Evaluator, Host};
-use appliance_analysis::traffic::{Decision, Direction, Key as FlowKey, Outcome};
-use appliance_dataplane::connections::{Connection, Connections};
-use appliance_dataplane::interfaces::{Interfaces, Monitor};
-use appliance_dataplane::traffic::{RuleNames, rule_id};
+use appliance_analysis::traffic::{Decision, Direction, Flow, Key as FlowKey, Outcome};
+use appliance_dataplane::connections::Connection;
+use appliance_dataplane::traffic::{RuleNames, Sample, rule_id};
 use appliance_registry::policy_cache::host_policy::{HostPolicy, HostScope};
 use appliance_registry::policy_cache::prepared::{self, Prepared};
 use appliance_resources::check::Check;
-use appliance_resources::packet::Path;
+use appliance_resources::network::HostNetwork;
+use appliance_resources::packet::{Packet, Path};
 use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::stage::HookPoint;
 use appliance_resources::{NodeReportStatus, TrialState};
 use appliance_storage::Revision;
 
 use super::decisions::{Decided, SharedDecisions, flow_key};
 use super::own_policies::OwnPolicies;
+use super::paths::Paths;
 use crate::connections::local::{LocalConnections, protected_interfaces};
 
 /// After this time without a new flow, the policy is released.
@@ -32,21 +34,24 @@ struct InForce {
     trial: Option<String>,
 }
 
-/// The routes and the connections of this host at one time.
-pub(super) struct Network {
-    pub(super) kernel: Connections,
-    interfaces: Interfaces,
+/// What decides about the verdict for a connection.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct CacheKey {
+    flow: FlowKey,
+    arrival: Option<u32>,
+    is_translated: bool,
 }
 
 pub(super) struct Decider {
     pub(super) local: LocalConnections,
+    paths: Paths,
     in_force: InForce,
     /// `None` if any policy may decide.
     own_policies: Option<OwnPolicies>,
     has_endpoints: bool,
     has_preview: bool,
     /// `None` for a flow inside of the host.
-    known: BTreeMap<FlowKey, Option<Decided>>,
+    known: BTreeMap<CacheKey, Option<Decided>>,
     known_max: usize,
     decisions: SharedDecisions,
     evaluators: Option<Evaluators>,
@@ -68,16 +73,10 @@ impl InForce {
     }
 }
 
-impl Network {
-    pub(super) fn open() -> io::Result<Network> {
-        let interfaces = Monitor::open()?.list()?;
-        Ok(Network { kernel: Connections::open(interfaces.clone())?, interfaces })
-    }
-}
-
 impl Decider {
-    pub(super) fn new(local: LocalConnections, known_max: usize) -> Decider {
-        Decider {
+    pub(super) fn new(local: LocalConnections, known_max: usize) -> io::Result<Decider> {
+        Ok(Decider {
+            paths: Paths::open(known_max)?,
             local,
             in_force: InForce::default(),
             own_policies: None,
@@ -89,7 +88,7 @@ impl Decider {
             evaluators: None,
             prepared: Arc::default(),
             used: Instant::now(),
-        }
+        })
     }
 
     /// Whether the kernel has another policy than this.
@@ -121,44 +120,78 @@ impl Decider {
         self.decisions.release_unused();
     }
 
-    /// Returns [`Decider::decide`] for one batch of connections. It reads the routes at its first call, because most batches need none.
-    pub(super) fn for_batch(&mut self) -> impl FnMut(&Connection) -> Option<Decided> {
-        let mut network = None;
-        move |connection| {
-            let network = network.get_or_insert_with(Network::open).as_mut().ok()?;
-            self.decide(connection, network)
+    /// Continues with the network that the host has now.
+    pub(super) fn follow_network(&mut self) -> Arc<HostNetwork> {
+        if let Some(earlier) = self.paths.refresh() {
+            self.known.clear();
+            let (earlier, now) = (earlier.summary(), self.paths.network.summary());
+            if earlier.links().ne(now.links()) || earlier.resolvers != now.resolvers {
+                self.evaluators = None;
+            }
         }
+        Arc::clone(&self.paths.network)
     }
 
-    /// `None` for a connection inside of the host, or without a route.
-    pub(super) fn decide(&mut self, connection: &Connection, network: &mut Network) -> Option<Decided> {
-        let key = flow_key(connection);
+    /// Notes the interface of a sample, and decides about it unless the kernel has denied it.
+    pub(super) fn see(&mut self, sample: &Sample) -> Option<Decided> {
+        self.paths.note_arrival(sample);
+        let mut connection = Connection::of_flow(&sample.flow);
+        match sample.hook {
+            _ if sample.denied_by.is_some() => return None,
+            // The next listing of the connections has both destinations.
+            HookPoint::Forward if self.paths.may_be_translated(&connection) => return None,
+            HookPoint::Prerouting => self.paths.translate(&mut connection),
+            _ => {}
+        }
+        self.decide(&connection)
+    }
+
+    /// Whether the policy allows a denied flow now, at the interface where it was denied.
+    pub(super) fn allows_now(&mut self, flow: &Flow) -> bool {
+        let FlowKey { source, destination, protocol, port } = flow.key;
+        let mut connection = Connection::to_port(source, destination, protocol, port);
+        if flow.direction != Direction::Outgoing {
+            self.paths.translate(&mut connection);
+        }
+        let mut packets = self.paths.first_packets(&connection);
+        packets.truncate(1);
+        self.evaluate(&packets).is_some_and(|Decided { decision, .. }| {
+            decision.verdict == Outcome::Allow && !decision.is(Check::PolicyUnknown)
+        })
+    }
+
+    /// Decides about a connection that has passed. `None` for one inside of the host, or without a route.
+    pub(super) fn decide(&mut self, connection: &Connection) -> Option<Decided> {
+        let key = CacheKey {
+            flow: flow_key(connection),
+            arrival: self.paths.arrival(connection),
+            is_translated: connection.final_server != connection.server,
+        };
         if let Some(known) = self.known.get(&key) {
             return known.clone();
         }
         if self.known.len() >= self.known_max {
             self.known.clear();
         }
-        let decided = self.evaluate(connection, network);
+        let packets = self.paths.first_packets(connection);
+        let decided = self.evaluate(&packets);
         self.known.insert(key, decided.clone());
         decided
     }
 
-    fn evaluate(&mut self, connection: &Connection, network: &mut Network) -> Option<Decided> {
-        let packets = network.kernel.first_packets(connection).ok()?;
-        let is_own =
-            |address| network.interfaces.values().any(|interface| interface.addresses.contains(&address));
-        let direction = match packets.first()?.path {
+    fn evaluate(&mut self, packets: &[Packet]) -> Option<Decided> {
+        let first = packets.first()?;
+        let direction = match first.path {
             Path::Loopback => return None,
             Path::Out { .. } => Direction::Outgoing,
-            Path::Through { .. } if !is_own(connection.server.ip()) => Direction::Forwarded,
+            Path::Through { .. } if !self.paths.network.is_own(first.destination.ip()) => {
+                Direction::Forwarded
+            }
             _ => Direction::Incoming,
         };
         if self.has_endpoints && self.evaluators.is_none() {
-            self.evaluators = self
-                .load(&network.interfaces)
-                .inspect_err(|error| tracing::debug!("cannot read the policy: {error}"))
-                .ok();
+            self.evaluators =
+                self.load().inspect_err(|error| tracing::debug!("cannot read the policy: {error}")).ok();
         }
         let Some(Evaluators { enforced, preview }) = &self.evaluators else {
             let decision = Decision::by(
@@ -169,7 +202,7 @@ impl Decider {
         };
         self.used = Instant::now();
         let packet =
-            packets.iter().find(|packet| enforced.verdict(packet) == Verdict::Allow).unwrap_or(&packets[0]);
+            packets.iter().find(|packet| enforced.verdict(packet) == Verdict::Allow).unwrap_or(first);
         let (now, later) =
             (enforced.evaluate(packet), preview.as_ref().map(|preview| preview.evaluate(packet)));
         let decision = match (Decision::of(Outcome::Allow, &now), later) {
@@ -182,7 +215,7 @@ impl Decider {
         Some(Decided { direction, decision: self.decisions.share(decision), rule })
     }
 
-    fn load(&mut self, interfaces: &Interfaces) -> Result<Evaluators, String> {
+    fn load(&mut self) -> Result<Evaluators, String> {
         let HostPolicy { prepared, staged } =
             self.local.registry.host_policy(self.scope()).map_err(|error| error.to_string())?;
         self.prepared = prepared;
@@ -192,15 +225,11 @@ impl Decider {
         };
         let mut host = Host {
             name: self.local.node_name.clone(),
+            interfaces: self.paths.network.addresses(),
+            protected: protected_interfaces(&self.local.report.borrow(), &changes),
             always_open: self.local.always_open.borrow().clone(),
-            ..Host::default()
         };
-        host.protected = protected_interfaces(&self.local.report.borrow(), &changes);
-        host.interfaces.extend(
-            interfaces
-                .iter()
-                .map(|(name, interface)| (name.clone(), interface.addresses.iter().copied().collect())),
-        );
+        host.always_open.resolvers.clone_from(&self.paths.network.resolvers);
         let tried = (!changes.is_empty()).then(|| self.prepared.tracer.with_changes(changes));
         let tracer = tried.as_ref().unwrap_or(&self.prepared.tracer);
         let preview = self.has_preview.then(|| tracer.as_if_enforced(&staged).evaluator_for(host.clone()));

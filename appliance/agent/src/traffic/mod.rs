@@ -15,6 +15,7 @@ mod counters;
 mod decider;
 mod decisions;
 mod own_policies;
+mod paths;
 mod recent;
 mod recorder;
 mod records;

@@ -8,10 +8,10 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::time::Instant;
 
-use appliance_analysis::traffic::{Flow, Key, Outcome};
+use appliance_analysis::traffic::{Filter, Flow, Observation, Outcome};
 use appliance_dataplane::TABLE;
-use appliance_dataplane::connections::Connection;
-use appliance_dataplane::traffic::{Counters, RuleNames, Samples};
+use appliance_dataplane::connections::{Connection, Connections};
+use appliance_dataplane::traffic::{Counters, RuleNames, Sample, Samples};
 use appliance_resources::check::Check;
 use time::OffsetDateTime;
 use tokio::io::unix::AsyncFd;
@@ -20,14 +20,18 @@ use tokio::sync::watch;
 use super::archive::Archive;
 use super::connections::{ConnectionTracker, Listing};
 use super::counters::RuleCounters;
-use super::decider::{Decider, Network};
-use super::recent::Recent;
+use super::decider::Decider;
+use super::recent::{Recent, SECONDS_KEPT};
 use super::records::Records;
 use super::schedule::{Reading, Schedule};
 use super::{PolicyPackets, Reply, Settings, Subject, sampler};
 use crate::connections::local::LocalConnections;
 
 const CONNECTION_COUNT: &str = "/proc/sys/net/netfilter/nf_conntrack_count";
+
+/// Upper limit for the flows in an observation that need their own rule, and for those among which they are searched.
+const UNCOVERED_MAX: usize = 100;
+const SEARCHED_MAX: usize = 2_000;
 
 pub(super) struct Recorder {
     kernel: Kernel,
@@ -77,7 +81,7 @@ impl Recorder {
             clock: Clock { start, seconds_at_start: now },
             schedule: Schedule::new(start),
             records: Records::new(recent, archive, local.always_open.clone(), settings.log_rate),
-            decider: Decider::new(local, tenth / 400),
+            decider: Decider::new(local, tenth / 400)?,
             changed: now,
             counters: RuleCounters::default(),
             connections: ConnectionTracker::new(tenth / (2 * size_of::<u32>())),
@@ -148,16 +152,29 @@ impl Recorder {
                 self.mark_allowed(now, &mut traffic.flows);
                 Reply::Flows(traffic)
             }
-            Subject::Observation(seconds) => {
-                Reply::Observation(self.records.archive.observation(now, *seconds))
-            }
+            Subject::Observation(seconds) => Reply::Observation(self.observation(now, *seconds)),
             Subject::Usage { ids, .. } => Reply::Usage(self.records.archive.usage(now, ids.as_deref())),
         }
     }
 
+    fn observation(&mut self, now: u32, seconds: u32) -> Observation {
+        let filter = Filter {
+            seconds: seconds.min(SECONDS_KEPT),
+            verdicts: vec![Outcome::WouldDeny],
+            limit: SEARCHED_MAX,
+            ..Filter::default()
+        };
+        let mut uncovered = self.records.select(now, &filter).flows;
+        uncovered.retain(Flow::needs_own_rule);
+        self.mark_allowed(now, &mut uncovered);
+        uncovered.retain(|flow| !flow.allowed_now);
+        uncovered.truncate(UNCOVERED_MAX);
+        Observation { uncovered, ..self.records.archive.observation(now, seconds) }
+    }
+
     /// Finds the denied flows that a change of policy has allowed since.
     fn mark_allowed(&mut self, now: u32, flows: &mut [Flow]) {
-        let mut decide = self.decider.for_batch();
+        self.decider.follow_network();
         for flow in flows {
             let is_seen_since = now.saturating_sub(flow.last_seconds_ago) > self.changed;
             let depends_on_other_packets =
@@ -165,11 +182,7 @@ impl Recorder {
             if flow.decision.verdict == Outcome::Allow || is_seen_since || depends_on_other_packets {
                 continue;
             }
-            let Key { source, destination, protocol, port } = flow.key;
-            if let Some(decided) = decide(&Connection::to_port(source, destination, protocol, port)) {
-                flow.allowed_now =
-                    decided.decision.verdict == Outcome::Allow && !decided.decision.is(Check::PolicyUnknown);
-            }
+            flow.allowed_now = self.decider.allows_now(flow);
         }
     }
 
@@ -204,6 +217,9 @@ impl Recorder {
 
     fn read_samples(&mut self) {
         let samples = self.kernel.samples.as_mut().map(Samples::read).unwrap_or_default();
+        if samples.is_empty() {
+            return;
+        }
         // A sample has only the id of its rule. The label comes with the counters.
         if samples.iter().filter_map(|sample| sample.denied_by).any(|id| !self.counters.knows(id)) {
             self.read_counters();
@@ -211,8 +227,9 @@ impl Recorder {
         if samples.iter().any(|sample| sample.denied_by.is_none()) {
             self.schedule.packets_passed();
         }
-        let decide = self.decider.for_batch();
-        sampler::add(self.clock.now(), &samples, &mut self.counters, decide, &mut self.records);
+        let network = self.decider.follow_network();
+        let see = |sample: &Sample| self.decider.see(sample);
+        sampler::add(self.clock.now(), &samples, &network, &mut self.counters, see, &mut self.records);
     }
 
     fn read_connections(&mut self) {
@@ -223,24 +240,24 @@ impl Recorder {
         let listed = self.list_connections();
         self.schedule.connections_read(Reading { start, end: Instant::now() }, count);
         match listed {
-            Ok((mut listing, mut network)) => {
+            Ok(mut listing) => {
+                self.decider.follow_network();
                 let now = self.clock.now();
-                self.connections
-                    .decide(&mut listing, |connection| self.decider.decide(connection, &mut network));
+                self.connections.decide(&mut listing, |connection| self.decider.decide(connection));
                 self.follow();
-                let new_policy = |connection: &Connection| self.decider.decide(connection, &mut network);
+                let new_policy = |connection: &Connection| self.decider.decide(connection);
                 self.connections.record(now, listing, new_policy, &mut self.records);
             }
             Err(error) => tracing::debug!("cannot list the connections: {error}"),
         }
     }
 
-    fn list_connections(&self) -> io::Result<(Listing, Network)> {
-        let (mut listing, mut network) = (Listing::default(), Network::open()?);
-        network.kernel.for_each(|connection, progress| {
+    fn list_connections(&self) -> io::Result<Listing> {
+        let mut listing = Listing::default();
+        Connections::open()?.for_each(|connection, progress| {
             self.connections.see(&mut listing, connection, progress, &self.records);
         })?;
-        Ok((listing, network))
+        Ok(listing)
     }
 }
 

@@ -3,6 +3,7 @@
 use appliance_analysis::traffic::{Direction, Outcome};
 use appliance_dataplane::connections::Connection;
 use appliance_dataplane::traffic::Sample;
+use appliance_resources::network::HostNetwork;
 use appliance_resources::stage::HookPoint;
 
 use super::counters::RuleCounters;
@@ -10,20 +11,21 @@ use super::decisions::{Decided, flow_key};
 use super::recent::Counts;
 use super::records::Records;
 
-/// Adds samples to the records. A denied packet names its rule, and `decide` evaluates the others.
+/// Adds samples to the records. A denied packet names its rule, and `see`, which gets all samples, evaluates the others.
 pub(super) fn add(
     now: u32,
     samples: &[Sample],
+    network: &HostNetwork,
     rules: &mut RuleCounters,
-    mut decide: impl FnMut(&Connection) -> Option<Decided>,
+    mut see: impl FnMut(&Sample) -> Option<Decided>,
     records: &mut Records,
 ) {
-    for Sample { flow, hook, denied_by } in samples {
-        let connection = Connection::of_flow(flow);
-        let key = flow_key(&connection);
-        let row = if let Some(id) = denied_by {
-            records.row(key, direction(*hook), rules.denial(*id))
-        } else if let Some(decided) = decide(&connection)
+    for sample in samples {
+        let key = flow_key(&Connection::of_flow(&sample.flow));
+        let decided = see(sample);
+        let row = if let Some(id) = sample.denied_by {
+            records.row(key, direction(sample, network), rules.denial(id))
+        } else if let Some(decided) = decided
             && decided.decision.verdict == Outcome::WouldDeny
         {
             records.row(key, decided.direction, decided.decision)
@@ -35,8 +37,12 @@ pub(super) fn add(
     }
 }
 
-fn direction(hook: HookPoint) -> Direction {
-    match hook {
+fn direction(sample: &Sample, network: &HostNetwork) -> Direction {
+    let to = sample.flow.destination.ip();
+    match sample.hook {
+        HookPoint::Prerouting if network.forwards(to) && !network.is_own(to) && !network.is_group(to) => {
+            Direction::Forwarded
+        }
         HookPoint::Prerouting | HookPoint::Input => Direction::Incoming,
         HookPoint::Forward => Direction::Forwarded,
         HookPoint::Output | HookPoint::Postrouting => Direction::Outgoing,
@@ -54,7 +60,12 @@ mod tests {
 
     fn sample(port: u16, hook: HookPoint, denied_by: Option<u32>) -> Sample {
         let (source, destination) = (([10, 0, 0, 9], 40_000).into(), ([10, 0, 0, 1], port).into());
-        Sample { flow: Flow { source, destination, protocol: TCP, icmp_type: None }, hook, denied_by }
+        Sample {
+            flow: Flow { source, destination, protocol: TCP, icmp_type: None },
+            hook,
+            arriving: None,
+            denied_by,
+        }
     }
 
     #[test]
@@ -64,7 +75,7 @@ mod tests {
         rules.add(NOW, &counts, &RuleNames::default(), &mut records);
         let known = sample(80, HookPoint::Input, Some(counts[0].id()));
         let samples = [known.clone(), known, sample(81, HookPoint::Output, Some(7))];
-        add(NOW, &samples, &mut rules, |_| panic!("a denied packet needs no policy"), &mut records);
+        add(NOW, &samples, &HostNetwork::default(), &mut rules, |_| None, &mut records);
         assert_eq!(
             flows(&records),
             ["80 Incoming Deny by end of tier ops: 2", "81 Outgoing Deny by a deleted rule: 1"]
@@ -75,12 +86,12 @@ mod tests {
     fn new_connection_is_recorded_only_if_it_would_be_denied() {
         let mut records = empty_records();
         let samples = [80, 81, 82].map(|port| sample(port, HookPoint::Input, None));
-        let decide = |connection: &Connection| match connection.server.port() {
+        let decide = |sample: &Sample| match sample.flow.destination.port() {
             80 => decided(Outcome::WouldDeny, "staged"),
             81 => decided(Outcome::Allow, "web"),
             _ => None,
         };
-        add(NOW, &samples, &mut RuleCounters::default(), decide, &mut records);
+        add(NOW, &samples, &HostNetwork::default(), &mut RuleCounters::default(), decide, &mut records);
         assert_eq!(flows(&records), ["80 Incoming WouldDeny by staged: 1"]);
     }
 }

@@ -62,7 +62,7 @@ macro_rules! files {
     ($($name:literal),+) => { [$(($name, include_str!(concat!("page", $name)))),+] };
 }
 
-const FILES: [(&str, &str); 15] = files!(
+const FILES: [(&str, &str); 16] = files!(
     "/index.html",
     "/style.css",
     "/app.js",
@@ -72,6 +72,7 @@ const FILES: [(&str, &str); 15] = files!(
     "/flows.js",
     "/frame.js",
     "/ports.js",
+    "/protocols.js",
     "/views/overview.js",
     "/views/hosts.js",
     "/views/traffic.js",

@@ -26,6 +26,7 @@ const COPY_PACKET: u8 = 2;
 // `NFULA_*`.
 const HEADER: u16 = 1;
 const MARK: u16 = 2;
+const ARRIVING: u16 = 4;
 const PAYLOAD: u16 = 9;
 const PREFIX: u16 = 10;
 
@@ -44,6 +45,8 @@ pub struct Sample {
     pub flow: Flow,
     /// Where the kernel has seen it.
     pub hook: HookPoint,
+    /// The index of the interface at which it has arrived.
+    pub arriving: Option<u32>,
     /// The id of the rule that has denied it. `None` for a new connection that an observed or staged policy has not seen yet.
     pub denied_by: Option<u32>,
 }
@@ -93,6 +96,7 @@ fn sample(message: &Message<'_>) -> Option<Sample> {
     Some(Sample {
         flow: trace::flow(packet, transport(packet).unwrap_or_default())?,
         hook: *hooks.get(usize::from(*message.attribute(HEADER)?.get(2)?))?,
+        arriving: message.attribute(ARRIVING).and_then(be32),
         denied_by: is_denied.then(|| message.attribute(MARK).and_then(be32).unwrap_or(0)),
     })
 }

@@ -51,6 +51,7 @@ impl Traces<'_> {
             && ends.iter().all(|end| !end.ip().is_loopback() && !self.is_claimed(end.ip()));
         let question = Question {
             each_rule: false,
+            assumptions: Default::default(),
             from: Peer::Address(packet.source.ip()),
             to: Peer::Address(packet.destination.ip()),
             message: Message {

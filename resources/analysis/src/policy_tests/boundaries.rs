@@ -21,15 +21,18 @@ pub(super) struct Boundaries {
 }
 
 impl Boundaries {
-    /// From the networks in rules, sets and DNAT rules, and from the addresses of endpoints, in all these states.
+    /// From the networks in rules, sets, routes and DNAT rules, and from the addresses of endpoints, in all these states.
     pub(super) fn new(tracers: &[&Tracer]) -> Boundaries {
         let states: Vec<&Objects> = tracers.iter().map(|tracer| tracer.objects()).collect();
         let translated = tracers.iter().flat_map(|tracer| tracer.nat_rules()).flat_map(NatRule::nets);
-        let translated: Vec<Vec<String>> =
+        let mut of_hosts: Vec<Vec<String>> =
             translated.map(|nets| nets.iter().map(IpNet::to_string).collect()).collect();
+        of_hosts.extend(
+            tracers.iter().flat_map(|tracer| tracer.routed_networks()).map(|net| vec![net.to_string()]),
+        );
         let objects = || states.iter().flat_map(|state| state.all()).map(|(_, object)| object);
         let lists: BTreeSet<&[String]> =
-            objects().flat_map(lists).chain(translated.iter().map(Vec::as_slice)).collect();
+            objects().flat_map(lists).chain(of_hosts.iter().map(Vec::as_slice)).collect();
         let mut sets: Vec<_> = states.iter().flat_map(|state| network_sets(state)).cloned().collect();
         sets.sort_by_key(Arc::as_ptr);
         sets.dedup_by_key(|set| Arc::as_ptr(set));

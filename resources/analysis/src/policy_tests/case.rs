@@ -9,7 +9,7 @@ use appliance_resources::{OnFailure, PolicyTestCase, PolicyTestEnd};
 
 use super::ends::{End, Ends, version};
 use super::outcome::{Failure, Outcome};
-use crate::tracer::{AtAddress, Comparison, Peer, Question, Tracer};
+use crate::tracer::{Assumptions, AtAddress, Comparison, Peer, Question, Tracer};
 
 /// Maximum number of connections in a case. Each takes some microseconds.
 const CASE_CONNECTIONS_MAX: usize = 1_000_000;
@@ -152,9 +152,11 @@ impl<'a> Case<'a> {
 
     /// The clients and the servers. A new address counts as one that has moved.
     fn changes<'c>(&self, before: &Case<'_>, comparison: &Comparison<'c>) -> [Vec<Change<'c>>; 2] {
+        // The comparison knows only the hosts of the ends.
+        let has_routers = self.names_guests() || before.names_guests();
         [(&self.clients, &before.clients), (&self.servers, &before.servers)].map(|(now, before)| {
             let at = |address: &IpAddr| {
-                let at = if before.addresses.contains(address) {
+                let at = if before.addresses.contains(address) && !has_routers {
                     comparison.at(*address)
                 } else {
                     AtAddress::Moved
@@ -185,15 +187,31 @@ impl<'a> Case<'a> {
         possible.map(move |message| Connection { client, server, message: *message })
     }
 
-    /// Connections of a host to itself do not count, because they use no interface to the network.
+    /// Connections of a host to itself do not count, because they use no interface to the network. Neither do those with its
+    /// guests, unless the case names guests.
     fn has(&self, Connection { client, server, .. }: Connection) -> bool {
         !self.tracer.is_internal(client, server)
+            && (self.names_guests() || !self.tracer.is_between_host_and_guest(client, server))
             && self.clients.addresses.contains(&client)
             && self.servers.addresses.contains(&server)
     }
 
+    fn names_guests(&self) -> bool {
+        self.clients.names_guests || self.servers.names_guests
+    }
+
+    fn question(&self, Connection { client, server, message }: Connection) -> Question {
+        let assumptions = Assumptions {
+            uses_present_addresses: false,
+            finds_routers: self.names_guests(),
+            // An attacker can choose the uplink.
+            tries_all_uplinks: self.spec.expect == Verdict::Deny,
+        };
+        Question { assumptions, ..Question::between(Peer::Address(client), Peer::Address(server), message) }
+    }
+
     fn is_as_expected(&self, connection: Connection) -> bool {
-        self.tracer.verdict(&connection.question()) == Ok(Some(self.spec.expect))
+        self.tracer.verdict(&self.question(connection)) == Ok(Some(self.spec.expect))
     }
 
     fn is_too_large(&self) -> bool {
@@ -259,16 +277,10 @@ impl<'a> Case<'a> {
     fn failure(&self, connection: Connection) -> Outcome {
         let Connection { client, server, message } = connection;
         let (from, to) = (message.client(client), message.server(server));
-        match self.tracer.answer(&connection.question()) {
+        match self.tracer.answer(&self.question(connection)) {
             Ok(answer) => Outcome::Failed(Box::new(Failure { from, to, expected: self.spec.expect, answer })),
             Err(error) => Outcome::Unknown(format!("{from} -> {to}: {}", error.reason)),
         }
-    }
-}
-
-impl Connection {
-    fn question(self) -> Question {
-        Question::between(Peer::Address(self.client), Peer::Address(self.server), self.message)
     }
 }
 

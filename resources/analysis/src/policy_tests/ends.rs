@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::str::FromStr;
 
+use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::{AnyResource, Kind, PolicyTestEnd, ResourceKey, Selector, parse_net};
 
 use super::boundaries::Boundaries;
@@ -33,6 +34,8 @@ struct Endpoint<'a> {
     key: &'a ResourceKey,
     labels: AllLabels<'a>,
     nets: &'a [String],
+    /// Its node, if it is for all interfaces.
+    whole_host: Option<&'a str>,
     /// Its node, if it is the endpoint of `protect`.
     protected_host: Option<&'a str>,
 }
@@ -42,6 +45,8 @@ struct Endpoint<'a> {
 pub(super) struct End {
     /// The addresses to try.
     pub(super) addresses: BTreeSet<IpAddr>,
+    /// Whether one of its networks has only guests of a host.
+    pub(super) names_guests: bool,
     /// A selected endpoint whose addresses are not known.
     pub(super) unknown: Option<ResourceKey>,
     /// The same for the endpoint of `protect`, which cannot name addresses.
@@ -67,7 +72,13 @@ impl<'a> Ends<'a> {
                 AnyResource::HostEndpoint(found) if found.is_protected() => Some(found.spec.node.as_str()),
                 _ => None,
             };
-            Some(Endpoint { key, labels, nets, protected_host })
+            let whole_host = match object {
+                AnyResource::HostEndpoint(found) if found.spec.interface_name == ANY_INTERFACE => {
+                    Some(found.spec.node.as_str())
+                }
+                _ => None,
+            };
+            Some(Endpoint { key, labels, nets, whole_host, protected_host })
         };
         Ends {
             tracer,
@@ -97,7 +108,12 @@ impl<'a> Ends<'a> {
         match wanted {
             Wanted::Nets(nets) => {
                 let nets = nets.iter().filter_map(|net| parse_net(net));
-                End { addresses: nets.flat_map(|net| self.boundaries.parts(net)).collect(), ..End::default() }
+                let names_guests = nets.clone().any(|net| self.tracer.has_only_guests(net));
+                End {
+                    names_guests,
+                    addresses: nets.flat_map(|net| self.boundaries.parts(net)).collect(),
+                    ..End::default()
+                }
             }
             Wanted::Endpoint(name) => {
                 self.of_endpoints(|found| found.key.kind == Kind::HostEndpoint && found.key.name == name)
@@ -114,6 +130,9 @@ impl<'a> Ends<'a> {
         for endpoint in self.endpoints.iter().filter(|endpoint| is_selected(endpoint)) {
             let mut addresses: Vec<IpAddr> =
                 endpoint.nets.iter().filter_map(|net| parse_net(net)).map(|net| net.addr()).collect();
+            if let Some(host) = endpoint.whole_host {
+                addresses.retain(|address| !self.tracer.is_only_for_guests(host, *address));
+            }
             match endpoint.protected_host {
                 _ if !endpoint.nets.is_empty() => {}
                 None => end.unknown = Some(endpoint.key.clone()),

@@ -108,6 +108,9 @@ pub struct Choice<V = Verdict> {
     pub from: String,
     /// The server, as `to` of a question.
     pub to: String,
+    /// The host between them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub via: Option<String>,
     /// Where the packet arrives.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interface: Option<String>,

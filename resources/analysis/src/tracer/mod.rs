@@ -1,7 +1,7 @@
 //! Answers whether a client can connect to a server, and which rule decides.
 //!
 //! ```text
-//!   objects, addresses ─► Topology ─┐
+//!   objects, networks ──► Topology ─┐
 //!                                   ├─► routes: hosts with interfaces ─► Evaluator of each host ─► Answer
 //!   Question ───────────────────────┘
 //! ```
@@ -11,11 +11,15 @@
 
 mod answer;
 mod comparison;
+mod ends;
+mod notes;
 mod places;
 mod question;
 mod route;
 mod topology;
 
+#[cfg(test)]
+mod network_tests;
 #[cfg(test)]
 mod tests;
 
@@ -28,25 +32,26 @@ use appliance_resources::nat::NatRule;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::protection::OBSERVE;
 use appliance_resources::rule_text::RuleText;
-use appliance_resources::stage::Stage;
+use ipnet::IpNet;
 
 pub(crate) use self::answer::steps;
 pub(crate) use self::comparison::{AtAddress, Comparison};
 pub use self::{
     answer::{Answer, Choice, Half, Step, TraceStatus},
     places::Places,
-    question::{Peer, Question, QuestionError},
+    question::{Assumptions, Peer, Question, QuestionError},
     topology::Member,
 };
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::origin::Reference;
-use appliance_resources::packet::Path;
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::stage::InterfaceSide;
-use appliance_resources::{AnyResource, HostEndpoint, Kind, ReportedAddresses, ResourceKey};
+use appliance_resources::{AnyResource, HostEndpoint, Kind, ReportedAddresses};
 
-use self::route::{End, Hop, Route, Search, TooMany};
-use self::topology::{Site, Topology};
+use self::ends::unknown_host;
+use self::notes::{nat_notes, way_notes};
+use self::route::{Hop, Route, Search, TooMany};
+use self::topology::{Known, Topology};
 use crate::evaluator::{Changes, ClusterPolicy, Evaluation, Evaluator, Host, Objects, StageTrace, Steps};
 
 const NO_COMMON_VERSION: &str =
@@ -138,11 +143,27 @@ impl Tracer {
 
     /// The policy of a host with this network.
     pub fn evaluator_in(&self, node: &str, network: &HostNetwork) -> Evaluator {
+        self.evaluator_for(self.host_in(node, network))
+    }
+
+    /// A trace can also ask about the interfaces and addresses that only an endpoint names, such as a floating address.
+    fn host_with_expected_addresses(&self, node: &str, network: &HostNetwork) -> Host {
+        let mut host = self.host_in(node, network);
+        for (name, mut addresses) in self.topology.host(node).interfaces {
+            if network.interfaces.contains_key(&name) {
+                addresses.retain(|address| network.interface_with(*address).is_none());
+            }
+            host.interfaces.entry(name).or_default().extend(addresses);
+        }
+        host
+    }
+
+    fn host_in(&self, node: &str, network: &HostNetwork) -> Host {
         let mut host = self.topology.host(node);
         host.interfaces = network.addresses();
         host.protected = self.inherited_endpoints(node, network);
         host.always_open.resolvers.clone_from(&network.resolvers);
-        self.evaluator_for(host)
+        host
     }
 
     /// The HostEndpoint of each interface that gets the packets of the one that the endpoint names, as its bridge does.
@@ -186,12 +207,47 @@ impl Tracer {
 
     /// The known addresses of a host, such as those at which the other members reach it.
     pub(crate) fn addresses_of(&self, node: &str) -> Vec<IpAddr> {
-        self.topology.of_node(node).iter().map(|site| site.address).collect()
+        let sites = self.topology.of_node(node).into_iter();
+        sites.filter(|site| site.known != Known::FromDescription).map(|site| site.address).collect()
     }
 
-    /// The hosts that have this address. A workload does not count as its host.
+    /// The hosts that others know by this address. A workload does not count as its host.
     pub(crate) fn hosts_with(&self, address: IpAddr) -> impl Iterator<Item = &str> {
-        self.topology.with_address(address).filter(|site| !site.is_workload).map(|site| site.node.as_str())
+        self.topology
+            .with_address(address)
+            .filter(|site| !site.is_workload && !site.is_internal)
+            .map(|site| site.node.as_str())
+    }
+
+    /// Whether an address of a host has a meaning only for its guests.
+    pub(crate) fn is_only_for_guests(&self, node: &str, address: IpAddr) -> bool {
+        self.topology.site(node, address).is_some_and(|site| site.is_internal)
+    }
+
+    /// Whether one address belongs to a guest of the host that has the other.
+    pub(crate) fn is_between_host_and_guest(&self, one: IpAddr, other: IpAddr) -> bool {
+        [(one, other), (other, one)].into_iter().any(|(host, guest)| {
+            self.hosts_with(host).any(|node| self.topology.is_guest_of(node, guest))
+                && self.topology.with_address(guest).all(|site| site.is_internal)
+        })
+    }
+
+    /// Whether a network has only guests of one host.
+    pub(crate) fn has_only_guests(&self, net: IpNet) -> bool {
+        self.topology.guest_networks.values().flatten().any(|guests| guests.contains(&net))
+    }
+
+    /// The networks whose packets some host receives at another interface than the rest.
+    pub(crate) fn routed_networks(&self) -> BTreeSet<IpNet> {
+        let mut nets = BTreeSet::new();
+        for (_, network) in self.topology.trusted_networks() {
+            let routes = &network.routing.routes;
+            if routes.iter().any(|route| route.interfaces != routes[0].interfaces) {
+                nets.extend(routes.iter().map(|route| route.to));
+                nets.extend(network.routing.rules.iter().flat_map(|rule| [rule.from, rule.to]));
+            }
+        }
+        nets
     }
 
     /// The same cluster after the end of all observation, and with these staged policies enforced.
@@ -226,7 +282,8 @@ impl Tracer {
                 format!("{node} cannot read all DNAT rules in table {table}, so a port may be open although a Deny passes")
             })
         };
-        self.topology.nodes().flat_map(of_node).collect()
+        let policed: BTreeSet<&str> = self.endpoint_labels().into_iter().map(|(node, _)| node).collect();
+        policed.into_iter().flat_map(of_node).collect()
     }
 
     pub(crate) fn nat_rules(&self) -> impl Iterator<Item = &NatRule> {
@@ -261,16 +318,11 @@ impl Tracer {
 
     /// All ways that the packet can take: at least one.
     fn routes(&self, question: &Question, steps: Steps) -> Result<Vec<Route<'_>>, QuestionError> {
-        let clients = self.ends("from", &question.from, question)?;
-        let servers = self.ends("to", &question.to, question)?;
-        let has_same_version =
-            |(one, other): &(End<'_>, End<'_>)| one.address.is_ipv4() == other.address.is_ipv4();
-        let pairs = clients.iter().flat_map(|client| servers.iter().map(|server| (*client, *server)));
         let mut routes = Vec::new();
-        for (client, server) in pairs.filter(has_same_version) {
-            Search::run(self, question, steps, client, server, &mut routes).map_err(|TooMany| {
+        for pair in self.pairs(question)? {
+            Search::run(self, question, steps, pair, &mut routes).map_err(|TooMany| {
                 let reason =
-                    "there are too many ways; write addresses, interface and outInterface".to_owned();
+                    "there are too many ways; write addresses, via, interface and outInterface".to_owned();
                 QuestionError { field: "to", reason }
             })?;
         }
@@ -309,69 +361,10 @@ impl Tracer {
     fn evaluator(&self, node: &str) -> &Evaluator {
         // `Topology` knows each node that a route can have.
         let prepared = self.evaluators.get(node).expect("the node is known");
-        prepared.get_or_init(|| self.evaluator_of(node))
-    }
-
-    /// The host that forwards the packet, if it exists.
-    fn via(&self, question: &Question) -> Option<&str> {
-        let via = question.via.as_deref()?;
-        self.topology.nodes().find(|node| *node == via)
-    }
-
-    /// All addresses that one end can have.
-    fn ends(
-        &self,
-        field: &'static str,
-        peer: &Peer,
-        question: &Question,
-    ) -> Result<Vec<End<'_>>, QuestionError> {
-        let mut ends = match peer {
-            Peer::Address(address) => {
-                let sites = self.topology.with_address(*address);
-                let known: Vec<End<'_>> = sites.map(End::from).collect();
-                if known.is_empty() { vec![End { address: *address, site: None }] } else { known }
-            }
-            name => {
-                let sites = self.sites(name).map_err(|reason| QuestionError { field, reason })?;
-                sites.into_iter().map(End::from).collect()
-            }
-        };
-        ends.retain(|end| question.message.fits(end.address));
-        if ends.is_empty() {
-            let reason =
-                "no address is known for this protocol; write an address, or set expectedIPs. IPv6 needs icmpv6".to_owned();
-            return Err(QuestionError { field, reason });
-        }
-        Ok(ends)
-    }
-
-    /// The addresses behind a name.
-    fn sites(&self, peer: &Peer) -> Result<Vec<&Site>, String> {
-        let (Peer::Name(name) | Peer::Node(name) | Peer::Endpoint(name)) = peer else {
-            return Ok(Vec::new());
-        };
-        let node = self.node(name).filter(|_| !matches!(peer, Peer::Endpoint(_)));
-        let endpoint = self.endpoint(name).filter(|_| !matches!(peer, Peer::Node(_)));
-        match (node, endpoint) {
-            (Some(_), Some(_)) => {
-                Err(format!("{name:?} is a node and a HostEndpoint; write node/{name} or hep/{name}"))
-            }
-            (Some(sites), None) => Ok(sites),
-            (None, Some(endpoint)) => Ok(self.topology.of_endpoint(endpoint)),
-            (None, None) => Err(unknown_host(name)),
-        }
-    }
-
-    /// The addresses of a node. `None` if it does not exist.
-    fn node(&self, name: &str) -> Option<Vec<&Site>> {
-        self.topology.has_node(name).then(|| self.topology.of_node(name))
-    }
-
-    fn endpoint(&self, name: &str) -> Option<&HostEndpoint> {
-        match self.objects().get(&ResourceKey::global(Kind::HostEndpoint, name))? {
-            AnyResource::HostEndpoint(endpoint) => Some(endpoint),
-            _ => None,
-        }
+        prepared.get_or_init(|| match self.network(node) {
+            Some(network) => self.evaluator_for(self.host_with_expected_addresses(node, network)),
+            None => self.evaluator_of(node),
+        })
     }
 
     /// One answer if all routes have the same verdict, otherwise the choices.
@@ -379,9 +372,16 @@ impl Tracer {
         let verdicts: Vec<Verdict> = routes.iter().map(Route::verdict).collect();
         if verdicts.iter().any(|verdict| *verdict != verdicts[0]) {
             let choice = |(route, verdict): (&Route<'_>, &Verdict)| {
-                let (interface, out_interface) = route.interfaces(question.via.as_deref());
+                let (interface, out_interface) = route.interfaces();
                 let (from, to) = (question.message.client(route.from), question.message.server(route.to));
-                Choice { from, to, interface, out_interface, verdict: *verdict }
+                Choice {
+                    from,
+                    to,
+                    via: route.via.map(str::to_owned),
+                    interface,
+                    out_interface,
+                    verdict: *verdict,
+                }
             };
             let mut choices: Vec<Choice> = routes.iter().zip(&verdicts).map(choice).collect();
             choices.sort();
@@ -389,15 +389,13 @@ impl Tracer {
             return Answer { choices, ..Answer::default() };
         }
         // A route with policy explains more than one without.
-        let mut halves = routes
-            .iter()
-            .map(|route| halves(route, question.each_rule))
-            .find(|halves| !halves.is_empty())
-            .unwrap_or_default();
+        let shown = routes.iter().find(|route| !halves(route, false).is_empty()).unwrap_or(&routes[0]);
+        let mut halves = halves(shown, question.each_rule);
         halves.iter_mut().filter(|_| question.each_rule).for_each(|half| self.add_rules(half));
         let hops = routes.iter().flat_map(|route| &route.hops);
         let notes: BTreeSet<String> = hops.flat_map(|hop| nat_notes(hop, verdicts[0])).collect();
-        let mut notes = [Vec::from_iter(notes), self.notes(verdicts[0], &halves)].concat();
+        let mut notes =
+            [Vec::from_iter(notes), self.assumed(question, shown), self.notes(verdicts[0], &halves)].concat();
         if routes.iter().all(|route| route.hops.is_empty()) {
             notes.push(
                 "no host is known to have one of these addresses; if one has, add it to expectedIPs"
@@ -405,6 +403,20 @@ impl Tracer {
             );
         }
         Answer { verdict: Some(verdicts[0]), halves, notes, choices: Vec::new() }
+    }
+
+    /// The notes about the way of the packet.
+    fn assumed(&self, question: &Question, route: &Route<'_>) -> Vec<String> {
+        let mut notes = Vec::new();
+        for hop in &route.hops {
+            if question.via.is_none() && route.via == Some(hop.node) {
+                notes.push(format!("assumed: the packet reaches {}; for another host, use --via", hop.node));
+            }
+            if let Some(network) = self.network(hop.node) {
+                notes.extend(way_notes(hop, network));
+            }
+        }
+        notes
     }
 
     /// Gives each step the content of its rule.
@@ -433,33 +445,6 @@ impl Tracer {
         }
         notes
     }
-}
-
-/// What the DNAT rules of a host mean for the answer.
-fn nat_notes(hop: &Hop<'_>, verdict: Verdict) -> Vec<String> {
-    let (node, packet) = (hop.node, &hop.evaluation.request.packet);
-    let found = hop.nat.found.zip(packet.translated_to).map(|((table, _), to)| {
-        let forwarded = match packet.path {
-            Path::Through { .. }
-                if !hop.evaluation.request.stages.iter().any(|met| met.stage == Stage::Published) =>
-            {
-                "; the packet is forwarded, so only policies with applyOnForward apply on this host"
-            }
-            _ => "",
-        };
-        format!("{node} publishes this port: table {table} translates it to {to} (DNAT){forwarded}")
-    });
-    let doubt = hop.nat.doubt.filter(|_| verdict == Verdict::Deny).map(|table| {
-        format!(
-            "the port may be open nevertheless: {node} cannot tell whether a DNAT rule in table {table} forwards the packet; check \
-             with --live, or name the new destination with --dnat"
-        )
-    });
-    found.into_iter().chain(doubt).collect()
-}
-
-fn unknown_host(name: &str) -> String {
-    format!("there is no host and no HostEndpoint {name:?}; write an address")
 }
 
 /// What each endpoint on the route does with the packet, and with the answer if it is denied.

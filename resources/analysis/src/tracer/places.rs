@@ -40,6 +40,11 @@ impl Tracer {
                 }
             }
         }
+        if places.nodes.is_empty() {
+            for pair in self.pairs(question)? {
+                places.nodes.extend(self.routers(question, pair).into_iter().map(str::to_owned));
+            }
+        }
         places.nodes.retain(|node| self.topology.is_member(node));
         let (field, reason) = match (places.pairs.is_empty(), places.nodes.is_empty()) {
             (true, _) => ("to", NO_COMMON_VERSION),

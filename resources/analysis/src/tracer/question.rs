@@ -7,6 +7,7 @@ use appliance_resources::ProtocolName;
 use appliance_resources::packet::{
     CLIENT_PORT, ECHO_REQUEST, ECHO_REQUEST_V6, IcmpMessage, Message, WITH_PORTS,
 };
+use appliance_resources::services::protocol_number;
 
 /// A connection that begins at `from`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,16 +18,29 @@ pub struct Question {
     pub to: Peer,
     /// The protocol with its ports, or with its ICMP message.
     pub message: Message,
-    /// Where the packet arrives at the server or at the router. Without it, the addresses decide.
+    /// Where the packet arrives at the server or at the router. Without it, the route to the client decides.
     pub interface: Option<String>,
     /// Where the packet leaves the client or the router.
     pub out_interface: Option<String>,
-    /// A host that forwards the packet.
+    /// A host that forwards the packet, or the one that is meant if several have an address.
     pub via: Option<String>,
     /// The new destination, if a host translates it (DNAT).
     pub translated_to: Option<SocketAddr>,
     /// Whether the answer has a step for each rule that does not match, instead of one for its policy.
     pub each_rule: bool,
+    /// How the way of the packet is found.
+    pub assumptions: Assumptions,
+}
+
+/// What a question concludes from the networks of the hosts. By default, it uses only their routes and their DNAT rules.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Assumptions {
+    /// An address belongs to the host that says that it has it now. A restricted host can lie, so no guard may use this.
+    pub uses_present_addresses: bool,
+    /// Without `via`, the packet passes a host that has one end as its guest, or that routes between the ends.
+    pub finds_routers: bool,
+    /// A packet from the internet can arrive at each uplink.
+    pub tries_all_uplinks: bool,
 }
 
 /// One end of a connection.
@@ -53,7 +67,8 @@ pub struct QuestionError {
 }
 
 /// What `to` accepts, for error messages.
-const EXAMPLES: &str = "write for example host1:443/tcp, 10.0.0.1:53/udp, [fd00::1]:443/tcp or host1/icmp:8";
+const EXAMPLES: &str =
+    "write for example host1:443/tcp, 10.0.0.1:53/udp, [fd00::1]:443/tcp, host1/icmp:8 or host1/vrrp";
 
 /// The parts of a text such as `host1:443/tcp`.
 struct Parts<'a> {
@@ -74,6 +89,7 @@ impl Question {
             via: None,
             translated_to: None,
             each_rule: false,
+            assumptions: Assumptions::default(),
         }
     }
 
@@ -89,7 +105,9 @@ impl Question {
         let server = parts(to).map_err(|reason| QuestionError { field: "to", reason })?;
         let message =
             message(&server, client.port).map_err(|reason| QuestionError { field: "to", reason })?;
-        Ok(Question::between(client.peer, server.peer, message))
+        let assumptions =
+            Assumptions { uses_present_addresses: true, finds_routers: true, tries_all_uplinks: false };
+        Ok(Question { assumptions, ..Question::between(client.peer, server.peer, message) })
     }
 }
 
@@ -138,8 +156,10 @@ fn message(server: &Parts<'_>, client_port: Option<u16>) -> Result<Message, Stri
         None => return Err(format!("it has no protocol; {EXAMPLES}")),
     };
     let known = ProtocolName::ALL.iter().find(|known| known.as_str().eq_ignore_ascii_case(name));
-    let protocol =
-        known.map(|known| known.number()).or_else(|| name.parse().ok().filter(|number| *number > 0));
+    let protocol = known
+        .map(|known| known.number())
+        .or_else(|| protocol_number(name))
+        .or_else(|| name.parse().ok().filter(|number| *number > 0));
     let protocol = protocol.ok_or_else(|| format!("{name:?} is no protocol; {EXAMPLES}"))?;
     match (WITH_PORTS.contains(&protocol), server.port) {
         (true, None) => return Err(format!("{name} needs a port; {EXAMPLES}")),
@@ -194,6 +214,8 @@ mod tests {
         check("hep/host1-eth0:443/tcp", "Endpoint(\"host1-eth0\") 6:443");
         check("hep/host1-eth0/icmp:8", "Endpoint(\"host1-eth0\") 1:0 8/0");
         check("host1/icmp:3:4", "Name(\"host1\") 1:0 3/4");
+        check("224.0.0.18/VRRP", "Address(224.0.0.18) 112:0");
+        check("host1/proto/103", "Name(\"host1\") 103:0");
         check("host1/47", "Name(\"host1\") 47:0");
     }
 

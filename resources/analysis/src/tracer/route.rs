@@ -1,17 +1,19 @@
 //! Leads the first packet of a connection from host to host, and asks the policy of each.
 //!
-//! The cluster does not know the routes of its hosts. If an interface is unknown, every possible one gives a route of its own.
+//! The network of a host decides about the interfaces. If the host has not described it, or has no route, every possible interface
+//! gives a route of its own.
 
 use std::net::{IpAddr, SocketAddr};
 
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::nat::NatTarget;
-use appliance_resources::network::{Arrival, Translation};
+use appliance_resources::network::{Arrival, HostNetwork, Translation};
 use appliance_resources::packet::{Packet, Path};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::stage::InterfaceSide;
 
 use super::Tracer;
+use super::ends::{End, Pair};
 use super::question::Question;
 use super::topology::{Site, Topology};
 use crate::evaluator::{ConnectionEvaluation, Steps};
@@ -24,6 +26,7 @@ const ROUTES_MAX: usize = 512;
 pub(super) struct Route<'t> {
     pub(super) from: IpAddr,
     pub(super) to: IpAddr,
+    pub(super) via: Option<&'t str>,
     pub(super) hops: Vec<Hop<'t>>,
 }
 
@@ -32,21 +35,10 @@ pub(super) struct Route<'t> {
 pub(super) struct Hop<'t> {
     pub(super) node: &'t str,
     pub(super) path: Path,
+    /// Whether the packet comes from the network, and the question names no interface.
+    pub(super) assumes_arrival: bool,
     pub(super) nat: Translation<'t>,
     pub(super) evaluation: ConnectionEvaluation<'t>,
-}
-
-/// An end of the connection: an address, and the place that has it if it is known.
-#[derive(Clone, Copy)]
-pub(super) struct End<'t> {
-    pub(super) address: IpAddr,
-    pub(super) site: Option<&'t Site>,
-}
-
-impl<'t> From<&'t Site> for End<'t> {
-    fn from(site: &'t Site) -> End<'t> {
-        End { address: site.address, site: Some(site) }
-    }
 }
 
 /// There are too many combinations.
@@ -67,6 +59,8 @@ pub(super) struct Search<'t, 'q> {
     steps: Steps,
     from: End<'t>,
     to: End<'t>,
+    /// The host between the ends.
+    via: Option<&'t str>,
     /// The host that translates the destination.
     translator: Option<&'t str>,
     hops: Vec<Hop<'t>>,
@@ -79,38 +73,53 @@ impl<'t, 'q> Search<'t, 'q> {
         tracer: &'t Tracer,
         question: &'q Question,
         steps: Steps,
-        from: End<'t>,
-        to: End<'t>,
+        pair: Pair<'t>,
         routes: &'q mut Vec<Route<'t>>,
     ) -> Result<(), TooMany> {
-        let hosts = [
-            tracer.via(question),
-            to.site.map(|site| site.node.as_str()),
-            from.site.map(|site| site.node.as_str()),
-        ];
-        let translator = hosts.into_iter().flatten().next().filter(|_| question.translated_to.is_some());
-        let mut search = Search { tracer, question, steps, from, to, translator, hops: Vec::new(), routes };
-        let destination = SocketAddr::new(to.address, question.message.port);
-        match from.site {
+        let Pair { from, to } = pair;
+        let mut search = Search {
+            tracer,
+            question,
+            steps,
+            from,
+            to,
+            via: None,
+            translator: None,
+            hops: Vec::new(),
+            routes,
+        };
+        let routers = tracer.routers(question, pair);
+        if routers.is_empty() {
+            return search.send(None);
+        }
+        routers.into_iter().try_for_each(|router| search.send(Some(router)))
+    }
+
+    fn send(&mut self, via: Option<&'t str>) -> Result<(), TooMany> {
+        self.via = via;
+        self.translator = self.tracer.via(self.question).or(self.to.node()).or(self.from.node()).or(via);
+        let destination = SocketAddr::new(self.to.address, self.question.message.port);
+        match self.from.site {
             Some(Site { node, interface: Some(interface), is_workload: true, .. }) => {
-                search.host(node, Entry::Workload(interface), destination)
+                self.host(node, Entry::Workload(interface), destination)
             }
-            Some(site) => search.host(&site.node, Entry::Process, destination),
-            None => search.network(destination),
+            Some(site) => self.host(&site.node, Entry::Process, destination),
+            None => self.network(destination),
         }
     }
 
     /// The packet is on its way to the next host. Each host is on a route only once.
     fn network(&mut self, destination: SocketAddr) -> Result<(), TooMany> {
         let is_new = |node: &&str| self.hops.iter().all(|hop| hop.node != *node);
-        if let Some(via) = self.tracer.via(self.question).filter(is_new) {
+        if let Some(via) = self.via.filter(is_new) {
             return self.host(via, Entry::Network, destination);
         }
         let chosen = self.to.site.filter(|_| destination.ip() == self.to.address);
         let owners: Vec<&'t str> = match chosen {
             Some(site) => vec![&site.node],
             None => {
-                self.tracer.topology.with_address(destination.ip()).map(|site| site.node.as_str()).collect()
+                let sites = self.tracer.owners(destination.ip(), self.question).into_iter();
+                sites.filter(|site| !site.is_internal).map(|site| site.node.as_str()).collect()
             }
         };
         let next: Vec<&str> = owners.into_iter().filter(is_new).collect();
@@ -125,20 +134,30 @@ impl<'t, 'q> Search<'t, 'q> {
             return Err(TooMany);
         }
         let (from, to) = (self.from.address, self.to.address);
-        self.routes.push(Route { from, to, hops: self.hops.clone() });
+        self.routes.push(Route { from, to, via: self.via, hops: self.hops.clone() });
         Ok(())
     }
 
     fn host(&mut self, node: &'t str, entry: Entry<'t>, destination: SocketAddr) -> Result<(), TooMany> {
         let asked = self.question.translated_to.filter(|_| self.translator == Some(node));
+        let assumes_arrival =
+            matches!(entry, Entry::Network) && self.given(node, &self.question.interface).is_none();
         for arriving in self.arriving(node, entry, destination) {
             let nat = match (asked, &arriving) {
                 (None, Some(interface)) => self.translation(node, interface, destination),
                 _ => Translation::default(),
             };
             let target = nat.found.map(|(_, target)| target);
-            let translated_to = asked.or(target.map(|target| target.apply(destination)));
-            for path in self.paths(node, entry, arriving, translated_to.unwrap_or(destination), target) {
+            let translated_to = match (target, self.tracer.network(node), &arriving) {
+                (Some(target), Some(network), Some(interface)) => {
+                    Some(network.translated(target, interface, destination))
+                }
+                (Some(target), ..) => Some(target.apply(destination)),
+                (None, ..) => asked,
+            };
+            for path in
+                self.paths(node, arriving.as_deref(), translated_to.unwrap_or(destination).ip(), target)
+            {
                 let first = self.question.message.first_packet(path.clone(), self.from.address, destination);
                 let evaluation =
                     self.tracer.evaluator(node).connection(&Packet { translated_to, ..first }, self.steps);
@@ -147,7 +166,7 @@ impl<'t, 'q> Search<'t, 'q> {
                 let last = packet.translated_to.unwrap_or(packet.destination);
                 let stays = matches!(packet.path, Path::In { .. })
                     || self.tracer.topology.site(node, last.ip()).is_some();
-                self.hops.push(Hop { node, path, nat, evaluation });
+                self.hops.push(Hop { node, path, assumes_arrival, nat, evaluation });
                 if stays {
                     self.arrived()?
                 } else {
@@ -164,8 +183,28 @@ impl<'t, 'q> Search<'t, 'q> {
         match entry {
             Entry::Process => vec![None],
             Entry::Workload(interface) => vec![Some(interface.to_owned())],
-            Entry::Network => self.interfaces(node, &self.question.interface, Some(destination.ip())),
+            Entry::Network => {
+                self.arriving_from_network(node, destination.ip()).into_iter().map(Some).collect()
+            }
         }
+    }
+
+    fn arriving_from_network(&self, node: &str, destination: IpAddr) -> Vec<String> {
+        if let Some(name) = self.given(node, &self.question.interface) {
+            return vec![name];
+        }
+        let own = self.own_site(node, destination);
+        let routed = match self.routing(node, own) {
+            Some(network) if self.question.assumptions.tries_all_uplinks => {
+                network.possible_arrivals(self.from.address, destination)
+            }
+            Some(network) => network.arriving(self.from.address, destination),
+            None => Vec::new(),
+        };
+        if routed.is_empty() {
+            return candidates(&self.tracer.topology, node, own);
+        }
+        routed.into_iter().map(str::to_owned).collect()
     }
 
     fn translation(&self, node: &str, interface: &str, destination: SocketAddr) -> Translation<'t> {
@@ -177,7 +216,7 @@ impl<'t, 'q> Search<'t, 'q> {
         // An address stands for an interface whose name is not known.
         let interface =
             Some(interface).filter(|name| *name != ANY_INTERFACE && name.parse::<IpAddr>().is_err());
-        let is_local = topology.site(node, destination.ip()).is_some_and(|site| !site.is_workload);
+        let is_local = self.is_own(node, destination.ip());
         let (protocol, source) = (self.question.message.protocol, self.from.address);
         let at = |interface| Arrival { interface, protocol, source, destination, is_local }.translate(rules);
         let Some(real) = interface.and_then(|name| topology.real_interfaces(node, name)) else {
@@ -193,49 +232,68 @@ impl<'t, 'q> Search<'t, 'q> {
     fn paths(
         &self,
         node: &str,
-        entry: Entry<'t>,
-        arriving: Option<String>,
-        last: SocketAddr,
+        arriving: Option<&str>,
+        last: IpAddr,
         target: Option<&NatTarget>,
     ) -> Vec<Path> {
-        let question = self.question;
-        let sender = matches!(entry, Entry::Process).then_some(self.from.address);
-        let site = self.tracer.topology.site(node, last.ip());
-        let leaving = match (site, target) {
-            (Some(site), _) if site.is_workload => vec![site.interface.clone()],
-            (Some(_), _) => vec![None],
-            (None, Some(target)) => vec![target.interface.clone()],
-            (None, None) => self.interfaces(node, &question.out_interface, sender),
-        };
-        let is_guessed = matches!(entry, Entry::Network) && site.is_none() && target.is_none();
-        // A router can send a packet back through the same interface. This is rare, so the question must name it twice.
-        let allows_same = !is_guessed
-            || (self.is_asked(node) && question.interface.is_some() && question.out_interface.is_some());
-        leaving
-            .into_iter()
-            .filter(|to| allows_same || arriving != *to || to.as_deref() == Some(ANY_INTERFACE))
-            .map(|to| match (arriving.clone(), to) {
-                (None, None) => Path::Loopback,
-                (None, Some(to)) => Path::Out { to },
-                (Some(from), None) => Path::In { from },
-                (Some(from), Some(to)) => Path::Through { from, to },
-            })
-            .collect()
-    }
-
-    /// The interface that the question names, or all possible ones. `address` is that of the host itself, if the packet has one.
-    fn interfaces(&self, node: &str, given: &Option<String>, address: Option<IpAddr>) -> Vec<Option<String>> {
-        let topology = &self.tracer.topology;
-        let own = address.and_then(|address| topology.site(node, address)).filter(|site| !site.is_workload);
-        match given.clone().filter(|_| self.is_asked(node)) {
-            Some(name) => vec![Some(name)],
-            None => candidates(topology, node, own).into_iter().map(Some).collect(),
+        let (topology, path) =
+            (&self.tracer.topology, |leaving: Option<&str>| Path::between(arriving, leaving));
+        if let Some(workload) = topology.site(node, last).filter(|site| site.is_workload) {
+            return vec![path(workload.interface.as_deref())];
         }
+        let given = self.given(node, &self.question.out_interface);
+        let is_group =
+            last.is_multicast() || topology.network(node).is_some_and(|network| network.is_group(last));
+        if self.is_own(node, last) || (is_group && arriving.is_some() && given.is_none()) {
+            return vec![path(None)];
+        }
+        let sender = if arriving.is_none() { self.own_site(node, self.from.address) } else { None };
+        let network = self.routing(node, sender);
+        let routed =
+            network.map(|network| network.leaving(arriving, self.from.address, last)).unwrap_or_default();
+        let leaving = match (target, given) {
+            (Some(target), _) if routed.len() != 1 || target.interface.is_none() => {
+                return vec![path(target.interface.as_deref())];
+            }
+            (None, Some(name)) if network.is_some() || self.question.interface.is_some() => {
+                return vec![path(Some(&name))];
+            }
+            (None, Some(name)) => vec![name],
+            _ if routed.is_empty() => candidates(topology, node, sender),
+            _ => return routed.into_iter().map(|name| path(Some(name))).collect(),
+        };
+        // A router seldom sends a packet back through the same interface, so that is never a guess.
+        let others = leaving.iter().filter(|name| arriving != Some(name) || *name == ANY_INTERFACE);
+        others.map(|name| path(Some(name))).collect()
     }
 
-    /// Whether the interfaces in the question are those of this host.
-    fn is_asked(&self, node: &str) -> bool {
-        self.question.via.as_deref().is_none_or(|via| via == node)
+    /// The network whose routes apply to a packet with this address of the host. They do not if only an endpoint says which
+    /// interface has the address, or if that interface is in a VRF.
+    fn routing(&self, node: &str, own: Option<&Site>) -> Option<&'t HostNetwork> {
+        let network = self.tracer.network(node)?;
+        let Some(site) = own.filter(|site| site.interface.is_some()) else { return Some(network) };
+        let interface = network.interfaces.get(network.interface_with(site.address)?)?;
+        interface.port_of.is_none().then_some(network)
+    }
+
+    fn own_site(&self, node: &str, address: IpAddr) -> Option<&'t Site> {
+        self.tracer.topology.site(node, address).filter(|site| !site.is_workload)
+    }
+
+    /// The description of a host does not take an address from another one.
+    fn is_own(&self, node: &str, address: IpAddr) -> bool {
+        let is_described = self.tracer.network(node).is_some_and(|network| network.is_own(address));
+        self.own_site(node, address).is_some()
+            || (is_described && self.tracer.hosts_with(address).next().is_none())
+    }
+
+    /// An interface of the question, if it is one of this host.
+    fn given(&self, node: &str, interface: &Option<String>) -> Option<String> {
+        let is_asked = match &self.question.via {
+            Some(via) => via == node,
+            None => self.via != Some(node) || (self.from.site.is_none() && self.to.site.is_none()),
+        };
+        if is_asked { interface.clone() } else { None }
     }
 }
 
@@ -261,8 +319,8 @@ impl Route<'_> {
     }
 
     /// The interfaces that [`Question::interface`] and [`Question::out_interface`] choose.
-    pub(super) fn interfaces(&self, via: Option<&str>) -> (Option<String>, Option<String>) {
-        let (first, last) = match self.hops.iter().find(|hop| Some(hop.node) == via) {
+    pub(super) fn interfaces(&self) -> (Option<String>, Option<String>) {
+        let (first, last) = match self.hops.iter().find(|hop| Some(hop.node) == self.via) {
             Some(hop) => (Some(hop), Some(hop)),
             None => (self.hops.first(), self.hops.last()),
         };

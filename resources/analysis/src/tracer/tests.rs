@@ -15,7 +15,7 @@ const HOSTS: &str = "
     GlobalNetworkPolicy | name: web | order: 2, selector: role == 'web', ingress: [{action: Allow, protocol: TCP, source: {nets: [10.0.0.2/32]}, destination: {ports: [443]}}, {action: Deny, protocol: TCP}]
     GlobalNetworkPolicy | name: db | selector: role == 'db', egress: [{action: Allow, protocol: TCP, destination: {ports: [443]}}]";
 
-fn member(name: &str, address: &str) -> Member {
+pub(super) fn member(name: &str, address: &str) -> Member {
     let addresses = [address.parse().expect("an address")].into();
     Member { name: name.to_owned(), addresses, ..Member::default() }
 }
@@ -66,7 +66,7 @@ fn check(tracer: &Tracer, text: &str, expected: &str) {
                 )
                 .expect("a text");
             }
-            for Choice { from, to, interface, out_interface, verdict } in &answer.choices {
+            for Choice { from, to, via: _, interface, out_interface, verdict } in &answer.choices {
                 let interfaces =
                     [interface, out_interface].map(|name| name.as_deref().unwrap_or("-")).join(" ");
                 writeln!(found, "{from} > {to} {interfaces}: {verdict:?}").expect("a text");

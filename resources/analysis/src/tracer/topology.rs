@@ -1,6 +1,7 @@
 //! Which host and which interface has an address, as far as the cluster knows.
 //!
-//! HostEndpoints name the addresses of their interfaces, or hosts report them. Other interfaces and addresses are unknown.
+//! HostEndpoints name the addresses of their interfaces, or hosts report them. The description of a host's network adds
+//! the addresses that no selector finds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -9,8 +10,10 @@ use std::sync::Arc;
 use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::nat::NatRule;
-use appliance_resources::network::HostNetwork;
+use appliance_resources::network::{HostNetwork, is_internal_bridge_address};
+use appliance_resources::protection::Scope;
 use appliance_resources::{AnyResource, HostEndpoint, ReportedAddresses, parse_net};
+use ipnet::IpNet;
 
 use crate::evaluator::{Host, Objects};
 
@@ -39,6 +42,18 @@ pub(super) struct Site {
     /// The interface of the host that has the address, or that leads to the workload. `None` if it is not known.
     pub(super) interface: Option<String>,
     pub(super) is_workload: bool,
+    /// Whether the address has a meaning only for the guests of the host.
+    pub(super) is_internal: bool,
+    pub(super) known: Known,
+}
+
+/// How the cluster knows an address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Known {
+    AsWorkload,
+    AsEndpoint,
+    AsMember,
+    FromDescription,
 }
 
 /// All known addresses.
@@ -49,6 +64,8 @@ pub(super) struct Topology {
     by_address: BTreeMap<IpAddr, Vec<usize>>,
     /// The named interfaces of each node, except for those of workloads.
     interfaces: BTreeMap<String, BTreeSet<String>>,
+    /// The networks of the guest bridges of each node that is not restricted.
+    pub(super) guest_networks: BTreeMap<String, Vec<IpNet>>,
     members: Arc<BTreeMap<String, Member>>,
     pub(super) reported: Arc<ReportedAddresses>,
 }
@@ -93,29 +110,89 @@ impl Topology {
                 AnyResource::WorkloadEndpoint(endpoint) => {
                     let spec = &endpoint.spec;
                     for net in spec.ip_networks.iter().filter_map(|net| parse_net(net)) {
-                        topology.add(&spec.node, Some(&spec.interface_name), net.addr(), true);
+                        topology.add(&spec.node, Some(&spec.interface_name), net.addr(), Known::AsWorkload);
                     }
                 }
                 _ => {}
             }
         }
         // Only the first entry for an address of a node counts, so those with a known interface come first.
-        reported
-            .iter()
-            .for_each(|(node, interface, address)| topology.add(node, Some(interface), address, false));
+        reported.iter().for_each(|(node, interface, address)| {
+            topology.add(node, Some(interface), address, Known::AsEndpoint)
+        });
         endpoints.sort_by_key(|endpoint| match endpoint.spec.interface_name.as_str() {
             ANY_INTERFACE => 2,
             "" => 1,
             _ => 0,
         });
-        for endpoint in endpoints {
+        for endpoint in &endpoints {
             topology.add_endpoint(endpoint);
         }
         for member in members.values() {
             topology.interfaces.entry(member.name.clone()).or_default();
-            member.addresses.iter().for_each(|address| topology.add(&member.name, None, *address, false));
+            member
+                .addresses
+                .iter()
+                .for_each(|address| topology.add(&member.name, None, *address, Known::AsMember));
         }
+        topology.add_described();
+        topology.find_guests(&endpoints);
         topology
+    }
+
+    /// Adds the other addresses of the hosts. A restricted host cannot claim one that is known otherwise.
+    fn add_described(&mut self) {
+        let members = Arc::clone(&self.members);
+        let mut claims = Vec::new();
+        for member in members.values() {
+            for (_, net) in member.network.links() {
+                if member.is_restricted {
+                    claims.push((&member.name, net.addr()));
+                } else {
+                    self.add(&member.name, None, net.addr(), Known::FromDescription);
+                }
+            }
+        }
+        claims.retain(|(_, address)| !self.by_address.contains_key(address));
+        for (node, address) in claims {
+            self.add(node, None, address, Known::FromDescription);
+        }
+    }
+
+    /// Finds the networks of the guest bridges, and the addresses that have a meaning only there.
+    fn find_guests(&mut self, endpoints: &[&HostEndpoint]) {
+        let scopes: BTreeMap<&str, Scope> = endpoints
+            .iter()
+            .filter_map(|endpoint| Some((endpoint.spec.node.as_str(), Scope::of(endpoint)?)))
+            .collect();
+        let of_members: BTreeSet<IpAddr> =
+            self.members.values().flat_map(|member| &member.addresses).copied().collect();
+        let unprotected = Scope::default();
+        for site in self.sites.iter_mut().filter(|site| !site.is_workload) {
+            let Some(member) = self.members.get(&site.node) else { continue };
+            let described = member.network.links().find(|(_, net)| net.addr() == site.address);
+            let reported = site.interface.as_deref().map(|name| (name, site.address.into()));
+            let Some((interface, net)) = described.or(reported) else { continue };
+            if scopes.get(site.node.as_str()).unwrap_or(&unprotected).bridge(interface).is_none() {
+                continue;
+            }
+            site.is_internal =
+                is_internal_bridge_address(net, of_members.range(net.network()..=net.broadcast()).copied());
+            if !member.is_restricted {
+                self.guest_networks.entry(site.node.clone()).or_default().push(net);
+            }
+        }
+    }
+
+    pub(super) fn is_guest_of(&self, node: &str, address: IpAddr) -> bool {
+        self.guest_networks.get(node).into_iter().flatten().any(|net| net.contains(&address))
+    }
+
+    /// The described networks of the hosts that are not restricted.
+    pub(super) fn trusted_networks(&self) -> impl Iterator<Item = (&str, &HostNetwork)> {
+        let trusted =
+            self.members.values().filter(|member| !member.is_restricted && member.network.is_described());
+        trusted.map(|member| (member.name.as_str(), &member.network))
     }
 
     fn add_endpoint(&mut self, endpoint: &HostEndpoint) {
@@ -126,15 +203,16 @@ impl Topology {
         }
         for address in endpoint.spec.expected_ips.iter().filter_map(|text| text.parse().ok()) {
             match name {
-                ANY_INTERFACE => self.add(node, None, address, false),
+                ANY_INTERFACE => self.add(node, None, address, Known::AsEndpoint),
                 // The address stands for its interface, which has no other name here.
-                "" => self.add(node, Some(&address.to_string()), address, false),
-                name => self.add(node, Some(name), address, false),
+                "" => self.add(node, Some(&address.to_string()), address, Known::AsEndpoint),
+                name => self.add(node, Some(name), address, Known::AsEndpoint),
             }
         }
     }
 
-    fn add(&mut self, node: &str, interface: Option<&str>, address: IpAddr, is_workload: bool) {
+    fn add(&mut self, node: &str, interface: Option<&str>, address: IpAddr, known: Known) {
+        let is_workload = known == Known::AsWorkload;
         if self.site(node, address).is_some() {
             return;
         }
@@ -142,32 +220,50 @@ impl Topology {
         interfaces.extend(interface.filter(|_| !is_workload).map(str::to_owned));
         self.by_address.entry(address).or_default().push(self.sites.len());
         let interface = interface.map(str::to_owned);
-        self.sites.push(Site { node: node.to_owned(), address, interface, is_workload });
+        self.sites.push(Site {
+            node: node.to_owned(),
+            address,
+            interface,
+            is_workload,
+            is_internal: false,
+            known,
+        });
     }
 
     /// Where a node has an address.
     pub(super) fn site(&self, node: &str, address: IpAddr) -> Option<&Site> {
-        self.with_address(address).find(|site| site.node == node)
+        self.all_with_address(address).find(|site| site.node == node)
     }
 
-    /// All places with an address. Several nodes can have the same one.
+    /// The endpoints and members with an address. Several can have the same one.
     pub(super) fn with_address(&self, address: IpAddr) -> impl Iterator<Item = &Site> {
+        self.all_with_address(address).filter(|site| site.known != Known::FromDescription)
+    }
+
+    /// The same, and the hosts whose description has the address.
+    pub(super) fn all_with_address(&self, address: IpAddr) -> impl Iterator<Item = &Site> {
         self.by_address.get(&address).into_iter().flatten().map(|position| &self.sites[*position])
     }
 
     /// The addresses of a node itself. Those of its endpoints are preferred, because their interface is known.
     pub(super) fn of_node(&self, node: &str) -> Vec<&Site> {
-        let own: Vec<&Site> =
+        let mut own: Vec<&Site> =
             self.sites.iter().filter(|site| site.node == node && !site.is_workload).collect();
-        let known: Vec<&Site> = own.iter().copied().filter(|site| site.interface.is_some()).collect();
-        if known.is_empty() { own } else { known }
+        prefer(&mut own, |site| !site.is_internal);
+        prefer(&mut own, |site| site.interface.is_some());
+        if own.iter().any(|site| site.known == Known::AsEndpoint) {
+            own.retain(|site| site.known != Known::FromDescription);
+        }
+        own
     }
 
     /// The addresses of a HostEndpoint.
     pub(super) fn of_endpoint(&self, endpoint: &HostEndpoint) -> Vec<&Site> {
         let spec = &endpoint.spec;
         let addresses = spec.expected_ips.iter().filter_map(|text| text.parse().ok());
-        addresses.filter_map(|address| self.site(&spec.node, address)).collect()
+        let mut sites: Vec<&Site> = addresses.filter_map(|address| self.site(&spec.node, address)).collect();
+        prefer(&mut sites, |site| !site.is_internal);
+        sites
     }
 
     pub(super) fn nodes(&self) -> impl Iterator<Item = &str> {
@@ -191,6 +287,7 @@ impl Topology {
     /// Whether a node has an interface with this name, also for a workload.
     pub(super) fn has_interface(&self, node: &str, name: &str) -> bool {
         self.interfaces(node).any(|known| known == name)
+            || self.network(node).is_some_and(|network| network.interfaces.contains_key(name))
             || self.sites.iter().any(|site| site.node == node && site.interface.as_deref() == Some(name))
     }
 
@@ -198,7 +295,9 @@ impl Topology {
     pub(super) fn host(&self, node: &str) -> Host {
         let mut interfaces: BTreeMap<String, Vec<IpAddr>> =
             self.interfaces(node).map(|interface| (interface.to_owned(), Vec::new())).collect();
-        for site in self.sites.iter().filter(|site| site.node == node && !site.is_workload) {
+        let is_own =
+            |site: &&Site| site.node == node && matches!(site.known, Known::AsEndpoint | Known::AsMember);
+        for site in self.sites.iter().filter(is_own) {
             let interface = site.interface.clone().unwrap_or_else(|| ANY_INTERFACE.to_owned());
             // An endpoint can name addresses that its interface does not have at present.
             let reported = self.reported.of_interface(node, &interface);
@@ -215,5 +314,12 @@ impl Topology {
             always_open.resolvers.clone_from(&network.resolvers);
         }
         Host { name: node.to_owned(), interfaces, always_open, ..Host::default() }
+    }
+}
+
+/// Keeps only the preferred items, if there are any.
+pub(super) fn prefer<T>(items: &mut Vec<T>, is_preferred: impl Fn(&T) -> bool) {
+    if items.len() > 1 && items.iter().any(&is_preferred) {
+        items.retain(is_preferred);
     }
 }

@@ -197,6 +197,11 @@ impl Key {
     }
 }
 
+/// Whether a protocol has neither ports nor the types of ICMP.
+pub(super) fn has_no_ports(protocol: u8) -> bool {
+    ProtocolName::ALL.iter().all(|known| known.number() != protocol)
+}
+
 pub(super) fn service(protocol: u8, port: u16) -> String {
     match ProtocolName::ALL
         .iter()
@@ -275,6 +280,15 @@ impl Flow {
         }
     }
 
+    /// Whether it can be needed although a suggested policy has no rule for it: it is forwarded, or of a protocol such as VRRP.
+    pub fn needs_own_rule(&self) -> bool {
+        if self.answered > 0 {
+            self.direction == Direction::Forwarded
+        } else {
+            has_no_ports(self.key.protocol)
+        }
+    }
+
     /// A text that the node has added, or nothing.
     pub fn text(&self, name: &str) -> &str {
         self.texts.get(name).map_or("", String::as_str)
@@ -285,7 +299,7 @@ impl Flow {
         let is_denied = self.decision.verdict != Outcome::Allow;
         let is_noise = self.decision.is(Check::ConnectionTracking)
             || self.decision.is(Check::Cluster)
-            || self.key.destination.is_multicast();
+            || (self.key.destination.is_multicast() && !has_no_ports(self.key.protocol));
         let group = (
             self.is_scan,
             !is_denied,
@@ -315,7 +329,7 @@ impl Filter {
 
     /// Whether scans are listed. A user who asks for an address or a port wants all its flows.
     pub fn lists_scans(&self) -> bool {
-        self.scans || self.address.is_some() || self.port.is_some()
+        self.scans || self.address.is_some() || self.port.is_some() || self.protocol.is_some_and(has_no_ports)
     }
 }
 

@@ -8,13 +8,15 @@ use appliance_planner::rule::id::RuleId;
 use appliance_planner::text::command_line;
 use appliance_resources::block::LIST;
 use appliance_resources::check::Check;
-use appliance_resources::packet::{ECHO_REQUEST, ECHO_REQUEST_V6, ICMP, ICMP_V6, SCTP, TCP, UDP};
+use appliance_resources::packet::{
+    CLIENT_PORT, ECHO_REQUEST, ECHO_REQUEST_V6, ICMP, ICMP_V6, Message, SCTP, TCP, UDP,
+};
 use appliance_resources::protection;
 use appliance_resources::rule::cidr::net_text;
-use appliance_resources::services::service_at;
+use appliance_resources::services::{protocol_name, protocol_text, service_at};
 use appliance_resources::{AnyResource, Kind, ResourceKey};
 
-use super::flow::{Direction, Flow, Key, Outcome};
+use super::flow::{Direction, Flow, Key, Outcome, has_no_ports};
 use crate::evaluator::AddressSet;
 use crate::tracer::Tracer;
 
@@ -54,12 +56,22 @@ impl<'a> Names<'a> {
 
     /// Adds the texts.
     pub fn describe(&self, flow: &mut Flow) {
+        // The host has evaluated the flow without the blocks.
+        if flow.allowed_now
+            && flow.direction != Direction::Outgoing
+            && self.owner(flow.key.source, true).is_some()
+        {
+            flow.allowed_now = false;
+        }
         let is_blocked = flow.decision.is(Check::Blocked);
         let own = |direction| (flow.direction == direction).then(|| flow.host.clone());
         let texts = [
             ("sourceName", own(Direction::Outgoing).or_else(|| self.name(flow.key.source, is_blocked))),
             ("destinationName", own(Direction::Incoming).or_else(|| self.name(flow.key.destination, false))),
-            ("service", service_at(&flow.key.service()).map(str::to_owned)),
+            (
+                "service",
+                protocol_name(flow.key.protocol).or(service_at(&flow.key.service())).map(str::to_owned),
+            ),
             ("remedy", self.remedy(flow)),
         ];
         flow.texts.extend(texts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?))));
@@ -80,7 +92,7 @@ impl<'a> Names<'a> {
     }
 
     /// The command that admits a denied flow.
-    fn remedy(&self, flow: &Flow) -> Option<String> {
+    pub(super) fn remedy(&self, flow: &Flow) -> Option<String> {
         let decision = Some(&flow.decision)
             .filter(|decision| decision.verdict != Outcome::Allow && !flow.allowed_now)?;
         if decision.is(Check::Blocked) {
@@ -94,6 +106,21 @@ impl<'a> Names<'a> {
             let stored =
                 self.tracer.objects().get(&ResourceKey::global(Kind::GlobalNetworkPolicy, &policy.name))?;
             return Some(RuleId::of_policy(stored)?.command_line("--remove"));
+        }
+        if decision.is(Check::ProtectedHost) {
+            let key = self.after_nat(flow).unwrap_or(flow.key);
+            let (from, to) = (key.source.to_string(), key.destination.to_string());
+            return Some(command_line([
+                "allow",
+                &port(&key)?,
+                "--forward",
+                "--from",
+                &from,
+                "--to",
+                &to,
+                "--at",
+                &flow.host,
+            ]));
         }
         let is_at_the_end = decision.is(Check::End)
             || (decision.is(Check::EndOfTier) && decision.tier.as_deref() == Some("default"));
@@ -117,6 +144,19 @@ impl<'a> Names<'a> {
             ])),
             Direction::Forwarded => None,
         }
+    }
+
+    /// The flow as rules for forwarded packets see it, if the host translates it. A denied one was recorded in that form.
+    fn after_nat(&self, flow: &Flow) -> Option<Key> {
+        if flow.decision.verdict == Outcome::Deny {
+            return None;
+        }
+        let Key { source, destination, protocol, port } = flow.key;
+        let network = self.tracer.network(&flow.host)?;
+        let interface = *network.arriving(source, destination).first()?;
+        let message = Message { protocol, source_port: CLIENT_PORT, port, icmp: None };
+        let to = network.receive(interface, message, source, destination).packets.first()?.translated_to?;
+        Some(Key { destination: to.ip(), port: to.port(), ..flow.key })
     }
 
     fn is_protected(&self, host: &str) -> bool {
@@ -151,6 +191,7 @@ fn port(key: &Key) -> Option<String> {
     match (key.protocol, u8::try_from(key.port)) {
         (ICMP, Ok(ECHO_REQUEST)) | (ICMP_V6, Ok(ECHO_REQUEST_V6)) => Some("ping".to_owned()),
         (TCP | UDP | SCTP, _) if key.port != 0 => Some(key.service()),
+        (protocol, _) if has_no_ports(protocol) => Some(protocol_text(protocol)),
         _ => None,
     }
 }

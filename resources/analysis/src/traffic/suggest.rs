@@ -14,7 +14,7 @@ use appliance_resources::{Action, EntityRule, Kind, Port, Protocol, ProtocolName
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::flow::service;
+use super::flow::{Flow, service};
 use super::names::Names;
 
 /// A client is a scanner if it has tried this many ports of a host without an answer.
@@ -44,6 +44,9 @@ pub struct Observation {
     pub flows: Vec<Observed>,
     /// Whether answered flows are missing, because there were too many.
     pub incomplete: bool,
+    /// The flows of the last hour that would be denied, and that [need their own rule](Flow::needs_own_rule).
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub uncovered: Vec<Flow>,
 }
 
 /// One flow over days.
@@ -188,7 +191,23 @@ impl Suggestion {
             "many addresses of the internet were seen, which can be scanners; check that you want",
             public,
         );
+        suggestion.note_uncovered(names, hosts);
         suggestion
+    }
+
+    fn note_uncovered(&mut self, names: &Names<'_>, hosts: &BTreeMap<String, Observation>) {
+        let mut commands = BTreeSet::new();
+        for (host, observation) in hosts {
+            let remedy = |flow: &Flow| names.remedy(&Flow { host: host.clone(), ..flow.clone() });
+            commands.extend(observation.uncovered.iter().filter_map(remedy));
+        }
+        self.needs_review |= !commands.is_empty();
+        for command in commands.iter().take(NOTES_MAX) {
+            self.notes.push(format!("a flow of the last hour needs its own rule: {command}"));
+        }
+        if commands.len() > NOTES_MAX {
+            self.notes.push("for the other such flows: appliance ctl drops --since 1h -o wide".to_owned());
+        }
     }
 
     fn note(&mut self, text: &str, mut items: Vec<String>) {

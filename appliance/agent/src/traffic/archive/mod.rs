@@ -98,8 +98,11 @@ impl Archive {
 
     pub(super) fn save(&mut self, path: &Path, now: u32, clock: Time) {
         self.expire(now);
-        let observation =
-            Observation { seconds: now, flows: self.flows.values().copied().collect(), incomplete: false };
+        let observation = Observation {
+            seconds: now,
+            flows: self.flows.values().copied().collect(),
+            ..Observation::default()
+        };
         let file = File {
             clock: clock.0,
             observation,
@@ -208,6 +211,7 @@ impl Archive {
         Observation {
             seconds,
             flows,
+            uncovered: Vec::new(),
             incomplete: self.lost.is_some_and(|lost| now.saturating_sub(lost) <= seconds),
         }
     }

@@ -9,44 +9,54 @@ import { address, code, h, icon, link, select, station } from '../dom.js';
 import { DENIED, ends, service, tracePath } from '../flows.js';
 import { CHECK, decisionText, ruleText, shellWord } from '../format.js';
 import { state } from '../frame.js';
+import { PROTOCOLS, WITH_PORTS, serviceText } from '../protocols.js';
 
 /** @typedef {{tier?: string, policy?: Reference, check?: string, rule?: number, action?: string, message?: string, revision?: number, author?: string, reason?: string, content?: Rule, text?: string}} Step */
 /** @typedef {{node: string, interface: string, direction: string, verdict: string, steps: Step[]}} Half */
-/** @typedef {{verdict?: string, halves: Half[], notes: string[], choices?: {from: string, to: string, interface?: string, verdict: string}[]}} Answer */
-/** @typedef {{from: string, to: string, protocol: string, port: string, policy: string}} Question */
+/** @typedef {{verdict?: string, halves: Half[], notes: string[], choices?: {from: string, to: string, via?: string, interface?: string, verdict: string}[]}} Answer */
+/** @typedef {{from: string, to: string, protocol: string, port: string, policy: string, via: string, arriving: string}} Question */
 
-const PROTOCOLS = ['TCP', 'UDP', 'SCTP', 'ICMP', 'ICMPv6'];
 /** The last steps of one endpoint that are drawn. */
 const STEPS_MAX = 100;
 
 /** @returns {Promise<Page>} */
-export async function trace(from = '', to = '', protocol = 'TCP', port = '443', policy = 'now') {
-  const question = { from, to, protocol, port, policy };
-  const server = protocol.startsWith('ICMP') ? `${to}/${protocol.toLowerCase()}:${port}` : `${to.includes(':') ? `[${to}]` : to}:${port}/${protocol.toLowerCase()}`;
+export async function trace(from = '', to = '', protocol = 'TCP', port = '443', policy = 'now', via = '', arriving = '') {
+  const question = { from, to, protocol, port, policy, via, arriving };
+  const server = serverText(question);
+  const way = (via && ` --via ${shellWord(via)}`) + (arriving && ` --interface ${shellWord(arriving)}`);
   const onTrial = policy === 'now' && state.trial !== undefined;
   /** @type {(trial: boolean) => Promise<Answer | Error>} */
-  const ask = trial => orError(query('traces', { from, to: server, trial, rules: true }));
+  const ask = trial => orError(query('traces', { from, to: server, via: via || undefined, interface: arriving || undefined, trial, rules: true }));
   const isAsked = from !== '' && to !== '';
   const denied = (/** @type {object} */ filter) => traffic([], { verdicts: DENIED, limit: 8, ...filter }).then(all => (all instanceof Error ? [] : all.flows.filter(flow => !flow.allowedNow)));
-  const own = /^[\d.]+$|:/.test(from) ? denied({ address: `${from}/${from.includes(':') ? 128 : 32}`, port: protocol.startsWith('ICMP') ? undefined : Number(port), limit: 100 }) : [];
+  const own = /^[\d.]+$|:/.test(from) ? denied({ address: `${from}/${from.includes(':') ? 128 : 32}`, port: WITH_PORTS.includes(protocol) ? Number(port) : undefined, limit: 100 }) : [];
   const [answer, stored, flows, ofClient] = await Promise.all([isAsked && ask(onTrial), isAsked && onTrial && ask(false), denied({}), own]);
-  const flow = ofClient.find(known => address(tracePath(known)) === address(['trace', from, to, protocol, port]));
+  const flow = ofClient.find(known => address(tracePath(known).slice(0, 5)) === address(['trace', from, to, protocol, port]));
   const result = h('', answer ? explain(question, answer, stored, flow) : verdict('none', 'Name a client and a server', h('p.dim', 'Each is a host of the cluster, or any address.')));
   return {
     content: h('.pair', form(question, flows), result),
-    command: `trace --rules --from ${shellWord(from || 'CLIENT')} --to ${shellWord(to ? server : 'SERVER:PORT')}${onTrial ? ' --trial' : ''}`,
+    command: `trace --rules --from ${shellWord(from || 'CLIENT')} --to ${shellWord(to ? server : 'SERVER:PORT')}${way}${onTrial ? ' --trial' : ''}`,
     announcement: result.querySelector('h2')?.textContent ?? '',
   };
+}
+
+/** @param {Question} question */
+function serverText({ to, protocol, port }) {
+  const name = protocol.toLowerCase();
+  if (WITH_PORTS.includes(protocol)) return `${to.includes(':') ? `[${to}]` : to}:${port}/${name}`;
+  return protocol.startsWith('ICMP') ? `${to}/${name}:${port}` : `${to}/${name}`;
 }
 
 /**
  * @param {Question} question
  * @param {Flow[]} denied
  */
-function form({ from, to, protocol, port, policy }, denied) {
+function form({ from, to, protocol, port, policy, via, arriving }, denied) {
   const go = () => {
     const fields = new FormData(/** @type {HTMLFormElement} */ (document.querySelector('form')));
-    location.hash = address(['trace', ...['from', 'to', 'protocol', 'port', 'policy'].map(name => String(fields.get(name)).trim())]);
+    const read = (/** @type {string[]} */ names) => names.map(name => String(fields.get(name)).trim());
+    const way = read(['via', 'arriving']);
+    location.hash = address(['trace', ...read(['from', 'to', 'protocol', 'port', 'policy']), ...(way.some(Boolean) ? way : [])]);
   };
   const input = (/** @type {string} */ name, /** @type {string} */ value) => h('input.mono', { name, value, list: 'hosts', spellcheck: 'false', autocapitalize: 'off' });
   /** @type {[string, string][]} */
@@ -60,10 +70,11 @@ function form({ from, to, protocol, port, policy }, denied) {
     h('datalist', { id: 'hosts' }, state.cluster.members.map(({ name }) => h('option', { value: name }))),
     h(
       '.halves.three',
-      h('label', 'Protocol', select('protocol', protocol, PROTOCOLS.map(name => [name, name]), () => {})),
+      h('label', 'Protocol', select('protocol', protocol, [...new Set([...Object.values(PROTOCOLS), protocol])].map(name => [name, name]), () => {})),
       h('label', 'Port', h('input.mono', { name: 'port', value: port, inputmode: 'numeric' })),
       h('label', 'Policy', select('policy', policy, versions, go)),
     ),
+    h('.halves', h('label', 'Via (optional)', input('via', via)), h('label', 'Interface (optional)', h('input.mono', { name: 'arriving', value: arriving, spellcheck: 'false', autocapitalize: 'off' }))),
     h('button', 'Trace'),
     denied.length > 0 && h('.only-wide', h('h2.lead', 'Denied now'), h('ul', [...new Map(denied.map(flow => [tracePath(flow).join(), flow])).values()].map(flow => h('li.lead', link(tracePath(flow), ends(flow), ` ${service(flow)}`))))),
   );
@@ -90,7 +101,7 @@ function explain({ from, to, protocol, port }, answer, stored, flow) {
   if (answer instanceof Error) return verdict('none', 'There is no answer', h('p', { role: 'alert' }, answer.message));
   const notes = answer.notes.map(note => h('p.dim.foot', `Note: ${note}`));
   if (!answer.verdict) {
-    const choices = answer.choices?.map(choice => h('li', code(`${choice.from} → ${choice.to}`), choice.interface && ` at ${choice.interface}`, `: ${choice.verdict}`));
+    const choices = answer.choices?.map(choice => h('li', code(`${choice.from} → ${choice.to}`), choice.via && ` via ${choice.via}`, choice.interface && ` at ${choice.interface}`, `: ${choice.verdict}`));
     return [verdict('none', 'It depends on the way', h('ul', choices)), notes];
   }
   const half = answer.halves.find(known => known.verdict === 'Deny') ?? answer.halves.at(-1);
@@ -101,7 +112,7 @@ function explain({ from, to, protocol, port }, answer, stored, flow) {
     verdict(
       isAllowed ? 'ok' : 'deny',
       [isAllowed ? 'Allowed' : 'Denied', cause],
-      h('p', flow ? ends(flow) : [code(from), h('span.arrow', ' → '), code(to)], ` ${protocol} ${port}, new connection`),
+      h('p', flow ? ends(flow) : [code(from), h('span.arrow', ' → '), code(to)], ` ${serviceText(protocol, port)}, new connection`),
       step.policy && step.revision && h('p.dim', `It was last changed in r${step.revision} by ${step.author}${step.reason ? `: ${step.reason}` : '.'}`),
     ),
     before && state.trial && h('p.callout', `${isAllowed ? 'Denied' : 'Allowed'} without the trial, by `, code(decisionText(deciding(before))), '. ', link(['changes', state.trial.name], 'See the change')),

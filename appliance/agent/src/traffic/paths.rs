@@ -1,0 +1,100 @@
+//! Finds the interfaces and the translation of recorded flows. Conntrack knows no interface, and a sample no translation.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use appliance_analysis::traffic::Key;
+use appliance_dataplane::connections::{Connection, Connections};
+use appliance_dataplane::network::NetworkReader;
+use appliance_dataplane::traffic::Sample;
+use appliance_resources::network::HostNetwork;
+use appliance_resources::packet::Packet;
+
+use super::decisions::flow_key;
+
+/// Samples arrive more often than the network needs to be read.
+const READ_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct Paths {
+    pub(super) network: Arc<HostNetwork>,
+    reader: NetworkReader,
+    read: Option<Instant>,
+    kernel: Connections,
+    /// The index of the interface at which the last sample of each flow has arrived.
+    arrivals: BTreeMap<Key, u32>,
+    arrivals_max: usize,
+}
+
+impl Paths {
+    pub(super) fn open(arrivals_max: usize) -> io::Result<Paths> {
+        Ok(Paths {
+            network: Arc::default(),
+            reader: NetworkReader::open()?,
+            read: None,
+            kernel: Connections::open()?,
+            arrivals: BTreeMap::new(),
+            arrivals_max,
+        })
+    }
+
+    /// Reads the network again. Returns the earlier one if it has changed.
+    pub(super) fn refresh(&mut self) -> Option<Arc<HostNetwork>> {
+        if self.read.is_some_and(|read| read.elapsed() < READ_INTERVAL) {
+            return None;
+        }
+        self.read = Some(Instant::now());
+        let network = self
+            .reader
+            .read()
+            .inspect_err(|error| tracing::debug!("cannot read the network: {error}"))
+            .ok()?;
+        if *network == *self.network {
+            return None;
+        }
+        Some(std::mem::replace(&mut self.network, Arc::new(network.clone())))
+    }
+
+    pub(super) fn note_arrival(&mut self, sample: &Sample) {
+        let Some(index) = sample.arriving else { return };
+        if self.arrivals.len() >= self.arrivals_max {
+            self.arrivals.clear();
+        }
+        self.arrivals.insert(flow_key(&Connection::of_flow(&sample.flow)), index);
+    }
+
+    /// The interface of the last sample of a connection's flow, before or after its translation.
+    pub(super) fn arrival(&self, connection: &Connection) -> Option<u32> {
+        let key = flow_key(connection);
+        let translated =
+            Key { destination: connection.final_server.ip(), port: connection.final_server.port(), ..key };
+        self.arrivals.get(&key).or(self.arrivals.get(&translated)).copied()
+    }
+
+    /// Applies the DNAT rules to a connection that is only known from an arriving packet.
+    pub(super) fn translate(&self, connection: &mut Connection) {
+        let (client, server) = (connection.client.ip(), connection.server.ip());
+        let seen = self.arrival(connection).and_then(|index| self.reader.name_of(index));
+        if let Some(interface) = seen.or_else(|| self.network.arriving(client, server).first().copied())
+            && let Some(packet) =
+                self.network.receive(interface, connection.message(), client, server).packets.first()
+        {
+            connection.final_server = packet.final_destination();
+        }
+    }
+
+    /// Whether a DNAT rule leads to the destination of a forwarded packet, so that its client may have used another one.
+    pub(super) fn may_be_translated(&self, connection: &Connection) -> bool {
+        self.network.nat.iter().any(|rule| match &rule.target {
+            Some(target) => target.address.is_some() && target.apply(connection.server) == connection.server,
+            None => true,
+        })
+    }
+
+    /// The packets that can have opened a connection, the most probable one first. Empty without a route.
+    pub(super) fn first_packets(&mut self, connection: &Connection) -> Vec<Packet> {
+        let seen = self.arrival(connection).and_then(|index| self.reader.name_of(index));
+        self.kernel.first_packets(connection, &self.network, seen).unwrap_or_default()
+    }
+}

@@ -1,0 +1,199 @@
+//! Finds the addresses and hosts that the two ends of a question stand for, and the hosts between them.
+
+use std::net::IpAddr;
+
+use appliance_resources::nat::NatCondition;
+use appliance_resources::network::HostNetwork;
+use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey};
+
+use super::Tracer;
+use super::question::{Peer, Question, QuestionError};
+use super::topology::{Site, prefer};
+
+/// An end of the connection: an address, and the place that has it if it is known.
+#[derive(Clone, Copy)]
+pub(super) struct End<'t> {
+    pub(super) address: IpAddr,
+    pub(super) site: Option<&'t Site>,
+}
+
+/// A client and a server with the same IP version.
+#[derive(Clone, Copy)]
+pub(super) struct Pair<'t> {
+    pub(super) from: End<'t>,
+    pub(super) to: End<'t>,
+}
+
+impl<'t> From<&'t Site> for End<'t> {
+    fn from(site: &'t Site) -> End<'t> {
+        End { address: site.address, site: Some(site) }
+    }
+}
+
+impl<'t> End<'t> {
+    pub(super) fn node(&self) -> Option<&'t str> {
+        Some(&self.site?.node)
+    }
+}
+
+impl Tracer {
+    /// The clients and servers that a question can mean.
+    pub(super) fn pairs(&self, question: &Question) -> Result<Vec<Pair<'_>>, QuestionError> {
+        let clients = self.ends("from", &question.from, question)?;
+        let mut pairs = Vec::new();
+        for to in self.ends("to", &question.to, question)? {
+            let same_version = clients.iter().filter(|from| from.address.is_ipv4() == to.address.is_ipv4());
+            let mut of_server: Vec<Pair<'_>> = same_version.map(|from| Pair { from: *from, to }).collect();
+            if !matches!(question.from, Peer::Address(_)) && question.out_interface.is_none() {
+                prefer(&mut of_server, |pair| self.has_usual_source(*pair));
+            }
+            pairs.extend(of_server);
+        }
+        prefer(&mut pairs, |Pair { from, to }| !self.is_also_at(*from, *to) && !self.is_also_at(*to, *from));
+        Ok(pairs)
+    }
+
+    /// Whether the client has the address of the interface by which its host reaches the server.
+    fn has_usual_source(&self, Pair { from, to }: Pair<'_>) -> bool {
+        let Some(network) = from.node().and_then(|node| self.network(node)) else { return true };
+        let leaving = network.leaving(None, from.address, to.address);
+        network.interface_with(from.address).is_none_or(|name| leaving.contains(&name))
+    }
+
+    /// Whether the host of the `other` end has this address too. No packet between the two hosts can have it.
+    fn is_also_at(&self, end: End<'_>, other: End<'_>) -> bool {
+        let Some(node) = other.node().filter(|node| end.node() != Some(node)) else { return false };
+        self.topology.site(node, end.address).is_some()
+            && self.network(node).is_none_or(|network| network.is_own(end.address))
+    }
+
+    /// The hosts that can see the packet although they are no end: the one that the question names, or else the probable ones.
+    pub(super) fn routers(&self, question: &Question, pair: Pair<'_>) -> Vec<&str> {
+        if question.via.is_some() || !question.assumptions.finds_routers {
+            return Vec::from_iter(self.via(question));
+        }
+        let Pair { from, to } = pair;
+        let is_unknown = |end: End<'_>, other: End<'_>| {
+            let network = other.node().and_then(|node| self.network(node));
+            end.site.is_none() && !network.is_some_and(|network| is_neighbour(network, end.address))
+        };
+        let (is_client_unknown, is_server_unknown) = (is_unknown(from, to), is_unknown(to, from));
+        let mut routers = Vec::new();
+        for (node, network) in self.topology.trusted_networks() {
+            let has_guest = |end: End<'_>| self.topology.is_guest_of(node, end.address);
+            let is_on_the_way = if to.address.is_multicast() {
+                is_neighbour(network, from.address)
+            } else {
+                (is_client_unknown && has_guest(from))
+                    || (is_server_unknown && (has_guest(to) || publishes_at(network, to.address)))
+                    || (is_client_unknown && is_server_unknown && connects(network, from.address, to.address))
+            };
+            if is_on_the_way && ![from.node(), to.node()].contains(&Some(node)) {
+                routers.push(node);
+            }
+        }
+        routers
+    }
+
+    /// The hosts and workloads that have an address.
+    pub(super) fn owners(&self, address: IpAddr, question: &Question) -> Vec<&Site> {
+        if !question.assumptions.uses_present_addresses {
+            return self.topology.with_address(address).collect();
+        }
+        let mut sites: Vec<&Site> = self.topology.all_with_address(address).collect();
+        if let Some(via) = question.via.as_deref() {
+            sites.retain(|site| !site.is_internal || site.node == via);
+            prefer(&mut sites, |site| site.node == via);
+        }
+        // The endpoints of several hosts can name a floating address.
+        prefer(&mut sites, |site| {
+            site.is_workload || self.network(&site.node).is_none_or(|network| network.is_own(address))
+        });
+        sites
+    }
+
+    /// The host that forwards the packet, if it exists.
+    pub(super) fn via(&self, question: &Question) -> Option<&str> {
+        let via = question.via.as_deref()?;
+        self.topology.nodes().find(|node| *node == via)
+    }
+
+    /// All addresses that one end can have.
+    pub(super) fn ends(
+        &self,
+        field: &'static str,
+        peer: &Peer,
+        question: &Question,
+    ) -> Result<Vec<End<'_>>, QuestionError> {
+        let mut ends = match peer {
+            Peer::Address(address) => {
+                let sites = self.owners(*address, question).into_iter();
+                let known: Vec<End<'_>> = sites.map(End::from).collect();
+                if known.is_empty() { vec![End { address: *address, site: None }] } else { known }
+            }
+            name => {
+                let sites = self.sites(name).map_err(|reason| QuestionError { field, reason })?;
+                sites.into_iter().map(End::from).collect()
+            }
+        };
+        ends.retain(|end| question.message.fits(end.address));
+        if ends.is_empty() {
+            let reason =
+                "no address is known for this protocol; write an address, or set expectedIPs. IPv6 needs icmpv6".to_owned();
+            return Err(QuestionError { field, reason });
+        }
+        Ok(ends)
+    }
+
+    /// The addresses behind a name.
+    fn sites(&self, peer: &Peer) -> Result<Vec<&Site>, String> {
+        let (Peer::Name(name) | Peer::Node(name) | Peer::Endpoint(name)) = peer else {
+            return Ok(Vec::new());
+        };
+        let node = self.node(name).filter(|_| !matches!(peer, Peer::Endpoint(_)));
+        let endpoint = self.endpoint(name).filter(|_| !matches!(peer, Peer::Node(_)));
+        match (node, endpoint) {
+            (Some(_), Some(_)) => {
+                Err(format!("{name:?} is a node and a HostEndpoint; write node/{name} or hep/{name}"))
+            }
+            (Some(sites), None) => Ok(sites),
+            (None, Some(endpoint)) => Ok(self.topology.of_endpoint(endpoint)),
+            (None, None) => Err(unknown_host(name)),
+        }
+    }
+
+    /// The addresses of a node. `None` if it does not exist.
+    fn node(&self, name: &str) -> Option<Vec<&Site>> {
+        self.topology.has_node(name).then(|| self.topology.of_node(name))
+    }
+
+    fn endpoint(&self, name: &str) -> Option<&HostEndpoint> {
+        match self.objects().get(&ResourceKey::global(Kind::HostEndpoint, name))? {
+            AnyResource::HostEndpoint(endpoint) => Some(endpoint),
+            _ => None,
+        }
+    }
+}
+
+pub(super) fn unknown_host(name: &str) -> String {
+    format!("there is no host and no HostEndpoint {name:?}; write an address")
+}
+
+fn is_neighbour(network: &HostNetwork, address: IpAddr) -> bool {
+    network.links().any(|(_, net)| net.contains(&address))
+}
+
+/// Whether a DNAT rule names this single address, as that of a load balancer.
+fn publishes_at(network: &HostNetwork, address: IpAddr) -> bool {
+    let mut conditions = network.nat.iter().flat_map(|rule| &rule.conditions);
+    conditions.any(
+        |condition| matches!(condition, NatCondition::Destination(nets) if nets.contains(&address.into())),
+    )
+}
+
+/// Whether a host forwards between two addresses, because they are behind different interfaces.
+fn connects(network: &HostNetwork, source: IpAddr, destination: IpAddr) -> bool {
+    let arriving = network.arriving(source, destination);
+    let leaving = network.leaving(arriving.first().copied(), source, destination);
+    network.forwards(source) && !arriving.is_empty() && !leaving.is_empty() && arriving != leaving
+}
