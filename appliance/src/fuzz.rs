@@ -30,7 +30,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(50);
 
 type Target = fn(&[u8]);
 
-const TARGETS: [(&str, Target); 8] = [
+const TARGETS: [(&str, Target); 9] = [
     ("request", request),
     ("manifest", manifest),
     ("export", export),
@@ -39,6 +39,7 @@ const TARGETS: [(&str, Target); 8] = [
     ("connection", connection),
     ("value", value),
     ("listing", listing),
+    ("list", list),
 ];
 
 static TARGET: LazyLock<Target> = LazyLock::new(|| {
@@ -151,6 +152,13 @@ fn value(input: &[u8]) {
     }
     if let Ok(host) = text.parse::<Host>() {
         assert_eq!(host.to_string().parse(), Ok(host));
+    }
+}
+
+/// A list of addresses. Its networks do not change when they are written and read again.
+fn list(input: &[u8]) {
+    if let Some(nets) = appliance_cli::fuzz::read_list(input) {
+        assert_eq!(appliance_cli::fuzz::read_list(nets.as_bytes()).as_ref(), Some(&nets));
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use appliance_planner::list_file;
 use time::OffsetDateTime;
 
 use crate::args::ConnectionFlags;
@@ -25,4 +26,10 @@ pub fn read_connection(bytes: &[u8]) {
 /// Reads an argument as a duration and as a time.
 pub fn read_argument(text: &str) {
     let _ = (duration::parse(text), past::parse_time(text, OffsetDateTime::UNIX_EPOCH));
+}
+
+/// Reads a file as a list, and returns its networks, one in each line.
+pub fn read_list(bytes: &[u8]) -> Option<String> {
+    let file = list_file::parse(bytes, 16 * 1024 * 1024).ok()?;
+    Some(file.nets.iter().map(|net| format!("{net}\n")).collect())
 }

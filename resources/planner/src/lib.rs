@@ -19,6 +19,7 @@ pub mod block;
 mod fleet;
 mod interfaces;
 pub mod list;
+pub mod list_file;
 pub mod nets;
 pub mod peers;
 pub mod plan;

@@ -96,19 +96,25 @@ impl List {
         for unused in stored.iter().filter(|old| !keys.contains(&old.key())) {
             plan.delete(unused);
         }
-        plan.say(self.describe(&stored, purpose));
+        let mut before: Vec<IpNet> = stored.iter().flat_map(entries).collect();
+        before.sort_unstable();
+        if self.nets.len() * 2 < before.len() {
+            let (before, after) = (before.len(), self.nets.len());
+            let message =
+                format!("the list {name} loses more than half of its entries: {after} instead of {before}");
+            plan.warn(WarningReason::Replaced, message);
+        }
+        plan.say(self.describe(&before, purpose));
         Ok(())
     }
 
-    fn describe(&self, stored: &[AnyResource], purpose: Purpose) -> String {
-        let mut before: Vec<IpNet> = stored.iter().flat_map(entries).collect();
-        before.sort_unstable();
+    fn describe(&self, before: &[IpNet], purpose: Purpose) -> String {
         let state = match purpose {
             Purpose::Rules => "List".to_owned(),
             Purpose::Block { end } => format!("Blocked{}: list", until(end)),
         };
         let (added, removed) =
-            (difference(&self.nets, &before, "added"), difference(&before, &self.nets, "removed"));
+            (difference(&self.nets, before, "added"), difference(before, &self.nets, "removed"));
         format!("{state} {} with {} entries: {added}, {removed}", self.name, self.nets.len())
     }
 }

@@ -8,6 +8,22 @@ use ipnet::{IpNet, Ipv4Subnets, Ipv6Subnets};
 /// Upper limit for the networks of one list, before repetitions are removed. A range can stand for 250.
 pub const NETS_MAX: usize = 4_000_000;
 
+/// The networks that hosts use for themselves, and those that nobody can route.
+const PRIVATE: [&str; 12] = [
+    "0.0.0.0/8",
+    "10.0.0.0/8",
+    "100.64.0.0/10",
+    "127.0.0.0/8",
+    "169.254.0.0/16",
+    "172.16.0.0/12",
+    "192.168.0.0/16",
+    "224.0.0.0/3",
+    "::/127",
+    "fc00::/7",
+    "fe80::/10",
+    "ff00::/8",
+];
+
 /// The networks of these arguments, sorted and without repetitions. A download that has failed must not empty a list, so there must
 /// be one.
 pub(crate) fn parse_all(arguments: &[String]) -> Result<Vec<IpNet>, String> {
@@ -45,7 +61,6 @@ pub(crate) fn looks_like_address(text: &str) -> bool {
 
 /// An address, a network with a length or a mask, or a range.
 pub fn entry(text: &str) -> Option<Vec<IpNet>> {
-    let address = |text: &str| text.parse::<IpAddr>().ok().map(|address| address.to_canonical());
     if let Some((first, last)) = text.split_once('-') {
         return match (address(first)?, address(last)?) {
             (IpAddr::V4(first), IpAddr::V4(last)) if first <= last => {
@@ -57,10 +72,33 @@ pub fn entry(text: &str) -> Option<Vec<IpNet>> {
             _ => None,
         };
     }
-    let with_mask = || {
-        text.split_once('/').and_then(|(net, mask)| IpNet::with_netmask(address(net)?, address(mask)?).ok())
-    };
-    Some(vec![address(text).map(IpNet::from).or_else(|| parse_net(text)).or_else(with_mask)?.trunc()])
+    Some(vec![network(text)?.trunc()])
+}
+
+/// The network as it is written, if it has host bits.
+pub(crate) fn with_host_bits(text: &str) -> Option<IpNet> {
+    network(text).filter(|net| *net != net.trunc())
+}
+
+fn network(text: &str) -> Option<IpNet> {
+    match text.split_once('/') {
+        Some((net, mask)) => {
+            parse_net(text).or_else(|| IpNet::with_netmask(address(net)?, address(mask)?).ok())
+        }
+        None => address(text).map(IpNet::from),
+    }
+}
+
+fn address(text: &str) -> Option<IpAddr> {
+    text.parse::<IpAddr>().ok().map(|address| address.to_canonical())
+}
+
+/// Whether a network is larger than any that one organisation has.
+pub(crate) fn is_very_wide(net: &IpNet) -> bool {
+    match net {
+        IpNet::V4(net) => net.prefix_len() < 8,
+        IpNet::V6(net) => net.prefix_len() < 16,
+    }
 }
 
 /// The networks of a GlobalNetworkSet.
@@ -70,10 +108,17 @@ pub(crate) fn entries(set: &AnyResource) -> impl Iterator<Item = IpNet> {
 }
 
 /// Networks for many lookups.
-pub(crate) struct NetSet(Vec<IpNet>);
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct NetSet(Vec<IpNet>);
 
 impl NetSet {
-    pub(crate) fn new(mut nets: Vec<IpNet>) -> NetSet {
+    /// The private and reserved networks.
+    pub fn private() -> NetSet {
+        NetSet::new(PRIVATE.iter().filter_map(|net| parse_net(net)).collect())
+    }
+
+    /// The networks can overlap.
+    pub fn new(mut nets: Vec<IpNet>) -> NetSet {
         // A network is sorted before those that it contains, which are then left out.
         nets.sort_unstable_by_key(|net| (net.network(), net.prefix_len()));
         nets.dedup_by(|next, one| one.contains(&*next));
@@ -81,17 +126,43 @@ impl NetSet {
     }
 
     /// The networks, sorted and without overlaps.
-    pub(crate) fn all(&self) -> &[IpNet] {
+    pub fn all(&self) -> &[IpNet] {
         &self.0
     }
 
     /// The networks that have an address of `net`.
-    pub(crate) fn overlapping(&self, net: &IpNet) -> &[IpNet] {
+    pub fn overlapping(&self, net: &IpNet) -> &[IpNet] {
         let rest = &self.0[self.0.partition_point(|own| own.broadcast() < net.network())..];
         &rest[..rest.partition_point(|own| own.network() <= net.broadcast())]
     }
 
-    pub(crate) fn overlaps(&self, net: &IpNet) -> bool {
+    /// Whether the set has an address of `net`.
+    pub fn overlaps(&self, net: &IpNet) -> bool {
         !self.overlapping(net).is_empty()
     }
+
+    /// The addresses of `nets` that this set lacks, sorted. A network that it has in part is divided.
+    pub fn remove_from(&self, mut nets: Vec<IpNet>) -> Vec<IpNet> {
+        let mut rest = Vec::with_capacity(nets.len());
+        while let Some(net) = nets.pop() {
+            match self.overlapping(&net) {
+                [] => rest.push(net),
+                [own] if own.contains(&net) => {}
+                _ => nets.extend(net.subnets(net.prefix_len() + 1).into_iter().flatten()),
+            }
+        }
+        rest.sort_unstable();
+        rest.dedup();
+        rest
+    }
+}
+
+#[test]
+fn removal_divides_only_the_networks_that_overlap() {
+    let nets = |text: &str| text.split(' ').filter_map(parse_net).collect::<Vec<_>>();
+    let removed = NetSet::new(nets("192.0.2.5 10.0.0.0/8 2001:db8::/33"));
+    assert_eq!(
+        removed.remove_from(nets("192.0.2.0/29 10.1.0.0/16 198.51.100.0/24 2001:db8::/32")),
+        nets("192.0.2.0/30 192.0.2.4 192.0.2.6/31 198.51.100.0/24 2001:db8:8000::/33")
+    );
 }

@@ -1,12 +1,11 @@
 //! The commands that need no manifest. [`protect`], [`rule`] and [`block`] turn their arguments into a Command, and [`send`] lets the
 //! node plan and write it. For a node that is too old for that, [`older_node`] runs the same planner here, on a [`remote_source`].
 //!
-//! [`status`] only reads, and [`rule_table`] prints its rules. [`list`] and [`list_file`] read what the user has downloaded.
+//! [`status`] only reads, and [`rule_table`] prints its rules. [`list`] reads what the user has downloaded.
 
 pub(super) mod block;
 pub(super) mod flows;
 mod list;
-pub(crate) mod list_file;
 mod older_node;
 mod preview;
 pub(super) mod protect;

@@ -1,0 +1,78 @@
+//! What the name of a column or of a JSON field says about its values.
+
+/// Parts of names that only say that the value is an address. A part comes before those that it contains.
+const ADDRESS_WORDS: [&str; 12] = [
+    "addresses",
+    "address",
+    "adresse",
+    "addr",
+    "ipv4",
+    "ipv6",
+    "ip",
+    "ranges",
+    "range",
+    "networks",
+    "network",
+    "host",
+];
+
+/// Parts of the names of remarks.
+const NOTE_WORDS: [&str; 8] =
+    ["comment", "description", "note", "reason", "remark", "reporter", "reportedby", "hostname"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    /// An address, a network or a range.
+    Address,
+    /// The first address of a range. The name can also stand for a date.
+    First,
+    /// The last one.
+    Last,
+    /// A prefix length or a mask.
+    Length,
+    /// A network, or only its length.
+    Prefix,
+    /// A remark, whose addresses are no entries.
+    Note,
+    /// The name says nothing, or there is none.
+    Unknown,
+}
+
+impl Role {
+    pub(super) fn of(name: &str) -> Role {
+        let mut name = name.to_lowercase();
+        let mentions_ip = name.split(|letter: char| !letter.is_alphanumeric()).any(|word| word == "ip");
+        name.retain(char::is_alphanumeric);
+        if name.is_empty() {
+            return Role::Unknown;
+        }
+        if NOTE_WORDS.iter().any(|word| name.contains(word)) {
+            return Role::Note;
+        }
+        for word in ADDRESS_WORDS {
+            if name.contains(word) {
+                name = name.replace(word, "");
+            }
+        }
+        match name.as_str() {
+            "" | "s" | "net" | "src" | "dst" | "source" | "destination" | "client" | "remote" => {
+                Role::Address
+            }
+            "first" | "start" | "starting" | "begin" | "from" | "low" | "lower" | "min" => Role::First,
+            "last" | "end" | "ending" | "stop" | "to" | "high" | "upper" | "max" => Role::Last,
+            "length" | "len" | "bits" | "prefixlength" | "prefixlen" | "prefixbits" | "prefixsize"
+            | "plen" | "pfxlen" | "cidrlength" | "cidrlen" | "cidrbits" | "cidrmask" | "mask" | "netmask"
+            | "subnetmask" | "masklength" | "masklen" | "maskbits" => Role::Length,
+            "prefix" | "prefixes" | "cidr" | "cidrs" | "cidrprefix" | "cidrblock" | "subnet" | "netblock" => {
+                Role::Prefix
+            }
+            _ if mentions_ip => Role::Address,
+            _ => Role::Unknown,
+        }
+    }
+
+    /// Whether an entry can begin in such a column.
+    pub(super) fn begins_entry(self) -> bool {
+        matches!(self, Role::Address | Role::First | Role::Prefix)
+    }
+}
