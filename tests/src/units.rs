@@ -23,11 +23,20 @@ pub fn values(unit: &str, directive: &str) -> Vec<String> {
 }
 
 /// Runs the script of the boot unit on a host with another data directory. Returns whether it succeeded.
+/// The folder for the copy of the ruleset is beside that directory.
 pub fn boot(host: &Namespace, data_dir: &Path) -> bool {
     let start = values(&unit("appliance-firewall.service"), "ExecStart");
     let [start] = &start[..] else { panic!("one ExecStart: {start:?}") };
     let script = start.strip_prefix("/bin/sh -c '").and_then(|script| script.strip_suffix('\''));
     let script = script.expect("a shell and its script").replace("$$", "$");
     assert!(!script.contains(DATA_DIR) && !script.contains('%'), "{script}");
-    run(host.command("/bin/sh").args(["-c", &script]).env("APPLIANCE_DATA_DIR", data_dir), "").code == 0
+    run(
+        host.command("/bin/sh")
+            .args(["-c", &script])
+            .env("APPLIANCE_DATA_DIR", data_dir)
+            .env("APPLIANCE_BOOT_COPY", data_dir.with_file_name("appliance-boot")),
+        "",
+    )
+    .code
+        == 0
 }

@@ -5,7 +5,8 @@
 
 #[cfg(target_env = "gnu")]
 mod allocator;
-pub(crate) mod default_objects;
+pub(crate) mod boot_copy;
+mod default_objects;
 pub(crate) mod logging;
 pub(crate) mod running_node;
 pub(crate) mod signals;

@@ -16,13 +16,15 @@ use appliance_registry::history::compaction;
 use appliance_registry::registry::Registry;
 use appliance_registry::write::{expiry, trial_expiry};
 
+use super::boot_copy;
 use crate::config::Config;
 
-/// Starts the compaction of the store, and the periodic snapshots.
+/// Starts the compaction of the store, the copy for the boot unit, and the periodic snapshots.
 pub(super) fn of_store(tasks: &mut Tasks, config: &Config, cluster: &ClusterHandle, registry: &Registry) {
     let ClusterHandle { records, node_name, data_dir, .. } = cluster;
     tasks
         .spawn("compaction", compaction::run(records.clone(), registry.history().clone(), node_name.clone()));
+    tasks.spawn("boot copy", boot_copy::run(config.data_dir.clone()));
     if let Some(interval) = config.snapshot_interval {
         let schedule = periodic_snapshots::Schedule { interval, keep: config.snapshot_keep };
         tasks.spawn(

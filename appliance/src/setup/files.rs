@@ -77,15 +77,15 @@ pub(super) fn config() -> String {
 
 /// The content of [`DROP_INS`]. The path must need no quoting.
 pub(super) fn drop_ins(data_dir: &str) -> [String; 2] {
-    let head = format!(
-        "# Written by `appliance install`, for data-dir in config.yaml.\n[Unit]\nRequiresMountsFor={data_dir}\n"
-    );
+    let head = "# Written by `appliance install`, for data-dir in config.yaml.\n[Unit]\n";
     let conditions = BOOT_UNIT.lines().filter(|line| line.starts_with("ConditionPathExists="));
-    let conditions: String = conditions.map(|line| line.replace(DATA_DIR, data_dir) + "\n").collect();
+    let conditions: String = conditions
+        .map(|line| line.replace(&format!("{DATA_DIR}/"), &format!("{data_dir}/")) + "\n")
+        .collect();
     [
         format!("{head}ConditionPathExists=\n{conditions}\n[Service]\n{VARIABLE}{data_dir}\n"),
         // With `ProtectHome=yes`, no folder below /home could be made visible.
-        format!("{head}\n[Service]\nProtectHome=tmpfs\nBindPaths={data_dir}\n"),
+        format!("{head}RequiresMountsFor={data_dir}\n\n[Service]\nProtectHome=tmpfs\nBindPaths={data_dir}\n"),
     ]
 }
 

@@ -12,6 +12,9 @@ use super::system;
 use crate::config::sources;
 use crate::terminal::{CommandError, ask, check_root, print};
 
+/// The folder from which the boot unit loads the ruleset if the data directory has none.
+const BOOT_COPY: &str = "/var/lib/appliance-boot";
+
 /// The arguments of `reset`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -55,8 +58,11 @@ pub(crate) fn run(args: ResetArgs) -> Result<(), CommandError> {
     })?;
     data_dir.reset()?;
     if args.open {
-        let saved = data_dir.join(layout::DATAPLANE);
-        if saved.exists() {
+        let mut folders = vec![data_dir.join(layout::DATAPLANE)];
+        if is_used_by_service(path) {
+            folders.push(BOOT_COPY.into());
+        }
+        for saved in folders.into_iter().filter(|folder| folder.exists()) {
             fs::remove_dir_all(&saved).map_err(cannot("remove", &saved))?;
         }
         // A table that does not exist cannot be deleted.

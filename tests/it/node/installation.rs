@@ -5,7 +5,6 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use appliance_tests::ctl::program;
-use appliance_tests::netns::Namespace;
 use appliance_tests::prerequisites::appliance;
 use appliance_tests::units::{unit, values};
 
@@ -42,15 +41,4 @@ fn installation_has_units_pages_and_completion_and_keeps_the_configuration() {
     fs::write(&config, "site: a\n").expect("change it");
     install(root.path());
     assert_eq!(fs::read_to_string(&config).expect("the file"), "site: a\n");
-}
-
-#[test]
-fn stop_of_nftables_service_deletes_all_tables_but_ours() {
-    let stop =
-        values(&unit("nftables-drop-in.conf"), "ExecStop").pop().expect("a command").replace("$$", "$");
-    let host = Namespace::new("host");
-    let _ = host.shell("nft 'add table inet filter; add table inet appliance; add table ip appliance; add table inet appliance2'");
-    for _ in 0..2 {
-        assert_eq!(host.shell(&format!("{stop} && nft list tables")).trim(), "table inet appliance");
-    }
 }

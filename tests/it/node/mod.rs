@@ -4,6 +4,7 @@ mod durability;
 mod errors;
 mod installation;
 mod monitoring;
+mod nftables_service;
 mod platforms;
 mod released_data;
 mod stored_data;

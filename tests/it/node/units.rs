@@ -7,7 +7,8 @@ use appliance_tests::ctl::run;
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;
-use appliance_tests::testbed::{ALLOWING, BARE, Testbed};
+use appliance_tests::testbed::{ALLOWING, BARE, Testbed, policy};
+use appliance_tests::tmpfs::Tmpfs;
 use appliance_tests::units::{DATA_DIR, boot, unit, values};
 
 /// Whether a directive contains this unit.
@@ -26,7 +27,8 @@ fn boot_unit_starts_before_the_network_and_after_nftables_service() {
     assert!(names(&unit, "Before", "network-pre.target") && names(&unit, "Wants", "network-pre.target"));
     assert!(names(&unit, "After", "nftables.service"), "nftables.service starts with flush ruleset");
     assert!(names(&unit, "Before", "shutdown.target") && names(&unit, "Conflicts", "shutdown.target"));
-    assert!(names(&unit, "RequiresMountsFor", DATA_DIR) && names(&unit, "WantedBy", "sysinit.target"));
+    assert!(values(&unit, "RequiresMountsFor").is_empty(), "a volume can need the network");
+    assert!(names(&unit, "After", "local-fs.target") && names(&unit, "WantedBy", "sysinit.target"));
     assert_eq!(
         (values(&unit, "Type"), values(&unit, "RemainAfterExit")),
         (vec!["oneshot".into()], vec!["yes".into()])
@@ -66,6 +68,28 @@ fn systemd_accepts_the_units() {
         let printed = run(Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(&path), "");
         assert!(printed.code == 0 && !printed.err.contains(name), "{printed:?}");
     }
+}
+
+#[test]
+fn host_boots_closed_before_its_data_volume_is_mounted() {
+    let mut testbed = Testbed::enforcing(BARE);
+    // This is another file system than that of the data.
+    let root = tempfile::tempdir().expect("a directory");
+    let copies = root.path().join("appliance-boot");
+    let _mount = Tmpfs::mount(copies.clone(), 4);
+    testbed.node.stop();
+    testbed.node.set_environment("STATE_DIRECTORY", &format!("{DATA_DIR}:{}", copies.display()));
+    testbed.node.run();
+    testbed
+        .node
+        .apply(&policy("web", "ingress: [{action: Allow, protocol: TCP, destination: {ports: [8055]}}]"));
+    eventually_true("the copy", || {
+        fs::read_to_string(copies.join("ruleset.nft")).is_ok_and(|text| text.contains("gnp/web"))
+    });
+    testbed.node.stop();
+    let _ = testbed.h1.namespace.shell("nft flush ruleset");
+    assert!(boot(&testbed.h1.namespace, &root.path().join("not-mounted")));
+    assert!(testbed.reaches(8055) && !testbed.reaches(8056));
 }
 
 /// A host with a stopped node and two saved rulesets: the last one is open, the previous one is closed.
