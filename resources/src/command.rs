@@ -41,6 +41,10 @@ object! {
         "block" => block: Option<BlockSpec>,
         /// Ends blocks.
         "unblock" => unblock: Option<UnblockSpec>,
+        /// Names networks that no ban or list blocks.
+        "neverBlock" => never_block: Option<NeverBlockSpec>,
+        /// Downloads a list again now.
+        "refresh" => refresh: Option<RefreshSpec>,
         /// Restores the policy of an earlier revision.
         "rollback" => rollback: Option<RollbackSpec>,
         /// Starts a Trial with this duration, from 5s to 1h, instead of storing the change.
@@ -114,6 +118,8 @@ object! {
         "list" => list: Option<String>,
         /// Replaces the addresses and networks of that list.
         "addresses" => addresses: Option<Vec<String>>,
+        /// Keeps that list equal to the files at some URLs, instead of addresses.
+        "download" => download: Option<DownloadSpec>,
     }
 
     /// The addresses to block.
@@ -122,6 +128,8 @@ object! {
         "addresses" => addresses: Vec<String>,
         /// The name of a list, whose content the addresses replace.
         "list" => list: Option<String>,
+        /// Keeps that list equal to the files at some URLs, instead of addresses.
+        "download" => download: Option<DownloadSpec>,
         /// The program that blocks, so that it can end its own blocks.
         "by" => by: Option<String>,
         /// Ends the block after this time.
@@ -136,6 +144,34 @@ object! {
         "list" => list: Option<String>,
         /// Ends only the blocks of this program.
         "by" => by: Option<String>,
+    }
+
+    /// The URLs of a list. The node downloads them before it responds.
+    pub struct DownloadSpec {
+        /// HTTPS URLs. Every host and every user can read them.
+        "urls" => urls: Vec<String>,
+        /// The time between two downloads, such as 6h. If omitted, it stays as it is, at first 24h.
+        "every" => every: Option<String>,
+        /// Leaves out private and reserved networks. For block and deny, that is always done.
+        "publicOnly" => public_only: bool,
+        /// Stores this download even if it is much smaller or wider than the list.
+        "accept" => accept: bool,
+    }
+
+    /// The list to download.
+    pub struct RefreshSpec {
+        /// The name of a list that has URLs.
+        "list" => list: String,
+        /// Stores this download even if it is much smaller or wider than the list.
+        "accept" => accept: bool,
+    }
+
+    /// The networks that no ban or list blocks.
+    pub struct NeverBlockSpec {
+        /// Addresses, networks or ranges to add.
+        "addresses" => addresses: Vec<String>,
+        /// Removes them instead.
+        "remove" => remove: bool,
     }
 
     /// The state to restore.
@@ -211,6 +247,8 @@ string_enum! {
         Kept,
         /// Something that a user has set is lost.
         Replaced,
+        /// A list omits some of its addresses.
+        LeftOut,
         /// A PolicyTest fails.
         TestFails,
         /// Any other cause.

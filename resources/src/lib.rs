@@ -40,6 +40,7 @@ pub mod field_error;
 pub mod host_state;
 pub mod kinds;
 pub mod labels;
+pub mod list_age;
 pub mod listener;
 pub mod live_trace;
 pub mod managed_fields;
@@ -84,6 +85,7 @@ pub use crate::kinds::felix_configuration::{FelixConfiguration, FelixConfigurati
 pub use crate::kinds::global_network_policy::GlobalNetworkPolicy;
 pub use crate::kinds::global_network_set::{GlobalNetworkSet, GlobalNetworkSetSpec};
 pub use crate::kinds::host_endpoint::{EndpointPort, HostEndpoint, HostEndpointSpec};
+pub use crate::kinds::list_source::{ListSource, ListSourceSpec};
 pub use crate::kinds::network_set::NetworkSet;
 pub use crate::kinds::node::{Node, NodeAddress, NodeBgp, NodeSpec, NodeStatus, OrchRef};
 pub use crate::kinds::node_report::{

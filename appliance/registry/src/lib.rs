@@ -29,6 +29,7 @@ pub mod registry;
 #[allow(dead_code, unreachable_pub, reason = "the file belongs to the library of the end-to-end tests")]
 mod rng;
 pub mod selection;
+pub mod spared;
 pub mod stored;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

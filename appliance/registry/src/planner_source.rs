@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use appliance_analysis::evaluator::Changes;
 use appliance_cluster::records::{self, OPEN_TRIAL, feature_level, reported_addresses};
+use appliance_planner::never_block::Remainder;
 use appliance_planner::rollback::Rollback;
 use appliance_planner::source::{PlanError, Source};
 use appliance_resources::network::HostNetwork;
@@ -15,7 +16,7 @@ use crate::error::{ApiError, expired};
 use crate::history::ListError;
 use crate::registry::Registry;
 use crate::selection::Selection;
-use crate::stored;
+use crate::{spared, stored};
 
 /// The store, for one attempt of a write.
 pub(crate) struct StoreSource<'a> {
@@ -74,6 +75,10 @@ impl Source for StoreSource<'_> {
         feature_level::why_below(self.reader, feature_level::INTERFACES, "this command").map_err(unreadable)
     }
 
+    fn member_addresses(&self) -> Result<Vec<IpAddr>, PlanError> {
+        Ok(spared::members(self.reader).map_err(unreadable)?.into_keys().collect())
+    }
+
     fn joined_after(&self, host: &str, revision: u64) -> Result<bool, PlanError> {
         let name = self.reader.get(&records::name_key(host)).map_err(unreadable)?;
         Ok(name.is_some_and(|name| name.create_revision.0 > revision))
@@ -110,6 +115,15 @@ pub async fn read_past(registry: &Registry, rollback: &mut Rollback) -> Result<(
         Err(ListError::Fatal(error)) => return Err(error.into()),
     };
     rollback.past = records.iter().map(decode).collect::<Result<_, _>>()?;
+    // The guard would refuse the whole rollback for a block of a network that is never blocked now.
+    let never = spared::never_blocked(registry.reader())?;
+    for object in std::mem::take(&mut rollback.past) {
+        match Remainder::of(&object, &never) {
+            Remainder::Unaffected | Remainder::Conflict(_) => rollback.past.push(object),
+            Remainder::Part(rest) => rollback.past.push(*rest),
+            Remainder::Nothing => {}
+        }
+    }
     Ok(())
 }
 

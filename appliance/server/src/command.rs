@@ -5,18 +5,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_agent::{listeners, services};
+use appliance_planner::list::List;
+use appliance_planner::list_source::Origin;
 use appliance_planner::plan::Plan;
 use appliance_planner::protect::{Protect, SshSearch};
 use appliance_planner::request::{Defaults, Request};
 use appliance_planner::rollback::reason;
 use appliance_planner::rule::network::OwnHost;
+use appliance_planner::text::first_names;
 use appliance_registry::error::ApiError;
 use appliance_registry::options::{Freshness, WriteOptions};
+use appliance_registry::policy_cache::prepared;
+use appliance_registry::write::block_audit::Audit;
 use appliance_registry::write::command::{Command, Done, NewTrial};
 use appliance_registry::write::transaction::{Action, Change};
 use appliance_registry::{planner_source, warnings};
 use appliance_resources::command::{self as wire, CommandSpec, CommandStatus, WarningReason};
-use appliance_resources::expiry::Time;
+use appliance_resources::expiry::{EARLIEST, Time};
 use appliance_resources::packet::TCP;
 use appliance_resources::{Kind, ResourceKey, Status};
 use appliance_storage::{Author, Op, Revision};
@@ -25,6 +30,7 @@ use serde_json::{Value, json};
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
+use crate::lists::refresh::Refresh;
 use crate::queries::{self, exposure};
 use crate::request::{Scope, Verb};
 use crate::response::body;
@@ -33,6 +39,9 @@ use crate::verbs::{create, transaction};
 
 /// Limit for the body: a list with a million of the longest networks.
 const BODY_BYTES_MAX: usize = 48 * 1024 * 1024;
+
+/// Blocks that a message names.
+const NAMED_MAX: usize = 5;
 
 /// A viewer can run a command that changes nothing, but must not make the node read a long list.
 pub(crate) fn body_bytes_max(call: &Call<'_>) -> usize {
@@ -56,6 +65,10 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
         }
         _ => {}
     }
+    let refresh = match request.list_to_download() {
+        Some(list) => Some(download(api, call, list, now, trial.is_none() && !options.dry_run).await?),
+        None => None,
+    };
     let trial = new_trial(api, trial, &author, &options).await?;
     let command = Command {
         request: &request,
@@ -63,7 +76,15 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
         trial: trial.as_ref(),
         authorise: &|change| authorise(call, change),
     };
-    let Done { plan, revision, unstored } = api.write(call, author).command(&command, &options).await?;
+    let mut result = api.write(call, author).command(&command, &options).await;
+    if let Some(refresh) = refresh {
+        refresh.finish(&mut result).await;
+    }
+    let mut done = result?;
+    if matches!(request, Request::NeverBlock(_)) && !options.dry_run {
+        correct_blocks(api, &mut done).await;
+    }
+    let Done { plan, revision, unstored } = done;
     let mut status = match plan {
         Some(mut plan) => {
             for message in call.warnings.take() {
@@ -181,6 +202,45 @@ async fn add_hosts(api: &Api, call: &Call<'_>, protect: &mut Protect) -> Result<
         protect.hosts.insert(member.name, search);
     }
     Ok(())
+}
+
+/// Checks the role first, because even a dry run makes the node send requests. `sent` is the time of the client.
+async fn download<'a>(
+    api: &'a Api,
+    call: &Call<'_>,
+    list: &mut List,
+    sent: Time,
+    is_stored: bool,
+) -> Result<Refresh<'a>, ApiError> {
+    let kind = if matches!(list.origin, Origin::Urls(_)) { Kind::ListSource } else { Kind::GlobalNetworkSet };
+    call.authorise(Verb::Update, &Scope { kind, namespace: None, name: None })?;
+    let mut now = prepared::now(api.registry.reader());
+    if call.now < EARLIEST {
+        now = now.max(sent);
+    }
+    // This is rare, and must not make the future of each request larger.
+    Box::pin(Refresh::begin(api.cluster(), list, now, is_stored)).await
+}
+
+/// Applies `never-block` to the stored blocks before the response. The leader would do it some seconds later.
+async fn correct_blocks(api: &Api, done: &mut Done) {
+    let Some(plan) = done.plan.as_mut().filter(|plan| plan.is_change()) else { return };
+    let mut audit = Audit::default();
+    match Box::pin(audit.update(&api.registry, &api.options.node_name)).await {
+        Ok(blocks) if blocks.is_empty() => {}
+        Ok(blocks) => {
+            let names = first_names(blocks.iter().map(|key| &key.name), NAMED_MAX);
+            plan.messages.push(format!("Taken out of: {names}"));
+        }
+        Err(error) => plan.warn(
+            WarningReason::Kept,
+            format!("the leader will change the stored blocks, because this node could not: {error}"),
+        ),
+    }
+    for finding in audit.findings() {
+        plan.warn(WarningReason::Kept, finding);
+    }
+    done.revision = api.registry.reader().revision();
 }
 
 async fn new_trial(

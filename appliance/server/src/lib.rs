@@ -28,6 +28,7 @@ pub(crate) mod health;
 pub(crate) mod kubernetes;
 pub(crate) mod leader_proxy;
 pub mod listen;
+pub mod lists;
 pub mod load;
 pub mod metrics;
 pub(crate) mod queries;

@@ -14,7 +14,8 @@ use appliance_cluster::tasks::{Lifetime, Tasks};
 use appliance_registry::failing_tests;
 use appliance_registry::history::compaction;
 use appliance_registry::registry::Registry;
-use appliance_registry::write::{expiry, trial_expiry};
+use appliance_registry::write::{block_audit, expiry, trial_expiry};
+use appliance_server::lists;
 
 use crate::config::Config;
 
@@ -70,6 +71,10 @@ pub(super) fn of_policy(
         network_reporter::run(cluster.clone(), !config.no_report_addresses, report),
     );
     tasks.spawn("failing tests", failing_tests::run(registry.clone(), cluster.alarms.clone()));
+    tasks.spawn("block audit", block_audit::run(registry.clone(), node_name.clone(), cluster.alarms.clone()));
+    if !cluster.restricted {
+        tasks.spawn("list downloads", lists::task::run(cluster.clone(), registry.clone()));
+    }
     tasks.spawn("expiry", expiry::run(registry.clone(), node_name.clone()));
     tasks.spawn("trial expiry", trial_expiry::run(registry.clone(), node_name));
     tasks.spawn("policy cache", registry.prepare_for_writes());

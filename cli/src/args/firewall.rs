@@ -185,7 +185,7 @@ pub(crate) struct RuleFlags {
     #[arg(long = "for", value_name = "DURATION", value_parser = lifetime)]
     pub(crate) lifetime: Option<Duration>,
     /// Take the rule back
-    #[arg(long, conflicts_with_all = ["lifetime", "filename"])]
+    #[arg(long, conflicts_with_all = ["lifetime", "content"])]
     pub(crate) remove: bool,
     #[command(flatten)]
     pub(crate) list: ListFlags,
@@ -195,13 +195,22 @@ pub(crate) struct RuleFlags {
 #[derive(Debug, Args)]
 pub(crate) struct ListFlags {
     /// Replace the list by the addresses in this file, or - for stdin
-    #[arg(short = 'f', long, value_name = "PATH", requires = "list")]
+    #[arg(short = 'f', long, value_name = "PATH", requires = "list", group = "content")]
     pub(crate) filename: Option<PathBuf>,
+    /// Keep the list equal to the file at this HTTPS URL; can be repeated
+    #[arg(long, value_name = "URL", requires = "list", group = "content")]
+    pub(crate) url: Vec<String>,
+    /// With --url: the time between two downloads [default: 24h]
+    #[arg(long, value_name = "DURATION", requires = "url", conflicts_with = "filename", value_parser = duration::parse)]
+    pub(crate) every: Option<Duration>,
+    /// With --url: store this download even if it is much smaller or wider than the list
+    #[arg(long, requires = "url", conflicts_with = "filename")]
+    pub(crate) accept: bool,
     /// The name of a list of addresses
     #[arg(long, value_name = "NAME", value_parser = list::parse_name)]
     pub(crate) list: Option<String>,
     /// Leave out the private and reserved networks in the file
-    #[arg(long, requires = "filename")]
+    #[arg(long, requires = "content")]
     pub(crate) public_only: bool,
 }
 
@@ -209,7 +218,8 @@ pub(crate) struct ListFlags {
 #[command(after_help = "Examples:\n  \
     appliance ctl block 203.0.113.7 --for 1h\n  \
     appliance ctl block 198.51.100.0/24 --reason 'ticket 88'\n  \
-    appliance ctl block -f drop.txt --list spamhaus\n\n\
+    appliance ctl block -f drop.txt --list spamhaus\n  \
+    appliance ctl block --list drop --url https://lists.example.org/drop.txt --every 6h\n\n\
     A block applies to all hosts, also to those that are not protected, and ends open connections. The hosts can still connect to\n\
     the address. Your own address and those of members are refused.")]
 pub(crate) struct Block {
@@ -217,8 +227,8 @@ pub(crate) struct Block {
     #[arg(
         value_name = "ADDRESS",
         value_delimiter = ',',
-        required_unless_present = "filename",
-        conflicts_with = "list"
+        required_unless_present_any = ["filename", "url"],
+        conflicts_with_all = ["list", "url"]
     )]
     pub(crate) addresses: Vec<String>,
     /// End the block after this time: 10m, 1h, 7d, or a number of seconds
@@ -270,6 +280,37 @@ pub(crate) struct Status {
     pub(crate) all: bool,
     #[command(flatten)]
     pub(crate) format: OutputFlag,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  appliance ctl never-block 192.0.2.0/24\n  appliance ctl never-block 192.0.2.0/24 --remove\n\n\
+    Stored bans of these networks end, lists leave them out, and a new block is refused. `get safetysettings -o yaml` shows them."
+)]
+pub(crate) struct NeverBlock {
+    /// Addresses, networks or ranges
+    #[arg(value_name = "ADDRESS", value_delimiter = ',', required = true)]
+    pub(crate) addresses: Vec<String>,
+    /// Allow blocks of them again
+    #[arg(long)]
+    pub(crate) remove: bool,
+    #[command(flatten)]
+    pub(crate) change: ChangeFlags,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  appliance ctl refresh drop\n  appliance ctl refresh drop --accept --dry-run"
+)]
+pub(crate) struct Refresh {
+    /// The name of a list that has a URL
+    #[arg(value_name = "LIST", value_parser = list::parse_name)]
+    pub(crate) list: String,
+    /// Store this download even if it is much smaller or wider than the list
+    #[arg(long)]
+    pub(crate) accept: bool,
+    #[command(flatten)]
+    pub(crate) change: ChangeFlags,
 }
 
 fn lifetime(text: &str) -> Result<Duration, String> {

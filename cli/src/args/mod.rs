@@ -122,6 +122,10 @@ pub(crate) enum Command {
     Block(firewall::Block),
     /// End a block
     Unblock(firewall::Unblock),
+    /// Name networks that no ban or list blocks
+    NeverBlock(firewall::NeverBlock),
+    /// Download a list from its URL now
+    Refresh(firewall::Refresh),
     /// Show whether a host is protected, which ports are open, and what is blocked
     Status(firewall::Status),
     /// Show what hosts have denied, and by which rule
@@ -440,7 +444,11 @@ impl Command {
 
     /// Whether the command can close SSH for everybody, so that the node should know its ports. Finding them takes a moment.
     pub(crate) fn can_close_ssh(&self) -> bool {
-        self.changes() && !matches!(self, Command::Block(_) | Command::Unblock(_))
+        self.changes()
+            && !matches!(
+                self,
+                Command::Block(_) | Command::Unblock(_) | Command::NeverBlock(_) | Command::Refresh(_)
+            )
     }
 
     /// Whether the command changes objects, or calculates a change.
@@ -449,7 +457,7 @@ impl Command {
             Command::Create(_) | Command::Apply(_) | Command::Replace(_) | Command::Delete(_) => true,
             Command::Patch(_) | Command::Label(_) | Command::Edit(_) | Command::Diff(_) => true,
             Command::Protect(_) | Command::Unprotect(_) | Command::Allow(_) | Command::Deny(_) => true,
-            Command::Block(_) | Command::Unblock(_) => true,
+            Command::Block(_) | Command::Unblock(_) | Command::NeverBlock(_) | Command::Refresh(_) => true,
             Command::Suggest(args) => args.enforce,
             Command::Rollback(_) | Command::Sever(_) | Command::Leave(_) => true,
             Command::Trial(verb) => !matches!(verb, trial::Trial::Status(_)),

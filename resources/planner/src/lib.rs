@@ -11,6 +11,8 @@
 //! | [`protect`], and a join | a HostEndpoint `*`, a FelixConfiguration and two shared policies |
 //! | `allow`, `deny` ([`rule`]) | a GlobalNetworkPolicy for each port. Its name follows from the rule, so a repetition finds it |
 //! | [`block`] | a GlobalNetworkSet for each address, or some for a [`list`] |
+//! | `--url`, `refresh` | also a ListSource ([`list_source`]). The caller downloads, and reads the files with [`list_file`] |
+//! | [`never_block`] | the SafetySettings |
 //! | [`rollback`] | all kinds of policy |
 //!
 //! A node plans inside its write pipeline. `ctl` plans only for a node that is too old for that.
@@ -20,7 +22,9 @@ mod fleet;
 mod interfaces;
 pub mod list;
 pub mod list_file;
+pub mod list_source;
 pub mod nets;
+pub mod never_block;
 pub mod peers;
 pub mod plan;
 pub mod ports;
@@ -28,6 +32,7 @@ pub mod protect;
 pub mod request;
 pub mod rollback;
 pub mod rule;
+mod sharp_change;
 pub mod source;
 pub mod suggestion;
 pub mod text;

@@ -4,20 +4,23 @@
 //! replicates only the difference of each.
 
 use appliance_resources::block::{BLOCK, LIST};
-use appliance_resources::command::WarningReason;
+use appliance_resources::command::{DownloadSpec, WarningReason};
 use appliance_resources::expiry::{EXPIRES, Time};
-use appliance_resources::protection::short_hash;
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::validate::name;
 use appliance_resources::{
-    AnyResource, GlobalNetworkSet, GlobalNetworkSetSpec, Kind, ObjectMeta, ResourceKey,
+    AnyResource, GlobalNetworkSet, GlobalNetworkSetSpec, Kind, ListSource, ListSourceSpec, ObjectMeta,
+    ResourceKey,
 };
 use ipnet::IpNet;
 
+use crate::list_source::{self, Origin, how_to_accept, part_prefix};
 use crate::nets::{self, entries};
+use crate::never_block::Omission;
 use crate::plan::{Plan, lasts, metadata};
+use crate::sharp_change;
 use crate::source::{PlanError, Source};
-use crate::text::{command_line, slug, until};
+use crate::text::{command_line, until};
 
 /// The average number of entries in a part is at most this. With the longest entries, it has about half of the limit for objects.
 const PART_ENTRIES: usize = 40_000;
@@ -28,9 +31,14 @@ const NAMED_MAX: usize = 3;
 /// The new content of a list.
 #[derive(Debug)]
 pub struct List {
-    pub(crate) name: String,
-    /// Sorted, and not empty.
-    pub(crate) nets: Vec<IpNet>,
+    /// Its name.
+    pub name: String,
+    /// Sorted, and not empty. For URLs, the caller adds them before it plans.
+    pub nets: Vec<IpNet>,
+    /// Where they come from.
+    pub origin: Origin,
+    /// Whether a sharp change is only a warning.
+    pub is_accepted: bool,
 }
 
 /// What a network set is for.
@@ -50,7 +58,39 @@ pub fn parse_name(text: &str) -> Result<String, String> {
 
 impl List {
     pub(crate) fn parse(name: String, addresses: &[String]) -> Result<List, String> {
-        Ok(List { name, nets: nets::parse_all(addresses)? })
+        Ok(List { name, nets: nets::parse_all(addresses)?, origin: Origin::File, is_accepted: true })
+    }
+
+    /// Checks the URLs, because they are used before the ListSource is written.
+    pub(crate) fn with_urls(name: String, download: DownloadSpec, purpose: Purpose) -> Result<List, String> {
+        let DownloadSpec { urls, every, public_only, accept } = download;
+        let spec =
+            ListSourceSpec { urls, every, public_only, block: matches!(purpose, Purpose::Block { .. }) };
+        let source = ListSource { metadata: ObjectMeta::named(&name), spec: spec.clone() };
+        AnyResource::from(source).validate().map_err(|errors| errors.to_string())?;
+        Ok(List { name, nets: Vec::new(), origin: Origin::Urls(spec), is_accepted: accept })
+    }
+
+    /// A list whose stored URLs are downloaded again.
+    pub fn to_refresh(name: String) -> List {
+        List {
+            name,
+            nets: Vec::new(),
+            origin: Origin::Refresh(ListSourceSpec::default()),
+            is_accepted: false,
+        }
+    }
+
+    /// Plans `refresh`.
+    pub(crate) fn refresh(&self, source: &dyn Source) -> Result<Plan, PlanError> {
+        let is_block = self.origin.spec().is_some_and(|spec| spec.block);
+        let mut plan = Plan::default();
+        self.replace(
+            source,
+            &mut plan,
+            if is_block { Purpose::Block { end: None } } else { Purpose::Rules },
+        )?;
+        Ok(plan)
     }
 
     /// Plans the changes from the stored parts to this content.
@@ -73,9 +113,92 @@ impl List {
                 );
             }
         }
-        let count = self.nets.len().div_ceil(PART_ENTRIES).next_power_of_two();
+        let mut before: Vec<IpNet> = stored.iter().flat_map(entries).collect();
+        before.sort_unstable();
+        let followed = list_source::find(source, name)?;
+        self.origin.plan(name, followed.as_ref(), plan)?;
+        let nets = self.without_omissions(source, plan, purpose, &before)?;
+        self.check_change(&before, &nets, followed.as_ref(), plan)?;
+        plan.say(self.describe(&before, &nets, purpose));
+        self.write_parts(source, plan, purpose, &nets, &stored)
+    }
+
+    /// Nobody checks a download, so it leaves out more than a file.
+    fn without_omissions(
+        &self,
+        source: &dyn Source,
+        plan: &mut Plan,
+        purpose: Purpose,
+        before: &[IpNet],
+    ) -> Result<Vec<IpNet>, PlanError> {
+        let mut omissions = match self.origin.spec() {
+            Some(spec) if spec.block => vec![Omission::private(), Omission::ssh_clients(source)?],
+            Some(spec) if spec.public_only => vec![Omission::private()],
+            _ => Vec::new(),
+        };
+        if let Purpose::Block { .. } = purpose {
+            omissions.push(Omission::never_blocked(source)?);
+            omissions.push(Omission::members(source, before)?);
+        }
+        let mut nets = self.nets.clone();
+        for omission in omissions {
+            nets = omission.apply(&self.name, nets, plan);
+            if nets.is_empty() {
+                return Err(format!(
+                    "the list {} would be empty, because it leaves out {}",
+                    self.name, omission.what
+                )
+                .into());
+            }
+        }
+        Ok(nets)
+    }
+
+    /// Refuses a download that differs sharply from the stored list. Other URLs are expected to have another size.
+    fn check_change(
+        &self,
+        before: &[IpNet],
+        after: &[IpNet],
+        followed: Option<&ListSource>,
+        plan: &mut Plan,
+    ) -> Result<(), String> {
+        let name = &self.name;
+        let has_same_urls =
+            self.origin.spec().zip(followed).is_some_and(|(new, old)| new.urls == old.spec.urls);
+        let (very_wide, smaller) =
+            (sharp_change::very_wide(before, after), sharp_change::smaller(before, after));
+        let mut objection = very_wide.clone();
+        if has_same_urls && !before.is_empty() {
+            objection = objection.or(smaller.clone()).or_else(|| sharp_change::wider(before, after));
+        }
+        if !self.is_accepted
+            && let Some(why) = objection
+        {
+            let remedy =
+                if has_same_urls { how_to_accept(name) } else { "If that is right, add --accept".to_owned() };
+            return Err(format!("with this download, the list {name} {why}. {remedy}"));
+        }
+        if let Some(why) = very_wide {
+            plan.warn(WarningReason::Other, format!("the list {name} {why}"));
+        }
+        if let Some(why) = smaller {
+            plan.warn(WarningReason::Replaced, format!("the list {name} {why}"));
+        }
+        Ok(())
+    }
+
+    fn write_parts(
+        &self,
+        source: &dyn Source,
+        plan: &mut Plan,
+        purpose: Purpose,
+        nets: &[IpNet],
+        stored: &[AnyResource],
+    ) -> Result<(), PlanError> {
+        let name = &self.name;
+        let count = nets.len().div_ceil(PART_ENTRIES).next_power_of_two();
         let mut contents = vec![Vec::new(); count];
-        for net in &self.nets {
+        for net in nets {
             contents[hash(net) % count].push(net_text(net));
         }
         let keys: Vec<ResourceKey> = (0..count).map(|index| part_key(name, index)).collect();
@@ -96,26 +219,16 @@ impl List {
         for unused in stored.iter().filter(|old| !keys.contains(&old.key())) {
             plan.delete(unused);
         }
-        let mut before: Vec<IpNet> = stored.iter().flat_map(entries).collect();
-        before.sort_unstable();
-        if self.nets.len() * 2 < before.len() {
-            let (before, after) = (before.len(), self.nets.len());
-            let message =
-                format!("the list {name} loses more than half of its entries: {after} instead of {before}");
-            plan.warn(WarningReason::Replaced, message);
-        }
-        plan.say(self.describe(&before, purpose));
         Ok(())
     }
 
-    fn describe(&self, before: &[IpNet], purpose: Purpose) -> String {
+    fn describe(&self, before: &[IpNet], after: &[IpNet], purpose: Purpose) -> String {
         let state = match purpose {
             Purpose::Rules => "List".to_owned(),
             Purpose::Block { end } => format!("Blocked{}: list", until(end)),
         };
-        let (added, removed) =
-            (difference(&self.nets, before, "added"), difference(before, &self.nets, "removed"));
-        format!("{state} {} with {} entries: {added}, {removed}", self.name, self.nets.len())
+        let (added, removed) = (difference(after, before, "added"), difference(before, after, "removed"));
+        format!("{state} {} with {} entries: {added}, {removed}", self.name, after.len())
     }
 }
 
@@ -134,9 +247,16 @@ impl Purpose {
 /// Plans the deletion of a blocked list.
 pub(crate) fn unblock(source: &dyn Source, name: &str) -> Result<Plan, PlanError> {
     let (mut plan, parts) = (Plan::default(), parts(source, name, Purpose::Block { end: None })?);
+    let followed =
+        list_source::find(source, name)?.filter(|followed| followed.spec.block).map(AnyResource::from);
+    if let Some(followed) = &followed {
+        plan.delete(followed);
+    }
     if parts.is_empty() {
         let first = part_key(name, 0);
         plan.depend_on(first.clone(), source.get(&first)?.as_ref());
+    }
+    if parts.is_empty() && followed.is_none() {
         plan.say(format!("Not blocked: list {name}"));
     } else {
         parts.iter().for_each(|part| plan.delete(part));
@@ -162,9 +282,7 @@ fn parts(source: &dyn Source, name: &str, purpose: Purpose) -> Result<Vec<AnyRes
 }
 
 fn part_key(list: &str, index: usize) -> ResourceKey {
-    let name =
-        if slug(list) == list { list.to_owned() } else { format!("{}-{}", slug(list), short_hash(list)) };
-    ResourceKey::global(Kind::GlobalNetworkSet, format!("list-{name}.{}", index + 1))
+    ResourceKey::global(Kind::GlobalNetworkSet, format!("{}{}", part_prefix(list), index + 1))
 }
 
 /// `2 added (192.0.2.1, 192.0.2.2)`, for the entries of `these` that the sorted `those` lacks.

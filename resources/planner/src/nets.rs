@@ -102,7 +102,7 @@ pub(crate) fn is_very_wide(net: &IpNet) -> bool {
 }
 
 /// The networks of a GlobalNetworkSet.
-pub(crate) fn entries(set: &AnyResource) -> impl Iterator<Item = IpNet> {
+pub fn entries(set: &AnyResource) -> impl Iterator<Item = IpNet> {
     let nets = if let AnyResource::GlobalNetworkSet(set) = set { &set.spec.nets[..] } else { &[] };
     nets.iter().filter_map(|net| parse_net(net))
 }

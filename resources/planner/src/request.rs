@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::{
-    BlockSpec, CommandSpec, ProtectSpec, RollbackSpec, RuleSpec, UnblockSpec,
+    BlockSpec, CommandSpec, NeverBlockSpec, ProtectSpec, RefreshSpec, RollbackSpec, RuleSpec, UnblockSpec,
 };
 use appliance_resources::expiry::{EARLIEST, Time};
 use appliance_resources::protection::check_label;
 use appliance_resources::{Action, Kind, PolicyType};
 
 use crate::block::{self, Block, Unblock};
-use crate::list::{self, List};
+use crate::list::{self, List, Purpose};
+use crate::never_block::NeverBlock;
 use crate::peers::Peers;
 use crate::plan::Plan;
 use crate::ports::Ports;
@@ -20,7 +21,7 @@ use crate::rule::Rules;
 use crate::rule::id::{Forward, RuleId};
 use crate::rule::periods::RuleOption;
 use crate::source::{PlanError, Source};
-use crate::{interfaces, nets, unprotect};
+use crate::{interfaces, list_source, nets, unprotect};
 
 /// Upper limit for `--for`.
 pub const FOR_SECONDS_MAX: u64 = 3_650 * 24 * 60 * 60;
@@ -44,6 +45,10 @@ pub enum Request {
     Block(Block),
     /// `unblock`.
     Unblock(Unblock),
+    /// `never-block`.
+    NeverBlock(NeverBlock),
+    /// `refresh`.
+    Refresh(List),
     /// `rollback`.
     Rollback(Rollback),
 }
@@ -60,7 +65,18 @@ pub struct Defaults<'a> {
 impl Request {
     /// Parses a command.
     pub fn parse(spec: &CommandSpec, defaults: Defaults<'_>) -> Result<Request, String> {
-        let CommandSpec { protect, unprotect, allow, deny, block, unblock, rollback, .. } = spec;
+        let CommandSpec {
+            protect,
+            unprotect,
+            allow,
+            deny,
+            block,
+            unblock,
+            never_block,
+            refresh,
+            rollback,
+            ..
+        } = spec;
         let requests = [
             protect.as_ref().map(|spec| defaults.protect(spec)),
             unprotect.as_ref().map(|spec| defaults.hosts(spec.hosts.as_deref()).map(Request::Unprotect)),
@@ -68,13 +84,15 @@ impl Request {
             deny.as_ref().map(|spec| defaults.rules(Action::Deny, spec)),
             block.as_ref().map(|spec| defaults.block(spec)),
             unblock.as_ref().map(parse_unblock),
+            never_block.as_ref().map(parse_never_block),
+            refresh.as_ref().map(parse_refresh),
             rollback.as_ref().map(parse_rollback),
         ];
         let mut requests = requests.into_iter().flatten();
         match (requests.next(), requests.next()) {
             (Some(request), None) => request,
             _ => Err(
-                "spec must have exactly one of protect, unprotect, allow, deny, block, unblock and rollback"
+                "spec must have exactly one of protect, unprotect, allow, deny, block, unblock, neverBlock, refresh and rollback"
                     .to_owned(),
             ),
         }
@@ -85,8 +103,23 @@ impl Request {
         match self {
             Request::Rules(rules) => rules.end,
             Request::Block(Block::List { end, .. } | Block::Addresses { end, .. }) => *end,
-            Request::Protect(_) | Request::Unprotect(_) | Request::Unblock(_) | Request::Rollback(_) => None,
+            Request::Protect(_)
+            | Request::Unprotect(_)
+            | Request::Unblock(_)
+            | Request::NeverBlock(_)
+            | Request::Refresh(_)
+            | Request::Rollback(_) => None,
         }
+    }
+
+    /// The list whose content the caller must download before it plans.
+    pub fn list_to_download(&mut self) -> Option<&mut List> {
+        let list = match self {
+            Request::Rules(rules) => rules.list.as_mut(),
+            Request::Block(Block::List { list, .. }) | Request::Refresh(list) => Some(list),
+            _ => None,
+        };
+        list.filter(|list| list.origin.spec().is_some())
     }
 
     /// Plans the command. `is_trial` is whether the changes will be tried first.
@@ -97,7 +130,13 @@ impl Request {
             Request::Rules(rules) => rules.plan(source, now, is_trial),
             Request::Block(block) => block.plan(source, now),
             Request::Unblock(unblock) => unblock.plan(source, now),
-            Request::Rollback(rollback) => rollback.plan(source, is_trial),
+            Request::NeverBlock(never) => never.plan(source, is_trial),
+            Request::Refresh(list) => list.refresh(source),
+            Request::Rollback(rollback) => {
+                let mut plan = rollback.plan(source, is_trial)?;
+                list_source::warn_of_restored(source, &mut plan)?;
+                Ok(plan)
+            }
         }
     }
 }
@@ -145,10 +184,17 @@ impl Defaults<'_> {
         if spec.remove && (spec.for_seconds.is_some() || spec.addresses.is_some()) {
             return Err("remove excludes forSeconds and addresses".to_owned());
         }
-        let list = match (name, &spec.addresses) {
-            (Some(name), Some(addresses)) => Some(List::parse(name, addresses)?),
-            (None, Some(_)) => return Err("addresses needs list; to name clients, use from".to_owned()),
-            (_, None) => None,
+        let list = match (name, &spec.addresses, spec.download.clone()) {
+            (_, None, None) => None,
+            (Some(name), Some(addresses), None) => Some(List::parse(name, addresses)?),
+            (None, Some(_), None) => return Err("addresses needs list; to name clients, use from".to_owned()),
+            (Some(name), None, Some(mut download)) if !spec.remove => {
+                download.public_only |= action == Action::Deny;
+                Some(List::with_urls(name, download, Purpose::Rules)?)
+            }
+            (_, _, Some(_)) => {
+                return Err("download needs list, and excludes addresses and remove".to_owned());
+            }
         };
         let (option, end) = (option(action, spec)?, self.end(spec.for_seconds, 1)?);
         Ok(Request::Rules(Box::new(Rules {
@@ -205,9 +251,18 @@ impl Defaults<'_> {
 
     fn block(self, spec: &BlockSpec) -> Result<Request, String> {
         let end = self.end(spec.for_seconds, block::step(spec.for_seconds))?;
+        if spec.download.is_some() && (spec.list.is_none() || !spec.addresses.is_empty() || end.is_some()) {
+            return Err("--url needs --list, and excludes addresses and --for".to_owned());
+        }
         Ok(Request::Block(match list_name(spec.list.as_deref())? {
             Some(_) if spec.by.is_some() => return Err("list and by exclude each other".to_owned()),
-            Some(name) => Block::List { list: List::parse(name, &spec.addresses)?, end },
+            Some(name) => {
+                let list = match spec.download.clone() {
+                    Some(download) => List::with_urls(name, download, Purpose::Block { end })?,
+                    None => List::parse(name, &spec.addresses)?,
+                };
+                Block::List { list, end }
+            }
             None => Block::Addresses { nets: single_blocks(&spec.addresses)?, by: spec.by.clone(), end },
         }))
     }
@@ -271,6 +326,15 @@ fn parse_unblock(spec: &UnblockSpec) -> Result<Request, String> {
             Unblock::Addresses { nets, by: spec.by.clone() }
         }
     }))
+}
+
+fn parse_never_block(spec: &NeverBlockSpec) -> Result<Request, String> {
+    Ok(Request::NeverBlock(NeverBlock { nets: single_blocks(&spec.addresses)?, removes: spec.remove }))
+}
+
+fn parse_refresh(spec: &RefreshSpec) -> Result<Request, String> {
+    let name = list::parse_name(&spec.list).map_err(|why| format!("list {why}"))?;
+    Ok(Request::Refresh(List { is_accepted: spec.accept, ..List::to_refresh(name) }))
 }
 
 fn parse_rollback(spec: &RollbackSpec) -> Result<Request, String> {

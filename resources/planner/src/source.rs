@@ -43,6 +43,9 @@ pub trait Source {
     /// Why the cluster cannot enforce interfaces in rules and the settings for guests and forwarding yet. `None` if it can.
     fn why_no_interfaces(&self) -> Result<Option<String>, PlanError>;
 
+    /// The verified addresses of all members.
+    fn member_addresses(&self) -> Result<Vec<IpAddr>, PlanError>;
+
     /// Whether a host has become a member after a revision.
     fn joined_after(&self, host: &str, revision: u64) -> Result<bool, PlanError>;
 }

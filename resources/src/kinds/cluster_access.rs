@@ -11,7 +11,7 @@ use super::{
 use crate::{
     rule::cidr::parse_net,
     schema::object,
-    validate::{Checker, is_net},
+    validate::{Checker, is_exact_net},
 };
 
 /// The name of the only object.
@@ -41,11 +41,7 @@ impl Definition for ClusterAccess {
     };
 
     fn check(&self, checker: &mut Checker) {
-        // `10.0.0.9/2` is a typing error that would admit a quarter of the internet.
-        checker.unique_texts("spec.nets", &self.spec.nets, |text| match parse_net(text) {
-            Some(net) if net.trunc() != net => Err(format!("host bits are set, the CIDR is {}", net.trunc())),
-            _ => is_net(text),
-        });
+        checker.unique_texts("spec.nets", &self.spec.nets, is_exact_net);
         if self.spec.nets.len() > NETS_MAX {
             checker.invalid(
                 "spec.nets",

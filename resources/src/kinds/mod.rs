@@ -27,6 +27,7 @@ pub mod ipam_block;
 pub mod ipam_configuration;
 pub mod ipam_handle;
 pub mod kube_controllers_configuration;
+pub mod list_source;
 pub(crate) mod metadata;
 pub mod network_policy;
 pub mod network_set;
@@ -66,6 +67,7 @@ macro_rules! for_each_kind {
             safety_settings::SafetySettings,
             disarm::Disarm,
             cluster_access::ClusterAccess,
+            list_source::ListSource,
             network_set::NetworkSet,
             network_policy::NetworkPolicy,
             staged_global_network_policy::StagedGlobalNetworkPolicy,

@@ -1,11 +1,15 @@
 //! SafetySettings: rules for changes of policy. There is one object, `default`. This kind is not from Calico.
 
+use ipnet::IpNet;
+
 use super::{
     Definition,
     definition::{AGE, APPLIANCE, Cell, KindInfo, NAME, Writers, always},
     kind,
 };
-use crate::{schema::object, validate::Checker};
+use crate::rule::cidr::parse_net;
+use crate::schema::object;
+use crate::validate::{Checker, is_exact_net};
 
 /// The name of the only object.
 pub const SAFETY_SETTINGS: &str = "default";
@@ -18,6 +22,9 @@ const HISTORY_MIB_MIN: i64 = 32;
 
 /// The largest one. A number above it was meant as bytes.
 const HISTORY_MIB_MAX: i64 = 1024 * 1024;
+
+/// Each write of a block reads all networks that are never blocked.
+const NEVER_BLOCK_MAX: usize = 1_000;
 
 kind! {
     /// Rules for changes of policy. The only object has the name default.
@@ -40,6 +47,13 @@ impl Definition for SafetySettings {
     };
 
     fn check(&self, checker: &mut Checker) {
+        checker.unique_texts("spec.neverBlock", &self.spec.never_block, is_exact_net);
+        checker.at_most(
+            "spec.neverBlock",
+            self.spec.never_block.len(),
+            NEVER_BLOCK_MAX,
+            "use larger networks",
+        );
         if let Some(limit) =
             self.spec.history_limit_mib.filter(|limit| !(HISTORY_MIB_MIN..=HISTORY_MIB_MAX).contains(limit))
         {
@@ -62,6 +76,15 @@ object! {
         /// The size of the history on each node, in MiB; at least 32. The default is 64. Old versions of large objects are removed
         /// first.
         "historyLimitMiB" => history_limit_mib: Option<i64>,
+        /// Addresses and networks that no ban or list blocks. The leader also takes them out of the stored ones.
+        "neverBlock" => never_block: Vec<String>,
+    }
+}
+
+impl SafetySettingsSpec {
+    /// The networks that no ban or list blocks.
+    pub fn never_blocked(&self) -> Vec<IpNet> {
+        self.never_block.iter().filter_map(|net| parse_net(net)).collect()
     }
 }
 

@@ -90,7 +90,7 @@ impl Kind {
 
     /// The kinds with which operators describe policy. Other programs write most objects of the others. Tiers and profiles are the
     /// first, because other objects need them.
-    pub const POLICY: [Kind; 12] = [
+    pub const POLICY: [Kind; 13] = [
         Kind::Tier,
         Kind::Profile,
         Kind::GlobalNetworkSet,
@@ -103,6 +103,7 @@ impl Kind {
         Kind::HostEndpoint,
         Kind::FelixConfiguration,
         Kind::ClusterAccess,
+        Kind::ListSource,
     ];
 
     /// The kind that a staged policy becomes when it is enforced. `None` for other kinds.

@@ -159,6 +159,14 @@ pub(crate) fn is_net(text: &str) -> Result<(), String> {
     parse_net(text).map(drop).ok_or_else(|| "must be an IPv4 or IPv6 address or CIDR".to_owned())
 }
 
+/// Also refuses host bits: `10.0.0.9/2` is a typing error that would name a quarter of the internet.
+pub(crate) fn is_exact_net(text: &str) -> Result<(), String> {
+    match parse_net(text) {
+        Some(net) if net.trunc() != net => Err(format!("host bits are set, the CIDR is {}", net.trunc())),
+        _ => is_net(text),
+    }
+}
+
 /// A single address, with or without a prefix length.
 pub(crate) fn is_host_net(text: &str) -> Result<(), String> {
     match parse_net(text) {

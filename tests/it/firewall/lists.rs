@@ -4,6 +4,8 @@ use std::fmt::Write;
 use std::net::Ipv4Addr;
 
 use appliance_tests::ctl::CommandOutput;
+use appliance_tests::eventually::{eventually, eventually_true};
+use appliance_tests::node::Node;
 use appliance_tests::packet_checks::TestHosts;
 use appliance_tests::testbed::Testbed;
 
@@ -11,6 +13,68 @@ use super::{assert_has, change, ctl, protected};
 
 fn block(testbed: &Testbed, file: &str) -> CommandOutput {
     testbed.node.ctl_with(&["block", "-f", "-", "--list", "bad", "--wait", "--timeout", "3m"], file)
+}
+
+/// The entries of a short list.
+pub(super) fn content(node: &Node, list: &str) -> String {
+    let part = ctl(node, &format!("get gns list-{list}.1 -o json")).out;
+    let part: serde_json::Value = serde_json::from_str(&part).unwrap_or_default();
+    let nets = part["spec"]["nets"].as_array().into_iter().flatten();
+    nets.filter_map(|net| net.as_str()).collect::<Vec<_>>().join(" ")
+}
+
+pub(super) fn require_trials(node: &Node) {
+    apply_settings(node, "requireTrial: true");
+}
+
+fn apply_settings(node: &Node, spec: &str) {
+    node.apply(&format!(
+        "apiVersion: appliance/v1\nkind: SafetySettings\nmetadata: {{name: default}}\nspec: {{{spec}}}\n"
+    ));
+}
+
+pub(super) fn wait_for_finding(node: &Node, finding: &str) {
+    let findings = || ctl(node, "cluster check").out.split_whitespace().collect::<Vec<_>>().join(" ");
+    eventually(finding, findings, |findings| findings.contains(finding));
+}
+
+#[test]
+fn network_that_is_never_blocked_leaves_stored_and_later_blocks() {
+    let testbed = Testbed::new();
+    let (node, hosts) = (&testbed.node, TestHosts::of(&testbed));
+    let _ = block(&testbed, "172.17.0.3\n172.17.0.8/31\n").success();
+    change(node, "block 172.17.0.9 --by jail");
+    let blocked = testbed.revision();
+    assert_has(&change(node, "never-block 172.17.0.9"), &["Taken out of: block-172.17.0.9", "list-bad.1"]);
+    hosts.check("stored", "x → h1:22 ✔, h2 → h1:22 ✘");
+    assert_has(&ctl(node, "block 172.17.0.9 --by jail").failure(), &["is never blocked"]);
+    assert_has(
+        &block(&testbed, "172.17.0.8/30").err,
+        &["leaves out networks that are never blocked: 172.17.0.9"],
+    );
+    assert_eq!(content(node, "bad"), "172.17.0.8 172.17.0.10/31");
+    change(node, &format!("rollback {blocked} --now"));
+    hosts.check("restored", "x → h1:22 ✔, h2 → h1:22 ✘");
+    change(node, "never-block 172.17.0.9 --remove");
+    change(node, "block 172.17.0.9 192.0.2.0/24");
+
+    apply_settings(node, "requireTrial: true, neverBlock: [172.17.0.3, 192.0.2.7]");
+    eventually_true("the leader changes the list", || testbed.h2_reaches(22));
+    wait_for_finding(node, "To end it: appliance ctl unblock 192.0.2.0/24");
+}
+
+#[test]
+fn list_leaves_out_a_member_unless_it_has_moved_into_the_list() {
+    let testbed = protected();
+    assert_has(
+        &block(&testbed, "172.17.0.2/31\n192.0.2.7\n").err,
+        &["leaves out addresses of members: 172.17.0.2"],
+    );
+    testbed.h1.namespace.ip(&["address", "add", "192.0.2.7", "dev", "eth0"]);
+    wait_for_finding(&testbed.node, "the member h1 has the address 192.0.2.7, which the list bad blocks");
+    let _ = block(&testbed, "172.17.0.2/31\n192.0.2.7\n192.0.2.9\n").success();
+    assert_eq!(content(&testbed.node, "bad"), "172.17.0.3 192.0.2.7 192.0.2.9");
+    assert_has(&block(&testbed, "192.0.2.9").err, &["loses more than half of its entries: 1 instead of 3"]);
 }
 
 #[test]

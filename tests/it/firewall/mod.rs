@@ -5,6 +5,8 @@ mod exposure;
 mod fleet;
 mod host_state;
 mod interfaces;
+mod list_server;
+mod list_urls;
 mod lists;
 mod needed_traffic;
 mod protect;

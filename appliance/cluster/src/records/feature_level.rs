@@ -47,6 +47,9 @@ pub const UPLOADED_WRITES: u32 = 10;
 /// From this level on, rules and failsafe ports can name interfaces, and a protected host filters its guests and can close forwarding.
 pub const INTERFACES: u32 = 11;
 
+/// From this level on, lists can follow URLs, and the SafetySettings can name networks that are never blocked.
+const LISTS: u32 = 11;
+
 /// What members below a level cannot enforce completely. The last entry is for tests.
 const FEATURES: &[Feature] = &[
     Feature { level: 3, name: "a NetworkSet", used_by: |object| object.kind() == Kind::NetworkSet },
@@ -112,6 +115,12 @@ const FEATURES: &[Feature] = &[
             }
             _ => false,
         },
+    },
+    Feature { level: LISTS, name: "a ListSource", used_by: |object| object.kind() == Kind::ListSource },
+    Feature {
+        level: LISTS,
+        name: "spec.neverBlock",
+        used_by: |object| matches!(object, AnyResource::SafetySettings(settings) if !settings.spec.never_block.is_empty()),
     },
     Feature { level: SUPPORTED + 1, name: "an annotation for tests", used_by: faults::uses_newer_feature },
 ];

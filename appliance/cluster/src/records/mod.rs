@@ -67,6 +67,9 @@ pub const OPEN_TRIAL: &str = "/appliance/v1/open-trial";
 /// The trials of `protect` that have expired, by node name.
 pub const EXPIRED_PROTECTIONS: &str = "/appliance/v1/expired-protections/";
 
+/// The last attempt to download a list, by its name.
+pub const LIST_DOWNLOADS: &str = "/appliance/v1/list-downloads/";
+
 /// Changes with each write of policy while there are PolicyTests.
 pub const TEST_GUARD: &str = "/appliance/v1/test-guard";
 

@@ -35,7 +35,7 @@ impl ApiError {
     }
 
     /// Whether nothing was done, and a retry may succeed.
-    pub(crate) fn is_temporary(&self) -> bool {
+    pub fn is_temporary(&self) -> bool {
         [429, 503].contains(&self.0.code)
     }
 

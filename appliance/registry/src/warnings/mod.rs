@@ -14,6 +14,7 @@ pub mod unprotected;
 
 use std::collections::BTreeSet;
 
+use appliance_planner::list_source;
 use appliance_resources::protection::endpoint_key;
 use appliance_resources::rule::overlap::Comparer;
 use appliance_resources::{Kind, ResourceKey};
@@ -40,6 +41,9 @@ pub fn after_write(
     let mut warnings = felix_configuration::check(&objects, &written, ssh_ports);
     warnings.extend(endpoints::first_workload(&objects, &written));
     warnings.extend(endpoints::check(&objects, &written));
+    if written.of_kind(Kind::ListSource).any(|key| objects.resource(key).is_some()) {
+        warnings.push(list_source::READABLE.to_owned());
+    }
     let (matcher, comparer) = (Matcher::new(&objects), Comparer::default());
     warnings.extend(selectors::check(&objects, &written, &matcher));
     warnings.extend(policy_order::check(&objects, &written, &matcher, &comparer));

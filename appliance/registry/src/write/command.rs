@@ -128,6 +128,9 @@ impl Write<'_> {
             _ => self.plan_changes(&changes, options).map(|(plan, _)| plan),
         };
         let mut plan = plan.map_err(|refused| describe(refused, &changes))?;
+        if command.trial.is_none() && matches!(command.request, Request::Refresh(list) if !list.is_accepted) {
+            plan.purpose = Purpose::Refresh;
+        }
         add_conditions(&mut plan, &planned, &source);
         self.forget_expired_trials(command, &mut plan);
         Ok((plan, planned))
@@ -152,7 +155,7 @@ impl Write<'_> {
 }
 
 /// A long list takes seconds, during which the other tasks of this thread must go on. Only tests have a runtime with one thread.
-fn off_runtime<T>(work: impl FnOnce() -> T) -> T {
+pub(super) fn off_runtime<T>(work: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::MultiThread => block_in_place(work),
         _ => work(),

@@ -14,6 +14,7 @@
 
 pub mod admission;
 mod assumed_addresses;
+pub mod block_audit;
 pub(crate) mod change_cause;
 pub mod command;
 pub mod commit;

@@ -1,71 +1,109 @@
-//! Refuses a block of the user who writes it, or of a member.
+//! Refuses a block of the user who writes it, of a member, or of a network that is never blocked.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use appliance_cluster::records::{self, ADDRESSES, MEMBERS, MemberRecord, reported_addresses};
-use appliance_resources::{Kind, ReportedAddresses, Status, parse_net};
+use appliance_planner::list_source::part_prefix;
+use appliance_planner::nets::{NetSet, entries};
+use appliance_planner::text::command_line;
+use appliance_resources::block::LIST;
+use appliance_resources::rule::cidr::net_text;
+use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
 use appliance_storage::{Key, Op, Reader};
+use ipnet::IpNet;
 
 use crate::error::ApiError;
+use crate::spared::{self, Owner};
 use crate::stored;
 
 /// `own` are the addresses of the user.
 pub(super) fn check(reader: &Reader, ops: &[Op], own: &[IpAddr]) -> Result<(), ApiError> {
-    let mut spared = None;
-    for op in ops {
-        let Op::Put { key, value } = op else { continue };
-        let Some(object) = stored::with_block_label(key, value) else { continue };
-        let Some(block) = object.block() else { continue };
-        let spared = match &spared {
-            Some(spared) => spared,
-            None => spared.insert(addresses(reader, own)?),
-        };
-        for (text, net) in block.spec.nets.iter().filter_map(|text| Some((text, parse_net(text)?))) {
-            let Some((address, whose)) = spared.range(net.network()..=net.broadcast()).next() else {
-                continue;
-            };
-            let subject = if net.network() == net.broadcast() {
-                format!("{address} is")
-            } else {
-                format!("{text} contains {address},")
-            };
-            return Err(Status::forbidden(
-                Kind::GlobalNetworkSet,
-                &block.metadata.name,
-                &format!("{subject} {whose}"),
-            )
-            .into());
+    let blocks = ops.iter().filter_map(|op| match op {
+        Op::Put { key, value } => stored::with_block_label(key, value),
+        _ => None,
+    });
+    let mut blocks = blocks.peekable();
+    if blocks.peek().is_none() {
+        return Ok(());
+    }
+    let mut check = Check {
+        reader,
+        own,
+        never: spared::never_blocked(reader)?,
+        members: spared::members(reader)?,
+        stored_lists: BTreeMap::new(),
+    };
+    for block in blocks {
+        for net in entries(&block) {
+            if let Some(why) = check.refusal(&block, net)? {
+                return Err(Status::forbidden(Kind::GlobalNetworkSet, &block.meta().name, &why).into());
+            }
         }
     }
     Ok(())
 }
 
-/// The addresses that must not be blocked, each with the reason. Packets of the host itself are never blocked.
-fn addresses(reader: &Reader, own: &[IpAddr]) -> Result<BTreeMap<IpAddr, String>, ApiError> {
-    let (_, stored) = reader.list_several(&[Key::from(MEMBERS), Key::from(ADDRESSES)])?;
-    let (mut spared, mut reported) = (BTreeMap::new(), ReportedAddresses::default());
-    let of_member = |name: &str| {
-        format!("an address of the member {name}: the block would cut it off from the services of the others")
-    };
-    for record in stored {
-        if let Some(node) = reported_addresses::node_of(&record.key) {
-            reported.set(node, reported_addresses::decode(&record.key, &record.value));
-        } else if let Ok(member) = records::decode::<MemberRecord>(&record.value) {
-            // The addresses of a restricted host are only its claims.
-            let advertised =
-                member.socket_addresses().filter(|_| !member.restricted).map(|address| address.ip());
-            spared.extend(
-                advertised
-                    .chain(member.seen.iter().copied())
-                    .map(|address| (address, of_member(&member.name))),
-            );
+struct Check<'a> {
+    reader: &'a Reader,
+    own: &'a [IpAddr],
+    never: NetSet,
+    members: BTreeMap<IpAddr, Owner>,
+    /// The lists that have been read so far, by name.
+    stored_lists: BTreeMap<String, NetSet>,
+}
+
+impl Check<'_> {
+    fn refusal(&mut self, block: &AnyResource, net: IpNet) -> Result<Option<String>, ApiError> {
+        if let Some(address) =
+            self.own.iter().find(|address| net.contains(*address) && !address.is_loopback())
+        {
+            return Ok(Some(format!(
+                "{} your own address: the block would lock you out",
+                subject(net, *address)
+            )));
         }
+        if let Some(never) = self.never.overlapping(&net).first() {
+            let (net, never) = (net_text(&net), net_text(never));
+            let remove = command_line(["never-block", &never, "--remove"]);
+            return Ok(Some(format!(
+                "{net} overlaps {never}, which is never blocked. To change that: {remove}"
+            )));
+        }
+        for (address, owner) in self.members.range(net.network()..=net.broadcast()) {
+            // A member that has moved to an address of a list must not stop the updates of that list.
+            if let Some(list) = block.meta().labels.get(LIST) {
+                if !self.stored_lists.contains_key(list) {
+                    self.stored_lists.insert(list.clone(), stored_list(self.reader, list)?);
+                }
+                if self.stored_lists[list].overlaps(&IpNet::from(*address)) {
+                    continue;
+                }
+            }
+            return Ok(Some(format!(
+                "{} an address of the member {}: the block would cut it off from the services of the others",
+                subject(net, *address),
+                owner.name
+            )));
+        }
+        Ok(None)
     }
-    spared.extend(reported.iter().map(|(node, _, address)| (address, of_member(node))));
-    spared.extend(
-        own.iter().map(|address| (*address, "your own address: the block would lock you out".to_owned())),
-    );
-    spared.retain(|address, _| !address.is_loopback());
-    Ok(spared)
+}
+
+/// What a list blocks now.
+fn stored_list(reader: &Reader, name: &str) -> Result<NetSet, ApiError> {
+    let prefix = ResourceKey::global(Kind::GlobalNetworkSet, part_prefix(name)).path();
+    let (_, records) = reader.list(&Key::from(prefix))?;
+    let mut nets = Vec::new();
+    for part in records.iter().filter_map(|record| stored::with_block_label(&record.key, &record.value)) {
+        nets.extend(entries(&part));
+    }
+    Ok(NetSet::new(nets))
+}
+
+fn subject(net: IpNet, address: IpAddr) -> String {
+    if net.network() == net.broadcast() {
+        format!("{address} is")
+    } else {
+        format!("{net} contains {address},")
+    }
 }

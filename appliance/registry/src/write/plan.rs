@@ -49,6 +49,8 @@ pub(super) enum Purpose {
     /// Begins a trial of these operations.
     StartTrial(Vec<Op>),
     EndTrial,
+    /// Stores a download that has passed its checks. It needs no trial.
+    Refresh,
     /// Protects a host that joins. Nobody could confirm a trial of that.
     Join(Box<MemberRecord>),
 }

@@ -22,6 +22,8 @@ pub(crate) fn allows(role: &Role, verb: Verb, scope: &Scope) -> bool {
     match role {
         _ if scope.kind.info().writers == Writers::Nodes && !verb.reads() => false,
         Role::Admin => true,
+        // `unblock --list` must also end the downloads.
+        Role::Operator if scope.kind == Kind::ListSource && verb == Verb::Delete => true,
         Role::Operator => verb.reads() || scope.kind.info().writers == Writers::Operators,
         Role::Viewer => verb.reads(),
         // A node forwards requests for reports to the leader.

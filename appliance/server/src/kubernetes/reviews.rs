@@ -109,7 +109,9 @@ fn rules(role: &Role) -> Value {
             vec![json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "resourceNames": []})]
         }
         Role::Operator => {
-            [rule(&Verb::ALL, &operator_kinds(), &[]), rule(&reading, Kind::ALL, &[]), vec![core]].concat()
+            let sources = rule(&[Verb::Delete], &[Kind::ListSource], &[]);
+            [rule(&Verb::ALL, &operator_kinds(), &[]), rule(&reading, Kind::ALL, &[]), sources, vec![core]]
+                .concat()
         }
         Role::Viewer => [rule(&reading, Kind::ALL, &[]), vec![core]].concat(),
         Role::Node(name) => rule(&NODE_VERBS, &NODE_KINDS, &[name]),

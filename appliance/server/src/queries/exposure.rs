@@ -28,6 +28,7 @@ use time::OffsetDateTime;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
+use crate::lists::ages;
 use crate::queries::{self, trace};
 use crate::request::{Scope, Verb};
 
@@ -92,6 +93,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     } else {
         Detail::WithRules
     };
+    let lists = ages::all(registry)?;
     let has_left_open = api.cluster().removed && left_open::is_set(&api.cluster().data_dir);
     let status = queries::calculate(move |may_continue| {
         let changed = (!changes.is_empty()).then(|| stored.tracer.with_changes(changes));
@@ -110,7 +112,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         }
         let mut blocks = if has_left_open { Vec::new() } else { exposure::blocks(tracer, now) };
         let more_blocks = blocks.drain(BLOCKS_MAX.min(blocks.len())..).count();
-        ExposureStatus { revision: stored.revision.0, hosts, blocks, more_blocks, trial }
+        ExposureStatus { revision: stored.revision.0, hosts, blocks, more_blocks, lists, trial }
     });
     queries::created("Exposure", &json!({}), &status.await?)
 }

@@ -15,6 +15,7 @@ pub(crate) async fn block(args: &Block, env: &mut Environment) -> Result<ExitSta
             None => args.addresses.clone(),
         },
         list: args.list.list.clone(),
+        download: list::download(&args.list),
         by: args.by.clone(),
         for_seconds: args.lifetime.map(|lifetime| lifetime.as_secs()),
     };

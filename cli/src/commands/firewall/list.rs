@@ -1,4 +1,4 @@
-//! Reads the file of `-f`.
+//! The content of a list, from `-f` or `--url`, and the commands `refresh` and `never-block`.
 
 use std::fs::File;
 use std::io::Read;
@@ -6,10 +6,13 @@ use std::path::Path;
 
 use appliance_planner::list_file;
 use appliance_planner::nets::NetSet;
+use appliance_resources::command::{CommandSpec, DownloadSpec, NeverBlockSpec, RefreshSpec};
 use appliance_resources::rule::cidr::net_text;
 
+use super::send::Command;
+use crate::args::firewall::{ListFlags, NeverBlock, Refresh};
 use crate::environment::Environment;
-use crate::exit::CommandError;
+use crate::exit::{CommandError, ExitStatus};
 use crate::output::first_names;
 
 /// Upper limit for a file.
@@ -17,6 +20,36 @@ const FILE_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// Entries that a message names.
 const NAMED_MAX: usize = 3;
+
+pub(crate) async fn refresh(args: &Refresh, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let refresh = Some(RefreshSpec { list: args.list.clone(), accept: args.accept });
+    Command::new(env, CommandSpec { refresh, ..CommandSpec::default() })?.run(env, &args.change).await
+}
+
+pub(crate) async fn never_block(
+    args: &NeverBlock,
+    env: &mut Environment,
+) -> Result<ExitStatus, CommandError> {
+    let never_block = Some(NeverBlockSpec { addresses: args.addresses.clone(), remove: args.remove });
+    Command::new(env, CommandSpec { never_block, ..CommandSpec::default() })?.run(env, &args.change).await
+}
+
+/// `None` without `--url`.
+pub(super) fn download(flags: &ListFlags) -> Option<DownloadSpec> {
+    if flags.url.is_empty() {
+        return None;
+    }
+    let every = flags.every.map(|every| match every.as_secs() {
+        seconds if seconds.is_multiple_of(3_600) => format!("{}h", seconds / 3_600),
+        seconds => format!("{seconds}s"),
+    });
+    Some(DownloadSpec {
+        urls: flags.url.clone(),
+        every,
+        public_only: flags.public_only,
+        accept: flags.accept,
+    })
+}
 
 /// The networks in a file.
 pub(super) fn read(

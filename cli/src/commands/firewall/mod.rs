@@ -5,7 +5,8 @@
 
 pub(super) mod block;
 pub(super) mod flows;
-mod list;
+pub(super) mod list;
+mod list_ages;
 mod older_node;
 mod preview;
 pub(super) mod protect;

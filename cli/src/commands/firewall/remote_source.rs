@@ -118,6 +118,11 @@ impl Source for RemoteSource {
         Ok(None)
     }
 
+    /// An older node does not tell them, and refuses a list that has one.
+    fn member_addresses(&self) -> Result<Vec<IpAddr>, PlanError> {
+        Ok(Vec::new())
+    }
+
     fn joined_after(&self, host: &str, revision: u64) -> Result<bool, PlanError> {
         Ok(self.read(Read::NodesAt(revision)).iter().all(|node| node.meta().name != host))
     }

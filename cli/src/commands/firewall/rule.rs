@@ -43,6 +43,7 @@ fn rule(args: &RuleFlags, env: &mut Environment) -> Result<RuleSpec, CommandErro
         for_seconds: args.lifetime.map(|lifetime| lifetime.as_secs()),
         remove: args.remove,
         list: args.list.list.clone(),
+        download: list::download(&args.list),
         addresses: args
             .list
             .filename

@@ -11,7 +11,7 @@ use appliance_sockets::listeners;
 use serde_json::{Value, json};
 
 use super::service_lines::{INTERFACES_MAX, ServiceLines, line};
-use super::{rule_table, stored};
+use super::{list_ages, rule_table, stored};
 use crate::args::cluster::OutputFormat;
 use crate::args::firewall::Status;
 use crate::client::Client;
@@ -201,6 +201,7 @@ fn cluster(status: &ExposureStatus, now: Time, blocks_max: usize) -> String {
     let titles = std::iter::once("Blocked:").chain(std::iter::repeat(""));
     let mut lines: Vec<String> =
         titles.zip(blocks).map(|(title, block)| format!("{title:19}{block}")).collect();
+    lines.extend(list_ages::lines(&status.lists, now));
     let without_trial = status.hosts.iter().filter(|host| host.answered && host.state().trial.is_none());
     let without_trial = first_names(without_trial.map(|host| host.name.as_str()), HOSTS_MAX);
     lines.push(match &status.trial {

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use appliance_resources::expiry::Time;
 use appliance_resources::host_state::{GapKind, HostState, Protection};
+use appliance_resources::list_age::ListAge;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::origin::Reference;
 use appliance_resources::{
@@ -131,6 +132,9 @@ pub struct ExposureStatus {
     pub blocks: Vec<Block>,
     /// The number of the other blocks.
     pub more_blocks: usize,
+    /// The age of each list.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lists: Vec<ListAge>,
     /// The open trial, whose objects count as stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trial: Option<OpenTrial>,

@@ -1,0 +1,57 @@
+//! Reads the addresses that no new block may have.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use appliance_cluster::records::{self, ADDRESSES, MEMBERS, MemberRecord, reported_addresses};
+use appliance_planner::nets::NetSet;
+use appliance_resources::kinds::safety_settings::SAFETY_SETTINGS;
+use appliance_resources::{AnyResource, Kind, ReportedAddresses, ResourceKey};
+use appliance_storage::{Fatal, Key, Reader};
+
+use crate::stored;
+
+/// The networks that the SafetySettings name.
+pub fn never_blocked(reader: &Reader) -> Result<NetSet, Fatal> {
+    let key = ResourceKey::global(Kind::SafetySettings, SAFETY_SETTINGS);
+    match reader.get(&Key::from(key.path()))?.map(|record| stored::decode(&key, &record.value)) {
+        Some(Ok(AnyResource::SafetySettings(settings))) => Ok(NetSet::new(settings.spec.never_blocked())),
+        _ => Ok(NetSet::default()),
+    }
+}
+
+/// The member that has an address.
+#[derive(PartialEq)]
+pub(crate) struct Owner {
+    pub(crate) name: String,
+    /// False if the member has connected from another address since.
+    pub(crate) is_current: bool,
+}
+
+/// The verified addresses of all members. Packets of the host itself are never blocked.
+pub(crate) fn members(reader: &Reader) -> Result<BTreeMap<IpAddr, Owner>, Fatal> {
+    let (_, stored) = reader.list_several(&[Key::from(MEMBERS), Key::from(ADDRESSES)])?;
+    let (mut owners, mut reported) = (BTreeMap::new(), ReportedAddresses::default());
+    let current = |name: &str| Owner { name: name.to_owned(), is_current: true };
+    for record in stored {
+        if let Some(node) = reported_addresses::node_of(&record.key) {
+            reported.set(node, reported_addresses::decode(&record.key, &record.value));
+        } else if let Ok(member) = records::decode::<MemberRecord>(&record.value) {
+            for address in &member.seen {
+                owners
+                    .entry(*address)
+                    .or_insert_with(|| Owner { name: member.name.clone(), is_current: false });
+            }
+            if let Some(newest) = member.seen.first() {
+                owners.insert(*newest, current(&member.name));
+            }
+            // The addresses of a restricted host are only its claims.
+            if !member.restricted {
+                owners.extend(member.socket_addresses().map(|address| (address.ip(), current(&member.name))));
+            }
+        }
+    }
+    owners.extend(reported.iter().map(|(node, _, address)| (address, current(node))));
+    owners.retain(|address, _| !address.is_loopback());
+    Ok(owners)
+}

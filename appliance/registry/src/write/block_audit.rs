@@ -1,0 +1,176 @@
+//! Compares the stored blocks with what has changed after they were written.
+//!
+//! A network that is never blocked is taken out of them. A member at a blocked address stays blocked, because it may be stolen, and
+//! causes an alarm.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use appliance_cluster::records::author;
+use appliance_cluster::status::alarms::Alarms;
+use appliance_planner::nets::{NetSet, entries};
+use appliance_planner::never_block::Remainder;
+use appliance_planner::plan::manifest;
+use appliance_planner::text::command_line;
+use appliance_resources::block::LIST;
+use appliance_resources::{AnyResource, Kind, ResourceKey};
+use appliance_storage::{Key, Revision};
+use tokio::time::{Instant, sleep};
+
+use super::Write;
+use super::command::off_runtime;
+use super::plan::Refused;
+use super::transaction::{Action, Change};
+use crate::changed_keys::changed_keys;
+use crate::error::ApiError;
+use crate::options::{DeleteOptions, WriteOptions};
+use crate::registry::Registry;
+use crate::spared::{self, Owner};
+use crate::{open_trial, stored};
+
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// The pause after a run, as a multiple of its duration. A new address of a member makes it read all blocks.
+const PAUSE_FACTOR: u32 = 4;
+
+const ALARM: &str = "blocked-addresses";
+
+/// Upper limit for the alarms, and for the warnings of a command.
+const FINDINGS_MAX: usize = 10;
+
+/// Objects in one transaction.
+const BATCH_MAX: usize = 1_000;
+
+/// Runs on every member until it is aborted; only the leader does anything.
+pub async fn run(registry: Registry, node_name: String, alarms: Alarms) {
+    let sets = Key::from(ResourceKey::prefix(Kind::GlobalNetworkSet, None));
+    let mut audit = Audit::default();
+    loop {
+        sleep(INTERVAL).await;
+        if !registry.raft().status().is_leader() || !registry.reader().has_any(&sets) {
+            audit = Audit::default();
+            alarms.clear(ALARM);
+            registry.raft().until_leader().await;
+        } else if registry.reader().revision() != audit.revision {
+            let start = Instant::now();
+            match audit.update(&registry, &node_name).await {
+                Ok(_) => alarms.set(ALARM, audit.findings()),
+                Err(error) if error.is_temporary() => {
+                    tracing::debug!("cannot check the blocks, will try again: {error}")
+                }
+                Err(error) => {
+                    alarms.raise(ALARM, format!("cannot apply never-block to the stored blocks: {error}"))
+                }
+            }
+            sleep(start.elapsed() * PAUSE_FACTOR).await;
+        }
+    }
+}
+
+/// What is known about the blocks at one revision.
+#[derive(Default)]
+pub struct Audit {
+    revision: Revision,
+    never: NetSet,
+    members: BTreeMap<IpAddr, Owner>,
+    /// The revision of the record of the open trial.
+    trial: Option<Revision>,
+    /// The blocks that need an operator.
+    findings: BTreeMap<Key, Vec<String>>,
+}
+
+impl Audit {
+    /// Reads what has changed, and corrects the blocks. Returns those that it has changed.
+    pub async fn update(
+        &mut self,
+        registry: &Registry,
+        node_name: &str,
+    ) -> Result<Vec<ResourceKey>, ApiError> {
+        let (revision, changes) = off_runtime(|| self.read(registry))?;
+        let write = Write::by_node(registry, author::node(node_name, "never blocked"));
+        for batch in changes.chunks(BATCH_MAX) {
+            write.transact(batch, &WriteOptions::default()).await.map_err(Refused::into_first)?;
+        }
+        self.revision = revision;
+        Ok(changes.into_iter().map(|change| change.key).collect())
+    }
+
+    /// The first problems that remain.
+    pub fn findings(&self) -> Vec<String> {
+        self.findings.values().flatten().take(FINDINGS_MAX).cloned().collect()
+    }
+
+    fn read(&mut self, registry: &Registry) -> Result<(Revision, Vec<Change>), ApiError> {
+        let reader = registry.reader();
+        let revision = reader.revision();
+        let (never, members) = (spared::never_blocked(reader)?, spared::members(reader)?);
+        if never != self.never || members != self.members {
+            *self = Audit { never, members, ..Audit::default() };
+        }
+        let (_, mut keys) =
+            changed_keys(reader, &[Kind::GlobalNetworkSet], self.revision, self.findings.keys());
+        let trial = open_trial::read(reader)?;
+        let trial_revision = trial.as_ref().map(|trial| trial.revision);
+        if trial_revision != self.trial {
+            keys.extend(self.findings.keys().cloned());
+            self.trial = trial_revision;
+        }
+        let mut changes = Vec::new();
+        for key in keys {
+            self.findings.remove(&key);
+            let Some(record) = reader.get(&key)? else { continue };
+            let Some(block) = stored::with_block_label(&key, &record.value) else { continue };
+            let mut findings = self.blocked_members(&block);
+            match Remainder::of(&block, &self.never) {
+                Remainder::Unaffected => {}
+                Remainder::Conflict(net) => findings.push(format!(
+                    "the block of {net} contains a network that is never blocked, and still applies to it. To end it: {}",
+                    command_line(["unblock", &net.to_string()])
+                )),
+                _ if trial.as_ref().is_some_and(|trial| trial.value.changes(&key)) => findings.push(format!(
+                    "{} keeps a network that is never blocked until the open trial ends",
+                    block.key()
+                )),
+                Remainder::Nothing => {
+                    let options = DeleteOptions { resource_version: Some(record.mod_revision.0), ..DeleteOptions::default() };
+                    changes.push(Change { key: block.key(), action: Action::Delete(options) });
+                }
+                Remainder::Part(rest) => {
+                    let mut rest = manifest(*rest);
+                    rest.meta_mut().resource_version = Some(record.mod_revision.to_string());
+                    changes.push(Change::apply(rest));
+                }
+            }
+            if !findings.is_empty() {
+                self.findings.insert(key, findings);
+            }
+        }
+        // If the changes fail, the next run must find their blocks again.
+        if !changes.is_empty() {
+            self.revision = Revision::ZERO;
+        }
+        Ok((revision, changes))
+    }
+
+    fn blocked_members(&self, block: &AnyResource) -> Vec<String> {
+        let mut blocked = BTreeMap::new();
+        for net in entries(block) {
+            blocked.extend(self.members.range(net.network()..=net.broadcast()));
+        }
+        blocked.retain(|address, owner| owner.is_current && !self.never.overlaps(&(**address).into()));
+        let mut findings = Vec::new();
+        for (address, Owner { name, .. }) in blocked.into_iter().take(FINDINGS_MAX) {
+            let place = match block.meta().labels.get(LIST) {
+                Some(list) => format!("the list {list}"),
+                None => block.key().to_string(),
+            };
+            findings.push(format!(
+                "the member {name} has the address {address}, which {place} blocks. If the host is stolen: {}. Otherwise: {}",
+                command_line(["member", "remove", name, "--stolen"]),
+                command_line(["never-block", &address.to_string()])
+            ));
+        }
+        findings
+    }
+}

@@ -1,0 +1,55 @@
+//! How old each list is, for `status`.
+
+use std::collections::BTreeMap;
+
+use appliance_planner::list_source::PART_PREFIX;
+use appliance_registry::error::ApiError;
+use appliance_registry::registry::Registry;
+use appliance_resources::block::LIST;
+use appliance_resources::expiry::{EARLIEST, Time};
+use appliance_resources::list_age::ListAge;
+use appliance_resources::{Kind, ObjectMeta, ResourceKey};
+use appliance_storage::{Key, Revision};
+use serde::Deserialize;
+
+use super::state::Followed;
+
+/// A part of a list without its networks.
+#[derive(Deserialize)]
+struct Part {
+    metadata: ObjectMeta,
+}
+
+/// All stored lists, and those that wait for their first download.
+pub(crate) fn all(registry: &Registry) -> Result<Vec<ListAge>, ApiError> {
+    let mut ages = BTreeMap::new();
+    for (name, revision) in last_changes(registry)? {
+        let time = registry.history().outline(revision)?.map(|outline| Time(outline.author.time / 1_000));
+        let changed = time.filter(|time| *time >= EARLIEST.into()).map(|time| time.to_string());
+        ages.insert(name.clone(), ListAge { name, changed, ..ListAge::default() });
+    }
+    for list in Followed::all(registry.reader())? {
+        let last = list.last();
+        let age = ages.entry(list.name.clone()).or_default();
+        age.name = list.name;
+        age.every_seconds = Some(list.spec.period().as_secs());
+        age.downloaded = last.succeeded.map(|seconds| Time(seconds).to_string());
+        age.problem = last.problem;
+        age.left_out = last.left_out;
+    }
+    Ok(ages.into_values().collect())
+}
+
+fn last_changes(registry: &Registry) -> Result<BTreeMap<String, Revision>, ApiError> {
+    let prefix = Key::from(ResourceKey::global(Kind::GlobalNetworkSet, PART_PREFIX).path());
+    let mut changes = BTreeMap::new();
+    for key in registry.reader().keys_after(&prefix, Revision::ZERO) {
+        let Some(record) = registry.reader().get(&key)? else { continue };
+        let Ok(mut part) = serde_json::from_slice::<Part>(&record.value) else { continue };
+        if let Some(name) = part.metadata.labels.remove(LIST) {
+            let newest = changes.entry(name).or_insert(Revision::ZERO);
+            *newest = record.mod_revision.max(*newest);
+        }
+    }
+    Ok(changes)
+}

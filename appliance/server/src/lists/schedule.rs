@@ -1,0 +1,72 @@
+//! When a member downloads a list. The member of the last attempt is the first in line, and the Raft group follows. Each waits longer
+//! than the one before it, and the record of an attempt makes all begin again.
+
+use std::time::Duration;
+
+use super::state::Attempt;
+
+/// The wait for a new source. A command that has downloaded the list itself writes its record in this time.
+const SOON: Duration = Duration::from_secs(2);
+
+/// Upper limits for the wait after an attempt without a connection, and after any other failure.
+const RECONNECT_MAX: Duration = Duration::from_secs(5 * 60);
+const RETRY_MAX: Duration = Duration::from_secs(60 * 60);
+
+/// Limits for the wait for each earlier member in line. The upper one is longer than any download.
+const TURN_MIN: Duration = Duration::from_secs(5);
+const TURN_MAX: Duration = Duration::from_secs(60);
+
+pub(super) struct Schedule<'a> {
+    pub(super) period: Duration,
+    pub(super) last: &'a Attempt,
+    /// Whether that attempt says nothing about the list as it is now.
+    pub(super) is_outdated: bool,
+    /// The age of that attempt when this member first saw it.
+    pub(super) age: Duration,
+    /// The ids of the Raft group, the leader first.
+    pub(super) group: &'a [u64],
+}
+
+impl Schedule<'_> {
+    /// The time from when a member first saw the last attempt to its turn. `None` if it has none.
+    pub(super) fn wait(&self, member: u64) -> Option<Duration> {
+        let Attempt { unreachable_from, problem, .. } = self.last;
+        let mut line = self.group.to_vec();
+        if self.last.number > 0 {
+            line.retain(|id| *id != self.last.member);
+            line.insert(0, self.last.member);
+        }
+        let pause = if self.is_outdated {
+            SOON
+        } else if unreachable_from.contains(&member) {
+            self.period.min(RECONNECT_MAX) + SOON * 2
+        } else if !unreachable_from.is_empty() {
+            line.retain(|id| !unreachable_from.contains(id));
+            SOON
+        } else if problem.is_some() {
+            self.period.min(RETRY_MAX)
+        } else {
+            self.period
+        };
+        let position = u32::try_from(line.iter().position(|id| *id == member)?).ok()?;
+        Some(pause.saturating_sub(self.age) + self.period.clamp(TURN_MIN, TURN_MAX) * position)
+    }
+}
+
+#[test]
+fn members_take_turns() {
+    let waits = |last: &Attempt, age: u64| {
+        let (period, age) = (Duration::from_secs(10_000), Duration::from_secs(age));
+        let schedule = Schedule { period, last, is_outdated: last.number == 0, age, group: &[1, 2, 3] };
+        assert_eq!(schedule.wait(4), None);
+        [1, 2, 3].map(|member| schedule.wait(member).unwrap().as_secs())
+    };
+    assert_eq!(waits(&Attempt::default(), 0), [2, 62, 122]);
+    let mut last = Attempt { number: 1, member: 2, ..Attempt::default() };
+    assert_eq!(waits(&last, 0), [10_060, 10_000, 10_120]);
+    assert_eq!(waits(&last, u64::MAX), [60, 0, 120]);
+    last.problem = Some("failed".to_owned());
+    assert_eq!(waits(&last, 0), [3_660, 3_600, 3_720]);
+    last.unreachable_from.insert(2);
+    assert_eq!(waits(&last, 0), [2, 304, 62]);
+}

@@ -1,0 +1,160 @@
+//! Refreshes each list when it is the turn of this member. On the leader, it also raises an alarm for each list that has failed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::records::author;
+use appliance_planner::list::List;
+use appliance_planner::list_source::how_to_accept;
+use appliance_planner::request::Request;
+use appliance_planner::text::command_line;
+use appliance_registry::error::ApiError;
+use appliance_registry::open_trial;
+use appliance_registry::options::WriteOptions;
+use appliance_registry::policy_cache::prepared;
+use appliance_registry::registry::Registry;
+use appliance_registry::write::command::Command;
+use appliance_registry::write::test_check::{TestCheck, Warnings};
+use appliance_registry::write::{ClientAddresses, Write};
+use appliance_storage::Revision;
+use tokio::time::Instant;
+
+use super::refresh::{Refresh, time_of_day};
+use super::schedule::Schedule;
+use super::state::{self, Followed};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The interval in a cluster without such lists. A new one ends it.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60 * 60);
+
+/// Upper limit for the pause after an attempt that has left no record, for example because the quorum was lost.
+const UNRECORDED_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+const ALARM: &str = "lists";
+const ALARMS_MAX: usize = 10;
+
+/// Runs on every member that is not restricted, until it is aborted.
+pub async fn run(cluster: ClusterHandle, registry: Registry) {
+    let mut sources = cluster.records.watch(state::sources());
+    let mut task = Task { cluster, registry, timers: BTreeMap::new() };
+    loop {
+        if let Err(error) = task.step().await {
+            tracing::debug!("cannot refresh the lists, will try again: {error}");
+        }
+        let has_lists = task.registry.reader().has_any(&state::sources());
+        sources.changed(if has_lists { INTERVAL } else { IDLE_INTERVAL }).await;
+    }
+}
+
+struct Task {
+    cluster: ClusterHandle,
+    registry: Registry,
+    timers: BTreeMap<String, Timer>,
+}
+
+/// Measures the time since the last attempt without the time of day, which can be unset or jump.
+struct Timer {
+    /// The revision of the attempt or of the source, whichever is later.
+    revision: Revision,
+    started: Instant,
+    /// The age of an attempt that was made before this process started.
+    age: Duration,
+    paused_until: Instant,
+}
+
+impl Task {
+    async fn step(&mut self) -> Result<(), ApiError> {
+        let lists = Followed::all(self.registry.reader())?;
+        self.timers.retain(|name, _| lists.iter().any(|list| list.name == *name));
+        for list in &lists {
+            self.update_timer(list);
+        }
+        if self.registry.raft().status().is_leader() {
+            self.cluster.alarms.set(ALARM, lists.iter().filter_map(alarm).take(ALARMS_MAX).collect());
+            let author = author::node(&self.cluster.node_name, "the list has no URL any more");
+            state::delete_obsolete(&self.cluster.records, author).await?;
+        } else {
+            self.cluster.alarms.clear(ALARM);
+        }
+        for list in &lists {
+            if self.is_due(list) && self.can_write(list).await? {
+                if let Err(error) = self.refresh(&list.name).await {
+                    tracing::info!("cannot refresh the list {}: {error}", list.name);
+                }
+                if let Some(timer) = self.timers.get_mut(&list.name) {
+                    timer.paused_until = Instant::now() + list.spec.period().min(UNRECORDED_PAUSE_MAX);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn update_timer(&mut self, list: &Followed) {
+        let revision = list.attempted().max(list.revision);
+        let age = match (self.timers.get(&list.name), list.last().time, time_of_day()) {
+            (Some(timer), ..) if timer.revision == revision => return,
+            (Some(_), ..) => Duration::ZERO,
+            _ if list.last.is_none() => Duration::ZERO,
+            (None, Some(then), Some(now)) => Duration::from_secs(now.abs_diff(then)),
+            // Otherwise a host without a clock that restarts each day would never download.
+            (None, ..) => Duration::MAX,
+        };
+        let now = Instant::now();
+        self.timers.insert(list.name.clone(), Timer { revision, started: now, age, paused_until: now });
+    }
+
+    fn is_due(&self, list: &Followed) -> bool {
+        let (raft, last) = (self.registry.raft().status(), list.last());
+        let Some(timer) = self.timers.get(&list.name) else { return false };
+        let mut group: Vec<u64> = raft.group().collect();
+        group.sort_unstable_by_key(|id| (Some(*id) != raft.leader, *id));
+        group.dedup();
+        // A confirmed trial may have accepted what the last attempt has refused.
+        let may_be_solved = last.problem.is_some() && list.was_edited(self.registry.reader());
+        let is_outdated = list.attempted() < list.revision || may_be_solved;
+        let schedule =
+            Schedule { period: list.spec.period(), last: &last, is_outdated, age: timer.age, group: &group };
+        let has_turn =
+            schedule.wait(self.cluster.member.0).is_some_and(|wait| timer.started.elapsed() >= wait);
+        has_turn && raft.has_quorum() && Instant::now() >= timer.paused_until
+    }
+
+    /// Whether no other member has made an attempt meanwhile, and no trial has the list.
+    async fn can_write(&self, list: &Followed) -> Result<bool, ApiError> {
+        self.cluster.records.catch_up().await?;
+        let reader = self.registry.reader();
+        if let Some(trial) = open_trial::read(reader)? {
+            let mut keys = reader.keys_after(&state::parts(&list.name), Revision::ZERO);
+            keys.push(state::source_key(&list.name));
+            if keys.iter().any(|key| trial.value.changes(key)) {
+                return Ok(false);
+            }
+        }
+        Ok(Followed::read(reader, &list.name)?.is_some_and(|current| current.attempted() == list.attempted()))
+    }
+
+    /// Writes as a client, so that the PolicyTests and the limits for network sets apply.
+    async fn refresh(&self, name: &str) -> Result<(), ApiError> {
+        let (mut list, now) = (List::to_refresh(name.to_owned()), prepared::now(self.registry.reader()));
+        let refresh = Refresh::begin(&self.cluster, &mut list, now, true).await?;
+        let tests = TestCheck::new(false, Warnings::default());
+        let author = author::node(&self.cluster.node_name, &format!("refresh of the list {name}"));
+        let write = Write::by_client(&self.registry, author, &tests, ClientAddresses::default());
+        let request = Request::Refresh(list);
+        let command = Command { request: &request, now, trial: None, authorise: &|_| Ok(()) };
+        let mut result = write.command(&command, &WriteOptions::default()).await;
+        refresh.finish(&mut result).await;
+        result.map(drop)
+    }
+}
+
+fn alarm(list: &Followed) -> Option<String> {
+    let (name, problem) = (&list.name, list.last().problem?);
+    let mut text = format!("the list {name} is not updated: {problem}");
+    if !problem.ends_with(&how_to_accept(name)) {
+        text += &format!(". To try again now: {}", command_line(["refresh", name]));
+    }
+    Some(text)
+}

@@ -1,0 +1,50 @@
+//! The TLS settings for downloads: the certificate authorities of the system, and the time of the cluster.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use appliance_resources::expiry::{EARLIEST, Time};
+use rustls::crypto::ring::default_provider;
+use rustls::time_provider::TimeProvider;
+use rustls::{ClientConfig, RootCertStore};
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, UnixTime};
+
+/// Where Debian, Red Hat, SUSE and Alpine have their authorities.
+const BUNDLES: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// Certificates must be valid at `now`, which a host without a clock takes from the latest write.
+pub(super) fn config(now: Time) -> Result<Arc<ClientConfig>, String> {
+    if now < EARLIEST.into() {
+        return Err("the clock is not set, so no certificate can be checked".to_owned());
+    }
+    let builder = ClientConfig::builder_with_details(Arc::new(default_provider()), Arc::new(FixedTime(now)));
+    let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
+    Ok(Arc::new(builder.with_root_certificates(authorities()?).with_no_client_auth()))
+}
+
+fn authorities() -> Result<RootCertStore, String> {
+    let chosen = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    let path = chosen.or_else(|| BUNDLES.iter().map(PathBuf::from).find(|path| path.exists()));
+    let path =
+        path.ok_or("the host has no certificate authorities; install ca-certificates, or set SSL_CERT_FILE")?;
+    let pem = std::fs::read(&path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    let mut authorities = RootCertStore::empty();
+    authorities.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).map_while(Result::ok));
+    Ok(authorities)
+}
+
+#[derive(Debug)]
+struct FixedTime(Time);
+
+impl TimeProvider for FixedTime {
+    fn current_time(&self) -> Option<UnixTime> {
+        Some(UnixTime::since_unix_epoch(Duration::from_secs(self.0.0)))
+    }
+}

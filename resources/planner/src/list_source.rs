@@ -1,0 +1,130 @@
+//! Where the content of a list comes from, and the plan for its ListSource.
+
+use std::time::Duration;
+
+use appliance_resources::command::WarningReason;
+use appliance_resources::protection::short_hash;
+use appliance_resources::{AnyResource, Kind, ListSource, ListSourceSpec, ResourceKey};
+
+use crate::plan::{Plan, metadata};
+use crate::source::{PlanError, Source};
+use crate::text::{command_line, slug};
+
+/// Providers refuse clients that download more often.
+const USUAL_PERIOD_MIN: Duration = Duration::from_secs(5 * 60);
+
+/// Where the new content of a list comes from.
+#[derive(Debug)]
+pub enum Origin {
+    /// The command has the addresses.
+    File,
+    /// The command sets these URLs.
+    Urls(ListSourceSpec),
+    /// The command downloads the stored URLs again. The caller adds the source that it has read.
+    Refresh(ListSourceSpec),
+}
+
+impl Origin {
+    /// The settings of a download.
+    pub fn spec(&self) -> Option<&ListSourceSpec> {
+        match self {
+            Origin::File => None,
+            Origin::Urls(spec) | Origin::Refresh(spec) => Some(spec),
+        }
+    }
+
+    /// Plans the ListSource of a list, whose current state is `stored`.
+    pub(crate) fn plan(
+        &self,
+        name: &str,
+        stored: Option<&ListSource>,
+        plan: &mut Plan,
+    ) -> Result<(), String> {
+        let object = stored.cloned().map(AnyResource::from);
+        match self {
+            Origin::File if stored.is_some() => {
+                let delete = command_line(["delete", "listsource", name]);
+                return Err(format!(
+                    "the list {name} follows a URL, so its next download would undo this change. To end that: {delete}"
+                ));
+            }
+            Origin::Refresh(spec) if stored.is_none_or(|stored| stored.spec != *spec) => {
+                return Err(format!("{} has changed during the download; try again", key(name)));
+            }
+            Origin::File | Origin::Refresh(_) => plan.depend_on(key(name), object.as_ref()),
+            Origin::Urls(spec) => {
+                let mut spec = spec.clone();
+                if spec.every.is_none() {
+                    spec.every = stored.and_then(|stored| stored.spec.every.clone());
+                }
+                if spec.period() < USUAL_PERIOD_MIN {
+                    plan.warn(
+                        WarningReason::Other,
+                        "many providers refuse clients that download more often than every 5 minutes",
+                    );
+                }
+                if stored.is_none_or(|stored| stored.spec.urls != spec.urls) {
+                    plan.warn(WarningReason::Other, READABLE);
+                }
+                plan.put(
+                    ListSource { metadata: metadata(name, object.as_ref()), spec }.into(),
+                    object.as_ref(),
+                );
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The warning for a new URL.
+pub const READABLE: &str =
+    "every host and every user of the cluster can read the URL of a list, so it should have no secret";
+
+/// The key of the source of a list.
+pub fn key(list: &str) -> ResourceKey {
+    ResourceKey::global(Kind::ListSource, list)
+}
+
+/// The sentence that ends the refusal of a download.
+pub fn how_to_accept(list: &str) -> String {
+    format!("If that is right, accept it: {}", command_line(["refresh", list, "--accept"]))
+}
+
+/// Uses a listing, which also works with a node that is older than the kind.
+pub(crate) fn find(source: &dyn Source, list: &str) -> Result<Option<ListSource>, PlanError> {
+    match source.list(Kind::ListSource, "")?.into_iter().find(|object| object.meta().name == list) {
+        Some(AnyResource::ListSource(found)) => Ok(Some(found)),
+        _ => Ok(None),
+    }
+}
+
+/// Warns of the lists whose restored content lasts only until their next download.
+pub(crate) fn warn_of_restored(source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
+    for stored in source.list(Kind::ListSource, "")? {
+        let name = &stored.meta().name;
+        let prefix = part_prefix(name);
+        let restores_part = plan
+            .changes()
+            .any(|step| step.key.kind == Kind::GlobalNetworkSet && step.key.name.starts_with(&prefix));
+        if restores_part && plan.changes().all(|step| step.key != stored.key()) {
+            let delete = command_line(["delete", "listsource", name]);
+            plan.warn(
+                WarningReason::Kept,
+                format!("the next download replaces the list {name} again. To prevent that: {delete}"),
+            );
+        }
+    }
+    Ok(())
+}
+
+/// How the names of the GlobalNetworkSets of all lists begin.
+pub const PART_PREFIX: &str = "list-";
+
+/// How those of one list begin.
+pub fn part_prefix(list: &str) -> String {
+    if slug(list) == list {
+        format!("{PART_PREFIX}{list}.")
+    } else {
+        format!("{PART_PREFIX}{}-{}.", slug(list), short_hash(list))
+    }
+}

@@ -1,0 +1,21 @@
+//! How old a list is, as a node tells it to `status`.
+
+use serde::{Deserialize, Serialize};
+
+/// The age of one list. Times are as in RFC 3339, and absent if they are not known.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ListAge {
+    /// The name of the list.
+    pub name: String,
+    /// The last change of its content.
+    pub changed: Option<String>,
+    /// The time between two downloads, if it has a URL.
+    pub every_seconds: Option<u64>,
+    /// The last download that was accepted.
+    pub downloaded: Option<String>,
+    /// What that download has left out.
+    pub left_out: Vec<String>,
+    /// Why the last attempt has failed.
+    pub problem: Option<String>,
+}
