@@ -50,6 +50,9 @@ pub const INTERFACES: u32 = 11;
 /// From this level on, the history can lack changes of bans between the changes of policy.
 pub const BANS: u32 = 11;
 
+/// From this level on, lists can follow URLs, and the SafetySettings can name networks that are never blocked.
+const LISTS: u32 = 11;
+
 /// What members below a level cannot enforce completely. The last entry is for tests.
 const FEATURES: &[Feature] = &[
     Feature { level: 3, name: "a NetworkSet", used_by: |object| object.kind() == Kind::NetworkSet },
@@ -115,6 +118,12 @@ const FEATURES: &[Feature] = &[
             }
             _ => false,
         },
+    },
+    Feature { level: LISTS, name: "a ListSource", used_by: |object| object.kind() == Kind::ListSource },
+    Feature {
+        level: LISTS,
+        name: "spec.neverBlock",
+        used_by: |object| matches!(object, AnyResource::SafetySettings(settings) if !settings.spec.never_block.is_empty()),
     },
     Feature { level: SUPPORTED + 1, name: "an annotation for tests", used_by: faults::uses_newer_feature },
 ];

@@ -26,6 +26,7 @@ use time::OffsetDateTime;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
+use crate::lists::ages;
 use crate::queries::{self, blocks, trace};
 use crate::request::{Scope, Verb};
 
@@ -93,6 +94,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
     } else {
         Detail::WithRules
     };
+    let lists = ages::all(registry)?;
     let has_left_open = api.cluster().removed && left_open::is_set(&api.cluster().data_dir);
     let (registry, changed_keys) = (registry.clone(), changes.keys().map(|key| key.path().into()).collect());
     let status = queries::calculate(move |may_continue| {
@@ -112,7 +114,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         }
         let (blocks, more_blocks) =
             if has_left_open { (Vec::new(), 0) } else { blocks::first(&registry, tracer, &changed_keys)? };
-        Ok::<_, ApiError>(ExposureStatus { revision: stored.revision.0, hosts, blocks, more_blocks, trial })
+        Ok::<_, ApiError>(ExposureStatus { revision: stored.revision.0, hosts, blocks, more_blocks, lists, trial })
     });
     queries::created("Exposure", &json!({}), &status.await??)
 }

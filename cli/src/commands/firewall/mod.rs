@@ -6,7 +6,8 @@
 mod address_status;
 pub(super) mod block;
 pub(super) mod flows;
-mod list;
+pub(super) mod list;
+mod list_ages;
 mod older_node;
 mod preview;
 pub(super) mod protect;
