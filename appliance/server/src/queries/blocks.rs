@@ -10,6 +10,7 @@ use appliance_analysis::tracer::Tracer;
 use appliance_registry::error::ApiError;
 use appliance_registry::policy_cache::prepared::now;
 use appliance_registry::registry::Registry;
+use appliance_registry::spared;
 use appliance_resources::origin::Origin;
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::{Kind, ResourceKey};
@@ -52,6 +53,7 @@ pub(super) async fn of_address(
 ) -> Result<BlockedAddress, ApiError> {
     let (stored, history, now) =
         (with_bans(registry, vec![address]).await?, registry.history().clone(), now(registry.reader()));
+    let is_exempt = spared::never_blocked(registry.reader())?.overlaps(&address.into());
     queries::calculate(move |may_continue| {
         let policy = stored.with_changes(tried);
         let mut answer = BlockedAddress::new(&policy.tracer, address, now);
@@ -60,6 +62,9 @@ pub(super) async fn of_address(
             let key = ResourceKey::global(Kind::GlobalNetworkSet, &block.name);
             block.change = authors.of(&Origin { key, rule: None })?;
         }
+        if is_exempt {
+answer.notes.push("It is in a network of never-block, so no ban and no list blocks it.".to_owned());
+}
         if !is_current {
             answer.notes.push("This node cannot reach a leader, so its blocks may be old.".to_owned());
         }
