@@ -6,7 +6,7 @@ use std::path::Path;
 
 use appliance_tests::ctl::program;
 use appliance_tests::prerequisites::appliance;
-use appliance_tests::units::{unit, values};
+use appliance_tests::units::values;
 
 fn install(root: &Path) {
     let script = format!("umask 077 && {} install --root {}", appliance().display(), root.display());

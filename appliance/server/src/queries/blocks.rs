@@ -63,8 +63,10 @@ pub(super) async fn of_address(
             block.change = authors.of(&Origin { key, rule: None })?;
         }
         if is_exempt {
-answer.notes.push("It is in a network of never-block, so no ban and no list blocks it.".to_owned());
-}
+            answer
+                .notes
+                .push("It is in a network of never-block, so no ban and no list blocks it.".to_owned());
+        }
         if !is_current {
             answer.notes.push("This node cannot reach a leader, so its blocks may be old.".to_owned());
         }

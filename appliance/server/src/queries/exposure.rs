@@ -114,7 +114,14 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         }
         let (blocks, more_blocks) =
             if has_left_open { (Vec::new(), 0) } else { blocks::first(&registry, tracer, &changed_keys)? };
-        Ok::<_, ApiError>(ExposureStatus { revision: stored.revision.0, hosts, blocks, more_blocks, lists, trial })
+        Ok::<_, ApiError>(ExposureStatus {
+            revision: stored.revision.0,
+            hosts,
+            blocks,
+            more_blocks,
+            lists,
+            trial,
+        })
     });
     queries::created("Exposure", &json!({}), &status.await??)
 }
