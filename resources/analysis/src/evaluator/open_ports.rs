@@ -1,5 +1,6 @@
 //! What an exposure needs to know: the rules of each endpoint, which of them admit any client to a port, and the settings.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use ipnet::IpNet;
 use super::Evaluator;
 use super::endpoint::Endpoint;
 use super::policies::{Profile, Rules};
+use super::rule::Rule;
 use super::trace::Steps;
 
 /// A policy or profile, and the position of a rule in its list.
@@ -27,23 +29,23 @@ pub(super) const FROM_HOST: [Stage; 2] = [Stage::UntrackedEgress, Stage::Output]
 /// One HostEndpoint of the host.
 pub(crate) struct OpenPorts<'a> {
     endpoint: &'a Endpoint,
+    /// The tiers and profiles that a connection to the host meets.
+    lists: OnceCell<Vec<RuleList<'a>>>,
 }
 
-/// What a list of rules does with the connections to a port.
-#[derive(PartialEq)]
-enum Reach {
-    /// None gets past it.
-    Decided,
-    /// Some leave it with `Pass`.
-    Passed,
-    /// Some get to its end.
-    End,
+/// The ingress rules of a tier or a profile. They have an index, because an exposure asks about the port of each.
+#[derive(Default)]
+struct RuleList<'a> {
+    rules: Vec<(RuleRef<'a>, &'a Rule)>,
+    /// The positions of the rules with exactly one port. `None` has all others.
+    by_port: BTreeMap<Option<u16>, Vec<usize>>,
+    denies_at_end: bool,
 }
 
 impl Evaluator {
     pub(crate) fn open_ports(&self) -> impl Iterator<Item = OpenPorts<'_>> {
         let endpoints = self.endpoints.values().filter(|endpoint| endpoint.key.kind == Kind::HostEndpoint);
-        endpoints.map(|endpoint| OpenPorts { endpoint })
+        endpoints.map(|endpoint| OpenPorts { endpoint, lists: OnceCell::new() })
     }
 
     /// The same policy for clients that are not blocked.
@@ -128,48 +130,68 @@ impl<'a> OpenPorts<'a> {
     /// The rules that admit some clients to a port of the host.
     pub(crate) fn allowing(&self, protocol: u8, port: u16) -> Vec<RuleRef<'a>> {
         let mut allowing = Vec::new();
-        if TO_HOST.iter().any(|stage| self.endpoint.closed.contains_key(stage)) {
-            return allowing;
-        }
-        for stage in &TO_HOST {
-            let end = stage.info().end;
-            for tier in self.endpoint.tiers.get(stage).into_iter().flatten() {
-                let ends_here = end != AtTheEnd::NextStage && tier.default_action == TierAction::Deny;
-                match reach(tier.policies.iter().map(|policy| &**policy), protocol, port, &mut allowing) {
-                    Reach::Decided => return allowing,
-                    Reach::End if ends_here => return allowing,
-                    Reach::Passed | Reach::End => {}
-                }
-            }
-            if end == AtTheEnd::TiersAndProfiles {
-                for profile in &self.endpoint.profiles {
-                    let Profile::Found(rules) = profile else { break };
-                    if reach([rules].into_iter(), protocol, port, &mut allowing) == Reach::Decided {
-                        break;
-                    }
-                }
+        for list in self.lists.get_or_init(|| self.read_lists()) {
+            if !list.follow(protocol, port, &mut allowing) {
+                break;
             }
         }
         allowing
     }
-}
 
-fn reach<'a>(
-    policies: impl Iterator<Item = &'a Rules>,
-    protocol: u8,
-    port: u16,
-    allowing: &mut Vec<RuleRef<'a>>,
-) -> Reach {
-    let mut some_pass = false;
-    for rules in policies {
-        for (index, rule) in rules.ingress.iter().enumerate().filter(|(_, rule)| rule.action != Action::Log) {
-            let Some(matches_all) = rule.matches_port(protocol, port) else { continue };
-            allowing.extend((rule.action == Action::Allow).then_some((&rules.key, index)));
-            some_pass |= rule.action == Action::Pass;
-            if matches_all {
-                return if some_pass { Reach::Passed } else { Reach::Decided };
+    fn read_lists(&self) -> Vec<RuleList<'a>> {
+        let mut lists = Vec::new();
+        if TO_HOST.iter().any(|stage| self.endpoint.closed.contains_key(stage)) {
+            return lists;
+        }
+        for stage in &TO_HOST {
+            for tier in self.endpoint.tiers.get(stage).into_iter().flatten() {
+                let denies_at_end =
+                    stage.info().end != AtTheEnd::NextStage && tier.default_action == TierAction::Deny;
+                lists.push(RuleList {
+                    denies_at_end,
+                    ..RuleList::new(tier.policies.iter().map(|policy| &**policy))
+                });
             }
         }
+        for profile in &self.endpoint.profiles {
+            let Profile::Found(rules) = profile else { break };
+            lists.push(RuleList::new([rules]));
+        }
+        lists
     }
-    if some_pass { Reach::Passed } else { Reach::End }
+}
+
+impl<'a> RuleList<'a> {
+    fn new(policies: impl IntoIterator<Item = &'a Rules>) -> RuleList<'a> {
+        let mut list = RuleList::default();
+        for policy in policies {
+            for (index, rule) in
+                policy.ingress.iter().enumerate().filter(|(_, rule)| rule.action != Action::Log)
+            {
+                list.by_port.entry(rule.only_port()).or_default().push(list.rules.len());
+                list.rules.push(((&policy.key, index), rule));
+            }
+        }
+        list
+    }
+
+    /// Collects the Allow rules that connections to a port can reach. Returns whether some get to the next list.
+    fn follow(&self, protocol: u8, port: u16, allowing: &mut Vec<RuleRef<'a>>) -> bool {
+        let mut positions = self.by_port.get(&None).cloned().unwrap_or_default();
+        positions.extend(self.by_port.get(&Some(port)).into_iter().flatten());
+        positions.sort();
+        let mut some_pass = false;
+        for position in positions {
+            let (reference, rule) = self.rules[position];
+            let Some(matches_all) = rule.matches_port(protocol, port) else { continue };
+            if rule.action == Action::Allow {
+                allowing.push(reference);
+            }
+            some_pass |= rule.action == Action::Pass;
+            if matches_all {
+                return some_pass;
+            }
+        }
+        some_pass || !self.denies_at_end
+    }
 }

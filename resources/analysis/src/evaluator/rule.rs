@@ -260,6 +260,11 @@ impl Rule {
         )
     }
 
+    /// The destination port, if the rule has exactly one.
+    pub(super) fn only_port(&self) -> Option<u16> {
+        (self.port_span.0 == self.port_span.1).then_some(self.port_span.0)
+    }
+
     /// False if the rule matches no packet to this port. It can be true for others, too.
     pub(super) fn may_match(&self, protocol: u8, port: u16) -> bool {
         !self.excludes_port(port) && !self.is_expired && self.protocol.is_none_or(|only| only == protocol)
