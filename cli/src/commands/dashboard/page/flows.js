@@ -5,17 +5,15 @@
 import { code, h, link, row, svg, table } from './dom.js';
 import { CHECK, ago, decisionText, many, number, some } from './format.js';
 import { state } from './frame.js';
+import { PROTOCOLS, serviceText } from './protocols.js';
 
 export const DENIED = ['Deny', 'WouldDeny'];
 
-/** @type {Record<number, string>} */
-const PROTOCOLS = { 1: 'ICMP', 6: 'TCP', 17: 'UDP', 58: 'ICMPv6', 132: 'SCTP' };
-
 /** @param {{protocol: number}} flow */
-export const protocolOf = flow => PROTOCOLS[flow.protocol] ?? String(flow.protocol);
+const protocolOf = flow => PROTOCOLS[flow.protocol] ?? String(flow.protocol);
 
-/** @param {Flow} flow */
-export const service = flow => `${protocolOf(flow)} ${protocolOf(flow).startsWith('ICMP') ? 'type ' : ''}${flow.port}`;
+/** @param {{protocol: number, port: number}} flow */
+export const service = flow => serviceText(protocolOf(flow), flow.port);
 
 /**
  * Whether a change has stopped a flow that worked.
@@ -48,7 +46,10 @@ export function tag(flow) {
  * The view that explains a flow.
  * @param {Flow} flow
  */
-export const tracePath = flow => ['trace', flow.source, flow.destination, protocolOf(flow), flow.port];
+export function tracePath(flow) {
+  const path = ['trace', flow.source, flow.destination, protocolOf(flow), flow.port];
+  return flow.direction === 'Forwarded' ? [...path, 'now', flow.host] : path;
+}
 
 /** @param {Flow} flow */
 export const why = flow => link(tracePath(flow), { 'aria-label': `Why: ${flow.source} to ${flow.destination}, ${service(flow)}` }, 'Why');

@@ -1,7 +1,7 @@
 // The ports and protocols of a host, to whom they are open, and what the host forwards. The node has decided all of it.
 
 import { code, h, row, sheet, table } from './dom.js';
-import { protocolOf } from './flows.js';
+import { service as name } from './flows.js';
 
 /** @typedef {{interface: string, partly?: boolean}} Opening */
 /** @typedef {{protocol: number, port: number, process?: string, publishedAs?: number, forwardedAt?: string, isOpen: boolean, audience?: string, openOn?: Opening[], cannotSend?: boolean}} Service */
@@ -15,9 +15,6 @@ export function portsSheet({ services, protocols = [], forwarding }) {
   const rows = [...services, ...protocols].map(service => row(code(name(service)), user(service), audience(service) + (service.cannotSend ? '; cannot send' : '')));
   return sheet(TITLE, forwarding && h('span.dim', forwardingText(forwarding)), table('', TITLE, ['Port', 'Used by', 'Open to'], rows));
 }
-
-/** @param {Service} service */
-const name = service => (service.port ? `${protocolOf(service)} ${service.port}` : `Protocol ${protocolOf(service)}`);
 
 /** @param {Service} service */
 function user({ process, publishedAs, forwardedAt }) {
