@@ -15,7 +15,7 @@ use crate::api::Api;
 use crate::ctl::{self, CommandOutput};
 use crate::eventually::{eventually, eventually_true};
 use crate::netns::{Host, Namespace};
-use crate::prerequisites;
+use crate::{prerequisites, units};
 
 /// The log line of a replica when it begins to follow a member. The id of the member is after it.
 pub const FOLLOWING: &str = "following member ";
@@ -125,7 +125,7 @@ impl Node {
         );
     }
 
-    /// Starts the process without waiting.
+    /// Starts the process with the capabilities of the unit, and does not wait.
     ///
     /// # Panics
     /// If the process cannot be started.
@@ -133,7 +133,8 @@ impl Node {
         assert!(self.process.is_none(), "the node is already running");
         let log = File::options().create(true).append(true).open(self.log_path()).expect("open the log");
         let errors = log.try_clone().expect("the same log again");
-        let mut command = self.run_command();
+        let wrapper = [self.wrapper.clone(), units::with_node_capabilities()].concat();
+        let mut command = self.command(&wrapper, &self.data_dir());
         command.stdin(Stdio::null()).stdout(log).stderr(errors);
         self.process = Some(self.namespace.inside(|| command.spawn()).expect("start appliance"));
     }
@@ -147,7 +148,11 @@ impl Node {
     /// The same command with another data directory.
     #[must_use]
     pub fn run_command_in(&self, data_dir: &Path) -> Command {
-        let mut words = self.wrapper.iter().map(PathBuf::from).chain([self.binary.clone()]);
+        self.command(&self.wrapper, data_dir)
+    }
+
+    fn command(&self, wrapper: &[String], data_dir: &Path) -> Command {
+        let mut words = wrapper.iter().map(PathBuf::from).chain([self.binary.clone()]);
         let mut command = Command::new(words.next().unwrap_or_default());
         command.args(words);
         command.arg("run").arg("--data-dir").arg(data_dir).arg("--run-dir").arg(self.run_dir());

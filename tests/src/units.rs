@@ -22,6 +22,13 @@ pub fn values(unit: &str, directive: &str) -> Vec<String> {
     lines.map(str::to_owned).collect()
 }
 
+/// The words before a command that leave it only the capabilities of `appliance.service`.
+pub fn with_node_capabilities() -> Vec<String> {
+    let names = values(include_str!("../../images/appliance.service"), "CapabilityBoundingSet").concat();
+    let kept = names.replace(' ', "").replace("CAP_", ",+").to_lowercase();
+    vec!["setpriv".to_owned(), "--inh-caps=-all".to_owned(), format!("--bounding-set=-all{kept}")]
+}
+
 /// Runs the script of the boot unit on a host with another data directory. Returns whether it succeeded.
 pub fn boot(host: &Namespace, data_dir: &Path) -> bool {
     let start = values(&unit("appliance-firewall.service"), "ExecStart");

@@ -125,7 +125,7 @@ pub fn nat_rules() -> Vec<NatRule> {
     NatReader::open().and_then(|mut reader| reader.rules()).unwrap_or_default()
 }
 
-/// The ports of the SSH server, and those that are redirected to it: at least one. This blocks for up to two seconds.
+/// The ports of the SSH server, and those that are redirected to it: at least one. This can block for some seconds.
 pub fn ssh_ports() -> BTreeSet<u16> {
     let (redirections, others): (Vec<_>, Vec<_>) = nat_rules().into_iter().partition(NatRule::is_redirection);
     let own = ssh::find(&others.iter().flat_map(NatRule::published).map(|(_, port, _)| port).collect());

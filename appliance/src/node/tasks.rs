@@ -4,6 +4,7 @@ use appliance_agent::connections::local::LocalConnections;
 use appliance_agent::connections::{after_repair, blocked};
 use appliance_agent::disarm_reporter::DisarmReporter;
 use appliance_agent::enforce::{address_reporter, network_reporter};
+use appliance_agent::ssh_after_join;
 use appliance_cluster::data_dir::layout;
 use appliance_cluster::data_dir::node_identity::NodeIdentity;
 use appliance_cluster::join::search;
@@ -70,6 +71,7 @@ pub(super) fn of_policy(
         network_reporter::run(cluster.clone(), !config.no_report_addresses, report),
     );
     tasks.spawn("failing tests", failing_tests::run(registry.clone(), cluster.alarms.clone()));
+    tasks.spawn("SSH search", ssh_after_join::run(cluster.clone(), registry.clone()));
     tasks.spawn("expiry", expiry::run(registry.clone(), node_name.clone()));
     tasks.spawn("trial expiry", trial_expiry::run(registry.clone(), node_name));
     tasks.spawn("policy cache", registry.prepare_for_writes());

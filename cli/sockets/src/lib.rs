@@ -6,4 +6,5 @@
 pub mod connections;
 pub mod listeners;
 pub mod ssh;
+mod ssh_settings;
 mod table;

@@ -1,14 +1,22 @@
 //! Finds the ports on which the SSH server of this host listens.
+//!
+//! The installed node cannot see which process has a socket, and in a container it sees no process of the host. So port 22 and the
+//! configured ports count if they listen. Only without such a port does the search connect to other listeners for their greeting.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
-use std::path::Path;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, thread};
 
+use crate::connections::{self, TcpConnection};
+use crate::ssh_settings;
 use crate::table::{self, Row, Transport};
+
+const DEFAULT_PORT: u16 = 22;
 
 /// Upper limit for the SSH ports of a host.
 pub const PORTS_MAX: usize = 8;
@@ -22,105 +30,162 @@ const GREETINGS_MAX: usize = 64;
 /// How long a server may take to greet.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The settings of OpenSSH, of its socket in systemd, and of Dropbear, below the root directory.
-const SETTINGS: [&str; 5] = [
-    "etc/ssh/sshd_config",
-    "etc/ssh/sshd_config.d",
-    "etc/systemd/system/ssh.socket.d",
-    "etc/systemd/system/sshd.socket.d",
-    "etc/default/dropbear",
-];
-
 /// The ports of the processes of an SSH server, if this process may look into them.
 pub fn of_processes() -> BTreeSet<u16> {
-    let owners = table::owners(|name| SERVERS.contains(&name));
-    if owners.is_empty() {
-        return BTreeSet::new();
-    }
-    with_sockets(&table::read(Transport::Tcp).unwrap_or_default(), |row| owners.contains_key(&row.inode))
+    let rows = LazyCell::new(tcp_sockets);
+    servers().iter().flat_map(|process| served_by(&rows, &table::inodes(process).collect())).collect()
 }
 
-/// The ports that must stay open for a login: at least one. This blocks for up to two seconds.
+/// The ports that must stay open for a login: at least one. This can block for some seconds.
 ///
-/// A server can have any name, and the node cannot see who has a socket. So this connects to the other ports of root on this host,
-/// and reads their greeting. `published` are the ports of containers, which can have SSH servers of their own. At boot the server may
-/// not listen yet; then its settings count.
+/// `published` are the ports of containers, which can have SSH servers of their own. At boot the server may not listen yet; then its
+/// settings count.
 pub fn find(published: &BTreeSet<u16>) -> BTreeSet<u16> {
-    let (mut ports, rows) = (of_processes(), table::read(Transport::Tcp).unwrap_or_default());
-    // Reading the sockets of all processes takes long, and is not needed for those of the node.
-    let own: BTreeSet<u64> = table::inodes(Path::new("/proc/self")).collect();
-    let owners = LazyCell::new(|| table::owners(|name| name != "systemd"));
-    let is_unknown = |row: &&Row| {
-        let port = row.local.port();
-        row.listens(Transport::Tcp)
-            && row.user == 0
-            && !own.contains(&row.inode)
-            && !owners.contains_key(&row.inode)
-            && !published.contains(&port)
-    };
-    thread::scope(|scope| {
-        let greet = |row: &Row| {
-            let address = row.local;
-            thread::Builder::new()
-                .spawn_scoped(scope, move || greets_as_ssh(address).then_some(address.port()))
-                .ok()
-        };
-        let greetings: Vec<_> =
-            rows.iter().filter(is_unknown).take(GREETINGS_MAX).filter_map(greet).collect();
-        ports.extend(greetings.into_iter().filter_map(|greeting| greeting.join().ok()?));
-    });
+    let mut listeners = listeners();
+    listeners.retain(|row| !published.contains(&row.local.port()));
+    let mut ports = known(&listeners, None);
     if ports.is_empty() {
-        ports = configured(Path::new("/"));
+        ports = by_greeting(listeners);
+    }
+    if ports.is_empty() {
+        ports = ssh_settings::in_files(Path::new("/"));
+    }
+    if ports.is_empty() {
+        ports.insert(DEFAULT_PORT);
     }
     ports.into_iter().take(PORTS_MAX).collect()
 }
 
-/// The listening ports that one of these sockets has. With socket activation, systemd listens, and the server has only the sessions.
-fn with_sockets(rows: &[Row], is_ssh: impl Fn(&Row) -> bool) -> BTreeSet<u16> {
-    let is_listening =
-        |port: &u16| rows.iter().any(|row| row.local.port() == *port && row.listens(Transport::Tcp));
-    // The ports that a session forwards listen on loopback.
-    let sockets = rows.iter().filter(|row| is_ssh(row) && !row.local.ip().is_loopback());
-    sockets.map(|row| row.local.port()).filter(is_listening).collect()
+/// The SSH ports to which another machine is connected. `earlier` is the port of a login that has ended.
+pub fn in_use(earlier: Option<u16>) -> BTreeSet<u16> {
+    let mut open = connections::established().unwrap_or_default();
+    open.retain(|connection| !connection.is_internal());
+    let used: BTreeSet<u16> = open.iter().map(|connection| connection.local.port()).collect();
+    let mut listeners = listeners();
+    let known = known(&listeners, earlier);
+    if !known.is_empty() {
+        return &known & &used;
+    }
+    listeners.retain(|row| used.contains(&row.local.port()));
+    by_greeting(listeners)
 }
 
-fn greets_as_ssh(mut address: SocketAddr) -> bool {
+fn tcp_sockets() -> Vec<Row> {
+    table::read(Transport::Tcp).unwrap_or_default()
+}
+
+fn listeners() -> Vec<Row> {
+    tcp_sockets().into_iter().filter(|row| row.listens(Transport::Tcp)).collect()
+}
+
+/// The directories in `/proc` of the SSH servers and their sessions.
+fn servers() -> Vec<PathBuf> {
+    let is_server = |process: &PathBuf| {
+        fs::read_to_string(process.join("comm")).is_ok_and(|name| SERVERS.contains(&name.trim_end()))
+    };
+    fs::read_dir("/proc")
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
+        .filter(is_server)
+        .collect()
+}
+
+/// The listening SSH ports that are known without a connection.
+fn known(listeners: &[Row], earlier: Option<u16>) -> BTreeSet<u16> {
+    let root = Path::new("/");
+    let mut named = ssh_settings::in_files(root);
+    named.insert(DEFAULT_PORT);
+    named.extend(earlier);
+    for process in servers().iter().filter(|process| is_service_of_host(process)) {
+        let line = fs::read_to_string(process.join("cmdline")).unwrap_or_default();
+        named.extend(ssh_settings::in_command_line(root, &line));
+    }
+    let mut ports = of_processes();
+    ports.extend(listeners.iter().map(|row| row.local.port()).filter(|port| named.contains(port)));
+    ports
+}
+
+/// Whether root runs the process in this network namespace. Every user can give a process the name of a server.
+fn is_service_of_host(process: &Path) -> bool {
+    let status = fs::read_to_string(process.join("status")).unwrap_or_default();
+    // Each network namespace has its own inode for this file. The link `ns/net` would need a capability.
+    let network = |process: &Path| fs::metadata(process.join("net/tcp")).map(|file| file.ino()).ok();
+    status.contains("\nUid:\t0\t") && network(process) == network(Path::new("/proc/self"))
+}
+
+/// The ports that an SSH process with these sockets serves.
+///
+/// A session has a connection at a port on which another process listens: the server, or systemd. The listeners of a session are
+/// tunnels (`ssh -R`).
+fn served_by(rows: &[Row], sockets: &BTreeSet<u64>) -> BTreeSet<u16> {
+    let (mut own, mut of_others, mut connected) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    for row in rows {
+        let ports = match (row.listens(Transport::Tcp), sockets.contains(&row.inode)) {
+            (true, true) => &mut own,
+            (true, false) => &mut of_others,
+            (false, true) if row.state == table::ESTABLISHED => &mut connected,
+            (false, _) => continue,
+        };
+        ports.insert(row.local.port());
+    }
+    let of_session = &connected & &of_others;
+    if of_session.is_empty() { own } else { of_session }
+}
+
+/// The ports of root that greet as SSH, unless they are known to belong to another program or to lead to another machine.
+fn by_greeting(mut listeners: Vec<Row>) -> BTreeSet<u16> {
+    // Reading the sockets of all processes takes long, and is not needed for those of the node.
+    let own: BTreeSet<u64> = table::inodes(Path::new("/proc/self")).collect();
+    let owners = LazyCell::new(|| table::owners(|name| name != "systemd"));
+    listeners.retain(|row| row.user == 0 && !own.contains(&row.inode) && !owners.contains_key(&row.inode));
+    let before = outgoing_ssh();
+    let greeted: Vec<(SocketAddr, TcpStream)> = thread::scope(|scope| {
+        let greet = |row: &Row| {
+            let address = row.local;
+            thread::Builder::new().spawn_scoped(scope, move || Some((address, connect_to_ssh(address)?))).ok()
+        };
+        let greetings: Vec<_> = listeners.iter().take(GREETINGS_MAX).filter_map(greet).collect();
+        greetings.into_iter().filter_map(|greeting| greeting.join().ok()?).collect()
+    });
+    let targets = new_targets(&before);
+    let addresses = greeted.iter().map(|(address, _)| *address);
+    addresses.filter(|address| !is_proxy(*address, &targets)).map(|address| address.port()).collect()
+}
+
+/// Whether a second connection to the listener makes this host connect to one of these SSH servers again.
+fn is_proxy(listener: SocketAddr, targets: &BTreeSet<SocketAddr>) -> bool {
+    if targets.is_empty() {
+        return false;
+    }
+    let before = outgoing_ssh();
+    let _open = connect_to_ssh(listener);
+    !new_targets(&before).is_disjoint(targets)
+}
+
+/// The connections of this host to port 22 of other machines, in any state.
+fn outgoing_ssh() -> BTreeSet<TcpConnection> {
+    let all = tcp_sockets().into_iter().map(|row| TcpConnection { local: row.local, remote: row.remote });
+    all.filter(|connection| connection.remote.port() == DEFAULT_PORT && !connection.is_internal()).collect()
+}
+
+fn new_targets(before: &BTreeSet<TcpConnection>) -> BTreeSet<SocketAddr> {
+    outgoing_ssh().difference(before).map(|connection| connection.remote).collect()
+}
+
+/// A connection to this listener, if it greets as SSH.
+fn connect_to_ssh(mut address: SocketAddr) -> Option<TcpStream> {
     match address.ip() {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
         IpAddr::V6(Ipv6Addr::UNSPECIFIED) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
         _ => {}
     }
     let mut greeting = [0; 4];
-    let read = TcpStream::connect_timeout(&address, GREETING_TIMEOUT).and_then(|mut stream| {
-        stream.set_read_timeout(Some(GREETING_TIMEOUT))?;
-        stream.read_exact(&mut greeting)
-    });
-    read.is_ok() && greeting == *b"SSH-"
-}
-
-/// The ports in the settings, or else 22.
-fn configured(root: &Path) -> BTreeSet<u16> {
-    let mut ports = BTreeSet::new();
-    for path in SETTINGS.map(|path| root.join(path)) {
-        let parts = fs::read_dir(&path).into_iter().flatten().flatten().map(|file| file.path());
-        for file in parts.filter(|file| file.extension().is_some_and(|end| end == "conf")).chain([path]) {
-            ports.extend(
-                String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).lines().filter_map(port_in),
-            );
-        }
-    }
-    if ports.is_empty() { [22].into() } else { ports }
-}
-
-fn port_in(line: &str) -> Option<u16> {
-    let mut words = line
-        .split(|letter: char| letter.is_whitespace() || "=\"".contains(letter))
-        .filter(|word| !word.is_empty());
-    let (setting, value) = (words.next()?.to_lowercase(), words.next()?);
-    let is_port = ["port", "listenaddress", "listenstream", "dropbear_port"].contains(&setting.as_str());
-    // The end of an IPv6 address looks like a port.
-    let port = value.rsplit(':').next().filter(|_| is_port && value.parse::<IpAddr>().is_err())?;
-    port.parse().ok().filter(|port| *port != 0)
+    let mut stream = TcpStream::connect_timeout(&address, GREETING_TIMEOUT).ok()?;
+    stream.set_read_timeout(Some(GREETING_TIMEOUT)).ok()?;
+    stream.read_exact(&mut greeting).ok()?;
+    if greeting == *b"SSH-" { Some(stream) } else { None }
 }
 
 #[cfg(test)]
@@ -146,8 +211,12 @@ mod tests {
             ("10.0.0.1:22", 1, 4),
             ("127.0.0.1:6010", 10, 5),
             ("10.0.0.1:40000", 1, 6),
+            ("0.0.0.0:2201", 10, 7),
+            ("10.0.0.1:2201", 1, 8),
         ];
-        assert_eq!(with_sockets(&rows.map(row), |row| [1, 4, 5, 6].contains(&row.inode)), [22, 2222].into());
+        let rows = rows.map(row);
+        assert_eq!(served_by(&rows, &[1].into()), [2222].into());
+        assert_eq!(served_by(&rows, &[4, 5, 6, 7, 8].into()), [22].into(), "2201 is a tunnel of the session");
     }
 
     #[test]
@@ -157,32 +226,8 @@ mod tests {
             let server = TcpListener::bind("127.0.0.1:0").unwrap();
             let address = server.local_addr().unwrap();
             let server = thread::spawn(move || server.accept().unwrap().0.write_all(greeting.as_bytes()));
-            assert_eq!(greets_as_ssh(address), expected, "{greeting}");
+            assert_eq!(connect_to_ssh(address).is_some(), expected, "{greeting}");
             server.join().unwrap().unwrap();
         }
-    }
-
-    #[test]
-    fn settings_count_if_no_server_listens() {
-        let root = tempfile::tempdir().unwrap();
-        assert_eq!(configured(root.path()), [22].into());
-        for (file, text) in [
-            (
-                "etc/ssh/sshd_config",
-                "#Port 22\r\n\tport\t2201 # moved\r\nListenAddress fd00::22\nListenAddress [::]:2202\n",
-            ),
-            ("etc/ssh/sshd_config.d/10-a.conf", "Port=2203\nListenAddress 10.0.0.1\n"),
-            ("etc/ssh/sshd_config.d/10-a.conf.bak", "Port 23\n"),
-            (
-                "etc/systemd/system/ssh.socket.d/override.conf",
-                "[Socket]\nListenStream=\nListenStream=0.0.0.0:2204\n",
-            ),
-            ("etc/default/dropbear", "DROPBEAR_PORT=\"2205\"\n"),
-        ] {
-            let path = root.path().join(file);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, text).unwrap();
-        }
-        assert_eq!(configured(root.path()), (2201..=2205).collect());
     }
 }

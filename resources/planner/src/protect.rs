@@ -272,6 +272,26 @@ pub fn join(
     Ok(plan)
 }
 
+/// Plans more SSH ports for a protected host, up to `limit` in all. They are open to the same clients as the others.
+pub fn add_ssh_ports(
+    source: &dyn Source,
+    host: &str,
+    ports: &BTreeSet<u16>,
+    limit: usize,
+) -> Result<Plan, PlanError> {
+    let (stored, mut plan) = (Stored::read(source)?, Plan::default());
+    let node = source.get(&ResourceKey::global(Kind::Node, host))?;
+    let (Some(own), Some(node)) = (stored.configuration(host), node) else { return Ok(plan) };
+    let mut ssh = Ssh::of(own);
+    let room = limit.saturating_sub(ssh.ports.len());
+    let new = ports - &ssh.ports;
+    ssh.ports.extend(new.into_iter().take(room));
+    let configuration = protection::configuration(host, &node.meta().labels, &stored.configurations, &ssh);
+    plan.put(configuration.into(), Some(&own.clone().into()));
+    stored.depend_on_shared_settings(source, &mut plan);
+    Ok(plan)
+}
+
 /// A policy that a user has changed stays as it is.
 fn add_shared_policies(source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
     for policy in protection::policies() {

@@ -9,6 +9,7 @@ mod lists;
 mod needed_traffic;
 mod protect;
 mod rules;
+mod ssh_search;
 
 use appliance_tests::ctl::CommandOutput;
 use appliance_tests::node::Node;

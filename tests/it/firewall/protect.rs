@@ -1,8 +1,6 @@
 //! `protect`, `unprotect` and `status` on one host.
 
-use std::io::Write;
-use std::net::{IpAddr, Ipv6Addr, TcpListener};
-use std::thread;
+use std::net::IpAddr;
 
 use appliance_tests::containers::{IPTABLES, container};
 use appliance_tests::eventually::{eventually, eventually_true};
@@ -11,6 +9,7 @@ use appliance_tests::packet_checks::TestHosts;
 use appliance_tests::packets::{self, Listeners};
 use appliance_tests::testbed::{BARE, Testbed, object};
 
+use super::ssh_search::configure_sshd;
 use super::{assert_has, change, ctl, objects, protected};
 
 #[test]
@@ -65,22 +64,11 @@ fn later_interface_is_closed() {
 
 #[test]
 fn ssh_server_on_another_port_stays_reachable() {
-    let testbed = Testbed::new();
-    let server =
-        testbed.h1.namespace.inside(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, 2222))).expect("a port");
-    // The node runs without the right to look into processes, as under systemd, so it reads the greeting.
-    thread::Builder::new()
-        .name("greeter".to_owned())
-        .spawn(move || {
-            server.incoming().flatten().for_each(|mut client| drop(client.write_all(b"SSH-2.0-test\r\n")))
-        })
-        .expect("a thread");
-    let mut testbed = testbed;
-    testbed.node.stop();
-    testbed.node.set_wrapper(&["setpriv", "--bounding-set=-sys_ptrace", "--inh-caps=-sys_ptrace"]);
-    testbed.node.run();
-    assert_has(&change(&testbed.node, "protect --yes"), &["SSH stays open at: 2222/tcp"]);
-    TestHosts::of(&testbed).check("other port", "x → h1:2222 ✔, x → h1:22 ✘");
+    let mut testbed = Testbed::new();
+    let _server = Listeners::new(&testbed.h1.namespace, &[2222]);
+    let _settings = configure_sshd(&mut testbed.node, "Port 2222");
+    assert_has(&change(&testbed.node, "protect --yes"), &["SSH stays open at: 22/tcp, 2222/tcp"]);
+    TestHosts::of(&testbed).check("other port", "x → h1:2222 ✔, x → h1:8055 ✘");
 
     change(&testbed.node, "protect --yes --ssh-from 172.17.0.3");
     TestHosts::of(&testbed).check("one client", "x → h1:2222 ✘, h2 → h1:2222 ✔, h2 → h1/6:2222 ✘");

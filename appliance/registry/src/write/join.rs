@@ -1,15 +1,20 @@
 //! Plans and guards the protection of a host that joins. The join commits it together with the record of the member.
 
+use std::collections::BTreeSet;
+
 use appliance_cluster::join::protection::{JoiningHost, Protection, Protector};
 use appliance_cluster::join::refusal::JoinRefusal;
-use appliance_cluster::records::author;
+use appliance_cluster::records::{MemberRecord, author};
+use appliance_planner::plan::Plan as Planned;
 use appliance_planner::protect;
 use appliance_resources::StatusCause;
+use appliance_resources::protection::configuration_key;
+use appliance_storage::Revision;
 
 use super::guard::Guard;
-use super::plan::Purpose;
+use super::plan::{Plan, Purpose, Refused};
 use super::test_check::{TestCheck, Warnings};
-use super::{ClientAddresses, Write, command};
+use super::{ClientAddresses, Outcome, Write, command};
 use crate::error::ApiError;
 use crate::options::WriteOptions;
 use crate::planner_source::StoreSource;
@@ -33,20 +38,59 @@ impl Protector for Registry {
     }
 }
 
+impl Registry {
+    /// Adds SSH ports that a host has found after its join, up to `limit` in all, with the guards of a join. Writes nothing unless the
+    /// settings of the host still have the revision `expected`. Returns the revision of the write.
+    pub async fn add_ssh_ports(
+        &self,
+        member: &MemberRecord,
+        expected: Revision,
+        ports: &BTreeSet<u16>,
+        limit: usize,
+    ) -> Result<Option<Revision>, ApiError> {
+        let tests = TestCheck::new(false, Warnings::default());
+        let author = author::node(&member.name, "has found its SSH server after the join");
+        let write = Write::by_client(self, author, &tests, ClientAddresses::default());
+        let plan = || {
+            let source = StoreSource::new(self)?;
+            let mut planned =
+                protect::add_ssh_ports(&source, &member.name, ports, limit).map_err(ApiError::from)?;
+            if self.current(&configuration_key(&member.name))?.record.mod_revision != expected {
+                planned = Planned::default();
+            }
+            Ok((write.plan_join(member, &planned, &source)?, ()))
+        };
+        Ok(match write.run(None, false, plan).await.map_err(Refused::into_first)? {
+            Outcome::Committed { revision, .. } => Some(revision),
+            Outcome::Unstored { .. } => None,
+        })
+    }
+}
+
 impl Write<'_> {
     async fn protect_joining(&self, host: &JoiningHost<'_>) -> Result<Protection, ApiError> {
         let mut guard = Guard::new(self.registry, &self.author, self.client, &self.addresses, false);
         guard.begin()?;
         let source = StoreSource::new(self.registry)?;
         let planned = protect::join(&source, host.node(), host.labels, &host.ssh_ports)?;
-        let changes = command::changes(&planned);
-        let plan = self.plan_changes(&changes, &WriteOptions::default());
-        let (mut plan, _) = plan.map_err(|refused| command::describe(refused, &changes))?;
-        plan.purpose = Purpose::Join(Box::new(host.member.clone()));
-        command::add_conditions(&mut plan, &planned, &source);
+        let mut plan = self.plan_join(&host.member, &planned, &source)?;
         guard.check(&mut plan).await?;
         guard.warn();
         Ok(Protection { compare: plan.compare, then: plan.ops })
+    }
+
+    fn plan_join(
+        &self,
+        member: &MemberRecord,
+        planned: &Planned,
+        source: &StoreSource<'_>,
+    ) -> Result<Plan, ApiError> {
+        let changes = command::changes(planned);
+        let plan = self.plan_changes(&changes, &WriteOptions::default());
+        let (mut plan, _) = plan.map_err(|refused| command::describe(refused, &changes))?;
+        plan.purpose = Purpose::Join(Box::new(member.clone()));
+        command::add_conditions(&mut plan, planned, source);
+        Ok(plan)
     }
 }
 
