@@ -1,6 +1,6 @@
 //! What a command uses besides its arguments: the console, standard input, the clock and the connection to a node.
 //!
-//! Environment variables are read only here. No node is contacted before a command calls [`Environment::client`], so
+//! Environment variables are read only here and in `session`. No node is contacted before a command calls [`Environment::client`], so
 //! offline commands need neither a configuration nor a node.
 
 use std::collections::BTreeSet;
@@ -20,6 +20,7 @@ use crate::config::{self, Connection, EnvironmentVariables};
 use crate::console::Console;
 use crate::exit::CommandError;
 use crate::offline::Offline;
+use crate::session::{self, ssh_connection};
 
 /// Upper limit for a typed answer.
 pub(crate) const LINE_BYTES_MAX: u64 = 1_024;
@@ -28,12 +29,6 @@ pub(crate) const LINE_BYTES_MAX: u64 = 1_024;
 const SECRET_BYTES_MAX: u64 = 64 * 1_024;
 
 const CTRL_C: u8 = 3;
-
-/// The variable in which SSH puts the addresses and ports of its connection.
-const SSH_CONNECTION: &str = "SSH_CONNECTION";
-
-/// Upper limit for the ancestors of this process that are searched for an SSH session.
-const ANCESTORS_MAX: usize = 32;
 
 /// The variables that name a node.
 pub(crate) fn variables() -> EnvironmentVariables {
@@ -77,6 +72,8 @@ pub(crate) struct Environment {
     /// The command changes something.
     changes: bool,
     can_close_ssh: bool,
+    /// The SSH connections of the host can count as those of the operator.
+    counts_logins: bool,
     /// A node of another version causes a warning.
     checks_version: bool,
 }
@@ -95,6 +92,7 @@ impl Environment {
             discard_typed: || _ = tcflush(io::stdin(), QueueSelector::IFlush),
             ssh_connection,
             ssh_ports: ssh::of_processes,
+            counts_logins: counts_logins(args),
             editor: variable("VISUAL").or_else(|| variable("EDITOR")).unwrap_or_else(|| "vi".to_string()),
             variables: variables(),
             flags: args.connection.clone(),
@@ -129,6 +127,7 @@ impl Environment {
             discard_typed: || (),
             ssh_connection: || None,
             ssh_ports: BTreeSet::new,
+            counts_logins: false,
             editor: "false".to_string(),
             variables: EnvironmentVariables::default(),
             flags: args.connection.clone(),
@@ -206,6 +205,9 @@ impl Environment {
         };
         let mut client = Client::new(connection, options, &self.console)?;
         client.set_session((self.ssh_connection)());
+        if self.counts_logins && client.is_local() {
+            client.set_login_ports(&session::login_ports());
+        }
         if self.can_close_ssh && client.is_local() {
             let own = client.ssh_session().map(|session| [session.local.port()].into());
             client.set_ssh_ports(&own.unwrap_or_else(self.ssh_ports));
@@ -214,30 +216,20 @@ impl Environment {
     }
 }
 
-/// The SSH connection of this process, or else of its next ancestor that has one: `sudo` removes the variable.
-pub fn ssh_connection() -> Option<String> {
-    let mut process = std::process::id();
-    for _ in 0..ANCESTORS_MAX {
-        let variables = std::fs::read(format!("/proc/{process}/environ")).ok()?;
-        let mut variables =
-            variables.split(|byte| *byte == 0).filter_map(|variable| std::str::from_utf8(variable).ok());
-        let connection =
-            variables.find_map(|variable| variable.strip_prefix(SSH_CONNECTION)?.strip_prefix('='));
-        if let Some(connection) = connection.filter(|connection| !connection.is_empty()) {
-            return Some(connection.to_string());
+/// The connection of a password guesser must not keep a program from blocking it. In a container, a job of cron that loads a list
+/// differs from an operator only by its lack of a terminal.
+fn counts_logins(args: &Args) -> bool {
+    match &args.command {
+        Some(Command::Block(block)) => {
+            let has_terminal = io::stdin().is_terminal() || io::stderr().is_terminal();
+            block.by.is_none()
+                && (block.list.filename.is_none() || has_terminal || !session::is_in_container())
         }
-        // PID (NAME) STATE PARENT … The name can contain blanks and parentheses.
-        let status = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-        process = status
-            .rsplit_once(')')?
-            .1
-            .split_whitespace()
-            .nth(1)?
-            .parse()
-            .ok()
-            .filter(|parent| *parent > 0)?;
+        Some(Command::Unblock(unblock)) => unblock.by.is_none(),
+        Some(Command::Dashboard(_)) => true,
+        Some(command) => command.changes(),
+        None => false,
     }
-    None
 }
 
 fn checks_version(args: &Args) -> bool {

@@ -70,6 +70,7 @@ mod past;
 mod progress;
 mod refusal;
 mod response;
+mod session;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod usage;
@@ -80,8 +81,8 @@ mod tests;
 
 pub use args::Args;
 pub use completion::{complete, script as completion_script};
-pub use environment::ssh_connection;
 pub use offline::{Offline, RestoreArgs, TriedModule};
+pub use session::ssh_connection;
 
 use args::{Calicoctl, Command};
 use console::Console;

@@ -7,7 +7,8 @@ use std::net::IpAddr;
 
 use appliance_cluster::access::caller::{Caller, Identity};
 use appliance_protocol::header::{
-    FORWARDED, REASON_HEADER, REQUEST_HEADER, SESSION_HEADER, SKIP_TESTS_HEADER, SSH_PORTS_HEADER,
+    FORWARDED, LOGIN_PORTS_HEADER, REASON_HEADER, REQUEST_HEADER, SESSION_HEADER, SKIP_TESTS_HEADER,
+    SSH_PORTS_HEADER,
 };
 use appliance_registry::error::ApiError;
 use appliance_registry::options::WriteOptions;
@@ -16,7 +17,7 @@ use appliance_registry::write::test_check::{TestCheck, Warnings};
 use appliance_registry::write::write_request;
 use appliance_resources::Status;
 use appliance_resources::kinds::trial::AT_CONSOLE;
-use appliance_sockets::connections::TcpConnection;
+use appliance_sockets::connections::{TcpConnection, established};
 use appliance_sockets::ssh;
 use appliance_storage::{AUTHOR_FIELD_BYTES_MAX, Author};
 use bytes::Bytes;
@@ -67,7 +68,11 @@ impl<'a> Call<'a> {
 
     /// The ports of this host's SSH server. Empty if they are not known.
     pub(crate) fn ssh_ports(&self) -> Vec<u16> {
-        let ports = self.header(&SSH_PORTS_HEADER).unwrap_or_default().split(',');
+        self.ports_in(&SSH_PORTS_HEADER)
+    }
+
+    fn ports_in(&self, header: &HeaderName) -> Vec<u16> {
+        let ports = self.header(header).unwrap_or_default().split(',');
         ports.filter_map(|port| port.parse().ok()).take(ssh::PORTS_MAX).collect()
     }
 
@@ -77,14 +82,33 @@ impl<'a> Call<'a> {
     }
 
     /// The connection of that session, also if the user claims to be at the console.
-    pub(crate) fn ssh_connection(&self) -> Option<TcpConnection> {
+    fn named_connection(&self) -> Option<TcpConnection> {
         self.session()?.trim_start_matches(AT_CONSOLE).trim().parse().ok()
     }
 
-    /// The addresses from which the user works: that of the request, and that of the SSH session.
+    /// The SSH connections to this host, if the user has one of them and `ctl` cannot say which.
+    pub(crate) fn possible_logins(&self) -> Vec<TcpConnection> {
+        let ports = self.ports_in(&LOGIN_PORTS_HEADER);
+        if ports.is_empty() || !self.caller.is_local {
+            return Vec::new();
+        }
+        let open = established().unwrap_or_default();
+        if self.named_connection().is_some_and(|named| open.contains(&named)) {
+            return Vec::new();
+        }
+        open.into_iter().filter(|login| ports.contains(&login.local.port()) && !login.is_internal()).collect()
+    }
+
+    /// The SSH connections that count as those of the user.
+    pub(crate) fn ssh_connections(&self) -> Vec<TcpConnection> {
+        let possible = self.possible_logins();
+        if possible.is_empty() { Vec::from_iter(self.named_connection()) } else { possible }
+    }
+
+    /// The addresses from which the user works: that of the request, and those of the SSH connections.
     pub(crate) fn own_addresses(&self) -> Vec<IpAddr> {
-        let session = self.ssh_connection();
-        self.caller.address.parse().into_iter().chain(session.map(|session| session.remote.ip())).collect()
+        let clients = self.ssh_connections().into_iter().map(|session| session.remote.ip());
+        self.caller.address.parse().into_iter().chain(clients).collect()
     }
 
     /// Whether another node has forwarded the request. It must not be forwarded again.

@@ -164,7 +164,7 @@ async fn add_hosts(api: &Api, call: &Call<'_>, protect: &mut Protect) -> Result<
         replies =
             exposure::ask(api, services::Request { nodes, ssh, inventory: true, ..Default::default() }).await;
     }
-    let session = call.ssh_connection().map(|session| session.local.port());
+    let session = call.ssh_connections().first().map(|session| session.local.port());
     for member in members {
         let reply = replies.remove(&member.name).unwrap_or_default();
         let search = SshSearch {

@@ -20,7 +20,8 @@ use std::time::{Duration, Instant};
 
 use appliance_client::{Body, Sender};
 use appliance_protocol::header::{
-    NODE_HEADER, REASON_HEADER, REQUEST_HEADER, SESSION_HEADER, SKIP_TESTS_HEADER, SSH_PORTS_HEADER,
+    LOGIN_PORTS_HEADER, NODE_HEADER, REASON_HEADER, REQUEST_HEADER, SESSION_HEADER, SKIP_TESTS_HEADER,
+    SSH_PORTS_HEADER,
 };
 use appliance_resources::kinds::trial::AT_CONSOLE;
 use appliance_sockets::connections::TcpConnection;
@@ -51,6 +52,7 @@ pub(crate) struct Client {
     session: Option<String>,
     /// The value of [`SSH_PORTS_HEADER`].
     ssh_ports: Option<String>,
+    login_ports: Option<String>,
     /// Time limit for the head of a response.
     response_timeout: Duration,
     warnings: Warnings,
@@ -99,6 +101,7 @@ impl Client {
             options,
             session: None,
             ssh_ports: None,
+            login_ports: None,
             response_timeout: RESPONSE_TIMEOUT,
             warnings: console.warnings(),
             progress: console.progress(),
@@ -176,13 +179,26 @@ impl Client {
     }
 
     pub(crate) fn set_ssh_ports(&mut self, ports: &BTreeSet<u16>) {
-        self.ssh_ports =
-            (!ports.is_empty()).then(|| ports.iter().map(u16::to_string).collect::<Vec<_>>().join(","));
+        self.ssh_ports = port_list(ports);
+    }
+
+    /// Tells the node that the session of the operator is one of the connections to these ports.
+    pub(crate) fn set_login_ports(&mut self, ports: &BTreeSet<u16>) {
+        self.login_ports = port_list(ports);
+    }
+
+    /// Whether the operator runs the command on the host, in an SSH session. Such a session cannot confirm a trial that it has started.
+    pub(crate) fn is_ssh_session(&self) -> bool {
+        let is_ssh = match self.session() {
+            Some(session) => !session.starts_with(AT_CONSOLE),
+            None => self.login_ports.is_some(),
+        };
+        is_ssh && self.is_local()
     }
 
     /// Whether the node learns how the operator logs in.
     pub(crate) fn knows_ssh(&self) -> bool {
-        self.session.is_some() || self.ssh_ports.is_some()
+        self.session.is_some() || self.ssh_ports.is_some() || self.login_ports.is_some()
     }
 
     pub(crate) fn session(&self) -> Option<&str> {
@@ -359,6 +375,9 @@ impl Client {
             if let Some(ports) = &self.ssh_ports {
                 builder = builder.header(SSH_PORTS_HEADER, ports);
             }
+            if let Some(ports) = &self.login_ports {
+                builder = builder.header(LOGIN_PORTS_HEADER, ports);
+            }
             if let Some(session) = &self.session {
                 builder = builder.header(SESSION_HEADER, session.as_bytes());
             }
@@ -405,6 +424,12 @@ impl Client {
             )),
         }
     }
+}
+
+/// The value of a header with ports. `None` if there are none.
+fn port_list(ports: &BTreeSet<u16>) -> Option<String> {
+    let texts: Vec<String> = ports.iter().map(u16::to_string).collect();
+    if texts.is_empty() { None } else { Some(texts.join(",")) }
 }
 
 /// A random 128-bit id.

@@ -37,7 +37,8 @@ pub(super) async fn warn(env: &mut Environment, client: &Client, changes: impl I
     let answer = client.create(IMPACTS, &spec).await.unwrap_or_default();
     let closed: Vec<Login> = decode(&answer["status"]["closedLogins"]).unwrap_or_default();
     let Some(first) = closed.first() else { return };
-    let servers: Vec<&str> = closed.iter().map(|login| login.to.as_str()).collect();
+    let of_client = closed.iter().filter(|login| login.from == first.from);
+    let servers: Vec<&str> = of_client.map(|login| login.to.as_str()).collect();
     let client = first.from.as_ref().map(|from| format!(" for your address {from}")).unwrap_or_default();
     env.console.err(&format!(
         "Warning: this change closes SSH at {}{client}, so it can lock you out. Allow the port in a policy or add it to \

@@ -12,6 +12,8 @@ pub const REQUEST_HEADER: HeaderName = HeaderName::from_static("appliance-reques
 pub const SESSION_HEADER: HeaderName = HeaderName::from_static("appliance-session");
 /// The ports of the host's SSH server, separated by commas. The node may not look into other processes; `ctl` may.
 pub const SSH_PORTS_HEADER: HeaderName = HeaderName::from_static("appliance-ssh-ports");
+/// The SSH ports whose connections count as the operator's, separated by commas. `ctl` sends it if it cannot name its own connection.
+pub const LOGIN_PORTS_HEADER: HeaderName = HeaderName::from_static("appliance-login-ports");
 /// Marks a request that a member has forwarded, so that two members cannot forward it to each other for ever.
 pub const FORWARDED: HeaderName = HeaderName::from_static("appliance-forwarded");
 /// In a response: the name of the node.

@@ -10,6 +10,7 @@ mod needed_traffic;
 mod protect;
 mod rules;
 mod ssh_search;
+mod ssh_sessions;
 
 use appliance_tests::ctl::CommandOutput;
 use appliance_tests::node::Node;

@@ -35,7 +35,8 @@ pub async fn run(local: LocalConnections, alarms: Alarms, mut was_open: bool) {
             let revision;
             (revision, repairs) = (report.borrow().revision, report.borrow().drift.repairs);
             let purpose = Purpose::Preview { objects: Vec::new(), delete: Vec::new() };
-            let operator = Operator { name: String::new(), session: None, address: None };
+            let operator =
+                Operator { name: String::new(), session: None, other_sessions: Vec::new(), address: None };
             match local.clone().search(Search { revision, purpose, operator }).await {
                 Ok(found) if found.count == 0 => break alarms.clear(ALARM),
                 Ok(found) => alarms.raise(ALARM, describe(&local.node_name, &found)),

@@ -1,11 +1,12 @@
 //! Finds out before a write whether it closes SSH on this host, or for the session of the operator.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::tracer::{Peer, Question, Tracer};
 use appliance_dataplane::interfaces::Interfaces;
+use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::{Message, Packet, Path, TCP};
 use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{NodeReportStatus, is_visible_to_others};
@@ -22,7 +23,7 @@ const ANY_CLIENT: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1))];
 
 /// A new SSH connection.
-#[derive(Serialize)]
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Login {
     /// `None` for a client anywhere.
     from: Option<IpAddr>,
@@ -33,31 +34,33 @@ pub struct Login {
 pub struct LoginHost {
     pub name: String,
     pub interfaces: Interfaces,
+    pub network: HostNetwork,
     pub report: NodeReportStatus,
 }
 
 impl LoginHost {
-    /// The logins that a change closes: one like the session if there is one, otherwise those at the ports of this host's SSH server.
+    /// The logins that a change closes: those like the sessions if there are any, otherwise those at the ports of this host's SSH server.
     pub fn closed(
         &self,
         stored: &Tracer,
         changes: Changes,
-        session: Option<TcpConnection>,
+        sessions: &[TcpConnection],
         ports: &[u16],
-    ) -> Vec<Login> {
+    ) -> BTreeSet<Login> {
         let addresses = self
             .interfaces
             .values()
             .flat_map(|interface| &interface.addresses)
             .filter(|own| is_visible_to_others(own));
-        let mut logins: Vec<Login> = match session.filter(|session| !session.is_internal()) {
-            Some(session) => vec![Login { from: Some(session.remote.ip()), to: session.local }],
-            None => addresses
-                .flat_map(|own| {
-                    ports.iter().map(|port| Login { from: None, to: SocketAddr::new(*own, *port) })
-                })
-                .collect(),
-        };
+        let remote = sessions.iter().filter(|session| !session.is_internal());
+        let mut logins: BTreeSet<Login> =
+            remote.map(|session| Login { from: Some(session.remote.ip()), to: session.local }).collect();
+        if logins.is_empty() {
+            for own in addresses {
+                logins
+                    .extend(ports.iter().map(|port| Login { from: None, to: SocketAddr::new(*own, *port) }));
+            }
+        }
         let before = protected_interfaces(&self.report, &Changes::new());
         let after = protected_interfaces(&self.report, &changes);
         let changed = stored.with_changes(changes);
@@ -85,17 +88,32 @@ impl LoginHost {
                 .verdict(&Question::between(Peer::Address(client), Peer::Address(login.to.ip()), message))
                 .ok()?;
         };
+        let name = self.arriving(login, name);
         let interfaces: BTreeMap<String, Vec<IpAddr>> = self
             .interfaces
             .iter()
             .map(|(name, interface)| (name.clone(), interface.addresses.iter().copied().collect()))
             .collect();
-        let packet =
-            Packet::new(Path::In { from: name.clone() }, TCP, SocketAddr::new(client, CLIENT_PORT), login.to);
+        let packet = Packet::new(
+            Path::In { from: name.to_owned() },
+            TCP,
+            SocketAddr::new(client, CLIENT_PORT),
+            login.to,
+        );
         if let Some(endpoint) = self.related(name).find_map(|other| policy.endpoint_at(&self.name, other)) {
-            protected.entry(name.clone()).or_insert(endpoint);
+            protected.entry(name.to_owned()).or_insert(endpoint);
         }
         Some(policy.evaluator_with(&self.name, interfaces, protected).verdict(&packet))
+    }
+
+    /// The interface at which a login arrives. A client in a VPN can connect to an address of another interface, its `owner`.
+    fn arriving<'a>(&'a self, login: &Login, owner: &'a str) -> &'a str {
+        let Some(client) = login.from else { return owner };
+        let possible = self.network.possible_arrivals(client, login.to.ip());
+        match possible.first() {
+            Some(routed) if !possible.contains(&owner) => routed,
+            _ => owner,
+        }
     }
 
     /// The other names of an interface, and those of the devices below a macvlan and the like. Their endpoints protect it too.
@@ -129,13 +147,18 @@ mod tests {
         let macvlan = Interface { addresses, on_top_of, ..Interface::default() };
         let interfaces = [("mv0", macvlan), ("eth0", Interface::default()), ("eth1", Interface::default())];
         let interfaces = interfaces.map(|(name, interface)| (name.to_owned(), interface)).into();
-        let host = LoginHost { name: "h1".to_owned(), interfaces, report: NodeReportStatus::default() };
+        let host = LoginHost {
+            name: "h1".to_owned(),
+            interfaces,
+            network: HostNetwork::default(),
+            report: NodeReportStatus::default(),
+        };
         let stored = Tracer::new(Vec::new(), &ReportedAddresses::default(), Vec::new());
         let closed = |interface: &str| {
             let endpoint = json!({"apiVersion": "projectcalico.org/v3", "kind": "HostEndpoint",
                 "metadata": {"name": "e"}, "spec": {"node": "h1", "interfaceName": interface}});
             let endpoint = AnyResource::from_value(endpoint, Unknown::Refuse).unwrap();
-            host.closed(&stored, Changes::from([(endpoint.key(), Some(endpoint))]), None, &[2222]).len()
+            host.closed(&stored, Changes::from([(endpoint.key(), Some(endpoint))]), &[], &[2222]).len()
         };
         assert_eq!([closed("eth0"), closed("eth1")], [1, 0]);
     }

@@ -30,6 +30,9 @@ pub struct Operator {
     pub name: String,
     /// The client and the server of the SSH session in which `ctl` runs.
     pub session: Option<(SocketAddr, SocketAddr)>,
+    /// The other candidates, if `ctl` cannot name its session. Older nodes ignore them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_sessions: Vec<(SocketAddr, SocketAddr)>,
     /// The address from which the request came, if that is another machine.
     pub address: Option<IpAddr>,
 }
@@ -76,6 +79,7 @@ impl Operator {
     pub(crate) fn owns(&self, client: SocketAddr, server: SocketAddr) -> bool {
         let is_like_session =
             |(own, ssh): (SocketAddr, SocketAddr)| own.ip() == client.ip() && ssh.port() == server.port();
-        self.session.is_some_and(is_like_session) || self.address == Some(client.ip())
+        let mut sessions = self.session.iter().chain(&self.other_sessions).copied();
+        sessions.any(is_like_session) || self.address == Some(client.ip())
     }
 }

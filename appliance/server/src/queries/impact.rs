@@ -8,6 +8,7 @@ use appliance_agent::connections::login::LoginHost;
 use appliance_agent::connections::messages::{Found, Operator, Purpose, Reply, Search};
 use appliance_agent::questions::Question;
 use appliance_agent::questions::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
+use appliance_agent::services::own_network;
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::impact::RuleImpact;
 use appliance_analysis::policy_tests::Check;
@@ -18,7 +19,6 @@ use appliance_registry::error::ApiError;
 use appliance_registry::options::Freshness;
 use appliance_registry::policy_cache::changes;
 use appliance_resources::{Status, TrialDeletion};
-use appliance_sockets::connections::TcpConnection;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -79,13 +79,16 @@ pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
 async fn closed_logins(api: &Api, call: &Call<'_>, changes: Changes) -> Answer {
     api.registry.check_preview(&changes).await?;
     let stored = api.registry.policy().await?;
+    let (name, reader) = (api.cluster().node_name.clone(), api.registry.reader().clone());
+    let network = tokio::task::spawn_blocking(move || own_network(&reader, &name).unwrap_or_default());
     let host = LoginHost {
+        network: network.await.unwrap_or_default(),
         name: api.cluster().node_name.clone(),
         interfaces: host::interfaces().unwrap_or_default(),
         report: api.options.report.borrow().clone(),
     };
-    let (session, ports) = (call.session().and_then(|session| session.parse().ok()), call.ssh_ports());
-    let closed = queries::calculate(move |_| host.closed(&stored.tracer, changes, session, &ports));
+    let (sessions, ports) = (call.ssh_connections(), call.ssh_ports());
+    let closed = queries::calculate(move |_| host.closed(&stored.tracer, changes, &sessions, &ports));
     queries::created("Impact", &json!({}), &json!({"closedLogins": closed.await?}))
 }
 
@@ -139,10 +142,11 @@ async fn ask_nodes(
 }
 
 fn operator(call: &Call<'_>) -> Operator {
-    let session = call.session().and_then(|session| session.parse::<TcpConnection>().ok());
+    let mut sessions = call.ssh_connections().into_iter().map(|session| (session.remote, session.local));
     Operator {
         name: call.caller.name().to_owned(),
-        session: session.map(|session| (session.remote, session.local)),
+        session: sessions.next(),
+        other_sessions: sessions.collect(),
         address: call.caller.address.parse().ok().filter(|_| !call.caller.is_local),
     }
 }

@@ -43,7 +43,7 @@ pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<Exi
     (spec.all, spec.hosts) = (false, Some(hosts));
     command.spec.protect = Some(spec);
 
-    let is_in_session = command.client.is_local() && command.client.session().is_some();
+    let is_in_session = command.client.is_ssh_session();
     let has_chosen = args.now || args.change.dry_run.is_some() || args.change.trial.confirm.is_some();
     if !is_in_session || has_chosen || args.observe {
         return command.run(env, &args.change).await;

@@ -68,11 +68,6 @@ fn client(env: &mut Environment, at_console: bool) -> Result<Client, CommandErro
     Ok(client)
 }
 
-/// Whether the operator runs the command on the host, in an SSH session. Such a session cannot confirm a trial that it has started.
-fn is_ssh_session(client: &Client) -> bool {
-    client.is_local() && client.session().is_some_and(|session| !session.starts_with(AT_CONSOLE))
-}
-
 /// The named trial, or the open one.
 async fn find_for_decision(client: &Client, args: &TrialName) -> Result<State, CommandError> {
     let trial = find(client, args).await?;

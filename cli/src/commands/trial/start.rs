@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 pub(crate) use super::running::refusal;
 use super::running::{Ended, RunningTrial, is_outcome_unknown};
 use super::state::State;
-use super::{client, count, decision, is_ssh_session, nodes, probe, report};
+use super::{client, count, decision, nodes, probe, report};
 use crate::api_path::{collection_path, with_query};
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
@@ -111,7 +111,7 @@ pub(crate) async fn follow(
     let (name, seconds) = (trial.name(), started.duration.as_secs());
     env.console
         .out(&format!("Trial {name}: {}, {nodes}. All return in {seconds}s.\n", count(started.objects)));
-    if flags.detach || is_ssh_session(client) {
+    if flags.detach || client.is_ssh_session() {
         env.console.out(&format!(
             "To keep the change, run `appliance ctl trial confirm {name}` after a new login.\n"
         ));
@@ -120,7 +120,7 @@ pub(crate) async fn follow(
         return Ok(ExitStatus::Success);
     }
     let ended = match flags.probe.as_slice() {
-        [] if is_ssh_session(client) => decision::ask(env, &trial, decision::WAITING).await?,
+        [] if client.is_ssh_session() => decision::ask(env, &trial, decision::WAITING).await?,
         [] => decision::ask(env, &trial, decision::QUESTION).await?,
         _ if !nodes.refused.is_empty() || !nodes.skipped.is_empty() => {
             abort(env, &trial, "not all nodes can enforce the change").await?
@@ -151,16 +151,16 @@ fn check_decision(env: &Environment, client: &Client, flags: &TrialFlags) -> Res
     }
     match client.session() {
         _ if !client.is_local() => Ok(()),
-        None => Err("this is no SSH session, so an answer would not prove that you can still log in: add --at-console if you \
+        None if !client.is_ssh_session() => Err("this is no SSH session, so an answer would not prove that you can still log in: add --at-console if you \
                      are at the console of this host, or run the command on another machine with --kubeconfig; nothing was \
                      changed"
             .into()),
-        Some(_) if is_ssh_session(client) && !flags.probe.is_empty() => {
+        _ if client.is_ssh_session() && !flags.probe.is_empty() => {
             Err("--probe cannot confirm a change over this SSH session, which is older than the change: run the command on \
                  another machine with --kubeconfig, or use --detach; nothing was changed"
                 .into())
         }
-        Some(_) => Ok(()),
+        _ => Ok(()),
     }
 }
 

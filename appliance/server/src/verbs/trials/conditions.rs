@@ -111,6 +111,11 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Stri
             false => Err(TOO_OLD.to_owned()),
         };
     }
+    let logins = call.possible_logins();
+    // The connections of others must not stop an operator at the console.
+    if !logins.is_empty() && !call.session().is_some_and(|session| session.starts_with(AT_CONSOLE)) {
+        return check_possible_logins(&logins, here).map(|()| String::new());
+    }
     let session = call.session().ok_or(
         "the request comes from this host and not from an SSH session, so it does not prove that you can log in; confirm on the \
          machine from which you log in, or with \"appliance ctl trial confirm\" after a new login; add --at-console if you are at \
@@ -132,10 +137,28 @@ fn check_connection(call: &Call<'_>, here: &TrialInForce) -> Result<String, Stri
              screen."
         )),
         Some(_) => Err(TOO_OLD.to_owned()),
-        None => Err("this host could not list its connections when the trial began; confirm at another node"
-            .to_owned()),
+        None => Err(NOT_LISTED.to_owned()),
     }
 }
+
+/// The operator has one of these connections. A new one from another address than the old ones can be that of a password guesser.
+fn check_possible_logins(logins: &[TcpConnection], here: &TrialInForce) -> Result<(), String> {
+    let before = here.connections.as_ref().ok_or(NOT_LISTED)?;
+    let (old, new): (Vec<TcpConnection>, Vec<TcpConnection>) =
+        logins.iter().partition(|login| before.contains(login));
+    if new.is_empty() {
+        return Err(TOO_OLD.to_owned());
+    }
+    if old.is_empty() || new.iter().any(|new| old.iter().any(|old| old.remote.ip() == new.remote.ip())) {
+        return Ok(());
+    }
+    Err("this shell does not know its SSH connection, and the new ones come from other addresses than the old ones; confirm in a \
+         new login outside of tmux or screen, and for a container with \"podman exec -e SSH_CONNECTION\""
+        .to_owned())
+}
+
+const NOT_LISTED: &str =
+    "this host could not list its connections when the trial began; confirm at another node";
 
 /// Why the value of `SSH_CONNECTION` proves no login.
 enum NoLogin {
