@@ -134,7 +134,7 @@ fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
 /// The setting for connections without a rule for their port, and the paths that differ from it.
 fn forwarding_lines(forwarding: &Forwarding, limit: usize) -> Vec<String> {
     let mut lines = Vec::new();
-    if forwarding.is_closed || !forwarding.ip_versions.is_empty() {
+    if forwarding.is_closed || !forwarding.paths.is_empty() {
         let mut exceptions = BTreeSet::new();
         for path in forwarding.paths.iter().filter(|path| path.partly || path.is_open == forwarding.is_closed)
         {
