@@ -12,6 +12,8 @@ mod lists;
 mod needed_traffic;
 mod protect;
 mod rules;
+mod ssh_search;
+mod ssh_sessions;
 
 use appliance_tests::ctl::CommandOutput;
 use appliance_tests::node::Node;
