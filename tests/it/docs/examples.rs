@@ -78,6 +78,8 @@ fn node_accepts_the_example_of_each_kind() {
     let read_only = READ_ONLY.map(|kind| format!("examples/{}.yaml", kind.singular())).join(" ");
     let copied = machine.run(&format!("cp -r {examples} . && rm {read_only}"));
     assert_eq!(copied.code, 0, "{copied:?}");
+    // The node begins to download the list, which must not leave its host.
+    assert_eq!(machine.run("sed -i s/lists.example.org/127.0.0.1/ examples/listsource.yaml").code, 0);
     let applied = machine.run("appliance ctl apply -f examples");
     let expected = format!("Successfully applied {} resource(s)", Kind::ALL.len() - READ_ONLY.len());
     assert!(applied.code == 0 && applied.text.contains(&expected), "{applied:?}");

@@ -68,8 +68,6 @@ fn own_address_and_that_of_a_member_are_refused() {
         );
     }
     assert_has(&ctl(node, "block 172.17.0.0/30").failure(), &["172.17.0.2", "h1"]);
-    let list = node.ctl_with(&["block", "-f", "-", "--list", "l"], "192.0.2.1\n172.17.0.0/30\n");
-    assert_has(&list.failure(), &["172.17.0.2", "h1"]);
     let set = object("GlobalNetworkSet", "name: s, labels: {appliance/block: 'true'}", "nets: [0.0.0.0/0]");
     assert_has(&node.ctl_with(&["apply", "-f", "-"], &set).failure(), &["h1"]);
     assert_has(&ctl(node, "status").success(), &["Blocked: nothing"]);

@@ -99,7 +99,8 @@ fn rule_follows_a_url_after_its_trial_and_within_the_policy_tests() {
     change(node, "protect --yes --ssh-port 22");
     let before = testbed.revision();
     let url = server.publish("/a", "172.17.0.9\n");
-    let _ = ctl(node, &format!("allow https --list feed --url {url} --every 1s --confirm 5m")).success();
+    let _ =
+        ctl(node, &format!("allow https --list feed --url {url} --every 1s --confirm 5m --detach")).success();
     eventually_true("the trial opens the port", || testbed.reaches(443));
     server.publish("/a", "172.17.0.3\n");
     change(node, "trial confirm --at-console");
@@ -119,7 +120,7 @@ kind: PolicyTest
 metadata: {name: web}
 spec:
   cases:
-  - {name: h2, from: {nets: [172.17.0.3]}, to: {selector: has(appliance/protected)}, protocol: TCP, ports: [443], expect: Allow}
+  - {from: {nets: [172.17.0.3/32]}, to: {selector: has(appliance/protected)}, protocol: TCP, ports: [443], expect: Allow}
 ";
 
 #[test]
@@ -136,9 +137,11 @@ fn operator_can_end_a_url_but_not_set_one() {
     );
     std::fs::write(&manifest, source).unwrap();
     let apply = format!("apply -f {}", manifest.display());
-    for line in
-        [&format!("block --list feed --url {url} --dry-run"), &apply, &format!("{apply} --confirm 1m")]
-    {
+    for line in [
+        &format!("block --list feed --url {url} --dry-run"),
+        &apply,
+        &format!("{apply} --confirm 1m --detach"),
+    ] {
         assert_has(&operator(line).failure(), &["needs the role admin"]);
     }
     assert_eq!(server.requests("GET"), 0);

@@ -28,9 +28,10 @@ pub(super) fn require_trials(node: &Node) {
 }
 
 fn apply_settings(node: &Node, spec: &str) {
-    node.apply(&format!(
+    let settings = format!(
         "apiVersion: appliance/v1\nkind: SafetySettings\nmetadata: {{name: default}}\nspec: {{{spec}}}\n"
-    ));
+    );
+    let _ = node.ctl_with(&["apply", "-f", "-"], &settings).success();
 }
 
 pub(super) fn wait_for_finding(node: &Node, finding: &str) {

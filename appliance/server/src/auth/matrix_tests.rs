@@ -25,7 +25,8 @@ fn actions() -> Vec<(&'static str, Vec<String>)> {
     };
     let writes = |writers: Writers| {
         let selects = |kind: Kind| kind.info().writers == writers && kind.is_stored();
-        [of_kinds("PUT", "/x", &selects), of_kinds("DELETE", "/x", &selects)].concat()
+        let is_deleted = |kind: Kind| selects(kind) && kind != Kind::ListSource;
+        [of_kinds("PUT", "/x", &selects), of_kinds("DELETE", "/x", &is_deleted)].concat()
     };
     let live = r#"{"spec": {"from": "192.0.2.1", "to": "192.0.2.2:80", "live": true, "for": "0s"}}"#;
     vec![
@@ -58,8 +59,12 @@ fn actions() -> Vec<(&'static str, Vec<String>)> {
             ]
             .concat(),
         ),
+        (
+            "refresh a [list](lists.md#from-a-url), or remove its URL",
+            all(r#"POST /apis/appliance/v1/commands {"spec":{"refresh":{"list":"x"}}}; DELETE /apis/appliance/v1/listsources/x"#),
+        ),
         ("change the Node of the own host, with its labels", all("PUT /apis/projectcalico.org/v3/nodes/n2")),
-        ("write settings and other Nodes; run `protect`, `unprotect` and `trace --live`", [writes(Writers::Administrators), vec![format!("POST /apis/appliance/v1/traces {live}")]].concat()),
+        ("write settings, URLs of lists and other Nodes; run `protect`, `unprotect` and `trace --live`", [writes(Writers::Administrators), vec![format!("POST /apis/appliance/v1/traces {live}")]].concat()),
         ("write a Disarm through the API", all("PUT /apis/appliance/v1/disarms/n2; DELETE /apis/appliance/v1/disarms/n2")),
         (
             "manage members, tokens, credentials and the CA; download a snapshot; `recover`",
