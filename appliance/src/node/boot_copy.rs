@@ -4,10 +4,10 @@
 //! as its second `StateDirectory`.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Seek};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use appliance_cluster::data_dir::layout::DATAPLANE;
 use appliance_dataplane::saved_ruleset::RULESET_FILE;
@@ -24,43 +24,105 @@ pub(super) async fn run(data_dir: PathBuf) {
     };
     let (saved, copy) = (data_dir.join(DATAPLANE).join(RULESET_FILE), folder.join(RULESET_FILE));
     let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
-    if device(&data_dir) == device(&folder) {
-        // The data may have moved here, and nothing would update an earlier copy.
+    let needs_copy = device(&data_dir) != device(&folder);
+    if !needs_copy || !saved.exists() {
+        // The data was moved or deleted, so an earlier copy has a policy that no longer applies.
         let _ = fs::remove_file(&copy);
+    }
+    if !needs_copy {
         return std::future::pending().await;
     }
-    let (mut copied, mut has_warned) = (None, false);
+    let mut copier = Copier { saved, copy, copied: None, has_warned: false };
     loop {
-        let (saved, copy) = (saved.clone(), copy.clone());
-        let result = tokio::task::spawn_blocking(move || update(&saved, &copy, copied)).await;
-        match result.unwrap_or_else(|error| Err(error.into())) {
-            Ok(version) => (copied, has_warned) = (version, false),
-            Err(_) if has_warned => {}
-            Err(error) => {
-                tracing::warn!(
-                    "cannot copy the ruleset to {}, so the host may boot with an older policy: {error}",
-                    folder.display()
-                );
-                has_warned = true;
-            }
-        }
+        let update = tokio::task::spawn_blocking(move || {
+            copier.update();
+            copier
+        });
+        let Ok(updated) = update.await else { return };
+        copier = updated;
         tokio::time::sleep(INTERVAL).await;
     }
 }
 
-/// Replaces the copy if the file has changed since the time `copied`. Returns the time of its last change.
-fn update(saved: &Path, copy: &Path, copied: Option<SystemTime>) -> io::Result<Option<SystemTime>> {
-    let mut file = match File::open(saved) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        file => file?,
-    };
-    let changed = Some(file.metadata()?.modified()?);
-    if changed != copied {
-        let temporary = copy.with_extension("new");
-        let mut new = File::create(&temporary)?;
-        io::copy(&mut file, &mut new)?;
-        new.sync_all()?;
-        fs::rename(&temporary, copy)?;
+struct Copier {
+    saved: PathBuf,
+    copy: PathBuf,
+    /// The saved ruleset, at the position up to which it is copied. While it is open, no other file gets its inode.
+    copied: Option<File>,
+    has_warned: bool,
+}
+
+impl Copier {
+    fn update(&mut self) {
+        let result = self.copy_changes();
+        if let Err(error) = &result
+            && !self.has_warned
+        {
+            tracing::warn!(
+                "cannot write {}, so the host may boot with an older policy: {error}",
+                self.copy.display()
+            );
+        }
+        self.has_warned = result.is_err();
     }
-    Ok(changed)
+
+    /// A ban is appended to the saved ruleset. Any other change replaces the file.
+    fn copy_changes(&mut self) -> io::Result<()> {
+        let mut saved = match File::open(&self.saved) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            saved => saved?,
+        };
+        let now = saved.metadata()?;
+        if let Some(mut copied) = self.copied.take()
+            && copied.metadata()?.ino() == now.ino()
+        {
+            if copied.stream_position()? < now.len() {
+                let mut copy = File::options().append(true).open(&self.copy)?;
+                io::copy(&mut copied, &mut copy)?;
+                copy.sync_all()?;
+            }
+            self.copied = Some(copied);
+            return Ok(());
+        }
+        let temporary = self.copy.with_extension("new");
+        let mut new = File::create(&temporary)?;
+        io::copy(&mut saved, &mut new)?;
+        new.sync_all()?;
+        fs::rename(&temporary, &self.copy)?;
+        self.copied = Some(saved);
+        Ok(())
+    }
+}
+
+/// A reboot can follow a change at once.
+impl Drop for Copier {
+    fn drop(&mut self) {
+        self.update();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use super::*;
+
+    #[test]
+    fn copy_follows_appends_and_replacements_until_the_end() {
+        let folder = tempfile::tempdir().unwrap();
+        let [saved, copy, next] = ["saved", "copy", "next"].map(|name| folder.path().join(name));
+        let mut copier = Copier { saved: saved.clone(), copy: copy.clone(), copied: None, has_warned: false };
+        fs::write(&saved, "table").unwrap();
+        copier.update();
+        let inode = fs::metadata(&copy).unwrap().ino();
+        File::options().append(true).open(&saved).unwrap().write_all(b", ban").unwrap();
+        copier.update();
+        assert_eq!(fs::read_to_string(&copy).unwrap(), "table, ban");
+        assert_eq!(fs::metadata(&copy).unwrap().ino(), inode);
+
+        fs::write(&next, "another table").unwrap();
+        fs::rename(&next, &saved).unwrap();
+        drop(copier);
+        assert_eq!(fs::read_to_string(&copy).unwrap(), "another table");
+    }
 }

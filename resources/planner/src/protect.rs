@@ -2,18 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use appliance_resources::block::BLOCK;
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
 use appliance_resources::kinds::felix_configuration::{DEFAULT_NAME, NODE_PREFIX};
 use appliance_resources::network::{HostNetwork, NoPackets};
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::protection::{self, FORWARD, GUESTS, OBSERVE, OUTGOING, Ssh};
+use appliance_resources::rule::interface;
 use appliance_resources::{
     Action, AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Node, PolicyType, ResourceKey,
 };
 use ipnet::IpNet;
 
 use crate::fleet::{self, Fleet, SSH_PORT};
+use crate::nets::{NetSet, entries};
 use crate::peers::{Peers, Resolved};
 use crate::plan::Plan;
 use crate::ports::Ports;
@@ -22,6 +25,7 @@ use crate::rule::network::usable_interfaces;
 use crate::rule::warnings::Check;
 use crate::rule::{self, protocols, ssh};
 use crate::source::{PlanError, Source, as_configuration, as_endpoint};
+use crate::text::command_line;
 
 /// Upper limit for the rules of `--allow`.
 const RULES_MAX: usize = 10_000;
@@ -91,6 +95,7 @@ impl Protect {
         }
         stored.depend_on_shared_settings(source, &mut plan);
         add_shared_policies(source, &mut plan)?;
+        self.warn_of_blocked_clients(source, &mut plan)?;
         for (host, search) in &self.hosts {
             let key = ResourceKey::global(Kind::Node, host);
             let node = source.get(&key)?;
@@ -193,7 +198,23 @@ impl Protect {
             None if pattern == LOOPBACK => Some("no other machine connects through lo".to_owned()),
             None => None,
         };
-        let problems: Vec<String> = ssh_on.iter().filter_map(problem).collect();
+        let uplinks = [network.routing.uplinks(true), network.routing.uplinks(false)].concat();
+        for pattern in self.guests.iter().flatten() {
+            if let Some(uplink) = uplinks.iter().find(|name| interface::matches(pattern, name)) {
+                return Err(format!(
+                    "nothing was changed, because {uplink} has the default route of {host}, so everybody would count as a guest. \
+                     Give --guests only bridges that lead to nothing else"
+                ).into());
+            }
+        }
+        let mut problems = Vec::new();
+        for pattern in ssh_on {
+            if let Some(problem) = problem(pattern) {
+                problems.push(problem);
+            } else if !network.links().any(|(name, _)| interface::matches(pattern, name)) {
+                problems.push(format!("{pattern} has no address on {host}"));
+            }
+        }
         if !problems.is_empty() && problems.len() == ssh_on.len() {
             return Err(format!(
                 "nothing was changed, because nobody could reach SSH: {}. Give --ssh-on `any`, or one of its interfaces: {}",
@@ -203,6 +224,21 @@ impl Protect {
         }
         for problem in problems.into_iter().chain(self.guests.iter().flatten().filter_map(problem)) {
             plan.warn(WarningReason::NoMatch, format!("{problem}, so that name has no effect now"));
+        }
+        Ok(())
+    }
+
+    /// A list leaves out the networks of `--ssh-from` only when it is downloaded, and blocks apply to SSH too.
+    fn warn_of_blocked_clients(&self, source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
+        let Some(clients) = &self.ssh_from else { return Ok(()) };
+        let blocks = source.list(Kind::GlobalNetworkSet, BLOCK)?;
+        let blocked = NetSet::new(blocks.iter().flat_map(entries).collect());
+        for net in clients.iter().filter(|net| net.prefix_len() > 0 && blocked.overlaps(net)) {
+            let remedy = command_line(["never-block", &net.to_string()]);
+            plan.warn(
+                WarningReason::Kept,
+                format!("addresses in {net} are blocked, and cannot reach SSH. To change that: {remedy}"),
+            );
         }
         Ok(())
     }

@@ -153,7 +153,7 @@ fn preview_has_the_commands_that_keep_forwarded_connections() {
     assert!(packets::tcp(&guest.namespace, testbed.x.ipv4.into(), 443));
     assert_has(&status(node), &["Forwarding: closed, except docker0 to eth0"]);
 
-    follow(node, &preview, "To keep direct access to containers from eth0");
+    follow(node, &preview.replace("PORT", "80"), "To keep direct access to containers from eth0");
     assert!(packets::tcp(&testbed.x.namespace, guest.ipv4.into(), 80));
 }
 
@@ -239,4 +239,23 @@ fn interface_that_is_renamed_while_the_node_is_stopped_is_a_finding() {
     change(node, &format!("{PROTECT} --ssh-on lan"));
     change(node, "deny 8055/tcp --on eth1 --remove");
     wait_for_check(node, "No problems found");
+}
+
+#[test]
+fn commands_name_what_would_defeat_them() {
+    let testbed = protected();
+    let (node, _guest) = (&testbed.node, container(&testbed));
+    let _ =
+        node.namespace().shell("ip route replace default dev eth0; ip link add spare type veth peer spare2");
+    assert_has(&ctl(node, &format!("{PROTECT} --guests eth*")).err, &["eth0 has the default route of h1"]);
+    assert_has(&ctl(node, &format!("{PROTECT} --ssh-on spare")).err, &["spare has no address on h1"]);
+    assert_has(
+        &warnings(node, "deny 53 --on docker0"),
+        &["DNS and DHCP stay open for the guests at docker0"],
+    );
+    change(node, "block 198.51.100.0/24");
+    assert_has(
+        &warnings(node, &format!("{PROTECT} --ssh-from 198.51.100.7")),
+        &["are blocked, and cannot reach SSH"],
+    );
 }

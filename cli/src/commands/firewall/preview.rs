@@ -15,6 +15,9 @@ use crate::output::{first_names, printable};
 const PATHS_MAX: usize = 12;
 const ADVICE_MAX: usize = 5;
 
+/// An established tunnel outlasts a trial, so its closed port would be noticed too late.
+const VPN_SERVERS: [&str; 3] = ["wireguard", "wireguard-go", "openvpn"];
+
 pub(super) fn render(host: &HostExposure) -> String {
     let exposure = &host.exposure;
     let mut lines =
@@ -83,6 +86,8 @@ fn advice_for_services(host: &str, services: &ServiceLines<'_>) -> Vec<String> {
         let name = service_lines::name(service);
         if service.port == 0 && !service.is_open {
             advice.push(format!("To keep {name}: add --allow {name}"));
+        } else if !service.is_open && VPN_SERVERS.contains(&service.process.as_str()) {
+            advice.push(format!("To keep the VPN at {name}, and SSH through it: add --allow {name}"));
         } else if service.port == 0 && !service.closes_on.is_empty() {
             let interfaces = first_names(&service.closes_on, INTERFACES_MAX);
             advice.push(format!("To keep {name} for all peers on {interfaces}: add --allow {name}"));
@@ -142,10 +147,12 @@ fn advice_for_paths(host: &str, forwarding: &Forwarding) -> Vec<String> {
         let is_direct = !forwarding.is_closed
             && leaving.iter().all(|to| forwarding.guest_bridges.iter().any(|name| name == to));
         let what = if is_direct { "direct access to containers" } else { "forwarding" };
+        // A command that is copied without thought must not open everything to the internet.
+        let is_uplink = forwarding.paths.iter().any(|path| path.from == from && path.from_uplink);
         for to in Vec::from_iter(leaving).chunks(PATTERNS_MAX) {
             let command = command_line([
                 "allow",
-                "any",
+                if is_uplink { "PORT" } else { "any" },
                 "--forward",
                 "--on",
                 from,

@@ -37,6 +37,9 @@ pub struct Forwarding {
 pub struct ForwardedPath {
     /// The arriving interface.
     pub from: String,
+    /// Whether it has a default route, so that the clients can be anywhere.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub from_uplink: bool,
     /// The leaving interface.
     pub to: String,
     /// 4 or 6.
@@ -97,6 +100,12 @@ impl Forwarding {
                 if !outcome.is_empty() {
                     self.paths.push(ForwardedPath {
                         from: from.interface.to_owned(),
+                        from_uplink: probe
+                            .inventory
+                            .network
+                            .routing
+                            .uplinks(from.is_ipv4)
+                            .contains(&from.interface),
                         to: to.interface.to_owned(),
                         ip_version: *version,
                         is_open: outcome.some_pass,

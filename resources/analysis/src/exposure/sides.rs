@@ -41,12 +41,13 @@ impl<'a> Side<'a> {
         let mut sides = Vec::new();
         for is_ipv4 in [true, false] {
             let ranges = client_ranges(network, is_ipv4);
+            let uplinks = network.routing.uplinks(is_ipv4);
             for (name, interface) in network.interfaces.iter().filter(|(name, _)| *name != LOOPBACK) {
                 let own = interface.addresses.iter().map(IpNet::addr).find(|own| own.is_ipv4() == is_ipv4);
                 let mut side = Side {
                     interface: name,
                     is_ipv4,
-                    has_guests: evaluator.leads_to_guests(name),
+                    has_guests: evaluator.leads_to_guests(name) && !uplinks.contains(&name.as_str()),
                     own: own.unwrap_or(any_address(is_ipv4)),
                     routed: Vec::new(),
                     unrouted: Vec::new(),
@@ -77,8 +78,11 @@ impl<'a> Side<'a> {
         for range in ranges {
             let client = address(range.0, self.is_ipv4);
             let is_routed = routes.iter().any(|route| route.to.contains(&client));
+            // The routes of a VRF are in a table that no known rule chooses.
+            let is_neighbour =
+                || network.links().any(|(name, net)| name == self.interface && net.contains(&client));
             if (is_routed || takes_unrouted)
-                && network.possible_arrivals(client, self.own).contains(&self.interface)
+                && (network.possible_arrivals(client, self.own).contains(&self.interface) || is_neighbour())
             {
                 let clients = if is_routed { &mut self.routed } else { &mut self.unrouted };
                 clients.push(*range);

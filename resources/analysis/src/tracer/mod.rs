@@ -298,7 +298,7 @@ impl Tracer {
     /// Whether two addresses belong to the same host, or are the address of one workload.
     pub(crate) fn is_internal(&self, client: IpAddr, server: IpAddr) -> bool {
         self.topology.with_address(client).any(|from| {
-            let to = self.topology.site(&from.node, server);
+            let to = self.topology.site(&from.node, server).filter(|to| !self.topology.is_claim(to));
             to.is_some_and(|to| client == server || !(from.is_workload || to.is_workload))
         })
     }

@@ -176,12 +176,22 @@ impl Topology {
             if scopes.get(site.node.as_str()).unwrap_or(&unprotected).bridge(interface).is_none() {
                 continue;
             }
+            // A claim must not take an address of the host out of the PolicyTests.
+            if member.is_restricted && site.known != Known::FromDescription {
+                continue;
+            }
             site.is_internal =
                 is_internal_bridge_address(net, of_members.range(net.network()..=net.broadcast()).copied());
             if !member.is_restricted {
                 self.guest_networks.entry(site.node.clone()).or_default().push(net);
             }
         }
+    }
+
+    /// Whether only a restricted host says that it has the address.
+    pub(super) fn is_claim(&self, site: &Site) -> bool {
+        site.known == Known::FromDescription
+            && self.members.get(&site.node).is_some_and(|member| member.is_restricted)
     }
 
     pub(super) fn is_guest_of(&self, node: &str, address: IpAddr) -> bool {

@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use appliance_resources::command::WarningReason;
 use appliance_resources::network::{HostNetwork, NoPackets, Published};
 use appliance_resources::packet::LOOPBACK;
-use appliance_resources::protection::Scope;
+use appliance_resources::protection::{BRIDGE_SERVICES, Scope};
 use appliance_resources::rule::cidr::net_text;
+use appliance_resources::rule::interface;
 use appliance_resources::{Action, PolicyType, ProtocolName};
 use ipnet::IpNet;
 
@@ -93,6 +94,9 @@ impl<'a> NetworkCheck<'a> {
         if id.direction == PolicyType::Egress {
             return;
         }
+        if id.action == Action::Deny && id.forward.is_none() {
+            self.services_for_guests(id, plan);
+        }
         for id in self.ids.iter().take(COMPARED_MAX) {
             let check = |host| match id.forward {
                 Some(_) => self.before_translation(id, host),
@@ -101,6 +105,28 @@ impl<'a> NetworkCheck<'a> {
             for message in self.hosts.iter().filter_map(check).take(NAMED_MAX) {
                 plan.warn(WarningReason::NoMatch, message);
             }
+        }
+    }
+
+    fn services_for_guests(&self, id: &RuleId, plan: &mut Plan) {
+        let is_denied =
+            |(protocol, port): &(u8, u16)| self.ids.iter().any(|id| has_port(id.ports, *protocol, *port));
+        if id.ports != Ports::Any && !BRIDGE_SERVICES.iter().any(is_denied) {
+            return;
+        }
+        let mut bridges = BTreeSet::new();
+        for host in &self.hosts {
+            let Some(scope) = &host.scope else { continue };
+            let named = host
+                .network
+                .interfaces
+                .keys()
+                .filter(|name| id.on.iter().any(|on| interface::matches(on, name)));
+            bridges.extend(named.filter(|name| scope.bridge(name).is_some()));
+        }
+        if !bridges.is_empty() {
+            let names = first_names(bridges, NAMED_MAX);
+            plan.warn(WarningReason::AlwaysOpen, format!("DNS and DHCP stay open for the guests at {names}"));
         }
     }
 
@@ -335,9 +361,11 @@ impl<'a> NetworkCheck<'a> {
         let is_missed = |one: &Published| {
             let is_meant =
                 one.target.is_some() && (has_target(one) || one.at.is_some_and(|at| overlaps(named, at)));
-            is_meant
-                && has_port(id.ports, one.protocol, one.port)
-                && !(has_target(one) && has_port(id.ports, one.protocol, one.target_port))
+            // At its own addresses, a protected host drops the connection before a rule for forwarding can allow it.
+            let needs_plain_rule =
+                id.action == Action::Allow && one.at.is_none() && host.scope.is_some() && !named.is_empty();
+            let matches_target = has_target(one) && has_port(id.ports, one.protocol, one.target_port);
+            is_meant && has_port(id.ports, one.protocol, one.port) && (needs_plain_rule || !matches_target)
         };
         let first = host.network.published().find(is_missed)?;
         let better = if first.at.is_some() {
