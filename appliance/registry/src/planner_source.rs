@@ -126,9 +126,10 @@ pub async fn read_past(registry: &Registry, rollback: &mut Rollback) -> Result<(
     }
     let keys: Option<BTreeSet<Key>> =
         rollback.keys().map(|keys| keys.iter().map(|key| Key::from(key.path())).collect());
+    let edited = registry.bans().others(registry.reader())?;
     let is_wanted = move |key: &Key| match &keys {
         Some(keys) => keys.contains(key),
-        None => net_in_key(key).is_none(),
+        None => net_in_key(key).is_none() || edited.contains(key),
     };
     let prefixes = Kind::POLICY.map(prefix).to_vec();
     let (_, current) = registry.reader().list_again(&prefixes, &is_wanted, |_| None)?;

@@ -24,7 +24,7 @@ pub fn never_blocked(reader: &Reader) -> Result<NetSet, Fatal> {
 #[derive(PartialEq)]
 pub(crate) struct Owner {
     pub(crate) name: String,
-    /// False if the member has connected from another address since.
+    /// False if the member has connected from another address of this IP version since.
     pub(crate) is_current: bool,
 }
 
@@ -42,8 +42,10 @@ pub(crate) fn members(reader: &Reader) -> Result<BTreeMap<IpAddr, Owner>, Fatal>
                     .entry(*address)
                     .or_insert_with(|| Owner { name: member.name.clone(), is_current: false });
             }
-            if let Some(newest) = member.seen.first() {
-                owners.insert(*newest, current(&member.name));
+            for is_ipv4 in [true, false] {
+                if let Some(newest) = member.seen.iter().find(|address| address.is_ipv4() == is_ipv4) {
+                    owners.insert(*newest, current(&member.name));
+                }
             }
             // The addresses of a restricted host are only its claims.
             if !member.restricted {

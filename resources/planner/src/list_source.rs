@@ -57,6 +57,9 @@ impl Origin {
                 if spec.every.is_none() {
                     spec.every = stored.and_then(|stored| stored.spec.every.clone());
                 }
+                // A Deny rule may still use the list.
+                spec.public_only |=
+                    stored.is_some_and(|stored| stored.spec.public_only && stored.spec.urls == spec.urls);
                 if spec.period() < USUAL_PERIOD_MIN {
                     plan.warn(
                         WarningReason::Other,

@@ -13,9 +13,6 @@ use crate::plan::Plan;
 use crate::source::{PlanError, Source, as_configuration};
 use crate::text::{NAMED_MAX, first_names};
 
-/// The length of an IPv6 network that stands for one client.
-const CLIENT_PREFIX: u8 = 64;
-
 /// A request to change the networks that are never blocked.
 #[derive(Debug)]
 pub struct NeverBlock {
@@ -85,7 +82,7 @@ impl Remainder {
         if let [only] = nets[..]
             && !block.metadata.labels.contains_key(LIST)
         {
-            let ends = rest.is_empty() || only.prefix_len() >= CLIENT_PREFIX;
+            let ends = rest.is_empty() || object.ban().is_some();
             return if ends { Remainder::Nothing } else { Remainder::Conflict(only) };
         }
         let mut block = block.clone();

@@ -124,8 +124,9 @@ impl Rollback {
     fn states<'a>(&'a self, stored: &'a [AnyResource]) -> Result<States<'a>, String> {
         let (mut past, mut now) = (by_key(&self.past), by_key(stored));
         let (Scope::Only(keys) | Scope::Undo(keys)) = &self.scope else {
-            past.retain(|key, _| !key.names_ban());
-            now.retain(|key, _| !key.names_ban());
+            // A set that an edit has turned into something else keeps the name of a ban.
+            now.retain(|_, object| object.ban().is_none());
+            past.retain(|key, _| !key.names_ban() || now.contains_key(key));
             return Ok(States { after: past.clone(), past, now });
         };
         let mut after = now.clone();

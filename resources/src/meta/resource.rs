@@ -4,7 +4,8 @@ use serde::{Serialize, Serializer};
 use serde_json::Value;
 
 use crate::PolicyType;
-use crate::block::BLOCK;
+use crate::ban::Ban;
+use crate::block::{BLOCK, LIST};
 use crate::expiry::Time;
 use crate::field_error::FieldErrors;
 use crate::kinds::policy_spec::PolicySpec;
@@ -181,6 +182,15 @@ impl AnyResource {
             Kind::NetworkPolicy => crate::kinds::network_policy::NetworkPolicy { metadata, spec }.into(),
             _ => crate::GlobalNetworkPolicy { metadata, spec }.into(),
         })
+    }
+
+    /// The ban that this object is.
+    pub fn ban(&self) -> Option<Ban> {
+        let block = self.block()?;
+        if block.metadata.labels.contains_key(LIST) {
+            return None;
+        }
+        Ban::new(&block.metadata.name, &block.spec.nets, Time::of(&block.metadata.annotations))
     }
 
     /// The object, if it is a block.

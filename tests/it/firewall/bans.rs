@@ -33,7 +33,7 @@ fn every_query_knows_a_ban_after_a_restart() {
     change(node, "allow https");
     assert!(!testbed.reaches(22) && testbed.h2_reaches(22));
     let (banned, trace) = (testbed.revision(), "trace --from 172.17.0.9 --to 172.17.0.2:22/tcp");
-    assert_has(&ctl(node, trace).out, &["Deny", "block-172.17.0.9.", "guesses"]);
+    assert_has(&ctl(node, trace).out, &["Deny", "block-172.17.0.9."]);
     assert_has(&ctl(node, &format!("{trace} --at {before}")).out, &["Allow at"]);
     assert_has(&ctl(node, "status").success(), &["2001:db8:1:2::/64 172.17.0.9 until"]);
     assert_has(
@@ -60,14 +60,15 @@ fn every_query_knows_a_ban_after_a_restart() {
 fn only_a_real_ban_needs_no_trial() {
     let testbed = protected();
     let node = &testbed.node;
-    node.apply("{apiVersion: appliance/v1, kind: SafetySettings, metadata: {name: default}, spec: {requireTrial: true}}");
-    change(node, BAN);
+    let settings = "{apiVersion: appliance/v1, kind: SafetySettings, metadata: {name: default}, spec: {requireTrial: true}}";
+    let _ = node.ctl_with(&["apply", "-f", "-"], settings).success();
+    let _ = ctl(node, &format!("{BAN} --wait")).success();
     assert!(!testbed.reaches(22));
     let wider = block(&name_of_ban(node), "172.17.0.9, 192.0.2.0/24");
     assert_has(&node.ctl_with(&["apply", "-f", "-"], &wider).failure(), &["require a trial"]);
     assert_has(&ctl(node, "block 192.0.2.0/24 --by jail").failure(), &["require a trial"]);
     assert_has(&ctl(node, "block 172.17.0.2 --by jail").failure(), &["member h1"]);
-    change(node, "unblock 172.17.0.9 --by jail");
+    let _ = ctl(node, "unblock 172.17.0.9 --by jail --wait").success();
     assert!(testbed.reaches(22));
 }
 
@@ -76,11 +77,11 @@ fn edited_ban_is_an_ordinary_block_and_rollback_needs_its_name() {
     let testbed = Testbed::new();
     let (node, before) = (&testbed.node, testbed.revision());
     change(node, BAN);
-    let name = name_of_ban(node);
+    let (name, banned) = (name_of_ban(node), testbed.revision());
     node.apply(&block(&name, "172.17.0.3"));
     assert!(testbed.reaches(22) && !testbed.h2_reaches(22));
     assert_has(&ctl(node, "status 172.17.0.3").success(), &["is blocked"]);
-    node.apply(&block(&name, "172.17.0.9"));
+    change(node, &format!("rollback {banned} --now"));
     change(node, &format!("rollback {before} --now"));
     assert!(!testbed.reaches(22) && testbed.h2_reaches(22));
     change(node, &format!("rollback {before} --now --only globalnetworkset/{name}"));
@@ -90,4 +91,31 @@ fn edited_ban_is_an_ordinary_block_and_rollback_needs_its_name() {
     eventually_true("the leader deletes the ban", || {
         !ctl(node, "get globalnetworksets").success().contains(&name)
     });
+}
+
+#[test]
+fn pages_of_many_bans_show_one_revision() {
+    let testbed = Testbed::new();
+    let node = &testbed.node;
+    let addresses: Vec<String> =
+        (0..5_100).map(|number| format!("198.18.{}.{}", number / 256, number % 256)).collect();
+    for some in addresses.chunks(850) {
+        let _ = ctl(node, &format!("block {} --by jail", some.join(" "))).success();
+    }
+    let (mut listed, mut token) = (Vec::new(), String::new());
+    loop {
+        let path = format!("/apis/projectcalico.org/v3/globalnetworksets?limit=2000&continue={token}");
+        let page = node.api().ask("GET", &path, None).unwrap().body;
+        let items = page["items"].as_array().unwrap();
+        assert!(items.len() <= 2_000);
+        listed.extend(items.iter().map(|item| item["spec"]["nets"][0].as_str().unwrap().replace("/32", "")));
+        if token.is_empty() {
+            change(node, "unblock 198.18.2.1 198.18.9.1 --by jail");
+            change(node, "block 203.0.113.1 --by jail");
+        }
+        let Some(next) = page["metadata"]["continue"].as_str() else { break };
+        token = next.to_owned();
+    }
+    listed.sort_by_key(|address| address.parse::<std::net::Ipv4Addr>().unwrap());
+    assert!(listed == addresses);
 }

@@ -245,8 +245,10 @@ fn interface_that_is_renamed_while_the_node_is_stopped_is_a_finding() {
 fn commands_name_what_would_defeat_them() {
     let testbed = protected();
     let (node, _guest) = (&testbed.node, container(&testbed));
-    let _ =
-        node.namespace().shell("ip route replace default dev eth0; ip link add spare type veth peer spare2");
+    let _ = testbed
+        .h1
+        .namespace
+        .shell("ip route replace default dev eth0; ip link add spare type veth peer spare2");
     assert_has(&ctl(node, &format!("{PROTECT} --guests eth*")).err, &["eth0 has the default route of h1"]);
     assert_has(&ctl(node, &format!("{PROTECT} --ssh-on spare")).err, &["spare has no address on h1"]);
     assert_has(

@@ -52,7 +52,7 @@ fn flush_in_the_configuration_spares_our_table() {
     let path = folder.path().display().to_string();
     let write =
         |name: &str, text: &str| fs::write(folder.path().join(name), text.replace("DIR", &path)).unwrap();
-    write("first.nft", "flush ruleset");
+    write("first.nft", "flush ruleset\n");
     let (debian, red_hat) = ("/usr/sbin/nft -f DIR/conf", "/sbin/nft 'flush ruleset; include \"DIR/conf\";'");
     let (flushed, kept) = ("appliance owned filter", "appliance appliance appliance2 owned");
     for (original, start, expected) in [

@@ -27,7 +27,11 @@ fn boot_unit_starts_before_the_network_and_after_nftables_service() {
     assert!(names(&unit, "Before", "network-pre.target") && names(&unit, "Wants", "network-pre.target"));
     assert!(names(&unit, "After", "nftables.service"), "nftables.service starts with flush ruleset");
     assert!(names(&unit, "Before", "shutdown.target") && names(&unit, "Conflicts", "shutdown.target"));
-    assert!(values(&unit, "RequiresMountsFor").is_empty(), "a volume can need the network");
+    assert_eq!(
+        values(&unit, "RequiresMountsFor"),
+        ["/var/lib/appliance-boot"],
+        "the data can need the network"
+    );
     assert!(names(&unit, "After", "local-fs.target") && names(&unit, "WantedBy", "sysinit.target"));
     assert_eq!(
         (values(&unit, "Type"), values(&unit, "RemainAfterExit")),

@@ -47,6 +47,11 @@ pub struct InForce {
 }
 
 impl Bans {
+    /// The sets that have an owner in their name, but are no bans.
+    pub(crate) fn others(&self, reader: &Reader) -> Result<Arc<BTreeSet<Key>>, Fatal> {
+        Ok(Arc::clone(&self.current(reader)?.others))
+    }
+
     /// [`Reader::list_again`] for all records but bans.
     pub(crate) fn list_others<'a>(
         &self,
@@ -55,7 +60,7 @@ impl Bans {
         known: impl Fn(&Key) -> Option<&'a Record>,
     ) -> Result<(Revision, Vec<Record>), Fatal> {
         loop {
-            let others = Arc::clone(&self.current(reader)?.others);
+            let others = self.others(reader)?;
             let listed =
                 reader.list_again(prefixes, |key| !has_owner(key) || others.contains(key), &known)?;
             // The list is newer than the index, so it could lack a set that was written in between.

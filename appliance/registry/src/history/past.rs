@@ -151,7 +151,7 @@ impl History {
         is_wanted: impl Fn(&Key) -> bool + Send + 'static,
         revision: Revision,
     ) -> Result<Vec<Record>, ListError> {
-        let (_, current) = self.reader.list(&prefix)?;
+        let (_, current) = self.reader.list_again(std::slice::from_ref(&prefix), &is_wanted, |_| None)?;
         self.rewind(current, vec![prefix], is_wanted, revision).await
     }
 

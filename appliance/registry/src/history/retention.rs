@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use appliance_cluster::records::{ARCHIVE, AUDIT};
+use appliance_planner::list_source::PART_PREFIX;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Key, KeyChange, LARGE_VALUE_BYTES, Revision};
 
@@ -16,7 +17,7 @@ use crate::bans::records::net_in_key;
 pub(crate) enum Class {
     /// Policy that is small, new or deleted.
     Policy,
-    /// Only existing large objects of policy. Without such a change, a reader still sees that a version is missing.
+    /// Only existing lists and large objects of policy. Without such a change, a reader still sees that a version is missing.
     LargePolicy,
     /// Only bans.
     Ban,
@@ -42,8 +43,10 @@ pub(crate) struct Retained {
 impl Class {
     /// `None` for the writes of the archive itself.
     pub(crate) fn of(changes: &[KeyChange]) -> Option<Class> {
-        let is_large_rewrite =
-            |change: &KeyChange| change.existed && change.value_bytes >= Some(LARGE_VALUE_BYTES);
+        let is_large_rewrite = |change: &KeyChange| {
+            change.existed
+                && change.value_bytes.is_some_and(|bytes| bytes >= LARGE_VALUE_BYTES || is_list(&change.key))
+        };
         let mut policy = changes.iter().filter(|change| is_policy(&change.key)).peekable();
         if policy.peek().is_some() {
             Some(if policy.all(is_large_rewrite) { Class::LargePolicy } else { Class::Policy })
@@ -120,6 +123,11 @@ impl Retained {
 
 pub(crate) fn is_policy(key: &Key) -> bool {
     object_key(key).is_some_and(|key| Kind::POLICY.contains(&key.kind) && !key.names_ban())
+}
+
+/// A small list that is downloaded often must not push edits out either.
+fn is_list(key: &Key) -> bool {
+    object_key(key).is_some_and(|key| key.kind == Kind::GlobalNetworkSet && key.name.starts_with(PART_PREFIX))
 }
 
 pub(crate) fn is_ban(key: &Key) -> bool {

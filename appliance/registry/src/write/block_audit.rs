@@ -16,12 +16,14 @@ use appliance_planner::text::command_line;
 use appliance_resources::block::LIST;
 use appliance_resources::{AnyResource, Kind, ResourceKey};
 use appliance_storage::{Key, Revision};
+use ipnet::IpNet;
 use tokio::time::{Instant, sleep};
 
 use super::Write;
 use super::command::off_runtime;
 use super::plan::Refused;
 use super::transaction::{Action, Change};
+use crate::bans::net_in_key;
 use crate::changed_keys::changed_keys;
 use crate::error::ApiError;
 use crate::options::{DeleteOptions, WriteOptions};
@@ -117,8 +119,13 @@ impl Audit {
             self.trial = trial_revision;
         }
         let mut changes = Vec::new();
+        let edited = registry.bans().others(reader)?;
         for key in keys {
             self.findings.remove(&key);
+            // The name of a ban has its address, so most bans need not be read.
+            if net_in_key(&key).is_some_and(|net| !self.concerns(net)) && !edited.contains(&key) {
+                continue;
+            }
             let Some(record) = reader.get(&key)? else { continue };
             let Some(block) = stored::with_block_label(&key, &record.value) else { continue };
             let mut findings = self.blocked_members(&block);
@@ -151,6 +158,10 @@ impl Audit {
             self.revision = Revision::ZERO;
         }
         Ok((revision, changes))
+    }
+
+    fn concerns(&self, net: IpNet) -> bool {
+        self.never.overlaps(&net) || self.members.range(net.network()..=net.broadcast()).next().is_some()
     }
 
     fn blocked_members(&self, block: &AnyResource) -> Vec<String> {

@@ -16,6 +16,9 @@ use crate::error::ApiError;
 use crate::spared::{self, Owner};
 use crate::stored;
 
+/// Ends the refusal of a block that has the address of its author.
+pub const LOCK_OUT: &str = "the block would lock you out";
+
 /// `own` are the addresses of the user.
 pub(super) fn check(reader: &Reader, ops: &[Op], own: &[IpAddr]) -> Result<(), ApiError> {
     let blocks = ops.iter().filter_map(|op| match op {
@@ -57,10 +60,7 @@ impl Check<'_> {
         if let Some(address) =
             self.own.iter().find(|address| net.contains(*address) && !address.is_loopback())
         {
-            return Ok(Some(format!(
-                "{} your own address: the block would lock you out",
-                subject(net, *address)
-            )));
+            return Ok(Some(format!("{} your own address: {LOCK_OUT}", subject(net, *address))));
         }
         if let Some(never) = self.never.overlapping(&net).first() {
             let (net, never) = (net_text(&net), net_text(never));

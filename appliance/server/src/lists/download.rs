@@ -54,6 +54,10 @@ pub(super) async fn get(url: &str, tls: &Arc<ClientConfig>) -> Result<Vec<u8>, D
         let next = match (response.status(), location) {
             (StatusCode::OK, _) => return read_body(response).await.map_err(refused),
             (status, Some(location)) if status.is_redirection() => absolute(&target.url, location),
+            // Providers refuse single clients.
+            (status @ (StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS), _) => {
+                return Err(unreachable(format!("the server responds with {status}")));
+            }
             (status, _) => return Err(refused(format!("the server responds with {status}"))),
         };
         target =

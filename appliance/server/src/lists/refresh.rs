@@ -12,6 +12,7 @@ use appliance_planner::nets::NETS_MAX;
 use appliance_planner::text::command_line;
 use appliance_registry::error::ApiError;
 use appliance_registry::write::command::Done;
+use appliance_registry::write::own_blocks::LOCK_OUT;
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::{EARLIEST, Time};
 use appliance_resources::{Reason, Status};
@@ -92,6 +93,13 @@ impl<'a> Refresh<'a> {
                 self.record_success(left_out).await;
             }
             Err(error) if error.is_temporary() => {}
+            // A recorded failure would cause an early retry, which does not know the client's address.
+            Err(error) if self.followed.is_some() && error.to_string().contains(LOCK_OUT) => {
+                let remedy = command_line(["never-block", "ADDRESS"]);
+                let message =
+                    format!("{error}. The next automatic download will block it. To prevent that: {remedy}");
+                *error = ApiError::new(422, Some(Reason::Invalid), message);
+            }
             Err(error) => self.record_failure(&DownloadError::Refused(error.to_string())).await,
         }
     }

@@ -16,6 +16,9 @@ use crate::request::continue_token::ContinueToken;
 use crate::request::options::ListOptions;
 use crate::response::representation::ListMetadata;
 
+/// Up to this number of GlobalNetworkSets, each page reads them all.
+const SETS_READ_MAX: usize = 5_000;
+
 /// The objects of a response, and its metadata.
 pub(crate) struct Page {
     pub(crate) metadata: ListMetadata,
@@ -28,6 +31,9 @@ pub(crate) async fn read(
     scope: &Scope,
     options: &ListOptions,
 ) -> Result<Page, ApiError> {
+    if let Some(page) = of_many_sets(registry, scope, options).await? {
+        return Ok(page);
+    }
     let (revision, mut records) = match (&options.next, options.freshness) {
         (Some(token), _) => {
             let revision = Revision(token.revision);
@@ -49,15 +55,57 @@ pub(crate) async fn read(
     let remaining = records.len().saturating_sub(limit);
     records.truncate(limit);
     let last = records.last().filter(|_| remaining > 0);
-    let next = last.map(|last| ContinueToken {
-        revision: revision.0,
-        after: suffix(scope.kind, &last.key).to_owned(),
-        version: Default::default(),
-    });
+    let next = last.map(|last| token(scope.kind, revision, &last.key));
     // As in Kubernetes, the number is only known without selectors.
     let remaining = Some(remaining).filter(|count| *count > 0 && options.selection.is_everything());
-    let metadata = ListMetadata { revision, next: next.map(|next| next.to_string()), remaining };
+    let metadata = ListMetadata { revision, next, remaining };
     Ok(Page { metadata, records })
+}
+
+/// Reads only the keys of one page, so that no page copies all bans. It has no count of the rest, and can be shorter than its limit.
+/// `None` for other requests, and if the sets are few.
+async fn of_many_sets(
+    registry: &Registry,
+    scope: &Scope,
+    options: &ListOptions,
+) -> Result<Option<Page>, ApiError> {
+    let Some(limit) = options.limit else { return Ok(None) };
+    let is_exact = matches!(options.freshness, Freshness::Exact(_));
+    if scope.kind != Kind::GlobalNetworkSet || !options.selection.is_everything() || is_exact {
+        return Ok(None);
+    }
+    let prefix = prefix(scope, &options.selection);
+    let keys = registry.reader().keys(&prefix);
+    if keys.len() <= SETS_READ_MAX {
+        return Ok(None);
+    }
+    let (revision, after) = if let Some(token) = &options.next {
+        registry.wait_until_fresh(Freshness::Exact(token.revision)).await?;
+        (Revision(token.revision), token.after.clone())
+    } else {
+        registry.wait_until_fresh(options.freshness).await?;
+        (registry.reader().revision(), String::new())
+    };
+    let after = Key::from(ResourceKey::global(scope.kind, after).path());
+    let mut last = keys.into_iter().filter(|key| *key > after).nth(limit.saturating_sub(1));
+    let end = last.clone();
+    let is_wanted = move |key: &Key| *key > after && end.as_ref().is_none_or(|end| key <= end);
+    let mut records = match registry.history().list_at(prefix, is_wanted, revision).await {
+        Err(ListError::TooOld { .. } | ListError::Removed { .. }) => return Err(too_old()),
+        listed => listed.map_err(Status::internal)?,
+    };
+    // Sets that were deleted since the first page make this one longer.
+    if records.len() > limit {
+        records.truncate(limit);
+        last = records.last().map(|record| record.key.clone());
+    }
+    let next = last.map(|last| token(scope.kind, revision, &last));
+    Ok(Some(Page { metadata: ListMetadata { revision, next, remaining: None }, records }))
+}
+
+fn token(kind: Kind, revision: Revision, last: &Key) -> String {
+    let after = suffix(kind, last).to_owned();
+    ContinueToken { revision: revision.0, after, version: Default::default() }.to_string()
 }
 
 /// The selected records at an earlier revision; `None` if it was compacted.

@@ -52,7 +52,10 @@ pub(super) fn with_parts(host: &Host, objects: &[AnyResource], parts: PartSizes)
 pub(super) fn desired(host: &Host, objects: &[AnyResource]) -> Desired {
     let mut calculator = Calculator::new(&host.name);
     for object in objects {
-        calculator.on_update(Update::Set(Box::new(object.clone())));
+        calculator.on_update(match object.ban() {
+            Some(ban) => Update::Ban { name: object.meta().name.clone(), ban },
+            None => Update::Set(Box::new(object.clone())),
+        });
     }
     calculator.on_interfaces(&interfaces(host));
     calculator.on_in_sync();

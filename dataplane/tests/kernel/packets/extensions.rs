@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use appliance_resources::block::BLOCK;
+use appliance_resources::ban::name_without_owner;
+use appliance_resources::block::{BLOCK, LIST};
 use appliance_resources::expiry::{EXPIRES, Time};
 use appliance_resources::protection::{FORWARD, GUESTS, OBSERVE, PROTECTED};
 use appliance_resources::rule::options::{LIMIT, REJECT};
@@ -10,6 +11,8 @@ use serde_json::{Value, json};
 
 use super::random_policy::{NETS, labels, object};
 use crate::rng::Rng;
+
+const BANNED: [&str; 4] = ["10.0.0.10/32", "203.0.113.5/32", "fd00:a::10/128", "fd00:b::/64"];
 
 /// The time for the evaluator. Like that of the kernel, it is between the two ends.
 pub(super) const NOW: Time = Time(1_900_000_000);
@@ -65,6 +68,15 @@ pub(super) fn add(rng: &mut Rng, objects: &mut Vec<Value>) {
         let nets = NETS.map(|nets| *rng.choose(&nets[3..]));
         let mut block =
             object("GlobalNetworkSet", &format!("block-{number}"), labels(rng), json!({"nets": nets}));
+        if rng.percent(40) {
+            // Each has another owner, so two can have the same address.
+            let net = rng.choose(&BANNED);
+            block["metadata"]["name"] =
+                json!(format!("{}.00000{number}-jail", name_without_owner(net.parse().unwrap())));
+            block["spec"]["nets"] = json!([net]);
+        } else if rng.percent(30) {
+            block["metadata"]["labels"][LIST] = json!("feed");
+        }
         block["metadata"]["labels"][BLOCK] = json!("true");
         if rng.percent(60) {
             block["metadata"]["annotations"] = json!({EXPIRES: rng.choose(&ENDS)});

@@ -116,7 +116,16 @@ fn read_object<'a>(object: &'a Map<String, Value>, collector: &mut Collector) ->
                     fields.push(Field { role, text: text.trim() });
                 }
             }
-            _ => read_value(name, value, false, collector)?,
+            _ if role == Role::Note => {}
+            _ => {
+                let before = collector.count();
+                read_value(name, value, false, collector)?;
+                if matches!(role, Role::First | Role::Last) && collector.count() > before {
+                    let why =
+                        format!("has the end of a range inside the field {name}; select the ranges with jq");
+                    return Err(Refusal { near: name, why });
+                }
+            }
         }
     }
     if belong_together(&fields) || (length.is_some() && !fields.is_empty()) {

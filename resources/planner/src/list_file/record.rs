@@ -58,11 +58,13 @@ pub(super) struct Collector {
     /// The number of the current line.
     pub(super) line: usize,
     nets: Vec<IpNet>,
+    /// The addresses, networks and ranges as they are written.
+    entries: usize,
     with_host_bits: usize,
     first_with_host_bits: Option<IpNet>,
     /// The pairs of unnamed addresses that begin and end at the borders of networks.
     aligned_pairs: usize,
-    /// The lines of the other pairs. These are ranges only in a file whose pairs are mostly aligned.
+    /// The lines of the other pairs. These are ranges only in a file whose entries are mostly aligned pairs.
     unaligned_pairs: Vec<usize>,
 }
 
@@ -113,6 +115,8 @@ impl Collector {
         let nets = entry(&range).ok_or(UNCLEAR)?;
         if nets.len() == 1 || nets.iter().all(|net| net.max_prefix_len() - net.prefix_len() >= 8) {
             self.aligned_pairs += 1;
+        } else if nets.iter().any(is_very_wide) {
+            return Err(UNCLEAR.to_owned());
         } else {
             self.unaligned_pairs.push(self.line);
         }
@@ -132,6 +136,7 @@ impl Collector {
             self.with_host_bits += 1;
             self.first_with_host_bits.get_or_insert(written);
         }
+        self.entries += 1;
         self.nets.extend(nets);
         if self.nets.len() > NETS_MAX {
             return Err(format!("the file has more than {NETS_MAX} networks"));
@@ -159,7 +164,7 @@ impl Collector {
 
     pub(super) fn finish(mut self) -> Result<Vec<IpNet>, FileError> {
         if let Some(line) = self.unaligned_pairs.first()
-            && self.unaligned_pairs.len() > self.aligned_pairs
+            && self.aligned_pairs * 2 < self.entries
         {
             return Err(FileError::at(*line, UNCLEAR.to_owned()));
         }

@@ -60,9 +60,7 @@ impl Role {
             }
             "first" | "start" | "starting" | "begin" | "from" | "low" | "lower" | "min" => Role::First,
             "last" | "end" | "ending" | "stop" | "to" | "high" | "upper" | "max" => Role::Last,
-            "length" | "len" | "bits" | "prefixlength" | "prefixlen" | "prefixbits" | "prefixsize"
-            | "plen" | "pfxlen" | "cidrlength" | "cidrlen" | "cidrbits" | "cidrmask" | "mask" | "netmask"
-            | "subnetmask" | "masklength" | "masklen" | "maskbits" => Role::Length,
+            _ if names_length(&name) => Role::Length,
             "prefix" | "prefixes" | "cidr" | "cidrs" | "cidrprefix" | "cidrblock" | "subnet" | "netblock" => {
                 Role::Prefix
             }
@@ -75,4 +73,14 @@ impl Role {
     pub(super) fn begins_entry(self) -> bool {
         matches!(self, Role::Address | Role::First | Role::Prefix)
     }
+}
+
+/// Whether a name consists of words for a network and words for its length, as `cidrprefixlength` does.
+fn names_length(name: &str) -> bool {
+    let mut rest = name.to_owned();
+    for word in ["cidr", "prefix", "pfx", "subnet", "net"] {
+        rest = rest.replace(word, "");
+    }
+    ["length", "len", "plen", "bits", "mask", "masklength", "masklen", "maskbits"].contains(&rest.as_str())
+        || name == "prefixsize"
 }
