@@ -1,7 +1,7 @@
 //! The open connections of this host: lists them, finds their interfaces, and ends them.
 //!
 //! The deletion of a conntrack entry does not end a connection: the next packet of the server creates a new entry. So
-//! `conntrack` marks the entry, and the chain of each endpoint denies marked connections. If a process of this host has the
+//! `conntrack` marks the entry, and the ruleset denies marked connections. If a process of this host has the
 //! connection, `sockets` closes it, so that both ends get an error at once.
 
 mod connection;
@@ -38,21 +38,36 @@ impl Connections {
 
     /// Lists the open connections. `sockets` are the local and the remote end of each TCP socket of this host: conntrack does not
     /// know untracked connections, and those without a packet since it was switched on.
-    pub fn list(&mut self, mut sockets: BTreeSet<(SocketAddr, SocketAddr)>) -> io::Result<Vec<Connection>> {
+    pub fn list(&mut self, sockets: BTreeSet<(SocketAddr, SocketAddr)>) -> io::Result<Vec<Connection>> {
         let mut connections = Vec::new();
-        self.conntrack.list(|connection, Progress { is_open, .. }| {
-            for socket in connection.sockets() {
-                sockets.remove(&socket);
-            }
-            if is_open && connections.len() < CONNECTIONS_MAX {
+        for_each_open(&mut self.conntrack, sockets, |connection| {
+            if connections.len() < CONNECTIONS_MAX {
                 connections.push(connection);
             }
         })?;
-        let room = CONNECTIONS_MAX - connections.len();
-        connections.extend(
-            sockets.into_iter().take(room).map(|(local, remote)| Connection::of_socket(local, remote)),
-        );
         Ok(connections.into_iter().map(with_client).collect())
+    }
+
+    /// Ends all open connections that have a known client and match, and returns their number. It keeps no list, so their number
+    /// has no limit. `sockets` are as for [`Connections::list`].
+    pub fn sever_matching(
+        &mut self,
+        sockets: BTreeSet<(SocketAddr, SocketAddr)>,
+        matches: impl Fn(&Connection) -> bool,
+    ) -> io::Result<usize> {
+        let mut count = 0;
+        // The listing occupies its socket, so it needs another one than the marks.
+        for_each_open(&mut Conntrack::open()?, sockets, |connection| {
+            // The search for the client can need requests to the kernel.
+            if !matches(&connection) && !matches(&connection.reversed()) {
+                return;
+            }
+            let connection = with_client(connection);
+            if connection.is_client_known && matches(&connection) && self.sever(&connection).is_ok() {
+                count += 1;
+            }
+        })?;
+        Ok(count)
     }
 
     /// Calls `each` for all tracked connections, also for those that have just ended.
@@ -107,6 +122,26 @@ impl Connections {
             None => Err(io::Error::other("the kernel does not track it, and cannot close its socket")),
         }
     }
+}
+
+/// Calls `each` for the open connections that conntrack knows, and then for the other `sockets`.
+fn for_each_open(
+    conntrack: &mut Conntrack,
+    mut sockets: BTreeSet<(SocketAddr, SocketAddr)>,
+    mut each: impl FnMut(Connection),
+) -> io::Result<()> {
+    conntrack.list(|connection, Progress { is_open, .. }| {
+        for socket in connection.sockets() {
+            sockets.remove(&socket);
+        }
+        if is_open {
+            each(connection);
+        }
+    })?;
+    for (local, remote) in sockets {
+        each(Connection::of_socket(local, remote));
+    }
+    Ok(())
 }
 
 /// Finds the client of a connection whose first packet the kernel has not seen. If this host listens on its port, the other end is

@@ -13,7 +13,7 @@
 //!
 //! Every stage of `appliance_resources::stage` has such chains. `base_chains` has the hooks and the maps from interface to
 //! endpoint chain. `endpoint_chains` calls `failsafe_chains` and `policy_chains`, and `rule_matches` translates the
-//! conditions of one rule, with `shared_lookups` for selectors that match large network sets. `blocks`, `cluster_access`
+//! conditions of one rule, with `shared_lookups` for selectors that match large network sets. `blocks`, `severed`, `cluster_access`
 //! and `protected_host` add the rules that belong to no policy, and `samples` those that report to the node. `policy_lists`, `sections`, `index` and `keys`
 //! divide long lists, and `cache` keeps what a change does not touch.
 //! The result is one `inet` table as data; the same input always gives the same table.
@@ -43,6 +43,7 @@ pub(crate) mod purposes;
 mod rule_matches;
 pub(crate) mod samples;
 mod sections;
+mod severed;
 pub(crate) mod shared_lookups;
 pub(crate) mod staged_chains;
 pub(crate) mod trial_rules;
@@ -115,6 +116,7 @@ pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cach
     };
     failsafe_chains::render(&mut table);
     blocks::render(&mut table);
+    severed::render(&mut table);
     base_chains::render(&mut table);
     policy_lists::add_chains(&mut table);
     samples::render(&mut table);

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use appliance_tests::containers::{IPTABLES, container};
 use appliance_tests::ctl::remote;
 use appliance_tests::eventually::eventually_true;
 use appliance_tests::packet_checks::TestHosts;
@@ -36,6 +37,21 @@ fn block_comes_before_all_policy_and_ends_connections() {
     change(node, "unblock 172.17.0.9");
     hosts.check("unblocked", "x → h1:22 ✔, x → h1/6:22 ✘");
     assert_eq!([packets::carries_data(&mut blocked), packets::carries_data(&mut other)], [false, true]);
+}
+
+#[test]
+fn connection_to_a_container_does_not_continue_after_the_block() {
+    let testbed = Testbed::new();
+    let _container = container(&testbed);
+    assert_eq!(testbed.h1.namespace.shell(IPTABLES), "");
+    let mut connection =
+        packets::open(&testbed.x.namespace, IpAddr::V4(testbed.h1.ipv4), 7001).expect("a connection");
+    assert!(packets::carries_data(&mut connection));
+    change(&testbed.node, "block 172.17.0.9");
+    eventually_true("the connection to be ended", || testbed.node.log().contains("ended 1 connections"));
+    change(&testbed.node, "unblock 172.17.0.9");
+    assert!(!packets::carries_data(&mut connection));
+    assert!(testbed.reaches(7001));
 }
 
 #[test]

@@ -77,17 +77,11 @@ fn end_connections(local: &LocalConnections, sets: Vec<Key>) -> io::Result<usize
     let is_blocked = |connection: &Connection| {
         let client = connection.client.ip();
         connection.is_tcp()
-            && connection.is_client_known
             && blocked.contains(client)
             && !open.inbound.contains(&connection.server.port())
             && !client.is_loopback()
             && !interfaces.values().any(|interface| interface.addresses.contains(&client))
     };
-    let mut kernel = Connections::open(interfaces.clone())?;
-    let connections =
-        kernel.list(established()?.into_iter().map(|socket| (socket.local, socket.remote)).collect())?;
-    Ok(connections
-        .iter()
-        .filter(|connection| is_blocked(connection) && kernel.sever(connection).is_ok())
-        .count())
+    let sockets = established()?.into_iter().map(|socket| (socket.local, socket.remote)).collect();
+    Connections::open(interfaces.clone())?.sever_matching(sockets, is_blocked)
 }
