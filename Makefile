@@ -115,6 +115,7 @@ bench: setup-bench
 	$(ROOT) target/release/bench_policy_tests
 	$(ROOT) target/release/bench_large_sets
 	$(ROOT) target/release/bench_commands
+	$(ROOT) target/release/bench_blocks
 	$(ROOT) target/release/bench_traffic
 	$(ROOT) target/release/bench_policies
 	$(ROOT) tests/web/run speed target/release/appliance

@@ -109,7 +109,9 @@ pub(super) fn never_blocked(table: &mut Table<'_>) -> Vec<Rule> {
     rules.extend(members(table, Side::Source));
     // A host behind this one can have the same ports.
     for rule in rules.iter_mut().filter(|rule| rule.label() == LOCAL_PORTS) {
-        rule.exprs_mut().insert(0, Expr::OwnDestination);
+        // The lookup of the route is expensive, so it comes after that of the port.
+        let verdict = rule.exprs.len() - 1;
+        rule.exprs_mut().insert(verdict, Expr::OwnDestination);
     }
     rules
 }
