@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use appliance_resources::host_state::Gap;
 use appliance_resources::{
     EndpointReport, EndpointState, EnforcementState, NodeReportStatus, Refusal, ResourceKey, StagedReport,
     TrialReport,
@@ -84,6 +85,18 @@ impl Reporter {
     /// Reports what staged policies would have denied.
     pub(crate) fn staged(&mut self, staged: Vec<StagedReport>) {
         self.report.staged = staged;
+        self.publish();
+    }
+
+    /// Reports the limits that do not count further sources.
+    pub(crate) fn full_limits(&mut self, gaps: Vec<Gap>) {
+        if self.report.full_limits == gaps {
+            return;
+        }
+        for gap in gaps.iter().filter(|gap| !self.report.full_limits.contains(gap)) {
+            tracing::warn!("{}", gap.message);
+        }
+        self.report.full_limits = gaps;
         self.publish();
     }
 

@@ -37,7 +37,7 @@ groups:
 
       # An interface without an endpoint can be intended, and the other kinds have alerts above.
       - alert: ApplianceHostPartlyProtected
-        expr: appliance_host_gap{kind=~"Ipv6|Endpoint|RenamedInterface"} == 1 unless on (job, instance) appliance_unprotected == 1
+        expr: appliance_host_gap{kind=~"Ipv6|Endpoint|RenamedInterface|FullLimit"} == 1 unless on (job, instance) appliance_unprotected == 1
         for: 5m
         labels: {severity: warning}
         annotations:

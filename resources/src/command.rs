@@ -102,7 +102,8 @@ object! {
         "on" => on: Option<Vec<String>>,
         /// With forward: the interfaces at which they leave.
         "outOn" => out_on: Option<Vec<String>>,
-        /// For allow: the rate of new connections from each address, such as 6/30s, or none.
+        /// For allow: the rate of new connections from each address, such as 6/30s, or none. With "6/30s per /64", an IPv6 /64
+        /// counts as one address.
         "limit" => limit: Option<String>,
         /// For deny: whether clients get an error.
         "reject" => reject: Option<bool>,

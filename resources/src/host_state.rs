@@ -22,7 +22,8 @@ object! {
     pub struct Gap {
         /// Interface (it has no endpoint), Ipv6 (ipv6Support is false), Endpoint (it has an error), Outdated (the kernel lacks the
         /// current policy), Disarmed, Disabled (--no-enforce), Guests (they bypass the protection of an older version),
-        /// RenamedInterface (a Deny rule or a failsafe port no longer matches it) or Other.
+        /// RenamedInterface (a Deny rule or a failsafe port no longer matches it), FullLimit (a rate limit does not count
+        /// further sources) or Other.
         "kind" => kind: GapKind,
         /// The name of the interface or of the object.
         "name" => name: String,
@@ -72,6 +73,8 @@ string_enum! {
         Guests,
         /// A Deny rule or a failsafe port no longer matches an interface, because that has another name.
         RenamedInterface,
+        /// A rate limit has no room for further sources, and admits them.
+        FullLimit,
         /// A node of another version has reported the gap.
         #[default]
         #[serde(other)]
@@ -120,7 +123,7 @@ impl Protection {
 
 impl GapKind {
     /// All variants.
-    pub const ALL: [GapKind; 9] = [
+    pub const ALL: [GapKind; 10] = [
         GapKind::Interface,
         GapKind::Ipv6,
         GapKind::Endpoint,
@@ -129,6 +132,7 @@ impl GapKind {
         GapKind::Disabled,
         GapKind::Guests,
         GapKind::RenamedInterface,
+        GapKind::FullLimit,
         GapKind::Other,
     ];
 
@@ -138,6 +142,8 @@ impl GapKind {
             GapKind::Endpoint => false,
             // The evaluator knows the packets that these gaps admit.
             GapKind::Guests | GapKind::RenamedInterface => false,
+            // A limit applies only to ports that are open.
+            GapKind::FullLimit => false,
             GapKind::Interface
             | GapKind::Ipv6
             | GapKind::Outdated

@@ -123,6 +123,9 @@ pub(crate) struct Allow {
     /// Drop the new connections of an address beyond this rate, such as 6/30s; also for SSH
     #[arg(long, value_name = "COUNT/TIME")]
     pub(crate) limit: Option<Limit>,
+    /// For --limit: count all addresses of an IPv6 /64 as one
+    #[arg(long, requires = "limit", conflicts_with = "no_limit")]
+    pub(crate) per_64: bool,
     /// Remove the limit of an existing rule
     #[arg(long, conflicts_with = "limit")]
     pub(crate) no_limit: bool,

@@ -140,6 +140,7 @@ impl Steps {
         let inlined = || enforced.inlined.get(&format!("{prefix}{}", label.splitn(3, ' ').nth(2)?));
         let step = match considered {
             Some(_) if label.starts_with(shared_lookups::LABEL) || label == index::ENDED => return,
+            Some(_) if label.starts_with(purposes::FULL_LIMIT) => return,
             Some(step) => {
                 self.list.pop_if(|last| last.action.is_none());
                 matched(step, label)

@@ -87,9 +87,9 @@ impl NftCommand {
         self.output(&[options, &["-t", "list", "ruleset", "inet"]].concat()).await
     }
 
-    /// Lists one `set` or `map` as JSON.
-    pub async fn list_object(&self, kind: &str, table: &str, name: &str) -> Result<String, NftError> {
-        self.output(&["-j", "-n", "list", kind, "inet", table, name]).await
+    /// Lists `inet table` as JSON without set members; `None` if it does not exist.
+    pub async fn list_terse_json(&self, table: &str) -> Result<Option<String>, NftError> {
+        self.list_table(&["-j", "-n", "-t"], table).await
     }
 
     async fn output(&self, arguments: &[&str]) -> Result<String, NftError> {

@@ -275,6 +275,22 @@ pub enum Expr {
         /// The limit for each address.
         limit: Limit,
     },
+    /// `ip saddr != @set`. After an [`Expr::OverLimit`] with the same fields, it matches if the set had no room for the source.
+    Uncounted {
+        /// The family of the set.
+        family: Family,
+        /// The name of a set of kind `SetKind::Sources`.
+        set: String,
+        /// The limit, which says what a source is.
+        limit: Limit,
+    },
+    /// `update @set { meta nfproto timeout … }`: records that a packet has come this far.
+    RecordFamily {
+        /// The name of a set of kind `SetKind::RecordedFamilies`.
+        set: String,
+        /// How long the member stays.
+        seconds: u32,
+    },
     /// `meta mark & mask == 0`: none of these bits is set.
     MarkClear(u32),
     /// `meta mark & mask != 0`: at least one of these bits is set.
@@ -366,6 +382,8 @@ impl Expr {
             | Expr::AddressSet { set: name, .. }
             | Expr::AddressPortSet { set: name, .. }
             | Expr::OverLimit { set: name, .. }
+            | Expr::Uncounted { set: name, .. }
+            | Expr::RecordFamily { set: name, .. }
             | Expr::ProtocolPortSet { set: name, .. } => Some(name),
             Expr::Verdict(verdict) => verdict.target_mut(),
             _ => None,
@@ -379,6 +397,8 @@ impl Expr {
             | Expr::AddressSet { set, .. }
             | Expr::AddressPortSet { set, .. }
             | Expr::OverLimit { set, .. }
+            | Expr::Uncounted { set, .. }
+            | Expr::RecordFamily { set, .. }
             | Expr::ProtocolPortSet { set, .. } => Some(set),
             _ => None,
         }

@@ -13,7 +13,7 @@ use crate::nft::command::NftCommand;
 use crate::nft::netlink::events::{Event, Events};
 use crate::nft::netlink::{Netlink, NetlinkError, SetChange};
 use crate::nft::transaction::{Operation, changes_only_members};
-use crate::nft::{Generations, Nft, NftError, Set, SetKind, features, listing, script};
+use crate::nft::{Generations, Nft, NftError, Set, features, listing, script};
 
 /// Changes of this many members take some milliseconds and run on the async thread. Larger ones get their own thread.
 const INLINE_MEMBERS: usize = 1_000;
@@ -29,7 +29,7 @@ pub struct Kernel {
     netlink: Option<Arc<Netlink>>,
     events: Option<Events>,
     table: String,
-    /// At least the number of members that this process has put into the sets. `None` before the first listing.
+    /// At least the number of members that this process or packets have put into the sets. `None` before the first listing.
     members: Option<usize>,
 }
 
@@ -81,44 +81,35 @@ impl Kernel {
         Err(NetlinkError::Stale)
     }
 
-    /// Netlink, if the table has too many members for nft.
+    /// Netlink, if the table may have too many members for nft.
     async fn netlink_for_members(&self) -> Option<Arc<Netlink>> {
         let netlink = self.netlink.clone()?;
         let is_large = match self.members {
             Some(members) => members > LISTED_MEMBERS_MAX,
             None => {
                 let (netlink, table) = (netlink.clone(), self.table.clone());
-                on_thread(move || netlink.has_more_members(&table, LISTED_MEMBERS_MAX)).await.ok()?.ok()?
+                on_thread(move || netlink.may_have_more_members(&table, LISTED_MEMBERS_MAX))
+                    .await
+                    .ok()?
+                    .ok()?
             }
         };
         is_large.then_some(netlink)
     }
 
-    /// Lists the table without members, and then each set and map. `None` for a small table, and after an error.
+    /// Lists the table without members, and reads these by netlink. `None` for a small table, and after an error.
     async fn list_large(&self) -> Option<Actual> {
         let netlink = self.netlink_for_members().await?;
-        let mut actual =
-            listing::parse(&self.table, &self.command.list_all_terse(&["-j", "-n"]).await.ok()?).ok()?;
-        for (name, listed) in &mut actual.sets {
-            let ActualSet::Known(empty) = listed.clone() else { continue };
-            *listed = if !matches!(empty.kind, SetKind::Families | SetKind::Sources(_)) && !empty.timed {
-                let (netlink, table, name) = (netlink.clone(), self.table.clone(), name.clone());
-                match on_thread(move || netlink.members(&table, &name, empty.kind)).await.ok()?.ok()? {
-                    Some(elements) => ActualSet::Known(Set { elements, ..empty }),
-                    None => ActualSet::Unreadable(empty),
-                }
-            } else {
-                self.list_object("set", name).await?.sets.remove(name)?
-            };
-        }
-        for (name, listed) in actual.maps.iter_mut().filter(|(_, listed)| listed.is_some()) {
-            *listed = self.list_object("map", name).await?.maps.remove(name)?;
-        }
-        Some(actual)
-    }
-
-    async fn list_object(&self, kind: &str, name: &str) -> Option<Actual> {
-        listing::parse(&self.table, &self.command.list_object(kind, &self.table, name).await.ok()?).ok()
+        let all_tables = self.command.list_all_terse(&["-j", "-n"]).await.unwrap_or_default();
+        let terse = match listing::parse(&self.table, &all_tables) {
+            Ok(terse) => terse,
+            // nft 1.0.6 writes broken JSON if the table of another program has a flag.
+            Err(_) => {
+                listing::parse(&self.table, &self.command.list_terse_json(&self.table).await.ok()??).ok()?
+            }
+        };
+        let table = self.table.clone();
+        on_thread(move || netlink.with_members(&table, terse)).await.ok()?.ok()
     }
 
     async fn list_whole(&self) -> Result<Actual, NftError> {
@@ -176,10 +167,15 @@ fn send(
 fn members(transaction: &[Operation]) -> usize {
     let members = |operation: &Operation| match operation {
         Operation::ChangeSet { delta, .. } => delta.added.len() + delta.removed.len(),
-        Operation::AddSet { set, .. } | Operation::RefillSet { set, .. } => set.elements.len(),
+        Operation::AddSet { set, .. } | Operation::RefillSet { set, .. } => members_max(set),
         _ => 0,
     };
     transaction.iter().map(members).sum()
+}
+
+/// A dynamic set counts as full. A limit has two of them, so nft never lists the members of a table with a limit or with samples.
+fn members_max(set: &Set) -> usize {
+    set.kind.dynamic_size().unwrap_or(set.elements.len())
 }
 
 impl Nft for Kernel {
@@ -191,7 +187,7 @@ impl Nft for Kernel {
         let chains: Vec<&str> = actual.chains.keys().map(String::as_str).collect();
         let handles = self.handles(&chains)?;
         actual.set_listed_handles(&handles.unwrap_or_default());
-        let members = |set: &ActualSet| if let ActualSet::Known(set) = set { set.elements.len() } else { 0 };
+        let members = |set: &ActualSet| if let ActualSet::Known(set) = set { members_max(set) } else { 0 };
         self.members = Some(actual.sets.values().map(members).sum());
         Ok(actual)
     }

@@ -13,9 +13,7 @@ use serde_json::{Map, Value};
 
 use crate::nft::actual::{Actual, ActualHook, ActualRule, ActualSet};
 use crate::nft::fingerprint::Fingerprint;
-use crate::nft::ruleset::{
-    Element, Elements, Family, Hook, HookPoint, SOURCES_MAX, Set, SetKind, Verdict, VerdictMap,
-};
+use crate::nft::ruleset::{Element, Elements, Family, Hook, HookPoint, Set, SetKind, Verdict, VerdictMap};
 use crate::nft::script;
 
 /// All kinds of sets.
@@ -146,7 +144,7 @@ fn rule(fields: &Map<String, Value>) -> ActualRule {
 }
 
 fn set(fields: &Map<String, Value>, members: &[Member]) -> ActualSet {
-    if let Some(kind) = sources(fields) {
+    if let Some(kind) = dynamic_kind(fields) {
         return ActualSet::Known(Set::timed(kind));
     }
     let Some(empty) = empty_set(fields) else { return ActualSet::Unknown };
@@ -165,11 +163,14 @@ fn set(fields: &Map<String, Value>, members: &[Member]) -> ActualSet {
 }
 
 /// The kind of a set that the kernel fills. nft 1.0.6 does not list its flag `dynamic`, so the size identifies it.
-fn sources(fields: &Map<String, Value>) -> Option<SetKind> {
-    let is_ours =
-        fields.get("size")? == SOURCES_MAX && list(fields, "flags").iter().any(|flag| *flag == "timeout");
-    let mut kinds = Family::ALL.into_iter().map(SetKind::Sources);
-    kinds.find(|kind| is_ours && fields.get("type").is_some_and(|name| name == script::set_types(*kind)[0]))
+fn dynamic_kind(fields: &Map<String, Value>) -> Option<SetKind> {
+    if !list(fields, "flags").iter().any(|flag| *flag == "timeout") {
+        return None;
+    }
+    let size = usize::try_from(fields.get("size")?.as_u64()?).ok()?;
+    let key = fields.get("type")?.as_str()?;
+    let kinds = [SetKind::Sources(Family::V4), SetKind::Sources(Family::V6), SetKind::RecordedFamilies];
+    kinds.into_iter().find(|kind| kind.dynamic_size() == Some(size) && script::set_types(*kind) == [key])
 }
 
 /// The set without its members; `None` if this program never creates such a set.

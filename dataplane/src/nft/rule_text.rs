@@ -60,10 +60,12 @@ fn expr(expr: &Expr) -> String {
         Expr::Before(time) => format!("meta time < {}", time.0),
         Expr::NotBefore(time) => format!("meta time >= {}", time.0),
         Expr::OverLimit { family, set, limit } => {
-            let (source, RateLimit { rate, per, burst }) = (address_key(*family, Side::Source), rate(*limit));
+            let (source, RateLimit { rate, per, burst }) = (source_key(*family, *limit), rate(*limit));
             let over = format!("limit rate over {rate}/{} burst {burst} packets", self::per(per));
             format!("update @{set} {{ {source} timeout {}s {over} }}", limit.seconds)
         }
+        Expr::Uncounted { family, set, limit } => format!("{} != @{set}", source_key(*family, *limit)),
+        Expr::RecordFamily { set, seconds } => format!("update @{set} {{ meta nfproto timeout {seconds}s }}"),
         Expr::MarkSet(mask) => format!("meta mark & {mask:#010x} != 0x00000000"),
         Expr::MarkClear(mask) => format!("meta mark & {mask:#010x} == 0x00000000"),
         Expr::SetMark { keep: 0, set } => format!("meta mark set {set:#010x}"),
@@ -85,8 +87,18 @@ fn expr(expr: &Expr) -> String {
     }
 }
 
+/// What a limit counts as one source.
+fn source_key(family: Family, limit: Limit) -> String {
+    let address = address_key(family, Side::Source);
+    if limit.per_64 && family == Family::V6 {
+        format!("{address} & ffff:ffff:ffff:ffff::")
+    } else {
+        address.to_owned()
+    }
+}
+
 /// The kernel knows only some units of time. This is the shortest one with a whole rate, or else a day.
-fn rate(Limit { connections, seconds }: Limit) -> RateLimit {
+fn rate(Limit { connections, seconds, per_64: _ }: Limit) -> RateLimit {
     let mut units = [(Per::Second, 1), (Per::Minute, 60), (Per::Hour, 3_600)].into_iter();
     let (per, unit) =
         units.find(|(_, unit)| (connections * unit).is_multiple_of(seconds)).unwrap_or((Per::Day, 86_400));

@@ -102,9 +102,25 @@ pub enum SetKind {
     Families,
     /// The source addresses that [`Expr::OverLimit`] has seen. The kernel adds and removes them.
     Sources(Family),
+    /// The address families that [`Expr::RecordFamily`] has seen. The kernel adds and removes them.
+    RecordedFamilies,
 }
 
 impl SetKind {
+    /// The size of a set that packets fill. `None` for the sets that this program fills.
+    pub(crate) fn dynamic_size(self) -> Option<usize> {
+        match self {
+            SetKind::Sources(_) => Some(SOURCES_MAX),
+            // An expired member keeps its place until the kernel collects it.
+            SetKind::RecordedFamilies => Some(2 * Family::ALL.len()),
+            SetKind::Addresses(_)
+            | SetKind::Nets(_)
+            | SetKind::AddressPorts(_)
+            | SetKind::ProtocolPorts
+            | SetKind::Families => None,
+        }
+    }
+
     /// Whether the kernel fills a new set of this kind a moment after the rules of the same transaction are active.
     /// Then the set needs a transaction before the one with its rule.
     pub fn is_interval(self) -> bool {

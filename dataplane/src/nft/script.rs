@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use crate::nft::fingerprint;
 use crate::nft::rule_text::{escape_interface, exprs, quoted, verdict};
-use crate::nft::ruleset::{
-    Family, Hook, HookPoint, Rule, Ruleset, SOURCES_MAX, Set, SetKind, Verdict, VerdictMap,
-};
+use crate::nft::ruleset::{Family, Hook, HookPoint, Rule, Ruleset, Set, SetKind, Verdict, VerdictMap};
 use crate::nft::transaction::Operation;
 
 /// The whole table, `table inet … { … }`. Each rule has its fingerprint in its comment, as in the kernel, so a table
@@ -107,7 +105,7 @@ pub(crate) fn set_lines(set: &Set) -> Vec<String> {
     let flags = set_flags(set.kind, set.timed);
     let flags = (!flags.is_empty()).then(|| format!("flags {}", flags.join(",")));
     let elements: Vec<String> = set.elements.iter().filter(|_| !set.timed).map(ToString::to_string).collect();
-    let size = matches!(set.kind, SetKind::Sources(_)).then(|| format!("size {SOURCES_MAX}"));
+    let size = set.kind.dynamic_size().map(|size| format!("size {size}"));
     [kind].into_iter().chain(size).chain(flags).chain(element_line(&elements)).collect()
 }
 
@@ -132,17 +130,14 @@ pub(crate) fn set_types(kind: SetKind) -> &'static [&'static str] {
         SetKind::AddressPorts(Family::V4) => &["ipv4_addr", "inet_proto", "inet_service"],
         SetKind::AddressPorts(Family::V6) => &["ipv6_addr", "inet_proto", "inet_service"],
         SetKind::ProtocolPorts => &["inet_proto", "inet_service"],
-        SetKind::Families => &["nf_proto"],
+        SetKind::Families | SetKind::RecordedFamilies => &["nf_proto"],
     }
 }
 
 /// The flags of a set.
 pub(crate) fn set_flags(kind: SetKind, timed: bool) -> Vec<&'static str> {
-    let flags = [
-        ("dynamic", matches!(kind, SetKind::Sources(_))),
-        ("interval", kind.is_interval()),
-        ("timeout", timed),
-    ];
+    let flags =
+        [("dynamic", kind.dynamic_size().is_some()), ("interval", kind.is_interval()), ("timeout", timed)];
     flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect()
 }
 

@@ -52,7 +52,11 @@ fn to_value(statement: Statement<'_>) -> Value {
 
 fn statement(expr: &Expr) -> Option<Statement<'static>> {
     Some(match expr {
-        Expr::Before(_) | Expr::NotBefore(_) | Expr::OverLimit { .. } => return None,
+        Expr::Before(_)
+        | Expr::NotBefore(_)
+        | Expr::OverLimit { .. }
+        | Expr::Uncounted { .. }
+        | Expr::RecordFamily { .. } => return None,
         Expr::Interface { side, name } => compare(interface_key(*side), Op::Eq, text(name)),
         Expr::HasInterface(Side::Source) => compare(meta(MetaKey::Iif), Op::NotEq, number(0_u32)),
         Expr::HasInterface(Side::Destination) => compare(meta(MetaKey::Oif), Op::NotEq, number(0_u32)),

@@ -235,6 +235,7 @@ impl<N: Nft> ControlLoop<N> {
             Wake::Generation => {
                 let generation = self.enforcer.generation();
                 self.check_disarmed(generation);
+                self.check_limits();
                 let changed_by = generation.and_then(|generation| self.enforcer.check_generation(generation));
                 self.on_foreign_change(changed_by).await;
             }

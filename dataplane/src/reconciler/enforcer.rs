@@ -111,6 +111,11 @@ impl<N: Nft> Enforcer<N> {
         self.nft.expires_in(DISARMED)
     }
 
+    /// Whether a small timed set has members in the kernel.
+    pub(crate) fn has_members(&mut self, set: &str) -> Result<bool, NftError> {
+        Ok(self.nft.expires_in(set)?.is_some())
+    }
+
     /// Replaces the table by a saved script.
     pub(crate) async fn load(&mut self, script: String) -> Result<(), NftError> {
         self.cache = TableCache::Empty;

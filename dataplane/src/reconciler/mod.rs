@@ -11,6 +11,7 @@ mod control_loop;
 mod disarmed;
 mod drift;
 mod enforcer;
+mod full_limits;
 mod kernel_change;
 mod live_trace;
 mod quarantine;

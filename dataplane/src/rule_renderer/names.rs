@@ -23,7 +23,9 @@ const SHARED: char = 'l';
 /// The first letter of a set for the `nets` of a rule.
 const LITERAL: char = 'n';
 /// The beginning of a set with blocked addresses.
-const BLOCKED: &str = "blocked";
+pub(crate) const BLOCKED: &str = "blocked";
+/// The beginning of a set that tells whether a limit is full.
+pub(crate) const FULL_LIMIT: &str = "full_";
 
 /// The last segment in the name of a part of a long list begins with this.
 pub(crate) const PART: &str = "part-";
@@ -67,6 +69,11 @@ pub(crate) fn limit(key: &ResourceKey, direction: &str, index: usize) -> String 
 /// The set with the sources that a limit has seen. Each member has a copy of the limit, so another limit needs another set.
 pub(crate) fn sources(chain: &str, limit: Limit, family: Family) -> String {
     format!("limit{}_{}", digit(family), hash(&format!("{chain} {limit}")))
+}
+
+/// The set that has members while the [`sources`] of a limit are full.
+pub(crate) fn full_limit(chain: &str, limit: Limit) -> String {
+    format!("{FULL_LIMIT}{}", hash(&format!("{chain} {limit}")))
 }
 
 /// A part of a long list in the chain `owner`, which `id` tells from the others.
@@ -140,7 +147,7 @@ pub(crate) fn ip_set(id: &SetId, kind: SetKind) -> String {
         SetKind::Nets(family) => format!("{letter}{}n", digit(family)),
         SetKind::AddressPorts(family) => format!("p{}", digit(family)),
         SetKind::ProtocolPorts => "p".to_owned(),
-        SetKind::Families => "f".to_owned(),
+        SetKind::Families | SetKind::RecordedFamilies => "f".to_owned(),
     };
     format!("{prefix}_{}", hash(&id.0))
 }

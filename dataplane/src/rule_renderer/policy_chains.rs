@@ -12,7 +12,10 @@ use crate::nft::{Chain, Expr, Family, LogPrefix, Rule, Set, SetKind};
 use crate::policy::rules::{PolicyRule, Rules, name_hash};
 use crate::rule_renderer::index::{Item, PartNames, divide};
 use crate::rule_renderer::rule_matches::kernel_rules;
-use crate::rule_renderer::{Table, names};
+use crate::rule_renderer::{Table, names, purposes};
+
+/// How long a limit counts as full after the last source for which it had no room. Monitoring needs some minutes to see it.
+const FULL_LIMIT_SECONDS: u32 = 600;
 
 /// The chain of a policy or profile that an endpoint chain jumps to.
 #[derive(Clone)]
@@ -109,13 +112,20 @@ pub(super) fn limit(
     let limit = rule.options.limit?;
     let (name, label) = (names::limit(key, direction(way), index), label(key, way, index));
     let mut rules = Vec::new();
+    let full = names::full_limit(&name, limit);
+    table.add_set(full.clone(), Set::timed(SetKind::RecordedFamilies));
     for family in Family::ALL {
         let set = names::sources(&name, limit, family);
         table.add_set(set.clone(), Set::timed(SetKind::Sources(family)));
-        let over = Expr::OverLimit { family, set, limit };
+        let over = Expr::OverLimit { family, set: set.clone(), limit };
         rules.push(Rule::new(
             &label,
             vec![Expr::NfProto(family), Expr::FirstPacket, over, Expr::Counter, Expr::drop()],
+        ));
+        let record = Expr::RecordFamily { set: full.clone(), seconds: FULL_LIMIT_SECONDS };
+        rules.push(Rule::new(
+            &format!("{}{}", purposes::FULL_LIMIT, names::object(key)),
+            vec![Expr::NfProto(family), Expr::FirstPacket, Expr::Uncounted { family, set, limit }, record],
         ));
     }
     rules.push(Rule::new(&label, accept.to_vec()));

@@ -5,6 +5,8 @@
 pub(crate) const BLOCKED: &str = "blocked";
 pub(crate) const OBSERVED: &str = "observed";
 pub(crate) const INVALID: &str = "invalid";
+/// The name of the policy or profile follows.
+pub(crate) const FULL_LIMIT: &str = "full limit of ";
 /// The name of the tier follows.
 pub(crate) const END_OF_TIER: &str = "end of tier ";
 pub(crate) const END: &str = "no rule matched";

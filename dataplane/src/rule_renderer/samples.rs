@@ -30,7 +30,7 @@ const OF_DENIED: &str = "denied";
 const OF_NEW: &str = "new";
 
 /// One source must not use up the rate of all.
-const EACH_SOURCE: Limit = Limit { connections: 100, seconds: 5 };
+const EACH_SOURCE: Limit = Limit { connections: 100, seconds: 5, per_64: false };
 const ALL_SOURCES: RateLimit = RateLimit { rate: 1_000, per: Per::Second, burst: 1_000 };
 
 /// The number that stands for the rules with this label. Among 10,000 labels, two have the same with a probability of 1 %.

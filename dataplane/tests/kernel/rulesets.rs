@@ -35,6 +35,7 @@ fn sets() -> Vec<(&'static str, Set)> {
         ("failsafes", set(SetKind::ProtocolPorts, [(6, 22), (17, 68), (132, 7)].map(protocol_port))),
         ("families", set(SetKind::Families, Family::ALL.map(Element::Family))),
         ("timed", Set::timed(SetKind::Families)),
+        ("recorded", Set::timed(SetKind::RecordedFamilies)),
         ("sources4", Set::timed(SetKind::Sources(Family::V4))),
         ("sources6", Set::timed(SetKind::Sources(Family::V6))),
         ("empty", nets(Family::V4, &[])),
@@ -128,7 +129,11 @@ fn every_statement() -> Vec<Expr> {
     for (side, name) in [(Side::Source, "eth0"), (Side::Destination, "eth0"), (Side::Source, "cali*")] {
         statements.push(Expr::Interface { side, name: name.into() });
     }
-    for (family, set, limit) in [(Family::V4, "sources4", "6/30s"), (Family::V6, "sources6", "10000/17h")] {
+    for (family, set, limit) in
+        [(Family::V4, "sources4", "6/30s"), (Family::V6, "sources6", "10000/17h per /64")]
+    {
+        statements.push(Expr::Uncounted { family, set: set.into(), limit: limit.parse().unwrap() });
+        statements.push(Expr::RecordFamily { set: "recorded".into(), seconds: 600 });
         statements.push(Expr::OverLimit { family, set: set.into(), limit: limit.parse().unwrap() });
     }
     let prefix = LogPrefix::new("a $prefix: {with} 'signs', \"quotes\" and ünïcode");
@@ -167,6 +172,8 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
         Expr::Before(_) => "before",
         Expr::NotBefore(_) => "not before",
         Expr::OverLimit { .. } => "over limit",
+        Expr::Uncounted { .. } => "uncounted",
+        Expr::RecordFamily { .. } => "record family",
         Expr::NoTrack => "notrack",
         Expr::TcpSyn => "tcp syn",
         Expr::Trace => "trace",
@@ -184,7 +191,7 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
 }
 
 /// The number of variants above.
-pub(crate) const VARIANTS: usize = 34;
+pub(crate) const VARIANTS: usize = 36;
 
 /// A table with every kind of object.
 pub(crate) fn everything() -> Ruleset {

@@ -63,7 +63,10 @@ impl Coverage {
                 .settings
                 .iter()
                 .any(|setting| setting.name == "ipv6Support" && setting.value == "false"),
-            other_gaps: enforcement_gap(report).into_iter().chain(report.renamed.iter().cloned()).collect(),
+            other_gaps: enforcement_gap(report)
+                .into_iter()
+                .chain(report.renamed.iter().chain(&report.full_limits).cloned())
+                .collect(),
         };
         for reported in &report.endpoints {
             let has_error = reported.state == EndpointState::Error;

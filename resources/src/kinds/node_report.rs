@@ -74,6 +74,8 @@ object! {
         "uncovered" => uncovered: Vec<UncoveredInterface>,
         /// The interfaces that a Deny rule or a failsafe port no longer matches, because they have another name.
         "renamed" => renamed: Vec<Gap>,
+        /// The rate limits that have recently had no room for a further source.
+        "fullLimits" => full_limits: Vec<Gap>,
         /// The objects that the host cannot enforce.
         "refusals" => refusals: Vec<Refusal>,
         /// Changes of other programs in the rules of the host, which it has repaired.

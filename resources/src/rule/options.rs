@@ -23,6 +23,9 @@ const CONNECTIONS_MAX: u32 = 10_000;
 /// Upper limit for the period of a limit.
 const PERIOD_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// The end of a limit that counts all addresses of an IPv6 /64 together.
+const PER_64: &str = " per /64";
+
 /// The options of a rule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RuleOptions {
@@ -41,6 +44,8 @@ pub struct Limit {
     pub connections: u32,
     /// At least 1.
     pub seconds: u32,
+    /// Whether an IPv6 /64 is one source. A client can usually choose among all addresses of one.
+    pub per_64: bool,
 }
 
 impl Rule {
@@ -70,7 +75,11 @@ impl RuleOptions {
 impl fmt::Display for RuleOptions {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut parts = Vec::from_iter(self.rejects.then(|| "rejected".to_owned()));
-        parts.extend(self.limit.map(|limit| format!("at most {limit} from each address")));
+        if let Some(limit) = self.limit {
+            let source = if limit.per_64 { "IPv4 address or IPv6 /64" } else { "address" };
+            let rate = Limit { per_64: false, ..limit };
+            parts.push(format!("at most {rate} from each {source}"));
+        }
         parts.extend(self.expires.map(|time| format!("until {time}")));
         formatter.write_str(&parts.join(", "))
     }
@@ -79,9 +88,13 @@ impl fmt::Display for RuleOptions {
 impl FromStr for Limit {
     type Err = String;
 
-    /// Parses `6/30s`, `100/m` or `10/minute`.
+    /// Parses `6/30s`, `100/m`, `10/minute` or `6/30s per /64`.
     fn from_str(text: &str) -> Result<Limit, String> {
-        let parts = text.split_once('/').and_then(|(connections, period)| {
+        let (rate, per_64) = match text.strip_suffix(PER_64) {
+            Some(rate) => (rate, true),
+            None => (text, false),
+        };
+        let parts = rate.split_once('/').and_then(|(connections, period)| {
             let period = match period.trim() {
                 "s" | "second" => "1s",
                 "m" | "minute" => "1m",
@@ -99,7 +112,7 @@ impl FromStr for Limit {
         if period.is_zero() || period.subsec_nanos() > 0 || period > PERIOD_MAX {
             return Err("the time must be whole seconds, from 1s to 24h".to_owned());
         }
-        Ok(Limit { connections, seconds: period.as_secs() as u32 })
+        Ok(Limit { connections, seconds: period.as_secs() as u32, per_64 })
     }
 }
 
@@ -108,7 +121,8 @@ impl fmt::Display for Limit {
         let mut units = [(3_600, 'h'), (60, 'm')].into_iter();
         let (seconds, unit) =
             units.find(|(seconds, _)| self.seconds.is_multiple_of(*seconds)).unwrap_or((1, 's'));
-        write!(formatter, "{}/{}{unit}", self.connections, self.seconds / seconds)
+        let source = if self.per_64 { PER_64 } else { "" };
+        write!(formatter, "{}/{}{unit}{source}", self.connections, self.seconds / seconds)
     }
 }
 
@@ -117,5 +131,6 @@ fn limit_has_one_canonical_form() {
     let read = |text: &str| text.parse::<Limit>().map(|limit| limit.to_string()).unwrap_or_default();
     let valid = ["6/30s", "10/minute", "5 / 120s", "1/d", "3/1m30s"];
     assert_eq!(valid.map(read), ["6/30s", "10/1m", "5/2m", "1/24h", "3/90s"]);
+    assert_eq!(["6/m per /64", "6/m per /48", " per /64"].map(read), ["6/1m per /64", "", ""]);
     assert_eq!(["6", "0/s", "10001/s", "6/0", "6/500ms", "6/25h", "-1/s", "6/30"].map(read), [""; 8]);
 }

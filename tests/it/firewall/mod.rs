@@ -8,6 +8,7 @@ mod interfaces;
 mod lists;
 mod needed_traffic;
 mod protect;
+mod rate_limits;
 mod rules;
 
 use appliance_tests::ctl::CommandOutput;

@@ -99,6 +99,11 @@ const FEATURES: &[Feature] = &[
         used_by: |object| object.rules().any(Rule::has_interfaces),
     },
     Feature {
+        level: 11,
+        name: "a limit per /64",
+        used_by: |object| object.rules().filter_map(|rule| rule.options().limit).any(|limit| limit.per_64),
+    },
+    Feature {
         level: INTERFACES,
         name: "a failsafe port with an interface",
         used_by: |object| matches!(object, AnyResource::FelixConfiguration(own) if own.spec.has_failsafe_interfaces()),

@@ -22,9 +22,9 @@ pub(crate) fn of_reports(status: &ClusterStatus, reports: &[Report], now: Offset
         let Some(state) = &member.host_state else { continue };
         findings.extend(protection(&member.name, state));
         // The messages of these gaps have their remedy.
-        for gap in
-            state.gaps.iter().filter(|gap| matches!(gap.kind, GapKind::Guests | GapKind::RenamedInterface))
-        {
+        for gap in state.gaps.iter().filter(|gap| {
+            matches!(gap.kind, GapKind::Guests | GapKind::RenamedInterface | GapKind::FullLimit)
+        }) {
             findings.push(printable(&format!("{} is only partly protected: {}", member.name, gap.message)));
         }
     }

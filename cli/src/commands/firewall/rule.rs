@@ -14,8 +14,14 @@ use crate::exit::{CommandError, ExitStatus};
 const SYSTEM_SERVICES: &str = "/etc/services";
 
 pub(crate) async fn allow(args: &Allow, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let limit =
-        if args.no_limit { Some(NO_LIMIT.to_owned()) } else { args.limit.map(|limit| limit.to_string()) };
+    let limit = match args.limit {
+        Some(mut limit) => {
+            limit.per_64 |= args.per_64;
+            Some(limit.to_string())
+        }
+        None if args.no_limit => Some(NO_LIMIT.to_owned()),
+        None => None,
+    };
     let rule = RuleSpec { limit, ..rule(&args.rule, env)? };
     Command::new(env, CommandSpec { allow: Some(rule), ..CommandSpec::default() })?
         .run(env, &args.change)

@@ -41,7 +41,7 @@ pub(super) const ELEMENT_KEY: u16 = 1;
 /// `NFTA_SET_ELEM_FLAGS`.
 pub(super) const ELEMENT_FLAGS: u16 = 3;
 /// `NFTA_SET_ELEM_TIMEOUT`, in milliseconds.
-const ELEMENT_TIMEOUT: u16 = 4;
+pub(super) const ELEMENT_TIMEOUT: u16 = 4;
 /// `NFTA_DATA_VALUE`.
 pub(super) const DATA_VALUE: u16 = 1;
 /// `NFT_SET_ELEM_INTERVAL_END`.

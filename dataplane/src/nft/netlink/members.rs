@@ -1,18 +1,21 @@
-//! Reads the members of large sets. To list them, nft needs more than 1 KB of memory for each.
+//! Reads the members of sets and maps. To list them, nft needs more than 1 KB of memory for each.
 
 use std::io;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+use crate::nft::actual::{Actual, ActualSet};
 use crate::nft::netlink::elements::{
-    DATA_VALUE, ELEMENT_FLAGS, ELEMENT_KEY, INET, INTERVAL_END, LIST_ELEMENTS, LIST_SET, LIST_TABLE,
-    NEW_ELEMENTS, SUBSYSTEM,
+    DATA_VALUE, ELEMENT_FLAGS, ELEMENT_KEY, ELEMENT_TIMEOUT, INET, INTERVAL_END, LIST_ELEMENTS, LIST_SET,
+    LIST_TABLE, NEW_ELEMENTS, SUBSYSTEM,
 };
-use crate::nft::netlink::other_tables::GET_SETS;
-use crate::nft::netlink::wire::{Message, NLM_F_DUMP, Writer, attribute, attributes, be32, ip_address, text};
-use crate::nft::netlink::{Netlink, name_table};
-use crate::nft::ruleset::{Element, Elements, SetKind};
+use crate::nft::netlink::other_tables::{GET_SETS, VERDICT_CODE};
+use crate::nft::netlink::wire::{
+    Message, NLM_F_DUMP, Writer, attribute, attributes, be32, be64, ip_address, text,
+};
+use crate::nft::netlink::{DUMP_ATTEMPTS, Netlink, name_table};
+use crate::nft::ruleset::{Element, Elements, Family, Set, SetKind, Verdict, VerdictMap};
 
 /// `NFT_MSG_NEWSET`.
 const NEW_SET: u16 = SUBSYSTEM << 8 | 9;
@@ -20,18 +23,42 @@ const NEW_SET: u16 = SUBSYSTEM << 8 | 9;
 pub(super) const GET_ELEMENTS: u16 = SUBSYSTEM << 8 | 13;
 /// `NFTA_SET_NAME`.
 const SET_NAME: u16 = 2;
+/// `NFTA_SET_FLAGS`.
+const SET_FLAGS: u16 = 3;
+/// `NFT_SET_EVAL`.
+const DYNAMIC: u32 = 0x20;
+/// `NFTA_SET_ELEM_DATA`.
+const ELEMENT_DATA: u16 = 2;
+/// `NFTA_DATA_VERDICT`.
+const DATA_VERDICT: u16 = 2;
+/// `NFTA_VERDICT_CHAIN`.
+const VERDICT_CHAIN: u16 = 2;
+/// The codes of verdicts: `NF_DROP`, `NF_ACCEPT`, `NFT_JUMP`, `NFT_GOTO` and `NFT_RETURN`.
+const DROP: i32 = 0;
+const ACCEPT: i32 = 1;
+const JUMP: i32 = -3;
+const GOTO: i32 = -4;
+const RETURN: i32 = -5;
 
 /// An address in a set, and whether a member begins there. Otherwise one has ended before it.
 type Edge = (IpAddr, bool);
 
 impl Netlink {
-    /// Whether the sets of `table` have more than `limit` members together.
-    pub(crate) fn has_more_members(&self, table: &str, limit: usize) -> io::Result<bool> {
-        let name =
-            |answer: Message<'_>| answer.attribute(SET_NAME).filter(|_| answer.kind == NEW_SET).map(text);
-        let sets = self.dump(GET_SETS, |request| name_table(request, table), name)?;
+    /// Whether the sets of `table` may have more than `limit` members together. Packets can fill a dynamic set at any time.
+    pub(crate) fn may_have_more_members(&self, table: &str, limit: usize) -> io::Result<bool> {
+        let name_and_flags = |answer: Message<'_>| {
+            if answer.kind != NEW_SET {
+                return None;
+            }
+            let flags = answer.attribute(SET_FLAGS).and_then(be32).unwrap_or_default();
+            Some((text(answer.attribute(SET_NAME)?), flags))
+        };
+        let sets = self.dump(GET_SETS, |request| name_table(request, table), name_and_flags)?;
+        if sets.iter().any(|(_, flags)| flags & DYNAMIC != 0) {
+            return Ok(true);
+        }
         let mut members = 0;
-        for set in sets {
+        for (set, _) in sets {
             self.each_element(table, &set, |element| members += usize::from(flags(element) != INTERVAL_END))?;
             if members > limit {
                 return Ok(true);
@@ -40,12 +67,37 @@ impl Netlink {
         Ok(false)
     }
 
-    /// The members of a set of addresses, prefixes or ports. `None` if it has other members, such as a range.
-    pub(crate) fn members(&self, table: &str, set: &str, kind: SetKind) -> io::Result<Option<Elements>> {
-        Ok(match kind {
-            SetKind::Nets(_) => self.parsed(table, set, edge)?.and_then(prefixes),
-            _ => self.parsed(table, set, |element| member(kind, key(element)?))?.map(Elements::from_iter),
-        })
+    /// Adds the members of sets and maps to a terse listing. Those of dynamic sets are not read.
+    pub(crate) fn with_members(&self, table: &str, mut listed: Actual) -> io::Result<Actual> {
+        for (name, set) in &mut listed.sets {
+            let ActualSet::Known(empty) = set.clone() else { continue };
+            if empty.kind.dynamic_size().is_some() {
+                continue;
+            }
+            *set = match self.members(table, name, &empty)? {
+                Some(elements) => ActualSet::Known(Set { elements, ..empty }),
+                None => ActualSet::Unreadable(empty),
+            };
+        }
+        for (name, map) in listed.maps.iter_mut().filter(|(_, map)| map.is_some()) {
+            *map = self.parsed(table, name, map_entry)?.map(VerdictMap::from_iter);
+        }
+        Ok(listed)
+    }
+
+    /// The members of a set. `None` if it has one that this program never adds, such as a range.
+    fn members(&self, table: &str, name: &str, set: &Set) -> io::Result<Option<Elements>> {
+        if set.kind.is_interval() {
+            return Ok(self.parsed(table, name, edge)?.and_then(prefixes));
+        }
+        let parse = |element: &[u8]| {
+            let timeout = attribute(element, ELEMENT_TIMEOUT).and_then(be64).unwrap_or_default();
+            if set.timed && timeout == 0 {
+                return None;
+            }
+            member(set.kind, key(element)?)
+        };
+        Ok(self.parsed(table, name, parse)?.map(Elements::from_iter))
     }
 
     fn parsed<T>(
@@ -54,11 +106,13 @@ impl Netlink {
         set: &str,
         parse: impl Fn(&[u8]) -> Option<T>,
     ) -> io::Result<Option<Vec<T>>> {
-        let mut all = Vec::new();
-        if !self.each_element(table, set, |element| all.push(parse(element)))? {
-            return Err(io::Error::other("another process changed the ruleset during the listing"));
+        for _ in 0..DUMP_ATTEMPTS {
+            let mut all = Vec::new();
+            if self.each_element(table, set, |element| all.push(parse(element)))? {
+                return Ok(all.into_iter().collect());
+            }
         }
-        Ok(all.into_iter().collect())
+        Err(io::Error::other("other processes keep changing the ruleset"))
     }
 
     /// Calls `each` with the attributes of each element. Returns false if a change made the listing inconsistent.
@@ -92,6 +146,9 @@ fn key(element: &[u8]) -> Option<&[u8]> {
 fn member(kind: SetKind, key: &[u8]) -> Option<Element> {
     match (kind, key) {
         (SetKind::Addresses(_), _) => ip_address(key).map(Element::address),
+        (SetKind::Families, &[number]) => {
+            Family::ALL.into_iter().find(|family| family.number() == number).map(Element::Family)
+        }
         (SetKind::ProtocolPorts, &[protocol, 0, 0, 0, high, low, 0, 0]) => {
             Some(Element::ProtocolPort { protocol, port: u16::from_be_bytes([high, low]) })
         }
@@ -104,6 +161,22 @@ fn member(kind: SetKind, key: &[u8]) -> Option<Element> {
         }
         _ => None,
     }
+}
+
+/// An interface and its verdict.
+fn map_entry(element: &[u8]) -> Option<(String, Verdict)> {
+    let data = attribute(attribute(element, ELEMENT_DATA)?, DATA_VERDICT)?;
+    let chain = attribute(data, VERDICT_CHAIN).map(text);
+    let verdict = match be32(attribute(data, VERDICT_CODE)?)?.cast_signed() {
+        DROP => Verdict::Drop,
+        ACCEPT => Verdict::Accept,
+        JUMP => Verdict::Jump(chain?),
+        GOTO => Verdict::Goto(chain?),
+        RETURN => Verdict::Return,
+        _ => return None,
+    };
+    // The kernel pads the name with zeros.
+    Some((text(key(element)?).trim_end_matches('\0').to_owned(), verdict))
 }
 
 fn edge(element: &[u8]) -> Option<Edge> {

@@ -30,7 +30,7 @@ const NAME: u16 = 1;
 /// `NFTA_EXPR_DATA`, `NFTA_IMMEDIATE_DATA` and `NFTA_DATA_VERDICT`.
 const DATA: u16 = 2;
 /// `NFTA_VERDICT_CODE`.
-const VERDICT_CODE: u16 = 1;
+pub(super) const VERDICT_CODE: u16 = 1;
 /// `NF_DROP`.
 const DROP: u32 = 0;
 

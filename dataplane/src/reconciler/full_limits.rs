@@ -1,0 +1,56 @@
+//! Reports the rate limits that have no room for further sources.
+//!
+//! A rule after each limit records in a small set that a source was not counted. So the node never reads the sources, whose
+//! number depends on the traffic.
+
+use std::collections::BTreeSet;
+
+use appliance_resources::host_state::{Gap, GapKind};
+use tracing::debug;
+
+use crate::nft::ruleset::SOURCES_MAX;
+use crate::nft::{Expr, Nft, Ruleset};
+use crate::reconciler::control_loop::ControlLoop;
+use crate::rule_renderer::{names, purposes};
+
+/// Upper limit for the policies in the report, whose size is limited.
+const REPORTED_MAX: usize = 16;
+
+impl<N: Nft> ControlLoop<N> {
+    pub(super) fn check_limits(&mut self) {
+        let Some(wanted) = &self.wanted else { return };
+        let names = wanted.ruleset.sets.range(names::FULL_LIMIT.to_owned()..).map(|(name, _)| name.as_str());
+        let mut filled = BTreeSet::new();
+        for name in names.take_while(|name| name.starts_with(names::FULL_LIMIT)) {
+            match self.enforcer.has_members(name) {
+                Ok(true) => {
+                    filled.insert(name);
+                }
+                Ok(false) => {}
+                Err(error) => return debug!("cannot read whether a limit is full: {error}"),
+            }
+        }
+        let policies = policies_with(&wanted.ruleset, &filled);
+        self.reporter.full_limits(policies.into_iter().take(REPORTED_MAX).map(gap).collect());
+    }
+}
+
+/// The policies and profiles whose limits fill these sets.
+fn policies_with<'a>(ruleset: &'a Ruleset, sets: &BTreeSet<&str>) -> BTreeSet<&'a str> {
+    if sets.is_empty() {
+        return BTreeSet::new();
+    }
+    let rules = ruleset.chains.values().flat_map(|chain| chain.rules.iter());
+    rules
+        .filter(|rule| rule.exprs.last().and_then(Expr::set).is_some_and(|set| sets.contains(set)))
+        .filter_map(|rule| rule.label().strip_prefix(purposes::FULL_LIMIT))
+        .collect()
+}
+
+fn gap(policy: &str) -> Gap {
+    let message = format!(
+        "the limit of {policy} is full: it counts {SOURCES_MAX} sources, and does not limit further ones; choose a shorter \
+         period, or for IPv6 --per-64"
+    );
+    Gap { kind: GapKind::FullLimit, name: policy.to_owned(), message }
+}
