@@ -2,9 +2,10 @@
 //!
 //! After a restart, the last enforced ruleset is known only as a script. Script and listing both have the members of
 //! sets and maps, and the fingerprints of the rules in each chain. Only scripts from [`script::boot`] can be
-//! summarized.
+//! summarized, with the changes of blocks that `saved_ruleset` appends.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hasher};
 
 use crate::nft::actual::{Actual, ActualHook, ActualSet, Difference, compare};
 use crate::nft::fingerprint::Fingerprint;
@@ -15,24 +16,68 @@ const UNREADABLE: &str = "?";
 
 /// Kind and name of each object, and its content.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TableSummary(BTreeMap<String, Vec<String>>);
+pub struct TableSummary(BTreeMap<String, Content>);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Content {
+    /// All lines except that of the members.
+    lines: Vec<String>,
+    /// The sum of the hashes of the members, which does not depend on the order of their changes.
+    members: u64,
+}
+
+impl Content {
+    fn push(&mut self, line: &str) {
+        match line.strip_prefix("elements = ") {
+            Some(members) => self.members = sum_of_hashes(members),
+            None => self.lines.push(fingerprint_or_text(line)),
+        }
+    }
+}
+
+impl FromIterator<String> for Content {
+    fn from_iter<I: IntoIterator<Item = String>>(lines: I) -> Content {
+        let mut content = Content::default();
+        for line in lines {
+            content.push(&line);
+        }
+        content
+    }
+}
 
 impl TableSummary {
     /// Summarizes a script.
     pub fn of_script(script: &str) -> TableSummary {
-        let mut objects = BTreeMap::new();
-        let mut object: Option<(String, Vec<String>)> = None;
+        let mut summary = TableSummary::default();
+        let mut object: Option<(String, Content)> = None;
         for line in script.lines() {
             match (&mut object, line.strip_prefix("  ")) {
                 (None, Some(begin)) => {
-                    object = begin.strip_suffix(" {").map(|name| (name.to_owned(), Vec::new()))
+                    object = begin.strip_suffix(" {").map(|name| (name.to_owned(), Content::default()))
                 }
-                (Some(_), Some("}")) => objects.extend(object.take()),
-                (Some((_, lines)), Some(inner)) => lines.push(fingerprint_or_text(inner.trim_start())),
-                (_, None) => {}
+                (Some(_), Some("}")) => summary.0.extend(object.take()),
+                (Some((_, content)), Some(inner)) => content.push(inner.trim_start()),
+                (_, None) => summary.apply(line),
             }
         }
-        TableSummary(objects)
+        summary
+    }
+
+    /// Applies an appended command. A `flush` needs nothing, because the whole object or its deletion follows.
+    fn apply(&mut self, command: &str) {
+        let words: Vec<&str> = command.splitn(6, ' ').collect();
+        match words[..] {
+            ["delete", kind, "inet", _table, name] => {
+                self.0.remove(&format!("{kind} {name}"));
+            }
+            [verb, "element", "inet", _table, name, members] => {
+                let set = self.0.entry(format!("set {name}")).or_default();
+                let sum = sum_of_hashes(members);
+                set.members =
+                    if verb == "add" { set.members.wrapping_add(sum) } else { set.members.wrapping_sub(sum) };
+            }
+            _ => {}
+        }
     }
 
     /// Summarizes the table in the kernel.
@@ -43,11 +88,11 @@ impl TableSummary {
                 ActualSet::Known(set) => script::set_lines(set),
                 ActualSet::Unreadable(_) | ActualSet::Unknown => vec![UNREADABLE.to_owned()],
             };
-            objects.insert(format!("set {name}"), lines);
+            objects.insert(format!("set {name}"), Content::from_iter(lines));
         }
         for (name, map) in &actual.maps {
             let lines = map.as_ref().map_or_else(|| vec![UNREADABLE.to_owned()], script::map_lines);
-            objects.insert(format!("map {name}"), lines);
+            objects.insert(format!("map {name}"), Content::from_iter(lines));
         }
         for (name, chain) in &actual.chains {
             let hook = match &chain.hook {
@@ -61,8 +106,9 @@ impl TableSummary {
             let rules = chain.rules.iter().map(|known| rule(known.fingerprint()));
             objects.insert(format!("chain {name}"), hook.into_iter().chain(rules).collect());
         }
-        objects
-            .extend(actual.foreign_objects.iter().map(|(kind, name)| (format!("{kind} {name}"), Vec::new())));
+        objects.extend(
+            actual.foreign_objects.iter().map(|(kind, name)| (format!("{kind} {name}"), Content::default())),
+        );
         TableSummary(objects)
     }
 
@@ -80,8 +126,21 @@ impl TableSummary {
     /// Whether any object of this kind has a rule or a member. Base chains, sets and maps begin with a `type` line.
     fn has_content(&self, kind: &str) -> bool {
         let mut objects = self.0.iter().filter(|(name, _)| name.starts_with(kind));
-        objects.any(|(_, lines)| lines.iter().any(|line| !line.starts_with("type ")))
+        objects.any(|(_, content)| {
+            content.members != 0 || content.lines.iter().any(|line| !line.starts_with("type "))
+        })
     }
+}
+
+/// For a list of members: `{ 10.0.0.0/8, 192.0.2.1 }`.
+fn sum_of_hashes(list: &str) -> u64 {
+    let mut sum: u64 = 0;
+    for member in list.trim_start_matches("{ ").trim_end_matches(" }").split(", ") {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(member.as_bytes());
+        sum = sum.wrapping_add(hasher.finish());
+    }
+    sum
 }
 
 /// The fingerprint of a rule; other lines as they are.

@@ -2,7 +2,9 @@
 //!
 //! The last line of a file is a comment with the checksum of all lines before it. nft accepts such a file, and the
 //! boot unit (`images/appliance-firewall.service`) checks it with `sha256sum`. A line can end with its own, shorter
-//! checksum.
+//! checksum. A file that has grown also has the checksums of its earlier versions.
+
+use std::io::{self, Read};
 
 use sha2::{Digest, Sha256};
 
@@ -19,6 +21,44 @@ pub(crate) struct Checked {
     pub(crate) text: String,
     /// Whether there is a checksum and it is correct.
     pub(crate) valid: bool,
+}
+
+/// The checksum of a file that grows.
+#[derive(Default)]
+pub(super) struct RunningChecksum(Sha256);
+
+impl RunningChecksum {
+    /// Returns the line that the file must have after `text`. Both count for the next checksum.
+    pub(super) fn line_after(&mut self, text: &str) -> String {
+        self.0.update(text);
+        let line = self.line();
+        self.0.update(&line);
+        line
+    }
+
+    /// Whether the file has exactly the texts and lines so far.
+    pub(super) fn is_of(&self, file: &mut impl Read) -> io::Result<bool> {
+        let mut found = Sha256::new();
+        io::copy(file, &mut found)?;
+        Ok(found.finalize() == self.0.clone().finalize())
+    }
+
+    fn line(&self) -> String {
+        format!("{MARK}{:x}\n", self.0.clone().finalize())
+    }
+}
+
+/// The text before the last correct checksum. After a crash, an incomplete change can follow that.
+pub(super) fn valid_beginning(text: &str) -> Option<&str> {
+    let (mut checksum, mut position, mut valid) = (RunningChecksum::default(), 0, None);
+    for line in text.split_inclusive('\n') {
+        if line.starts_with(MARK) && line == checksum.line() {
+            valid = Some(&text[..position]);
+        }
+        checksum.0.update(line);
+        position += line.len();
+    }
+    valid
 }
 
 /// Appends the checksum to `text`, which must end with a newline.

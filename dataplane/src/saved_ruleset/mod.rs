@@ -7,6 +7,7 @@
 //! | `revision` | the revision of the policy in the kernel, and whether `ruleset.nft` is that policy (`revision_file`) |
 //!
 //! `restore` loads a script at start if the kernel has no policy. `writer` writes the files while policy is enforced.
+//! A large script is not replaced for a change of blocks: `last_script` appends the commands of `block_changes`, and a new checksum.
 //!
 //! **Order of writes.** The revision is written before the kernel is changed. So a start without a leader can refuse a
 //! local store that is older than the policy in the kernel. A disk that does not answer must not stop enforcement:
@@ -15,7 +16,9 @@
 //! next start may accept a store without the last changes, or load the older ruleset, until it is in sync with the
 //! leader.
 
+mod block_changes;
 mod checksum;
+mod last_script;
 mod notes;
 mod restore;
 mod revision_file;

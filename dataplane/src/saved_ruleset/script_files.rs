@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use tracing::{error, warn};
 
-use crate::saved_ruleset::checksum;
+use crate::saved_ruleset::checksum::{self, RunningChecksum};
 use crate::saved_ruleset::notes::Notes;
 use crate::saved_ruleset::revision_file::{self, REVISION_FILE};
 
@@ -43,6 +43,8 @@ pub(crate) struct SavedScript {
     pub(crate) text: String,
     /// Whether the checksum is correct.
     pub(super) valid: bool,
+    /// Whether the file continues with damaged changes of blocks, which the text lacks.
+    is_cut: bool,
 }
 
 impl SavedScript {
@@ -57,6 +59,8 @@ impl SavedScript {
             error!("{path} has no valid checksum; it is loaded because there is no better ruleset");
         } else if !self.is_newest() {
             error!("the last ruleset is damaged; loading the one before it, {path}");
+        } else if self.is_cut {
+            error!("the end of {path} is damaged; loading it without the last changes of blocks");
         }
     }
 }
@@ -74,7 +78,7 @@ pub(crate) struct SavedScripts {
 impl SavedScripts {
     pub(super) fn read(directory: &Path) -> Result<SavedScripts, ScriptFileError> {
         let scripts = read(directory)?;
-        let newest = scripts.first().is_some_and(|best| best.valid && best.is_newest());
+        let newest = scripts.first().is_some_and(|best| best.valid && !best.is_cut && best.is_newest());
         let match_kernel = newest && revision_file::read(directory).is_some_and(|record| record.saved);
         Ok(SavedScripts { scripts, match_kernel, notes: Notes::read(directory) })
     }
@@ -89,8 +93,10 @@ pub(super) fn read(directory: &Path) -> Result<Vec<SavedScript>, ScriptFileError
         match fs::read(&path) {
             Ok(bytes) => {
                 let checksum::Checked { text, valid } = checksum::verify(&bytes);
-                if valid || is_complete(&text) {
-                    scripts.push(SavedScript { path, text, valid });
+                if !valid && let Some(beginning) = checksum::valid_beginning(&text) {
+                    scripts.push(SavedScript { path, text: beginning.to_owned(), valid: true, is_cut: true });
+                } else if valid || is_complete(&text) {
+                    scripts.push(SavedScript { path, text, valid, is_cut: false });
                 } else {
                     error!("{} is damaged", path.display());
                     problem = Some(ScriptFileError::Damaged { directory: directory.to_owned() });
@@ -117,15 +123,15 @@ fn is_complete(script: &str) -> bool {
 
 /// Replaces the last ruleset atomically. The old one becomes the previous one if its checksum is valid. After a crash
 /// between the two renames, only the previous one exists.
-pub(super) fn write(directory: &Path, text: &str) -> io::Result<()> {
+pub(super) fn write(directory: &Path, text: &str) -> io::Result<RunningChecksum> {
     fs::create_dir_all(directory)?;
-    if let Ok(revision) = File::open(directory.join(REVISION_FILE)) {
-        revision.sync_all()?;
-    }
+    sync_revision(directory)?;
     let path = directory.join(RULESET_FILE);
     let new = directory.join(format!("{RULESET_FILE}.new"));
     let mut file = File::create(&new)?;
-    file.write_all(checksum::append(text).as_bytes())?;
+    let mut written = RunningChecksum::default();
+    file.write_all(text.as_bytes())?;
+    file.write_all(written.line_after(text).as_bytes())?;
     file.sync_all()?;
     match fs::read(&path) {
         Ok(bytes) if checksum::verify(&bytes).valid => fs::rename(&path, directory.join(PREVIOUS_FILE))?,
@@ -134,5 +140,14 @@ pub(super) fn write(directory: &Path, text: &str) -> io::Result<()> {
         Err(error) => warn!("cannot read {}, which is replaced: {error}", path.display()),
     }
     fs::rename(&new, &path)?;
-    File::open(directory)?.sync_all()
+    File::open(directory)?.sync_all()?;
+    Ok(written)
+}
+
+/// The revision on disk must not be older than the script.
+pub(super) fn sync_revision(directory: &Path) -> io::Result<()> {
+    if let Ok(revision) = File::open(directory.join(REVISION_FILE)) {
+        revision.sync_all()?;
+    }
+    Ok(())
 }

@@ -14,11 +14,12 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tracing::warn;
 
-use crate::nft::{Ruleset, script};
+use crate::nft::Ruleset;
 use crate::rule_renderer::samples;
+use crate::saved_ruleset::last_script::LastScript;
 use crate::saved_ruleset::notes::Notes;
 use crate::saved_ruleset::revision_file::{self, RevisionRecord};
-use crate::saved_ruleset::script_files::{self, SavedScripts};
+use crate::saved_ruleset::script_files::SavedScripts;
 
 /// How long a change of the kernel waits for its revision to be written.
 pub(crate) const REVISION_TIMEOUT: Duration = Duration::from_millis(200);
@@ -166,19 +167,19 @@ async fn write_rulesets(
     let mut on_disk = None;
     while rulesets.changed().await.is_ok() {
         let (number, ruleset, notes) = rulesets.borrow_and_update().clone();
-        let changed = (on_disk.take().as_ref() != Some(&ruleset)).then(|| ruleset.clone());
-        let directory = directory.clone();
-        let write = threads.spawn_blocking(move || {
-            changed
-                .iter()
-                .try_for_each(|enforced| script_files::write(&directory, &script::boot(enforced)))?;
-            notes.write(&directory)
+        let (directory, last) = (directory.clone(), on_disk.take());
+        let write = threads.spawn_blocking(move || -> io::Result<LastScript> {
+            let saved = LastScript::save(&directory, last, ruleset)?;
+            notes.write(&directory)?;
+            Ok(saved)
         });
-        if let Err(error) = write.await.unwrap_or_else(|panic| Err(panic.into())) {
-            warn!("cannot save the last ruleset for the next boot: {error}");
-            continue;
+        match write.await.unwrap_or_else(|panic| Err(panic.into())) {
+            Ok(saved) => on_disk = Some(saved),
+            Err(error) => {
+                warn!("cannot save the last ruleset for the next boot: {error}");
+                continue;
+            }
         }
-        on_disk = Some(ruleset);
         // A newer change is not in this ruleset.
         change.send_if_modified(|change| {
             let saved = change.number == number && !change.record.saved;

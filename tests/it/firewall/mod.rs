@@ -10,6 +10,7 @@ mod needed_traffic;
 mod protect;
 mod rate_limits;
 mod rules;
+mod saved_blocks;
 
 use appliance_tests::ctl::CommandOutput;
 use appliance_tests::node::Node;

@@ -1,0 +1,90 @@
+//! Decides whether a ruleset replaces the saved script, or is appended to it as a change of blocks.
+//!
+//! A public server gets a ban every few seconds. Beside a long list, a new script for each would write megabytes.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::Path;
+
+use tracing::warn;
+
+use crate::nft::{Ruleset, script};
+use crate::saved_ruleset::block_changes::BlockChanges;
+use crate::saved_ruleset::checksum::RunningChecksum;
+use crate::saved_ruleset::script_files::{self, RULESET_FILE};
+
+/// A smaller script is always replaced, which keeps it easy to read.
+const APPEND_FROM_BYTES: usize = 32 * 1024;
+
+/// Upper limit for the changes in one script, because each makes the boot slower.
+const CHANGES_MAX: usize = 1_000;
+
+/// The same for the sum of [`BlockChanges::sorted_members`]: 100 changes of 100,000 networks.
+const SORTED_MEMBERS_MAX: usize = 10_000_000;
+
+/// `ruleset.nft`, as this process has written it.
+pub(super) struct LastScript {
+    ruleset: Ruleset,
+    checksum: RunningChecksum,
+    /// The size without the changes. They may double it.
+    first_bytes: usize,
+    appended_bytes: usize,
+    changes: usize,
+    sorted_members: usize,
+}
+
+impl LastScript {
+    /// Saves `ruleset`. `last` is the result of the previous call, if that has succeeded.
+    pub(super) fn save(
+        directory: &Path,
+        last: Option<LastScript>,
+        ruleset: Ruleset,
+    ) -> io::Result<LastScript> {
+        if let Some(mut last) = last {
+            if last.ruleset == ruleset {
+                return Ok(last);
+            }
+            if let Some(changes) = last.changes_that_fit(&ruleset) {
+                match last.append(directory, &changes) {
+                    Ok(()) => return Ok(LastScript { ruleset, ..last }),
+                    Err(error) => warn!("cannot append to {RULESET_FILE}, which is replaced: {error}"),
+                }
+            }
+        }
+        let text = script::boot(&ruleset);
+        let checksum = script_files::write(directory, &text)?;
+        Ok(LastScript {
+            ruleset,
+            checksum,
+            first_bytes: text.len(),
+            appended_bytes: 0,
+            changes: 0,
+            sorted_members: 0,
+        })
+    }
+
+    fn changes_that_fit(&self, ruleset: &Ruleset) -> Option<BlockChanges> {
+        if self.first_bytes < APPEND_FROM_BYTES || self.changes >= CHANGES_MAX {
+            return None;
+        }
+        BlockChanges::between(&self.ruleset, ruleset).filter(|changes| {
+            self.appended_bytes + changes.commands.len() <= self.first_bytes
+                && self.sorted_members + changes.sorted_members <= SORTED_MEMBERS_MAX
+        })
+    }
+
+    fn append(&mut self, directory: &Path, changes: &BlockChanges) -> io::Result<()> {
+        script_files::sync_revision(directory)?;
+        let mut file = File::options().read(true).append(true).open(directory.join(RULESET_FILE))?;
+        if !self.checksum.is_of(&mut file)? {
+            return Err(io::Error::other("its content has changed"));
+        }
+        let line = self.checksum.line_after(&changes.commands);
+        let text = format!("{}{line}", changes.commands);
+        file.write_all(text.as_bytes())?;
+        self.appended_bytes += text.len();
+        self.changes += 1;
+        self.sorted_members += changes.sorted_members;
+        file.sync_data()
+    }
+}
