@@ -71,7 +71,7 @@ pub(crate) struct Environment {
     pub(crate) editor: String,
     variables: EnvironmentVariables,
     flags: ConnectionFlags,
-    reason: Option<String>,
+    pub(crate) reason: Option<String>,
     /// The reason for writes without the PolicyTests.
     pub(crate) skip_tests: Option<String>,
     /// The command changes something.

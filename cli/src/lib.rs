@@ -43,6 +43,7 @@ use clap::CommandFactory;
 
 mod api_path;
 mod args;
+mod ban_queue;
 mod client;
 mod cluster_status;
 mod commands;
@@ -79,6 +80,7 @@ mod wait;
 mod tests;
 
 pub use args::Args;
+pub use ban_queue::sender::send_queued_bans;
 pub use completion::{complete, script as completion_script};
 pub use environment::ssh_connection;
 pub use offline::{Offline, RestoreArgs, TriedModule};

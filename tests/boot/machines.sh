@@ -14,7 +14,7 @@ make_disk() (
 	mkdir -p "$disk"
 	[ -e "$disks/key" ] || ssh-keygen -q -t ed25519 -N '' -f "$disks/key"
 	mmdebstrap --quiet --variant=apt --include=systemd-sysv,udev,dbus,linux-image-cloud-amd64,e2fsprogs,dropbear,nftables,fail2ban \
-		--include=podman,crun,netavark,aardvark-dns,iptables,busybox-static "$1" "$root" "$(debian_mirror)"
+		--include=python3-systemd,podman,crun,netavark,aardvark-dns,iptables,busybox-static "$1" "$root" "$(debian_mirror)"
 	install -D -m 600 "$disks/key.pub" "$root/root/.ssh/authorized_keys"
 	# The kernel's command line names the host. apt has no network.
 	rm -f "$root/etc/hostname" "$root/etc/apt/sources.list" "$root/etc/systemd/system/timers.target.wants/"*

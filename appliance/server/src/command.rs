@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_agent::{listeners, services};
+use appliance_planner::block::{Block, Unblock};
 use appliance_planner::plan::Plan;
 use appliance_planner::protect::{Protect, SshSearch};
 use appliance_planner::request::{Defaults, Request};
@@ -18,7 +19,7 @@ use appliance_registry::{planner_source, warnings};
 use appliance_resources::command::{self as wire, CommandSpec, CommandStatus, WarningReason};
 use appliance_resources::expiry::Time;
 use appliance_resources::packet::TCP;
-use appliance_resources::{Kind, ResourceKey, Status};
+use appliance_resources::{Kind, ResourceKey, Status, StatusCause};
 use appliance_storage::{Author, Op, Revision};
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -43,7 +44,9 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
     let (options, mut author) = (call.write_options("CreateOptions")?, call.author_with_request_id()?);
     let Parsed { mut request, now, trial, shows_objects } = parse(api, call, read_spec(call, body)?)?;
     // The members, the history and the warnings have no condition in the write.
-    api.registry.wait_until_fresh(Freshness::Latest).await?;
+    if let Err(error) = api.registry.wait_until_fresh(Freshness::Latest).await {
+        return Err(without_retry_of_ban(error, call, &request));
+    }
     match &mut request {
         Request::Protect(protect) => add_hosts(api, call, protect).await?,
         Request::Rules(rules) => rules.own_host = describe_own_host(api).await,
@@ -93,6 +96,26 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
         status.trial = Some(trial.name);
     }
     queries::created(wire::KIND, &json!({}), &status)
+}
+
+/// A program that bans runs its commands one after the other, so retries without a quorum would delay its local bans. The node has
+/// waited for an election already, and a client at the socket has no other node to ask.
+fn without_retry_of_ban(error: ApiError, call: &Call<'_>, request: &Request) -> ApiError {
+    let has_owner = matches!(
+        request,
+        Request::Block(Block::Addresses { by: Some(_), .. })
+            | Request::Unblock(Unblock::Addresses { by: Some(_), .. })
+    );
+    if !has_owner || !call.caller.is_at_socket() {
+        return error;
+    }
+    let mut status = error.status().clone();
+    if let Some(details) = &mut status.details
+        && details.causes.iter().any(|cause| cause.reason == StatusCause::NO_QUORUM)
+    {
+        details.retry_after_seconds = None;
+    }
+    status.into()
 }
 
 /// A command without the texts of its addresses, which can be large.

@@ -15,6 +15,7 @@ use appliance_registry::failing_tests;
 use appliance_registry::history::compaction;
 use appliance_registry::registry::Registry;
 use appliance_registry::write::{expiry, trial_expiry};
+use appliance_server::listen::unix_listener::SOCKET;
 
 use crate::config::Config;
 
@@ -72,6 +73,7 @@ pub(super) fn of_policy(
     tasks.spawn("failing tests", failing_tests::run(registry.clone(), cluster.alarms.clone()));
     tasks.spawn("expiry", expiry::run(registry.clone(), node_name.clone()));
     tasks.spawn("trial expiry", trial_expiry::run(registry.clone(), node_name));
+    tasks.spawn("queued bans", appliance_cli::send_queued_bans(config.run_dir.join(SOCKET)));
     tasks.spawn("policy cache", registry.prepare_for_writes());
 
     let lifetime = config.enforcer().report_lifetime();

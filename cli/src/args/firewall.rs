@@ -230,6 +230,9 @@ pub(crate) struct Block {
     /// The program that blocks, so that its `unblock --by` leaves the blocks of others
     #[arg(long, value_name = "NAME", conflicts_with = "list")]
     pub(crate) by: Option<String>,
+    /// With --by: return at once; the local node makes the change as soon as it runs and has a quorum
+    #[arg(long, requires = "by", conflicts_with_all = ["list", "dry_run", "output", "wait"], conflicts_with_all = TRIAL_FLAGS)]
+    pub(crate) queue: bool,
     #[command(flatten)]
     pub(crate) list: ListFlags,
     #[command(flatten)]
@@ -255,6 +258,9 @@ pub(crate) struct Unblock {
     /// End only the block with this `--by`
     #[arg(long, value_name = "NAME", conflicts_with = "list")]
     pub(crate) by: Option<String>,
+    /// With --by: return at once; the local node makes the change as soon as it runs and has a quorum
+    #[arg(long, requires = "by", conflicts_with_all = ["list", "dry_run", "output", "wait"], conflicts_with_all = TRIAL_FLAGS)]
+    pub(crate) queue: bool,
     #[command(flatten)]
     pub(crate) change: ChangeFlags,
 }

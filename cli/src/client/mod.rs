@@ -14,6 +14,7 @@ mod transport;
 mod warnings;
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -163,6 +164,11 @@ impl Client {
     /// Whether this client uses the Unix socket of the local node.
     pub(crate) fn is_local(&self) -> bool {
         matches!(self.transport, Transport::Socket(_))
+    }
+
+    /// That socket.
+    pub(crate) fn socket(&self) -> Option<&Path> {
+        if let Transport::Socket(path) = &self.transport { Some(path) } else { None }
     }
 
     /// Waits longer for each response, for requests that take this time on purpose.

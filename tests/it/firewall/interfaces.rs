@@ -27,10 +27,7 @@ fn rule_for_an_interface_applies_only_there() {
     check(
         &routed,
         &[
-            (
-                "allow 8055 --on eth1",
-                "p1 → r1:8055 ✔, p1 → r1/6:8055 ✔, p0 → r1:8055 ✘, p0 → r1/6:8055 ✘",
-            ),
+            ("allow 8055 --on eth1", "p1 → r1:8055 ✔, p1 → r1/6:8055 ✔, p0 → r1:8055 ✘, p0 → r1/6:8055 ✘"),
             ("allow any --on eth*", "p0 → r1:8056 ✔, p1 → r1:8056 ✔"),
             ("deny 8056 --on eth0,later0", "p0 → r1:8056 ✘, p1 → r1:8056 ✔, p0 → p1:8056 ✔"),
             ("deny 8057 --out --on eth1", "r1 → p1:8057 ✘, r1 → p0:8057 ✔, p0 → p1:8057 ✔"),

@@ -2,6 +2,7 @@
 
 mod blocks;
 mod exposure;
+mod fail2ban;
 mod fleet;
 mod host_state;
 mod interfaces;

@@ -20,7 +20,7 @@ use super::limits::Activity;
 const CONNECTIONS_MAX: usize = 128;
 
 /// The socket's name in the run directory.
-const SOCKET: &str = "appliance.sock";
+pub const SOCKET: &str = "appliance.sock";
 
 /// A bound socket that does not accept yet. Dropping it removes the file.
 #[derive(Debug)]

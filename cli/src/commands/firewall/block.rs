@@ -2,8 +2,8 @@
 
 use appliance_resources::command::{BlockSpec, CommandSpec, UnblockSpec};
 
-use super::list;
 use super::send::Command;
+use super::{list, queue};
 use crate::args::firewall::{Block, Unblock};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -19,12 +19,20 @@ pub(crate) async fn block(args: &Block, env: &mut Environment) -> Result<ExitSta
         for_seconds: args.lifetime.map(|lifetime| lifetime.as_secs()),
     };
     let spec = CommandSpec { block: Some(block), ..CommandSpec::default() };
-    Command::new(env, spec)?.run(env, &args.change).await
+    let command = Command::new(env, spec)?;
+    if args.queue {
+        return queue::add(command, env, &args.change).await;
+    }
+    command.run(env, &args.change).await
 }
 
 pub(crate) async fn unblock(args: &Unblock, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let unblock =
         UnblockSpec { addresses: args.addresses.clone(), list: args.list.clone(), by: args.by.clone() };
     let spec = CommandSpec { unblock: Some(unblock), ..CommandSpec::default() };
-    Command::new(env, spec)?.run(env, &args.change).await
+    let command = Command::new(env, spec)?;
+    if args.queue {
+        return queue::add(command, env, &args.change).await;
+    }
+    command.run(env, &args.change).await
 }

@@ -9,6 +9,7 @@ mod list;
 mod older_node;
 mod preview;
 pub(super) mod protect;
+mod queue;
 pub(super) mod remote_source;
 pub(super) mod rule;
 mod rule_table;
