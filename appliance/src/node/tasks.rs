@@ -16,6 +16,7 @@ use appliance_registry::failing_tests;
 use appliance_registry::history::compaction;
 use appliance_registry::registry::Registry;
 use appliance_registry::write::{block_audit, expiry, trial_expiry};
+use appliance_server::listen::unix_listener::SOCKET;
 use appliance_server::lists;
 
 use super::boot_copy;
@@ -81,6 +82,7 @@ pub(super) fn of_policy(
     tasks.spawn("SSH search", ssh_after_join::run(cluster.clone(), registry.clone()));
     tasks.spawn("expiry", expiry::run(registry.clone(), node_name.clone()));
     tasks.spawn("trial expiry", trial_expiry::run(registry.clone(), node_name));
+    tasks.spawn("queued bans", appliance_cli::send_queued_bans(config.run_dir.join(SOCKET)));
     tasks.spawn("policy cache", registry.prepare_for_writes());
 
     let lifetime = config.enforcer().report_lifetime();

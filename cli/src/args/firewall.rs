@@ -123,6 +123,9 @@ pub(crate) struct Allow {
     /// Drop the new connections of an address beyond this rate, such as 6/30s; also for SSH
     #[arg(long, value_name = "COUNT/TIME")]
     pub(crate) limit: Option<Limit>,
+    /// For --limit: count all addresses of an IPv6 /64 as one
+    #[arg(long, requires = "limit", conflicts_with = "no_limit")]
+    pub(crate) per_64: bool,
     /// Remove the limit of an existing rule
     #[arg(long, conflicts_with = "limit")]
     pub(crate) no_limit: bool,
@@ -237,6 +240,9 @@ pub(crate) struct Block {
     /// The program that blocks, so that its `unblock --by` leaves the blocks of others
     #[arg(long, value_name = "NAME", conflicts_with = "list")]
     pub(crate) by: Option<String>,
+    /// With --by: return at once; the local node makes the change as soon as it runs and has a quorum
+    #[arg(long, requires = "by", conflicts_with_all = ["list", "dry_run", "output", "wait"], conflicts_with_all = TRIAL_FLAGS)]
+    pub(crate) queue: bool,
     #[command(flatten)]
     pub(crate) list: ListFlags,
     #[command(flatten)]
@@ -262,6 +268,9 @@ pub(crate) struct Unblock {
     /// End only the block with this `--by`
     #[arg(long, value_name = "NAME", conflicts_with = "list")]
     pub(crate) by: Option<String>,
+    /// With --by: return at once; the local node makes the change as soon as it runs and has a quorum
+    #[arg(long, requires = "by", conflicts_with_all = ["list", "dry_run", "output", "wait"], conflicts_with_all = TRIAL_FLAGS)]
+    pub(crate) queue: bool,
     #[command(flatten)]
     pub(crate) change: ChangeFlags,
 }

@@ -3,6 +3,7 @@
 mod bans;
 mod blocks;
 mod exposure;
+mod fail2ban;
 mod fleet;
 mod host_state;
 mod interfaces;
@@ -11,7 +12,9 @@ mod list_urls;
 mod lists;
 mod needed_traffic;
 mod protect;
+mod rate_limits;
 mod rules;
+mod saved_blocks;
 mod ssh_search;
 mod ssh_sessions;
 
