@@ -307,7 +307,7 @@ impl Node {
     }
 
     /// A client of the API on the Unix socket.
-    fn api(&self) -> Api {
+    pub fn api(&self) -> Api {
         Api::new(self.socket())
     }
 

@@ -83,8 +83,8 @@ impl NftCommand {
     }
 
     /// Lists all `inet` tables without the members of sets and maps. For one table, nft 1.0.6 would still download them.
-    pub async fn list_all_terse(&self, options: &[&str]) -> Result<String, NftError> {
-        self.output(&[options, &["-t", "list", "ruleset", "inet"]].concat()).await
+    pub async fn list_all_terse(&self) -> Result<String, NftError> {
+        self.output(&["-t", "list", "ruleset", "inet"]).await
     }
 
     /// Lists `inet table` as JSON without set members; `None` if it does not exist.

@@ -1,4 +1,4 @@
-//! Implements `Nft` for the kernel: the `nft` program for structure, netlink for set members and events.
+//! Implements `Nft` for the kernel: the `nft` program for changes of the structure, netlink for set members, listings and events.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
-use tracing::warn;
+use tracing::{debug, warn};
 
 use crate::nft::actual::{Actual, ActualSet};
 use crate::nft::command::NftCommand;
@@ -20,7 +20,7 @@ const INLINE_MEMBERS: usize = 1_000;
 /// A batch fails if another process commits between reading the generation and sending. After this many attempts, nft
 /// sends the batch, because it retries without limit.
 const STALE_ATTEMPTS: usize = 8;
-/// nft lists a table with up to this number of set members, for which it needs about 40 MB. Netlink reads those of a larger one.
+/// For the text of one table, nft reads all set members, and needs about 40 MB for this number.
 const LISTED_MEMBERS_MAX: usize = 25_000;
 
 /// The table in one network namespace.
@@ -97,24 +97,41 @@ impl Kernel {
         is_large.then_some(netlink)
     }
 
-    /// Lists the table without members, and reads these by netlink. `None` for a small table, and after an error.
-    async fn list_large(&self) -> Option<Actual> {
-        let netlink = self.netlink_for_members().await?;
-        let all_tables = self.command.list_all_terse(&["-j", "-n"]).await.unwrap_or_default();
-        let terse = match listing::parse(&self.table, &all_tables) {
-            Ok(terse) => terse,
-            // nft 1.0.6 writes broken JSON if the table of another program has a flag.
-            Err(_) => {
-                listing::parse(&self.table, &self.command.list_terse_json(&self.table).await.ok()??).ok()?
-            }
+    async fn list_by_netlink(&self, netlink: Arc<Netlink>) -> Result<Actual, NftError> {
+        let unavailable = |error| NftError::Unavailable(format!("cannot list the table: {error}"));
+        let (reader, table) = (netlink.clone(), self.table.clone());
+        let structure = on_thread(move || reader.structure(&table)).await.map_err(unavailable)?;
+        let terse = match structure.map_err(unavailable)? {
+            Some(terse) => terse,
+            None => self.parse(self.command.list_terse_json(&self.table).await?)?,
         };
         let table = self.table.clone();
-        on_thread(move || netlink.with_members(&table, terse)).await.ok()?.ok()
+        let listed = on_thread(move || netlink.with_members(&table, terse)).await.map_err(unavailable)?;
+        listed.map_err(unavailable)
     }
 
-    async fn list_whole(&self) -> Result<Actual, NftError> {
-        let Some(text) = self.command.list(&self.table).await? else { return Ok(Actual::default()) };
-        listing::parse(&self.table, &text).map_err(|error| NftError::Unavailable(error.to_string()))
+    /// Parses nft's listing, which is `None` if the table does not exist.
+    fn parse(&self, listing: Option<String>) -> Result<Actual, NftError> {
+        let Some(text) = listing else { return Ok(Actual::default()) };
+        let mut actual =
+            listing::parse(&self.table, &text).map_err(|error| NftError::Unavailable(error.to_string()))?;
+        if let Some(netlink) = &self.netlink {
+            let chains: Vec<&str> = actual.chains.keys().map(String::as_str).collect();
+            let handles = netlink.handles(&self.table, &chains);
+            actual.set_listed_handles(&handles.map_err(|error| NftError::Unavailable(error.to_string()))?);
+        }
+        Ok(actual)
+    }
+
+    /// nft is asked if netlink fails, as it does if another process deletes a set during the listing.
+    async fn list_table(&self) -> Result<Actual, NftError> {
+        if let Some(netlink) = &self.netlink {
+            match self.list_by_netlink(netlink.clone()).await {
+                Ok(actual) => return Ok(actual),
+                Err(error) => debug!("{error}"),
+            }
+        }
+        self.parse(self.command.list(&self.table).await?)
     }
 
     async fn run_nft(&mut self, transaction: &[Operation]) -> Result<Generations, NftError> {
@@ -180,13 +197,7 @@ fn members_max(set: &Set) -> usize {
 
 impl Nft for Kernel {
     async fn list(&mut self) -> Result<Actual, NftError> {
-        let mut actual = match self.list_large().await {
-            Some(actual) => actual,
-            None => self.list_whole().await?,
-        };
-        let chains: Vec<&str> = actual.chains.keys().map(String::as_str).collect();
-        let handles = self.handles(&chains)?;
-        actual.set_listed_handles(&handles.unwrap_or_default());
+        let actual = self.list_table().await?;
         let members = |set: &ActualSet| if let ActualSet::Known(set) = set { members_max(set) } else { 0 };
         self.members = Some(actual.sets.values().map(members).sum());
         Ok(actual)
@@ -201,7 +212,7 @@ impl Nft for Kernel {
 
     async fn text(&mut self) -> Result<Option<String>, NftError> {
         if self.netlink_for_members().await.is_some() {
-            return Ok(block(&self.command.list_all_terse(&[]).await?, &self.table).map(str::to_owned));
+            return Ok(block(&self.command.list_all_terse().await?, &self.table).map(str::to_owned));
         }
         self.command.list_terse(&self.table).await
     }

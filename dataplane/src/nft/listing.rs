@@ -1,4 +1,4 @@
-//! Parses nft's JSON listing of the table. Used at start and for audits.
+//! Parses nft's JSON listing of the table. Used where netlink cannot list it.
 //!
 //! The types of the `nftables` crate cannot parse every table, for example none with a named verdict map. Here, an
 //! object that cannot be parsed is known to exist but has unknown content, so it is written again.

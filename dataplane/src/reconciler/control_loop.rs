@@ -45,6 +45,8 @@ pub(super) const RETRY_MAX: Duration = Duration::from_secs(10);
 pub(super) const SAVE_DELAY: Duration = Duration::from_secs(2);
 /// How often the packets are counted that staged policies would have denied.
 pub(super) const COUNT_INTERVAL: Duration = Duration::from_secs(10);
+/// Changes and repairs wait for the count, and beside a busy table nft may never finish its listing.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a started change may take after shutdown was requested. Loading 50,000 rules takes 3 seconds.
 pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -436,9 +438,10 @@ impl<N: Nft> ControlLoop<N> {
     async fn count(&mut self) {
         self.count_at = None;
         let Some(wanted) = &self.wanted else { return };
-        match self.enforcer.text().await {
-            Ok(listing) => self.staged.add(&listing.unwrap_or_default(), &wanted.rendered),
-            Err(error) => warn!("cannot count the packets for staged policies: {error}"),
+        match tokio::time::timeout(COUNT_TIMEOUT, self.enforcer.text()).await {
+            Ok(Ok(listing)) => self.staged.add(&listing.unwrap_or_default(), &wanted.rendered),
+            Ok(Err(error)) => warn!("cannot count the packets for staged policies: {error}"),
+            Err(_) => warn!("cannot count the packets for staged policies: nft did not finish its listing"),
         }
         self.reporter.staged(self.staged.report());
         if wanted.rendered.policies.has_staged() {

@@ -268,6 +268,32 @@ fn policy_is_restored_after_constant_flushes() {
     });
 }
 
+/// nft begins a listing again after each commit. Here it cannot list at all, so the result does not depend on its speed.
+#[test]
+fn table_is_listed_while_another_program_writes_its_own() {
+    inside(|namespace, runtime| {
+        runtime.block_on(async {
+            veth(namespace);
+            Running::enforcing(POLICY, None).await.kill().await;
+            let rules: String = (1..3_000).map(|port| format!("tcp dport {port} accept\n")).collect();
+            namespace.nft(&format!("table inet {TABLE} {{\nchain long {{\n{rules}}}\n}}"));
+            let mut kernel = Kernel::open("/bin/false".as_ref(), TABLE);
+            let expected = kernel.list().await.expect("list");
+            assert_eq!(expected.chains["long"].rules.len(), 2_999);
+
+            namespace.nft("table inet other { set seen { type ipv4_addr; }; }");
+            let name = namespace.name.clone();
+            let writes = "for n in $(seq 250); do nft add element inet other seen { 198.18.0.$n }; done";
+            let writer =
+                tokio::task::spawn_blocking(move || sh(&["ip", "netns", "exec", &name, "sh", "-c", writes]));
+            while !writer.is_finished() {
+                assert!(kernel.list().await.expect("list") == expected);
+            }
+            writer.await.expect("all writes succeed");
+        });
+    });
+}
+
 /// The same for a table that may be missing.
 fn blocks_or_none(namespace: &Namespace) -> Vec<String> {
     if namespace.nft("list tables").contains(TABLE) { blocks(namespace) } else { Vec::new() }

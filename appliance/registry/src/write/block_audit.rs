@@ -23,7 +23,7 @@ use super::Write;
 use super::command::off_runtime;
 use super::plan::Refused;
 use super::transaction::{Action, Change};
-use crate::bans::net_in_key;
+use crate::bans::records::net_in_key;
 use crate::changed_keys::changed_keys;
 use crate::error::ApiError;
 use crate::options::{DeleteOptions, WriteOptions};

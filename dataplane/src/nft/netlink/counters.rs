@@ -29,7 +29,7 @@ const BUFFER_BYTES: usize = 1_024 * 1_024;
 const READ_MAX: usize = 10_000;
 
 /// A rule with a counter.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Count {
     /// The name of its chain.
     pub chain: String,

@@ -35,7 +35,7 @@ impl Netlink {
     }
 }
 
-fn rule_handle(answer: &Message<'_>) -> Option<(String, u64)> {
+pub(super) fn rule_handle(answer: &Message<'_>) -> Option<(String, u64)> {
     if answer.kind != NEW_RULE {
         return None;
     }

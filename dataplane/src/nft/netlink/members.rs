@@ -11,22 +11,17 @@ use crate::nft::netlink::elements::{
     LIST_TABLE, NEW_ELEMENTS, SUBSYSTEM,
 };
 use crate::nft::netlink::other_tables::{GET_SETS, VERDICT_CODE};
+use crate::nft::netlink::structure::{DYNAMIC, SET_FLAGS, SET_NAME};
 use crate::nft::netlink::wire::{
     Message, NLM_F_DUMP, Writer, attribute, attributes, be32, be64, ip_address, text,
 };
-use crate::nft::netlink::{DUMP_ATTEMPTS, Netlink, name_table};
+use crate::nft::netlink::{Netlink, consistent_listing, name_table};
 use crate::nft::ruleset::{Element, Elements, Family, Set, SetKind, Verdict, VerdictMap};
 
 /// `NFT_MSG_NEWSET`.
 const NEW_SET: u16 = SUBSYSTEM << 8 | 9;
 /// `NFT_MSG_GETSETELEM`.
 pub(super) const GET_ELEMENTS: u16 = SUBSYSTEM << 8 | 13;
-/// `NFTA_SET_NAME`.
-const SET_NAME: u16 = 2;
-/// `NFTA_SET_FLAGS`.
-const SET_FLAGS: u16 = 3;
-/// `NFT_SET_EVAL`.
-const DYNAMIC: u32 = 0x20;
 /// `NFTA_SET_ELEM_DATA`.
 const ELEMENT_DATA: u16 = 2;
 /// `NFTA_DATA_VERDICT`.
@@ -100,19 +95,15 @@ impl Netlink {
         Ok(self.parsed(table, name, parse)?.map(Elements::from_iter))
     }
 
-    fn parsed<T>(
+    fn parsed<T: PartialEq>(
         &self,
         table: &str,
         set: &str,
         parse: impl Fn(&[u8]) -> Option<T>,
     ) -> io::Result<Option<Vec<T>>> {
-        for _ in 0..DUMP_ATTEMPTS {
-            let mut all = Vec::new();
-            if self.each_element(table, set, |element| all.push(parse(element)))? {
-                return Ok(all.into_iter().collect());
-            }
-        }
-        Err(io::Error::other("other processes keep changing the ruleset"))
+        let all =
+            consistent_listing(|all| self.each_element(table, set, |element| all.push(parse(element))))?;
+        Ok(all.into_iter().collect())
     }
 
     /// Calls `each` with the attributes of each element. Returns false if a change made the listing inconsistent.

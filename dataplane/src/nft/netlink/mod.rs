@@ -1,7 +1,7 @@
 //! The netlink interface to nf_tables, for what nft does too slowly.
 //!
 //! It changes set members (milliseconds for one member of 100,000, where nft needs a second), reads the generation,
-//! the members of large sets and the handles of rules, and receives `events`. Everything else goes through nft, which also replaces netlink
+//! lists the table, and receives `events`. Everything else goes through nft, which also replaces netlink
 //! where it is forbidden.
 //!
 //! Calls block as long as the kernel works. Each message of a batch has its own sequence number, so an error names the
@@ -16,6 +16,7 @@ mod nat_expressions;
 mod nat_rules;
 mod other_tables;
 pub(crate) mod samples;
+mod structure;
 mod timed_set;
 pub(crate) mod trace;
 pub(crate) mod wire;
@@ -180,26 +181,38 @@ impl Netlink {
         }
     }
 
-    /// Lists objects, and repeats that if a change made the listing inconsistent.
-    fn dump<T>(
+    /// Lists objects.
+    fn dump<T: PartialEq>(
         &self,
         kind: u16,
         request: impl Fn(&mut Writer),
         read: impl Fn(Message<'_>) -> Option<T>,
     ) -> io::Result<Vec<T>> {
-        for _ in 0..DUMP_ATTEMPTS {
-            let mut found = Vec::new();
-            if self.locked().ask(kind, NLM_F_DUMP, &request, |answer| found.extend(read(answer)))? {
-                return Ok(found);
-            }
-        }
-        Err(io::Error::other("other processes keep changing the ruleset"))
+        consistent_listing(|found| {
+            self.locked().ask(kind, NLM_F_DUMP, &request, |answer| found.extend(read(answer)))
+        })
     }
 
     fn locked(&self) -> std::sync::MutexGuard<'_, Socket> {
         // After a panic, answers may be left unread. They are ignored because of their sequence numbers.
         self.socket.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
+}
+
+/// Repeats `list`, which returns false if a process has committed meanwhile. The kernel reports that also for a commit to
+/// another table, which can happen during each attempt. So a listing also counts if it equals the previous one.
+fn consistent_listing<T: PartialEq>(
+    mut list: impl FnMut(&mut Vec<T>) -> io::Result<bool>,
+) -> io::Result<Vec<T>> {
+    let mut previous = None;
+    for _ in 0..DUMP_ATTEMPTS {
+        let mut found = Vec::new();
+        if list(&mut found)? || previous.as_ref() == Some(&found) {
+            return Ok(found);
+        }
+        previous = Some(found);
+    }
+    Err(io::Error::other("other processes keep changing the ruleset"))
 }
 
 fn batch_error(errno: i32, set: String) -> NetlinkError {

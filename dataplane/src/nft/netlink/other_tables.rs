@@ -22,7 +22,7 @@ const KEY_DESCRIPTION: u8 = 3;
 /// `NFTA_CHAIN_TABLE`, `NFTA_RULE_TABLE` and `NFTA_SET_TABLE`.
 pub(super) const TABLE: u16 = 1;
 /// `NFTA_CHAIN_POLICY`.
-const CHAIN_POLICY: u16 = 5;
+pub(super) const CHAIN_POLICY: u16 = 5;
 /// `NFTA_RULE_EXPRESSIONS`.
 pub(super) const RULE_EXPRESSIONS: u16 = 4;
 /// `NFTA_EXPR_NAME` and `NFTA_TARGET_NAME`.

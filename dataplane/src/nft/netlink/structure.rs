@@ -1,0 +1,194 @@
+//! Lists the chains, rules, sets and maps of a table, without members.
+//!
+//! nft begins its listing again after each commit of any process, so beside a busy table it never ends for a large policy.
+
+use std::io;
+
+use crate::nft::actual::{Actual, ActualHook, ActualRule, ActualSet};
+use crate::nft::fingerprint::Fingerprint;
+use crate::nft::netlink::elements::SUBSYSTEM;
+use crate::nft::netlink::handles::rule_handle;
+use crate::nft::netlink::other_tables::{CHAIN_POLICY, GET_CHAIN, GET_SETS, TABLE};
+use crate::nft::netlink::wire::{Message, attribute, be32, text};
+use crate::nft::netlink::{GET_RULE, Netlink, comment, name_table};
+use crate::nft::ruleset::{Elements, Family, Hook, HookPoint, Set, SetKind, VerdictMap};
+
+// Constants of the kernel, from `linux/netfilter/nf_tables.h`.
+const GET_OBJECTS: u16 = SUBSYSTEM << 8 | 19;
+const GET_FLOWTABLES: u16 = SUBSYSTEM << 8 | 23;
+const CHAIN_NAME: u16 = 3;
+const CHAIN_HOOK: u16 = 4;
+const CHAIN_TYPE: u16 = 7;
+const CHAIN_FLAGS: u16 = 10;
+/// The chain is part of a rule, as in `jump { accept; }`.
+const CHAIN_BINDING: u32 = 4;
+const HOOK_NUMBER: u16 = 1;
+const HOOK_PRIORITY: u16 = 2;
+const ACCEPT: u32 = 1;
+pub(super) const SET_NAME: u16 = 2;
+pub(super) const SET_FLAGS: u16 = 3;
+const SET_KEY_TYPE: u16 = 4;
+const SET_DATA_TYPE: u16 = 6;
+const SET_DESCRIPTION: u16 = 9;
+const SET_TIMEOUT: u16 = 11;
+const DESCRIPTION_SIZE: u16 = 1;
+const ANONYMOUS: u32 = 0x01;
+const INTERVAL: u32 = 0x04;
+const MAP: u32 = 0x08;
+const TIMED: u32 = 0x10;
+pub(super) const DYNAMIC: u32 = 0x20;
+const OBJECT_MAP: u32 = 0x40;
+const VERDICT_TYPE: u32 = 0xffff_ff00;
+
+// The numbers that nft gives to the types of keys. Each part of a concatenation has six bits.
+const FAMILY_TYPE: u32 = 2;
+const IPV4_TYPE: u32 = 7;
+const IPV6_TYPE: u32 = 8;
+const PROTOCOL_PORT_TYPE: u32 = 12 << 6 | 13;
+const IPV4_PORT_TYPE: u32 = IPV4_TYPE << 12 | PROTOCOL_PORT_TYPE;
+const IPV6_PORT_TYPE: u32 = IPV6_TYPE << 12 | PROTOCOL_PORT_TYPE;
+const INTERFACE_TYPE: u32 = 41;
+
+/// A set or a map, without its members.
+#[derive(PartialEq)]
+struct Declaration {
+    name: String,
+    flags: u32,
+    key_type: u32,
+    data_type: Option<u32>,
+    size: Option<usize>,
+    has_default_timeout: bool,
+}
+
+impl Netlink {
+    /// The table without members. `None` if it has objects such as quotas, whose kinds only nft can name.
+    pub(crate) fn structure(&self, table: &str) -> io::Result<Option<Actual>> {
+        if self.flags(table)?.is_none() {
+            return Ok(Some(Actual::default()));
+        }
+        for kind in [GET_OBJECTS, GET_FLOWTABLES] {
+            if !self.dump_table(kind, table, |_| Some(()))?.is_empty() {
+                return Ok(None);
+            }
+        }
+        let mut actual = Actual { table: true, ..Actual::default() };
+        for (name, hook) in self.dump_table(GET_CHAIN, table, chain)? {
+            actual.chains.entry(name).or_default().hook = hook;
+        }
+        for (name, rule) in self.dump_table(GET_RULE, table, rule)? {
+            if let Some(chain) = actual.chains.get_mut(&name) {
+                chain.rules.push(rule);
+            }
+        }
+        for declared in self.dump_table(GET_SETS, table, declaration)? {
+            if declared.flags & (MAP | OBJECT_MAP) == 0 {
+                let set = declared.empty_set().map_or(ActualSet::Unknown, ActualSet::Known);
+                actual.sets.insert(declared.name, set);
+            } else {
+                let map = declared.is_verdict_map().then(VerdictMap::new);
+                actual.maps.insert(declared.name, map);
+            }
+        }
+        Ok(Some(actual))
+    }
+
+    /// The kernel ignores the name of the table in a request for chains.
+    fn dump_table<T: PartialEq>(
+        &self,
+        kind: u16,
+        table: &str,
+        read: impl Fn(&Message<'_>) -> Option<T>,
+    ) -> io::Result<Vec<T>> {
+        let read_own = |answer: Message<'_>| {
+            if text(answer.attribute(TABLE)?) != table {
+                return None;
+            }
+            read(&answer)
+        };
+        self.dump(kind, |request| name_table(request, table), read_own)
+    }
+}
+
+fn chain(message: &Message<'_>) -> Option<(String, ActualHook)> {
+    if message.attribute(CHAIN_FLAGS).and_then(be32).unwrap_or_default() & CHAIN_BINDING != 0 {
+        return None;
+    }
+    let hook = match message.attribute(CHAIN_HOOK) {
+        None => ActualHook::None,
+        Some(hook) => own_hook(message, hook).map_or(ActualHook::Unknown, ActualHook::Known),
+    };
+    Some((text(message.attribute(CHAIN_NAME)?), hook))
+}
+
+/// `None` for a base chain that this program never creates.
+fn own_hook(chain: &Message<'_>, hook: &[u8]) -> Option<Hook> {
+    if text(chain.attribute(CHAIN_TYPE)?) != "filter" || be32(chain.attribute(CHAIN_POLICY)?)? != ACCEPT {
+        return None;
+    }
+    let point = match be32(attribute(hook, HOOK_NUMBER)?)? {
+        0 => HookPoint::Prerouting,
+        1 => HookPoint::Input,
+        2 => HookPoint::Forward,
+        3 => HookPoint::Output,
+        4 => HookPoint::Postrouting,
+        _ => return None,
+    };
+    Some(Hook { point, priority: be32(attribute(hook, HOOK_PRIORITY)?)?.cast_signed() })
+}
+
+/// A rule and the name of its chain.
+fn rule(message: &Message<'_>) -> Option<(String, ActualRule)> {
+    let (chain, handle) = rule_handle(message)?;
+    match comment(message).as_deref().and_then(Fingerprint::parse) {
+        Some(fingerprint) => Some((chain, ActualRule::Listed { fingerprint, handle })),
+        None => Some((chain, ActualRule::Unknown)),
+    }
+}
+
+/// `None` for a set that is part of a rule.
+fn declaration(message: &Message<'_>) -> Option<Declaration> {
+    let flags = message.attribute(SET_FLAGS).and_then(be32).unwrap_or_default();
+    if flags & ANONYMOUS != 0 {
+        return None;
+    }
+    let description = message.attribute(SET_DESCRIPTION).unwrap_or_default();
+    Some(Declaration {
+        name: text(message.attribute(SET_NAME)?),
+        flags,
+        key_type: be32(message.attribute(SET_KEY_TYPE)?)?,
+        data_type: message.attribute(SET_DATA_TYPE).and_then(be32),
+        size: attribute(description, DESCRIPTION_SIZE).and_then(be32).map(|size| size as usize),
+        has_default_timeout: message.attribute(SET_TIMEOUT).is_some(),
+    })
+}
+
+impl Declaration {
+    /// `None` for a set that this program never creates.
+    fn empty_set(&self) -> Option<Set> {
+        let kind = match (self.key_type, self.flags & !TIMED) {
+            (IPV4_TYPE, 0) => SetKind::Addresses(Family::V4),
+            (IPV6_TYPE, 0) => SetKind::Addresses(Family::V6),
+            (IPV4_TYPE, INTERVAL) => SetKind::Nets(Family::V4),
+            (IPV6_TYPE, INTERVAL) => SetKind::Nets(Family::V6),
+            (IPV4_TYPE, DYNAMIC) => SetKind::Sources(Family::V4),
+            (IPV6_TYPE, DYNAMIC) => SetKind::Sources(Family::V6),
+            (IPV4_PORT_TYPE, 0) => SetKind::AddressPorts(Family::V4),
+            (IPV6_PORT_TYPE, 0) => SetKind::AddressPorts(Family::V6),
+            (PROTOCOL_PORT_TYPE, 0) => SetKind::ProtocolPorts,
+            (FAMILY_TYPE, 0) => SetKind::Families,
+            (FAMILY_TYPE, DYNAMIC) => SetKind::RecordedFamilies,
+            _ => return None,
+        };
+        if self.has_default_timeout || self.size != kind.dynamic_size() {
+            return None;
+        }
+        Some(Set { timed: self.flags & TIMED != 0, ..Set::new(kind, Elements::new()) })
+    }
+
+    fn is_verdict_map(&self) -> bool {
+        self.flags == MAP
+            && self.key_type == INTERFACE_TYPE
+            && self.data_type == Some(VERDICT_TYPE)
+            && self.size.is_none()
+    }
+}
