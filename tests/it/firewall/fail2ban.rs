@@ -96,10 +96,9 @@ fn wait_blocked(node: &Node, expected: &[&str]) {
     let blocked = || {
         let list: Value = serde_json::from_str(&ctl(node, "get gns -o json").success()).expect("a list");
         let sets = list["items"].as_array().into_iter().flatten();
-        sets.map(|set| set["spec"]["nets"][0].as_str().expect("an address").to_owned()).collect::<Vec<_>>()
+        sets.filter_map(|set| set["spec"]["nets"][0].as_str()).map(str::to_owned).collect::<Vec<_>>()
     };
     eventually("the blocks", blocked, |blocked| blocked == expected);
-    node.wait_enforced();
 }
 
 #[test]
@@ -113,6 +112,7 @@ fn bans_survive_restarts_and_unbans_are_not_lost() {
     wait_blocked(&testbed.node, &both);
     fail2ban.stop();
     wait_blocked(&testbed.node, &both);
+    testbed.node.wait_enforced();
     assert!(!testbed.reaches(22) && !testbed.h2_reaches(22));
 
     // After a reboot, fail2ban restores its bans before the node has created its directory.
@@ -128,6 +128,7 @@ fn bans_survive_restarts_and_unbans_are_not_lost() {
     let _ = fail2ban.client("set forever unbanip 172.17.0.9").success();
     testbed.node.run();
     wait_blocked(&testbed.node, &["172.17.0.3"]);
+    testbed.node.wait_enforced();
     assert!(testbed.reaches(22));
 
     change(&testbed.node, "block 192.0.2.1 --by other");
