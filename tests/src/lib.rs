@@ -41,6 +41,7 @@ pub mod testbed;
 pub mod tmpfs;
 pub mod tree;
 pub mod trials;
+pub mod typical_hosts;
 pub mod units;
 pub mod workloads;
 pub mod writers;

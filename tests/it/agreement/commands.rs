@@ -1,0 +1,148 @@
+//! Chooses the next command. No command is meant to keep the administrator of a host from SSH.
+
+use appliance_tests::rng::Rng;
+use appliance_tests::typical_hosts::family::Family;
+use appliance_tests::typical_hosts::layout::Layout;
+use appliance_tests::typical_hosts::probes::{Direction, Probe};
+use appliance_tests::typical_hosts::{Outcome, Site};
+use ipnet::IpNet;
+
+use super::rule::Rule;
+
+pub(super) struct Command {
+    /// The arguments of `ctl`, separated by blanks.
+    pub(super) line: String,
+    pub(super) intent: Intent,
+}
+
+/// What a command is meant to do.
+pub(super) enum Intent {
+    Protect(&'static str),
+    Observe(&'static str),
+    Unprotect(&'static str),
+    Add {
+        rule: Rule,
+        rejects: bool,
+    },
+    Remove(Rule),
+    /// `drops` has printed the command for this probe.
+    Admit(Probe),
+    Block(IpNet),
+    Unblock(IpNet),
+    /// All probes have these outcomes of an earlier moment.
+    Restore(Vec<Outcome>),
+}
+
+/// A revision, and the outcomes of all probes while it was in force.
+pub(super) struct Snapshot {
+    pub(super) revision: u64,
+    pub(super) outcomes: Vec<Outcome>,
+}
+
+pub(super) struct Generator {
+    rng: Rng,
+    rules: Vec<Rule>,
+    blocks: Vec<IpNet>,
+}
+
+impl Generator {
+    pub(super) fn new(rng: Rng) -> Generator {
+        Generator { rng, rules: Vec::new(), blocks: Vec::new() }
+    }
+
+    /// A command for the state in the last snapshot. Rules do nothing on an `open_host`, so that is soon protected.
+    pub(super) fn next(&mut self, site: &Site, history: &[Snapshot], open_host: Option<&Layout>) -> Command {
+        let host = self.rng.choose(&site.layouts);
+        let name = host.name;
+        let mut command = match (self.rng.below(100), open_host) {
+            (25.., Some(open)) => self.protect(open),
+            (0..=3, _) => self.block(site, host),
+            (4..=7, _) if !self.blocks.is_empty() => {
+                let network = self.blocks.remove(0);
+                Command { line: format!("unblock {network}"), intent: Intent::Unblock(network) }
+            }
+            (8..=11, _) => {
+                let Snapshot { revision, outcomes } = self.rng.choose(history);
+                Command { line: format!("rollback {revision}"), intent: Intent::Restore(outcomes.clone()) }
+            }
+            (25..=27, _) => Command { line: format!("unprotect {name}"), intent: Intent::Unprotect(name) },
+            (28..=31, _) => {
+                Command { line: format!("protect {name} --yes --observe"), intent: Intent::Observe(name) }
+            }
+            (32..=43, _) => self.protect(host),
+            (44..=57, _) if !self.rules.is_empty() => {
+                let rule = self.rules.remove(self.rng.below(self.rules.len() as u64) as usize);
+                Command { line: format!("{rule} --remove"), intent: Intent::Remove(rule) }
+            }
+            _ => self.rule(site, &history.last().expect("a snapshot").outcomes),
+        };
+        command.line += match command.intent {
+            _ if self.rng.percent(12) => " --confirm 30m --detach --at-console",
+            Intent::Protect(_) => " --now --wait",
+            Intent::Restore(_) => " --now",
+            _ => " --wait",
+        };
+        command
+    }
+
+    pub(super) fn end_trial(&mut self, stored: &[Outcome], on_trial: &[Outcome]) -> Command {
+        let (line, outcomes) =
+            *self.rng.choose(&[("trial abort", stored), ("trial confirm --at-console", on_trial)]);
+        Command { line: line.to_owned(), intent: Intent::Restore(outcomes.to_vec()) }
+    }
+
+    fn protect(&mut self, host: &Layout) -> Command {
+        let administrator = host.neighbour(host.administrator);
+        let addresses = Family::ALL.map(|family| family.address(administrator.address).to_string()).join(",");
+        let service = self.rng.choose(&host.listeners).service.to_string();
+        let mut guests = host.inner_bridges();
+        guests.push("none");
+        let options: [(&str, &[&str]); 7] = [
+            ("--allow", &[&service]),
+            ("--ssh-port", &["22"]),
+            ("--ssh-from", &[&addresses, "any"]),
+            ("--ssh-on", &[administrator.interface, "any"]),
+            ("--outgoing", &["open", "closed"]),
+            ("--forward", &["open", "closed"]),
+            ("--guests", &guests),
+        ];
+        let mut line = format!("protect {0} --yes --label role={0}", host.name);
+        for (flag, values) in options {
+            if self.rng.percent(45) {
+                line += &format!(" {flag} {}", self.rng.choose(values));
+            }
+        }
+        Command { line, intent: Intent::Protect(host.name) }
+    }
+
+    /// Most rules are meant to change the outcome of a probe.
+    fn rule(&mut self, site: &Site, outcomes: &[Outcome]) -> Command {
+        let index = self.rng.below(outcomes.len() as u64) as usize;
+        let allows = self.rng.percent(if outcomes[index] == Outcome::Passed { 15 } else { 85 });
+        let rule = Rule::random(&mut self.rng, site, &site.probes[index], allows);
+        let mut line = rule.to_string();
+        let rejects = !allows && self.rng.percent(35);
+        if rejects {
+            line += " --reject";
+        }
+        // The probes stay below the limit, and the test ends before the rule.
+        if allows && rule.direction == Direction::Incoming && self.rng.percent(10) {
+            line += " --limit 1000/s";
+        }
+        if self.rng.percent(10) {
+            line += " --for 24h";
+        }
+        self.rules.push(rule.clone());
+        Command { line, intent: Intent::Add { rule, rejects } }
+    }
+
+    fn block(&mut self, site: &Site, host: &Layout) -> Command {
+        let neighbour = self.rng.choose(&host.neighbours);
+        let [address, quarter] = neighbour.parts(*self.rng.choose(&Family::ALL));
+        let is_administrator =
+            site.layouts.iter().any(|host| host.neighbour(host.administrator).address == neighbour.address);
+        let network = if is_administrator || self.rng.percent(50) { quarter } else { address };
+        self.blocks.push(network);
+        Command { line: format!("block {network}"), intent: Intent::Block(network) }
+    }
+}

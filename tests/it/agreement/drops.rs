@@ -1,0 +1,134 @@
+//! `drops` counts each lost packet, on the host and with the rule that a trace names, and no packet that has passed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::thread;
+use std::time::Duration;
+
+use appliance_tests::typical_hosts::layout::Service;
+use appliance_tests::typical_hosts::probes::Probe;
+use ipnet::IpNet;
+use serde_json::{Value, json};
+
+use super::findings::{Disagreement, disagreement};
+use super::queries::{Queries, items};
+use super::round::{Packet, Round};
+use super::trace;
+
+/// The `allow` commands that `drops` has printed, each with a probe that it is meant to admit.
+pub(super) type Remedies = BTreeMap<String, Probe>;
+
+/// The fields that tell the rows of a listing apart.
+const KEY: [&str; 10] =
+    ["host", "direction", "source", "destination", "protocol", "port", "tier", "policy", "rule", "check"];
+
+/// The kernel collects samples for 100 ms. If they come later than this, the check is repeated.
+const SAMPLE_DELAY: Duration = Duration::from_millis(150);
+
+/// Sends the packets again, and compares the listings before and after that. Leaves only the packets that disagree in the list.
+pub(super) fn check(
+    round: &Round<'_>,
+    queries: &Queries,
+    packets: &mut Vec<Packet<'_>>,
+    remedies: &mut Remedies,
+) -> Vec<Disagreement> {
+    check_new_flows(round, queries, packets, "Deny", |packet, flows| match flows {
+        [] if packet.passes() => None,
+        [] => Some("drops lacks a lost packet"),
+        _ if packet.passes() => Some("drops lists a packet that passes"),
+        [flow] if !has_rule_of_trace(round, packet.probe, flow) => {
+            Some("drops names another host or rule than trace")
+        }
+        [flow] if flow["allowedNow"] == true => Some("drops calls a lost packet allowed now"),
+        [flow] => {
+            if let Some(rule) =
+                flow["remedy"].as_str().and_then(|text| text.strip_prefix("appliance ctl allow "))
+            {
+                remedies.insert(format!("allow {}", rule.replace('\'', "")), packet.probe.clone());
+            }
+            None
+        }
+        _ => Some("drops lists one packet twice"),
+    })
+}
+
+/// The same for packets that a host has denied until it was observed.
+pub(super) fn check_observed(round: &Round<'_>, packets: &mut Vec<Packet<'_>>) -> Vec<Disagreement> {
+    check_new_flows(round, round.node, packets, "WouldDeny", |_, flows| {
+        flows.is_empty().then_some("drops lacks what an observed host would deny")
+    })
+}
+
+/// Calls `find_fault` with the rows of each packet whose count rises when it is sent.
+fn check_new_flows(
+    round: &Round<'_>,
+    queries: &Queries,
+    packets: &mut Vec<Packet<'_>>,
+    verdict: &str,
+    mut find_fault: impl FnMut(&Packet<'_>, &[Value]) -> Option<&'static str>,
+) -> Vec<Disagreement> {
+    // Two packets of one client can have the same row.
+    let mut clients = BTreeSet::new();
+    packets.retain(|packet| {
+        clients.insert((packet.probe.source(), packet.probe.service.protocol(packet.probe.family)))
+    });
+    let listings: Vec<_> = packets.iter().map(|packet| list(queries, packet.probe, verdict)).collect();
+    round.site.send(packets.iter().map(|packet| packet.probe));
+    thread::sleep(SAMPLE_DELAY);
+    let mut found = Vec::new();
+    for (packet, before) in std::mem::take(packets).into_iter().zip(listings) {
+        match (before, list(queries, packet.probe, verdict)) {
+            (Ok(before), Ok(mut after)) => {
+                after.retain(|key, flow| {
+                    before.get(key).is_none_or(|old| old["count"].as_u64() < flow["count"].as_u64())
+                });
+                let flows: Vec<Value> = after.into_values().collect();
+                let Some(kind) = find_fault(&packet, &flows) else { continue };
+                found.push(disagreement(kind, format!("{}: {}", packet.probe, json!(flows))));
+            }
+            (Err(error), _) | (_, Err(error)) => found.push(disagreement("drops fails", error)),
+        }
+        packets.push(packet);
+    }
+    found
+}
+
+fn list(queries: &Queries, probe: &Probe, verdict: &str) -> Result<BTreeMap<String, Value>, String> {
+    let mut flows = BTreeMap::new();
+    for hop in &probe.hops {
+        let filter = json!({
+            "seconds": 1,
+            "verdicts": [verdict],
+            "address": IpNet::from(hop.source).to_string(),
+            "protocol": probe.service.protocol(probe.family),
+        });
+        let answer = queries.ask("traffics", &json!({"hosts": [hop.host], "filter": filter}))?;
+        if answer["hosts"] != 1 {
+            return Err(answer["unknown"].to_string());
+        }
+        for flow in items(&answer["flows"]).filter(|flow| flow["source"] == hop.source.to_string()) {
+            let goes_to = |address: IpAddr, service: Service| {
+                let port =
+                    if service == Service::Ping { probe.family.select(8, 128) } else { service.port() };
+                flow["destination"] == address.to_string() && flow["port"] == port
+            };
+            // Rules for forwarded packets name the destination after NAT.
+            if goes_to(probe.destination, probe.service)
+                || (flow["direction"] == "Forwarded" && goes_to(hop.destination, hop.service))
+            {
+                flows.insert(json!(KEY.map(|field| &flow[field])).to_string(), flow.clone());
+            }
+        }
+    }
+    Ok(flows)
+}
+
+fn has_rule_of_trace(round: &Round<'_>, probe: &Probe, flow: &Value) -> bool {
+    let Ok(Some(denial)) = trace::denial(round, round.node, probe) else { return false };
+    let has_rule = if denial.is_block() {
+        flow["check"] == "blocked"
+    } else {
+        ["tier", "policy", "rule", "check"].iter().all(|field| flow[field] == denial.step[field])
+    };
+    has_rule && flow["host"] == denial.host
+}

@@ -1,0 +1,197 @@
+//! Runs commands on one site, and all checks after each of them.
+
+use appliance_resources::protection::OBSERVE;
+use appliance_tests::ctl::CommandOutput;
+use appliance_tests::eventually::eventually;
+use appliance_tests::rng::{Rng, seed};
+use appliance_tests::typical_hosts::layout::{Layout, Service};
+use appliance_tests::typical_hosts::{Outcome, Site};
+use serde_json::{Value, json};
+
+use super::commands::{Command, Generator, Intent, Snapshot};
+use super::drops::Remedies;
+use super::findings::{Findings, disagreement};
+use super::queries::{Queries, items};
+use super::round::{Packet, Round};
+use super::status_text::Text;
+use super::{drops, effects, guarantees, preview, status, status_text, trace};
+
+/// A query costs much more than a packet, so only this many probes are traced after each command.
+const TRACES: usize = 100;
+
+/// So many of them are also traced through the web page, and looked up in `drops`.
+const LOOKUPS: usize = 10;
+
+struct Judge<'a> {
+    site: &'a Site,
+    node: &'a Queries,
+    page: &'a Queries,
+    rng: Rng,
+    /// What the probes do now.
+    outcomes: Vec<Outcome>,
+    remedies: Remedies,
+    findings: Findings,
+}
+
+/// Runs commands until this number of probes is traced.
+pub(super) fn run(layouts: Vec<Layout>, traces: usize) {
+    let seed = seed();
+    // Each site gets other commands from the same seed.
+    let name = layouts[0].name;
+    let rng = Rng::new(name.bytes().fold(seed, |sum, byte| sum.wrapping_mul(31).wrapping_add(byte.into())));
+    let mut site = Site::start(layouts);
+    let other_tables = guarantees::other_tables(&site);
+    let node = Queries::to_node(&site.nodes[0]);
+    let page = Queries::to_page(&site.nodes[0], site.machine(name));
+    let outcomes = vec![Outcome::Passed; site.probes.len()];
+    let mut judge = Judge {
+        site: &site,
+        node: &node,
+        page: &page,
+        rng,
+        outcomes,
+        remedies: Remedies::new(),
+        findings: Findings::default(),
+    };
+    let commands = traces.div_ceil(TRACES);
+    judge.run_commands(commands);
+
+    let Judge { outcomes, mut findings, .. } = judge;
+    guarantees::check_failures(&mut site, &outcomes, &mut findings);
+    if guarantees::other_tables(&site) != other_tables {
+        findings.add(vec![disagreement("another table has changed", guarantees::other_tables(&site))]);
+    }
+    eprintln!("{name}: {commands} commands, each with {} probes and {TRACES} traces", site.probes.len());
+    // The logs of the nodes would hide the findings.
+    drop(site);
+    assert!(findings.is_empty(), "disagreements with APPLIANCE_SEED={seed}\n{findings}");
+}
+
+impl<'a> Judge<'a> {
+    fn run_commands(&mut self, mut count: usize) {
+        let needs_newest_level = || self.ctl("deny 80/tcp --on eth0 --dry-run");
+        eventually("the feature level to rise", needs_newest_level, |output| {
+            !output.err.contains("feature level")
+        });
+        let mut generator = Generator::new(Rng::new(self.rng.below(u64::MAX)));
+        let mut history = Vec::new();
+        while count > 0 {
+            let status = self.status();
+            let stored = self.outcomes.clone();
+            history.push(Snapshot {
+                revision: status["revision"].as_u64().expect("a revision"),
+                outcomes: stored.clone(),
+            });
+            let command = if self.rng.percent(10) && !self.remedies.is_empty() {
+                let (line, probe) = *self.rng.choose(&Vec::from_iter(&self.remedies));
+                Command { line: format!("{line} --wait"), intent: Intent::Admit(probe.clone()) }
+            } else {
+                generator.next(self.site, &history, self.open_host(&status))
+            };
+            let is_on_trial = self.run_command(&command);
+            count -= 1;
+            if is_on_trial {
+                self.run_command(&generator.end_trial(&stored, &self.outcomes));
+                count = count.saturating_sub(1);
+            }
+        }
+        // The guarantees say little about an open host.
+        if let Some(host) = self.open_host(&self.status()) {
+            let line = format!("protect {} --yes --now --wait", host.name);
+            self.run_command(&Command { line, intent: Intent::Protect(host.name) });
+        }
+    }
+
+    /// Returns whether the command has started a trial.
+    fn run_command(&mut self, Command { line, intent }: &Command) -> bool {
+        let (site, output) = (self.site, self.ctl(line));
+        let warnings: String = output.err.lines().map(|line| format!("\n        {line}")).collect();
+        self.findings.add_command(format!("{line}{warnings}"));
+        if let Intent::Restore(expected) = intent {
+            let kind = "a rollback or the end of a trial has other verdicts than its policy had";
+            self.findings.add_lasting(|| guarantees::differences(site, expected, kind));
+        }
+        let is_on_trial = self.status()["trial"].is_object();
+        let before = std::mem::replace(&mut self.outcomes, site.send(&site.probes));
+        let round = Round {
+            site,
+            node: self.node,
+            is_on_trial,
+            packets: Packet::list(site, &before, &self.outcomes),
+        };
+        self.findings.add(guarantees::check_ssh(&round));
+        self.check_statements(&round);
+        if output.code == 0 {
+            self.check_command(&round, intent, &output);
+        } else {
+            self.findings.add(vec![disagreement("a command fails", &output.err)]);
+        }
+        is_on_trial
+    }
+
+    fn check_statements(&mut self, round: &Round<'_>) {
+        let sample = self.sample(&round.packets);
+        let mut few: Vec<Packet<'_>> = sample.iter().step_by(TRACES.div_ceil(LOOKUPS)).copied().collect();
+        for (queries, mut packets) in [(self.node, sample), (self.page, few.clone())] {
+            self.findings.add_lasting(|| trace::check(round, queries, &mut packets));
+        }
+        self.findings.add_lasting(|| trace::check_names(round));
+        for host in self.site.layouts.iter().map(|host| host.name) {
+            for queries in [self.node, self.page] {
+                self.findings.add_lasting(|| status::check(round, queries, host));
+            }
+            self.findings.add_lasting(|| {
+                let output = round.site.nodes[0].ctl_on_host(&["status", host, "-o", "wide"]);
+                status_text::check(round, host, &Text(&output.out), "the text of status")
+            });
+        }
+        let queries = *self.rng.choose(&[self.node, self.page]);
+        self.remedies.clear();
+        self.findings.add_lasting(|| drops::check(round, queries, &mut few, &mut self.remedies));
+    }
+
+    fn check_command(&mut self, round: &Round<'_>, intent: &Intent, output: &CommandOutput) {
+        self.findings.add_lasting(|| effects::check(round, intent, output.err.contains("Warning:")));
+        if let Intent::Protect(host) = intent {
+            self.findings.add_lasting(|| preview::check(round, host, &Text(&output.out)));
+        }
+        if let Intent::Observe(_) = intent {
+            // Without ports, a second packet is no new connection.
+            let is_new = |packet: &&Packet<'_>| {
+                packet.has_opened() && !matches!(packet.probe.service, Service::Raw(..))
+            };
+            let mut opened = self.sample(&round.packets).iter().filter(is_new).copied().collect();
+            self.findings.add_lasting(|| drops::check_observed(round, &mut opened));
+        }
+    }
+
+    /// Different packets. Up to half of them are chosen because the command has changed their outcome.
+    fn sample<'p>(&mut self, packets: &[Packet<'p>]) -> Vec<Packet<'p>> {
+        let mut sample = packets.to_vec();
+        sample.sort_by_cached_key(|packet| (packet.before == packet.now, self.rng.below(u64::MAX)));
+        sample[TRACES / 2..].sort_by_cached_key(|_| self.rng.below(u64::MAX));
+        sample[..TRACES].to_vec()
+    }
+
+    /// The status of all hosts, as soon as all of them answer and agree about the trial.
+    fn status(&self) -> Value {
+        let ask = || self.node.ask("exposures", &json!({"all": true})).unwrap_or_else(Value::from);
+        eventually("all members to answer", ask, |status| {
+            let is_current = |host: &Value| {
+                host["answered"] == true && host["hostState"]["trial"] == status["trial"]["name"]
+            };
+            status.is_object() && items(&status["hosts"]).all(is_current)
+        })
+    }
+
+    /// A host that is unprotected or observed. The endpoints say so at once, so the commands do not depend on the time of a report.
+    fn open_host(&self, status: &Value) -> Option<&'a Layout> {
+        let is_observed = |endpoint: &Value| endpoint["labels"].get(OBSERVE).is_some();
+        let open = items(&status["hosts"]).find(|host| items(&host["endpoints"]).all(is_observed))?;
+        Some(self.site.layout(open["name"].as_str()?))
+    }
+
+    fn ctl(&self, line: &str) -> CommandOutput {
+        self.site.nodes[0].ctl_on_host(&line.split(' ').collect::<Vec<_>>())
+    }
+}

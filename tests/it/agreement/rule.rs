@@ -1,0 +1,204 @@
+//! A random `allow` or `deny`, and the packets that its words name.
+
+use std::fmt;
+use std::net::IpAddr;
+
+use appliance_tests::rng::Rng;
+use appliance_tests::typical_hosts::Site;
+use appliance_tests::typical_hosts::family::Family;
+use appliance_tests::typical_hosts::layout::{Layout, Service};
+use appliance_tests::typical_hosts::probes::{Direction, Hop, Probe};
+use ipnet::IpNet;
+
+/// No rule names this port, so it shows what happens to forwarded connections in general.
+pub(super) const UNNAMED: Service = Service::Tcp(9000);
+
+#[derive(Clone)]
+pub(super) struct Rule {
+    pub(super) allows: bool,
+    pub(super) direction: Direction,
+    /// The host for which the rule is meant.
+    pub(super) host: &'static str,
+    /// Whether it names all hosts instead.
+    is_for_all: bool,
+    /// `None` stands for `any`.
+    service: Option<Service>,
+    from: Option<Peers>,
+    to: Option<Peers>,
+    arriving: Option<String>,
+    leaving: Option<String>,
+}
+
+/// A value of `--from` or `--to`, and its addresses.
+#[derive(Clone)]
+struct Peers {
+    word: String,
+    networks: Vec<IpNet>,
+}
+
+impl Rule {
+    /// A rule that names this probe, unless it gets another interface.
+    pub(super) fn random(rng: &mut Rng, site: &Site, probe: &Probe, allows: bool) -> Rule {
+        let hop = rng.choose(&probe.hops);
+        let layout = site.layout(hop.host);
+        let mut direction = hop.direction;
+        // Users take a guest for a part of the host, and a published port for forwarded traffic.
+        if hop.arriving.is_some() && hop.leaving.is_some() && rng.percent(25) {
+            direction = *rng.choose(&[Direction::Incoming, Direction::Forwarded]);
+        }
+        let mut rule = Rule {
+            allows,
+            direction,
+            host: hop.host,
+            is_for_all: false,
+            service: None,
+            from: None,
+            to: None,
+            arriving: None,
+            leaving: None,
+        };
+        let (destination, service) = rule.target(probe, hop);
+        if service != UNNAMED && rng.percent(85) {
+            rule.service = Some(service);
+        }
+        rule.arriving = random_interface(rng, layout, hop.arriving);
+        if direction != Direction::Incoming {
+            rule.leaving = random_interface(rng, layout, hop.leaving);
+        }
+        let is_too_wide = rule.service.is_none() && rule.arriving.is_none() && rule.leaving.is_none();
+        if is_too_wide || rng.percent(45) {
+            if direction == Direction::Outgoing {
+                rule.to = Some(random_peers(rng, site, layout, &probe.server, probe));
+            } else {
+                rule.from = Some(random_peers(rng, site, layout, &probe.client, probe));
+            }
+        }
+        // The second address of a neighbour stands for all servers that no rule names.
+        let is_second_address =
+            layout.neighbours.iter().any(|neighbour| neighbour.parts(probe.family)[1].contains(&destination));
+        let can_name_address =
+            direction != Direction::Outgoing && probe.hops.len() == 1 && !is_second_address;
+        if can_name_address && rng.percent(if hop.direction == Direction::Forwarded { 50 } else { 15 }) {
+            rule.to = Some(Peers::network(destination.into()));
+        }
+        rule.is_for_all = rule.from.is_none() && rule.to.is_none() && rng.percent(25);
+        rule
+    }
+
+    /// Whether a user expects the rule to decide about the probe on the host for which it is meant.
+    pub(super) fn names(&self, probe: &Probe) -> bool {
+        probe.at(self.host).is_some_and(|hop| self.matches(probe, hop))
+    }
+
+    /// Whether the rule can decide about the probe on any host.
+    pub(super) fn may_affect(&self, probe: &Probe) -> bool {
+        let names_no_host = self.is_for_all || (self.direction == Direction::Incoming && self.to.is_some());
+        probe.hops.iter().any(|hop| (names_no_host || hop.host == self.host) && self.matches(probe, hop))
+    }
+
+    fn matches(&self, probe: &Probe, hop: &Hop) -> bool {
+        let has_direction = match self.direction {
+            Direction::Incoming if hop.direction == Direction::Forwarded => {
+                let is_published = hop.destination != probe.destination;
+                is_published || self.to.is_some()
+            }
+            Direction::Forwarded => hop.arriving.is_some() && hop.leaving.is_some(),
+            direction => direction == hop.direction,
+        };
+        let (destination, service) = self.target(probe, hop);
+        has_direction
+            && self.service.is_none_or(|named| named == service)
+            && self.from.as_ref().is_none_or(|peers| peers.contain(hop.source))
+            && self.to.as_ref().is_none_or(|peers| peers.contain(destination))
+            && has_interface(self.arriving.as_deref(), hop.arriving)
+            && has_interface(self.leaving.as_deref(), hop.leaving)
+    }
+
+    /// Only `--forward` names the destination after NAT.
+    fn target(&self, probe: &Probe, hop: &Hop) -> (IpAddr, Service) {
+        match self.direction {
+            Direction::Forwarded => (hop.destination, hop.service),
+            Direction::Incoming | Direction::Outgoing => (probe.destination, probe.service),
+        }
+    }
+}
+
+impl fmt::Display for Rule {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verb = if self.allows { "allow" } else { "deny" };
+        let service = self.service.map_or("any".to_owned(), |service| service.to_string());
+        write!(formatter, "{verb} {service}")?;
+        let hosts = if self.is_for_all { "all" } else { self.host };
+        match self.direction {
+            Direction::Incoming if self.to.is_some() => {}
+            Direction::Incoming => write!(formatter, " --to {hosts}")?,
+            Direction::Outgoing => write!(formatter, " --out --from {hosts}")?,
+            Direction::Forwarded => write!(formatter, " --forward --at {hosts}")?,
+        }
+        let leaving_flag = if self.direction == Direction::Outgoing { "--on" } else { "--out-on" };
+        let flags = [
+            ("--from", self.from.as_ref().map(|peers| &peers.word)),
+            ("--to", self.to.as_ref().map(|peers| &peers.word)),
+            ("--on", self.arriving.as_ref()),
+            (leaving_flag, self.leaving.as_ref()),
+        ];
+        for (flag, value) in flags {
+            if let Some(value) = value {
+                write!(formatter, " {flag} {value}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Peers {
+    fn network(network: IpNet) -> Peers {
+        Peers { word: network.to_string(), networks: vec![network] }
+    }
+
+    fn contain(&self, address: IpAddr) -> bool {
+        self.networks.iter().any(|network| network.contains(&address))
+    }
+}
+
+/// Names the machine at the other end of a probe. Each set of clients that such rules can tell apart has one that sends probes.
+fn random_peers(rng: &mut Rng, site: &Site, host: &Layout, machine: &str, probe: &Probe) -> Peers {
+    let family = probe.family;
+    if let Some(neighbour) = host.neighbours.iter().find(|neighbour| host.machine(neighbour) == machine) {
+        let mut networks = neighbour.parts(family).to_vec();
+        if neighbour.gateway.is_none() {
+            networks.push(family.on_link(neighbour.address).trunc());
+        }
+        return Peers::network(*rng.choose(&networks));
+    }
+    let member = site.layout(machine);
+    if let Some(address) = member.nat_address {
+        return Peers::network(family.address(address).into());
+    }
+    // The addresses of its bridges have a meaning only inside the member.
+    let mut networks = Vec::new();
+    for address in &member.interfaces[0].addresses {
+        networks.extend(Family::ALL.map(|family| IpNet::from(family.address(*address))));
+    }
+    let word = if rng.percent(50) { machine.to_owned() } else { format!("role={machine}") };
+    Peers { word, networks }
+}
+
+fn random_interface(rng: &mut Rng, host: &Layout, actual: Option<&str>) -> Option<String> {
+    let actual = actual?;
+    match rng.below(20) {
+        0..=5 => Some(actual.to_owned()),
+        6..=7 => Some(format!("{}*", &actual[..2])),
+        8 => Some(rng.choose(&host.interfaces).name.to_owned()),
+        9 => Some("tun9".to_owned()),
+        _ => None,
+    }
+}
+
+fn has_interface(pattern: Option<&str>, actual: Option<&str>) -> bool {
+    let Some(pattern) = pattern else { return true };
+    match pattern.strip_suffix('*') {
+        Some(prefix) => actual.is_some_and(|name| name.starts_with(prefix)),
+        None => actual == Some(pattern),
+    }
+}

@@ -1,0 +1,110 @@
+//! Typical hosts that run: their namespaces, their listeners and their cluster.
+
+use std::collections::BTreeMap;
+use std::net::Ipv6Addr;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::layout::{Layout, Listener, Neighbour};
+use super::probes::{self, Probe};
+use super::sockets::{self, BATCH_MAX, Outcome, Servers};
+use super::wiring::Wiring;
+use crate::eventually::eventually;
+use crate::netns::{Host, Namespace};
+use crate::node::Node;
+
+/// The members of one cluster, and the machines around them.
+pub struct Site {
+    /// The hosts.
+    pub layouts: Vec<Layout>,
+    /// Their nodes, in the same order.
+    pub nodes: Vec<Node>,
+    /// All connections that work without policy.
+    pub probes: Vec<Probe>,
+    servers: BTreeMap<String, Servers>,
+    wiring: Wiring,
+}
+
+impl Site {
+    /// Builds the hosts, checks that all probes pass, and forms a cluster without policy.
+    pub fn start(layouts: Vec<Layout>) -> Site {
+        let probes = probes::list(&layouts, Path::new("/proc/sys/net/bridge").exists());
+        let mut site =
+            Site { layouts, nodes: Vec::new(), probes, servers: BTreeMap::new(), wiring: Wiring::default() };
+        for layout in site.layouts.clone() {
+            site.wiring.add_host(&layout);
+            site.listen(layout.name, &layout.listeners);
+            for neighbour in &layout.neighbours {
+                site.listen(&layout.machine(neighbour), &Neighbour::SERVICES.map(Listener::from));
+            }
+        }
+        eventually("all probes to pass without a firewall", || site.failing_probes(), Vec::is_empty);
+        for layout in &site.layouts {
+            let node = site.start_node(layout);
+            site.nodes.push(node);
+        }
+        site
+    }
+
+    /// The host with this name.
+    pub fn layout(&self, name: &str) -> &Layout {
+        self.layouts.iter().find(|layout| layout.name == name).expect("a known host")
+    }
+
+    /// The namespace of a host, or of a neighbour with the name from [`Layout::machine`].
+    pub fn machine(&self, name: &str) -> &Arc<Namespace> {
+        &self.wiring.machines[name]
+    }
+
+    /// Sends each probe once. Returns their outcomes in the same order.
+    pub fn send<'a>(&self, probes: impl IntoIterator<Item = &'a Probe>) -> Vec<Outcome> {
+        let mut probes: Vec<(usize, &Probe)> = probes.into_iter().enumerate().collect();
+        probes.sort_by_key(|(_, probe)| &probe.client);
+        let mut outcomes = vec![Outcome::Lost; probes.len()];
+        let by_client = probes.chunk_by(|(_, one), (_, next)| one.client == next.client);
+        for batch in by_client.flat_map(|probes| probes.chunks(BATCH_MAX)) {
+            let client = &batch[0].1.client;
+            let at_client = self.machine(client).inside(|| sockets::send(batch));
+            let at_client = at_client.unwrap_or_else(|error| panic!("{client} cannot send: {error}"));
+            let received: BTreeMap<_, _> =
+                self.servers.iter().map(|(name, servers)| (name, servers.receive())).collect();
+            for ((number, probe), outcome) in batch.iter().zip(at_client) {
+                let has_arrived = received[&probe.server].contains(number);
+                outcomes[*number] = if has_arrived { Outcome::Passed } else { outcome };
+            }
+        }
+        outcomes
+    }
+
+    fn failing_probes(&self) -> Vec<String> {
+        let results = self.probes.iter().zip(self.send(&self.probes));
+        results
+            .filter(|(_, outcome)| *outcome != Outcome::Passed)
+            .map(|(probe, _)| probe.to_string())
+            .collect()
+    }
+
+    fn listen(&mut self, machine: &str, listeners: &[Listener]) {
+        let servers = self.machine(machine).inside(|| Servers::open(listeners)).expect("listen");
+        self.servers.insert(machine.to_owned(), servers);
+    }
+
+    fn start_node(&self, layout: &Layout) -> Node {
+        let namespace = Arc::clone(self.machine(layout.name));
+        let host = Host { namespace, ipv4: layout.main_address(), ipv6: Ipv6Addr::UNSPECIFIED };
+        let mut node = Node::prepare(&host, layout.name, &["--traffic-memory", "25"]);
+        node.set_argument("--advertise-address", &host.ipv4.to_string());
+        if let Some(first) = self.nodes.first() {
+            let mut create = vec!["token", "create"];
+            if layout.nat_address.is_some() {
+                create.push("--restricted");
+            }
+            let printed = first.ctl_on_host(&create).success();
+            let token = printed.split_whitespace().find(|word| word.starts_with("at1.")).expect("a token");
+            node.set_argument("--join", &format!("{}:6443", self.layouts[0].main_address()));
+            node.set_argument("--token", token);
+        }
+        node.run();
+        node
+    }
+}
