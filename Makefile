@@ -13,7 +13,7 @@ PACKAGES := --workspace --exclude appliance-bench
 export APPLIANCE_SEED ?= 1
 export PROPTEST_RNG_SEED ?= 1
 
-.PHONY: help run build package image quick test test-all test-long test-interop test-older-releases test-fuzz test-random test-platforms test-boot test-web screenshots check demo bench bench-fleet deny clean
+.PHONY: help run build package image quick test test-all test-long test-interop test-older-releases test-fuzz test-random test-platforms test-boot test-nmap test-web screenshots check demo bench bench-fleet deny clean
 .PHONY: setup setup-test setup-test-all setup-bench
 
 help:
@@ -30,6 +30,7 @@ help:
 	@echo 'make test-random     make test with new seeds'
 	@echo 'make test-platforms  the packet tests with nft 1.1, and on kernel 6.1 in a virtual machine'
 	@echo 'make test-boot       install, reboot, upgrade and purge the package, and run the image, in virtual machines'
+	@echo 'make test-nmap       nmap checks status beside Docker and WireGuard, in a virtual machine (part of test-boot)'
 	@echo 'make test-web        the web page in Chromium (part of test-all)'
 	@echo 'make screenshots     its pictures in docs/images, from a real cluster'
 	@echo 'make demo      show allowed traffic before and after a policy, between two network namespaces'
@@ -100,6 +101,12 @@ test-boot:
 	$(MAKE) image ARCH=amd64
 	$(MAKE) package ARCH=arm64
 	$(ROOT) tests/boot/run
+	$(ROOT) tests/boot/nmap
+
+test-nmap:
+	@tests/setup boot
+	$(MAKE) package ARCH=amd64
+	$(ROOT) tests/boot/nmap
 
 demo: setup-test
 	cargo build --release -p appliance -p appliance-bench

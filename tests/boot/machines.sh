@@ -5,16 +5,18 @@
 disks=$PWD/target/tools/machines
 work=$PWD/target/boot
 
-# make_disk SUITE: an installation of this release, with its kernel beside it.
+step() { say "$(date +%T) $*"; }
+
+# make_disk NAME SUITE PACKAGES: an installation of this release, with its kernel beside it.
 make_disk() (
 	disk=$disks/$1 root=$disks/$1/root
 	[ -z "$(find "$disk/root.img" -newer tests/boot/machines.sh 2>/dev/null)" ] || exit 0
-	say "installing Debian $1 into $disk"
+	say "installing Debian $2 into $disk"
 	rm -rf "$disk"
 	mkdir -p "$disk"
 	[ -e "$disks/key" ] || ssh-keygen -q -t ed25519 -N '' -f "$disks/key"
 	mmdebstrap --quiet --variant=apt --include=systemd-sysv,udev,dbus,linux-image-cloud-amd64,e2fsprogs,dropbear,nftables,fail2ban \
-		--include=podman,crun,netavark,aardvark-dns,iptables,busybox-static "$1" "$root" "$(debian_mirror)"
+		--include="iptables,busybox-static,$3" "$2" "$root" "$(debian_mirror)"
 	install -D -m 600 "$disks/key.pub" "$root/root/.ssh/authorized_keys"
 	# The kernel's command line names the host. apt has no network.
 	rm -f "$root/etc/hostname" "$root/etc/apt/sources.list" "$root/etc/systemd/system/timers.target.wants/"*
@@ -35,14 +37,19 @@ make_disk() (
 	rm -rf "$root"
 )
 
-make_network() {
+# Empties the folder for logs, and makes the bridge. The caller is in a network namespace of its own.
+prepare() {
+	rm -rf "$work"
+	mkdir -p "$work"
+	trap stop_all EXIT
+	trap 'exit 1' INT TERM
 	ip link set lo up
 	ip link add lan up type bridge
 	ip address add 10.9.0.254/24 dev lan
 	nft add table ip probe '{ chain in { type filter hook input priority 0; }; chain out { type filter hook output priority 0; }; }'
 }
 
-# start N SUITE. The disks keep their changes until the machine stops.
+# start N DISK. The disks keep their changes until the machine stops.
 start() {
 	disk=$disks/$2 mac=52:54:00:00:00:0$1
 	ip tuntap add "tap$1" mode tap
