@@ -30,7 +30,7 @@ use tempfile::TempDir;
 use time::OffsetDateTime;
 use tokio::net::UnixListener;
 
-use crate::step::{DATABASE, HOSTS, Machine, OPERATOR, PUBLIC, STRANGER, USERS, address};
+use crate::step::{DATABASE, HOSTS, Machine, OPERATOR, PUBLIC, STRANGER, USERS, VPN, address};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -97,7 +97,17 @@ impl Cluster {
         if self.api.registry.current(&ResourceKey::global(Kind::Node, host)).is_err() {
             self.create("nodes", host, json!({})).await;
         }
+        self.describe_network(host).await;
         Output::default()
+    }
+
+    /// `--ssh-on` is refused for a host whose interfaces are not known.
+    async fn describe_network(&self, host: Machine) {
+        let interface = json!({"addresses": [format!("{}/32", address(host))]});
+        let network = json!({"interfaces": {PUBLIC: interface, VPN: interface}});
+        let op = record_store::put(records::network_key(host), &json!({"rules": [], "network": network}))
+            .expect("JSON");
+        self.api.cluster.records.txn(author::node(host, ""), Vec::new(), vec![op]).await.expect("a write");
     }
 
     /// Each member with an endpoint reports its address.

@@ -13,6 +13,7 @@ use ipnet::IpNet;
 use crate::fleet;
 use crate::list::{self, List, Purpose};
 use crate::nets::{NetSet, entries};
+use crate::never_block::warn_of_ssh_clients;
 use crate::plan::{Plan, lasts, metadata};
 use crate::source::{PlanError, Source};
 use crate::text::{NAMED_MAX, slug, until};
@@ -52,6 +53,9 @@ impl Block {
             Block::Addresses { nets, by, end } => {
                 for net in nets {
                     block(source, &mut plan, *net, by.as_deref(), *end)?;
+                }
+                if by.is_none() {
+                    warn_of_ssh_clients(source, nets, &mut plan)?;
                 }
             }
         }
@@ -135,6 +139,9 @@ fn unblock(source: &dyn Source, nets: &[IpNet], by: Option<&str>, now: Time) -> 
         let remaining = blocked.describe(blocked.nets.overlapping(net));
         if remaining.is_empty() {
             plan.say(format!("{}: {text}", if was_blocked { "Unblocked" } else { "Not blocked" }));
+            if by.is_some() {
+                warn_of_other_owners(source, &mut plan, *net, by, now)?;
+            }
             let returning = after_trial.describe(after_trial.nets.overlapping(net));
             if !returning.is_empty() {
                 plan.warn(
@@ -148,6 +155,25 @@ fn unblock(source: &dyn Source, nets: &[IpNet], by: Option<&str>, now: Time) -> 
         }
     }
     Ok(plan)
+}
+
+/// The command of a program succeeds anyway. It comes too often to read the lists.
+fn warn_of_other_owners(
+    source: &dyn Source,
+    plan: &mut Plan,
+    net: IpNet,
+    by: Option<&str>,
+    now: Time,
+) -> Result<(), PlanError> {
+    let mut others = source.bans_of(net.addr())?;
+    others.extend(source.get(&key(net, None))?);
+    others.retain(|other| other.key() != key(net, by));
+    let blocked = Blocked::find(others.iter(), now, |entry| entry.contains(&net));
+    let remaining = blocked.describe(blocked.nets.overlapping(&net));
+    if !remaining.is_empty() {
+        plan.warn(WarningReason::Kept, format!("the block of another owner stays: {remaining}"));
+    }
+    Ok(())
 }
 
 /// The network of a block that `unblock ADDRESS` ends.

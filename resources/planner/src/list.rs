@@ -16,7 +16,7 @@ use ipnet::IpNet;
 
 use crate::list_source::{self, Origin, how_to_accept, part_prefix};
 use crate::nets::{self, entries};
-use crate::never_block::Omission;
+use crate::never_block::{Omission, warn_of_ssh_clients};
 use crate::plan::{Plan, lasts, metadata};
 use crate::sharp_change;
 use crate::source::{PlanError, Source};
@@ -151,6 +151,9 @@ impl List {
                 .into());
             }
         }
+        if let Purpose::Block { .. } = purpose {
+            warn_of_ssh_clients(source, &nets, plan)?;
+        }
         Ok(nets)
     }
 
@@ -274,7 +277,10 @@ fn parts(source: &dyn Source, name: &str, purpose: Purpose) -> Result<Vec<AnyRes
             Err(format!("the list {name} is blocked; choose another name").into())
         }
         (Purpose::Block { .. }, Some(false)) => {
-            let delete = command_line(["delete", "gns", "-l", &label, "--yes"]);
+            let mut delete = command_line(["delete", "gns", "-l", &label, "--yes"]);
+            if list_source::find(source, name)?.is_some() {
+                delete = format!("{} && {delete}", command_line(["delete", "listsource", name]));
+            }
             Err(format!("the list {name} is no block, but a list for rules. To delete it: {delete}").into())
         }
         _ => Ok(parts),

@@ -142,6 +142,23 @@ impl Omission {
     }
 }
 
+/// Warns if a block has networks that `protect --ssh-from` admits.
+pub(crate) fn warn_of_ssh_clients(
+    source: &dyn Source,
+    nets: &[IpNet],
+    plan: &mut Plan,
+) -> Result<(), PlanError> {
+    let clients = Omission::ssh_clients(source)?.nets;
+    let names = first_names(nets.iter().filter(|net| clients.overlaps(net)).map(net_text), NAMED_MAX);
+    if !names.is_empty() {
+        plan.warn(
+            WarningReason::ClosesMore,
+            format!("the block of {names} also closes SSH for clients that --ssh-from admits; `never-block` exempts them"),
+        );
+    }
+    Ok(())
+}
+
 fn settings(source: &dyn Source) -> Result<Option<SafetySettings>, PlanError> {
     match source.list(Kind::SafetySettings, "")?.pop() {
         Some(AnyResource::SafetySettings(settings)) => Ok(Some(settings)),

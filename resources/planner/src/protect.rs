@@ -12,6 +12,7 @@ use appliance_resources::protection::{self, FORWARD, GUESTS, OBSERVE, OUTGOING, 
 use appliance_resources::rule::interface;
 use appliance_resources::{
     Action, AnyResource, FelixConfiguration, HostEndpoint, Kind, Labels, Node, PolicyType, ResourceKey,
+    parse_net,
 };
 use ipnet::IpNet;
 
@@ -180,7 +181,7 @@ impl Protect {
         host: &str,
         search: &SshSearch,
     ) -> Result<(), PlanError> {
-        let earlier = stored.configuration(host).map(Ssh::of).unwrap_or_default().on;
+        let Ssh { on: earlier, from, .. } = stored.configuration(host).map(Ssh::of).unwrap_or_default();
         let ssh_on = self.ssh_on.as_ref().unwrap_or(&earlier);
         if ssh_on.is_empty() && !self.names_interfaces() {
             return Ok(());
@@ -224,6 +225,15 @@ impl Protect {
         }
         for problem in problems.into_iter().chain(self.guests.iter().flatten().filter_map(problem)) {
             plan.warn(WarningReason::NoMatch, format!("{problem}, so that name has no effect now"));
+        }
+        let clients =
+            self.ssh_from.clone().unwrap_or_else(|| from.iter().filter_map(|net| parse_net(net)).collect());
+        if !ssh_on.is_empty() && !clients.is_empty() && !has_route(&network, ssh_on, clients) {
+            let on = ssh_on.join(",");
+            plan.warn(
+                WarningReason::ClosesMore,
+                format!("nobody may reach SSH of {host}: a client needs both --ssh-from and --ssh-on, but no route to those networks leads through {on}"),
+            );
         }
         Ok(())
     }
@@ -326,6 +336,14 @@ pub fn add_ssh_ports(
     plan.put(configuration.into(), Some(&own.clone().into()));
     stored.depend_on_shared_settings(source, &mut plan);
     Ok(plan)
+}
+
+/// Whether a route through one of these interfaces leads to one of the clients.
+fn has_route(network: &HostNetwork, patterns: &[String], clients: BTreeSet<IpNet>) -> bool {
+    let clients = NetSet::new(Vec::from_iter(clients));
+    let routes = network.routing.routes.iter().filter(|route| clients.overlaps(&route.to));
+    let mut names = routes.flat_map(|route| &route.interfaces);
+    names.any(|name| patterns.iter().any(|pattern| interface::matches(pattern, name)))
 }
 
 /// A policy that a user has changed stays as it is.

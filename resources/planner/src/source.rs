@@ -32,6 +32,11 @@ pub trait Source {
     /// The objects of a kind that match a label selector of Kubernetes. An empty one matches all. Bans can be missing.
     fn list(&self, kind: Kind, labels: &str) -> Result<Vec<AnyResource>, PlanError>;
 
+    /// The bans that have an address. A source can find them without a search through all.
+    fn bans_of(&self, address: IpAddr) -> Result<Vec<AnyResource>, PlanError> {
+        self.bans(&|net| net.contains(&address), usize::MAX)
+    }
+
     /// The wanted bans that [`Source::list`] omits, up to a number.
     fn bans(&self, is_wanted: &dyn Fn(&IpNet) -> bool, limit: usize) -> Result<Vec<AnyResource>, PlanError>;
 

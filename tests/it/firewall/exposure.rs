@@ -255,6 +255,15 @@ fn commands_name_what_would_defeat_them() {
         &warnings(node, "deny 53 --on docker0"),
         &["DNS and DHCP stay open for the guests at docker0"],
     );
+    assert_has(&warnings(node, "deny 53"), &["stay open for the guests"]);
+    assert_has(
+        &warnings(node, &format!("{PROTECT} --ssh-on docker0 --ssh-from 192.0.2.7")),
+        &["nobody may reach SSH"],
+    );
+    change(node, &format!("{PROTECT} --ssh-from 192.0.2.7"));
+    assert_has(&warnings(node, "block 192.0.2.0/24"), &["clients that --ssh-from admits"]);
+    change(node, "block 203.0.113.9 --by one");
+    assert_has(&warnings(node, "unblock 203.0.113.9 --by other"), &["the block of another owner stays"]);
     change(node, "block 198.51.100.0/24");
     assert_has(
         &warnings(node, &format!("{PROTECT} --ssh-from 198.51.100.7")),

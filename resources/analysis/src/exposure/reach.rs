@@ -92,7 +92,17 @@ impl Reach<'_> {
 
     fn protocol_at(&self, side: &Side<'_>) -> Outcome {
         let groups = self.groups(side);
-        let destinations = if groups.is_empty() { self.destinations(side) } else { groups };
+        let unicast = self.protocol_to(side, &self.destinations(side));
+        if groups.is_empty() {
+            return unicast;
+        }
+        // A member of a group depends on its packets, but peers can also send to the host's own address.
+        let mut outcome = self.protocol_to(side, &groups);
+        outcome.some_fail |= outcome.some_pass && unicast.some_fail;
+        outcome
+    }
+
+    fn protocol_to(&self, side: &Side<'_>, destinations: &[IpAddr]) -> Outcome {
         let mut outcome = Outcome::default();
         for listener in &self.listeners {
             let is_served = |packet: &Packet| self.receives(listener, side, packet);
@@ -100,7 +110,7 @@ impl Reach<'_> {
                 side,
                 &self.samples,
                 &self.peers(listener, side),
-                &destinations,
+                destinations,
                 is_served,
             ));
         }

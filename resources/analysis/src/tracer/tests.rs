@@ -439,7 +439,7 @@ fn number_of_combinations_is_limited() {
         )
     };
     let tracer = tracer(&(endpoint(1) + &endpoint(2)));
-    let expected = "to: there are too many ways; write addresses, interface and outInterface";
+    let expected = "to: there are too many ways; write addresses, via, interface and outInterface";
     check(&tracer, "h1 > h2:443/tcp", expected);
     check(
         &tracer,

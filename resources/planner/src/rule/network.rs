@@ -117,12 +117,13 @@ impl<'a> NetworkCheck<'a> {
         let mut bridges = BTreeSet::new();
         for host in &self.hosts {
             let Some(scope) = &host.scope else { continue };
-            let named = host
-                .network
-                .interfaces
-                .keys()
-                .filter(|name| id.on.iter().any(|on| interface::matches(on, name)));
-            bridges.extend(named.filter(|name| scope.bridge(name).is_some()));
+            for (name, net) in host.network.links().filter(|(name, _)| scope.bridge(name).is_some()) {
+                let has_bridge = id.on.is_empty() || id.on.iter().any(|on| interface::matches(on, name));
+                let has_guests = id.other.is_anywhere() || overlaps(&self.ends.other.nets, net);
+                if has_bridge && has_guests {
+                    bridges.insert(name);
+                }
+            }
         }
         if !bridges.is_empty() {
             let names = first_names(bridges, NAMED_MAX);

@@ -68,7 +68,9 @@ pub(super) fn check_closing(id: &RuleId, host: &Host, others: &Machines, plan: &
             continue;
         }
         if has_ssh && host.ssh.ports.contains(&open.port) {
-            let message = if !id.on.is_empty() {
+            let message = if id.on.is_empty() && !host.ssh.on.is_empty() {
+                format!("no rule closes SSH at {}, which `protect --ssh-on` admits", host.ssh.on.join(","))
+            } else if !id.on.is_empty() {
                 format!("no rule closes SSH; name the interfaces at which it stays open with {}", remedy(id))
             } else if host.ssh.from.is_empty() {
                 NO_RULE_CLOSES_SSH.to_owned()

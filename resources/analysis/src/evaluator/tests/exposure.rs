@@ -118,7 +118,9 @@ fn services(seed: u32) -> Vec<Service> {
 
 /// A packet from each address and port that the policy can distinguish.
 fn packets(service: &Service, interface: &str) -> Vec<Packet> {
-    let mut ends: Vec<(String, &str)> = (0..7).map(|last| (format!("10.0.0.{last}"), "10.0.0.1")).collect();
+    // The kernel drops an arriving packet that has the host's own address as its source.
+    let mut ends: Vec<(String, &str)> =
+        (0..7).filter(|last| *last != 1).map(|last| (format!("10.0.0.{last}"), "10.0.0.1")).collect();
     ends.push(("[fd00:a::9]".to_owned(), "[fd00:a::1]"));
     let Service { protocol, port, published_as, redirected_to, .. } = service;
     let to = if published_as.is_some() { "docker0" } else { "host" };
