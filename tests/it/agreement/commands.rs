@@ -6,6 +6,7 @@ use appliance_tests::typical_hosts::layout::Layout;
 use appliance_tests::typical_hosts::probes::{Direction, Probe};
 use appliance_tests::typical_hosts::{Outcome, Site};
 use ipnet::IpNet;
+use tempfile::TempDir;
 
 use super::rule::Rule;
 
@@ -28,6 +29,8 @@ pub(super) enum Intent {
     /// `drops` has printed the command for this probe.
     Admit(Probe),
     Block(IpNet),
+    /// A block by a program.
+    Ban(IpNet),
     Unblock(IpNet),
     /// All probes have these outcomes of an earlier moment.
     Restore(Vec<Outcome>),
@@ -42,12 +45,20 @@ pub(super) struct Snapshot {
 pub(super) struct Generator {
     rng: Rng,
     rules: Vec<Rule>,
-    blocks: Vec<IpNet>,
+    /// The arguments that end each block, and its network.
+    blocks: Vec<(String, IpNet)>,
+    /// The files of the blocked lists.
+    lists: TempDir,
 }
 
 impl Generator {
     pub(super) fn new(rng: Rng) -> Generator {
-        Generator { rng, rules: Vec::new(), blocks: Vec::new() }
+        Generator {
+            rng,
+            rules: Vec::new(),
+            blocks: Vec::new(),
+            lists: TempDir::new().expect("a temporary directory"),
+        }
     }
 
     /// A command for the state in the last snapshot. Rules do nothing on an `open_host`, so that is soon protected.
@@ -56,12 +67,12 @@ impl Generator {
         let name = host.name;
         let mut command = match (self.rng.below(100), open_host) {
             (25.., Some(open)) => self.protect(open),
-            (0..=3, _) => self.block(site, host),
-            (4..=7, _) if !self.blocks.is_empty() => {
-                let network = self.blocks.remove(0);
-                Command { line: format!("unblock {network}"), intent: Intent::Unblock(network) }
+            (0..=6, _) => self.block(site, host),
+            (7..=11, _) if !self.blocks.is_empty() => {
+                let (arguments, network) = self.blocks.remove(0);
+                Command { line: format!("unblock {arguments}"), intent: Intent::Unblock(network) }
             }
-            (8..=11, _) => {
+            (12..=15, _) => {
                 let Snapshot { revision, outcomes } = self.rng.choose(history);
                 Command { line: format!("rollback {revision}"), intent: Intent::Restore(outcomes.clone()) }
             }
@@ -77,6 +88,7 @@ impl Generator {
             _ => self.rule(site, &history.last().expect("a snapshot").outcomes),
         };
         command.line += match command.intent {
+            Intent::Ban(_) => " --wait",
             _ if self.rng.percent(12) => " --confirm 30m --detach --at-console",
             Intent::Protect(_) => " --now --wait",
             Intent::Restore(_) => " --now",
@@ -138,11 +150,31 @@ impl Generator {
 
     fn block(&mut self, site: &Site, host: &Layout) -> Command {
         let neighbour = self.rng.choose(&host.neighbours);
-        let [address, quarter] = neighbour.parts(*self.rng.choose(&Family::ALL));
+        let family = *self.rng.choose(&Family::ALL);
+        if self.rng.percent(35) {
+            // No other block has the third address.
+            let address = family.address(neighbour.addresses()[2]);
+            return Command {
+                line: format!("block {address} --by jail --for 24h"),
+                intent: Intent::Ban(address.into()),
+            };
+        }
+        let [address, quarter] = neighbour.parts(family);
         let is_administrator =
             site.layouts.iter().any(|host| host.neighbour(host.administrator).address == neighbour.address);
         let network = if is_administrator || self.rng.percent(50) { quarter } else { address };
-        self.blocks.push(network);
+        // Only lists have a quarter, because `unblock` fails if another block remains.
+        if network == quarter {
+            let name = format!("list-{}", network.addr()).replace([':', '.'], "-");
+            let file = self.lists.path().join(&name);
+            std::fs::write(&file, format!("{network}\n")).expect("write a list");
+            self.blocks.push((format!("--list {name}"), network));
+            return Command {
+                line: format!("block --list {name} -f {}", file.display()),
+                intent: Intent::Block(network),
+            };
+        }
+        self.blocks.push((network.to_string(), network));
         Command { line: format!("block {network}"), intent: Intent::Block(network) }
     }
 }

@@ -25,6 +25,13 @@ const KEY: [&str; 10] =
 /// The kernel collects samples for 100 ms. If they come later than this, the check is repeated.
 const SAMPLE_DELAY: Duration = Duration::from_millis(150);
 
+/// The rows for one probe by their key, and the number of all packets for which its hosts had no memory.
+#[derive(Default)]
+struct Listing {
+    flows: BTreeMap<String, Value>,
+    omitted: u64,
+}
+
 /// Sends the packets again, and compares the listings before and after that. Leaves only the packets that disagree in the list.
 pub(super) fn check(
     round: &Round<'_>,
@@ -78,11 +85,18 @@ fn check_new_flows(
     let mut found = Vec::new();
     for (packet, before) in std::mem::take(packets).into_iter().zip(listings) {
         match (before, list(queries, packet.probe, verdict)) {
-            (Ok(before), Ok(mut after)) => {
+            (
+                Ok(Listing { flows: before, omitted }),
+                Ok(Listing { flows: mut after, omitted: omitted_after }),
+            ) => {
                 after.retain(|key, flow| {
                     before.get(key).is_none_or(|old| old["count"].as_u64() < flow["count"].as_u64())
                 });
                 let flows: Vec<Value> = after.into_values().collect();
+                // The probes can fill the memory for one minute. The host must then count the packet as missing.
+                if flows.is_empty() && omitted_after > omitted {
+                    continue;
+                }
                 let Some(kind) = find_fault(&packet, &flows) else { continue };
                 found.push(disagreement(kind, format!("{}: {}", packet.probe, json!(flows))));
             }
@@ -93,8 +107,8 @@ fn check_new_flows(
     found
 }
 
-fn list(queries: &Queries, probe: &Probe, verdict: &str) -> Result<BTreeMap<String, Value>, String> {
-    let mut flows = BTreeMap::new();
+fn list(queries: &Queries, probe: &Probe, verdict: &str) -> Result<Listing, String> {
+    let mut listing = Listing::default();
     for hop in &probe.hops {
         let filter = json!({
             "seconds": 1,
@@ -106,6 +120,7 @@ fn list(queries: &Queries, probe: &Probe, verdict: &str) -> Result<BTreeMap<Stri
         if answer["hosts"] != 1 {
             return Err(answer["unknown"].to_string());
         }
+        listing.omitted += answer["omitted"].as_u64().unwrap_or(0);
         for flow in items(&answer["flows"]).filter(|flow| flow["source"] == hop.source.to_string()) {
             let goes_to = |address: IpAddr, service: Service| {
                 let port =
@@ -116,11 +131,11 @@ fn list(queries: &Queries, probe: &Probe, verdict: &str) -> Result<BTreeMap<Stri
             if goes_to(probe.destination, probe.service)
                 || (flow["direction"] == "Forwarded" && goes_to(hop.destination, hop.service))
             {
-                flows.insert(json!(KEY.map(|field| &flow[field])).to_string(), flow.clone());
+                listing.flows.insert(json!(KEY.map(|field| &flow[field])).to_string(), flow.clone());
             }
         }
     }
-    Ok(flows)
+    Ok(listing)
 }
 
 fn has_rule_of_trace(round: &Round<'_>, probe: &Probe, flow: &Value) -> bool {

@@ -30,7 +30,7 @@ pub(super) fn check(round: &Round<'_>, intent: &Intent, has_warned: bool) -> Vec
             {
                 Some("the command in drops does not admit the flow")
             }
-            Intent::Block(network) if is_from(packet, network) && packet.passes() => {
+            Intent::Block(network) | Intent::Ban(network) if is_from(packet, network) && packet.passes() => {
                 Some("block does not block")
             }
             Intent::Observe(host) | Intent::Unprotect(host)
@@ -57,7 +57,7 @@ fn may_change(intent: &Intent, packet: &Packet<'_>) -> bool {
         }
         Intent::Add { rule, .. } => rule.may_affect(packet.probe) && !is_reverse(rule.allows),
         Intent::Remove(rule) => rule.may_affect(packet.probe) && !is_reverse(!rule.allows),
-        Intent::Block(network) | Intent::Unblock(network) => is_from(packet, network),
+        Intent::Block(network) | Intent::Ban(network) | Intent::Unblock(network) => is_from(packet, network),
         Intent::Admit(_) => !packet.has_closed(),
         Intent::Restore(_) => true,
     }

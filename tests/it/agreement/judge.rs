@@ -17,7 +17,7 @@ use super::status_text::Text;
 use super::{drops, effects, guarantees, preview, status, status_text, trace};
 
 /// A query costs much more than a packet, so only this many probes are traced after each command.
-const TRACES: usize = 100;
+const TRACES: usize = 200;
 
 /// So many of them are also traced through the web page, and looked up in `drops`.
 const LOOKUPS: usize = 10;
@@ -93,6 +93,11 @@ impl<'a> Judge<'a> {
             if is_on_trial {
                 self.run_command(&generator.end_trial(&stored, &self.outcomes));
                 count = count.saturating_sub(1);
+            } else if let Intent::Ban(network) = command.intent {
+                // A rollback does not restore bans, so no snapshot may have one.
+                let line = format!("unblock {} --by jail --wait", network.addr());
+                self.run_command(&Command { line, intent: Intent::Restore(stored) });
+                count = count.saturating_sub(1);
             }
         }
         // The guarantees say little about an open host.
@@ -108,7 +113,7 @@ impl<'a> Judge<'a> {
         let warnings: String = output.err.lines().map(|line| format!("\n        {line}")).collect();
         self.findings.add_command(format!("{line}{warnings}"));
         if let Intent::Restore(expected) = intent {
-            let kind = "a rollback or the end of a trial has other verdicts than its policy had";
+            let kind = "an earlier policy is in force again, but has other verdicts";
             self.findings.add_lasting(|| guarantees::differences(site, expected, kind));
         }
         let is_on_trial = self.status()["trial"].is_object();
@@ -136,16 +141,15 @@ impl<'a> Judge<'a> {
             self.findings.add_lasting(|| trace::check(round, queries, &mut packets));
         }
         self.findings.add_lasting(|| trace::check_names(round));
+        let queries = *self.rng.choose(&[self.node, self.page]);
         for host in self.site.layouts.iter().map(|host| host.name) {
-            for queries in [self.node, self.page] {
-                self.findings.add_lasting(|| status::check(round, queries, host));
-            }
+            self.findings.add_lasting(|| status::check(round, queries, host));
             self.findings.add_lasting(|| {
                 let output = round.site.nodes[0].ctl_on_host(&["status", host, "-o", "wide"]);
                 status_text::check(round, host, &Text(&output.out), "the text of status")
             });
         }
-        let queries = *self.rng.choose(&[self.node, self.page]);
+
         self.remedies.clear();
         self.findings.add_lasting(|| drops::check(round, queries, &mut few, &mut self.remedies));
     }

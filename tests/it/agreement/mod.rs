@@ -24,7 +24,7 @@ use appliance_tests::typical_hosts::catalog;
 use appliance_tests::typical_hosts::layout::Layout;
 
 const TESTS: usize = 8;
-const DEFAULT_PROBES: usize = 10_000;
+const DEFAULT_PROBES: usize = 16_000;
 
 fn check(hosts: Vec<Layout>) {
     let probes = match std::env::var("APPLIANCE_PROBES") {

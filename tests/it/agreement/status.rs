@@ -121,7 +121,8 @@ fn check_forwarding(round: &Round<'_>, host: &str, forwarding: &Value) -> Vec<Di
 
 fn check_blocks(round: &Round<'_>, host: &str, blocks: &Value) -> Vec<Disagreement> {
     let mut found = Vec::new();
-    for name in items(blocks).filter_map(|block| block["name"].as_str()) {
+    for name in items(blocks).filter(|block| block["list"] != true).filter_map(|block| block["name"].as_str())
+    {
         let network: IpNet =
             name.parse().unwrap_or_else(|_| name.parse::<IpAddr>().expect("an address").into());
         let blocked = round.at(host).filter(|(_, hop)| network.contains(&hop.source));
