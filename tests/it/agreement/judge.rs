@@ -13,6 +13,7 @@ use super::drops::Remedies;
 use super::findings::{Findings, disagreement};
 use super::queries::{Queries, items};
 use super::round::{Packet, Round};
+use super::rule::UNNAMED;
 use super::status_text::Text;
 use super::{drops, effects, guarantees, preview, status, status_text, trace};
 
@@ -152,6 +153,7 @@ impl<'a> Judge<'a> {
 
         self.remedies.clear();
         self.findings.add_lasting(|| drops::check(round, queries, &mut few, &mut self.remedies));
+        self.remedies.retain(|_, probe| probe.service != UNNAMED);
     }
 
     fn check_command(&mut self, round: &Round<'_>, intent: &Intent, output: &CommandOutput) {

@@ -81,6 +81,10 @@ impl Rule {
         if can_name_address && rng.percent(if hop.direction == Direction::Forwarded { 50 } else { 15 }) {
             rule.to = Some(Peers::network(destination.into()));
         }
+        // No probe goes to a link-local address. It stays open beside a denied one, so the main address must stand for it.
+        if !allows && destination == Family::V6.address(layout.main_address()) {
+            rule.to = None;
+        }
         rule.is_for_all = rule.from.is_none() && rule.to.is_none() && rng.percent(25);
         rule
     }

@@ -57,7 +57,8 @@ impl Text<'_> {
     }
 
     fn items(&self) -> impl Iterator<Item = (&str, &str)> {
-        let lines = self.0.lines().filter_map(|line| line.split_once(": "));
+        // A long list ends with "and 3 more".
+        let lines = self.0.lines().filter_map(|line| line.split(" and ").next()?.split_once(": "));
         lines.flat_map(|(title, list)| list.split(", ").map(move |item| (title.trim(), item.trim())))
     }
 }
