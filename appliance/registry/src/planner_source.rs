@@ -14,7 +14,7 @@ use appliance_storage::{Key, Reader, Record, Revision};
 use ipnet::IpNet;
 
 use crate::bans::Bans;
-use crate::bans::records::net_in_key;
+use crate::bans::records::{net_in_key, of_addresses};
 use crate::error::{ApiError, expired};
 use crate::history::ListError;
 use crate::registry::Registry;
@@ -78,6 +78,10 @@ impl Source for StoreSource<'_> {
             }
         }
         Ok(found)
+    }
+
+    fn bans_of(&self, address: IpAddr) -> Result<Vec<AnyResource>, PlanError> {
+        of_addresses(self.reader, [address]).map_err(unreadable)?.iter().map(decode).collect()
     }
 
     fn on_trial(&self) -> &Changes {
