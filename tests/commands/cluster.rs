@@ -104,7 +104,10 @@ impl Cluster {
     /// `--ssh-on` is refused for a host whose interfaces are not known.
     async fn describe_network(&self, host: Machine) {
         let interface = json!({"addresses": [format!("{}/32", address(host))]});
-        let network = json!({"interfaces": {PUBLIC: interface, VPN: interface}});
+        let network = json!({
+            "interfaces": {PUBLIC: interface, VPN: {"addresses": [host.replace("host", "10.8.0.") + "/32"]}},
+            "routing": {"routes": [{"table": 254, "to": "0.0.0.0/0", "interfaces": [PUBLIC]}]},
+        });
         let op = record_store::put(records::network_key(host), &json!({"rules": [], "network": network}))
             .expect("JSON");
         self.api.cluster.records.txn(author::node(host, ""), Vec::new(), vec![op]).await.expect("a write");

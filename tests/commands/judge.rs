@@ -193,7 +193,11 @@ fn follow(model: &mut Model, command: &Command, output: &Output) -> Result<(), S
         model.members.contains_key(host)
             || matches!(command.action, Action::Join { host: new, .. } if new == host)
     };
+    // A host reports its interfaces only after its join.
+    let needs_interfaces = matches!(command.action, Action::Join { .. })
+        && model.rules(&after).iter().any(|(rule, _)| rule.on.is_some());
     let knows_test = model.hour == 0
+        && !needs_interfaces
         && HOSTS
             .into_iter()
             .all(|host| model.members.contains_key(host) || labels(&model.stored, host).is_none())

@@ -129,8 +129,13 @@ fn packets(service: &Service, interface: &str) -> Vec<Packet> {
         for source_port in 80..85 {
             let mut packet =
                 packet(&format!("{interface} > {to}: {protocol} {client}:{source_port} > {server}:{port}"));
-            packet.translated_to =
-                published_as.or(*redirected_to).map(|port| SocketAddr::new(packet.destination.ip(), port));
+            // The kernel forwards no packet to an address of the host itself.
+            let target = match (published_as, packet.destination.ip()) {
+                (None, own) => own,
+                (Some(_), own) if own.is_ipv4() => "172.17.0.2".parse().unwrap(),
+                (Some(_), _) => "fd00:17::2".parse().unwrap(),
+            };
+            packet.translated_to = published_as.or(*redirected_to).map(|port| SocketAddr::new(target, port));
             packets.push(packet);
         }
     }
