@@ -44,15 +44,26 @@ struct Judge<'a> {
     cluster: Cluster,
     model: Model,
     saved: Option<Model>,
+    /// Whether both orders of two commands explain the present state, and predict different later ones.
+    is_ambiguous: bool,
     counts: &'a mut Counts,
 }
 
 pub(crate) async fn run(steps: &[Step], counts: &mut Counts) -> Result<(), Fault> {
-    let mut judge = Judge { cluster: Cluster::start().await, model: Model::default(), saved: None, counts };
+    let mut judge = Judge {
+        cluster: Cluster::start().await,
+        model: Model::default(),
+        saved: None,
+        is_ambiguous: false,
+        counts,
+    };
     let mut result = Ok(());
     for (index, step) in steps.iter().enumerate() {
         if let Err(message) = judge.step(step).await {
             result = Err(Fault { step: index, message });
+            break;
+        }
+        if judge.is_ambiguous {
             break;
         }
     }
@@ -109,6 +120,13 @@ impl Judge<'_> {
             Action::Unblock(machine) if self.model.in_force().contains_key(&Subject::List(machine)) => {
                 return Ok(false);
             }
+            // The same holds for a ban that only the open trial has.
+            Action::Unblock(machine)
+                if self.model.in_force().contains_key(&Subject::Ban(machine))
+                    && !self.model.stored.contains_key(&Subject::Ban(machine)) =>
+            {
+                return Ok(false);
+            }
             _ => {}
         }
         let versions = self.cluster.versions();
@@ -143,19 +161,21 @@ impl Judge<'_> {
         let outputs = tokio::join!(self.execute(one), self.execute(other));
         self.cluster.report_addresses().await;
         let (first, second) = ((one, &outputs.0), (other, &outputs.1));
-        let mut reasons = Vec::new();
+        let (mut reasons, mut models) = (Vec::new(), Vec::new());
         for order in [[first, second], [second, first]] {
             let mut model = self.model.clone();
             let followed = order.iter().try_for_each(|(command, output)| follow(&mut model, command, output));
             match followed.and_then(|()| observed::compare(&self.cluster, &model)) {
-                Ok(()) => {
-                    self.model = model;
-                    return Ok(());
-                }
+                Ok(()) => models.push(model),
                 Err(why) => reasons.push(why),
             }
         }
-        Err(format!("no order explains the result: {}\n{outputs:?}", reasons.join("; ")))
+        if models.is_empty() {
+            return Err(format!("no order explains the result: {}\n{outputs:?}", reasons.join("; ")));
+        }
+        self.model = models.remove(0);
+        self.is_ambiguous = models.iter().any(|other| other.in_force() != self.model.in_force());
+        Ok(())
     }
 
     async fn execute(&self, command: &Command) -> Output {
