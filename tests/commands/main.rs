@@ -54,6 +54,16 @@ fn commands_do_what_the_manual_says() {
     }
 }
 
+/// These are rare: a limit that ends before the limit of another rule, and a label that only the open trial lacks.
+#[test]
+fn rare_sequences() {
+    for seed in [17_265, 15_462] {
+        if let Err(fault) = run(&generate::sequence(seed), &mut Counts::new()) {
+            panic!("APPLIANCE_SEED={seed}: {}", fault.message);
+        }
+    }
+}
+
 /// Each sequence has its own runtime, whose end stops the tasks of its member.
 fn run(steps: &[Step], counts: &mut Counts) -> Result<(), Fault> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

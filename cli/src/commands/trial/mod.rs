@@ -108,6 +108,17 @@ async fn find(client: &Client, args: &TrialName) -> Result<State, CommandError> 
     }
 }
 
+/// The hosts enforce the open trial, so a statement about the stored objects can be wrong for them.
+async fn warn_of_open_trial(env: &mut Environment, client: &Client) {
+    if let Ok(State { name, phase, .. }) = find(client, &TrialName { name: None }).await
+        && phase == TrialPhase::Open
+    {
+        env.console.warn(&format!(
+            "the hosts enforce the open trial {name}, which may differ; repeat this command after its end"
+        ));
+    }
+}
+
 async fn status(args: &TrialName, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let trial = find(&client, args).await?;

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 pub(crate) use super::running::refusal;
 use super::running::{Ended, RunningTrial, is_outcome_unknown};
 use super::state::State;
-use super::{client, count, decision, nodes, probe, report};
+use super::{client, count, decision, nodes, probe, report, warn_of_open_trial};
 use crate::api_path::{collection_path, with_query};
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
@@ -56,6 +56,7 @@ pub(crate) async fn run_with(
     let changes = to_try(&client, changes).await?;
     if changes.is_empty() {
         env.console.out("Nothing differs from the stored objects, so there is nothing to try.\n");
+        warn_of_open_trial(env, &client).await;
         return Ok(ExitStatus::Success);
     }
     match create(&client, duration, &changes).await {

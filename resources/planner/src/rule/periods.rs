@@ -15,6 +15,9 @@ use crate::plan::lasts;
 /// An Allow with a limit comes before those without an order.
 const LIMIT_ORDER: f64 = 1_000_000.0;
 
+/// The order of a policy that outlasts its limit is this number minus the end of the limit.
+const ENDING_LIMIT_ORDER: f64 = 1e12;
+
 /// The option of a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RuleOption {
@@ -106,9 +109,14 @@ impl Periods {
         })
     }
 
-    /// The order of the policy.
+    /// The order of the policy. Without a quorum, the policy keeps it after the end of its limit. Its rules without a limit must
+    /// then come after all limits that last longer.
     pub(crate) fn order(&self) -> Option<f64> {
-        self.options().any(|options| options.limit.is_some()).then_some(LIMIT_ORDER)
+        let limit = self.0.iter().rfind(|period| matches!(period.option, RuleOption::Limit(_)))?;
+        match limit.end {
+            Some(end) if limit.end != self.end() => Some(ENDING_LIMIT_ORDER - end.0 as f64),
+            _ => Some(LIMIT_ORDER),
+        }
     }
 }
 
