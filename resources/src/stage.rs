@@ -200,6 +200,10 @@ const RAW: i32 = -305;
 const MANGLE: i32 = -155;
 const FILTER: i32 = -5;
 
+/// After the mangle rules and before DNAT. A router with two uplinks sends the reset of a rejection by the mark that its mangle rules
+/// give the connection.
+const BEFORE_DNAT: i32 = -125;
+
 /// What a workload needs for IPv6: multicast listener messages, router solicitations, and neighbour solicitations and
 /// advertisements.
 const MULTICAST_AND_NEIGHBOUR_DISCOVERY: &[u8] = &[130, 131, 132, 133, 135, 136];
@@ -251,7 +255,7 @@ impl Stage {
             Stage::Published => StageInfo {
                 name: "published",
                 hook: HookPoint::Prerouting,
-                priority: MANGLE + 1,
+                priority: BEFORE_DNAT,
                 packets: PacketClass::Published,
                 ..Stage::Input.info()
             },

@@ -14,6 +14,9 @@ use crate::nft::family::Family;
 /// A larger chunk is split in two. A change copies one chunk and, for 100,000 members, about 400 pointers.
 const CHUNK_MAX: usize = 512;
 
+/// A full chunk grows by this many members. Each copy is full, so doubling would waste half of the memory.
+const CHUNK_GROWTH: usize = 16;
+
 /// One member of a set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Element {
@@ -151,6 +154,9 @@ impl Elements {
         }
         let chunk = Arc::make_mut(&mut chunks[at]);
         let position = chunk.partition_point(|member| *member < element);
+        if chunk.len() == chunk.capacity() {
+            chunk.reserve_exact(CHUNK_GROWTH);
+        }
         chunk.insert(position, element);
         if chunk.len() > CHUNK_MAX {
             let upper = chunk.split_off(CHUNK_MAX / 2);

@@ -248,6 +248,8 @@ pub enum Expr {
     CtState(Vec<CtState>),
     /// `ct status & dnat != 0`: the destination was changed by NAT. `ct status dnat` would compare all bits.
     Dnat,
+    /// `ip6 hoplimit 255`: no router has forwarded the packet, not even this host.
+    NotRouted,
     /// `ct status & 0x1400 == 0x400`: an operator has ended the connection (`crate::connections`).
     Severed,
     /// `ct label 97`: the connection has this bit of its label.

@@ -49,6 +49,7 @@ fn expr(expr: &Expr) -> String {
         Expr::CtState(states) => {
             format!("ct state {}", states.iter().map(|state| ct_state(*state)).collect::<Vec<_>>().join(","))
         }
+        Expr::NotRouted => "ip6 hoplimit 255".to_owned(),
         Expr::Dnat => "ct status & dnat != 0".to_owned(),
         Expr::Severed => format!("ct status & {SEVERED_MASK:#x} == {SEVERED:#x}"),
         Expr::HasLabel(bit) => format!("ct label {bit}"),

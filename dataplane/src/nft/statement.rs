@@ -98,6 +98,7 @@ fn statement(expr: &Expr) -> Option<Statement<'static>> {
             right: Expression::List(states.iter().map(|state| text(rule_text::ct_state(*state))).collect()),
             op: Operator::IN,
         }),
+        Expr::NotRouted => compare(field("ip6", "hoplimit"), Op::Eq, number(u8::MAX)),
         // A bit is set if the result is not zero.
         Expr::Dnat => compare(and(ct("status"), text("dnat")), Op::NotEq, number(0_u32)),
         Expr::Severed => compare(and(ct("status"), number(SEVERED_MASK)), Op::Eq, number(SEVERED)),

@@ -90,6 +90,9 @@ impl<'a> EndpointChain<'a, '_> {
             }
             self.to_containers = protected_host::own_containers(self.table, host);
         }
+        if protected.is_some() && stage == Stage::ForwardIngress {
+            self.push("bridged neighbour discovery", protected_host::bridged_discovery());
+        }
         if !endpoint.staged.is_empty() {
             self.sample();
         }

@@ -20,6 +20,9 @@ pub(crate) const OTHER_STAGE: &str = "for another stage";
 /// The bit in the label of a connection that `published` has evaluated.
 const EVALUATED: u8 = 97;
 
+/// The ICMPv6 types of neighbour solicitations and advertisements.
+const ADDRESS_RESOLUTION: [u8; 2] = [135, 136];
+
 const SERVICES: &str = "bridge_services";
 const TO_CONTAINER: &str = "to_container";
 const OWN_CONTAINERS: &str = "own_containers";
@@ -105,6 +108,13 @@ pub(super) fn own_containers(table: &mut Table<'_>, host: &Protected) -> Option<
     let rules =
         containers(host).map(|name| Rule::new("container of the host", vec![to(name), Expr::accept()]));
     jump_unless_empty(table, OWN_CONTAINERS, rules.collect())
+}
+
+/// With the module br_netfilter, rules for forwarding also see what ARP does for IPv4. Denying that would end the allowed connections
+/// of a guest too.
+pub(super) fn bridged_discovery() -> Vec<Expr> {
+    let discovery = Expr::IcmpType { family: Family::V6, op: Op::Eq, types: ADDRESS_RESOLUTION.to_vec() };
+    vec![Expr::NfProto(Family::V6), discovery, Expr::NotRouted, Expr::accept()]
 }
 
 /// The last rules of the endpoint in `forward-ingress`.

@@ -28,6 +28,7 @@ const SAMPLE: &str = "sample/";
 /// The prefixes of the samples, which `nft::netlink::samples` reads.
 const OF_DENIED: &str = "denied";
 const OF_NEW: &str = "new";
+const OF_TRANSLATED: &str = "translated";
 
 /// One source must not use up the rate of all.
 const EACH_SOURCE: Limit = Limit { connections: 100, seconds: 5, per_64: false };
@@ -112,6 +113,12 @@ fn logging_chain(table: &mut Table<'_>, prefix: &str) -> Expr {
         let over = Expr::OverLimit { family, set, limit: EACH_SOURCE };
         rules
             .push(Rule::new("enough samples of this source", vec![Expr::NfProto(family), over, Expr::ret()]));
+    }
+    if prefix == OF_NEW {
+        // The packet alone does not say whether its client has used another destination.
+        let sample = Expr::Sample(LogPrefix::new(OF_TRANSLATED));
+        rules.push(Rule::new("sample after DNAT", vec![Expr::Dnat, Expr::Limit(ALL_SOURCES), sample]));
+        rules.push(Rule::new("after DNAT", vec![Expr::Dnat, Expr::ret()]));
     }
     rules.push(Rule::new("sample", vec![Expr::Limit(ALL_SOURCES), Expr::Sample(LogPrefix::new(prefix))]));
     table.add_chain(&name, Chain::new(rules).with_interim(Interim::Empty));

@@ -1,7 +1,7 @@
 //! A command does what it says unless it warns, and changes nothing that it does not name.
 
 use appliance_tests::typical_hosts::Outcome;
-use appliance_tests::typical_hosts::layout::Service;
+use appliance_tests::typical_hosts::layout::{Link, Service};
 use appliance_tests::typical_hosts::probes::Direction;
 use ipnet::IpNet;
 
@@ -83,10 +83,19 @@ fn missing_effect(
         && packet.has_closed()
         && matches!(probe.service, Service::Tcp(_))
         && packet.now != Outcome::Reset
+        && !loses_reset(round, rule, packet)
     {
         return Some("--reject sends no reset");
     }
     None
+}
+
+/// With br_netfilter, the kernel sends a reset directly to the port of a bridge, so NAT does not restore its address.
+fn loses_reset(round: &Round<'_>, rule: &Rule, packet: &Packet<'_>) -> bool {
+    let mut interfaces = round.site.layout(rule.host).interfaces.iter();
+    rule.direction == Direction::Forwarded
+        && packet.probe.at(rule.host).is_some_and(|hop| hop.destination != packet.probe.destination)
+        && interfaces.any(|one| one.name == packet.arriving(rule.host) && one.link == Link::Bridge)
 }
 
 fn is_from(packet: &Packet<'_>, network: &IpNet) -> bool {

@@ -8,6 +8,8 @@ use appliance_tests::netns::Host;
 use appliance_tests::packet_checks::TestHosts;
 use appliance_tests::packets;
 use appliance_tests::router::Routed;
+use appliance_tests::typical_hosts::layout::Service;
+use appliance_tests::typical_hosts::{Outcome, Site, catalog};
 use socket2::{Domain, Socket, Type};
 
 use super::{change, protected};
@@ -111,4 +113,29 @@ fn rejection_of_tcp_needs_no_icmp() {
             ErrorKind::ConnectionRefused
         );
     }
+}
+
+/// Runs the commands on a typical host, and checks all connections between two machines to port 80.
+fn check_http(site: &Site, commands: [&str; 2], [client, server]: [&str; 2], expected: Outcome) {
+    for command in commands {
+        change(&site.nodes[0], command);
+    }
+    let _ = site.machine(client).shell("ip neighbour flush all");
+    let probes = site.probes.iter().filter(|probe| probe.client == client && probe.server == server);
+    let mut outcomes = site.send(probes.filter(|probe| probe.service == Service::Tcp(80)));
+    outcomes.dedup();
+    assert_eq!(outcomes, [expected]);
+}
+
+#[test]
+fn reset_leaves_by_the_uplink_that_mangle_rules_choose() {
+    let commands = ["protect --yes --ssh-port 22", "deny http --reject"];
+    check_http(&Site::start(catalog::router()), commands, ["router-internet2", "router"], Outcome::Reset);
+}
+
+#[test]
+fn bridged_guests_find_each_other_with_closed_forwarding() {
+    let commands = ["protect --yes --ssh-port 22 --forward closed --guests none", "allow http --forward"];
+    let guests = ["hypervisor-vm1", "hypervisor-vm2"];
+    check_http(&Site::start(catalog::hypervisor()), commands, guests, Outcome::Passed);
 }

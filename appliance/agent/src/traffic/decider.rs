@@ -139,7 +139,7 @@ impl Decider {
         match sample.hook {
             _ if sample.denied_by.is_some() => return None,
             // The next listing of the connections has both destinations.
-            HookPoint::Forward if self.paths.may_be_translated(&connection) => return None,
+            HookPoint::Forward if sample.is_translated => return None,
             HookPoint::Prerouting => self.paths.translate(&mut connection),
             _ => {}
         }

@@ -84,14 +84,6 @@ impl Paths {
         }
     }
 
-    /// Whether a DNAT rule leads to the destination of a forwarded packet, so that its client may have used another one.
-    pub(super) fn may_be_translated(&self, connection: &Connection) -> bool {
-        self.network.nat.iter().any(|rule| match &rule.target {
-            Some(target) => target.address.is_some() && target.apply(connection.server) == connection.server,
-            None => true,
-        })
-    }
-
     /// The packets that can have opened a connection, the most probable one first. Empty without a route.
     pub(super) fn first_packets(&mut self, connection: &Connection) -> Vec<Packet> {
         let seen = self.arrival(connection).and_then(|index| self.reader.name_of(index));

@@ -65,6 +65,7 @@ mod tests {
             hook,
             arriving: None,
             denied_by,
+            is_translated: false,
         }
     }
 

@@ -16,8 +16,9 @@ use appliance_cluster::data_dir::left_open;
 use appliance_cluster::records::{MemberRecord, reported_addresses};
 use appliance_registry::error::ApiError;
 use appliance_registry::policy_cache::changes;
-use appliance_registry::{expired_protection, open_trial};
+use appliance_registry::{expired_protection, open_trial, spared};
 use appliance_resources::host_state::{HostState, Protection};
+use appliance_resources::rule::cidr::net_text;
 use appliance_resources::{Kind, ReportedAddresses, Status};
 use bytes::Bytes;
 use serde::Deserialize;
@@ -119,6 +120,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
             hosts,
             blocks,
             more_blocks,
+            never_blocked: spared::never_blocked(registry.reader())?.all().iter().map(net_text).collect(),
             lists,
             trial,
         })

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_analysis::exposure::{FailsafePort, ForwardedPath, Forwarding, HostExposure, Service};
+use appliance_analysis::exposure::{
+    Audience, FailsafePort, ForwardedPath, Forwarding, HostExposure, Service,
+};
 use appliance_planner::text::command_line;
 use appliance_resources::protection::OUTGOING;
 use appliance_resources::rule::interface::PATTERNS_MAX;
@@ -11,7 +13,7 @@ use super::service_lines::{self, INTERFACES_MAX, ServiceLines, line};
 use super::{rule_table, status};
 use crate::output::{first_names, printable};
 
-/// Paths in one line, and lines of advice about published ports.
+/// Open paths in one line, and lines of advice about published ports.
 const PATHS_MAX: usize = 12;
 const ADVICE_MAX: usize = 5;
 
@@ -20,8 +22,10 @@ const VPN_SERVERS: [&str; 3] = ["wireguard", "wireguard-go", "openvpn"];
 
 pub(super) fn render(host: &HostExposure) -> String {
     let exposure = &host.exposure;
-    let mut lines =
-        vec![line("SSH stays open at", &first_names(exposure.failsafes.iter().map(failsafe), usize::MAX))];
+    let mut failsafes: Vec<String> = exposure.failsafes.iter().map(failsafe).collect();
+    // A rule that opens the port to everybody gives all of its networks the same text.
+    failsafes.dedup();
+    let mut lines = vec![line("SSH stays open at", &failsafes.join(", "))];
     let services = ServiceLines { exposure, limit: usize::MAX };
     if host.answered {
         lines.push(services.always("Stays open", |service| service.is_open));
@@ -30,9 +34,11 @@ pub(super) fn render(host: &HostExposure) -> String {
     }
     let mut advice = advice_for_services(&host.name, &services);
     if let Some(forwarding) = &exposure.forwarding {
+        let is_bridge = |name: &&String| forwarding.guest_bridges.contains(*name);
+        // For another audience, a further line names the interfaces that stay open.
         let closes_for_guests = |service: &Service| {
-            !service.closes_on.is_empty()
-                && service.closes_on.iter().all(|name| forwarding.guest_bridges.contains(name))
+            let bridges = service.closes_on.iter().filter(is_bridge).count();
+            bridges > 0 && (bridges == service.closes_on.len() || service.audience == Some(Audience::Outside))
         };
         lines.extend(services.if_any("Closes for guests", closes_for_guests));
         for service in services
@@ -40,7 +46,8 @@ pub(super) fn render(host: &HostExposure) -> String {
             .filter(|service| closes_for_guests(service) && service.forwarded_at.is_none())
             .take(ADVICE_MAX)
         {
-            let (port, on) = (service_lines::name(service), joined(&service.closes_on));
+            let (port, on) =
+                (service_lines::name(service), joined(service.closes_on.iter().filter(is_bridge)));
             let command = command_line(["allow", &port, "--on", &on, "--to", &host.name]);
             advice.push(format!("To keep {port} for guests: {command}"));
         }
@@ -120,12 +127,12 @@ fn advice_for_load_balancer(host: &str, service: &Service) -> Option<String> {
 }
 
 fn paths(forwarding: &Forwarding) -> Vec<String> {
-    let list = |is_listed: fn(&ForwardedPath) -> bool| {
+    let list = |is_listed: fn(&ForwardedPath) -> bool, limit| {
         let listed = forwarding.paths.iter().filter(|path| is_listed(path));
-        first_names(listed.map(ForwardedPath::to_string).collect::<BTreeSet<_>>(), PATHS_MAX)
+        first_names(listed.map(ForwardedPath::to_string).collect::<BTreeSet<_>>(), limit)
     };
-    let open = list(|path| path.is_open && path.from != path.to);
-    let closing = list(|path| path.closes);
+    let open = list(|path| path.is_open && path.from != path.to, PATHS_MAX);
+    let closing = list(|path| path.closes, usize::MAX);
     let mut lines = Vec::new();
     if !open.is_empty() {
         lines.push(line("Still forwarded", &open));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use appliance_analysis::exposure::{Block, ExposureStatus, Forwarding, HostExposure, Service};
 use appliance_resources::expiry::Time;
 use appliance_resources::host_state::{GapKind, Protection, expired_trial_message};
-use appliance_resources::protection::{GUESTS, HOST, OBSERVE, PROTECTED};
+use appliance_resources::protection::{FORWARD, GUESTS, HOST, OBSERVE, PROTECTED};
 use appliance_resources::yaml;
 use appliance_sockets::listeners;
 use serde_json::{Value, json};
@@ -209,6 +209,9 @@ fn cluster(status: &ExposureStatus, now: Time, blocks_max: usize) -> String {
     let titles = std::iter::once("Blocked:").chain(std::iter::repeat(""));
     let mut lines: Vec<String> =
         titles.zip(blocks).map(|(title, block)| format!("{title:19}{block}")).collect();
+    if !status.never_blocked.is_empty() {
+        lines.push(line("Never blocked", &first_names(&status.never_blocked, blocks_max)));
+    }
     lines.extend(list_ages::lines(&status.lists, now));
     let without_trial = status.hosts.iter().filter(|host| host.answered && host.state().trial.is_none());
     let without_trial = first_names(without_trial.map(|host| host.name.as_str()), HOSTS_MAX);
@@ -268,7 +271,7 @@ pub(super) fn problems(host: &HostExposure) -> Vec<String> {
 fn labels(host: &HostExposure) -> String {
     let labels = host.exposure.endpoints.iter().flat_map(|endpoint| &endpoint.labels);
     let mut labels: Vec<String> = labels
-        .filter(|(key, _)| ![PROTECTED, HOST, OBSERVE, GUESTS].contains(&key.as_str()))
+        .filter(|(key, _)| ![PROTECTED, HOST, OBSERVE, GUESTS, FORWARD].contains(&key.as_str()))
         .map(|(key, value)| format!("{key}={value}"))
         .collect();
     labels.sort_unstable();

@@ -49,6 +49,8 @@ pub struct Sample {
     pub arriving: Option<u32>,
     /// The id of the rule that has denied it. `None` for a new connection that an observed or staged policy has not seen yet.
     pub denied_by: Option<u32>,
+    /// For such a new connection: whether DNAT has changed the destination.
+    pub is_translated: bool,
 }
 
 /// The reader of the samples.
@@ -92,12 +94,14 @@ fn sample(message: &Message<'_>) -> Option<Sample> {
         HookPoint::Output,
         HookPoint::Postrouting,
     ];
-    let is_denied = message.attribute(PREFIX)?.starts_with(b"denied");
+    let prefix = message.attribute(PREFIX)?;
+    let is_denied = prefix.starts_with(b"denied");
     Some(Sample {
         flow: trace::flow(packet, transport(packet).unwrap_or_default())?,
         hook: *hooks.get(usize::from(*message.attribute(HEADER)?.get(2)?))?,
         arriving: message.attribute(ARRIVING).and_then(be32),
         denied_by: is_denied.then(|| message.attribute(MARK).and_then(be32).unwrap_or(0)),
+        is_translated: prefix.starts_with(b"translated"),
     })
 }
 

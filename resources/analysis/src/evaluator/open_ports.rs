@@ -9,12 +9,13 @@ use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::packet::Packet;
 use appliance_resources::protection::Bridge;
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::stage::{AtTheEnd, Stage};
+use appliance_resources::stage::{AtTheEnd, InterfaceSide, Stage};
 use appliance_resources::{Action, Kind, PolicyType, ResourceKey, TierAction};
 use ipnet::IpNet;
 
 use super::Evaluator;
 use super::endpoint::Endpoint;
+use super::paths::named;
 use super::policies::{Profile, Rules};
 use super::rule::Rule;
 use super::trace::Steps;
@@ -75,7 +76,7 @@ impl Evaluator {
         }
     }
 
-    /// The interfaces that have a HostEndpoint, with their addresses. `*` stands for all others.
+    /// The interfaces that have a HostEndpoint or that a rule names, with their addresses. `*` stands for all others.
     pub(crate) fn policed_interfaces(&self) -> BTreeMap<String, Vec<IpAddr>> {
         let mut interfaces = BTreeMap::new();
         for (name, _) in self.interfaces.own.iter().filter(|(_, key)| key.kind == Kind::HostEndpoint) {
@@ -84,6 +85,11 @@ impl Evaluator {
         if self.interfaces.any.is_some() || interfaces.is_empty() {
             interfaces
                 .insert(ANY_INTERFACE.to_owned(), self.host.interfaces.values().flatten().copied().collect());
+            for pattern in named([self, self], ANY_INTERFACE, PolicyType::Ingress, InterfaceSide::Arriving) {
+                if self.bridge(pattern).is_none() {
+                    interfaces.entry(pattern.to_owned()).or_default();
+                }
+            }
         }
         interfaces
     }

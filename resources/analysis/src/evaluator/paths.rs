@@ -84,7 +84,7 @@ impl<'a> Variant<'a> {
 
 /// The interfaces on one side that the endpoints at `interface` treat differently from others. A pattern matches itself, so it
 /// can stand for its interfaces.
-fn named<'a>(
+pub(super) fn named<'a>(
     states: [&'a Evaluator; 2],
     interface: &str,
     direction: PolicyType,

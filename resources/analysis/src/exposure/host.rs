@@ -132,6 +132,9 @@ pub struct ExposureStatus {
     pub blocks: Vec<Block>,
     /// The number of the other blocks.
     pub more_blocks: usize,
+    /// The networks that are never blocked.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub never_blocked: Vec<String>,
     /// The age of each list.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lists: Vec<ListAge>,

@@ -90,29 +90,17 @@ impl Reach<'_> {
         outcome
     }
 
+    /// A member of a group depends on its packets, but peers can also send to the host's own addresses.
     fn protocol_at(&self, side: &Side<'_>) -> Outcome {
-        let groups = self.groups(side);
-        let unicast = self.protocol_to(side, &self.destinations(side));
-        if groups.is_empty() {
-            return unicast;
-        }
-        // A member of a group depends on its packets, but peers can also send to the host's own address.
-        let mut outcome = self.protocol_to(side, &groups);
-        outcome.some_fail |= outcome.some_pass && unicast.some_fail;
-        outcome
-    }
-
-    fn protocol_to(&self, side: &Side<'_>, destinations: &[IpAddr]) -> Outcome {
+        let (groups, own) = (self.groups(side), self.destinations(side));
         let mut outcome = Outcome::default();
         for listener in &self.listeners {
             let is_served = |packet: &Packet| self.receives(listener, side, packet);
-            outcome.add(self.probe.arrive(
-                side,
-                &self.samples,
-                &self.peers(listener, side),
-                destinations,
-                is_served,
-            ));
+            for (peers, destinations) in
+                [(self.peers(listener, side), &groups), (unicast_peers(listener, side), &own)]
+            {
+                outcome.add(self.probe.arrive(side, &self.samples, &peers, destinations, is_served));
+            }
         }
         outcome
     }
@@ -185,14 +173,13 @@ impl Reach<'_> {
             .collect()
     }
 
-    /// The addresses on this side with which a listener may exchange packets.
+    /// The other members of a listener's groups on this side. Without a group, its unicast peers.
     fn peers(&self, listener: &Listener, side: &Side<'_>) -> Vec<Range> {
-        if listener.address.is_ipv4() != side.is_ipv4 {
-            Vec::new()
-        } else if let Some(peer) = listener.peer {
-            intersection(&[&side.routed[..], &side.unrouted].concat(), &[range_of(peer.into())])
-        } else if self.groups(side).is_empty() {
-            side.routed.clone()
+        if listener.address.is_ipv4() != side.is_ipv4
+            || listener.peer.is_some()
+            || self.groups(side).is_empty()
+        {
+            unicast_peers(listener, side)
         } else if side.is_ipv4 {
             // No router forwards the packets to these groups.
             let links = self
@@ -219,5 +206,16 @@ impl Reach<'_> {
         let has_interface =
             listener.interface.as_ref().is_none_or(|name| name == side.interface || Some(name) == vrf);
         has_address && has_interface
+    }
+}
+
+/// The addresses on one side with which a listener may exchange unicast packets.
+fn unicast_peers(listener: &Listener, side: &Side<'_>) -> Vec<Range> {
+    if listener.address.is_ipv4() != side.is_ipv4 {
+        Vec::new()
+    } else if let Some(peer) = listener.peer {
+        intersection(&[&side.routed[..], &side.unrouted].concat(), &[range_of(peer.into())])
+    } else {
+        side.routed.clone()
     }
 }

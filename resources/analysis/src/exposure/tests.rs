@@ -87,7 +87,7 @@ fn one_client_between_many_denied_ones_is_found() {
 #[test]
 fn protocol_needs_a_rule_for_its_group_and_its_peer() {
     let to_own = "{action: Allow, source: {interfaces: [eth1]}, destination: {nets: [10.0.1.1/32]}}";
-    assert_eq!(open_on(to_own, listener(112, "0.0.0.0", 0)), "");
+    assert_eq!(open_on(to_own, listener(112, "0.0.0.0", 0)), "eth1/4?");
     let from_one = "{action: Allow, source: {nets: [192.0.2.7/32]}}";
     let tunnel = |last| Listener { peer: Some([192, 0, 2, last].into()), ..listener(47, "0.0.0.0", 0) };
     assert_eq!([open_on(from_one, tunnel(7)), open_on(from_one, tunnel(8))], ["eth0/4", ""]);
@@ -98,4 +98,14 @@ fn dns_for_guests_and_a_load_balancer_with_an_unreadable_condition_need_no_rule(
     let services = exposure("{action: Deny}", listener(UDP, "0.0.0.0", 53)).services;
     let audiences: Vec<_> = services.iter().map(|service| (service.port, service.audience)).collect();
     assert_eq!(audiences, [(53, Some(Audience::Guests)), (9000, Some(Audience::Outside))]);
+}
+
+#[test]
+fn host_without_a_description_may_have_the_interface_of_a_rule() {
+    let policy = "GlobalNetworkPolicy | name: p | ingress: [{action: Allow, protocol: TCP, source: {interfaces: [wg0]}}]";
+    let tracer =
+        Tracer::new(objects(&format!("{PROTECTED}\n{policy}")), &ReportedAddresses::default(), Vec::new());
+    let ports = [TCP, UDP].map(|protocol| Service { protocol, port: 80, ..Service::default() });
+    let services = Exposure::of_ports(&tracer, "h1", &ports, Detail::WithoutRules).services;
+    assert_eq!([services[0].is_open, services[1].is_open], [true, false]);
 }
