@@ -5,10 +5,15 @@
 //! find them by name.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::LazyLock;
 
 use ipnet::{IpNet, Ipv6Net};
 
+use crate::block::{BLOCK, LIST};
 use crate::expiry::Time;
+use crate::meta::key::ResourceKey;
+use crate::meta::kind::Kind;
+use crate::object_meta::ObjectMeta;
 use crate::rule::cidr::{net_text, parse_net};
 
 /// The beginning of the name of each block that `ctl block ADDRESS` writes.
@@ -30,10 +35,14 @@ pub struct Ban {
 }
 
 impl Ban {
-    /// The ban for the parts of a block. `None` if the block has other networks than its name says.
-    pub fn new(name: &str, nets: &[String], end: Option<Time>) -> Option<Ban> {
+    /// The ban that a GlobalNetworkSet is. `None` if the set is no plain block of the address in its name.
+    pub fn new(metadata: &ObjectMeta, nets: &[String]) -> Option<Ban> {
+        let ObjectMeta { name, labels, annotations, finalizers, .. } = metadata;
+        if !labels.contains_key(BLOCK) || labels.contains_key(LIST) || !finalizers.is_empty() {
+            return None;
+        }
         let ([only], Some(net)) = (nets, net_in_name(name)) else { return None };
-        (parse_net(only) == Some(net)).then_some(Ban { net, end })
+        (parse_net(only) == Some(net)).then_some(Ban { net, end: Time::of(annotations) })
     }
 }
 
@@ -51,6 +60,17 @@ pub fn owner_in_name(name: &str) -> Option<&str> {
         && hash.bytes().all(|byte| byte.is_ascii_hexdigit())
         && net.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'.' || byte == b'-');
     is_owned.then_some(owner)
+}
+
+/// The name in the key under which a GlobalNetworkSet is stored.
+pub fn name_in_key(key: &[u8]) -> Option<&str> {
+    static SETS: LazyLock<String> = LazyLock::new(|| ResourceKey::prefix(Kind::GlobalNetworkSet, None));
+    str::from_utf8(key.strip_prefix(SETS.as_bytes())?).ok()
+}
+
+/// Whether a key of the store is that of a block with an owner. Each ban has such a key.
+pub fn has_owner(key: &[u8]) -> bool {
+    name_in_key(key).and_then(owner_in_name).is_some()
 }
 
 /// The address or the /64, if this is the name of a ban.
@@ -94,13 +114,10 @@ mod tests {
 
     #[test]
     fn name_does_not_make_other_networks_a_ban() {
-        let ban = |nets: &[&str]| {
-            Ban::new(
-                "block-192.0.2.1.abe067",
-                &Vec::from_iter(nets.iter().map(|net| (*net).to_owned())),
-                None,
-            )
-        };
+        let mut metadata = ObjectMeta::named("block-192.0.2.1.abe067");
+        metadata.labels.insert(BLOCK.to_owned(), "true".to_owned());
+        let ban =
+            |nets: &[&str]| Ban::new(&metadata, &Vec::from_iter(nets.iter().map(|net| (*net).to_owned())));
         assert!(ban(&["192.0.2.1"]).is_some() && ban(&["192.0.2.1/32"]).is_some());
         assert_eq!([ban(&[]), ban(&["0.0.0.0/0"]), ban(&["192.0.2.1", "192.0.2.2"])], [None; 3]);
     }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::key::Key;
+
 /// The id of a cluster: 16 random bytes that never change.
 #[derive(Clone, Copy, PartialEq, Eq, bincode::Encode, bincode::Decode)]
 pub struct ClusterId(pub [u8; 16]);
@@ -25,6 +27,8 @@ pub struct StoreOptions {
     pub cluster: Option<ClusterId>,
     /// The size of the current values in memory.
     pub value_cache_bytes: usize,
+    /// Whether the value of a key stays in memory after it was written. Many values that are read only once would replace all others.
+    pub is_cached: fn(&Key) -> bool,
     /// The number of recent events in memory. A watcher that needs older events reads them from disk.
     pub watch_cache_events: usize,
     /// The number of revisions by which a watcher may lag. Then it is closed, because a new list is cheaper for the client
@@ -42,6 +46,7 @@ impl Default for StoreOptions {
             cluster: None,
             // Enough for thousands of policies, and small compared with the limit of 40 MB for the whole process.
             value_cache_bytes: 8 * 1024 * 1024,
+            is_cached: |_| true,
             watch_cache_events: 4_096,
             watch_lag_revisions: 10_000,
             history: HistoryBounds::default(),

@@ -16,6 +16,7 @@ use crate::database::identity;
 use crate::error::{Fatal, OpenError, SnapshotError};
 use crate::mvcc::chains::Chains;
 use crate::mvcc::history::purge_rows;
+use crate::mvcc::state::Counters;
 use crate::mvcc::state::State;
 use crate::mvcc::verify::CheckedHistory;
 use crate::options::{ClusterId, StoreOptions};
@@ -115,7 +116,14 @@ impl Store {
             let mut core = self.shared.write();
             for (key, written) in writes {
                 match written {
-                    Some(current) => core.index.put(&current.record, current.at, current.footprint),
+                    Some(current) if (self.options.is_cached)(&key) => {
+                        core.index.put(&current.record, current.at, current.footprint)
+                    }
+                    Some(current) => core.index.put_without_value(
+                        key,
+                        Counters::of(&current.record, current.at),
+                        current.footprint,
+                    ),
                     None => core.index.remove(&key),
                 }
             }

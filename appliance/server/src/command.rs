@@ -131,8 +131,8 @@ fn without_retry_of_ban(error: ApiError, call: &Call<'_>, request: &Request) -> 
         return error;
     }
     let mut status = error.status().clone();
-    if let Some(details) = &mut status.details
-        && details.causes.iter().any(|cause| cause.reason == StatusCause::NO_QUORUM)
+    if status.has_cause(StatusCause::NO_QUORUM)
+        && let Some(details) = &mut status.details
     {
         details.retry_after_seconds = None;
     }

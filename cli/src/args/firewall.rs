@@ -230,7 +230,7 @@ pub(crate) struct Block {
     #[arg(
         value_name = "ADDRESS",
         value_delimiter = ',',
-        required_unless_present_any = ["filename", "url"],
+        required_unless_present_any = ["filename", "url", "every", "accept"],
         conflicts_with_all = ["list", "url"]
     )]
     pub(crate) addresses: Vec<String>,

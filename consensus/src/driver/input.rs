@@ -75,13 +75,14 @@ pub(crate) enum SendError {
 /// The sending side of the queue.
 #[derive(Clone)]
 pub(crate) struct InputSender {
-    queue: SyncSender<Input>,
+    /// The channel allocates all of its slots at once, so they must be small.
+    queue: SyncSender<Box<Input>>,
     shared: Arc<Shared>,
 }
 
 /// The receiving side of the queue.
 pub(crate) struct InputReceiver {
-    queue: Receiver<Input>,
+    queue: Receiver<Box<Input>>,
     shared: Arc<Shared>,
 }
 
@@ -109,7 +110,7 @@ impl InputSender {
             return Err(SendError::Full);
         }
         self.shared.bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.queue.try_send(input).map_err(|error| {
+        self.queue.try_send(Box::new(input)).map_err(|error| {
             self.shared.bytes.fetch_sub(bytes, Ordering::Relaxed);
             match error {
                 TrySendError::Full(_) => SendError::Full,
@@ -133,11 +134,11 @@ impl InputSender {
 
 impl InputReceiver {
     pub(crate) fn recv_timeout(&self, timeout: Duration) -> Result<Input, RecvTimeoutError> {
-        self.queue.recv_timeout(timeout).inspect(|input| self.count_removed(input))
+        self.queue.recv_timeout(timeout).map(|input| *input).inspect(|input| self.count_removed(input))
     }
 
     pub(crate) fn try_recv(&self) -> Option<Input> {
-        self.queue.try_recv().ok().inspect(|input| self.count_removed(input))
+        self.queue.try_recv().ok().map(|input| *input).inspect(|input| self.count_removed(input))
     }
 
     /// Whether the thread was asked to stop.

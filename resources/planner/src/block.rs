@@ -72,6 +72,12 @@ fn block(
     end: Option<Time>,
 ) -> Result<(), PlanError> {
     let (key, text) = (key(net, by), net_text(&net));
+    if net.addr().is_loopback() {
+        plan.warn(
+            WarningReason::NoMatch,
+            format!("the block of {text} has no effect: a host never blocks its own packets"),
+        );
+    }
     let stored = source.get(&key)?;
     let mut spec = GlobalNetworkSetSpec { nets: vec![text.clone()] };
     if let Some(stored) = &stored {

@@ -110,6 +110,9 @@ impl StatusCause {
 
     /// The reason of a cause that is no field: the PolicyTests for this write still run.
     pub const TESTS_RUNNING: &str = "PolicyTestsRunning";
+
+    /// The reason of a cause that is no field: a block has the address of its author.
+    pub const LOCK_OUT: &str = "LockOut";
 }
 
 impl Default for Status {
@@ -255,6 +258,11 @@ impl Status {
             StatusCause { reason: reason.to_owned(), message: self.message.clone(), field: String::new() };
         self.details.get_or_insert_default().causes.push(cause);
         self
+    }
+
+    /// Whether one of the causes has this reason.
+    pub fn has_cause(&self, reason: &str) -> bool {
+        self.details.iter().flat_map(|details| &details.causes).any(|cause| cause.reason == reason)
     }
 
     /// The requested history was compacted.

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::PolicyType;
 use crate::ban::Ban;
-use crate::block::{BLOCK, LIST};
+use crate::block::BLOCK;
 use crate::expiry::Time;
 use crate::field_error::FieldErrors;
 use crate::kinds::policy_spec::PolicySpec;
@@ -187,10 +187,7 @@ impl AnyResource {
     /// The ban that this object is.
     pub fn ban(&self) -> Option<Ban> {
         let block = self.block()?;
-        if block.metadata.labels.contains_key(LIST) {
-            return None;
-        }
-        Ban::new(&block.metadata.name, &block.spec.nets, Time::of(&block.metadata.annotations))
+        Ban::new(&block.metadata, &block.spec.nets)
     }
 
     /// The object, if it is a block.

@@ -105,7 +105,11 @@ fn read_record(db: &Db, at: Location) -> Result<Record, Fatal> {
 
 /// Reads a current record, from disk only if its value is not in memory.
 pub(crate) fn read_current(db: &Db, key: &Key, entry: &IndexEntry) -> Result<Record, Fatal> {
-    entry.record(key).map_or_else(|| read_record(db, entry.counters.at), Ok)
+    match entry.record(key) {
+        Some(record) => Ok(record),
+        // Callers keep many keys, which then need no memory of their own.
+        None => Ok(Record { key: key.clone(), ..read_record(db, entry.counters.at)? }),
+    }
 }
 
 /// Reads the record that a revision wrote under a key. `None` if there is none, or if it was purged.

@@ -77,7 +77,7 @@ impl Index {
 
     /// Adds or replaces a record, and keeps its value in memory.
     pub(crate) fn put(&mut self, record: &Record, at: Location, footprint: Footprint) {
-        let counters = Counters { create_revision: record.create_revision, at, version: record.version };
+        let counters = Counters::of(record, at);
         let entry = IndexEntry { counters, footprint, value: Some(record.value.clone()) };
         self.cached_bytes += record.value.len();
         self.cached.push_back((record.key.clone(), at));

@@ -12,6 +12,7 @@ use crate::database::layout::{Row, STATE_KEY, Tree};
 use crate::history_hash::{HistoryHash, RevisionHash};
 use crate::key::Key;
 use crate::mvcc::entry::Location;
+use crate::record::Record;
 use crate::revision::Revision;
 
 /// The state after a log entry.
@@ -120,4 +121,10 @@ pub(crate) struct Counters {
     /// The entry that wrote the record; its revision is the record's `mod_revision`.
     pub(crate) at: Location,
     pub(crate) version: u64,
+}
+
+impl Counters {
+    pub(crate) fn of(record: &Record, at: Location) -> Counters {
+        Counters { create_revision: record.create_revision, at, version: record.version }
+    }
 }

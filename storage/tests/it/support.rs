@@ -98,6 +98,7 @@ pub(crate) fn options() -> StoreOptions {
     StoreOptions {
         ballast_bytes: 0,
         value_cache_bytes: 2_000,
+        is_cached: |key| !key.as_bytes().ends_with(b"3"),
         watch_cache_events: 8,
         watch_lag_revisions: 20,
         history: HistoryBounds { age: Duration::ZERO, revisions: 10, revisions_max: 1_000 },

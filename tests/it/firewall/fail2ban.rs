@@ -165,8 +165,7 @@ fn refused_or_damaged_command_does_not_stop_the_queue() {
     fs::set_permissions(&queue, Permissions::from_mode(0o666)).expect("a mode");
     assert_has(&ctl(node, "block 192.0.2.1 --by jail --queue").failure(), &["another user"]);
     fs::set_permissions(&queue, Permissions::from_mode(0o600)).expect("a mode");
-    let _ = ctl(node, "block 172.17.0.2 --by jail --queue").success();
-    let _ = ctl(node, "block 192.0.2.1 --by jail --queue").success();
+    let _ = ctl(node, "block 172.17.0.2 192.0.2.1 --by jail --queue").success();
     wait_blocked(node, &["192.0.2.1"]);
     assert_has(&node.log(), &["is refused"]);
 }

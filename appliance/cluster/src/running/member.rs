@@ -21,6 +21,7 @@ use appliance_consensus::transport::{
 use appliance_consensus::{
     Config as RaftConfig, LogFiles, Origin, Outgoing, Raft, Sender, StartError, WalError,
 };
+use appliance_resources::ban;
 use appliance_storage::{OpenError, Reader, Store, StoreOptions};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -115,7 +116,14 @@ impl OpenMember {
         }
         let (path, cluster) = (data_dir.join(layout::STORE), Some(identity.store_cluster()));
         let store = spawn_blocking(move || {
-            let store = Store::open(&path, StoreOptions { cluster, ..StoreOptions::default() })?;
+            let store = Store::open(
+                &path,
+                StoreOptions {
+                    cluster,
+                    is_cached: |key| !ban::has_owner(key.as_bytes()),
+                    ..StoreOptions::default()
+                },
+            )?;
             if let Some(repair) = store.repair() {
                 tracing::warn!("the store was damaged and is being rebuilt: {repair:?}");
             }

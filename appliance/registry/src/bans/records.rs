@@ -1,17 +1,12 @@
 //! Recognises, finds and decodes the records of bans.
 
 use std::net::IpAddr;
-use std::sync::LazyLock;
 
 use appliance_resources::ban::{self, Ban};
-use appliance_resources::block::{BLOCK, LIST};
-use appliance_resources::expiry::Time;
-use appliance_resources::{Kind, Labels, ResourceKey};
+use appliance_resources::{Kind, Labels, ObjectMeta, ResourceKey};
 use appliance_storage::{Fatal, Key, Op, Reader, Record};
 use ipnet::IpNet;
 use serde::Deserialize;
-
-static SETS: LazyLock<String> = LazyLock::new(|| ResourceKey::prefix(Kind::GlobalNetworkSet, None));
 
 /// The fields that decide whether a set is a ban. They are faster to decode than the whole object.
 #[derive(Deserialize)]
@@ -40,23 +35,18 @@ pub fn decode(key: &Key, value: &[u8]) -> Option<Ban> {
         return None;
     }
     let Set { metadata, spec } = serde_json::from_slice(value).ok()?;
-    if !metadata.labels.contains_key(BLOCK)
-        || metadata.labels.contains_key(LIST)
-        || !metadata.finalizers.is_empty()
-    {
-        return None;
-    }
-    Ban::new(name(key)?, &spec.nets, Time::of(&metadata.annotations))
+    let Metadata { labels, annotations, finalizers } = metadata;
+    Ban::new(&ObjectMeta { labels, annotations, finalizers, ..ObjectMeta::named(name(key)?) }, &spec.nets)
 }
 
 /// The common beginning of the keys of bans, and of other blocks of one network.
 pub fn prefix() -> Key {
-    Key::from(format!("{}{}", *SETS, ban::NAME_PREFIX))
+    key(ban::NAME_PREFIX)
 }
 
 /// Whether the name in a key is that of a block with an owner. Each ban has such a key.
 pub fn has_owner(key: &Key) -> bool {
-    name(key).and_then(ban::owner_in_name).is_some()
+    ban::has_owner(key.as_bytes())
 }
 
 /// The address or the /64, if the key has the name of a ban.
@@ -67,7 +57,7 @@ pub fn net_in_key(key: &Key) -> Option<IpNet> {
 /// The beginnings of the keys of all bans that have an address.
 pub fn prefixes_of(address: IpAddr) -> Vec<Key> {
     let nets = ban::nets_with(address).into_iter();
-    nets.map(|net| Key::from(format!("{}{}.", *SETS, ban::name_without_owner(net)))).collect()
+    nets.map(|net| key(&format!("{}.", ban::name_without_owner(net)))).collect()
 }
 
 /// The stored bans that have one of these addresses.
@@ -94,5 +84,9 @@ pub(crate) fn is_change(reader: &Reader, op: &Op) -> bool {
 }
 
 fn name(key: &Key) -> Option<&str> {
-    str::from_utf8(key.as_bytes().strip_prefix(SETS.as_bytes())?).ok()
+    ban::name_in_key(key.as_bytes())
+}
+
+fn key(name: &str) -> Key {
+    Key::from(ResourceKey::global(Kind::GlobalNetworkSet, name).path())
 }

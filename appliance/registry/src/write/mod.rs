@@ -27,7 +27,7 @@ mod host_labels;
 pub mod incoming;
 mod join;
 pub(crate) mod object;
-pub mod own_blocks;
+mod own_blocks;
 pub mod plan;
 pub(crate) mod proposal;
 pub mod test_check;

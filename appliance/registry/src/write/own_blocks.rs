@@ -8,16 +8,13 @@ use appliance_planner::nets::{NetSet, entries};
 use appliance_planner::text::command_line;
 use appliance_resources::block::LIST;
 use appliance_resources::rule::cidr::net_text;
-use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
+use appliance_resources::{AnyResource, Kind, ResourceKey, Status, StatusCause};
 use appliance_storage::{Key, Op, Reader};
 use ipnet::IpNet;
 
 use crate::error::ApiError;
 use crate::spared::{self, Owner};
 use crate::stored;
-
-/// Ends the refusal of a block that has the address of its author.
-pub const LOCK_OUT: &str = "the block would lock you out";
 
 /// `own` are the addresses of the user.
 pub(super) fn check(reader: &Reader, ops: &[Op], own: &[IpAddr]) -> Result<(), ApiError> {
@@ -31,15 +28,21 @@ pub(super) fn check(reader: &Reader, ops: &[Op], own: &[IpAddr]) -> Result<(), A
     }
     let mut check = Check {
         reader,
-        own,
         never: spared::never_blocked(reader)?,
         members: spared::members(reader)?,
         stored_lists: BTreeMap::new(),
     };
     for block in blocks {
+        let refused = |why: &str| Status::forbidden(Kind::GlobalNetworkSet, &block.meta().name, why);
         for net in entries(&block) {
+            if let Some(address) = own.iter().find(|address| net.contains(*address) && !address.is_loopback())
+            {
+                let why =
+                    format!("{} your own address: the block would lock you out", subject(net, *address));
+                return Err(refused(&why).with_cause(StatusCause::LOCK_OUT).into());
+            }
             if let Some(why) = check.refusal(&block, net)? {
-                return Err(Status::forbidden(Kind::GlobalNetworkSet, &block.meta().name, &why).into());
+                return Err(refused(&why).into());
             }
         }
     }
@@ -48,7 +51,6 @@ pub(super) fn check(reader: &Reader, ops: &[Op], own: &[IpAddr]) -> Result<(), A
 
 struct Check<'a> {
     reader: &'a Reader,
-    own: &'a [IpAddr],
     never: NetSet,
     members: BTreeMap<IpAddr, Owner>,
     /// The lists that have been read so far, by name.
@@ -57,11 +59,6 @@ struct Check<'a> {
 
 impl Check<'_> {
     fn refusal(&mut self, block: &AnyResource, net: IpNet) -> Result<Option<String>, ApiError> {
-        if let Some(address) =
-            self.own.iter().find(|address| net.contains(*address) && !address.is_loopback())
-        {
-            return Ok(Some(format!("{} your own address: {LOCK_OUT}", subject(net, *address))));
-        }
         if let Some(never) = self.never.overlapping(&net).first() {
             let (net, never) = (net_text(&net), net_text(never));
             let remove = command_line(["never-block", &never, "--remove"]);

@@ -1,6 +1,7 @@
 //! The flag `--queue` of `block` and `unblock`.
 
 use appliance_planner::request::{Defaults, Request};
+use appliance_resources::command::{BlockSpec, CommandSpec};
 
 use super::send::Command;
 use crate::args::firewall::ChangeFlags;
@@ -20,10 +21,23 @@ pub(super) async fn add(
     // The node could report a mistake only in its log.
     Request::parse(&command.spec, Defaults { host: None, now: env.now.into() })?;
     let session = command.client.session().map(str::to_owned);
-    let entry = Entry { spec: command.spec, reason: env.reason.clone(), session };
-    Queue::open(&path)
-        .and_then(|queue| queue.push(&entry))
-        .map_err(|error| format!("cannot queue the command in {}: {error}", path.display()))?;
+    for spec in one_for_each_address(command.spec) {
+        let entry = Entry { spec, reason: env.reason.clone(), session: session.clone() };
+        Queue::open(&path)
+            .and_then(|queue| queue.push(&entry))
+            .map_err(|error| format!("cannot queue the command in {}: {error}", path.display()))?;
+    }
     env.console.out("Queued\n");
     Ok(ExitStatus::Success)
+}
+
+/// The author never sees the refusal of a queued block, so one refused address must not prevent the others.
+fn one_for_each_address(mut spec: CommandSpec) -> Vec<CommandSpec> {
+    let Some(mut block) = spec.block.take() else { return vec![spec] };
+    let mut commands = Vec::new();
+    for address in std::mem::take(&mut block.addresses) {
+        let block = BlockSpec { addresses: vec![address], ..block.clone() };
+        commands.push(CommandSpec { block: Some(block), ..spec.clone() });
+    }
+    commands
 }
