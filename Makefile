@@ -117,6 +117,7 @@ bench: setup-bench
 	target/release/examples/evaluator_speed
 	$(ROOT) target/release/bench
 	$(ROOT) target/release/bench_idle
+	$(ROOT) target/release/bench_edge
 	$(ROOT) target/release/bench_cluster
 	$(ROOT) target/release/bench_api
 	$(ROOT) target/release/bench_policy_tests

@@ -53,7 +53,7 @@ fn join(data_dir: Option<String>, request: &Switch) -> Result<String, Box<dyn Er
         config.peer_listen.port(),
     );
     let settings = config.join_settings(addresses);
-    let join = settings.join(data_dir.path(), &request.address, &request.token, request.node_name.as_deref());
+    let join = settings.join(data_dir.path(), request);
     let identity = runtime.block_on(join)?;
     switch::finish(&data_dir)?;
     Ok(identity.node_name)

@@ -65,7 +65,8 @@ pub(crate) struct ApiError {
 
 /// The message for a command that changes something, when the cluster has no quorum.
 pub(crate) const NO_QUORUM_FOR_CHANGES: &str = "the cluster has no quorum, so nothing can be changed now; all hosts keep enforcing their policy, and \
-     `appliance ctl cluster status` shows which hosts are missing";
+     `appliance ctl cluster status` shows which hosts are missing. For its own host, root can use `allow`, `deny` and `block` with \
+     --local --for 2h";
 
 impl ApiError {
     /// Reads a `Status`. Any other body gives an error with the HTTP code alone.

@@ -30,6 +30,7 @@ pub mod filtered_endpoints;
 pub mod interfaces;
 pub mod listeners;
 pub mod live_trace;
+pub mod local_rules;
 pub mod nat;
 pub mod network;
 pub mod nft;

@@ -88,6 +88,11 @@ impl Reporter {
         self.publish();
     }
 
+    /// Sets the local rules for the next report.
+    pub(crate) fn set_local_rules(&mut self, rules: Vec<Gap>) {
+        self.report.local_rules = rules;
+    }
+
     /// Reports the limits that do not count further sources.
     pub(crate) fn full_limits(&mut self, gaps: Vec<Gap>) {
         if self.report.full_limits == gaps {

@@ -18,12 +18,13 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="ApplianceNoQuorum"}', value: 1}]}
 
-  - name: all nodes are down
+  - name: an expired token is neither a lost quorum nor a lost member
     interval: 1m
     input_series:
-      - {series: 'up{job="appliance", instance="a"}', values: 1x7 0x2}
+      - {series: 'up{job="appliance", instance="a"}', values: 1 0x10}
+      - {series: 'up{job="appliance", instance="b"}', values: 1 0x10}
     promql_expr_test:
-      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="ApplianceNoQuorum"}', value: 1}]}
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="ApplianceScrapeFailing"}', value: 1}]}
 
   - name: one member is cut off
     interval: 1m
@@ -119,3 +120,31 @@ tests:
       - {series: 'appliance_disk_needed_bytes{job="appliance", instance="b"}', values: 100x10}
     promql_expr_test:
       - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="ApplianceDiskNearlyFull", instance="a"}', value: 1}]}
+
+  - name: one member reports about all hosts, and its own alert fires once
+    interval: 1m
+    input_series:
+      - {series: 'appliance_host_info{job="appliance", instance="a", host="scraped"}', values: 1x70}
+      - {series: 'appliance_host_gap{job="appliance", instance="a", kind="LocalRule"}', values: 1x70}
+      - {series: 'appliance_member_gap{job="appliance", instance="a", host="scraped", kind="LocalRule"}', values: 1x70}
+      - {series: 'appliance_member_gap{job="appliance", instance="a", host="local", kind="LocalRule"}', values: 1x70}
+      - {series: 'appliance_member_connected{job="appliance", instance="a", host="lost"}', values: 0x70}
+      - {series: 'appliance_member_connected{job="appliance", instance="a", host="healthy"}', values: 1x70}
+      - {series: 'appliance_member_lag_revisions{job="appliance", instance="a", host="behind"}', values: 3x70}
+      - {series: 'appliance_member_unprotected{job="appliance", instance="a", host="open"}', values: 1x70}
+      - {series: 'appliance_member_unprotected{job="appliance", instance="a", host="partly"}', values: 0x70}
+      - {series: 'appliance_member_gap{job="appliance", instance="a", host="partly", kind="Ipv6"}', values: 1x70}
+      - {series: 'appliance_member_disk_low{job="appliance", instance="a", host="full"}', values: 1x70}
+      - {series: 'appliance_member_certificate_expiry_time_seconds{job="appliance", instance="a", host="old"}', values: 1123200x70}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 70m
+        exp_samples:
+          - {labels: '{alertname="ApplianceLocalRule", instance="a"}', value: 1}
+          - {labels: '{alertname="ApplianceLocalRule", instance="local"}', value: 1}
+          - {labels: '{alertname="ApplianceMemberNotFollowing", instance="lost"}', value: 1}
+          - {labels: '{alertname="ApplianceMemberNotFollowing", instance="behind"}', value: 1}
+          - {labels: '{alertname="ApplianceHostUnprotected", instance="open"}', value: 1}
+          - {labels: '{alertname="ApplianceHostPartlyProtected", instance="partly"}', value: 1}
+          - {labels: '{alertname="ApplianceDiskNearlyFull", instance="full"}', value: 1}
+          - {labels: '{alertname="ApplianceCertificateExpiring", instance="old"}', value: 1}

@@ -4,17 +4,25 @@ groups:
   - name: appliance
     rules:
       - alert: ApplianceNoQuorum
-        expr: max by (job) (appliance_raft_has_quorum) == 0 or max by (job) (up{job=~"appliance.*"}) == 0
+        expr: max by (job) (appliance_raft_has_quorum) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: The cluster {{ $labels.job }} accepts no changes. All hosts keep their policy.
           remedy: appliance ctl cluster status
 
+      - alert: ApplianceScrapeFailing
+        expr: max by (job) (up{job=~"appliance.*"}) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus cannot read any node of {{ $labels.job }}. Its token may have expired, or all nodes are down.
+          remedy: appliance ctl credential list; appliance ctl cluster status
+
       - alert: ApplianceMemberNotFollowing
         expr: |
           group by (job, instance) (
-            up{job=~"appliance.*"} == 0
+            up{job=~"appliance.*"} < on (job) group_left max by (job) (up)
             or appliance_raft_diverged == 1
             or appliance_raft_removed == 1
             or appliance_enforcement_enabled > appliance_enforcing + appliance_disarmed
@@ -43,6 +51,14 @@ groups:
         annotations:
           summary: "The protection of {{ $labels.instance }} has a gap: {{ $labels.kind }}."
           remedy: appliance ctl status --all
+
+      - alert: ApplianceLocalRule
+        expr: appliance_host_gap{kind="LocalRule"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Root on {{ $labels.instance }} has added a rule with --local, which overrides the policy.
+          remedy: appliance ctl history disarm
 
       - alert: AppliancePolicyTestFailing
         expr: max by (job) (appliance_policy_tests_failing) == 1
@@ -73,4 +89,67 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The disk of {{ $labels.instance }} is nearly full. A full disk stops the node.
+          remedy: journalctl --vacuum-size=50M, or lower historyLimitMiB in the SafetySettings
+
+  # The same alerts for the hosts that Prometheus does not scrape, such as restricted ones. Voters and learners report about them.
+  - name: appliance-members
+    rules:
+      - alert: ApplianceMemberNotFollowing
+        expr: |
+          group by (job, host) (appliance_member_connected == 0 or appliance_member_lag_revisions > 0 or appliance_member_gap{kind="Outdated"})
+          unless on (job, host) appliance_host_info
+        for: 5m
+        labels: {severity: warning, instance: "{{ $labels.host }}"}
+        annotations:
+          summary: "{{ $labels.host }} does not follow changes of the policy. It keeps its last one."
+          remedy: appliance ctl cluster status
+
+      - alert: ApplianceHostUnprotected
+        expr: |
+          group by (job, host) (appliance_member_unprotected == 1)
+          unless on (job, host) appliance_host_info
+        for: 5m
+        labels: {severity: critical, instance: "{{ $labels.host }}"}
+        annotations:
+          summary: "{{ $labels.host }} accepts all traffic: it has no HostEndpoint, or is observed or disarmed."
+          remedy: appliance ctl cluster check
+
+      - alert: ApplianceHostPartlyProtected
+        expr: |
+          group by (job, host, kind) (appliance_member_gap{kind=~"Ipv6|Endpoint|RenamedInterface|FullLimit"} and on (job, host) appliance_member_unprotected == 0)
+          unless on (job, host) appliance_host_info
+        for: 5m
+        labels: {severity: warning, instance: "{{ $labels.host }}"}
+        annotations:
+          summary: "The protection of {{ $labels.host }} has a gap: {{ $labels.kind }}."
+          remedy: appliance ctl status --all
+
+      - alert: ApplianceLocalRule
+        expr: |
+          group by (job, host) (appliance_member_gap{kind="LocalRule"})
+          unless on (job, host) appliance_host_info
+        for: 5m
+        labels: {severity: critical, instance: "{{ $labels.host }}"}
+        annotations:
+          summary: "Root on {{ $labels.host }} has added a rule with --local, which overrides the policy."
+          remedy: appliance ctl history disarm
+
+      - alert: ApplianceCertificateExpiring
+        expr: |
+          group by (job, host) (appliance_member_certificate_expiry_time_seconds - time() < 14 * 86400)
+          unless on (job, host) appliance_host_info
+        for: 1h
+        labels: {severity: warning, instance: "{{ $labels.host }}"}
+        annotations:
+          summary: "The certificate of {{ $labels.host }} expires within 14 days, and was not renewed."
+          remedy: timedatectl; journalctl -u appliance
+
+      - alert: ApplianceDiskNearlyFull
+        expr: |
+          group by (job, host) (appliance_member_disk_low == 1)
+          unless on (job, host) appliance_host_info
+        for: 5m
+        labels: {severity: warning, instance: "{{ $labels.host }}"}
+        annotations:
+          summary: "The disk of {{ $labels.host }} is nearly full. A full disk stops the node."
           remedy: journalctl --vacuum-size=50M, or lower historyLimitMiB in the SafetySettings

@@ -9,6 +9,10 @@ use std::{
 /// The ICMPv6 types of neighbour discovery, and of multicast listener discovery, without which a switch stops forwarding it.
 pub const NEIGHBOUR_DISCOVERY: &[u8] = &[130, 131, 132, 133, 134, 135, 136, 143];
 
+/// The `SO_PRIORITY` of the node's sockets to its entry, its proxy and the APIs of members. Only a process with `CAP_NET_ADMIN` or
+/// `CAP_NET_RAW` can set it. Unlike a mark, it does not disturb policy routing. Queues read its last four bits, which are the default.
+pub const NODE_PRIORITY: u32 = 0x6170_0010;
+
 /// The UDP packets with which a host gets and renews its addresses.
 pub const DHCP: [Dhcp; 4] = [
     Dhcp { is_ipv4: true, is_ingress: false, source: Some(68), destination: 67 },
@@ -42,6 +46,8 @@ pub struct AlwaysOpen {
     pub inbound: BTreeSet<u16>,
     /// TCP addresses of the other members. All hosts of a cluster can share the set.
     pub outbound: Arc<BTreeSet<SocketAddr>>,
+    /// The outgoing TCP packets with [`NODE_PRIORITY`]. Other programs do not reach their destinations, so the evaluator ignores this.
+    pub node_sockets: bool,
     /// The addresses from which members connect to the `inbound` ports. A ClusterAccess does not apply to them.
     pub sources: Arc<BTreeSet<IpAddr>>,
     /// A member may have an address that is not known yet, so the kernel does not apply the ClusterAccess.
@@ -60,6 +66,7 @@ impl AlwaysOpen {
             forwarded_without_policy: true,
             inbound,
             sources: Arc::new(outbound.iter().map(SocketAddr::ip).collect()),
+            node_sockets: false,
             awaits_members: false,
             outbound: Arc::new(outbound),
             workloads_without_endpoints: true,

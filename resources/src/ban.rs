@@ -5,14 +5,11 @@
 //! find them by name.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::LazyLock;
 
 use ipnet::{IpNet, Ipv6Net};
 
 use crate::block::{BLOCK, LIST};
 use crate::expiry::Time;
-use crate::meta::key::ResourceKey;
-use crate::meta::kind::Kind;
 use crate::object_meta::ObjectMeta;
 use crate::rule::cidr::{net_text, parse_net};
 
@@ -60,17 +57,6 @@ pub fn owner_in_name(name: &str) -> Option<&str> {
         && hash.bytes().all(|byte| byte.is_ascii_hexdigit())
         && net.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'.' || byte == b'-');
     is_owned.then_some(owner)
-}
-
-/// The name in the key under which a GlobalNetworkSet is stored.
-pub fn name_in_key(key: &[u8]) -> Option<&str> {
-    static SETS: LazyLock<String> = LazyLock::new(|| ResourceKey::prefix(Kind::GlobalNetworkSet, None));
-    str::from_utf8(key.strip_prefix(SETS.as_bytes())?).ok()
-}
-
-/// Whether a key of the store is that of a block with an owner. Each ban has such a key.
-pub fn has_owner(key: &[u8]) -> bool {
-    name_in_key(key).and_then(owner_in_name).is_some()
 }
 
 /// The address or the /64, if this is the name of a ban.

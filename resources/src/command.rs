@@ -51,6 +51,8 @@ object! {
         "trial" => trial: Option<String>,
         /// The time from which forSeconds counts, as in RFC 3339. If omitted, the time of the node.
         "now" => now: Option<String>,
+        /// For allow, deny, block and unblock at the socket: changes only this host, without the cluster, for at most 24 hours.
+        "local" => local: bool,
         /// Whether the status has the objects.
         "showObjects" => show_objects: bool,
     }

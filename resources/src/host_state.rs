@@ -23,7 +23,7 @@ object! {
         /// Interface (it has no endpoint), Ipv6 (ipv6Support is false), Endpoint (it has an error), Outdated (the kernel lacks the
         /// current policy), Disarmed, Disabled (--no-enforce), Guests (they bypass the protection of an older version),
         /// RenamedInterface (a Deny rule or a failsafe port no longer matches it), FullLimit (a rate limit does not count
-        /// further sources) or Other.
+        /// further sources), LocalRule (root has added a rule without the cluster) or Other.
         "kind" => kind: GapKind,
         /// The name of the interface or of the object.
         "name" => name: String,
@@ -75,6 +75,8 @@ string_enum! {
         RenamedInterface,
         /// A rate limit has no room for further sources, and admits them.
         FullLimit,
+        /// Root has added a rule with `--local`.
+        LocalRule,
         /// A node of another version has reported the gap.
         #[default]
         #[serde(other)]
@@ -123,7 +125,7 @@ impl Protection {
 
 impl GapKind {
     /// All variants.
-    pub const ALL: [GapKind; 10] = [
+    pub const ALL: [GapKind; 11] = [
         GapKind::Interface,
         GapKind::Ipv6,
         GapKind::Endpoint,
@@ -133,6 +135,7 @@ impl GapKind {
         GapKind::Guests,
         GapKind::RenamedInterface,
         GapKind::FullLimit,
+        GapKind::LocalRule,
         GapKind::Other,
     ];
 
@@ -141,7 +144,7 @@ impl GapKind {
             // An endpoint with an error is closed. An interface that it misses is a gap of its own.
             GapKind::Endpoint => false,
             // The evaluator knows the packets that these gaps admit.
-            GapKind::Guests | GapKind::RenamedInterface => false,
+            GapKind::Guests | GapKind::RenamedInterface | GapKind::LocalRule => false,
             // A limit applies only to ports that are open.
             GapKind::FullLimit => false,
             GapKind::Interface

@@ -31,6 +31,7 @@
 pub mod always_open;
 mod as_number;
 pub mod ban;
+pub mod ban_key;
 pub mod block;
 pub mod check;
 pub mod command;
@@ -65,6 +66,7 @@ mod schema;
 pub mod selector;
 pub mod server_side_apply;
 pub mod services;
+pub mod sites;
 pub mod stage;
 pub mod text;
 pub mod validate;

@@ -12,6 +12,7 @@ use crate::rule::options::RuleOptions;
 use crate::rule::port::Port;
 use crate::rule::protocol::Protocol;
 use crate::rule::{Action, EntityRule, Icmp, Rule};
+use crate::sites::SITES;
 
 /// The text names this many networks of a list, and counts the others.
 const NETS_MAX: usize = 3;
@@ -151,6 +152,9 @@ pub fn selector_text(text: &str) -> String {
         _ if term == format!("has({PROTECTED})") => Some("protected hosts".to_owned()),
         Some((key, value)) if key.contains([' ', '(', '!']) || value.contains('\'') => None,
         Some((HOST, name)) => Some(name.to_owned()),
+        Some((SITES, name)) => {
+            Some(name.rsplit_once('-').map_or(name, |(readable, _hash)| readable).to_owned())
+        }
         Some((LIST, name)) => Some(format!("list {name}")),
         pair => pair.map(|(key, value)| format!("{key}={value}")),
     };

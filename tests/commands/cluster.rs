@@ -12,7 +12,7 @@ use appliance_cluster::access::role::Role;
 use appliance_cluster::records::{
     self, JOIN_PROTOCOL, MemberId, OPEN_TRIAL, author, feature_level, record_store, reported_addresses,
 };
-use appliance_registry::write::{expiry, trial_expiry};
+use appliance_registry::write::{expiry, site_sets, trial_expiry};
 use appliance_registry::{open_trial, stored};
 use appliance_resources::protection::endpoint_key;
 use appliance_resources::{AnyResource, Kind, ResourceKey};
@@ -30,7 +30,7 @@ use tempfile::TempDir;
 use time::OffsetDateTime;
 use tokio::net::UnixListener;
 
-use crate::step::{DATABASE, HOSTS, Machine, OPERATOR, PUBLIC, STRANGER, USERS, VPN, address};
+use crate::step::{AT_HOST, DATABASE, HOSTS, Machine, OPERATOR, PUBLIC, STRANGER, USERS, VPN, address};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -113,7 +113,7 @@ impl Cluster {
         self.api.cluster.records.txn(author::node(host, ""), Vec::new(), vec![op]).await.expect("a write");
     }
 
-    /// Each member with an endpoint reports its address.
+    /// Each member with an endpoint reports its address, and the leader updates those of the sites.
     pub(crate) async fn report_addresses(&self) {
         let reader = self.api.registry.reader();
         let trial = open_trial::read(reader).expect("a read");
@@ -136,6 +136,31 @@ impl Cluster {
                 .await
                 .expect("a write");
         }
+        site_sets::update(&self.api.registry, "n1").await.expect("the addresses of sites");
+    }
+
+    pub(crate) async fn see_at(&self, host: Machine, router: Machine) {
+        let store = &self.api.cluster.records;
+        let mut member = store
+            .members_local()
+            .expect("a read")
+            .into_iter()
+            .find(|member| member.name == host)
+            .expect("a member");
+        member.seen = vec![address(router)];
+        let op = record_store::put(records::member_key(member.id), &member).expect("JSON");
+        store.txn(author::node("n1", ""), Vec::new(), vec![op]).await.expect("a write");
+    }
+
+    /// The objects of `--local`.
+    pub(crate) fn local(&self) -> Objects {
+        self.api
+            .registry
+            .local_rules()
+            .changes()
+            .into_iter()
+            .filter_map(|(key, object)| Some((key, object?)))
+            .collect()
     }
 
     pub(crate) async fn pass_hour(&mut self, cleans_up: bool) {
@@ -218,6 +243,9 @@ impl Cluster {
 }
 
 fn as_user(api: &Harness, user: &str) -> Harness {
+    if user == AT_HOST {
+        return api.at_host(HOSTS[0]);
+    }
     api.as_role(user, if user == OPERATOR { Role::Operator } else { Role::Admin })
 }
 

@@ -3,12 +3,15 @@
 use appliance_tests::rng::Rng;
 
 use crate::step::{
-    Action, Command, HOSTS, Machine, OFFICE, OPERATOR, PORTS, PUBLIC, Protect, ROLES, Rule, STRANGER, Step,
-    VPN, Way, Who,
+    AT_HOST, Action, Command, HOSTS, Machine, OFFICE, OPERATOR, PORTS, PUBLIC, Protect, ROLES, ROUTERS, Rule,
+    STRANGER, Step, VPN, Way, Who,
 };
 
 /// The steps of a sequence, after the joins and the settings.
 const STEPS: usize = 12;
+
+/// Some sequences have this many more steps about edge devices.
+const EDGE_STEPS: usize = 6;
 
 struct Generator {
     rng: Rng,
@@ -40,10 +43,32 @@ pub(crate) fn sequence(seed: u64) -> Vec<Step> {
     for _ in 0..STEPS {
         generator.step();
     }
+    if generator.rng.percent(40) {
+        for _ in 0..EDGE_STEPS {
+            generator.insert_edge_step();
+        }
+    }
     generator.steps
 }
 
 impl Generator {
+    /// Adds a local rule, a rule for a site or a new address of a site somewhere after the first joins.
+    fn insert_edge_step(&mut self) {
+        let (rule, host, removes) = (self.rule(), self.host(), self.rng.percent(20));
+        let at_host = |action| Step::Run(Command { user: AT_HOST, action, on_trial: false });
+        let step = match self.rng.below(10) {
+            0..3 => at_host(Action::LocalRule { rule: Rule { own: Who::One(HOSTS[0]), ..rule }, removes }),
+            3 => at_host(Action::LocalBlock { machine: self.outsider(), removes }),
+            4..7 => Step::Move { host, router: self.one_of(&ROUTERS) },
+            _ => {
+                let rule = Rule { other: Who::SiteOf(host), ..rule };
+                Step::Run(self.command("admin", |_| Action::Add { rule, option: None, hours: None }))
+            }
+        };
+        let position = self.steps.len() - self.rng.below(STEPS as u64) as usize;
+        self.steps.insert(position, step);
+    }
+
     fn step(&mut self) {
         if self.may_have_trial && self.rng.percent(50) {
             self.may_have_trial = false;

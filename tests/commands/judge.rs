@@ -7,8 +7,8 @@ use appliance_cli::testing::Output;
 use crate::cluster::Cluster;
 use crate::model::{Model, Subject, Wanted, changed, labels, without_bans};
 use crate::observed;
-use crate::step::{Action, Command, HOSTS, OPERATOR, Rule, Step, Way, Who};
-use crate::verdicts::{NO_RULE, Verdict, is_known};
+use crate::step::{AT_HOST, Action, Command, HOSTS, OPERATOR, Rule, Step, Way, Who};
+use crate::verdicts::{LOCAL, NO_RULE, Verdict, is_known};
 
 /// The beginnings of the lines with which a command says that it has done something.
 const CLAIMS: [&str; 12] = [
@@ -88,6 +88,12 @@ impl Judge<'_> {
             Step::Wait { cleans_up } => {
                 self.cluster.pass_hour(*cleans_up).await;
                 self.model.pass_hour();
+            }
+            Step::Move { host, router } => {
+                if self.model.members.contains_key(host) {
+                    self.cluster.see_at(host, router).await;
+                    self.model.routers.insert(host, router);
+                }
             }
             Step::RequireTrial => {
                 self.cluster.require_trial().await;
@@ -204,9 +210,10 @@ impl Judge<'_> {
 /// Checks that the manual allows the success or the refusal, and changes the model.
 fn follow(model: &mut Model, command: &Command, output: &Output) -> Result<(), String> {
     let after = changed(&model.stored, &model.wanted(&command.action));
-    let is_ban = matches!(command.action, Action::Ban { .. } | Action::Unban(_));
+    let is_unguarded =
+        matches!(command.action, Action::Ban { .. } | Action::Unban(_)) || command.user == AT_HOST;
     let is_exempt =
-        command.on_trial || is_ban || matches!(command.action, Action::Confirm | Action::Join { .. });
+        command.on_trial || is_unguarded || matches!(command.action, Action::Confirm | Action::Join { .. });
     let needs_trial = model.requires_trial && !is_exempt;
     // The member runs the tests with the real clock, and has no addresses of other hosts than members.
     let is_member = |host| {
@@ -230,7 +237,7 @@ fn follow(model: &mut Model, command: &Command, output: &Output) -> Result<(), S
         let is_justified = is_impossible(model, command)
             || (needs_trial && says("require a trial"))
             || (model.has_test
-                && !is_ban
+                && !is_unguarded
                 && !(knows_test && model.passes_test(&after))
                 && says("PolicyTest"))
             || (meets_trial(model, command) && says("trial"))
@@ -259,9 +266,9 @@ fn is_impossible(model: &Model, command: &Command) -> bool {
         Action::Unprotect(host) | Action::DeleteNode(host) => is_unknown(host),
         Action::Label { host, at_node: true, .. } if !command.on_trial => is_unknown(host),
         Action::Label { host, .. } => labels(&model.stored, host).is_none(),
-        Action::Add { rule, .. } => {
-            [rule.own, rule.other].iter().any(|who| matches!(who, Who::One(host) if is_unknown(host)))
-        }
+        Action::Add { rule, .. } | Action::LocalRule { rule, .. } => [rule.own, rule.other]
+            .iter()
+            .any(|who| matches!(who, Who::One(host) | Who::SiteOf(host) if is_unknown(host))),
         Action::Rollback { only: Some(_), .. } => model.wanted(&command.action).is_empty(),
         Action::Confirm | Action::Abort => model.trial.is_none(),
         _ => false,
@@ -273,6 +280,9 @@ fn meets_trial(model: &Model, command: &Command) -> bool {
     let Some((_, tried)) = &model.trial else { return false };
     match command.action {
         Action::Confirm | Action::Abort | Action::Leave(_) | Action::Join { role: None, .. } => false,
+        Action::LocalRule { .. } | Action::LocalBlock { .. } => false,
+        // The rules for a site share its set.
+        Action::Add { rule: Rule { other: Who::SiteOf(_), .. }, .. } => true,
         // Later, the trial of a rollback can have expired objects, which the model has forgotten.
         Action::Add { rule: Rule { allows: true, way: Way::In | Way::Out, .. }, .. }
         | Action::Remove(_)
@@ -308,16 +318,21 @@ fn check_effect(model: &Model, command: &Command, wanted: &Wanted, output: &Outp
     let (rule, is_removed) = match command.action {
         Action::Add { rule, .. } => (rule, false),
         Action::Remove(rule) => (rule, true),
+        Action::LocalRule { rule, removes } => (rule, removes),
         _ => return Ok(()),
     };
-    for probe in model.probes().into_iter().filter(|probe| probe.is_named_by(&rule, &facts)) {
+    for probe in model.probes().into_iter().filter(|probe| model.names(&rule, *probe, &facts)) {
         let (verdict, cause) = model.decide(&facts, probe);
         let is_as_stated = (verdict != Verdict::Closed) == (rule.allows != is_removed);
         // The end of a deny promises no access, and a rule for everybody is not meant for blocked addresses.
         let is_obvious = (is_removed && [NO_RULE, "blocked"].contains(&cause))
             || (cause == "blocked" && rule.other == Who::Anybody);
+        // The simulated hosts send no reports, so only the first one knows its local rules.
+        let is_unknown = command.user != AT_HOST
+            && (cause == LOCAL
+                || (probe.host == HOSTS[0] && facts.contains_key(&Subject::LocalBlock(probe.other))));
         let cause = if is_removed || is_known(rule.other, &facts) { cause } else { "not protected" };
-        if !is_as_stated && !is_obvious && !warns_of(cause) {
+        if !is_as_stated && !is_obvious && !is_unknown && !warns_of(cause) {
             return Err(format!("{probe:?} is {verdict:?}, and no warning says {cause:?}"));
         }
     }

@@ -25,6 +25,8 @@ pub(crate) enum Subject {
     Block(Machine),
     Ban(Machine),
     List(Machine),
+    LocalRule(Rule),
+    LocalBlock(Machine),
     GitWeb,
     GitDatabase,
 }
@@ -51,6 +53,10 @@ pub(crate) struct Model {
     pub(crate) stored: Facts,
     /// The user of the open trial, and its changes.
     pub(crate) trial: Option<(&'static str, Wanted)>,
+    /// What only the first host enforces.
+    pub(crate) local: Facts,
+    /// The NAT router of a member.
+    pub(crate) routers: BTreeMap<Machine, Machine>,
     /// The labels of each Node.
     pub(crate) nodes: BTreeMap<Machine, Labels>,
     /// The length of the history when each member joined.
@@ -101,7 +107,11 @@ impl Model {
                 (Subject::SshOn(host), None),
             ]
             .into(),
-            Action::Abort | Action::Join { .. } | Action::Leave(_) => Wanted::new(),
+            Action::Abort
+            | Action::Join { .. }
+            | Action::Leave(_)
+            | Action::LocalRule { .. }
+            | Action::LocalBlock { .. } => Wanted::new(),
         }
     }
 
@@ -192,7 +202,10 @@ impl Model {
         let mut user = command.user;
         match command.action {
             Action::Confirm | Action::Abort => user = self.trial.take().unwrap_or_default().0,
+            Action::LocalRule { rule, removes } => self.set_local(Subject::LocalRule(rule), !removes),
+            Action::LocalBlock { machine, removes } => self.set_local(Subject::LocalBlock(machine), !removes),
             Action::Join { host, role } => {
+                self.routers.remove(host);
                 self.members.insert(host, self.history.len());
                 self.nodes.entry(host).or_default().extend(role.map(|role| (ROLE, role)));
             }
@@ -208,6 +221,10 @@ impl Model {
             self.label_nodes(&after);
         }
         self.stored = after;
+    }
+
+    fn set_local(&mut self, subject: Subject, is_added: bool) {
+        self.local = changed(&self.local, &[(subject, exists(is_added))].into());
     }
 
     /// A Node gets the changes that an administrator makes in the labels of its protection.
@@ -235,8 +252,14 @@ impl Model {
 
     /// Goes back to a snapshot. The clock goes on, and no host is a member of the new cluster.
     pub(crate) fn restore(&mut self, saved: Model) {
-        *self =
-            Model { hour: self.hour, trial: None, members: BTreeMap::new(), history: Vec::new(), ..saved };
+        *self = Model {
+            hour: self.hour,
+            trial: None,
+            members: BTreeMap::new(),
+            history: Vec::new(),
+            local: Facts::new(),
+            ..saved
+        };
         self.forget_past_hours();
     }
 
@@ -253,7 +276,9 @@ impl Model {
 
     /// What the hosts enforce.
     pub(crate) fn in_force(&self) -> Facts {
-        changed(&self.stored, &self.wanted(&Action::Confirm))
+        let mut facts = changed(&self.stored, &self.wanted(&Action::Confirm));
+        facts.extend(self.local.clone());
+        facts
     }
 }
 

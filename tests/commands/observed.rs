@@ -10,11 +10,12 @@ use appliance_resources::node_configuration::for_node;
 use appliance_resources::packet::{Packet, Path, TCP};
 use appliance_resources::protection::{COMMAND, endpoint_key};
 use appliance_resources::rule::verdict::Verdict::Allow;
+use appliance_resources::sites::SET_PREFIX;
 use appliance_resources::{AnyResource, FelixConfigurationSpec, Kind, ResourceKey};
 
 use crate::cluster::{Cluster, Objects};
 use crate::model::{FORWARD, Fact, HOURS, Labels, Model, OUTGOING, ROLE, Subject, labels};
-use crate::step::{HOSTS, Machine, PUBLIC, Way, address};
+use crate::step::{HOSTS, Machine, OFFICE, PUBLIC, STRANGER, Way, address};
 use crate::verdicts::{Probe, Verdict};
 
 /// Compares verdicts, options and labels. So it finds each change that no command has named.
@@ -41,8 +42,18 @@ pub(crate) fn compare(cluster: &Cluster, model: &Model) -> Result<(), String> {
     });
     equal("the permanent rules", options(&objects, Time(u64::MAX)), permanent.collect())?;
     equal("the stored rules", options(&stored, now), rules(&model.stored))?;
+    // A site on trial keeps its first addresses, which the model does not remember.
+    let has_site_on_trial =
+        objects.iter().any(|(key, set)| key.name.starts_with(SET_PREFIX) && stored.get(key) != Some(set));
     for probes in model.probes().chunk_by(|one, next| one.host == next.host) {
+        let mut objects = objects.clone();
+        if probes[0].host == HOSTS[0] {
+            objects.extend(cluster.local());
+        }
         for (probe, found) in probes.iter().zip(verdicts(&objects, now, probes)) {
+            if has_site_on_trial && ![OFFICE, STRANGER].contains(&probe.other) {
+                continue;
+            }
             equal(probe, found, model.decide(&facts, *probe).0)?;
         }
     }

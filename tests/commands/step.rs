@@ -9,6 +9,8 @@ pub(crate) type Machine = &'static str;
 pub(crate) const HOSTS: [Machine; 3] = ["host1", "host2", "host3"];
 pub(crate) const OFFICE: Machine = "198.51.100.1";
 pub(crate) const STRANGER: Machine = "203.0.113.1";
+/// The public addresses of sites.
+pub(crate) const ROUTERS: [Machine; 2] = ["192.0.2.1", "192.0.2.2"];
 pub(crate) const ROLES: [&str; 2] = ["web", "db"];
 pub(crate) const SSH: u16 = 22;
 pub(crate) const WEB: u16 = 80;
@@ -21,7 +23,9 @@ pub(crate) const VPN: &str = "wg0";
 
 /// The user with the role operator. The others are administrators.
 pub(crate) const OPERATOR: &str = "operator";
-pub(crate) const USERS: [&str; 3] = ["root", "admin", OPERATOR];
+/// Root at the socket of the first host.
+pub(crate) const AT_HOST: &str = "at-host";
+pub(crate) const USERS: [&str; 4] = ["root", "admin", OPERATOR, AT_HOST];
 
 pub(crate) fn address(machine: Machine) -> IpAddr {
     machine.replace("host", "10.0.0.").parse().expect("an address")
@@ -37,6 +41,11 @@ pub(crate) enum Step {
     /// An hour passes, so the open trial ends. The leader may be late with deleting what has expired.
     Wait {
         cleans_up: bool,
+    },
+    /// The cluster sees a host behind this NAT router.
+    Move {
+        host: Machine,
+        router: Machine,
     },
     RequireTrial,
     /// Stores the PolicyTest that the stranger reaches no database.
@@ -63,6 +72,15 @@ pub(crate) enum Action {
         hours: Option<usize>,
     },
     Remove(Rule),
+    /// With `--local` on the first host. It lasts longer than a sequence.
+    LocalRule {
+        rule: Rule,
+        removes: bool,
+    },
+    LocalBlock {
+        machine: Machine,
+        removes: bool,
+    },
     Block {
         machine: Machine,
         as_list: bool,
@@ -139,6 +157,7 @@ pub(crate) enum Who {
     All,
     Role(&'static str),
     One(Machine),
+    SiteOf(Machine),
 }
 
 impl Command {
@@ -208,6 +227,8 @@ impl Action {
                 };
                 format!("{rule}{option}{}", lifetime(*hours))
             }
+            Action::LocalRule { rule, removes } => format!("{rule}{}", local(*removes)),
+            Action::LocalBlock { machine, removes } => format!("block {machine}{}", local(*removes)),
             Action::Remove(rule) => format!("{rule} --remove"),
             Action::Block { machine, as_list: false, hours } => {
                 format!("block {machine}{}", lifetime(*hours))
@@ -239,6 +260,10 @@ fn flag(start: &str, value: Option<impl fmt::Display>) -> String {
     value.map(|value| format!(" {start}{value}")).unwrap_or_default()
 }
 
+fn local(removes: bool) -> &'static str {
+    if removes { " --local --remove" } else { " --local --for 24h" }
+}
+
 /// Everything ends in the middle of an hour, so the rounding of an end does not matter.
 fn lifetime(hours: Option<usize>) -> String {
     flag("--for ", hours.map(|hours| format!("{}m", hours * 60 - 30)))
@@ -257,6 +282,7 @@ impl fmt::Display for Rule {
             Who::Anybody => None,
             Who::All => Some("all".to_owned()),
             Who::Role(role) => Some(format!("role={role}")),
+            Who::SiteOf(host) => Some(format!("site-of:{host}")),
             Who::One(machine) => Some(machine.to_owned()),
         };
         write!(

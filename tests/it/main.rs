@@ -7,6 +7,7 @@ mod agreement;
 mod api;
 mod cluster;
 mod docs;
+mod edge;
 mod firewall;
 mod interop;
 mod node;

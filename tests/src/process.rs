@@ -78,3 +78,12 @@ fn kill_children(pid: u32) {
         }
     }
 }
+
+/// A process that ends with its test.
+pub struct KillOnDrop(pub Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        kill_tree(&mut self.0);
+    }
+}

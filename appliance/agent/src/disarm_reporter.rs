@@ -1,11 +1,12 @@
-//! Copies the records of `disarm` and `arm` from the data directory to the store, so that all administrators see them.
+//! Copies the records of `disarm`, `arm` and `--local` from the data directory to the store, so that all administrators see them.
 //!
 //! The commands work without a node and without a quorum, so the copies can come later.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use appliance_cluster::data_dir::files;
+use appliance_cluster::data_dir::files::{self, FileError};
+use appliance_cluster::data_dir::layout;
 use appliance_cluster::records::author;
 use appliance_registry::error::ApiError;
 use appliance_registry::registry::Registry;
@@ -23,7 +24,7 @@ pub const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_secs(10);
 
 /// Records that are copied at once. Older ones stay in the data directory.
-const COPIED_MAX: usize = 20;
+const COPIED_MAX: usize = 200;
 
 pub struct DisarmReporter {
     pub registry: Registry,
@@ -36,14 +37,17 @@ pub struct DisarmReporter {
 impl DisarmReporter {
     /// Copies new records after the start, and whenever the host is opened or closed.
     pub async fn run(mut self) {
+        let mut local_rules = self.registry.local_rules().subscribe();
         loop {
             let reported = disarmed(&self.report.borrow_and_update());
+            local_rules.mark_unchanged();
             while let Err(error) = self.copy().await {
                 tracing::debug!("cannot copy the record of a disarm to the store, will try again: {error}");
                 tokio::time::sleep(RETRY).await;
             }
-            if self.report.wait_for(|report| disarmed(report) != reported).await.is_err() {
-                return;
+            tokio::select! {
+                changed = self.report.wait_for(|report| disarmed(report) != reported) => if changed.is_err() { return },
+                _ = local_rules.changed() => {}
             }
             // The command changes the kernel before it writes the record.
             tokio::time::sleep(DISK_TIMEOUT).await;
@@ -52,9 +56,7 @@ impl DisarmReporter {
 
     /// Each record becomes a revision, so the history shows all of them.
     async fn copy(&self) -> Result<(), ApiError> {
-        let text = files::read_text(&self.records).map_err(Status::internal)?.unwrap_or_default();
-        let records: Vec<DisarmSpec> =
-            text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
+        let records = read(&self.records).map_err(Status::internal)?;
         if records.is_empty() {
             return Ok(());
         }
@@ -77,6 +79,20 @@ impl DisarmReporter {
         }
         Ok(())
     }
+}
+
+/// Records a local rule. The cluster reads the end of a disarm from the last record, so the new one repeats it.
+pub fn append(data_dir: &Path, mut record: DisarmSpec, is_disarmed: bool) -> Result<(), FileError> {
+    let path = data_dir.join(layout::DATAPLANE).join(layout::DISARMS);
+    if is_disarmed {
+        record.until = read(&path)?.pop().and_then(|last| last.until);
+    }
+    files::append_line(&path, &serde_json::to_string(&record).unwrap_or_default())
+}
+
+fn read(path: &Path) -> Result<Vec<DisarmSpec>, FileError> {
+    let text = files::read_text(path)?.unwrap_or_default();
+    Ok(text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
 }
 
 /// Until when the host is open. The report says it in its message.

@@ -62,6 +62,8 @@ pub struct Reply {
     pub coverage: Option<Coverage>,
     pub interfaces: Interfaces,
     pub inventory: Option<Inventory>,
+    /// The objects that only this host enforces.
+    pub local_rules: Vec<serde_json::Value>,
 }
 
 impl Reply {
@@ -97,6 +99,7 @@ impl Reply {
             ssh_ports: if request.ssh { host::ssh_ports().into_iter().collect() } else { Vec::new() },
             inventory: if request.inventory { inventory } else { None },
             state: Some(state),
+            local_rules: local.registry.local_rules().encode(),
             coverage: if request.preview { own.coverage() } else { None },
             interfaces: if request.preview { host_state::interfaces() } else { Interfaces::new() },
         }

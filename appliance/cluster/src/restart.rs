@@ -3,8 +3,10 @@
 //! Some changes need a stopped node, for example the replacement of its data. The request for such a change is
 //! written to the data directory first, so that a crash before the restart has the same result.
 
+use std::ffi::CString;
 use std::io;
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 
@@ -31,6 +33,15 @@ impl Restart {
     /// Waits for a request and returns its reason.
     pub async fn requested(&self) -> &str {
         self.0.wait().await
+    }
+}
+
+/// The kernel names a process after its file, which is `exe` after [`exec`]. Call this on the main thread.
+pub fn restore_process_name() {
+    let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    if let Some(Ok(name)) = program.file_name().map(|name| CString::new(name.as_encoded_bytes())) {
+        // The node also works with the other name.
+        let _ = rustix::thread::set_name(&name);
     }
 }
 

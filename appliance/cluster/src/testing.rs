@@ -99,6 +99,7 @@ impl TestMember {
         .expect("raft starts");
         let keyring = Arc::new(keyring);
         let cluster = ClusterHandle {
+            entry: None,
             records: RecordStore::new(raft.clone(), reader.clone()),
             keyring,
             alarms: Alarms::default(),

@@ -20,6 +20,7 @@ pub mod error;
 pub mod expired_protection;
 pub mod failing_tests;
 pub mod history;
+pub mod local_rules;
 pub mod open_trial;
 pub mod options;
 pub mod parallel;

@@ -4,11 +4,16 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use appliance_analysis::evaluator::Changes;
-use appliance_cluster::records::{self, OPEN_TRIAL, feature_level, reported_addresses};
+use appliance_cluster::records::record_store::get_local;
+use appliance_cluster::records::{
+    self, MemberId, MemberRecord, OPEN_TRIAL, feature_level, reported_addresses,
+};
 use appliance_planner::never_block::Remainder;
 use appliance_planner::rollback::Rollback;
+use appliance_planner::sites;
 use appliance_planner::source::{PlanError, Source};
 use appliance_resources::network::HostNetwork;
+use appliance_resources::sites::Visibility;
 use appliance_resources::{AnyResource, Kind, Reason, ReportedAddresses, ResourceKey, Status};
 use appliance_storage::{Key, Reader, Record, Revision};
 use ipnet::IpNet;
@@ -30,6 +35,8 @@ pub(crate) struct StoreSource<'a> {
     /// The revision of the record of the open trial. Zero without a trial.
     pub(crate) trial_revision: Revision,
     on_trial: Changes,
+    /// For a command with `--local`: the objects that only this host has.
+    pub(crate) local: Vec<AnyResource>,
 }
 
 impl StoreSource<'_> {
@@ -45,6 +52,7 @@ impl StoreSource<'_> {
             bans: registry.bans(),
             revision,
             trial_revision,
+            local: Vec::new(),
             on_trial: on_trial.unwrap_or_default(),
         })
     }
@@ -52,6 +60,9 @@ impl StoreSource<'_> {
 
 impl Source for StoreSource<'_> {
     fn get(&self, key: &ResourceKey) -> Result<Option<AnyResource>, PlanError> {
+        if let Some(local) = self.local.iter().find(|local| local.key() == *key) {
+            return Ok(Some(local.clone()));
+        }
         self.reader.get(&Key::from(key.path())).map_err(unreadable)?.as_ref().map(decode).transpose()
     }
 
@@ -67,6 +78,7 @@ impl Source for StoreSource<'_> {
             .iter()
             .filter(|record| selection.selects(record))
             .filter_map(|record| decode(record).ok())
+            .chain(self.local.iter().filter(|local| local.kind() == kind).cloned())
             .collect())
     }
 
@@ -105,6 +117,17 @@ impl Source for StoreSource<'_> {
 
     fn member_addresses(&self) -> Result<Vec<IpAddr>, PlanError> {
         Ok(spared::members(self.reader).map_err(unreadable)?.into_keys().collect())
+    }
+
+    fn visibility(&self, host: &str) -> Result<Visibility, PlanError> {
+        let Some(id) = get_local::<MemberId>(self.reader, &records::name_key(host)).map_err(unreadable)?
+        else {
+            return Ok(Visibility::default());
+        };
+        let member =
+            get_local::<MemberRecord>(self.reader, &records::member_key(id.value)).map_err(unreadable)?;
+        let network = self.network(host)?.unwrap_or_default();
+        Ok(member.map(|member| member.value.visibility(&network)).unwrap_or_default())
     }
 
     fn joined_after(&self, host: &str, revision: u64) -> Result<bool, PlanError> {
@@ -149,7 +172,10 @@ pub async fn read_past(registry: &Registry, rollback: &mut Rollback) -> Result<(
     rollback.past = records.iter().map(decode).collect::<Result<_, _>>()?;
     // The guard would refuse the whole rollback for a block of a network that is never blocked now.
     let never = spared::never_blocked(registry.reader())?;
-    for object in std::mem::take(&mut rollback.past) {
+    let source = StoreSource::new(registry)?;
+    for mut object in std::mem::take(&mut rollback.past) {
+        // The earlier address of a site may belong to somebody else now.
+        sites::refresh(&source, &mut object)?;
         match Remainder::of(&object, &never) {
             Remainder::Unaffected | Remainder::Conflict(_) => rollback.past.push(object),
             Remainder::Part(rest) => rollback.past.push(*rest),

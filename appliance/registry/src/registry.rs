@@ -12,6 +12,7 @@ use appliance_storage::{Fatal, Key, Reader, Record, Revision};
 use crate::bans::Bans;
 use crate::error::{ApiError, expired, too_new, unavailable};
 use crate::history::History;
+use crate::local_rules::LocalRules;
 use crate::open_trial::{self, TrialClock};
 use crate::options::Freshness;
 use crate::policy_cache::cache::PolicyCache;
@@ -34,6 +35,7 @@ pub struct Registry {
     history: History,
     trial_clock: TrialClock,
     policy: PolicyCache,
+    local_rules: LocalRules,
     pub(crate) test_runs: TestRuns,
     pub(crate) set_budget: SetBudget,
     /// Held during each tested write, because only one of two concurrent ones could succeed.
@@ -66,10 +68,15 @@ impl Registry {
             has_reports: false,
             trial_clock: TrialClock::default(),
             policy: PolicyCache::default(),
+            local_rules: LocalRules::default(),
             test_runs: TestRuns::default(),
             set_budget: SetBudget::default(),
             tested_writes: Arc::default(),
         }
+    }
+
+    pub fn local_rules(&self) -> &LocalRules {
+        &self.local_rules
     }
 
     pub fn bans(&self) -> &Bans {

@@ -3,11 +3,13 @@
 //! This file collects what the planner cannot read from the store. The registry plans and writes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use appliance_agent::{listeners, services};
 use appliance_planner::block::{Block, Unblock};
 use appliance_planner::list::List;
 use appliance_planner::list_source::Origin;
+use appliance_planner::local;
 use appliance_planner::plan::Plan;
 use appliance_planner::protect::{Protect, SshSearch};
 use appliance_planner::request::{Defaults, Request};
@@ -19,6 +21,7 @@ use appliance_registry::options::{Freshness, WriteOptions};
 use appliance_registry::policy_cache::prepared;
 use appliance_registry::write::block_audit::Audit;
 use appliance_registry::write::command::{Command, Done, NewTrial};
+use appliance_registry::write::local::LocalCommand;
 use appliance_registry::write::transaction::{Action, Change};
 use appliance_registry::{planner_source, warnings};
 use appliance_resources::command::{self as wire, CommandSpec, CommandStatus, WarningReason};
@@ -37,6 +40,7 @@ use crate::request::{Scope, Verb};
 use crate::response::body;
 use crate::verbs::trials::hosts;
 use crate::verbs::{create, transaction};
+use crate::{host_services, local_command};
 
 /// Limit for the body: a list with a million of the longest networks.
 const BODY_BYTES_MAX: usize = 48 * 1024 * 1024;
@@ -50,15 +54,28 @@ pub(crate) fn body_bytes_max(call: &Call<'_>) -> usize {
 }
 
 pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
-    let (options, mut author) = (call.write_options("CreateOptions")?, call.author_with_request_id()?);
-    let Parsed { mut request, now, trial, shows_objects } = parse(api, call, read_spec(call, body)?)?;
+    let options = call.write_options("CreateOptions")?;
+    // After a refusal, a request with an id looks for its earlier result with a write, which a restricted host must not send.
+    let mut author = if api.cluster().restricted { call.author()? } else { call.author_with_request_id()? };
+    let Parsed { mut request, now, trial, shows_objects, local } = parse(api, call, read_spec(call, body)?)?;
+    if let Request::Rules(rules) = &mut request {
+        rules.own_host = describe_own_host(api).await;
+    }
+    if let Some(duration) = local {
+        let command = LocalCommand { request: &request, now, duration, dry_run: options.dry_run };
+        return queries::created(
+            wire::KIND,
+            &json!({}),
+            &local_command::run(api, call, &command, shows_objects).await?,
+        );
+    }
     // The members, the history and the warnings have no condition in the write.
     if let Err(error) = api.registry.wait_until_fresh(Freshness::Latest).await {
         return Err(without_retry_of_ban(error, call, &request));
     }
     match &mut request {
         Request::Protect(protect) => add_hosts(api, call, protect).await?,
-        Request::Rules(rules) => rules.own_host = describe_own_host(api).await,
+        Request::Rules(rules) => rules.with_local_rules = local_command::hosts_with_rules(api).await?,
         Request::Rollback(rollback) => {
             planner_source::read_past(&api.registry, rollback).await?;
             if author.reason.is_empty() {
@@ -145,6 +162,8 @@ struct Parsed {
     now: Time,
     trial: Option<String>,
     shows_objects: bool,
+    /// With `local`, how long its objects last.
+    local: Option<Duration>,
 }
 
 fn read_spec(call: &Call<'_>, body: Bytes) -> Result<CommandSpec, ApiError> {
@@ -166,13 +185,18 @@ fn refuse_empty_lists(spec: &Value) -> Result<(), String> {
 }
 
 fn parse(api: &Api, call: &Call<'_>, spec: CommandSpec) -> Result<Parsed, ApiError> {
+    let mut local = None;
+    if spec.local {
+        local_command::authorise(call)?;
+        local = Some(local::duration(&spec).unwrap_or_default());
+    }
     let now = match &spec.now {
         Some(text) => text.parse().map_err(|why| Status::bad_request(format!("spec.now {why}")))?,
         None => call.now.into(),
     };
     let request =
         Request::parse(&spec, Defaults { host: own_host(api, call), now }).map_err(Status::bad_request)?;
-    Ok(Parsed { request, now, trial: spec.trial, shows_objects: spec.show_objects })
+    Ok(Parsed { request, now, trial: spec.trial, shows_objects: spec.show_objects, local })
 }
 
 /// The host on which the client runs, if it uses the socket.
@@ -206,7 +230,8 @@ async fn add_hosts(api: &Api, call: &Call<'_>, protect: &mut Protect) -> Result<
         }
         let nodes = members.iter().map(|member| member.name.clone()).collect();
         replies =
-            exposure::ask(api, services::Request { nodes, ssh, inventory: true, ..Default::default() }).await;
+            host_services::ask(api, services::Request { nodes, ssh, inventory: true, ..Default::default() })
+                .await;
     }
     let session = call.ssh_connections().first().map(|session| session.local.port());
     for member in members {

@@ -133,16 +133,27 @@ impl Harness {
         Harness::new(TestRegistry::of(TestMember::removed().await))
     }
 
-    fn new(TestRegistry { registry, raft, cluster, dir }: TestRegistry) -> Harness {
+    /// Another API over the same store, whose socket is on this host.
+    pub fn at_host(&self, name: &str) -> Harness {
+        Harness::named(name, self.registry.clone(), self.cluster.clone(), self._dir.clone())
+    }
+
+    fn new(TestRegistry { registry, cluster, dir, .. }: TestRegistry) -> Harness {
+        Harness::named("n1", registry, cluster, dir)
+    }
+
+    fn named(name: &str, registry: Registry, cluster: ClusterHandle, dir: Arc<TempDir>) -> Harness {
+        let raft = registry.raft().clone();
         let (shutdown, load) = (CancellationToken::new(), Arc::new(Load::default()));
         let (in_force, trial) = watch::channel(None);
         let options = ApiOptions {
-            node_name: "n1".to_owned(),
+            node_name: name.to_owned(),
             cluster: cluster.clone(),
             join: JoinSettings {
                 addresses: OwnAddresses::new(Vec::new(), 6443, 2380),
                 node_name: None,
                 join: None,
+                proxy: None,
                 replica_only: false,
             },
             default_objects: Vec::new(),

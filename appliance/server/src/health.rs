@@ -11,6 +11,7 @@ use http::StatusCode;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
+use crate::metrics::members::MemberGauges;
 use crate::metrics::to_prometheus_text;
 use crate::request::Probe;
 use crate::response::{accept, typed};
@@ -84,10 +85,10 @@ fn report(probe: &str, checks: &[Check], verbose: bool) -> (StatusCode, String) 
 }
 
 /// The metrics of this node.
-pub(crate) fn metrics(api: &Api, call: &Call<'_>) -> Answer {
+pub(crate) async fn metrics(api: &Api, call: &Call<'_>) -> Answer {
     const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
-    let text = api.options.metrics.encode().map_err(|error| {
+    let text = api.options.metrics.encode(MemberGauges::read(api.cluster()).await?).map_err(|error| {
         ApiError::from(appliance_resources::Status::internal(format!("cannot encode the metrics: {error}")))
     })?;
     Ok(match accept::prefers_prometheus_text(call.accept()) {

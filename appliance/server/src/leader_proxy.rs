@@ -5,11 +5,8 @@
 use std::sync::Arc;
 
 use appliance_client::{Body, tls_error};
-use appliance_cluster::members::cluster_handle::ClusterHandle;
 use appliance_cluster::peers::member_client::{self, RequestError, Server};
 use appliance_cluster::pki::authority::COMMON_SERVER_NAME;
-use appliance_cluster::records::record_store::RecordStoreError;
-use appliance_cluster::records::{self, MemberId, MemberRecord};
 use appliance_protocol::header::FORWARDED;
 use appliance_registry::error::unavailable;
 use futures_util::StreamExt as _;
@@ -27,7 +24,7 @@ pub(crate) async fn forward(api: &Api, call: &Call<'_>) -> Answer {
     if call.is_forwarded() {
         return Err(unavailable(failure).into());
     }
-    for server in leader_servers(api.cluster())? {
+    for server in api.cluster().leader_servers()? {
         match send(&server, api.cluster().client_tls(), call).await {
             Ok(response) => return Ok(pass_on(response)),
             Err(error) => failure = error.to_string(),
@@ -49,13 +46,6 @@ fn pass_on(response: http::Response<hyper::body::Incoming>) -> http::Response<Ap
     answer
 }
 
-/// Each address of the leader's API; none if there is no leader.
-pub(crate) fn leader_servers(cluster: &ClusterHandle) -> Result<Vec<Server>, RecordStoreError> {
-    let Some(leader) = cluster.records.raft().status().leader else { return Ok(Vec::new()) };
-    let record = cluster.records.get_local::<MemberRecord>(&records::member_key(MemberId(leader)))?;
-    Ok(record.map(|record| cluster.servers(record.value)).unwrap_or_default())
-}
-
 async fn send(
     leader: &Server,
     tls: Arc<rustls::ClientConfig>,
@@ -65,7 +55,9 @@ async fn send(
     let mut request = http::Request::new(Body::default());
     *request.uri_mut() = call.uri().clone();
     request.headers_mut().insert(HOST, HeaderValue::from_static(COMMON_SERVER_NAME));
-    request.headers_mut().insert(FORWARDED, HeaderValue::from_static("true"));
+    if leader.is_one_member() {
+        request.headers_mut().insert(FORWARDED, HeaderValue::from_static("true"));
+    }
     if let Some(accept) = call.accept().and_then(|accept| HeaderValue::from_str(accept).ok()) {
         request.headers_mut().insert(ACCEPT, accept);
     }

@@ -25,11 +25,14 @@ pub(crate) mod command;
 #[cfg(any(test, feature = "testing"))]
 pub mod harness;
 pub(crate) mod health;
+pub(crate) mod host_reports;
+mod host_services;
 pub(crate) mod kubernetes;
 pub(crate) mod leader_proxy;
 pub mod listen;
 pub mod lists;
 pub mod load;
+pub(crate) mod local_command;
 pub mod metrics;
 pub(crate) mod queries;
 pub(crate) mod request;

@@ -70,7 +70,8 @@ impl Api {
             return error;
         }
         let message = format!(
-            "{error}. This host is restricted, so root can only read here. Run the command on an unrestricted host"
+            "{error}. This host is restricted, so root can only read here. Run the command on an unrestricted host. For this \
+             host alone, allow, deny and block take --local --for 2h"
         );
         Status { message, ..error.status().clone() }.into()
     }
@@ -96,7 +97,7 @@ impl Api {
         call.refuse_impersonation()?;
         match target.map_err(|error| ApiError::from(*error))? {
             Target::Probe(probe) => health::probe(self, *probe, call).await,
-            Target::Metrics => health::metrics(self, call),
+            Target::Metrics => Box::pin(health::metrics(self, call)).await,
             Target::Version => discovery::version(self.options.commit),
             Target::CoreVersions => discovery::core_versions(call),
             Target::CoreResources => discovery::core_resources(),

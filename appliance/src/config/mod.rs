@@ -84,6 +84,7 @@ impl Config {
             addresses,
             node_name: self.node_name.clone(),
             join: self.join.clone(),
+            proxy: self.proxy.clone(),
             replica_only: self.replica_only,
         }
     }

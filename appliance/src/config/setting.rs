@@ -79,6 +79,10 @@ impl Values {
         let SourcedValue { value: Some(value), source, line } = &self.0[name] else { return Ok(None) };
         parse(value).map(Some).map_err(|reason| {
             let origin = line.map_or_else(|| source.to_string(), |line| format!("{source}:{line}"));
+            if name == "proxy" {
+                // The value can have a password.
+                return format!("--{name} (from {origin}): {reason}");
+            }
             format!("--{name}: \"{value}\" (from {origin}): {}", lookalike(value).unwrap_or(reason))
         })
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use appliance_cluster::access::token::TokenText;
 use appliance_cluster::address::{Host, JoinTarget, parse_member_address, parse_node_name};
+use appliance_cluster::peers::entry::ProxySetting;
 use tracing_subscriber::filter::Targets;
 
 use super::setting::{SWITCH, Setting, Values, unset, value};
@@ -58,6 +59,8 @@ settings! {
     "advertise-address", unset("ADDRESS[,…]") => advertise: Option<Vec<Host>> = optional(parse_advertise);
     /// Join the cluster of this member [default: form a new cluster]
     "join", unset("HOST:PORT") => join: Option<JoinTarget> = optional(parse_member_address);
+    /// HTTP proxy on the way to the address of the join, as USER:PASSWORD@HOST:PORT; NO_PROXY applies [default: the last one]
+    "proxy", Setting { secret: true, ..unset("URL|off") } => proxy: Option<ProxySetting> = optional(ProxySetting::parse);
     /// The join token printed by `appliance ctl token create`
     "token", Setting { secret: true, ..unset("TOKEN") }
         => token: Option<TokenText> = optional(|text| Ok(TokenText(text.to_owned())));

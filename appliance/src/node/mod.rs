@@ -7,6 +7,7 @@
 mod allocator;
 pub(crate) mod boot_copy;
 mod default_objects;
+mod listeners;
 pub(crate) mod logging;
 pub(crate) mod running_node;
 pub(crate) mod signals;

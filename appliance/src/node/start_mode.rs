@@ -14,6 +14,7 @@ use appliance_cluster::data_dir::node_identity::{self, IdentityError, NodeIdenti
 use appliance_cluster::host;
 use appliance_cluster::join::client::{self, JoinError, JoiningNode};
 use appliance_cluster::join::search::{self, Answer};
+use appliance_cluster::peers::entry::Entry;
 use appliance_cluster::peers::peers_file;
 use appliance_cluster::pki::key_files::KeyFiles;
 use appliance_cluster::pki::tls;
@@ -130,13 +131,20 @@ impl StartMode {
                 if reseed::requested(data_dir).is_none() {
                     client::remove_unfinished(data_dir);
                 }
+                if let Err(error) =
+                    Entry::update(data_dir, &identity, config.join.as_ref(), config.proxy.as_ref())
+                {
+                    tracing::error!("the new settings for join and proxy have no effect: {error}");
+                }
                 identity
             }
             StartMode::NewCluster(identity) => {
                 node_identity::save(data_dir, &identity)?;
                 identity
             }
-            StartMode::Join { target, .. } => joiner.join(&target, config.token.as_ref()).await?,
+            StartMode::Join { target, .. } => {
+                joiner.join(&Entry::new(&target, config.proxy.as_ref()), config.token.as_ref()).await?
+            }
         };
         match reseed::requested(data_dir).filter(|_| !identity.removed) {
             Some(reason) => Ok(reseed::reseed(joiner, &identity, &reason).await?),

@@ -1,8 +1,8 @@
 //! Starts all parts of a node. The order of the steps in [`start`] matters:
 //!
 //! - The last enforced policy is restored first, because every later step can fail or wait.
-//! - The listeners are bound before the store is opened, but accept no connections until the end. A port in use is
-//!   reported early, and early clients wait instead of being refused.
+//! - The listeners are bound before the store is opened, but accept no connections until the end. A second node is
+//!   noticed early, and early clients wait instead of being refused.
 //! - Only a join, or the replacement of lost data, waits for other members.
 //! - Enforcement starts before the API: it must not wait for clients. The kernel keeps the last ruleset until the
 //!   node knows the whole current state.
@@ -16,21 +16,20 @@ use appliance_agent::connections::local::LocalConnections;
 use appliance_agent::enforce::enforcer::{Enforcer, EnforcerContext};
 use appliance_agent::live_trace::local::LocalTracer;
 use appliance_agent::questions;
-use appliance_cluster::address::Host;
 use appliance_cluster::data_dir::node_identity::{self, NodeIdentity};
 use appliance_cluster::data_dir::{DataDir, hardware};
 use appliance_cluster::join::client::JoiningNode;
 use appliance_cluster::join::switch;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
+use appliance_cluster::peers::entry::Entry;
 use appliance_cluster::peers::own_addresses::OwnAddresses;
 use appliance_cluster::peers::peers_file;
-use appliance_cluster::pki::key_files::KeyFiles;
 use appliance_cluster::pki::keyring::{Keyring, KeyringError, KeyringOptions};
 use appliance_cluster::pki::node_keys::{NodeSubject, Rights};
 use appliance_cluster::records::record_store::{self, RecordStore};
 use appliance_cluster::records::{self, MemberRecord, author};
 use appliance_cluster::recovery::{recover, reseed};
-use appliance_cluster::restart::Restart;
+use appliance_cluster::restart::{self, Restart};
 use appliance_cluster::running::member::{Member, MemberError, MemberOptions, OpenMember};
 use appliance_cluster::running::own_record;
 use appliance_cluster::status::alarms::Alarms;
@@ -39,16 +38,13 @@ use appliance_cluster::tasks::{Lifetime, Tasks};
 use appliance_cluster::{VERSION, host};
 use appliance_registry::registry::Registry;
 use appliance_resources::{AnyResource, Kind};
-use appliance_server::listen::bind::{self, ListenError};
-use appliance_server::listen::tls_listener::TlsListener;
 use appliance_server::listen::unavailable::UnavailableResponder;
-use appliance_server::listen::unix_listener::SocketListener;
 use appliance_storage::Reader;
 use time::OffsetDateTime;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use crate::config::Config;
+use crate::node::listeners::{Listeners, is_restricted};
 use crate::node::running_node::{ApiServers, BoxError, Ending, RunningNode};
 use crate::node::signals::Signals;
 use crate::node::start_mode::{self, StartMode};
@@ -68,6 +64,7 @@ const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) fn run(config: Config) -> Result<Ending, BoxError> {
     #[cfg(target_env = "gnu")]
     super::allocator::configure();
+    restart::restore_process_name();
     logging::start(config.log.clone());
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(config.worker_threads)
@@ -107,30 +104,30 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
     let kernel = Enforcer::check(config.enforcer())?;
 
     let (data_dir, mode) = open_data_dir(&config).await?;
-    let mut listeners = Listeners::bind(&config, is_restricted(&data_dir)).await?;
+    let mut listeners = Listeners::bind(&config, &data_dir).await?;
     // Now no other node enforces on this host, and changes by others in its table can be reverted.
     let last_ruleset = Enforcer::keep_last_ruleset(config.enforcer(), &data_dir);
     let addresses = listeners.addresses(&config, mode.recorded_hosts(data_dir.path()));
     let mut identity = enter_mode(mode, &config, &data_dir, &listeners, &addresses).await?;
-    if is_restricted(&data_dir) {
-        (listeners.network, listeners.peer) = (None, None);
-    }
+    listeners.close_unneeded(&data_dir);
     if identity.removed {
         tracing::warn!(
             "the cluster has removed this host; it keeps its last policy. To join again: appliance ctl join"
         );
     }
 
-    let Listeners { socket, network, peer, .. } = listeners;
     let mut tasks = Tasks::default();
-    let started = start_member(&config, &data_dir, &identity, &addresses, peer, &mut tasks).await;
+    let started = start_member(&config, &data_dir, &identity, &addresses, &mut listeners, &mut tasks).await;
     let (mut member, cluster) = match started {
         Err(error) if error.downcast_ref().is_some_and(MemberError::is_data_loss) => {
             return request_reseed(&data_dir, &identity, error);
         }
         started => started?,
     };
+    let Listeners { socket, network, problems, .. } = listeners;
+    report_taken_ports(&cluster, &problems);
     let registry = Registry::new(member.raft.clone(), member.reader.clone());
+    registry.local_rules().open(&config.run_dir);
     let tracer = LocalTracer::new(&identity.node_name);
     let context = EnforcerContext {
         settings: config.enforcer(),
@@ -182,7 +179,10 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
 
     let listening = match &network {
         Some(network) => format!("{} and https://{}", socket.path().display(), network.address()),
-        None => format!("{} only, because this host is restricted", socket.path().display()),
+        None if cluster.restricted => {
+            format!("{} only, because this host is restricted", socket.path().display())
+        }
+        None => format!("{} only", socket.path().display()),
     };
     let servers = ApiServers::start(
         socket,
@@ -225,37 +225,6 @@ async fn open_data_dir(config: &Config) -> Result<(DataDir, StartMode), BoxError
     Ok((data_dir, mode))
 }
 
-/// Whether the node has the certificate of a restricted host.
-fn is_restricted(data_dir: &DataDir) -> bool {
-    KeyFiles::try_load(data_dir.path()).is_some_and(|keys| keys.rights().is_restricted)
-}
-
-/// A restricted host has only the socket.
-struct Listeners {
-    socket: SocketListener,
-    network: Option<TlsListener>,
-    peer: Option<TcpListener>,
-    peer_port: u16,
-}
-
-impl Listeners {
-    async fn bind(config: &Config, is_restricted: bool) -> Result<Listeners, ListenError> {
-        let socket = SocketListener::bind(&config.run_dir).await?;
-        if is_restricted {
-            return Ok(Listeners { socket, network: None, peer: None, peer_port: config.peer_listen.port() });
-        }
-        let network = TlsListener::bind(config.api_listen)?;
-        let (peer, address) = bind::peers(config.peer_listen)?;
-        Ok(Listeners { socket, network: Some(network), peer: Some(peer), peer_port: address.port() })
-    }
-
-    /// The addresses on which others reach the listeners.
-    fn addresses(&self, config: &Config, recorded: Vec<Host>) -> OwnAddresses {
-        let api = self.network.as_ref().map_or(config.api_listen, TlsListener::address);
-        OwnAddresses::choose(config.own_hosts(), recorded, api.port(), self.peer_port)
-    }
-}
-
 /// Returns the identity of the node. A new node joins or forms its cluster here.
 async fn enter_mode(
     mode: StartMode,
@@ -294,7 +263,7 @@ async fn start_member(
     data_dir: &DataDir,
     identity: &NodeIdentity,
     addresses: &OwnAddresses,
-    listener: Option<TcpListener>,
+    listeners: &mut Listeners,
     tasks: &mut Tasks,
 ) -> Result<(Member, ClusterHandle), BoxError> {
     let open = OpenMember::open(&config.raft(), data_dir, identity).await?;
@@ -305,12 +274,13 @@ async fn start_member(
         identity,
         addresses: addresses.clone(),
         site: config.site.clone().unwrap_or_default(),
-        join: config.join.as_ref().map(ToString::to_string),
+        ports: listeners.ports(),
+        is_restricted: is_restricted(data_dir),
         has_moved: hardware::has_moved(data_dir.path(), identity.member_id, &host::hardware_addresses()),
         keyring: &keyring,
         replica_keepalive: config.replica_keepalive,
         reports: reports.clone(),
-        listener,
+        listener: listeners.peer.take(),
     };
     let member = Member::start(open, options, tasks).await?;
     let cluster = cluster_handle(config, data_dir, identity, &member, keyring, reports);
@@ -330,6 +300,14 @@ fn request_reseed(
     tracing::error!("a new copy is fetched from the other members, because of this error: {error}");
     reseed::request(data_dir.path(), &error.to_string())?;
     Ok(None)
+}
+
+fn report_taken_ports(cluster: &ClusterHandle, problems: &[String]) {
+    let name = &cluster.node_name;
+    let alarm = |problem| {
+        format!("{name} enforces its policy, but cannot listen on its {problem}, and restart the node")
+    };
+    cluster.alarms.set("ports", problems.iter().map(alarm).collect());
 }
 
 fn log_settings(config: &Config) {
@@ -381,6 +359,7 @@ fn cluster_handle(
         alarms: Alarms::default(),
         reports,
         transport: member.transport_status(),
+        entry: Entry::load(data_dir.path(), identity),
         cluster_id: identity.cluster_id.clone(),
         recovered_from: identity.recovered_from.clone(),
         member: identity.member_id,

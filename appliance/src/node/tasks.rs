@@ -15,7 +15,7 @@ use appliance_cluster::tasks::{Lifetime, Tasks};
 use appliance_registry::failing_tests;
 use appliance_registry::history::compaction;
 use appliance_registry::registry::Registry;
-use appliance_registry::write::{block_audit, expiry, trial_expiry};
+use appliance_registry::write::{block_audit, expiry, site_sets, trial_expiry};
 use appliance_server::listen::unix_listener::SOCKET;
 use appliance_server::lists;
 
@@ -80,6 +80,8 @@ pub(super) fn of_policy(
         tasks.spawn("list downloads", lists::task::run(cluster.clone(), registry.clone()));
     }
     tasks.spawn("SSH search", ssh_after_join::run(cluster.clone(), registry.clone()));
+    tasks.spawn("site addresses", site_sets::run(registry.clone(), node_name.clone()));
+    tasks.spawn("local rules", registry.local_rules().clone().remove_expired());
     tasks.spawn("expiry", expiry::run(registry.clone(), node_name.clone()));
     tasks.spawn("trial expiry", trial_expiry::run(registry.clone(), node_name));
     tasks.spawn("queued bans", appliance_cli::send_queued_bans(config.run_dir.join(SOCKET)));

@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, ToSocketAddrs};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
@@ -38,12 +38,12 @@ pub enum ConnectError {
 
 /// Connects to a server whose certificate has `name`. The time limit applies to TCP, and again to the TLS handshake.
 pub async fn connect(
-    address: impl ToSocketAddrs,
+    tcp: impl Future<Output = io::Result<TcpStream>>,
     name: &str,
     tls: Arc<ClientConfig>,
     time_limit: Duration,
 ) -> Result<TlsStream, ConnectError> {
-    let stream = timeout(time_limit, TcpStream::connect(address)).await;
+    let stream = timeout(time_limit, tcp).await;
     let stream = stream.map_err(|_| ConnectError::TimedOut)?.map_err(ConnectError::Tcp)?;
     let name =
         ServerName::try_from(name.to_owned()).map_err(|error| ConnectError::Tls(io::Error::other(error)))?;

@@ -95,6 +95,10 @@ pub(crate) struct Join {
     /// Name of this node in the cluster [default: the host name in lower case]
     #[arg(long, value_name = "NAME")]
     pub(crate) node_name: Option<String>,
+    /// Connect through this HTTP proxy, now and later: http://USER:PASSWORD@HOST:PORT [default: the setting of the node]
+    #[arg(long, value_name = "URL")]
+    #[allow(rustdoc::bare_urls, reason = "this is a help text")]
+    pub(crate) proxy: Option<String>,
     /// Give up the objects and the last policy of this host
     #[arg(long)]
     pub(crate) discard: bool,

@@ -149,7 +149,7 @@ pub(crate) struct Deny {
     #[arg(long, conflicts_with = "reject")]
     pub(crate) no_reject: bool,
     /// After the change, end the open connections that the policy denies
-    #[arg(long, conflicts_with = "dry_run", conflicts_with_all = TRIAL_FLAGS)]
+    #[arg(long, conflicts_with_all = ["dry_run", "local"], conflicts_with_all = TRIAL_FLAGS)]
     pub(crate) sever: bool,
     #[command(flatten)]
     pub(crate) change: ChangeFlags,
@@ -162,8 +162,8 @@ pub(crate) struct RuleFlags {
     /// number as proto/103), a list of these with commas, or `any`
     #[arg(value_name = "PORT")]
     pub(crate) ports: Vec<String>,
-    /// Clients: addresses, networks, hosts, lists, labels (role=web), or `all` for all protected hosts [default: anywhere; with --out,
-    /// this host]
+    /// Clients: addresses, networks, hosts, lists, labels (role=web), `all` for all protected hosts, or site-of:HOST for the NAT
+    /// router of a host or a label [default: anywhere; with --out, this host]
     #[arg(long, value_name = "WHO")]
     pub(crate) from: Vec<String>,
     /// Servers, in the same form [default: this host; with --out, anywhere]
@@ -187,6 +187,9 @@ pub(crate) struct RuleFlags {
     /// End the rule after this time: 30m, 2h, 7d
     #[arg(long = "for", value_name = "DURATION", value_parser = lifetime)]
     pub(crate) lifetime: Option<Duration>,
+    /// Only on this host, also without the cluster; needs --for with at most 24h, and ends at a reboot
+    #[arg(long, conflicts_with_all = TRIAL_FLAGS)]
+    pub(crate) local: bool,
     /// Take the rule back
     #[arg(long, conflicts_with_all = ["lifetime", "content"])]
     pub(crate) remove: bool,
@@ -237,6 +240,12 @@ pub(crate) struct Block {
     /// End the block after this time: 10m, 1h, 7d, or a number of seconds
     #[arg(long = "for", value_name = "DURATION", value_parser = lifetime)]
     pub(crate) lifetime: Option<Duration>,
+    /// Only on this host, also without the cluster; needs --for with at most 24h, and ends at a reboot
+    #[arg(long, conflicts_with_all = TRIAL_FLAGS, conflicts_with = "by")]
+    pub(crate) local: bool,
+    /// Take the block back, as `unblock` does
+    #[arg(long, conflicts_with_all = ["lifetime", "content"])]
+    pub(crate) remove: bool,
     /// The program that blocks, so that its `unblock --by` leaves the blocks of others
     #[arg(long, value_name = "NAME", conflicts_with = "list")]
     pub(crate) by: Option<String>,
@@ -265,6 +274,9 @@ pub(crate) struct Unblock {
     /// Delete this list
     #[arg(long, value_name = "NAME", value_parser = list::parse_name)]
     pub(crate) list: Option<String>,
+    /// End a block of `block --local`
+    #[arg(long, conflicts_with_all = TRIAL_FLAGS, conflicts_with = "by")]
+    pub(crate) local: bool,
     /// End only the block with this `--by`
     #[arg(long, value_name = "NAME", conflicts_with = "list")]
     pub(crate) by: Option<String>,

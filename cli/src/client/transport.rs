@@ -109,7 +109,9 @@ async fn connect_tls(
     let address = address(endpoint);
     let name = remote.server_name.as_ref().unwrap_or(&endpoint.host);
     let server = (endpoint.host.as_str(), endpoint.port);
-    match appliance_client::connect(server, name, config.clone(), timeout).await {
+    match appliance_client::connect(tokio::net::TcpStream::connect(server), name, config.clone(), timeout)
+        .await
+    {
         Ok(stream) => handshake(stream, &address).await,
         Err(ConnectError::Tcp(source)) => Err(ClientError::Connect { address, source }),
         Err(ConnectError::TimedOut) => Err(ClientError::Connect {

@@ -7,7 +7,7 @@ use protobuf::Message;
 use raft::eraftpb::Entry;
 
 /// Limit for the cached entries.
-const CACHE_BYTES_MAX: usize = 8 * 1_024 * 1_024;
+const CACHE_BYTES_MAX: usize = 2 * 1_024 * 1_024;
 
 /// The newest entries, without gaps up to the end of the log. They have at most `CACHE_BYTES_MAX`, unless a single entry
 /// is larger.
@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn full_cache_removes_the_oldest_entries() {
         let mut cache = Cache::default();
-        (2..20).for_each(|index| cache.push(entry(index, 1_024 * 1_024)));
+        (2..20).for_each(|index| cache.push(entry(index, CACHE_BYTES_MAX / 8)));
         assert_eq!(indexes(&cache), [13, 14, 15, 16, 17, 18, 19]);
 
         cache.push(entry(20, 2 * CACHE_BYTES_MAX));

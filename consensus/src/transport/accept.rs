@@ -15,12 +15,13 @@ use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
 };
-use tokio_rustls::{TlsAcceptor, TlsStream};
+use tokio_rustls::{StartHandshake, TlsAcceptor, TlsStream};
 
 use super::{
     accepted::Replaced,
     certificate::{self, ClusterMember},
     connection::Connection,
+    connection_status::Source,
     handshake::{Expiry, HANDSHAKE_TIMEOUT, HandshakeError},
     inbound::{self, InboundConnection},
     incidents::Incident,
@@ -29,7 +30,7 @@ use super::{
     shared::Shared,
     wire::{
         frame::Kind,
-        hello::{HELLO_BYTES_MAX, Hello, HelloError, PROTOCOL, Purpose},
+        hello::{HELLO_BYTES_MAX, Hello, HelloError, PROTOCOL, Purpose, Sockets},
         rejection::Rejection,
     },
 };
@@ -51,7 +52,7 @@ pub(crate) async fn run(shared: Arc<Shared>, listener: TcpListener) {
             accepted = listener.accept() => match accepted {
                 Ok((stream, address)) => {
                     let pending = pending.add(address.ip());
-                    connections.spawn(serve(shared.clone(), stream, address, pending));
+                    connections.spawn(serve_peer_port(shared.clone(), stream, address, pending));
                 }
                 Err(error) => {
                     let warning = format!("cannot accept connections on the peer port: {error}");
@@ -66,25 +67,47 @@ pub(crate) async fn run(shared: Arc<Shared>, listener: TcpListener) {
     connections.shutdown().await;
 }
 
-async fn serve(shared: Arc<Shared>, stream: TcpStream, address: SocketAddr, mut pending: PendingConnection) {
+async fn serve_peer_port(
+    shared: Arc<Shared>,
+    stream: TcpStream,
+    address: SocketAddr,
+    pending: PendingConnection,
+) {
+    serve(&shared, Client::AtPeerPort(stream), address, pending).await;
+}
+
+/// A connection before the TLS handshake.
+pub(crate) enum Client {
+    AtPeerPort(TcpStream),
+    /// The listener of the API has read the first message.
+    AtApiPort(Box<StartHandshake<TcpStream>>),
+}
+
+pub(crate) async fn serve(
+    shared: &Arc<Shared>,
+    client: Client,
+    address: SocketAddr,
+    mut pending: PendingConnection,
+) {
     let connection = tokio::select! {
         biased;
-        connection = timeout(HANDSHAKE_TIMEOUT, handshake(&shared, stream, address)) => connection,
+        connection = timeout(HANDSHAKE_TIMEOUT, handshake(shared, client, address)) => connection,
         () = pending.evicted() => return,
     };
     drop(pending);
     match connection {
-        Ok(Some(connection)) => inbound::serve(&shared, connection).await,
+        Ok(Some(connection)) => inbound::serve(shared, connection).await,
         Ok(None) => {}
         Err(_) => tracing::debug!("{address}: no hello within {HANDSHAKE_TIMEOUT:?}"),
     }
 }
 
 /// Returns `None` for a client that is not accepted. The client receives the reason, if TLS with it works.
-async fn handshake(shared: &Shared, stream: TcpStream, address: SocketAddr) -> Option<InboundConnection> {
-    let source = address.ip().to_canonical();
+async fn handshake(shared: &Shared, client: Client, remote: SocketAddr) -> Option<InboundConnection> {
+    let is_at_peer_port = matches!(client, Client::AtPeerPort(_));
+    let source = remote.ip().to_canonical();
     let address = source.to_string();
-    let stream = match accept_tls(shared, stream).await {
+    let stream = match accept_tls(shared, client).await {
         Ok(stream) => stream,
         // A port scanner or a health check.
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return None,
@@ -97,15 +120,20 @@ async fn handshake(shared: &Shared, stream: TcpStream, address: SocketAddr) -> O
             return None;
         }
     };
+    let seen = Sockets::new(remote, stream.get_ref().0.local_addr().ok()?);
     let certificates = stream.get_ref().1.peer_certificates();
     let sender = ClusterMember::of_certificates(certificates);
     let is_restricted = certificate::is_restricted(certificates)
         || sender.is_some_and(|sender| shared.is_restricted(sender.id));
     let mut connection = Connection::new(stream);
     match receive_hello(shared, &mut connection, sender, is_restricted, &address).await {
-        Ok((peer, Hello { purpose, incarnation, .. }, replaced)) => {
+        Ok((peer, Hello { purpose, incarnation, sockets, .. }, replaced)) => {
             shared.incidents.remove(&Incident::ExpiredThere(address));
             if purpose != Purpose::Probe {
+                // A restricted node could claim the address of a load balancer with a false view.
+                let is_own = is_at_peer_port
+                    || (!is_restricted && sockets.is_some_and(|sent| sent.is_same_connection(seen)));
+                let source = if is_own { Source::Own(source) } else { Source::Relay(source) };
                 peer.update(|connections| connections.source = Some((source, Instant::now())));
             }
             Some(InboundConnection { connection, peer, purpose, incarnation, is_restricted, replaced })
@@ -129,10 +157,16 @@ fn log_failure(shared: &Shared, client: &str, error: &HandshakeError) {
     shared.log_dedup.warn(&format!("from {client}"), &warning);
 }
 
-async fn accept_tls(shared: &Shared, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-    stream.set_nodelay(true)?;
-    let acceptor = TlsAcceptor::from(shared.options.tls.borrow().server.clone());
-    acceptor.accept(stream).await.map(TlsStream::from)
+async fn accept_tls(shared: &Shared, client: Client) -> io::Result<TlsStream<TcpStream>> {
+    let config = shared.options.tls.borrow().server.clone();
+    let stream = match client {
+        Client::AtPeerPort(stream) => {
+            stream.set_nodelay(true)?;
+            TlsAcceptor::from(config).accept(stream).await?
+        }
+        Client::AtApiPort(started) => started.into_stream(config).await?,
+    };
+    Ok(stream.into())
 }
 
 /// Checks the hello of a client whose certificate belongs to `sender`, and answers it.
@@ -156,6 +190,10 @@ async fn receive_hello(
     hello.check(sender, shared.local(), &removed).map_err(HandshakeError::Rejected)?;
     inbound::check_role(&shared.raft.roles.borrow(), hello.from, hello.purpose, is_restricted)
         .map_err(HandshakeError::Rejected)?;
+    // The leader adds the nodes that answer its probes to the raft group, whose members must reach each other's peer ports.
+    if hello.purpose == Purpose::Probe && shared.may_need_entry() {
+        return Err(HandshakeError::Rejected(Rejection::Replica));
+    }
     let peer = shared.peers.get_or_add(hello.from).ok_or(HandshakeError::Rejected(Rejection::Busy))?;
     shared.received_hello(&peer, hello.clone(), address).map_err(HandshakeError::Rejected)?;
     let replaced = lock(&shared.accepted).add(hello.from, hello.purpose).map_err(HandshakeError::Rejected)?;

@@ -1,28 +1,35 @@
 //! Connects to a peer: tries its addresses in turn until the peer itself answers.
 
-use std::{io, net::SocketAddr, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
+use futures_util::future::select_ok;
+use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use socket2::SockRef;
 use tokio::{
-    net::{TcpSocket, TcpStream, lookup_host},
+    net::{TcpStream, lookup_host},
     time::timeout,
 };
 use tokio_rustls::{TlsConnector, TlsStream};
 
 use super::{
-    certificate::{ClusterMember, SERVER_NAME},
+    certificate::{ClusterMember, SERVER_NAME, is_restricted},
     connection::Connection,
-    handshake::{Expiry, HANDSHAKE_TIMEOUT, HandshakeError},
+    handshake::{ALPN, Expiry, HANDSHAKE_TIMEOUT, HandshakeError},
     incidents::Incident,
+    options::Entry,
     peers::Peer,
-    shared::Shared,
+    shared::{Shared, Way},
     wire::{
         frame::Kind,
-        hello::{HELLO_BYTES_MAX, Hello, Purpose, check_server},
+        hello::{HELLO_BYTES_MAX, Hello, Purpose, Sockets, check_server},
         rejection::Rejection,
     },
 };
+use crate::panics::lock;
+
+/// Time limit for the entry. A proxy adds round trips, and a load balancer may try a lost member first.
+const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time limit for one TCP connection. TCP repeats a lost packet after one second.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,7 +39,7 @@ const RESOLVED_MAX: usize = 4;
 
 /// Size of the kernel's send buffer. It contains the bytes that the peer has not acknowledged yet, so a fast network
 /// needs a large one.
-const SEND_BUFFER_BYTES: u32 = 512 * 1_024;
+const SEND_BUFFER_BYTES: usize = 512 * 1_024;
 
 /// Upper limit for the bytes in the send buffer that the kernel has not sent yet. Heartbeats wait behind them: half a
 /// second on a link of 1 Mbit/s.
@@ -75,17 +82,12 @@ pub(crate) async fn connect(
         let error = match handshake.unwrap_or(Err(HandshakeError::Timeout)) {
             Ok((connection, incarnation)) => {
                 shared.log_dedup.clear(&log_subject(peer));
+                *lock(&shared.way) = Some(Way::PeerPort);
                 return Ok(Established { connection, address, incarnation });
             }
             Err(error) => error,
         };
-        if error.expiry() == Some(Expiry::Here) {
-            shared.incidents.add(Incident::ExpiredHere);
-        }
-        if let HandshakeError::RejectedByPeer(rejection) = &error {
-            // The certificate was checked before, so this answer comes from the peer itself.
-            shared.rejected(peer.member, rejection).await;
-        }
+        note_failure(shared, peer, &error).await;
         let reason = format!("at {address}: {error}");
         if error.is_expected() {
             tracing::debug!("cannot connect to member {:016x} {reason}", peer.member);
@@ -105,6 +107,85 @@ pub(crate) async fn connect(
     })
 }
 
+/// Connects to the member that answers at the entry.
+pub(crate) async fn connect_entry(
+    shared: &Shared,
+    entry: &dyn Entry,
+    purpose: Purpose,
+) -> Option<(Arc<Peer>, Established)> {
+    let subject = "to the entry";
+    let reason = match timeout(ENTRY_TIMEOUT, entry_handshake(shared, entry, purpose)).await {
+        Ok(Ok(connected)) => {
+            shared.log_dedup.clear(subject);
+            *lock(&shared.way) = Some(Way::Entry);
+            return Some(connected);
+        }
+        Ok(Err(error)) if error.is_expected() => return None,
+        Ok(Err(error)) => {
+            note_expiry(shared, &error);
+            error.to_string()
+        }
+        Err(_) => format!("no answer within {ENTRY_TIMEOUT:?}"),
+    };
+    shared.log_dedup.warn(subject, &format!("cannot connect to the cluster at {entry}: {reason}"));
+    None
+}
+
+async fn entry_handshake(
+    shared: &Shared,
+    entry: &dyn Entry,
+    purpose: Purpose,
+) -> Result<(Arc<Peer>, Established), HandshakeError> {
+    let stream = entry.connect().await.map_err(HandshakeError::Tcp)?;
+    let sockets = Sockets::new(
+        stream.local_addr().map_err(HandshakeError::Tcp)?,
+        stream.peer_addr().map_err(HandshakeError::Tcp)?,
+    );
+    let mut config = ClientConfig::clone(&shared.options.tls.borrow().client);
+    config.alpn_protocols = vec![ALPN.to_vec()];
+    let (mut connection, server) = start_tls(stream, Arc::new(config), purpose).await?;
+    let member = server.ok_or(HandshakeError::NotPeer)?.id;
+    check_server(server, shared.local(), member).map_err(HandshakeError::Rejected)?;
+    // A certificate stays valid after its member was removed or restricted.
+    if member == shared.options.member
+        || shared.is_restricted(member)
+        || shared.removed.borrow().contains(&member)
+    {
+        return Err(HandshakeError::NotPeer);
+    }
+    let peer = shared.peers.get_or_add(member).ok_or(HandshakeError::Rejected(Rejection::Busy))?;
+    let (hello, address) =
+        (Hello { sockets: Some(sockets), ..shared.hello(member, purpose) }, entry.to_string());
+    match exchange_hellos(shared, &peer, &mut connection, hello, &address).await {
+        Ok(incarnation) => Ok((peer, Established { connection, address, incarnation })),
+        Err(error) => {
+            note_failure(shared, &peer, &error).await;
+            Err(error)
+        }
+    }
+}
+
+/// Whether the peer port of one of these members accepts TCP connections. All are tried at once.
+pub(crate) async fn reaches_any(shared: &Shared, members: &[u64]) -> bool {
+    let addresses: Vec<String> = members.iter().flat_map(|member| shared.addresses_of(*member)).collect();
+    let attempts: Vec<_> = addresses.iter().map(|address| Box::pin(connect_tcp(address))).collect();
+    !attempts.is_empty() && select_ok(attempts).await.is_ok()
+}
+
+async fn note_failure(shared: &Shared, peer: &Peer, error: &HandshakeError) {
+    note_expiry(shared, error);
+    if let HandshakeError::RejectedByPeer(rejection) = error {
+        // The certificate was checked before, so this answer comes from the peer itself.
+        shared.rejected(peer.member, rejection).await;
+    }
+}
+
+fn note_expiry(shared: &Shared, error: &HandshakeError) {
+    if error.expiry() == Some(Expiry::Here) {
+        shared.incidents.add(Incident::ExpiredHere);
+    }
+}
+
 pub(crate) fn log_failure(shared: &Shared, peer: &Peer, reason: &str) {
     let warning = format!("cannot connect to member {:016x} {reason}", peer.member);
     shared.log_dedup.warn(&log_subject(peer), &warning);
@@ -121,24 +202,45 @@ async fn handshake(
     address: &str,
     purpose: Purpose,
 ) -> Result<(Connection, u64), HandshakeError> {
-    let member = peer.member;
     let stream = connect_tcp(address).await.map_err(HandshakeError::Tcp)?;
-    if matches!(purpose, Purpose::Follow { .. }) {
-        let timeout = Some(ACKNOWLEDGE_TIMEOUT);
-        SockRef::from(&stream).set_tcp_user_timeout(timeout).map_err(HandshakeError::Tcp)?;
-    }
-    let connector = TlsConnector::from(shared.options.tls.borrow().client.clone());
-    let name =
-        ServerName::try_from(SERVER_NAME).map_err(|error| HandshakeError::Tls(io::Error::other(error)))?;
-    let stream = connector.connect(name, stream).await.map_err(HandshakeError::Tls)?;
-    let server = ClusterMember::of_certificates(stream.get_ref().1.peer_certificates());
-    let mut connection = Connection::new(TlsStream::from(stream));
-    if let Err(rejection) = check_server(server, shared.local(), member) {
+    let config = shared.options.tls.borrow().client.clone();
+    let (mut connection, server) = start_tls(stream, config, purpose).await?;
+    if let Err(rejection) = check_server(server, shared.local(), peer.member) {
         connection.reject(&rejection).await;
         return Err(HandshakeError::Rejected(rejection));
     }
-    let oldest = *shared.options.oldest_protocol.borrow();
-    shared.hello(member, purpose).write(oldest, connection.writer.out());
+    let incarnation =
+        exchange_hellos(shared, peer, &mut connection, shared.hello(peer.member, purpose), address).await?;
+    Ok((connection, incarnation))
+}
+
+/// Returns the connection, and the member in the certificate of the server.
+async fn start_tls(
+    stream: TcpStream,
+    config: Arc<ClientConfig>,
+    purpose: Purpose,
+) -> Result<(Connection, Option<ClusterMember>), HandshakeError> {
+    tune(&stream, purpose).map_err(HandshakeError::Tcp)?;
+    let name =
+        ServerName::try_from(SERVER_NAME).map_err(|error| HandshakeError::Tls(io::Error::other(error)))?;
+    let stream = TlsConnector::from(config).connect(name, stream).await.map_err(HandshakeError::Tls)?;
+    let certificates = stream.get_ref().1.peer_certificates();
+    // A restricted node must not become the source of a log.
+    let server =
+        if is_restricted(certificates) { None } else { ClusterMember::of_certificates(certificates) };
+    Ok((Connection::new(TlsStream::from(stream)), server))
+}
+
+/// Returns the incarnation of the peer.
+async fn exchange_hellos(
+    shared: &Shared,
+    peer: &Peer,
+    connection: &mut Connection,
+    own: Hello,
+    address: &str,
+) -> Result<u64, HandshakeError> {
+    let (member, oldest) = (peer.member, *shared.options.oldest_protocol.borrow());
+    own.write(oldest, connection.writer.out());
     connection.writer.flush().await?;
     let answer = connection.reader.frame(HELLO_BYTES_MAX).await?;
     if answer.kind == Kind::Rejection {
@@ -151,7 +253,7 @@ async fn handshake(
     let incarnation = hello.incarnation;
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     shared.received_hello(peer, hello, host).map_err(HandshakeError::Rejected)?;
-    Ok((connection, incarnation))
+    Ok(incarnation)
 }
 
 async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
@@ -159,7 +261,7 @@ async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
         timeout(CONNECT_TIMEOUT, lookup_host(address)).await.map_err(|_| io::ErrorKind::TimedOut)??;
     let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     for address in resolved.take(RESOLVED_MAX) {
-        match timeout(CONNECT_TIMEOUT, connect_to(address)).await {
+        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => last_error = error,
             Err(_) => last_error = io::ErrorKind::TimedOut.into(),
@@ -168,15 +270,13 @@ async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
     Err(last_error)
 }
 
-async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
-    let socket = match address {
-        SocketAddr::V4(_) => TcpSocket::new_v4()?,
-        SocketAddr::V6(_) => TcpSocket::new_v6()?,
-    };
+fn tune(stream: &TcpStream, purpose: Purpose) -> io::Result<()> {
+    let socket = SockRef::from(stream);
     socket.set_send_buffer_size(SEND_BUFFER_BYTES)?;
-    SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES)?;
-    let stream = socket.connect(address).await?;
+    socket.set_tcp_notsent_lowat(UNSENT_BYTES)?;
+    if matches!(purpose, Purpose::Follow { .. }) {
+        socket.set_tcp_user_timeout(Some(ACKNOWLEDGE_TIMEOUT))?;
+    }
     // The transport batches its writes; the kernel must not delay them.
-    stream.set_nodelay(true)?;
-    Ok(stream)
+    stream.set_nodelay(true)
 }

@@ -11,8 +11,8 @@ pub struct PeerConnections {
     pub inbound: bool,
     /// Whether the peer is a replica that follows this member.
     pub follows: bool,
-    /// The address from which the last connection of the peer came, and when.
-    pub source: Option<(IpAddr, Instant)>,
+    /// From where the last connection of the peer came, and when.
+    pub source: Option<(Source, Instant)>,
     /// Payloads that wait to be sent.
     pub queued: usize,
     /// The size of these payloads in memory.
@@ -27,6 +27,15 @@ pub struct PeerConnections {
     pub dropped: u64,
     /// What the peer's clock shows now unless it was set after its last hello, in milliseconds since 1970.
     pub clock_ms: Option<u64>,
+}
+
+/// The address from which a connection has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// That of the peer, or of its NAT router.
+    Own(IpAddr),
+    /// It may be that of a proxy or a load balancer.
+    Relay(IpAddr),
 }
 
 /// The state of the connection to a peer.

@@ -9,13 +9,13 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     backoff::{Backoff, random_fraction},
-    connect::{Established, connect},
+    connect::{Established, connect, connect_entry, reaches_any},
     connection::{Connection, ConnectionError, FrameReader},
     connection_status::OutboundState,
     incidents::Incident,
     outbound::write_queued,
     peers::Peer,
-    shared::Shared,
+    shared::{Shared, Way},
     snapshot::receive::{ReceiveError, receive_file},
     wire::{
         frame::{FRAME_BYTES_MAX, Kind},
@@ -25,6 +25,7 @@ use super::{
     },
 };
 use crate::message::{Incoming, IncomingPayload, Refusal};
+use crate::panics::lock;
 
 /// The longest wait after a connection has ended. The wait is random, because a member that fails loses all its replicas at the
 /// same moment.
@@ -49,6 +50,10 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(5 * 60);
 /// The interval in which a replica that follows a member in another site looks for one in its own site.
 const SITE_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The waits between the attempts of a replica with a connection to its entry to reach a peer port.
+const PEER_PORT_RETRY_MIN: Duration = Duration::from_secs(5);
+const PEER_PORT_RETRY_MAX: Duration = Duration::from_secs(60 * 60);
+
 /// Follows members as long as this node is a replica.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut roles = shared.raft.roles.clone();
@@ -72,18 +77,42 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 
 /// Follows the first member that accepts this replica, until the connection ends.
 async fn follow_any(shared: &Shared, leaderless: &mut Leaderless) {
-    let superseded = shared.suspects_copy.subscribe();
-    for member in candidates(shared, leaderless.member.take()) {
-        if let Some(peer) = shared.peers.get_or_add(member)
-            && follow(shared, &peer, leaderless).await.is_ok()
+    let members = candidates(shared, leaderless.member.take());
+    let connected = tokio::select! {
+        connected = connect_any(shared, &members) => connected,
+        () = shared.stopping() => None,
+    };
+    if let Some((peer, established)) = connected {
+        follow(shared, &peer, established, leaderless).await;
+    }
+}
+
+/// Peer ports come before the entry, because all replicas may have joined at the same member, and should not all follow it.
+async fn connect_any(shared: &Shared, members: &[u64]) -> Option<(Arc<Peer>, Established)> {
+    let keepalive_seconds = u16::try_from(shared.options.replica_keepalive.as_secs()).unwrap_or(u16::MAX);
+    let purpose = Purpose::Follow { keepalive_seconds };
+    let entry = shared.options.entry.as_deref();
+    if let Some(entry) = entry
+        && (entry.has_proxy() || (shared.may_need_entry() && !reaches_any(shared, members).await))
+    {
+        let connected = connect_entry(shared, entry, purpose).await;
+        if connected.is_some()
+            || (*lock(&shared.way) == Some(Way::Entry) && !reaches_any(shared, members).await)
         {
-            return;
+            return connected;
+        }
+    }
+    let superseded = shared.suspects_copy.subscribe();
+    for peer in members.iter().filter_map(|member| shared.peers.get_or_add(*member)) {
+        if let Ok(established) = connect(shared, &peer, purpose).await {
+            return Some((peer, established));
         }
         // Another member would accept a copy, because it does not know the real host.
         if superseded.has_changed().unwrap_or_default() {
-            return;
+            return None;
         }
     }
+    connect_entry(shared, entry?, purpose).await
 }
 
 /// The nodes to try, in random order: first the members of the raft group in the same site, then its other members with `leaderless` as
@@ -109,17 +138,11 @@ fn candidates(shared: &Shared, leaderless: Option<u64>) -> Vec<u64> {
     nodes
 }
 
-/// Follows a member until the connection ends. Returns an error if there was no connection.
-async fn follow(shared: &Shared, peer: &Peer, leaderless: &mut Leaderless) -> Result<(), ()> {
-    let keepalive = shared.options.replica_keepalive;
-    let keepalive_seconds = u16::try_from(keepalive.as_secs()).unwrap_or(u16::MAX);
-    let connected = tokio::select! {
-        connected = connect(shared, peer, Purpose::Follow { keepalive_seconds }) => connected.map_err(drop)?,
-        () = shared.stopping() => return Ok(()),
-    };
+/// Follows a member until the connection ends.
+async fn follow(shared: &Shared, peer: &Peer, connected: Established, leaderless: &mut Leaderless) {
     let Established { mut connection, address, incarnation } = connected;
     shared.incidents.remove(&Incident::Superseded);
-    connection.use_for_replica(keepalive);
+    connection.use_for_replica(shared.options.replica_keepalive);
     tracing::info!("following member {:016x} at {address}", peer.member);
     peer.followed.send_replace(true);
     // Requests from before this connection have failed already.
@@ -137,7 +160,6 @@ async fn follow(shared: &Shared, peer: &Peer, leaderless: &mut Leaderless) -> Re
         "the connection to member {:016x}, which this replica followed, ended: {reason}",
         peer.member
     );
-    Ok(())
 }
 
 async fn follow_until_end(
@@ -149,6 +171,7 @@ async fn follow_until_end(
     let mut roles = shared.raft.roles.clone();
     let mut advertise = shared.options.advertise.clone();
     advertise.mark_unchanged();
+    let uses_entry = *lock(&shared.way) == Some(Way::Entry);
     let Connection { reader, writer } = connection;
     tokio::select! {
         result = receive(shared, peer, reader) => {
@@ -160,7 +183,8 @@ async fn follow_until_end(
             leaderless.member = Some(peer.member);
             "it has no leader".to_owned()
         }
-        () = nearer_member(shared, peer.member) => "a member in the same site is reachable".to_owned(),
+        () = reachable_peer_port(shared, peer), if uses_entry => "its peer port is reachable".to_owned(),
+        () = nearer_member(shared, peer.member), if !uses_entry => "a member in the same site is reachable".to_owned(),
         () = copy_elsewhere(shared, peer.member) => "a copy of this replica may follow another member".to_owned(),
         Ok(()) = advertise.changed() => "the address of this node has changed".to_owned(),
         _ = roles.wait_for(|roles| !roles.is_replica) => "this node is in the raft group now".to_owned(),
@@ -206,6 +230,22 @@ async fn nearer_member(shared: &Shared, followed: u64) {
             if connect(shared, &peer, Purpose::Probe).await.is_ok() {
                 return;
             }
+        }
+    }
+}
+
+/// Returns when this replica does not need its entry any more. Only then it can enter the raft group.
+async fn reachable_peer_port(shared: &Shared, followed: &Peer) {
+    if shared.options.entry.as_ref().is_some_and(|entry| entry.has_proxy()) {
+        return std::future::pending().await;
+    }
+    let mut backoff = Backoff::new(PEER_PORT_RETRY_MIN, PEER_PORT_RETRY_MAX);
+    loop {
+        sleep(backoff.next(random_fraction())).await;
+        if reaches_any(shared, &[followed.member]).await
+            && connect(shared, followed, Purpose::Probe).await.is_ok()
+        {
+            return;
         }
     }
 }

@@ -9,6 +9,9 @@ use super::{connection::ConnectionError, wire::rejection::Rejection};
 /// Time limit from the first packet to the answer to the hello.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The name of this protocol in a TLS handshake at the API port.
+pub const ALPN: &[u8] = b"appliance-peer";
+
 /// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HandshakeError {
@@ -93,7 +96,12 @@ fn describe(error: &io::Error) -> String {
         (
             Some(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)),
             _,
-        ) => "; the other side shows no certificate of this cluster",
+        ) => {
+            "; the other side shows no certificate of this cluster, or a proxy or load balancer on the way ends TLS"
+        }
+        (Some(Error::AlertReceived(AlertDescription::NoApplicationProtocol)), _) => {
+            "; the other side does not serve peers at its API port, so it may need an upgrade"
+        }
         (Some(Error::AlertReceived(AlertDescription::UnknownCA)), _) => {
             "; for the other side, this member belongs to another cluster"
         }

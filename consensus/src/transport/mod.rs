@@ -5,7 +5,8 @@
 //! the other side. `wire` defines the bytes.
 //!
 //! A node outside of the raft group is a replica. It has only one connection, to a member that it follows (`follow`), and that
-//! member sends the log on the same connection (`replica`).
+//! member sends the log on the same connection (`serve_replica`). If it reaches no peer port, it connects to its [`Entry`] and offers
+//! [`ALPN`], for which the listener of the API passes the connection to `accept`.
 //!
 //! ```text
 //!   raft's thread ── Sender ──► Peers ──┬── Queue ──► outbound ═══ TLS ═══► accept ─► inbound ──► Raft::step
@@ -54,9 +55,10 @@ use tokio::{net::TcpListener, sync::watch};
 
 pub use backoff::random_fraction;
 pub use certificate::{RESTRICTED_GROUP, SERVER_NAME, member_cluster, member_uri};
-pub use connection_status::{OutboundState, PeerConnections};
+pub use connection_status::{OutboundState, PeerConnections, Source};
+pub use handshake::ALPN;
 pub use incidents::Incident;
-pub use options::{Addresses, NodeQuestion, Options, PeerTls, RebuildCommand, Removed, Restrictions};
+pub use options::{Addresses, Entry, NodeQuestion, Options, PeerTls, RebuildCommand, Removed, Restrictions};
 pub use pending::{PendingConnection, PendingConnections, PendingLimits};
 pub use restricted::RESTRICTED_COMMAND_BYTES_MAX;
 pub use supervisor::{TransportHandle, TransportStatus};

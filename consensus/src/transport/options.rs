@@ -2,13 +2,15 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt,
+    fmt, io,
     path::PathBuf,
     sync::Arc,
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
 use rustls::{ClientConfig, ServerConfig};
+use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 
 use crate::message::NodeReport;
@@ -48,6 +50,17 @@ pub struct Options {
     pub oldest_protocol: watch::Receiver<u32>,
     /// The nodes that may only follow, and report about themselves.
     pub restrictions: Restrictions,
+    /// The way of a replica that reaches no peer port.
+    pub entry: Option<Arc<dyn Entry>>,
+}
+
+/// An address at which the API port of some member answers, perhaps behind a load balancer or a proxy.
+pub trait Entry: fmt::Debug + fmt::Display + Send + Sync {
+    /// Opens a connection that is ready for TLS.
+    fn connect(&self) -> BoxFuture<'_, io::Result<TcpStream>>;
+
+    /// Whether the connections go through a proxy. Then the replica tries the entry before the peer ports.
+    fn has_proxy(&self) -> bool;
 }
 
 /// What the caller of this crate knows about restricted nodes.

@@ -31,6 +31,7 @@ use super::{
 use crate::{
     driver::handle::Raft,
     message::{Incoming, IncomingPayload, Payload, Refusal},
+    panics::lock,
 };
 
 /// A larger difference between the clocks is logged, because certificates and tokens expire by the clock.
@@ -67,7 +68,16 @@ pub(crate) struct Shared {
     pub(crate) incidents: Incidents,
     /// Whether a second process may run as this replica. Each new sign of it notifies the receivers.
     pub(crate) suspects_copy: watch::Sender<bool>,
+    /// `None` before the first connection that this node has opened.
+    pub(crate) way: Mutex<Option<Way>>,
     started: Instant,
+}
+
+/// How this node has reached a member last.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Way {
+    PeerPort,
+    Entry,
 }
 
 impl Shared {
@@ -104,6 +114,7 @@ impl Shared {
             log_dedup: LogDedup::default(),
             incidents: Incidents::default(),
             suspects_copy: watch::Sender::new(false),
+            way: Mutex::default(),
             started: Instant::now(),
         }
     }
@@ -118,6 +129,13 @@ impl Shared {
         self.options.restrictions.nodes.borrow().contains(&node)
     }
 
+    /// Whether this node is a replica that is not known to reach a peer port.
+    pub(crate) fn may_need_entry(&self) -> bool {
+        self.options.entry.is_some()
+            && self.raft.roles.borrow().is_replica
+            && *lock(&self.way) != Some(Way::PeerPort)
+    }
+
     /// The hello for a member.
     pub(crate) fn hello(&self, to: u64, purpose: Purpose) -> Hello {
         Hello {
@@ -130,6 +148,7 @@ impl Shared {
             now_ms: now_ms(),
             has_moved: self.options.has_moved,
             running_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
+            sockets: None,
         }
     }
 

@@ -2,20 +2,33 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
     sync::Arc,
     time::Duration,
 };
 
 use tokio::{
-    net::TcpListener,
+    net::{TcpListener, TcpStream},
     sync::watch,
     task::JoinHandle,
     time::{Instant, interval, timeout},
 };
+use tokio_rustls::StartHandshake;
 
 use super::{
-    accept, connect::connect, connection_status::PeerConnections, follow, incidents::Incident,
-    options::Removed, outbound, peers::Peer, reports, shared::Shared, snapshot, wire::hello::Purpose,
+    accept::{self, Client},
+    connect::connect,
+    connection_status::PeerConnections,
+    follow,
+    incidents::Incident,
+    options::Removed,
+    outbound,
+    peers::Peer,
+    pending::PendingConnection,
+    reports,
+    shared::{Shared, Way},
+    snapshot,
+    wire::hello::Purpose,
 };
 use crate::{panics::lock, status::Roles};
 
@@ -58,6 +71,25 @@ impl TransportStatus {
     /// The failures of the last seconds that need an operator.
     pub fn incidents(&self) -> Vec<Incident> {
         self.shared.as_ref().map(|shared| shared.incidents.recent()).unwrap_or_default()
+    }
+
+    /// Whether this node reaches the cluster by its [`super::Entry`], and not at the addresses of the members.
+    pub fn uses_entry(&self) -> bool {
+        self.shared.as_ref().is_some_and(|shared| *lock(&shared.way) == Some(Way::Entry))
+    }
+
+    /// Serves a client of the API port that has offered [`super::ALPN`], with all checks of the peer port.
+    pub async fn serve(
+        self,
+        started: StartHandshake<TcpStream>,
+        address: SocketAddr,
+        pending: PendingConnection,
+    ) {
+        let Some(shared) = &self.shared else { return };
+        tokio::select! {
+            () = accept::serve(shared, Client::AtApiPort(Box::new(started)), address, pending) => {}
+            () = shared.stopping() => {}
+        }
     }
 
     /// Adds an incident that the caller has noticed.

@@ -250,6 +250,8 @@ pub enum Expr {
     Dnat,
     /// `ip6 hoplimit 255`: no router has forwarded the packet, not even this host.
     NotRouted,
+    /// `meta priority 6170:10`: the socket of the packet has this `SO_PRIORITY`.
+    Priority(u32),
     /// `ct status & 0x1400 == 0x400`: an operator has ended the connection (`crate::connections`).
     Severed,
     /// `ct label 97`: the connection has this bit of its label.

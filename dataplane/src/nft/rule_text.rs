@@ -50,6 +50,7 @@ fn expr(expr: &Expr) -> String {
             format!("ct state {}", states.iter().map(|state| ct_state(*state)).collect::<Vec<_>>().join(","))
         }
         Expr::NotRouted => "ip6 hoplimit 255".to_owned(),
+        Expr::Priority(priority) => format!("meta priority {}", class_id(*priority)),
         Expr::Dnat => "ct status & dnat != 0".to_owned(),
         Expr::Severed => format!("ct status & {SEVERED_MASK:#x} == {SEVERED:#x}"),
         Expr::HasLabel(bit) => format!("ct label {bit}"),
@@ -171,6 +172,11 @@ pub(crate) fn needs_mask(side: Side, op: Op, ports: &[PortRange]) -> bool {
 
 fn port_range(range: &PortRange) -> String {
     if range.min == range.max { range.min.to_string() } else { format!("{}-{}", range.min, range.max) }
+}
+
+/// nft writes a priority as tc writes a class.
+pub(crate) fn class_id(priority: u32) -> String {
+    format!("{:x}:{:x}", priority >> 16, priority & 0xffff)
 }
 
 pub(crate) fn ct_state(state: CtState) -> &'static str {

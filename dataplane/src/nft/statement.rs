@@ -99,6 +99,11 @@ fn statement(expr: &Expr) -> Option<Statement<'static>> {
             op: Operator::IN,
         }),
         Expr::NotRouted => compare(field("ip6", "hoplimit"), Op::Eq, number(u8::MAX)),
+        Expr::Priority(priority) => compare(
+            meta(MetaKey::Priority),
+            Op::Eq,
+            Expression::String(rule_text::class_id(*priority).into()),
+        ),
         // A bit is set if the result is not zero.
         Expr::Dnat => compare(and(ct("status"), text("dnat")), Op::NotEq, number(0_u32)),
         Expr::Severed => compare(and(ct("status"), number(SEVERED_MASK)), Op::Eq, number(SEVERED)),

@@ -10,7 +10,7 @@ use appliance_resources::expiry::Time;
 use appliance_resources::{GlobalNetworkSet, parse_net};
 use ipnet::IpNet;
 
-use crate::nft::{ByFamily, Family, Set, SetKind};
+use crate::nft::{ByFamily, Element, Elements, Family, Set, SetKind};
 use crate::policy::desired::{Blocked, SetId};
 use crate::policy::prefix_set::{PrefixSet, is_address, members_of};
 
@@ -18,8 +18,8 @@ use crate::policy::prefix_set::{PrefixSet, is_address, members_of};
 pub(crate) struct Blocks {
     /// The members of all sets, by their end and by whether they are single addresses. No set is empty.
     sets: BTreeMap<(Blocked, bool), ByFamily<PrefixSet>>,
-    /// The end of each ban, by its owner and its address.
-    bans: BTreeMap<String, BTreeMap<IpNet, Option<Time>>>,
+    /// The addresses of the bans, by their owner and their end. Ends are rounded, so there are few.
+    bans: BTreeMap<String, BTreeMap<Option<Time>, Elements>>,
 }
 
 impl Blocks {
@@ -33,10 +33,13 @@ impl Blocks {
     pub(crate) fn on_ban(&mut self, name: &str, ban: Option<Ban>) {
         let (Some(owner), Some(net)) = (owner_in_name(name), net_in_name(name)) else { return };
         let owned = self.bans.entry(owner.to_owned()).or_default();
-        let before = match ban {
-            Some(ban) => owned.insert(net, ban.end),
-            None => owned.remove(&net),
-        };
+        let before = owned.iter_mut().find_map(|(end, nets)| nets.remove(&Element::Net(net)).then_some(*end));
+        if let Some(ban) = ban {
+            owned.entry(ban.end).or_default().insert(Element::Net(net));
+        }
+        if let Some(end) = before.filter(|end| owned[end].is_empty()) {
+            owned.remove(&end);
+        }
         if owned.is_empty() {
             self.bans.remove(owner);
         }
@@ -45,6 +48,14 @@ impl Blocks {
         }
         if let Some(end) = before {
             self.change(net, end, PrefixSet::remove);
+        }
+    }
+
+    pub(crate) fn remove_bans(&mut self) {
+        for (end, nets) in std::mem::take(&mut self.bans).into_values().flatten() {
+            for net in nets.iter().filter_map(Element::net) {
+                self.change(net, end, PrefixSet::remove);
+            }
         }
     }
 

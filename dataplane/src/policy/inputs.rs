@@ -31,6 +31,8 @@ pub enum Update {
         /// Its content.
         ban: Ban,
     },
+    /// No ban exists, except those of the following updates.
+    NoBans,
     /// The resource does not exist or cannot be decoded.
     Deleted(ResourceKey),
     /// What a host reports about its interfaces.

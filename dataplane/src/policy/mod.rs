@@ -151,6 +151,10 @@ impl Calculator {
         let (key, resource, ban) = match update {
             Update::Set(resource) => (resource.key(), Some(*resource), None),
             Update::Ban { name, ban } => (ResourceKey::global(Kind::GlobalNetworkSet, name), None, Some(ban)),
+            Update::NoBans => {
+                self.changed = self.changed.max(Changed::Members);
+                return self.blocks.remove_bans();
+            }
             Update::Deleted(key) => (key, None, None),
             Update::Addresses { node, interfaces } => return self.on_addresses(&node, interfaces),
         };

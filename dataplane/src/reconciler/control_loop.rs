@@ -19,10 +19,11 @@ use tracing::{debug, error, info, warn};
 use crate::interfaces::Interfaces;
 use crate::nft::{Event, Nft, NftError, Ruleset};
 use crate::policy::desired::{REFRESH_INTERVAL, Structure};
-use crate::policy::{Calculator, Desired};
+use crate::policy::{Calculator, Desired, Update};
 use crate::reconciler::drift::{Drift, PAUSE_MAX};
 use crate::reconciler::enforcer::{ChangedBy, Enforcer};
 use crate::reconciler::live_trace::LiveTrace;
+use crate::reconciler::local_rules::LocalRules;
 use crate::reconciler::staged_counts::StagedCounts;
 use crate::reconciler::trials::Trials;
 use crate::reconciler::{Input, Options};
@@ -55,6 +56,7 @@ enum Wake {
     Input(Input),
     Interfaces,
     AlwaysOpen,
+    LocalRules,
     Kernel(Vec<Event>),
     Generation,
     Audit,
@@ -99,6 +101,7 @@ pub(crate) struct ControlLoop<N> {
     pub(super) revision: u64,
     pub(super) wanted: Option<Wanted>,
     pub(super) trials: Trials,
+    pub(super) local_rules: LocalRules,
     pub(super) live_trace: LiveTrace,
     pub(super) rule_names: watch::Sender<RuleNames>,
     state: State,
@@ -142,6 +145,7 @@ impl<N: Nft> ControlLoop<N> {
             revision: 0,
             wanted: None,
             trials: Trials::default(),
+            local_rules: LocalRules::new(options.local_rules),
             live_trace: LiveTrace::default(),
             rule_names: options.rule_names,
             state: State::WaitingForSync,
@@ -170,6 +174,7 @@ impl<N: Nft> ControlLoop<N> {
         generation.set_missed_tick_behavior(MissedTickBehavior::Delay);
         generation.reset();
         self.on_interfaces(&mut interfaces);
+        self.on_local_rules();
         self.schedule_refresh();
         self.keep_last_ruleset().await;
         loop {
@@ -185,6 +190,7 @@ impl<N: Nft> ControlLoop<N> {
                 input = inputs.recv() => if let Some(input) = input { Wake::Input(input) } else { break },
                 changed = interfaces.changed() => if changed.is_ok() { Wake::Interfaces } else { break },
                 () = changed(&mut self.always_open) => Wake::AlwaysOpen,
+                () = changed(&mut self.local_rules.wanted) => Wake::LocalRules,
                 events = self.enforcer.events() => Wake::Kernel(events),
                 () = at(retry_at) => Wake::Retry,
                 () = at(save_at) => Wake::Save,
@@ -230,6 +236,7 @@ impl<N: Nft> ControlLoop<N> {
             }
             Wake::Interfaces => self.on_interfaces(interfaces),
             Wake::AlwaysOpen => self.on_always_open().await,
+            Wake::LocalRules => self.on_local_rules(),
             Wake::Kernel(events) => {
                 let changed_by = self.enforcer.foreign_change(&events);
                 self.on_foreign_change(changed_by).await;
@@ -255,10 +262,7 @@ impl<N: Nft> ControlLoop<N> {
     fn on_input(&mut self, input: Input) {
         let revision = match input {
             Input::Updates { revision, updates, trials } => {
-                for update in updates {
-                    self.trials.on_update(&update);
-                    self.calculator.on_update(update);
-                }
+                self.on_updates(updates);
                 trials.into_iter().for_each(|change| self.trials.on_change(change));
                 revision
             }
@@ -273,6 +277,19 @@ impl<N: Nft> ControlLoop<N> {
             }
         };
         self.revision = self.revision.max(revision);
+    }
+
+    fn on_updates(&mut self, updates: Vec<Update>) {
+        for update in updates {
+            self.trials.on_update(&update);
+            self.calculator.on_update(update);
+        }
+    }
+
+    fn on_local_rules(&mut self) {
+        let updates = self.local_rules.updates();
+        self.render.timers = self.local_rules.timers();
+        self.on_updates(updates);
     }
 
     fn on_interfaces(&mut self, interfaces: &mut watch::Receiver<Option<Interfaces>>) {
@@ -321,7 +338,8 @@ impl<N: Nft> ControlLoop<N> {
         self.trials.start(self.wanted.as_ref().map(|_| &self.calculator));
         let Some(wanted) = &self.wanted else { return };
         let trial_changed = self.trials.flush(&wanted.desired, stored_changed, &self.render);
-        if is_unsaved || trial_changed || self.live_trace.is_changed() {
+        let local_changed = std::mem::take(&mut self.local_rules.is_changed);
+        if is_unsaved || local_changed || trial_changed || self.live_trace.is_changed() {
             self.enforce().await;
         } else if matches!(self.state, State::Enforced) && self.reporter.revision() != self.revision {
             self.reporter.unchanged(self.revision);
@@ -392,6 +410,7 @@ impl<N: Nft> ControlLoop<N> {
 
     fn report_enforced(&mut self) {
         if let Some(wanted) = &self.wanted {
+            self.reporter.set_local_rules(self.local_rules.report());
             self.reporter.enforced(self.revision, &wanted.desired.report, &wanted.quarantined);
         }
     }

@@ -58,6 +58,7 @@ impl<N: Nft> ControlLoop<N> {
             self.enforcer.enforce(&self.live_trace.beside(Cow::Borrowed(&wanted.ruleset)), mode).await?;
         }
         self.enforcer.enforce(&ruleset, mode).await?;
+        self.local_rules.start_timers(&ruleset, &mut self.enforcer).await?;
         self.trials.after_change(&mut self.enforcer).await?;
         self.live_trace.on_enforced(self.revision, &wanted.rendered, self.trials.rendered());
         self.live_trace.after_change(&mut self.enforcer).await

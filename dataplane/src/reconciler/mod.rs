@@ -4,7 +4,8 @@
 //! wanted table. `kernel_change` brings it into the kernel with `enforcer`, and reacts to errors: `quarantine` finds
 //! endpoints whose policy the kernel refuses, and `trials` ends the trial that is enforced beside the stored policy.
 //! Until store and interfaces are known, `before_sync` keeps the last enforced ruleset. `drift` collects changes by
-//! other processes for the report. `live_trace` adds the chains that trace real packets.
+//! other processes for the report. `live_trace` adds the chains that trace real packets, and `local_rules` those
+//! that only this host has.
 
 mod before_sync;
 mod control_loop;
@@ -14,6 +15,7 @@ mod enforcer;
 mod full_limits;
 mod kernel_change;
 mod live_trace;
+mod local_rules;
 mod quarantine;
 mod staged_counts;
 #[cfg(test)]
@@ -31,6 +33,7 @@ use tokio::sync::{mpsc, watch};
 use tracing::info;
 
 use crate::interfaces::{self, Interfaces, Monitor};
+use crate::local_rules::LocalObjects;
 use crate::nft::{Kernel, Nft, ProbeError, probe};
 use crate::policy::Update;
 use crate::reconciler::control_loop::ControlLoop;
@@ -80,6 +83,8 @@ pub struct Options {
     pub state_dir: Option<PathBuf>,
     /// Cluster connections that policy cannot close. They change when members join, leave or move.
     pub always_open: watch::Receiver<AlwaysOpen>,
+    /// The rules that only this host enforces.
+    pub local_rules: watch::Receiver<LocalObjects>,
     /// Whether the rules send samples of the denied packets.
     pub samples: bool,
     /// Whether the kernel has labels for connections.
@@ -98,6 +103,7 @@ impl Options {
             nft: PathBuf::from("nft"),
             state_dir: None,
             always_open: watch::channel(render.always_open).1,
+            local_rules: watch::channel(LocalObjects::new()).1,
             samples: false,
             labels: true,
             rule_names: watch::Sender::default(),

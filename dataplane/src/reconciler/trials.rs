@@ -109,7 +109,7 @@ impl Trials {
             Update::Ban { name, .. } => {
                 running.keys.contains(&ResourceKey::global(Kind::GlobalNetworkSet, name))
             }
-            Update::Addresses { .. } => false,
+            Update::Addresses { .. } | Update::NoBans => false,
         };
         if !is_overridden {
             running.calculator.on_update(update.clone());

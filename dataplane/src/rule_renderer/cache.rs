@@ -72,8 +72,8 @@ impl Cache {
         else {
             return;
         };
-        if (&last.settings, last_options.samples, last_options.parts)
-            != (&structure.settings, options.samples, options.parts)
+        if (&last.settings, last_options.samples, last_options.parts, &last_options.timers)
+            != (&structure.settings, options.samples, options.parts, &options.timers)
         {
             self.endpoints.clear();
             return;

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use appliance_resources::always_open::{DHCP, Dhcp, NEIGHBOUR_DISCOVERY};
+use appliance_resources::always_open::{DHCP, Dhcp, NEIGHBOUR_DISCOVERY, NODE_PRIORITY};
 use appliance_resources::packet::{IGMP, TCP, UDP};
 use appliance_resources::stage::{Failsafes, PolicyClass, Stage, StageInfo};
 use appliance_resources::{PolicyType, ResourceKey};
@@ -46,6 +46,13 @@ pub(crate) fn render(table: &mut Table<'_>) {
     for (name, direction, with_replies) in used {
         let mut rules = link_protocols(table);
         rules.extend(ports(table, direction, Side::Destination));
+        if direction == PolicyType::Egress && table.options.always_open.node_sockets {
+            let tcp = Expr::L4Proto { op: Op::Eq, protocol: TCP };
+            rules.push(Rule::new(
+                "sockets of the node",
+                vec![Expr::Priority(NODE_PRIORITY), tcp, Expr::accept()],
+            ));
+        }
         if with_replies {
             rules.extend(ports(table, opposite(direction), Side::Source));
         }

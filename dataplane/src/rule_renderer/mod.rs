@@ -46,11 +46,13 @@ mod sections;
 mod severed;
 pub(crate) mod shared_lookups;
 pub(crate) mod staged_chains;
+pub(crate) mod timers;
 pub(crate) mod trial_rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::always_open::AlwaysOpen;
+use appliance_resources::expiry::Time;
 use appliance_resources::stage::{OnDeny, Stage};
 
 use crate::nft::ruleset::TABLE;
@@ -75,6 +77,8 @@ pub struct RenderOptions {
     pub samples: bool,
     /// Whether the kernel has labels for connections.
     pub labels: bool,
+    /// The ends of rules and blocks that stand for the timers of local rules.
+    pub timers: BTreeSet<Time>,
     /// How long lists are divided.
     pub parts: PartSizes,
 }
@@ -88,6 +92,7 @@ impl Default for RenderOptions {
             always_open,
             samples: false,
             labels: true,
+            timers: BTreeSet::new(),
             parts: PartSizes::USUAL,
         }
     }
@@ -115,6 +120,7 @@ pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cach
         cache,
     };
     failsafe_chains::render(&mut table);
+    timers::render(&mut table);
     blocks::render(&mut table);
     severed::render(&mut table);
     base_chains::render(&mut table);

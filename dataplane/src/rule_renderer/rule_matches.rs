@@ -14,7 +14,7 @@ use crate::nft::{Element, Expr, Family, Op, PortRange, Rule, Set, Side};
 use crate::policy::desired::{EntityMatch, IcmpMatch, PolicyRule, SetId};
 use crate::policy::prefix_set::outermost;
 use crate::rule_renderer::shared_lookups::{Alternatives, Lookup};
-use crate::rule_renderer::{Table, names};
+use crate::rule_renderer::{Table, names, timers};
 
 /// More networks get a set. The kernel refuses rules with more than 128 expressions, and the comparison with a prefix needs three.
 const COMPARED_SOURCES_MAX: usize = 16;
@@ -117,7 +117,7 @@ fn for_family(
     let l4_proto = |op, protocol| Expr::L4Proto { op, protocol };
     head.extend(protocol.map(|number| l4_proto(Op::Eq, number)));
     head.extend(not_protocol.map(|number| l4_proto(Op::NotEq, number)));
-    let (mut tail, mut lookups) = (lifetime(rule), Vec::new());
+    let (mut tail, mut lookups) = (lifetime(table, rule), Vec::new());
     for (side, entity) in [(Side::Source, source), (Side::Destination, destination)] {
         // `port_alternatives` reads the other ports, and `at_interfaces` the interfaces.
         let EntityMatch {
@@ -179,8 +179,11 @@ fn at_interfaces(alternatives: Vec<Vec<Expr>>, side: Side, patterns: &[String]) 
 }
 
 /// The time in which a rule applies. On a host whose clock is not set, a rule that can admit packets counts as expired.
-fn lifetime(rule: &PolicyRule) -> Vec<Expr> {
+fn lifetime(table: &Table<'_>, rule: &PolicyRule) -> Vec<Expr> {
     let Some(end) = rule.options.expires else { return Vec::new() };
+    if let Some(timer) = timers::is_running(table, end) {
+        return vec![timer];
+    }
     let start = (rule.action != Action::Deny).then(|| Expr::NotBefore(EARLIEST.into()));
     start.into_iter().chain([Expr::Before(end)]).collect()
 }

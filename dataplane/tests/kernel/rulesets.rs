@@ -105,6 +105,7 @@ fn every_statement() -> Vec<Expr> {
         Expr::OwnDestination,
         Expr::Reply,
         Expr::FirstPacket,
+        Expr::Priority(0x6170_0010),
         Expr::NotRouted,
         Expr::Before(Time(7_000_000_000)),
         Expr::NotBefore(Time(1_800_000_000)),
@@ -170,6 +171,7 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
         Expr::OwnDestination => "own destination",
         Expr::Reply => "reply",
         Expr::NotRouted => "not routed",
+        Expr::Priority(_) => "priority",
         Expr::FirstPacket => "first packet",
         Expr::Before(_) => "before",
         Expr::NotBefore(_) => "not before",
@@ -193,7 +195,7 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
 }
 
 /// The number of variants above.
-pub(crate) const VARIANTS: usize = 40;
+pub(crate) const VARIANTS: usize = 42;
 
 /// A table with every kind of object.
 pub(crate) fn everything() -> Ruleset {

@@ -65,7 +65,7 @@ impl Coverage {
                 .any(|setting| setting.name == "ipv6Support" && setting.value == "false"),
             other_gaps: enforcement_gap(report)
                 .into_iter()
-                .chain(report.renamed.iter().chain(&report.full_limits).cloned())
+                .chain(report.renamed.iter().chain(&report.full_limits).chain(&report.local_rules).cloned())
                 .collect(),
         };
         for reported in &report.endpoints {

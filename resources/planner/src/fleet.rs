@@ -7,6 +7,7 @@ use appliance_resources::expiry::Time;
 use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
 use appliance_resources::node_configuration::for_node;
 use appliance_resources::protection::{self, Ssh};
+use appliance_resources::sites::SITES;
 use appliance_resources::{AnyResource, FelixConfigurationSpec, HostEndpoint, Kind, Labels, ResourceKey};
 
 use crate::plan::{Operation, Plan};
@@ -23,6 +24,8 @@ pub(crate) struct Fleet<'a> {
     pub(crate) hosts: Vec<Host>,
     pub(crate) policies: Vec<AnyResource>,
     pub(crate) tiers: Vec<AnyResource>,
+    /// The sets of `site-of:` that the plan writes.
+    pub(crate) new_sites: Vec<AnyResource>,
 }
 
 /// An endpoint with the settings of its host.
@@ -67,7 +70,12 @@ impl<'a> Fleet<'a> {
             }
         }
         let policies = after(source, plan, Kind::GlobalNetworkPolicy)?.into_values().collect();
+        let new_sites = plan.changes().filter_map(|step| match &step.operation {
+            Operation::Put(set) if set.meta().labels.contains_key(SITES) => Some(set.clone()),
+            _ => None,
+        });
         Ok(Fleet {
+            new_sites: new_sites.collect(),
             source,
             now,
             hosts,

@@ -9,6 +9,7 @@ use appliance_resources::rule::cidr::net_text;
 use appliance_resources::{EntityRule, Kind, ResourceKey};
 use ipnet::IpNet;
 
+use crate::sites::{self, SiteSet};
 use crate::source::{PlanError, Source};
 use crate::{list, nets};
 
@@ -23,6 +24,8 @@ pub struct Peers {
     pub(crate) nets: BTreeSet<IpNet>,
     /// Hosts and lists.
     pub(crate) names: BTreeSet<String>,
+    /// The hosts, single labels and `all` after `site-of:`.
+    pub(crate) sites: BTreeSet<String>,
     /// Each entry has labels that must all match.
     pub(crate) labels: BTreeSet<Vec<(String, String)>>,
     /// All protected hosts.
@@ -41,7 +44,7 @@ impl Peers {
     pub fn parse(flag: &str, values: &[String]) -> Result<Peers, String> {
         let (mut peers, mut is_anywhere) = (Peers::default(), false);
         for value in values {
-            let mut labels = Vec::new();
+            let (mut labels, mut has_site) = (Vec::new(), false);
             for item in value.split(',').map(str::trim) {
                 let fail = |why: String| format!("{flag} {item:?}: {why}");
                 match item.to_lowercase().as_str() {
@@ -49,6 +52,10 @@ impl Peers {
                     "" => return Err(fail("is empty; for everybody, write `any`".to_owned())),
                     "any" | "anywhere" => is_anywhere = true,
                     "all" => peers.all = true,
+                    name if name.starts_with(sites::PREFIX) => {
+                        peers.sites.insert(site(flag, item)?);
+                        has_site = true;
+                    }
                     _ if item.contains('=') => labels.push(label(item).map_err(fail)?),
                     name if nets::looks_like_address(item) && !name.starts_with("list:") => {
                         peers.nets.extend(nets::typed(item).map_err(fail)?);
@@ -57,6 +64,12 @@ impl Peers {
                         peers.names.insert(name.to_owned());
                     }
                 }
+            }
+            if has_site && !labels.is_empty() {
+                return Err(format!(
+                    "{flag} {value}: {} takes only one label; to add other hosts, repeat {flag}",
+                    sites::PREFIX
+                ));
             }
             labels.sort();
             if let Some([(key, _), _]) = labels.windows(2).find(|pair| pair[0].0 == pair[1].0) {
@@ -82,13 +95,14 @@ impl Peers {
 
     /// The number of entries. Everybody counts as one.
     pub(crate) fn count(&self) -> usize {
-        (self.nets.len() + self.names.len() + self.labels.len()).max(1)
+        (self.nets.len() + self.names.len() + self.sites.len() + self.labels.len()).max(1)
     }
 
     /// The canonical values of the flag that names these peers.
     pub fn values(&self) -> Vec<String> {
         let mut plain: Vec<String> =
             self.nets.iter().map(net_text).chain(self.names.iter().cloned()).collect();
+        plain.extend(self.sites.iter().map(|target| format!("{}{target}", sites::PREFIX)));
         if self.all {
             plain.push("all".to_owned());
         }
@@ -131,6 +145,16 @@ impl Peers {
                 resolved.selectors.push(protection::selector(name));
             }
         }
+        for target in &self.sites {
+            let hosts = Peers::parse("", std::slice::from_ref(target))?
+                .resolve(source, None, unknown)?
+                .selectors
+                .pop();
+            let hosts = hosts.ok_or_else(|| format!("{target} is a list, and has no site"))?;
+            let set = SiteSet { target: target.clone(), hosts };
+            resolved.lists.push(set.selector());
+            resolved.sites.push(set);
+        }
         let selector = |labels: &Vec<(String, String)>| {
             labels.iter().map(|(key, value)| format!("{key} == '{value}'")).collect::<Vec<_>>().join(" && ")
         };
@@ -160,6 +184,8 @@ pub(crate) struct Resolved {
     /// The selectors for lists.
     pub(crate) lists: Vec<String>,
     pub(crate) hosts: Vec<String>,
+    /// The sets behind some of the `lists`.
+    pub(crate) sites: Vec<SiteSet>,
 }
 
 impl Resolved {
@@ -203,6 +229,20 @@ pub fn label(text: &str) -> Result<(String, String), String> {
     Ok((key.trim().to_owned(), value.trim().to_owned()))
 }
 
+/// The canonical form of what follows `site-of:`.
+fn site(flag: &str, item: &str) -> Result<String, String> {
+    let invalid =
+        || format!("{flag} {item:?}: {} takes a host, a label such as role=shop, or `all`", sites::PREFIX);
+    let target = item.split_once(':').map_or("", |(_, target)| target);
+    if target.is_empty()
+        || (!target.contains('=') && nets::looks_like_address(target))
+        || target.contains(':')
+    {
+        return Err(invalid());
+    }
+    Peers::parse(flag, &[target.to_owned()])?.values().pop().ok_or_else(invalid)
+}
+
 fn is_host(source: &dyn Source, name: &str) -> Result<bool, PlanError> {
     let is_valid = appliance_resources::validate::name::subdomain(name).is_ok();
     Ok(is_valid && source.get(&ResourceKey::global(Kind::Node, name))?.is_some())
@@ -238,6 +278,10 @@ fn peers_have_one_canonical_form() {
     assert_eq!(read(&["10.0.0.1", "any"]), "");
     for (value, expected) in [
         ("", "is empty"),
+        ("Site-of:Shop1,site-of:role=Shop", "site-of:role=Shop,site-of:shop1"),
+        ("site-of:role=shop,env=prod", "only one label"),
+        ("site-of:any", "takes a host"),
+        ("site-of:10.0.0.1", "takes a host"),
         ("10.0.0.1,", "is empty"),
         ("10.0.0.9/8", "10.0.0.0/8"),
         ("10.0.0.256", "is no address"),

@@ -359,6 +359,7 @@ fn add_shared_policies(source: &dyn Source, plan: &mut Plan) -> Result<(), PlanE
 fn open_to_all(host: &str, ports: Ports) -> RuleId {
     let (own, other) = (Peers::host(host.to_owned()), Peers::default());
     RuleId {
+        is_local: false,
         action: Action::Allow,
         direction: PolicyType::Ingress,
         ports,

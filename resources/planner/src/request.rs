@@ -21,7 +21,7 @@ use crate::rule::Rules;
 use crate::rule::id::{Forward, RuleId};
 use crate::rule::periods::RuleOption;
 use crate::source::{PlanError, Source};
-use crate::{interfaces, list_source, nets, unprotect};
+use crate::{interfaces, list_source, local, nets, sites, unprotect};
 
 /// Upper limit for `--for`.
 pub const FOR_SECONDS_MAX: u64 = 3_650 * 24 * 60 * 60;
@@ -65,6 +65,26 @@ pub struct Defaults<'a> {
 impl Request {
     /// Parses a command.
     pub fn parse(spec: &CommandSpec, defaults: Defaults<'_>) -> Result<Request, String> {
+        if !spec.local {
+            return Request::for_cluster(spec, defaults);
+        }
+        let mut request = Request::for_cluster(&local::without_time(spec)?, defaults)?;
+        if let Request::Rules(rules) = &mut request {
+            local::restrict(&mut rules.common, defaults.host)?;
+        }
+        Ok(request)
+    }
+
+    /// Whether only a node of this version can run the command.
+    pub fn needs_node(&mut self) -> bool {
+        match self {
+            Request::NeverBlock(_) => true,
+            Request::Rules(rules) if rules.common.has_sites() => true,
+            _ => self.list_to_download().is_some(),
+        }
+    }
+
+    fn for_cluster(spec: &CommandSpec, defaults: Defaults<'_>) -> Result<Request, String> {
         let CommandSpec {
             protect,
             unprotect,
@@ -151,8 +171,9 @@ impl Defaults<'_> {
             check_label(key, value)?;
         }
         let ssh_from = peers("--ssh-from", spec.ssh_from.as_deref())?;
-        if ssh_from.as_ref().is_some_and(|from| !from.names.is_empty() || !from.labels.is_empty() || from.all)
-        {
+        if ssh_from.as_ref().is_some_and(|from| {
+            !from.names.is_empty() || !from.labels.is_empty() || !from.sites.is_empty() || from.all
+        }) {
             return Err("--ssh-from takes only addresses and networks. To admit hosts too: appliance ctl allow ssh --from WHO".to_owned());
         }
         Ok(Request::Protect(Protect {
@@ -204,6 +225,7 @@ impl Defaults<'_> {
             end,
             list,
             own_host: None,
+            with_local_rules: Default::default(),
             removes: spec.remove,
         })))
     }
@@ -236,12 +258,19 @@ impl Defaults<'_> {
             Some(own) => own,
             None => Peers::host(self.this_host(&format!("name the hosts with {own_flag}"))?),
         };
+        if !own.sites.is_empty() {
+            return Err(format!(
+                "{own_flag} names the hosts that enforce the rule, so write them without {}",
+                sites::PREFIX
+            ));
+        }
         own.all |= own.is_anywhere();
         let direction = if spec.out { PolicyType::Egress } else { PolicyType::Ingress };
         Ok(RuleId {
             action,
             direction,
             ports: Ports::Any,
+            is_local: false,
             own,
             other: other.unwrap_or_default(),
             on,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use appliance_resources::network::HostNetwork;
+use appliance_resources::sites::Visibility;
 use appliance_resources::{AnyResource, FelixConfiguration, HostEndpoint, Kind, ResourceKey};
 use ipnet::IpNet;
 
@@ -54,6 +55,11 @@ pub trait Source {
 
     /// The verified addresses of all members.
     fn member_addresses(&self) -> Result<Vec<IpAddr>, PlanError>;
+
+    /// How the members see a host.
+    fn visibility(&self, _host: &str) -> Result<Visibility, PlanError> {
+        Ok(Visibility::default())
+    }
 
     /// Whether a host has become a member after a revision.
     fn joined_after(&self, host: &str, revision: u64) -> Result<bool, PlanError>;

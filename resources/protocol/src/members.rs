@@ -122,6 +122,9 @@ pub struct Switch {
     pub token: String,
     /// The name of the node there; `None` for the default.
     pub node_name: Option<String>,
+    /// The URL of an HTTP proxy on the way to `address`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<String>,
     /// Join although the objects of this node are lost.
     pub discard: bool,
 }

@@ -49,7 +49,7 @@ object! {
     pub struct DisarmSpec {
         /// When the command ran, by the clock of the host.
         "time" => time: String,
-        /// disarm or arm.
+        /// disarm, arm, or a command of ctl with --local.
         "command" => command: String,
         /// When the kernel closes the host again.
         "until" => until: Option<String>,

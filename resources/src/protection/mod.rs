@@ -15,8 +15,8 @@ use std::collections::BTreeSet;
 use sha2::{Digest as _, Sha256};
 
 pub use self::scope::{
-    BRIDGE_SERVICES, Bridge, DENY_TIER, DHCP_SERVER_PORTS, DNS_PORT, FORWARD, FORWARD_TIER, GUESTS, Scope,
-    is_tier_of_commands,
+    BRIDGE_SERVICES, Bridge, DENY_TIER, DHCP_SERVER_PORTS, DNS_PORT, FORWARD, FORWARD_TIER, GUESTS,
+    LOCAL_TIER, Scope, is_tier_of_commands,
 };
 use crate::Protocol;
 use crate::kinds::felix_configuration::NODE_PREFIX;

@@ -14,6 +14,8 @@ pub const GUESTS: &str = "appliance/guests";
 pub const DENY_TIER: &str = "ctl-deny";
 /// The tier of `allow --forward`.
 pub const FORWARD_TIER: &str = "ctl-forward";
+/// The tier of the rules with `--local`. It is never stored.
+pub const LOCAL_TIER: &str = "ctl-local";
 
 /// The port of DNS.
 pub const DNS_PORT: u16 = 53;
@@ -89,7 +91,7 @@ impl Bridge {
 /// Whether commands write the policies of this tier. A command closes only what it names, so these policies do not make a router
 /// drop the connections of which it sees only one direction.
 pub fn is_tier_of_commands(name: &str) -> bool {
-    [DENY_TIER, FORWARD_TIER].contains(&name)
+    [DENY_TIER, FORWARD_TIER, LOCAL_TIER].contains(&name)
 }
 
 #[test]

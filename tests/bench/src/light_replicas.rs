@@ -123,6 +123,7 @@ impl LightReplicas {
                 report: reported,
                 reports: mpsc::channel(1).0,
                 questions: mpsc::channel(1).0,
+                entry: None,
                 restrictions: appliance_consensus::transport::Restrictions::default(),
             };
             (LightReplica::start(options, addresses.clone(), applied), report)

@@ -97,6 +97,26 @@ impl Generator {
         command
     }
 
+    /// A command with `--local` for the first host, and the line that takes it back.
+    pub(super) fn local(&mut self, site: &Site, outcomes: &[Outcome]) -> Option<(Command, String)> {
+        let host = &site.layouts[0];
+        let (line, intent) = if self.rng.percent(25) {
+            let address =
+                self.rng.choose(&Family::ALL).address(self.rng.choose(&host.neighbours).addresses()[2]);
+            (format!("block {address}"), Intent::Block(address.into()))
+        } else {
+            let rule = self.changing_rule(site, outcomes);
+            if !rule.can_be_local(host.name) {
+                return None;
+            }
+            (rule.to_string(), Intent::Add { rule, rejects: false })
+        };
+        Some((
+            Command { line: format!("{line} --local --for 24h"), intent },
+            format!("{line} --local --remove"),
+        ))
+    }
+
     pub(super) fn end_trial(&mut self, stored: &[Outcome], on_trial: &[Outcome]) -> Command {
         let (line, outcomes) =
             *self.rng.choose(&[("trial abort", stored), ("trial confirm --at-console", on_trial)]);
@@ -128,11 +148,15 @@ impl Generator {
     }
 
     /// Most rules are meant to change the outcome of a probe.
-    fn rule(&mut self, site: &Site, outcomes: &[Outcome]) -> Command {
+    fn changing_rule(&mut self, site: &Site, outcomes: &[Outcome]) -> Rule {
         let index = self.rng.below(outcomes.len() as u64) as usize;
         let allows = self.rng.percent(if outcomes[index] == Outcome::Passed { 15 } else { 85 });
-        let rule = Rule::random(&mut self.rng, site, &site.probes[index], allows);
-        let mut line = rule.to_string();
+        Rule::random(&mut self.rng, site, &site.probes[index], allows)
+    }
+
+    fn rule(&mut self, site: &Site, outcomes: &[Outcome]) -> Command {
+        let rule = self.changing_rule(site, outcomes);
+        let (mut line, allows) = (rule.to_string(), rule.allows);
         let rejects = !allows && self.rng.percent(35);
         if rejects {
             line += " --reject";

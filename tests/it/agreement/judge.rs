@@ -91,6 +91,15 @@ impl<'a> Judge<'a> {
             };
             let is_on_trial = self.run_command(&command);
             count -= 1;
+            // A rollback does not restore local rules, so each one is taken back at once.
+            if self.rng.percent(15)
+                && let Some((local, line)) = generator.local(self.site, &self.outcomes)
+            {
+                let intent = Intent::Restore(self.outcomes.clone());
+                self.run_command(&local);
+                self.run_command(&Command { line, intent });
+                count = count.saturating_sub(2);
+            }
             if is_on_trial {
                 self.run_command(&generator.end_trial(&stored, &self.outcomes));
                 count = count.saturating_sub(1);
@@ -157,7 +166,12 @@ impl<'a> Judge<'a> {
     }
 
     fn check_command(&mut self, round: &Round<'_>, intent: &Intent, output: &CommandOutput) {
-        self.findings.add_lasting(|| effects::check(round, intent, output.err.contains("Warning:")));
+        // Each rule for a site says that it admits all machines there, which excuses nothing.
+        let is_excuse = |line: &str| {
+            line.contains("Warning:")
+                && (!line.contains("stands for the whole site") || line.contains("no address"))
+        };
+        self.findings.add_lasting(|| effects::check(round, intent, output.err.lines().any(is_excuse)));
         if let Intent::Protect(host) = intent {
             self.findings.add_lasting(|| preview::check(round, host, &Text(&output.out)));
         }

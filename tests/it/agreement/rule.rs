@@ -89,6 +89,15 @@ impl Rule {
         rule
     }
 
+    /// Whether root on `host` can add the rule with `--local`.
+    pub(super) fn can_be_local(&self, host: &str) -> bool {
+        self.host == host && !self.is_for_all && !self.has_site()
+    }
+
+    fn has_site(&self) -> bool {
+        self.from.iter().chain(&self.to).any(|peers| peers.word.starts_with("site-of:"))
+    }
+
     /// Whether a user expects the rule to decide about the probe on the host for which it is meant.
     pub(super) fn names(&self, probe: &Probe) -> bool {
         probe.at(self.host).is_some_and(|hop| self.matches(probe, hop))
@@ -177,7 +186,12 @@ fn random_peers(rng: &mut Rng, site: &Site, host: &Layout, machine: &str, probe:
     }
     let member = site.layout(machine);
     if let Some(address) = member.nat_address {
-        return Peers::network(family.address(address).into());
+        let mut peers = Peers::network(family.address(address).into());
+        // The members connect over IPv4, so the cluster knows only that address of the site.
+        if family == Family::V4 && rng.percent(60) {
+            peers.word = format!("site-of:{machine}");
+        }
+        return peers;
     }
     // The addresses of its bridges have a meaning only inside the member.
     let mut networks = Vec::new();

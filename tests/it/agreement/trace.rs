@@ -49,7 +49,7 @@ pub(super) fn check_names(round: &Round<'_>) -> Vec<Disagreement> {
     let mut results: BTreeMap<_, Vec<bool>> = BTreeMap::new();
     for packet in &round.packets {
         let Probe { client, service, hops, .. } = packet.probe;
-        if hops.len() == 2 && !has_two_sources(packet.probe) && service.port() != 0 {
+        if hops.len() == 2 && service.port() != 0 {
             results.entry((client, format!("{}:{service}", hops[1].host))).or_default().push(packet.passes());
         }
     }
@@ -128,7 +128,11 @@ pub(super) fn is_stopped_elsewhere(round: &Round<'_>, probe: &Probe, host: &str)
 /// The same, or a `deny` of the user has stopped it.
 pub(super) fn is_denied_on_purpose(round: &Round<'_>, probe: &Probe, host: &str) -> bool {
     match denial(round, round.node, probe) {
-        Ok(Some(denial)) => denial.host != host || denial.is_block() || denial.step["tier"] == "ctl-deny",
+        Ok(Some(denial)) => {
+            denial.host != host
+                || denial.is_block()
+                || matches!(denial.step["tier"].as_str(), Some("ctl-deny" | "ctl-local"))
+        }
         Ok(None) | Err(_) => false,
     }
 }

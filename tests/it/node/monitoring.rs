@@ -1,13 +1,14 @@
 //! The metrics and their page, the alert rules, the dashboard, and `ctl cluster check`.
 
 use std::fs;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use appliance_tests::cluster::Cluster;
 use appliance_tests::ctl::{program, run};
 use appliance_tests::eventually::eventually;
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites::tool;
+use appliance_tests::process::KillOnDrop;
 use appliance_tests::rng::seed;
 use appliance_tests::testbed::{BARE, Testbed};
 use appliance_tests::tree::root;
@@ -81,14 +82,6 @@ fn alert_rules_pass_their_tests() {
     .success();
 }
 
-struct KillOnDrop(Child);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        appliance_tests::process::kill_tree(&mut self.0);
-    }
-}
-
 /// The configuration of the page, for this node.
 fn prometheus_config(node: &Node, folder: &str) -> String {
     let kubeconfig =
@@ -134,6 +127,8 @@ fn prometheus_scrapes_with_a_viewer_token_and_answers_each_query_of_the_dashboar
             &panel["targets"][0]["expr"].as_str().expect("a query").replace("$job", "appliance"),
         );
     }
+    // A member has a series only for the gaps that it has.
+    let _ = testbed.node.ctl(&["block", "203.0.113.9", "--local", "--for", "1h"]).success();
     let rules = read("alerts.yml");
     let words = rules.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     words.filter(|word| word.starts_with("appliance_")).for_each(assert_has_result);

@@ -9,10 +9,12 @@ use appliance_dataplane::connections::{Connection, Connections};
 use appliance_dataplane::interfaces::Monitor;
 use appliance_registry::policy_cache::prepared;
 use appliance_registry::stored;
+use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::expiry::Time;
 use appliance_resources::{EnforcementState, Kind, NodeReportStatus, ResourceKey, parse_net};
 use appliance_sockets::connections::established;
 use appliance_storage::{Key, WatchClosed};
+use ipnet::IpNet;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
@@ -72,7 +74,13 @@ fn end_connections(local: &LocalConnections, sets: Vec<Key>) -> io::Result<usize
     if nets.is_empty() {
         return Ok(0);
     }
-    let (blocked, open) = (AddressSet::from_iter(nets), local.always_open.borrow().clone());
+    let open = local.always_open.borrow().clone();
+    end_connections_of(nets, &open)
+}
+
+/// Ends the connections from these networks, except those of the cluster. Returns their number.
+pub fn end_connections_of(nets: Vec<IpNet>, open: &AlwaysOpen) -> io::Result<usize> {
+    let blocked = AddressSet::from_iter(nets);
     let interfaces = Monitor::open()?.list()?;
     let is_blocked = |connection: &Connection| {
         let client = connection.client.ip();

@@ -62,11 +62,12 @@ impl LocalConnections {
         let fresh = self.registry.wait_until_fresh(Freshness::NotOlderThan(search.revision)).await;
         fresh.map_err(|_| format!("does not have revision {} yet", search.revision))?;
         let running = RUNNING.lock().await;
-        let changes = match &search.purpose {
+        let mut changes = match &search.purpose {
             Purpose::Preview { objects, delete } => changes::of_request(objects, delete)
                 .map_err(|error| format!("cannot read the change: {error}"))?,
             Purpose::Sever => self.wait_enforced(&search).await.map(|()| Changes::new())?,
         };
+        changes.extend(self.registry.local_rules().changes());
         let found = parallel::calculate(move |may_continue| {
             let _running = running;
             // The policy is not kept: most hosts need it only for this answer.

@@ -307,6 +307,7 @@ fn start_tasks(
         nft: context.settings.nft.to_owned(),
         state_dir: Some(context.data_dir.join(layout::DATAPLANE)),
         always_open: context.always_open.clone(),
+        local_rules: registry.local_rules().subscribe(),
         labels: context.kernel.labels,
         samples: context.kernel.samples && context.settings.traffic.bytes > 0,
         rule_names,

@@ -21,8 +21,9 @@ pub(crate) type Refusals = BTreeMap<ResourceKey, Refusal>;
 /// Converts records to updates. Remembers the keys of the objects that the dataplane has, and the refused objects.
 #[derive(Default)]
 pub(crate) struct Translator {
-    /// These keys share their memory with those of the store.
+    /// These keys share their memory with those of the store. Bans are too many to be among them.
     passed_on: BTreeSet<Key>,
+    has_passed_bans: bool,
     /// The nodes whose addresses the dataplane has.
     reporting: BTreeSet<String>,
     pub(crate) refusals: Refusals,
@@ -35,6 +36,9 @@ impl Translator {
         let mut silent = std::mem::take(&mut self.reporting);
         self.refusals.clear();
         let mut updates: Vec<Update> = Vec::new();
+        if self.has_passed_bans {
+            updates.push(Update::NoBans);
+        }
         for record in records {
             let record = record.borrow();
             if let Some(node) = reported_addresses::node_of(&record.key) {
@@ -86,7 +90,11 @@ impl Translator {
         match update {
             Ok(update) => {
                 self.refusals.remove(&key);
-                self.passed_on.insert(record.key.clone());
+                if matches!(update, Update::Ban { .. }) {
+                    self.has_passed_bans = true;
+                } else {
+                    self.passed_on.insert(record.key.clone());
+                }
                 update
             }
             Err(unreadable) => {
@@ -164,6 +172,7 @@ mod tests {
             Update::Set(resource) => format!("+{}", resource.meta().name),
             Update::Ban { name, .. } => format!("+{name}"),
             Update::Deleted(key) => format!("-{}", key.name),
+            Update::NoBans => "no bans".to_owned(),
             Update::Addresses { node, interfaces } if interfaces.is_empty() => format!("{node} is silent"),
             Update::Addresses { node, .. } => format!("{node} reports"),
         };

@@ -12,6 +12,7 @@ use appliance_dataplane::traffic::{RuleNames, Sample, rule_id};
 use appliance_registry::policy_cache::host_policy::{HostPolicy, HostScope};
 use appliance_registry::policy_cache::prepared::{self, Prepared};
 use appliance_resources::check::Check;
+use appliance_resources::host_state::Gap;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::{Packet, Path};
 use appliance_resources::rule::verdict::Verdict;
@@ -32,6 +33,7 @@ const POLICY_KEPT: Duration = Duration::from_secs(120);
 struct InForce {
     revision: u64,
     trial: Option<String>,
+    local_rules: Vec<Gap>,
 }
 
 /// What decides about the verdict for a connection.
@@ -69,7 +71,11 @@ struct Evaluators {
 impl InForce {
     fn of(report: &NodeReportStatus) -> InForce {
         let trial = report.trial.as_ref().filter(|trial| matches!(trial.state, TrialState::InForce));
-        InForce { revision: report.revision, trial: trial.map(|trial| trial.name.clone()) }
+        InForce {
+            revision: report.revision,
+            trial: trial.map(|trial| trial.name.clone()),
+            local_rules: report.local_rules.clone(),
+        }
     }
 }
 
@@ -219,10 +225,11 @@ impl Decider {
         let HostPolicy { prepared, staged } =
             self.local.registry.host_policy(self.scope()).map_err(|error| error.to_string())?;
         self.prepared = prepared;
-        let changes = match &self.in_force.trial {
+        let mut changes = match &self.in_force.trial {
             Some(name) => self.local.registry.trial_changes(name).map_err(|error| error.to_string())?,
             None => Changes::new(),
         };
+        changes.extend(self.local.registry.local_rules().changes());
         let mut host = Host {
             name: self.local.node_name.clone(),
             interfaces: self.paths.network.addresses(),

@@ -129,10 +129,11 @@ pub(crate) fn check_report(record: &MemberRecord) -> Result<(), String> {
     let MemberRecord { peer, api, resolved, key, version, trusts, issuer, site, hardware, .. } = record;
     let is_plain =
         |text: &String| text.len() <= TEXT_CHARS_MAX && text.bytes().all(|byte| byte.is_ascii_graphic());
-    let is_valid =
-        [peer.len(), api.len(), resolved.len()].iter().all(|count| *count <= ADVERTISE_ADDRESSES_MAX)
-            && peer.iter().chain(api).all(|address| parse_member_address(address).is_ok())
-            && [key, version, trusts, issuer, site, hardware].into_iter().all(is_plain);
+    let is_valid = [peer.len(), api.len(), resolved.len(), record.unused_ports.len()]
+        .iter()
+        .all(|count| *count <= ADVERTISE_ADDRESSES_MAX)
+        && peer.iter().chain(api).all(|address| parse_member_address(address).is_ok())
+        && [key, version, trusts, issuer, site, hardware].into_iter().all(is_plain);
     if is_valid { Ok(()) } else { Err("its record has an invalid address or text".to_owned()) }
 }
 

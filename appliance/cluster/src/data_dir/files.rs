@@ -80,7 +80,7 @@ pub fn append_line(path: &Path, line: &str) -> Result<(), FileError> {
 }
 
 /// Replaces the file by the value as JSON.
-pub(crate) fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<(), FileError> {
+pub fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<(), FileError> {
     let text = serde_json::to_string_pretty(value).map_err(|error| cannot("write", path)(error.into()))?;
     write(path, format!("{text}\n").as_bytes())
 }

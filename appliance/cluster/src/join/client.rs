@@ -25,6 +25,7 @@ use crate::data_dir::{hardware, layout};
 use crate::join::protocol::{JoinRequest, JoinResponse, PATH};
 use crate::join::{pinned_ca, reachability};
 use crate::members::cluster_handle::ClusterHandle;
+use crate::peers::entry::Entry;
 use crate::peers::member_client::{self, Identity, RequestError, Server};
 use crate::peers::peers_file::{self, MemberAddresses};
 use crate::pki::authority::Pem;
@@ -135,18 +136,14 @@ pub struct JoiningNode<'a> {
 
 impl JoiningNode<'_> {
     /// Joins the cluster of `target` with a token.
-    pub async fn join(
-        &self,
-        target: &JoinTarget,
-        token: Option<&TokenText>,
-    ) -> Result<NodeIdentity, JoinError> {
+    pub async fn join(&self, target: &Entry, token: Option<&TokenText>) -> Result<NodeIdentity, JoinError> {
         let token = token.ok_or_else(|| JoinError::NoToken { target: target.to_string() })?.0.trim();
         let tls = pinned_ca::client_config(&token.parse::<JoinToken>().map_err(JoinError::Token)?.pin)?;
         let join = self.begin(None)?;
         tracing::info!("joining the cluster of {target} as member {}", join.member);
-        let server = Server { address: target.to_string(), identity: Identity::Any };
-        let answer = self.ask(&[server], &tls, &join, Some(token)).await?;
+        let answer = self.ask(&[target.server(Identity::Any)], &tls, &join, Some(token)).await?;
         let identity = self.store(join, answer)?;
+        target.save(self.data_dir)?;
         node_identity::save(self.data_dir, &identity)?;
         remove_unfinished(self.data_dir);
         Ok(identity)
@@ -157,18 +154,26 @@ impl JoiningNode<'_> {
     pub async fn replace(&self, old: &NodeIdentity) -> Result<NodeIdentity, JoinError> {
         let keys = KeyFiles::open(self.data_dir)?.load()?.ok_or(JoinError::NoPeers)?;
         let cluster = node_identity::cluster_number(&old.cluster_id).unwrap_or_default();
-        let others = peers_file::load_others(self.data_dir, old).into_iter();
-        let servers = others.flat_map(|peer| {
-            // The member may have recovered the cluster since.
-            let identities = [Identity::Member(cluster, peer.id), Identity::SuccessorOf(cluster)];
-            let addresses = peer.api.into_iter();
-            addresses.flat_map(move |address| {
-                identities.map(|identity| Server { address: address.clone(), identity })
-            })
-        });
-        let servers: Vec<Server> = servers.collect();
-        if servers.is_empty() {
+        let others = peers_file::load_others(self.data_dir, old);
+        if others.is_empty() {
             return Err(JoinError::NoPeers);
+        }
+        // Each member may have recovered the cluster since.
+        let mut servers = Vec::new();
+        for peer in &others {
+            for address in &peer.api {
+                let identities = [Identity::Member(cluster, peer.id), Identity::SuccessorOf(cluster)];
+                servers.extend(identities.map(|identity| Server::direct(address.clone(), identity)));
+            }
+        }
+        if let Some(entry) = Entry::load(self.data_dir, old) {
+            let known = Identity::OneOf(cluster, others.iter().map(|peer| peer.id).collect());
+            // The attempts at addresses that this host cannot reach could use up the time limit.
+            let position = servers.len().min(2);
+            servers.splice(
+                position..position,
+                [entry.server(known), entry.server(Identity::SuccessorOf(cluster))],
+            );
         }
         let tls = tls::peer_tls(&keys)?.client;
         let join = self.begin(Some(old.member_id))?;
@@ -240,11 +245,14 @@ impl JoiningNode<'_> {
         };
         self.progress.send_replace(waits_for.clone());
         let log_if_temporary = |error: &RequestError| {
-            if error.is_temporary() {
+            // An old address can belong to another cluster by now, and the next one can still be right.
+            let is_temporary = error.is_temporary()
+                || (servers.len() > 1 && matches!(error, RequestError::OtherAuthority { .. }));
+            if is_temporary {
                 tracing::warn!("{error}; trying again");
                 self.progress.send_replace(format!("{waits_for}; the last attempt failed: {error}"));
             }
-            error.is_temporary()
+            is_temporary
         };
         let mut servers = servers.iter().cycle().cloned();
         let response = RETRY.run(log_if_temporary, || {
@@ -361,7 +369,7 @@ pub async fn report_other_cluster(target: &JoinTarget, token: &TokenText, identi
         belongs_to: Some(identity.cluster_id.clone()),
         ..new_request(MemberId::random(), &identity.node_name)
     };
-    let server = Server { address: target.to_string(), identity: Identity::Any };
+    let server = Server::direct(target.to_string(), Identity::Any);
     match send(&server, tls, &request, REPORT_TIMEOUT).await {
         Err(RequestError::Refused { .. }) => {}
         Ok(_) => tracing::warn!("{target} added a node that did not ask to join"),

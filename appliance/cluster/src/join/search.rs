@@ -14,6 +14,7 @@ use crate::address::{JoinTarget, parse_member_address};
 use crate::data_dir::node_identity::NodeIdentity;
 use crate::members::cluster_handle::ClusterHandle;
 use crate::peers::member_client::{self, Identity, RequestError, Server};
+use crate::peers::own_socket;
 use crate::records::{self, MemberId, MemberRecord};
 use crate::status::cluster_status::QuorumStatus;
 
@@ -46,11 +47,13 @@ pub async fn run(cluster: ClusterHandle, identity: NodeIdentity, target: JoinTar
     loop {
         let is_alone =
             identity.joined.is_none() && cluster.records.members_local().is_ok_and(|all| all.len() == 1);
-        if std::mem::take(&mut is_first) || is_alone || !cluster.records.raft().status().has_quorum() {
+        let is_due =
+            std::mem::take(&mut is_first) || is_alone || !cluster.records.raft().status().has_quorum();
+        if is_due && !cluster.transport.uses_entry() {
             match ask(&target, &identity, cluster.client_tls()).await {
                 Answer::Member(id) => {
                     cluster.alarms.clear(ALARM);
-                    add_address(&cluster, id, &target, peer_port);
+                    add_address(&cluster, id, &target, peer_port).await;
                     add_leader(&cluster, &identity, &target).await;
                 }
                 Answer::OtherCluster => cluster.alarms.raise(ALARM, unused("another cluster answers there")),
@@ -65,8 +68,7 @@ pub async fn run(cluster: ClusterHandle, identity: NodeIdentity, target: JoinTar
 }
 
 pub async fn ask(target: &JoinTarget, identity: &NodeIdentity, tls: Arc<ClientConfig>) -> Answer {
-    let server =
-        Server { address: target.to_string(), identity: Identity::MemberOf(identity.cluster_number()) };
+    let server = Server::direct(target.to_string(), Identity::MemberOf(identity.cluster_number()));
     match member_client::connect(&server, tls).await {
         Ok(stream) => records::member_of_uri(&member_client::uri_of(&stream))
             .map_or(Answer::OtherCluster, Answer::Member),
@@ -76,19 +78,22 @@ pub async fn ask(target: &JoinTarget, identity: &NodeIdentity, tls: Arc<ClientCo
     }
 }
 
-fn add_address(cluster: &ClusterHandle, id: MemberId, target: &JoinTarget, peer_port: u16) {
+async fn add_address(cluster: &ClusterHandle, id: MemberId, target: &JoinTarget, peer_port: u16) {
     let record = cluster.records.get_local::<MemberRecord>(&records::member_key(id)).ok().flatten();
     let recorded = record.and_then(|record| parse_member_address(record.value.peer.first()?).ok());
     let port = recorded.map_or(peer_port, |recorded| recorded.port);
-    if id != cluster.member {
-        cluster.transport.add_address(id.0, format!("{}:{port}", target.host.in_url()));
+    let address = format!("{}:{port}", target.host.in_url());
+    // The ClusterAccess admits the addresses of members, so that of a load balancer must not become one.
+    if id != cluster.member
+        && matches!(timeout(STATUS_TIMEOUT, own_socket::connect(&address)).await, Ok(Ok(_)))
+    {
+        cluster.transport.add_address(id.0, address);
     }
 }
 
 /// Asks the member at the address where its leader is, which may have moved as well.
 async fn add_leader(cluster: &ClusterHandle, identity: &NodeIdentity, target: &JoinTarget) {
-    let server =
-        Server { address: target.to_string(), identity: Identity::MemberOf(identity.cluster_number()) };
+    let server = Server::direct(target.to_string(), Identity::MemberOf(identity.cluster_number()));
     let status = member_client::get(&server, cluster.client_tls(), path::STATUS);
     if let Ok(Ok(QuorumStatus { leader: Some((id, addresses)), .. })) = timeout(STATUS_TIMEOUT, status).await
         && let Some(address) = addresses.into_iter().next().filter(|_| id != cluster.member)

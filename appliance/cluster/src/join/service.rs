@@ -141,7 +141,7 @@ impl<P: Protector> JoinService<P> {
             || (request.replaces.is_none()
                 && !is_restricted
                 && (may_enter || records.members_local()?.iter().any(has_address))
-                && reachability::check(&request.peer, request.member).await);
+                && reachability::check(&request.peer, request.member, self.port_to_check(request)?).await);
         let attempt = JoinAttempt { is_reachable, ..attempt };
         let writing = self.writing.lock().await;
         let may_enter = enters_raft(&records.raft().status(), attempt, level);
@@ -174,6 +174,14 @@ impl<P: Protector> JoinService<P> {
             seal_key: self.cluster.keyring.seal().filter(|_| enters_raft).map(|seal| seal.to_base64()),
             members: members.iter().map(MemberAddresses::from).collect(),
         })
+    }
+
+    /// The peer port of this member, if the node can check that it reaches it.
+    fn port_to_check(&self, request: &JoinRequest) -> Result<Option<u16>, JoinRefusal> {
+        if request.feature_level < feature_level::ENTRIES {
+            return Ok(None);
+        }
+        Ok(self.cluster.own_record()?.and_then(|own| records::port_of(own.peer.first()?)))
     }
 
     /// Records that a member gets the seal key, before it does. After a theft, this decides whether the CA must be replaced.

@@ -6,6 +6,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use appliance_protocol::members::Switch;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -15,11 +16,12 @@ use crate::data_dir::files::{self, FileError};
 use crate::data_dir::node_identity::NodeIdentity;
 use crate::data_dir::{DataDir, layout};
 use crate::host;
-use crate::join::client::{JoiningNode, REQUEST_TIMEOUT};
+use crate::join::client::JoiningNode;
+use crate::peers::entry::{Entry, ProxySetting};
 use crate::peers::own_addresses::OwnAddresses;
 
 /// An operator waits for the result, so a wrong address is not tried for as long as at the start of a node.
-const TIME_LIMIT: Duration = REQUEST_TIMEOUT.saturating_add(Duration::from_secs(5));
+const TIME_LIMIT: Duration = Duration::from_secs(18);
 
 /// The refusal for a host that is closed by the policy of a cluster that it has left.
 pub const STILL_CLOSED: &str = "this host is closed by the policy of its last cluster. After the join it accepts all traffic, unless \
@@ -33,21 +35,27 @@ pub struct JoinSettings {
     pub node_name: Option<String>,
     /// `--join`
     pub join: Option<JoinTarget>,
+    /// `--proxy`
+    pub proxy: Option<ProxySetting>,
     pub replica_only: bool,
 }
 
 impl JoinSettings {
-    /// Joins the cluster of the member at `address`. Without a name here or in the settings, the host name counts.
-    pub async fn join(
-        &self,
-        data_dir: &Path,
-        address: &str,
-        token: &str,
-        name: Option<&str>,
-    ) -> Result<NodeIdentity, String> {
+    /// Joins the cluster of the member at the address. Without a name here or in the settings, the host name counts.
+    pub async fn join(&self, data_dir: &Path, request: &Switch) -> Result<NodeIdentity, String> {
+        let Switch { address, token, node_name, proxy, discard: _ } = request;
+        let proxy = match (proxy, &self.proxy) {
+            (Some(_), Some(_)) => {
+                return Err(
+                    "the node has the setting proxy; change it there, or leave out --proxy".to_owned()
+                );
+            }
+            (Some(url), None) => Some(ProxySetting::parse(url).map_err(|why| format!("--proxy {why}"))?),
+            (None, setting) => setting.clone(),
+        };
         let target = parse_member_address(address).map_err(|why| format!("the address {address:?} {why}"))?;
         token.parse::<JoinToken>().map_err(|why| format!("the token {why}"))?;
-        let name = self.name(name)?;
+        let name = self.name(node_name.as_deref())?;
         // The node would refuse to start with a setting that names another cluster.
         if let Some(other) = self.join.as_ref().filter(|other| **other != target) {
             return Err(format!(
@@ -66,7 +74,12 @@ impl JoinSettings {
             listener: None,
             progress: watch::Sender::default(),
         };
-        match timeout(TIME_LIMIT, node.join(&target, Some(&TokenText(token.to_owned())))).await {
+        match timeout(
+            TIME_LIMIT,
+            node.join(&Entry::new(&target, proxy.as_ref()), Some(&TokenText(token.to_owned()))),
+        )
+        .await
+        {
             Ok(Ok(identity)) => Ok(identity),
             Ok(Err(error)) => {
                 if error.is_refusal() {
@@ -76,7 +89,8 @@ impl JoinSettings {
             }
             // The member may have added this node. The directory stays, so that the next attempt is the same member.
             Err(_) => Err(format!(
-                "gave up after {} s: {}. Is that the API port of a member, by default 6443, and does its ClusterAccess, if it has one, name this host?",
+                "gave up after {} s: {}. Is that the API port of a member, by default 6443, and does its ClusterAccess, if it has one, name \
+                 this host? If only the response was lost, the same command completes the join",
                 TIME_LIMIT.as_secs(),
                 *node.progress.borrow()
             )),

@@ -13,14 +13,18 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::data_dir::node_identity::cluster_number;
+use crate::peers::entry::Entry;
 use crate::peers::member_client::{self, Identity, RequestError, Server};
 use crate::pki::issuer::Issuer;
 use crate::pki::keyring::Keyring;
 use crate::records::record_store::{RecordStore, RecordStoreError, TxnResult};
-use crate::records::{self, MemberId, MemberRecord, author};
+use crate::records::{self, MemberId, MemberRecord, author, port_of};
 use crate::restart::Restart;
 use crate::status::alarms::Alarms;
 use crate::status::node_reports::NodeReports;
+
+/// A load balancer can choose a member that has just failed.
+const ENTRY_ATTEMPTS: usize = 2;
 
 /// The running member and its settings.
 #[derive(Clone)]
@@ -32,6 +36,8 @@ pub struct ClusterHandle {
     pub reports: NodeReports,
     /// The connections to the other members.
     pub transport: TransportStatus,
+    /// `None` for the founder of the cluster.
+    pub entry: Option<Entry>,
     pub cluster_id: String,
     /// The cluster from whose data a recovery has made this one.
     pub recovered_from: Option<String>,
@@ -72,7 +78,37 @@ impl ClusterHandle {
     pub fn servers(&self, member: MemberRecord) -> Vec<Server> {
         let cluster = cluster_number(&self.cluster_id).unwrap_or_default();
         let identity = Identity::Member(cluster, member.id);
-        member.api.into_iter().map(|address| Server { address, identity }).collect()
+        member.api.into_iter().map(|address| Server::direct(address, identity.clone())).collect()
+    }
+
+    /// Each address of the leader's API, or the entry of this host; none if there is no leader.
+    pub fn leader_servers(&self) -> Result<Vec<Server>, RecordStoreError> {
+        let Some(leader) = self.records.raft().status().leader else { return Ok(Vec::new()) };
+        let record = self.records.get_local::<MemberRecord>(&crate::records::member_key(MemberId(leader)))?;
+        self.reachable(record.map(|record| self.servers(record.value)).unwrap_or_default())
+    }
+
+    /// The servers to ask for these ones. A host that uses its entry cannot reach them, and any other replica may not.
+    pub fn reachable(&self, mut servers: Vec<Server>) -> Result<Vec<Server>, RecordStoreError> {
+        let status = self.records.raft().status();
+        let Some(entry) = &self.entry else { return Ok(servers) };
+        if !status.is_replica {
+            return Ok(servers);
+        }
+        if self.transport.uses_entry() {
+            servers.clear();
+        }
+        let trusted = self.records.members_local()?.into_iter().filter(|member| !member.restricted);
+        let cluster = cluster_number(&self.cluster_id).unwrap_or_default();
+        let server = entry.server(Identity::OneOf(cluster, trusted.map(|member| member.id).collect()));
+        // A host that has joined at another port, such as 443, probably does not reach the usual one.
+        if !servers.is_empty()
+            && servers.iter().all(|known| port_of(&known.address) != port_of(&server.address))
+        {
+            servers.insert(0, server.clone());
+        }
+        servers.extend(std::iter::repeat_n(server, ENTRY_ATTEMPTS));
+        Ok(servers)
     }
 
     /// Each address of the APIs of the other members of the Raft group. The leader is the first, because it is known to run.
@@ -108,7 +144,7 @@ impl ClusterHandle {
         is_sufficient: impl Fn(&T) -> bool,
     ) -> Result<T, RequestError> {
         let mut last = RequestError::NoAddress;
-        for server in self.group_servers()? {
+        for server in self.reachable(self.group_servers()?)? {
             let response = member_client::forward(&server, tls.clone(), path, body.to_vec());
             match timeout(time_limit, response).await {
                 Ok(Ok(response)) if is_sufficient(&response) => return Ok(response),

@@ -3,9 +3,9 @@
 //! The caller chooses which authorities and which members to trust, and whether to retry. A certificate is valid for longer than its
 //! node may belong to the cluster, so a trusted authority alone proves little.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use appliance_client::{ConnectError, Sender, TlsStream, tls_error};
 use appliance_consensus::transport::{member_cluster, member_uri};
@@ -20,8 +20,11 @@ use rustls_pki_types::UnixTime;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use time::OffsetDateTime;
+use tokio::net::TcpStream;
 
 use crate::clock;
+use crate::peers::own_socket;
+use crate::peers::proxy::Proxy;
 use crate::pki::authority::COMMON_SERVER_NAME;
 use crate::pki::certificate::Certificate;
 use crate::records::MemberId;
@@ -46,16 +49,46 @@ const CLOSED_WITHOUT_RESPONSE: &str = "it closed the connection without a respon
 pub struct Server {
     /// `host:port` of its API.
     pub address: String,
+    pub proxy: Option<Proxy>,
     pub identity: Identity,
 }
 
+impl Server {
+    pub fn direct(address: String, identity: Identity) -> Server {
+        Server { address, proxy: None, identity }
+    }
+
+    /// Whether the caller has chosen the member. Otherwise the one that answers may pass a request on to the leader.
+    pub fn is_one_member(&self) -> bool {
+        matches!(self.identity, Identity::Member(..))
+    }
+
+    pub(super) async fn connect_tcp(&self) -> io::Result<TcpStream> {
+        match &self.proxy {
+            Some(proxy) => proxy.tunnel(own_socket::connect(&proxy.address).await, &self.address).await,
+            None => own_socket::connect(&self.address).await,
+        }
+    }
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.proxy {
+            Some(proxy) => write!(formatter, "{} through the proxy {}", self.address, proxy.address),
+            None => formatter.write_str(&self.address),
+        }
+    }
+}
+
 /// What the certificate of a member must prove, besides its authority.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Identity {
     /// Nothing. A new host knows only the authority.
     Any,
     /// That it is this member of this cluster.
     Member(u128, MemberId),
+    /// That it is one of these members of this cluster.
+    OneOf(u128, Vec<MemberId>),
     /// That it is a member of this cluster.
     MemberOf(u128),
     /// That it is a member of a cluster that was recovered from this one. The authority of a cluster issues certificates for another
@@ -70,6 +103,7 @@ impl Identity {
         match *self {
             Identity::Any => true,
             Identity::Member(cluster, id) => uri == member_uri(cluster, id.0),
+            Identity::OneOf(cluster, ref ids) => ids.iter().any(|id| uri == member_uri(cluster, id.0)),
             Identity::MemberOf(cluster) => is_member_of(cluster),
             Identity::SuccessorOf(cluster) => member_cluster(uri).is_some() && !is_member_of(cluster),
         }
@@ -93,7 +127,8 @@ pub enum RequestError {
     OtherMember { target: String },
     #[error(
         "the certificate of {target} is not accepted: its certificate authority is not the one that the token pins; check the \
-         address, or create a new token on that cluster"
+         address, or create a new token on that cluster. A proxy or load balancer that ends TLS has this effect too: it must pass \
+         the connection on unchanged"
     )]
     OtherAuthority { target: String },
     #[error("the certificate of {target} is not accepted: {reason}")]
@@ -127,7 +162,11 @@ pub async fn get<T: DeserializeOwned>(
     tls: Arc<ClientConfig>,
     path: &str,
 ) -> Result<T, RequestError> {
-    send(server, tls, Request::get(path), Vec::new()).await
+    let mut request = Request::get(path);
+    if server.is_one_member() {
+        request = request.header(FORWARDED, "true");
+    }
+    send(server, tls, request, Vec::new()).await
 }
 
 /// Sends a POST request that the member must not forward again.
@@ -184,9 +223,10 @@ pub async fn open(server: &Server, tls: Arc<ClientConfig>) -> Result<Sender, Req
 
 /// Connects to the API of a member, and checks its identity.
 pub async fn connect(server: &Server, tls: Arc<ClientConfig>) -> Result<TlsStream, RequestError> {
-    let target = server.address.clone();
+    let target = server.to_string();
     // The certificate of every member has this name, whatever its address.
-    let stream = appliance_client::connect(&server.address, COMMON_SERVER_NAME, tls, CONNECT_TIMEOUT).await;
+    let stream =
+        appliance_client::connect(server.connect_tcp(), COMMON_SERVER_NAME, tls, CONNECT_TIMEOUT).await;
     Err(match stream {
         Ok(stream) if server.identity.accepts(&uri_of(&stream)) => return Ok(stream),
         Ok(_) => RequestError::OtherMember { target },

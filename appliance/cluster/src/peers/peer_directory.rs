@@ -52,8 +52,8 @@ pub struct LocalMember {
     pub addresses: OwnAddresses,
     /// The site of this host, or empty.
     pub site: String,
-    /// The address in `--join`, where the node looks for its cluster.
-    pub join: Option<String>,
+    /// The ports on which this node listens.
+    pub ports: BTreeSet<u16>,
     /// Whether this host is restricted, and listens on no port.
     pub restricted: bool,
     pub data_dir: PathBuf,
@@ -65,7 +65,6 @@ pub struct RaftGroup {
     pub members: BTreeSet<u64>,
     /// Whether this node is a replica and follows one of them. Then it connects to no other host.
     pub(crate) follows_member: bool,
-    pub has_leader: bool,
 }
 
 /// Values calculated from the records, for other parts of the node. Clones share them.
@@ -200,10 +199,9 @@ impl Publisher {
 
     fn publish_always_open(&self) {
         let addresses = self.all_addresses().filter_map(|address| address.parse().ok());
-        let OwnAddresses { api_port, peer_port, .. } = self.local.addresses;
         let addresses = addresses.chain(self.names.addresses()).collect();
-        let ports = if self.local.restricted { BTreeSet::new() } else { [api_port, peer_port].into() };
-        let mut always_open = AlwaysOpen::for_node(ports, addresses);
+        let mut always_open = AlwaysOpen::for_node(self.local.ports.clone(), addresses);
+        always_open.node_sockets = true;
         always_open.resolvers = resolvers::read();
         always_open.awaits_members = *self.published.awaits_members.borrow();
         let (peers, group) = (self.published.peers.borrow(), self.published.group.borrow());
@@ -225,8 +223,6 @@ impl Publisher {
             ![&peers.removed, &peers.restricted].iter().any(|ids| ids.contains(&MemberId(**id)))
         };
         members.extend(learned.iter().filter(is_member).flat_map(|(_, addresses)| addresses).cloned());
-        // A stale setting must not open the way to a host that is no member any more.
-        members.extend(self.local.join.clone().filter(|_| !group.has_leader));
         let own = &self.local.addresses;
         if !self.local.restricted {
             members.extend(own.peer().borrow().iter().cloned().chain(own.api()));
@@ -342,7 +338,7 @@ mod tests {
             cluster: "c0ffee".to_owned(),
             addresses: OwnAddresses::new(vec!["10.0.0.1".parse().expect("host")], 6443, 2380),
             site: String::new(),
-            join: None,
+            ports: [6443, 2380].into(),
             data_dir: data_dir.to_owned(),
         }
     }
@@ -397,7 +393,7 @@ mod tests {
         let zone = Zone::default();
         zone.lock().expect("zone").insert("n4.example:2380".to_owned(), Ok(vec![address]));
         let mut publisher = Publisher::new(local(directory.path()), resolver(&zone));
-        let group = |members| RaftGroup { members, follows_member: true, has_leader: true };
+        let group = |members| RaftGroup { members, follows_member: true };
         publisher.published.group.send_replace(group([2].into()));
         let (peer, api) = (vec!["n4.example:2380".to_owned()], Vec::new());
         let new = MemberAddresses { id: MemberId(4), name: "n4".to_owned(), peer, api, site: String::new() };

@@ -53,6 +53,9 @@ pub const BANS: u32 = 11;
 /// From this level on, lists can follow URLs, and the SafetySettings can name networks that are never blocked.
 const LISTS: u32 = 11;
 
+/// From this level on, a node can follow the cluster at an API port, and checks during its join whether it reaches a peer port.
+pub(crate) const ENTRIES: u32 = 11;
+
 /// What members below a level cannot enforce completely. The last entry is for tests.
 const FEATURES: &[Feature] = &[
     Feature { level: 3, name: "a NetworkSet", used_by: |object| object.kind() == Kind::NetworkSet },

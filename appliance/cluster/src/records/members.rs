@@ -1,7 +1,10 @@
 //! The records of members, and of those that were removed.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use appliance_resources::network::HostNetwork;
+use appliance_resources::sites::Visibility;
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
@@ -80,6 +83,12 @@ pub struct MemberRecord {
     /// The addresses from which its connections have come, the newest first. Other members write them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub seen: Vec<IpAddr>,
+    /// The proxy or load balancer from which its last connection has come.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relay: Option<IpAddr>,
+    /// The ports in `peer` and `api` on which it does not listen. The policy applies to them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unused_ports: BTreeSet<u16>,
     /// Its host has a public address.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub public: bool,
@@ -122,6 +131,7 @@ impl MemberRecord {
             hardware: report.hardware,
             disk_low: report.disk_low,
             public: report.public,
+            unused_ports: report.unused_ports,
             ..self
         }
     }
@@ -136,6 +146,33 @@ impl MemberRecord {
                 .filter_map(|address| Some(SocketAddr::new(*address, port_of(text)?)))
                 .collect(),
         })
+    }
+
+    /// The ports on which the member listens, and which no policy closes.
+    pub fn open_ports(&self) -> BTreeSet<u16> {
+        if self.restricted {
+            return BTreeSet::new();
+        }
+        let ports = self.peer.iter().chain(&self.api).filter_map(|address| port_of(address));
+        ports.filter(|port| !self.unused_ports.contains(port)).collect()
+    }
+
+    /// How the other members see this one. `network` is the description of its host.
+    pub fn visibility(&self, network: &HostNetwork) -> Visibility {
+        if self.relay.is_some() {
+            return Visibility::Relayed;
+        }
+        let advertised: BTreeSet<IpAddr> = self.socket_addresses().map(|address| address.ip()).collect();
+        // An earlier address of the other IP version may belong to a stranger by now.
+        let mut seen = BTreeSet::from_iter(self.seen.first().copied());
+        if seen.iter().any(|address| !advertised.contains(address) && !network.is_own(*address)) {
+            return Visibility::Translated(seen);
+        }
+        // The addresses of a restricted host are only its claims.
+        if !self.restricted {
+            seen.extend(advertised.into_iter().filter(|address| !address.is_loopback()));
+        }
+        Visibility::Direct(seen)
     }
 
     /// A record without addresses and certificate.
@@ -167,6 +204,8 @@ impl MemberRecord {
             origin: None,
             admin_generation: 0,
             seen: Vec::new(),
+            relay: None,
+            unused_ports: BTreeSet::new(),
             public: false,
             other: Other::new(),
         }

@@ -12,6 +12,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use crate::data_dir::node_identity::{NodeIdentity, cluster_number};
+use crate::peers::entry::Entry;
 use crate::peers::member_client::{self, Identity, Server};
 use crate::peers::peers_file;
 use crate::pki::key_files::KeyFiles;
@@ -51,15 +52,23 @@ async fn find(
     let addresses = others.iter().flat_map(|peer| peer.api.iter().map(|address| (&peer.name, address)));
     let is_wanted = &is_wanted;
     let server_identity = server_identity(cluster_number(&identity.cluster_id)?);
-    let probes = addresses.take(ADDRESSES_MAX).map(|(name, address)| {
-        let server = Server { address: address.clone(), identity: server_identity };
+    let mut servers: Vec<(String, Server)> = addresses
+        .take(ADDRESSES_MAX)
+        .map(|(name, address)| (name.clone(), Server::direct(address.clone(), server_identity.clone())))
+        .collect();
+    if let Some(entry) = Entry::load(data_dir, identity).map(|entry| entry.server(server_identity))
+        && servers.iter().all(|(_, server)| *server != entry)
+    {
+        servers.push(("a member".to_owned(), entry));
+    }
+    let probes = servers.into_iter().map(|(name, server)| {
         let tls = tls.clone();
         async move {
             let status = member_client::get::<QuorumStatus>(&server, tls, path::STATUS);
             let status = status.await.inspect_err(|error| {
                 tracing::info!("cannot read the cluster status of {name}: {error}");
             });
-            status.ok().filter(is_wanted).map(|_| format!("{name} at {address}"))
+            status.ok().filter(is_wanted).map(|_| format!("{name} at {server}"))
         }
     });
     let mut found = pin!(probes.collect::<FuturesUnordered<_>>().filter_map(ready));

@@ -21,7 +21,7 @@ use appliance_consensus::transport::{
 use appliance_consensus::{
     Config as RaftConfig, LogFiles, Origin, Outgoing, Raft, Sender, StartError, WalError,
 };
-use appliance_resources::ban;
+use appliance_resources::ban_key;
 use appliance_storage::{OpenError, Reader, Store, StoreOptions};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -32,6 +32,7 @@ use crate::data_dir::node_identity::NodeIdentity;
 use crate::data_dir::{DataDir, layout};
 use crate::members::cluster_handle::ClusterHandle;
 use crate::members::{leader_cleanup, raft_group};
+use crate::peers::entry::Entry;
 use crate::peers::own_addresses::OwnAddresses;
 use crate::peers::peer_directory::{
     LocalMember, PeerDirectory, Peers, PublishedPeers, RaftGroup, RemovedMembers, send_if_changed,
@@ -120,7 +121,7 @@ impl OpenMember {
                 &path,
                 StoreOptions {
                     cluster,
-                    is_cached: |key| !ban::has_owner(key.as_bytes()),
+                    is_cached: |key| !ban_key::has_owner(key.as_bytes()),
                     ..StoreOptions::default()
                 },
             )?;
@@ -149,8 +150,9 @@ pub struct MemberOptions<'a> {
     pub addresses: OwnAddresses,
     /// The site of this host, or empty.
     pub site: String,
-    /// The address in `--join`.
-    pub join: Option<String>,
+    /// The ports on which this node listens.
+    pub ports: BTreeSet<u16>,
+    pub is_restricted: bool,
     /// Whether the member ran first on other hardware.
     pub has_moved: bool,
     pub keyring: &'a Keyring,
@@ -158,7 +160,7 @@ pub struct MemberOptions<'a> {
     pub replica_keepalive: Duration,
     /// Stores the reports of the nodes.
     pub reports: NodeReports,
-    /// For connections of peers. `None` on a restricted host.
+    /// For connections of peers. `None` if this host needs no peer port, or another program has it.
     pub listener: Option<TcpListener>,
 }
 
@@ -189,8 +191,8 @@ impl Member {
             cluster: identity.cluster_id.clone(),
             addresses: options.addresses,
             site: options.site,
-            join: options.join,
-            restricted: options.listener.is_none(),
+            ports: options.ports,
+            restricted: options.is_restricted,
             data_dir: data_dir.path().to_owned(),
         };
         let directory = PeerDirectory::start(local.clone(), reader.clone(), tasks);
@@ -215,6 +217,8 @@ impl Member {
                     report: reports.sent(),
                     reports: received,
                     questions,
+                    entry: Entry::load(data_dir.path(), identity)
+                        .map(|entry| Arc::new(entry) as Arc<dyn transport::Entry>),
                     restrictions: restrictions(&directory, reader.clone()),
                 };
                 let (sender, transport) = transport::new(options);
@@ -320,7 +324,6 @@ async fn publish_group(raft: Raft, published: watch::Sender<RaftGroup>) {
                 members: roles.group.clone(),
                 // A new replica does not know the group yet, and needs all addresses.
                 follows_member: roles.source.is_some() && !roles.group.is_empty(),
-                has_leader: roles.leader.is_some(),
             }
         };
         send_if_changed(&published, group);

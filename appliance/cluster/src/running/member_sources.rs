@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use appliance_consensus::GROUP_SIZE;
+use appliance_consensus::transport::Source;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Compare, Key, Op};
 use tokio::sync::watch;
@@ -88,7 +89,9 @@ fn misses_member(cluster: &ClusterHandle, peers: &Peers) -> bool {
     lost_nodes::mark(cluster);
     let hosts = cluster.reports.hosts();
     let mut replicas = peers.members.iter().filter(|member| !status.is_in_group(member.id.0));
-    replicas.any(|member| hosts.get(&member.id).is_none_or(|host| !host.connected))
+    // Only the ClusterAccess admits a proxy or a load balancer, so open ports would not bring such a member back for long.
+    let is_relayed = |id| matches!(cluster.records.host_local(id), Ok(Some(host)) if host.value.relay.is_some() && host.value.seen.is_empty());
+    replicas.any(|member| hosts.get(&member.id).is_none_or(|host| !host.connected) && !is_relayed(member.id))
         || cluster.records.reader().has_any(&Key::from(records::ABSENT))
 }
 
@@ -104,14 +107,18 @@ async fn record_sources(cluster: &ClusterHandle, recorded: &mut Recorded) -> Res
     let new: Vec<_> = sources.filter(|(id, (_, since))| recorded.get(id) != Some(since)).collect();
     for batch in new.chunks(BATCH_MAX) {
         let (mut compare, mut then, mut done) = (Vec::new(), Vec::new(), Vec::new());
-        for (id, (address, since)) in batch {
+        for (id, (source, since)) in batch {
             let Some(member) = store.get_local::<MemberRecord>(&records::member_key(MemberId(*id)))? else {
                 continue;
             };
             // Each member of the group may see another address of it.
-            let seen =
-                with_source(&member.value, *address, if status.is_in_group(*id) { GROUP_SIZE } else { 1 });
-            add_writes(cluster, member, seen, &mut compare, &mut then)?;
+            let limit = if status.is_in_group(*id) { GROUP_SIZE } else { 1 };
+            let (seen, relay) = match *source {
+                Source::Own(address) => (with_source(&member.value, address, limit), None),
+                Source::Relay(address) => (member.value.seen.clone(), Some(address)),
+            };
+            let wanted = MemberRecord { seen, relay, ..member.value.clone() };
+            add_writes(cluster, member, &wanted, &mut compare, &mut then)?;
             done.push((*id, *since));
         }
         let author = author::node(&cluster.node_name, "addresses of members");
@@ -124,7 +131,8 @@ async fn record_sources(cluster: &ClusterHandle, recorded: &mut Recorded) -> Res
 
 /// The seen addresses of a member after a connection from `address`. `limit` is for each IP version.
 fn with_source(member: &MemberRecord, address: IpAddr, limit: usize) -> Vec<IpAddr> {
-    if member.seen.contains(&address) {
+    // The members of the group connect at the same time, so their order means nothing.
+    if limit > 1 && member.seen.contains(&address) {
         return member.seen.clone();
     }
     let is_advertised = !member.restricted && member.socket_addresses().any(|own| own.ip() == address);
@@ -137,7 +145,7 @@ fn with_source(member: &MemberRecord, address: IpAddr, limit: usize) -> Vec<IpAd
 fn add_writes(
     cluster: &ClusterHandle,
     member: Versioned<MemberRecord>,
-    seen: Vec<IpAddr>,
+    wanted: &MemberRecord,
     compare: &mut Vec<Compare>,
     then: &mut Vec<Op>,
 ) -> Result<(), RecordStoreError> {
@@ -145,15 +153,15 @@ fn add_writes(
     let reported =
         cluster.records.get_local::<AddressRecord>(&reported_addresses::key(&member.value.name))?;
     if let Some(old) = reported.filter(|_| member.value.restricted) {
-        let interfaces = old.value.interfaces.clone().only(&seen);
+        let interfaces = old.value.interfaces.clone().only(&wanted.seen);
         if interfaces != old.value.interfaces {
             compare.push(old.unchanged());
             then.push(record_store::put(old.key, &AddressRecord { interfaces, ..old.value })?);
         }
     }
-    if seen != member.value.seen {
+    if *wanted != member.value {
         compare.push(member.unchanged());
-        then.push(record_store::put(member.key, &MemberRecord { seen, ..member.value })?);
+        then.push(record_store::put(member.key, wanted)?);
     }
     Ok(())
 }

@@ -4,6 +4,7 @@
 //! does the only member of a cluster that was restored from a snapshot. If another process overwrites the record, a copy of this
 //! member runs.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use appliance_consensus::transport::Incident;
@@ -168,7 +169,11 @@ fn describe(
         record.certificate_expires = Some(records::whole_seconds(keys.expires));
     }
     let disk = DiskSpace::of(&cluster.data_dir, cluster.records.reader());
+    let mut unused_ports = BTreeSet::from([addresses.api_port, addresses.peer_port]);
+    unused_ports.retain(|port| !cluster.restricted && !cluster.always_open.borrow().inbound.contains(port));
     MemberRecord {
+        // An older member would drop this field from the record of a restricted host, which has no ports anyway.
+        unused_ports,
         disk_low: disk.is_some_and(|disk| disk.is_low(record.disk_low)),
         peer: addresses.peer().borrow().clone(),
         api: addresses.api(),

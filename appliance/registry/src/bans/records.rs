@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use appliance_resources::ban::{self, Ban};
+use appliance_resources::ban_key;
 use appliance_resources::{Kind, Labels, ObjectMeta, ResourceKey};
 use appliance_storage::{Fatal, Key, Op, Reader, Record};
 use ipnet::IpNet;
@@ -46,7 +47,7 @@ pub fn prefix() -> Key {
 
 /// Whether the name in a key is that of a block with an owner. Each ban has such a key.
 pub fn has_owner(key: &Key) -> bool {
-    ban::has_owner(key.as_bytes())
+    ban_key::has_owner(key.as_bytes())
 }
 
 /// The address or the /64, if the key has the name of a ban.
@@ -84,7 +85,7 @@ pub(crate) fn is_change(reader: &Reader, op: &Op) -> bool {
 }
 
 fn name(key: &Key) -> Option<&str> {
-    ban::name_in_key(key.as_bytes())
+    ban_key::name_in_key(key.as_bytes())
 }
 
 fn key(name: &str) -> Key {

@@ -160,13 +160,14 @@ fn decode_hosts(host_records: &[Record]) -> (ReportedAddresses, Vec<Member>) {
             members.extend(records::decode::<MemberRecord>(value));
         }
     }
-    let with_network = |mut member: Member| {
+    let with_network = |(mut member, stored): (Member, &MemberRecord)| {
         let mut record = networks.remove(&*member.name).unwrap_or_default();
         member.real_interfaces = std::mem::take(&mut record.interfaces);
         member.network = record.into_network();
+        member.visibility = stored.visibility(&member.network);
         member
     };
-    (reported, hosts(&members).into_iter().map(with_network).collect())
+    (reported, hosts(&members).into_iter().zip(&members).map(with_network).collect())
 }
 
 /// The members, with the connections that their policy cannot close. The addresses of a restricted one are only its claims.
@@ -183,16 +184,7 @@ fn hosts(members: &[MemberRecord]) -> Vec<Member> {
             .filter(|address| !address.is_loopback() && (!member.restricted || member.seen.contains(address)))
             .collect(),
         is_restricted: member.restricted,
-        always_open: AlwaysOpen {
-            inbound: member
-                .peer
-                .iter()
-                .chain(&member.api)
-                .filter(|_| !member.restricted)
-                .filter_map(|own| records::port_of(own))
-                .collect(),
-            ..common.clone()
-        },
+        always_open: AlwaysOpen { inbound: member.open_ports(), ..common.clone() },
         ..Member::default()
     };
     members.iter().map(host).collect()

@@ -8,6 +8,7 @@ pub(crate) mod endpoints;
 pub(crate) mod felix_configuration;
 pub(crate) mod objects;
 pub(crate) mod policy_order;
+mod relays;
 pub(crate) mod rules;
 pub(crate) mod selectors;
 pub mod unprotected;
@@ -39,6 +40,7 @@ pub fn after_write(
     let objects = Objects::new(reader, unstored);
     let written = Written(written.iter().collect());
     let mut warnings = felix_configuration::check(&objects, &written, ssh_ports);
+    warnings.extend(relays::check(reader, &objects, &written));
     warnings.extend(endpoints::first_workload(&objects, &written));
     warnings.extend(endpoints::check(&objects, &written));
     if written.of_kind(Kind::ListSource).any(|key| objects.resource(key).is_some()) {

@@ -85,7 +85,7 @@ pub(crate) async fn respond<B: RequestBody>(
         }
         ClusterTarget::RevokeCredentials => credentials::revoke_several(api, call, &body).await,
         ClusterTarget::Status => status::get(api, call).await,
-        ClusterTarget::Hosts => Ok(response::json(StatusCode::OK, &status::received_hosts(api.cluster()))),
+        ClusterTarget::Hosts => status::get_hosts(api, call).await,
         ClusterTarget::Addresses => {
             let reported = reported_addresses::all(api.cluster().records.reader())?;
             Ok(response::json(StatusCode::OK, &reported))

@@ -1,51 +1,31 @@
 //! `GET /cluster/status`: the state of the cluster as this member knows it, also without a quorum. A client with the
 //! role of a node only gets the id of the cluster and whether it has a quorum.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
 use appliance_agent::host_state::LocalHost;
 use appliance_cluster::access::role::Role;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
-use appliance_cluster::members::lost_nodes;
-use appliance_cluster::peers::member_client;
 use appliance_cluster::peers::peers_file::{self, MemberAddresses};
 use appliance_cluster::records::feature_level::{self, REPLICAS};
-use appliance_cluster::records::{MemberId, author};
 use appliance_cluster::status::cluster_status::{QuorumStatus, StatusInputs};
 use appliance_cluster::status::node_reports::HostStatus;
 use appliance_consensus::transport::OutboundState;
-use appliance_protocol::path;
 use appliance_protocol::status::{ClusterStatus, History};
 use appliance_registry::error::{ApiError, unavailable};
+use appliance_registry::expired_protection;
 use appliance_registry::history::Usage;
-use appliance_registry::{expired_protection, stored};
 use appliance_resources::host_state::expired_trial_message;
 use appliance_resources::{Kind, NodeReport, NodeReportStatus, ResourceKey};
-use appliance_storage::{Key, Outline, Reader, Revision};
+use appliance_storage::Key;
 use http::StatusCode;
-use tokio::time::timeout;
 
 use super::rfc3339;
 use crate::api::{Answer, Api};
 use crate::call::Call;
-use crate::leader_proxy::leader_servers;
+use crate::host_reports::{self, Hosts, settled_policy};
 use crate::response::json;
-
-/// Time limit for the answer of the leader. The status must also work while the network does not.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// A node enforces and reports a change within this time.
-const REPORT_TIME_MS: u64 = 10_000;
-
-/// The revisions that are searched for the last change of policy.
-const REVISIONS_MAX: usize = 1_000;
 
 /// Upper limit for the hosts with an alarm about an expired trial.
 const EXPIRED_MAX: usize = 20;
-
-/// What each node has reported last.
-type Hosts = BTreeMap<MemberId, HostStatus>;
 
 pub(crate) async fn get(api: &Api, call: &Call<'_>) -> Answer {
     let mut status = status(api).await?;
@@ -117,18 +97,6 @@ pub(crate) async fn status(api: &Api) -> Result<ClusterStatus, ApiError> {
     Ok(inputs.status())
 }
 
-/// The last change of an object that is older than [`REPORT_TIME_MS`], or 0.
-fn settled_policy(reader: &Reader) -> u64 {
-    let is_settled = |outline: Outline| {
-        author::now_ms().abs_diff(outline.author.time) > REPORT_TIME_MS
-            && outline.changes.iter().any(|change| stored::is_enforced(&change.key))
-    };
-    let mut revisions = (reader.compacted().0..=reader.revision().0).rev().take(REVISIONS_MAX);
-    revisions
-        .find(|revision| reader.outline(Revision(*revision)).ok().flatten().is_some_and(is_settled))
-        .unwrap_or(0)
-}
-
 /// What a member without data waits for: it has joined, but no member has sent it the state of the cluster yet.
 fn waits_for_data(cluster: &ClusterHandle) -> String {
     let connections = cluster.transport.connections();
@@ -158,22 +126,13 @@ async fn hosts(api: &Api) -> Result<Hosts, ApiError> {
     if feature_level::of_cluster(cluster.records.reader())? < REPLICAS {
         return stored_hosts(cluster);
     }
-    if cluster.records.raft().status().is_leader() {
-        return Ok(received_hosts(cluster));
-    }
-    for server in leader_servers(cluster)? {
-        let answer = member_client::get(&server, cluster.client_tls(), path::HOSTS);
-        if let Ok(Ok(hosts)) = timeout(LEADER_TIMEOUT, answer).await {
-            return Ok(hosts);
-        }
-    }
-    Ok(received_hosts(cluster))
+    Ok(host_reports::of_leader(cluster).await?.unwrap_or_else(|| host_reports::received(cluster)))
 }
 
-/// What this node has received as the leader.
-pub(crate) fn received_hosts(cluster: &ClusterHandle) -> Hosts {
-    lost_nodes::mark(cluster);
-    cluster.reports.hosts()
+/// `GET /cluster/hosts`. A host behind a load balancer cannot choose the leader, so another member asks for it.
+pub(crate) async fn get_hosts(api: &Api, call: &Call<'_>) -> Answer {
+    let hosts = if call.is_forwarded() { None } else { host_reports::of_leader(api.cluster()).await? };
+    Ok(json(StatusCode::OK, &hosts.unwrap_or_else(|| host_reports::received(api.cluster()))))
 }
 
 /// The reports in the store, in a cluster with older members.

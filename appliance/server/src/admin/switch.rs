@@ -29,14 +29,15 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
             Status::forbidden_path("only root on this host can let it join a cluster".to_owned()).into()
         );
     }
-    let Switch { address, token, node_name, discard } = decode(body)?;
+    let mut request: Switch = decode(body)?;
+    let (address, discard) = (request.address.clone(), request.discard);
     let cluster = api.cluster();
     let mut has_joined =
         api.has_switched.try_lock().map_err(|_| conflict("another join of this node is running"))?;
     if *has_joined {
         return Err(conflict("this node has joined a cluster, and restarts now"));
     }
-    if is_own_token(cluster, &token) {
+    if is_own_token(cluster, &request.token) {
         if cluster.records.members_local()?.len() == 1 {
             return Err(conflict(
                 "this token is from this node; create one on a member of the other cluster",
@@ -49,8 +50,10 @@ pub(crate) async fn post(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     check_nothing_is_lost(api, discard).await?;
     // Endpoints name their node. Without any, the host name counts, which may have changed since the first start.
     let keeps_name = cluster.removed || !api.options.report.borrow().endpoints.is_empty();
-    let name = node_name.or_else(|| keeps_name.then(|| cluster.node_name.clone()));
-    let joined = api.options.join.join(&cluster.data_dir, &address, &token, name.as_deref()).await;
+    if keeps_name {
+        request.node_name.get_or_insert_with(|| cluster.node_name.clone());
+    }
+    let joined = api.options.join.join(&cluster.data_dir, &request).await;
     let identity = joined.map_err(conflict)?;
     // This node has accepted writes and members meanwhile.
     if let Err(refusal) = check_nothing_is_lost(api, discard).await {

@@ -34,10 +34,9 @@ pub enum ListenError {
     RunDirectory { path: PathBuf, attempt: &'static str, source: io::Error },
 }
 
-/// Binds the listener for other members, which the transport serves. Returns its address; the kernel chooses the port
-/// if port 0 is requested.
-pub fn peers(wanted: SocketAddr) -> Result<(TcpListener, SocketAddr), ListenError> {
-    tcp("peer", wanted, "--peer-listen")
+/// Binds the listener for other members, which the transport serves.
+pub fn peers(wanted: SocketAddr) -> Result<TcpListener, ListenError> {
+    tcp("peer", wanted, "--peer-listen").map(|(listener, _)| listener)
 }
 
 /// `[::]` listens on IPv4 too. On a host without IPv6 it becomes `0.0.0.0`.

@@ -1,4 +1,5 @@
-//! The API's listener on the network: accepts connections and performs the TLS handshake.
+//! The API's listener on the network: accepts connections and performs the TLS handshake. It passes the connections of
+//! replicas to the peer transport.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -7,14 +8,14 @@ use std::time::{Duration, Instant};
 
 use appliance_cluster::access::caller::Caller;
 use appliance_cluster::log_limit::LogLimit;
-use appliance_consensus::transport::PendingConnection;
+use appliance_consensus::transport::{ALPN, PendingConnection};
 use rustix::net::sockopt;
+use rustls::server::Acceptor;
 use rustls::{AlertDescription, ServerConfig};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
+use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 use tokio_util::sync::CancellationToken;
 
 use super::bind::{self, ListenError};
@@ -85,10 +86,14 @@ impl TlsListener {
                 () = shutdown.cancelled() => return connections,
             };
             let Some((stream, peer)) = bind::pause_if_failed(accepted).await else { continue };
-            let address = peer.ip().to_canonical();
-            let pending = shared.limits.handshake(address);
-            let acceptor = TlsAcceptor::from(tls.borrow().clone());
-            connections.spawn(shared.clone().serve(stream, address, pending, acceptor, Instant::now()));
+            let pending = shared.limits.handshake(peer.ip().to_canonical());
+            connections.spawn(shared.clone().serve(
+                stream,
+                peer,
+                pending,
+                tls.borrow().clone(),
+                Instant::now(),
+            ));
         }
     }
 }
@@ -97,18 +102,26 @@ impl Shared {
     async fn serve(
         self: Arc<Shared>,
         stream: TcpStream,
-        address: IpAddr,
+        peer: SocketAddr,
         mut pending: PendingConnection,
-        acceptor: TlsAcceptor,
+        tls: Arc<ServerConfig>,
         connected: Instant,
     ) {
         let _counted = self.responder.count_connection("tls");
-        let stream = tokio::select! {
-            stream = self.handshake(acceptor, stream, address) => stream,
-            () = pending.evicted() => {
-                return tracing::debug!("connection from {address} closed: too many connections from its network");
-            }
+        let (address, deadline) = (peer.ip().to_canonical(), connected + HANDSHAKE_MAX);
+        let Some(started) =
+            self.handshake_step(read_client_hello(stream), address, deadline, &mut pending).await
+        else {
+            return;
         };
+        if started.client_hello().alpn().is_some_and(|mut offered| offered.any(|protocol| protocol == ALPN)) {
+            if let Responder::Api(api) = &self.responder {
+                // The transport ends this task. It stops after the API, which would wait for the connection.
+                tokio::spawn(api.cluster().transport.clone().serve(started, peer, pending));
+            }
+            return;
+        }
+        let stream = self.handshake_step(started.into_stream(tls), address, deadline, &mut pending).await;
         let Some(stream) = stream else { return };
         drop(pending);
         let (tcp, session) = stream.get_ref();
@@ -141,21 +154,23 @@ impl Shared {
         }
     }
 
-    /// Returns `None` if the handshake fails or takes too long.
-    async fn handshake(
+    /// Returns `None` if the step fails, or the handshake takes too long.
+    async fn handshake_step<T>(
         &self,
-        acceptor: TlsAcceptor,
-        stream: TcpStream,
+        step: impl Future<Output = io::Result<T>>,
         address: IpAddr,
-    ) -> Option<TlsStream<TcpStream>> {
-        // Small responses must not wait for an acknowledgement, and a peer that lost power must be detected.
-        let tuned = stream.set_nodelay(true).and_then(|()| Ok(sockopt::set_socket_keepalive(&stream, true)?));
-        if let Err(error) = tuned {
-            tracing::debug!("connection from {address}: {error}");
-            return None;
-        }
-        match tokio::time::timeout(HANDSHAKE_MAX, acceptor.accept(stream)).await {
-            Ok(Ok(stream)) => return Some(stream),
+        deadline: Instant,
+        pending: &mut PendingConnection,
+    ) -> Option<T> {
+        let result = tokio::select! {
+            result = tokio::time::timeout_at(deadline.into(), step) => result,
+            () = pending.evicted() => {
+                tracing::debug!("connection from {address} closed: too many connections from its network");
+                return None;
+            }
+        };
+        match result {
+            Ok(Ok(done)) => return Some(done),
             Ok(Err(error)) => match certificate_alert(&error).filter(|_| self.alerts.allows()) {
                 Some(alert) => tracing::warn!(
                     "{address} does not trust this node's certificate ({alert:?}): {}",
@@ -167,6 +182,13 @@ impl Shared {
         }
         None
     }
+}
+
+async fn read_client_hello(stream: TcpStream) -> io::Result<StartHandshake<TcpStream>> {
+    // Small responses must not wait for an acknowledgement, and a peer that lost power must be detected.
+    stream.set_nodelay(true)?;
+    sockopt::set_socket_keepalive(&stream, true)?;
+    LazyConfigAcceptor::new(Acceptor::default(), stream).await
 }
 
 /// The alert with which a client rejected our certificate.

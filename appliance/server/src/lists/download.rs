@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_client::{Body, Sender};
+use appliance_cluster::peers::proxy::Proxy;
 use appliance_planner::list_file::GZIP;
 use appliance_planner::nets::NetSet;
 use appliance_resources::kinds::list_source::check_url;
@@ -18,8 +19,6 @@ use rustls_pki_types::ServerName;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
-
-use super::proxy::Proxy;
 
 /// Upper limit for a file, also when it is unpacked.
 pub(super) const FILE_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -119,7 +118,7 @@ impl Target {
     }
 
     async fn request(&self, tls: &Arc<ClientConfig>) -> Result<Response<Incoming>, String> {
-        let proxy = Proxy::for_host(&self.host)?;
+        let proxy = Proxy::of_environment(&self.host)?;
         let Ok(sender) = timeout(CONNECT_TIMEOUT, self.open(proxy.as_ref(), tls)).await else {
             return Err(format!(
                 "no connection to {} within {} s; a host with --outgoing closed needs `allow --out` for that port",
@@ -140,10 +139,10 @@ impl Target {
     async fn open(&self, proxy: Option<&Proxy>, tls: &Arc<ClientConfig>) -> Result<Sender, String> {
         let name = ServerName::try_from(self.host.clone()).map_err(|error| error.to_string())?;
         let stream = match proxy {
-            Some(proxy) => {
-                let tunnel = proxy.connect(&self.host_and_port()).await;
-                tunnel.map_err(|error| format!("cannot use the proxy {}: {error}", proxy.address))?
-            }
+            Some(proxy) => proxy
+                .tunnel(TcpStream::connect(&proxy.address).await, &self.host_and_port())
+                .await
+                .map_err(|error| error.to_string())?,
             None => self.connect().await?,
         };
         let stream = TlsConnector::from(tls.clone()).connect(name, stream).await;

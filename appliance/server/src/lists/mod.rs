@@ -11,7 +11,6 @@
 
 pub(crate) mod ages;
 mod download;
-mod proxy;
 pub(crate) mod refresh;
 mod schedule;
 mod state;

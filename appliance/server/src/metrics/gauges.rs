@@ -148,7 +148,7 @@ impl NodeGauges {
 
 /// Prometheus uses floats. They are exact below 2^53, and no value here reaches that.
 #[allow(clippy::cast_precision_loss, reason = "see above")]
-fn number(value: u64) -> f64 {
+pub(super) fn number(value: u64) -> f64 {
     value as f64
 }
 
@@ -156,7 +156,7 @@ fn count<T>(values: &[T]) -> f64 {
     number(values.len() as u64)
 }
 
-fn flag(value: bool) -> f64 {
+pub(super) fn flag(value: bool) -> f64 {
     f64::from(u8::from(value))
 }
 

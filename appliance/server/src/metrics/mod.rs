@@ -3,6 +3,7 @@
 //! Requests and connections are counted here. All other values are in [`NodeGauges`].
 
 pub mod gauges;
+pub(crate) mod members;
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 
 use self::gauges::NodeGauges;
+use self::members::MemberGauges;
 
 /// The buckets of the request duration, in seconds.
 const DURATIONS: [f64; 12] = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0];
@@ -89,9 +91,12 @@ impl Metrics {
     }
 
     /// Returns all metrics in the OpenMetrics format.
-    pub(crate) fn encode(&self) -> Result<String, fmt::Error> {
+    pub(crate) fn encode(&self, members: MemberGauges) -> Result<String, fmt::Error> {
         let mut text = String::new();
-        prometheus_client::encoding::text::encode(&mut text, &self.registry)?;
+        let mut of_request = Registry::with_prefix("appliance");
+        of_request.register_collector(Box::new(members));
+        prometheus_client::encoding::text::encode_registry(&mut text, &self.registry)?;
+        prometheus_client::encoding::text::encode(&mut text, &of_request)?;
         Ok(text)
     }
 }
@@ -132,7 +137,7 @@ mod tests {
     fn request_is_counted() {
         let metrics = Metrics::new("test", None);
         metrics.request("list", "tiers", 200, Duration::from_millis(3));
-        let text = metrics.encode().expect("encodes");
+        let text = metrics.encode(MemberGauges::default()).expect("encodes");
 
         for line in [
             "appliance_api_requests_total{verb=\"list\",resource=\"tiers\",code=\"200\"} 1",
@@ -147,8 +152,8 @@ mod tests {
         let metrics = Metrics::new("test", None);
         let open = metrics.connection("tls");
         let line = |count: u32| format!("appliance_api_connections{{listener=\"tls\"}} {count}\n");
-        assert!(metrics.encode().expect("encodes").contains(&line(1)));
+        assert!(metrics.encode(MemberGauges::default()).expect("encodes").contains(&line(1)));
         drop(open);
-        assert!(metrics.encode().expect("encodes").contains(&line(0)));
+        assert!(metrics.encode(MemberGauges::default()).expect("encodes").contains(&line(0)));
     }
 }

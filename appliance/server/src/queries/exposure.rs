@@ -2,24 +2,22 @@
 //!
 //! It uses the policy of this member, so it also works without a quorum.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use appliance_agent::connections::local::LocalConnections;
-use appliance_agent::questions::Question;
-use appliance_agent::questions::ask_nodes::AskNodes;
-use appliance_agent::services::{self, Reply, Request, TIME_LIMIT};
+use appliance_agent::services::{self, Reply, Request};
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::exposure::{Detail, Exposure, ExposureStatus, HostExposure, Inventory, OpenTrial};
 use appliance_analysis::tracer::Tracer;
 use appliance_cluster::data_dir::left_open;
-use appliance_cluster::records::{MemberRecord, reported_addresses};
+use appliance_cluster::records::MemberRecord;
 use appliance_registry::error::ApiError;
 use appliance_registry::policy_cache::changes;
-use appliance_registry::{expired_protection, open_trial, spared};
+use appliance_registry::{expired_protection, local_rules, open_trial, spared};
 use appliance_resources::host_state::{HostState, Protection};
 use appliance_resources::rule::cidr::net_text;
-use appliance_resources::{Kind, ReportedAddresses, Status};
+use appliance_resources::sites::Visibility;
+use appliance_resources::{Kind, Status};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -27,6 +25,7 @@ use time::OffsetDateTime;
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
+use crate::host_services::ask;
 use crate::lists::ages;
 use crate::queries::{self, blocks, trace};
 use crate::request::{Scope, Verb};
@@ -63,6 +62,7 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         .map(|(left, name)| OpenTrial { name, seconds_left: left.as_secs() + 1 });
     let mut changes = if trial.is_some() { trace::state::trial_changes(registry)? } else { Changes::new() };
     if let Some(address) = spec.address {
+        changes.extend(registry.local_rules().changes());
         let status = blocks::of_address(registry, address.to_canonical(), changes, is_current).await?;
         return queries::created("Exposure", &json!({}), &status);
     }
@@ -84,7 +84,11 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         hosts.push(HostExposure {
             name: member.name.clone(),
             expired_trial: expired.remove(&member.name),
-            nat_addresses: nat_addresses(api, member)?,
+            nat_addresses: match stored.tracer.visibility(&member.name) {
+                Visibility::Translated(addresses) => addresses.into_iter().collect(),
+                Visibility::Direct(_) | Visibility::Relayed => Vec::new(),
+            },
+            relay: member.relay,
             ..HostExposure::default()
         });
     }
@@ -146,40 +150,6 @@ pub(crate) fn members(api: &Api, hosts: &BTreeSet<String>, all: bool) -> Result<
     Ok(members)
 }
 
-/// The answers by node. A restricted host can ask only itself.
-pub(crate) async fn ask(api: &Api, mut request: Request) -> BTreeMap<String, Reply> {
-    let cluster = api.cluster();
-    let local = LocalConnections {
-        registry: api.registry.clone(),
-        node_name: cluster.node_name.clone(),
-        always_open: cluster.always_open.clone(),
-        report: api.options.report.clone(),
-    };
-    let own = request.nodes.take(&cluster.node_name);
-    let own = async { Some((own?, Reply::new(local, request.clone()).await?)) };
-    let others = async {
-        if request.nodes.is_empty() || cluster.restricted {
-            return BTreeMap::new();
-        }
-        let (question, nodes) = (Question::Services(request.clone()), request.nodes.clone());
-        AskNodes { question, nodes, time_limit: TIME_LIMIT }.send(cluster).await.unwrap_or_default()
-    };
-    let (own, mut replies) = tokio::join!(own, others);
-    replies.extend(own);
-    replies
-}
-
-/// The addresses from which a member connects to the others, and which it does not have itself.
-fn nat_addresses(api: &Api, member: &MemberRecord) -> Result<Vec<IpAddr>, ApiError> {
-    let record = api.registry.reader().get(&reported_addresses::key(&member.name))?;
-    let own =
-        record.map(|record| (member.name.clone(), reported_addresses::decode(&record.key, &record.value)));
-    let own = ReportedAddresses::from_iter(own).of_interface(&member.name, "*");
-    let is_own =
-        |address: &IpAddr| own.contains(address) || member.socket_addresses().any(|own| own.ip() == *address);
-    Ok(member.seen.iter().copied().filter(|address| !is_own(address)).collect())
-}
-
 /// The policy that a request is about.
 struct Policy<'a> {
     stored: &'a Tracer,
@@ -197,14 +167,26 @@ impl Policy<'_> {
     /// Adds the answer of a host, and what the policy means for its services.
     fn describe(&self, host: &mut HostExposure, reply: Option<Reply>) {
         host.answered = reply.is_some();
-        let Reply { services, problems, open_interfaces, ssh_ports, state, coverage, interfaces, inventory } =
-            reply.unwrap_or_default();
+        let Reply {
+            services,
+            problems,
+            open_interfaces,
+            ssh_ports,
+            state,
+            coverage,
+            interfaces,
+            inventory,
+            local_rules,
+        } = reply.unwrap_or_default();
         host.problems = problems;
         host.open_interfaces = open_interfaces;
         host.ssh_ports = ssh_ports;
         // A host does not enforce the open trial if it has refused it, or has restarted since.
         let has_no_trial = state.as_ref().is_some_and(|state| state.trial.is_none());
         let tracer = if has_no_trial && self.preview.is_empty() { self.stored } else { self.changed };
+        let local = local_rules::decode(&local_rules);
+        let with_local = (!local.is_empty()).then(|| tracer.with_changes(local));
+        let tracer = with_local.as_ref().unwrap_or(tracer);
         let inventory = inventory.map(Inventory::bounded).filter(Inventory::has_routes);
         host.exposure = match &inventory {
             Some(inventory) => Exposure::new(tracer, &host.name, inventory, self.detail),

@@ -88,7 +88,11 @@ async fn closed_logins(api: &Api, call: &Call<'_>, changes: Changes) -> Answer {
         report: api.options.report.borrow().clone(),
     };
     let (sessions, ports) = (call.ssh_connections(), call.ssh_ports());
-    let closed = queries::calculate(move |_| host.closed(&stored.tracer, changes, &sessions, &ports));
+    let local = api.registry.local_rules().changes();
+    let closed = queries::calculate(move |_| {
+        let with_local = (!local.is_empty()).then(|| stored.tracer.with_changes(local));
+        host.closed(with_local.as_ref().unwrap_or(&stored.tracer), changes, &sessions, &ports)
+    });
     queries::created("Impact", &json!({}), &json!({"closedLogins": closed.await?}))
 }
 

@@ -23,7 +23,10 @@ pub(crate) fn of_reports(status: &ClusterStatus, reports: &[Report], now: Offset
         findings.extend(protection(&member.name, state));
         // The messages of these gaps have their remedy.
         for gap in state.gaps.iter().filter(|gap| {
-            matches!(gap.kind, GapKind::Guests | GapKind::RenamedInterface | GapKind::FullLimit)
+            matches!(
+                gap.kind,
+                GapKind::Guests | GapKind::RenamedInterface | GapKind::FullLimit | GapKind::LocalRule
+            )
         }) {
             findings.push(printable(&format!("{} is only partly protected: {}", member.name, gap.message)));
         }

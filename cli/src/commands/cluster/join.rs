@@ -44,7 +44,9 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
         None => env.read_secret("Token (from `appliance ctl token create` on a member): ")?,
     };
     let (address, token) = (with_port(&args.address), token_in(&text)?);
-    let request = Switch { address, token, node_name: args.node_name, discard: args.discard };
+    let request =
+        Switch { address, token, node_name: args.node_name, proxy: args.proxy, discard: args.discard };
+    env.console.err(&format!("Joining the cluster at {}\n", request.address));
     if is_stopped {
         let join = env.offline.join;
         let joined = tokio::task::spawn_blocking(move || join(args.data_dir, &request)).await;
@@ -54,6 +56,7 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
         return Ok(ExitStatus::Success);
     }
     let member: MemberName = decode(&post(&client, path::SWITCH, &request).await?)?;
+    env.console.err(&format!("Accepted as {}; waiting for the policy\n", member.name));
     let status = wait_until_following(&client, &member).await?;
     let (name, cluster, others) = (&member.name, &status.cluster, status.members.len() - 1);
     env.console.out(&format!("{name} is a member of cluster {cluster}, with {others} more.\n"));
@@ -74,8 +77,8 @@ async fn wait_until_following(client: &Client, member: &MemberName) -> Result<Cl
     };
     wait_for_status(client, WAIT_MAX, follows).await.map_err(|last| {
         format!(
-            "{} has joined, but does not follow the cluster after {} s ({last}). It keeps trying; check that it can connect to \
-             port 2380 of the members, and read `journalctl -u appliance`",
+            "{} has joined, but does not follow the cluster after {} s ({last}). It keeps trying; members of an older \
+             version need port 2380 too. Read `journalctl -u appliance`",
             member.name,
             WAIT_MAX.as_secs()
         )

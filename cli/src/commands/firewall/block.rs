@@ -19,7 +19,12 @@ pub(crate) async fn block(args: &Block, env: &mut Environment) -> Result<ExitSta
         by: args.by.clone(),
         for_seconds: args.lifetime.map(|lifetime| lifetime.as_secs()),
     };
-    let spec = CommandSpec { block: Some(block), ..CommandSpec::default() };
+    let mut spec = CommandSpec { local: args.local, ..CommandSpec::default() };
+    if args.remove {
+        spec.unblock = Some(UnblockSpec { addresses: block.addresses, list: block.list, by: block.by });
+    } else {
+        spec.block = Some(block);
+    }
     let command = Command::new(env, spec)?;
     if args.queue {
         return queue::add(command, env, &args.change).await;
@@ -30,7 +35,7 @@ pub(crate) async fn block(args: &Block, env: &mut Environment) -> Result<ExitSta
 pub(crate) async fn unblock(args: &Unblock, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let unblock =
         UnblockSpec { addresses: args.addresses.clone(), list: args.list.clone(), by: args.by.clone() };
-    let spec = CommandSpec { unblock: Some(unblock), ..CommandSpec::default() };
+    let spec = CommandSpec { unblock: Some(unblock), local: args.local, ..CommandSpec::default() };
     let command = Command::new(env, spec)?;
     if args.queue {
         return queue::add(command, env, &args.change).await;

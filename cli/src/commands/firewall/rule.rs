@@ -23,7 +23,7 @@ pub(crate) async fn allow(args: &Allow, env: &mut Environment) -> Result<ExitSta
         None => None,
     };
     let rule = RuleSpec { limit, ..rule(&args.rule, env)? };
-    Command::new(env, CommandSpec { allow: Some(rule), ..CommandSpec::default() })?
+    Command::new(env, CommandSpec { allow: Some(rule), local: args.rule.local, ..CommandSpec::default() })?
         .run(env, &args.change)
         .await
 }
@@ -31,7 +31,7 @@ pub(crate) async fn allow(args: &Allow, env: &mut Environment) -> Result<ExitSta
 pub(crate) async fn deny(args: &Deny, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let reject = (args.reject || args.no_reject).then_some(args.reject);
     let rule = RuleSpec { reject, ..rule(&args.rule, env)? };
-    Command::new(env, CommandSpec { deny: Some(rule), ..CommandSpec::default() })?
+    Command::new(env, CommandSpec { deny: Some(rule), local: args.rule.local, ..CommandSpec::default() })?
         .run(env, &args.change)
         .await
 }

@@ -52,7 +52,9 @@ impl Command {
         }
         let status = self.write(env, flags.dry_run.is_some()).await?;
         print(env, flags, &status);
-        if (status.changed == Some(true) || self.client.has_lost_response()) && flags.dry_run.is_none() {
+        // The node responds to a local command only when it enforces the change.
+        let is_stored = flags.dry_run.is_none() && !self.spec.local;
+        if (status.changed == Some(true) || self.client.has_lost_response()) && is_stored {
             let waiting = WriteFlags { wait: flags.wait, timeout: flags.timeout, ..WriteFlags::default() };
             wait::until_enforced(&self.client, &waiting, status.revision, &[]).await?;
         }
@@ -159,15 +161,18 @@ async fn post(client: &Client, spec: &CommandSpec, is_dry_run: bool) -> Result<C
 /// The changes in a status that has its objects.
 pub(super) fn changes(status: &CommandStatus) -> Vec<Change> {
     let written: BTreeSet<_> = status.written.iter().filter_map(ObjectName::key).collect();
-    let mut changes = Vec::new();
-    for object in &status.objects {
-        let key = Kind::from_name(&object::text(object, "/kind")).map(|kind| object::key(kind, object));
-        if let Some(key) = key.filter(|key| written.contains(key)) {
-            changes.push(Change::new("apply", key, object.clone()));
-        }
-    }
+    let mut changes: Vec<Change> =
+        applied(status).filter(|change| written.contains(&change.target)).collect();
     changes.extend(status.deleted.iter().filter_map(ObjectName::key).map(|key| Change::deletion(&key, None)));
     changes
+}
+
+/// Each object in a status as a change.
+fn applied(status: &CommandStatus) -> impl Iterator<Item = Change> {
+    status.objects.iter().filter_map(|object| {
+        let kind = Kind::from_name(&object::text(object, "/kind"))?;
+        Some(Change::new("apply", object::key(kind, object), object.clone()))
+    })
 }
 
 /// Prints the warnings that are not printed yet.

@@ -134,7 +134,20 @@ fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
     }
     if !host.nat_addresses.is_empty() {
         let addresses = first_names(host.nat_addresses.iter().map(ToString::to_string), usize::MAX);
-        tail.push(format!("Behind NAT:        other hosts see it as {addresses}; rules for its connections need that address"));
+        tail.push(format!("Behind NAT:        other hosts see it as {addresses}; rules for its connections need that address, or site-of:{name}"));
+    }
+    if let Some(relay) = host.relay {
+        let text = format!(
+            "it connects through {relay}, which can be a proxy or a load balancer; the address of its site is unknown"
+        );
+        tail.push(line("Behind a relay", &text));
+    }
+    if !exposure.named_behind_nat.is_empty() {
+        let hosts = first_names(&exposure.named_behind_nat, limit(HOSTS_MAX));
+        let text = format!(
+            "rules name {hosts}, but match at most their private addresses, which strangers can have too; use site-of:, and behind a relay the address of the site"
+        );
+        tail.push(line("Peers behind NAT", &text));
     }
     format!("{}\n{tables}{}", text(&head), text(&tail))
 }

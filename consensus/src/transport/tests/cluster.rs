@@ -37,6 +37,7 @@ async fn node(authority: &Authority, member: u64, origin: Origin) -> Node {
         }
     });
     let options = Options {
+        entry: None,
         restrictions: Restrictions::default(),
         member,
         cluster: CLUSTER,

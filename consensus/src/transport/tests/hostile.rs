@@ -31,6 +31,7 @@ pub(super) fn hello(from: u64, to: u64, purpose: Purpose) -> Hello {
         now_ms: 0,
         has_moved: false,
         running_ms: 0,
+        sockets: None,
     }
 }
 

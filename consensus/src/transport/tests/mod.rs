@@ -147,6 +147,7 @@ impl Spec {
             report: watch::channel(Vec::new()).1,
             reports,
             questions,
+            entry: None,
             restrictions: self.restrictions,
         };
         let (send, new_transport) = super::new(options);

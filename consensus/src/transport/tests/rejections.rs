@@ -57,7 +57,7 @@ async fn certificate_of_another_authority_is_rejected() {
     let other = Spec::new(&Authority::new(), 2).start().await;
     one.set_addresses(&[(2, other.address)]);
     other.set_addresses(&[(1, one.address)]);
-    let failed = |peer: &crate::transport::PeerConnections| matches!(&peer.outbound, OutboundState::Connecting { failure: Some(reason) } if reason.ends_with("; the other side shows no certificate of this cluster"));
+    let failed = |peer: &crate::transport::PeerConnections| matches!(&peer.outbound, OutboundState::Connecting { failure: Some(reason) } if reason.contains("; the other side shows no certificate of this cluster"));
     one.wait_until(2, failed).await;
     other.wait_until(1, failed).await;
 }

@@ -3,6 +3,8 @@
 //! Every version must keep the fields of [`Prelude`], so that any two versions can reject each other with a reason.
 //! Later versions add fields at the end of [`Hello`], which older versions ignore.
 
+use std::net::SocketAddr;
+
 use bincode::{Decode, Encode};
 
 use super::{
@@ -29,7 +31,7 @@ const ADVERTISED_MAX: usize = 8;
 const ADDRESS_BYTES_MAX: usize = 253 + 6;
 
 /// The values of the last fields, for a hello of an older version.
-const MISSING_FIELDS: [u8; 2] = [0, 0];
+const MISSING_FIELDS: [u8; 3] = [0, 0, 0];
 
 const MAGIC: [u8; 8] = *b"APPLPEER";
 
@@ -69,6 +71,28 @@ pub(crate) struct Hello {
     pub(crate) has_moved: bool,
     /// How long the sender's process has run.
     pub(crate) running_ms: u64,
+    /// For a connection to an API port: the sender's view of it.
+    pub(crate) sockets: Option<Sockets>,
+}
+
+/// The ends of a TCP connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Sockets {
+    client: SocketAddr,
+    server: SocketAddr,
+}
+
+impl Sockets {
+    pub(crate) fn new(client: SocketAddr, server: SocketAddr) -> Sockets {
+        let canonical = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
+        Sockets { client: canonical(client), server: canonical(server) }
+    }
+
+    /// Whether two views are of one TCP connection. NAT on one side changes one end, and a proxy changes both. NAT on both sides
+    /// looks like a proxy.
+    pub(crate) fn is_same_connection(self, other: Sockets) -> bool {
+        self.client == other.client || self.server == other.server
+    }
 }
 
 /// The start of every hello, in every version.
@@ -189,6 +213,7 @@ mod tests {
             now_ms: 1_700_000_000_000,
             has_moved: true,
             running_ms: 9,
+            sockets: None,
         }
     }
 
@@ -215,7 +240,7 @@ mod tests {
         assert_eq!(Hello::read(&later, 1), Ok(hello()));
 
         let body = frame(&bytes).body;
-        let older = Frame { kind: Kind::Hello, body: body[..body.len() - 2].to_vec().into() };
+        let older = Frame { kind: Kind::Hello, body: body[..body.len() - 3].to_vec().into() };
         assert_eq!(Hello::read(&older, 1), Ok(Hello { has_moved: false, running_ms: 0, ..hello() }));
     }
 

@@ -1,6 +1,6 @@
 //! The response to a query: the rules and services of each host, and the blocks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use appliance_resources::expiry::Time;
@@ -46,6 +46,9 @@ pub struct Exposure {
     /// What it forwards. `None` if the host has not described its network.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub forwarding: Option<Forwarding>,
+    /// The hosts that its rules name, but which are behind NAT at another site.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub named_behind_nat: BTreeSet<String>,
     /// The tiers of its endpoints, if the request asks for them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tiers: Vec<EndpointTiers>,
@@ -180,6 +183,9 @@ pub struct HostExposure {
     /// The addresses from which it connects to other members, if it does not have them itself.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nat_addresses: Vec<IpAddr>,
+    /// The proxy or load balancer through which it connects.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub relay: Option<IpAddr>,
 }
 
 /// A blocked address or list.
@@ -203,6 +209,9 @@ impl Exposure {
         let evaluator = tracer.evaluator_in(node, &inventory.network).without_blocks();
         let mut exposure = Exposure::of_policy(tracer, &evaluator, Some(&inventory.network), detail);
         exposure.examine(&evaluator, inventory, detail);
+        let rules =
+            exposure.endpoints.iter().flat_map(|endpoint| endpoint.rules.iter().chain(&endpoint.outgoing));
+        exposure.named_behind_nat = tracer.named_behind_nat(node, rules.map(|listed| &listed.rule));
         exposure
     }
 

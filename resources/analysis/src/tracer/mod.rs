@@ -16,6 +16,7 @@ mod notes;
 mod places;
 mod question;
 mod route;
+mod sites;
 mod topology;
 
 #[cfg(test)]
@@ -88,6 +89,17 @@ impl Tracer {
     fn changed(&self, hosts: &Topology, mut changes: Changes) -> Tracer {
         changes.values_mut().flatten().for_each(|object| hosts.reported.complete(object));
         Tracer::of(hosts, self.policy.with_changes(changes))
+    }
+
+    /// The same cluster, in which some hosts enforce objects of their own too.
+    pub fn with_local_rules(&self, hosts: BTreeMap<String, Changes>) -> Tracer {
+        let mut tracer = self.with_changes(Changes::new());
+        for (node, objects) in hosts {
+            if let Some(evaluator) = tracer.evaluators.get_mut(&node) {
+                *evaluator = self.with_changes(objects).new_evaluator(&node).into();
+            }
+        }
+        tracer
     }
 
     /// Whether the same rules and blocks are in force at this time.
@@ -361,10 +373,14 @@ impl Tracer {
     fn evaluator(&self, node: &str) -> &Evaluator {
         // `Topology` knows each node that a route can have.
         let prepared = self.evaluators.get(node).expect("the node is known");
-        prepared.get_or_init(|| match self.network(node) {
+        prepared.get_or_init(|| self.new_evaluator(node))
+    }
+
+    fn new_evaluator(&self, node: &str) -> Evaluator {
+        match self.network(node) {
             Some(network) => self.evaluator_for(self.host_with_expected_addresses(node, network)),
             None => self.evaluator_of(node),
-        })
+        }
     }
 
     /// One answer if all routes have the same verdict, otherwise the choices.
@@ -407,7 +423,7 @@ impl Tracer {
 
     /// The notes about the way of the packet.
     fn assumed(&self, question: &Question, route: &Route<'_>) -> Vec<String> {
-        let mut notes = Vec::new();
+        let mut notes = self.site_notes(route);
         for hop in &route.hops {
             if question.via.is_none() && route.via == Some(hop.node) {
                 notes.push(format!("assumed: the packet reaches {}; for another host, use --via", hop.node));

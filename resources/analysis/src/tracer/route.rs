@@ -14,7 +14,7 @@ use appliance_resources::stage::InterfaceSide;
 
 use super::Tracer;
 use super::ends::{End, Pair};
-use super::question::Question;
+use super::question::{Peer, Question};
 use super::topology::{Site, Topology};
 use crate::evaluator::{ConnectionEvaluation, Steps};
 
@@ -158,7 +158,8 @@ impl<'t, 'q> Search<'t, 'q> {
             for path in
                 self.paths(node, arriving.as_deref(), translated_to.unwrap_or(destination).ip(), target)
             {
-                let first = self.question.message.first_packet(path.clone(), self.from.address, destination);
+                let first =
+                    self.question.message.first_packet(path.clone(), self.source_at(node), destination);
                 let evaluation =
                     self.tracer.evaluator(node).connection(&Packet { translated_to, ..first }, self.steps);
                 // An untracked packet keeps its destination.
@@ -196,9 +197,9 @@ impl<'t, 'q> Search<'t, 'q> {
         let own = self.own_site(node, destination);
         let routed = match self.routing(node, own) {
             Some(network) if self.question.assumptions.tries_all_uplinks => {
-                network.possible_arrivals(self.from.address, destination)
+                network.possible_arrivals(self.source_at(node), destination)
             }
-            Some(network) => network.arriving(self.from.address, destination),
+            Some(network) => network.arriving(self.source_at(node), destination),
             None => Vec::new(),
         };
         if routed.is_empty() {
@@ -217,7 +218,7 @@ impl<'t, 'q> Search<'t, 'q> {
         let interface =
             Some(interface).filter(|name| *name != ANY_INTERFACE && name.parse::<IpAddr>().is_err());
         let is_local = self.is_own(node, destination.ip());
-        let (protocol, source) = (self.question.message.protocol, self.from.address);
+        let (protocol, source) = (self.question.message.protocol, self.source_at(node));
         let at = |interface| Arrival { interface, protocol, source, destination, is_local }.translate(rules);
         let Some(real) = interface.and_then(|name| topology.real_interfaces(node, name)) else {
             return at(interface);
@@ -247,10 +248,10 @@ impl<'t, 'q> Search<'t, 'q> {
         if self.is_own(node, last) || (is_group && arriving.is_some() && given.is_none()) {
             return vec![path(None)];
         }
-        let sender = if arriving.is_none() { self.own_site(node, self.from.address) } else { None };
+        let sender = if arriving.is_none() { self.own_site(node, self.source_at(node)) } else { None };
         let network = self.routing(node, sender);
         let routed =
-            network.map(|network| network.leaving(arriving, self.from.address, last)).unwrap_or_default();
+            network.map(|network| network.leaving(arriving, self.source_at(node), last)).unwrap_or_default();
         let leaving = match (target, given) {
             (Some(target), _) if routed.len() != 1 || target.interface.is_none() => {
                 return vec![path(target.interface.as_deref())];
@@ -265,6 +266,14 @@ impl<'t, 'q> Search<'t, 'q> {
         // A router seldom sends a packet back through the same interface, so that is never a guess.
         let others = leaving.iter().filter(|name| arriving != Some(name) || *name == ANY_INTERFACE);
         others.map(|name| path(Some(name))).collect()
+    }
+
+    /// The source of the packet at the next host. A question with an address asks about packets that have it.
+    fn source_at(&self, node: &str) -> IpAddr {
+        match (self.hops.first(), &self.question.from) {
+            (None, _) | (_, Peer::Address(_)) => self.from.address,
+            (Some(sender), _) => self.tracer.source_after_nat(sender, node).unwrap_or(self.from.address),
+        }
     }
 
     /// The network whose routes apply to a packet with this address of the host. They do not if only an endpoint says which

@@ -12,6 +12,7 @@ use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::nat::NatRule;
 use appliance_resources::network::{HostNetwork, is_internal_bridge_address};
 use appliance_resources::protection::Scope;
+use appliance_resources::sites::Visibility;
 use appliance_resources::{AnyResource, HostEndpoint, ReportedAddresses, parse_net};
 use ipnet::IpNet;
 
@@ -28,6 +29,8 @@ pub struct Member {
     pub always_open: AlwaysOpen,
     /// Whether its description is only a claim.
     pub is_restricted: bool,
+    /// How the other members see it.
+    pub visibility: Visibility,
     /// Its network, as it describes it.
     pub network: HostNetwork,
     /// The names that packets have, for each `interfaceName` that stands for other interfaces.
@@ -88,6 +91,10 @@ impl Topology {
     /// The network of a node, if the node has described it.
     pub(super) fn network(&self, node: &str) -> Option<&HostNetwork> {
         Some(&self.members.get(node)?.network).filter(|network| network.is_described())
+    }
+
+    pub(super) fn visibility(&self, node: &str) -> Option<&Visibility> {
+        Some(&self.members.get(node)?.visibility)
     }
 
     pub(super) fn real_interfaces(&self, node: &str, interface: &str) -> Option<&[String]> {

@@ -7,7 +7,7 @@
 use std::fmt;
 
 use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
-use appliance_resources::protection::{COMMAND, DENY_TIER, FORWARD_TIER, PROTECTED, short_hash};
+use appliance_resources::protection::{COMMAND, DENY_TIER, FORWARD_TIER, LOCAL_TIER, PROTECTED, short_hash};
 use appliance_resources::rule::interface;
 use appliance_resources::{
     Action, AnyResource, EntityRule, Kind, PolicySpec, PolicyType, ResourceKey, Rule, Selector,
@@ -21,6 +21,9 @@ use crate::text::{command_line, slug};
 
 /// The flags with values, in the order of the canonical command.
 const FLAGS: [&str; 5] = ["--on", "--out-on", "--from", "--to", "--at"];
+
+/// Local rules share a tier, in which a Deny comes first.
+const LOCAL_DENY_ORDER: f64 = 1.0;
 
 /// What identifies a rule. Its options do not, so another command can change them.
 #[derive(Clone, Debug)]
@@ -36,6 +39,8 @@ pub struct RuleId {
     pub(crate) on: Vec<String>,
     /// `None` for the connections of the hosts themselves.
     pub(crate) forward: Option<Forward>,
+    /// Whether only its host knows the rule.
+    pub(crate) is_local: bool,
 }
 
 /// Where forwarded connections go.
@@ -81,7 +86,16 @@ impl RuleId {
             (false, true) => (PolicyType::Egress, from, to, None),
             (false, false) => (PolicyType::Ingress, to, from, None),
         };
-        let id = RuleId { action, direction, ports, own, other, on, forward };
+        let id = RuleId {
+            action,
+            direction,
+            ports,
+            own,
+            other,
+            on,
+            forward,
+            is_local: words.next() == Some("--local"),
+        };
         (id.key() == policy.key()).then_some(id)
     }
 
@@ -91,7 +105,7 @@ impl RuleId {
     }
 
     /// The canonical command, without the options. Stored names contain its hash, so it must never change.
-    pub(crate) fn command(&self) -> String {
+    pub fn command(&self) -> String {
         self.arguments().join(" ")
     }
 
@@ -109,7 +123,11 @@ impl RuleId {
         let mut spec = PolicySpec {
             tier: self.tier().to_owned(),
             apply_on_forward: self.forward.is_some(),
-            order: periods.order(),
+            order: if self.is_local && self.action == Action::Deny {
+                Some(LOCAL_DENY_ORDER)
+            } else {
+                periods.order()
+            },
             selector: ends.selector(),
             types: vec![self.direction],
             ..PolicySpec::default()
@@ -123,6 +141,7 @@ impl RuleId {
 
     pub(crate) fn tier(&self) -> &'static str {
         match (self.action, &self.forward) {
+            _ if self.is_local => LOCAL_TIER,
             (Action::Deny, _) => DENY_TIER,
             (_, Some(_)) => FORWARD_TIER,
             (_, None) => DEFAULT_TIER,
@@ -140,6 +159,11 @@ impl RuleId {
             None => own.interfaces.is_empty(),
         };
         shares_own && interface::overlap(&self.on, &other.interfaces)
+    }
+
+    pub(crate) fn has_sites(&self) -> bool {
+        !self.other.sites.is_empty()
+            || self.forward.as_ref().is_some_and(|forward| !forward.to.sites.is_empty())
     }
 
     /// Whether neither an address nor an interface restricts the other end.
@@ -196,6 +220,9 @@ impl RuleId {
             for value in values {
                 arguments.extend([flag.to_owned(), value]);
             }
+        }
+        if self.is_local {
+            arguments.push("--local".to_owned());
         }
         arguments
     }

@@ -12,9 +12,11 @@ pub(crate) mod protocols;
 pub(crate) mod ssh;
 pub(crate) mod warnings;
 
+use std::collections::BTreeSet;
+
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
-use appliance_resources::protection::{COMMAND, DENY_TIER, FORWARD_TIER};
+use appliance_resources::protection::{COMMAND, DENY_TIER, FORWARD_TIER, LOCAL_TIER};
 use appliance_resources::{
     Action, AnyResource, GlobalNetworkPolicy, Kind, ObjectMeta, PolicyType, ResourceKey, Tier, TierAction,
     TierSpec,
@@ -32,6 +34,8 @@ use crate::ports::Ports;
 use crate::source::{PlanError, Source};
 use crate::text::{NAMED_MAX, first_names};
 
+/// A local rule must be able to correct any rule of the cluster.
+const LOCAL_TIER_ORDER: f64 = -1_000_000.0;
 /// The tier of `deny` comes before all built-in tiers.
 const DENY_TIER_ORDER: f64 = 100.0;
 /// The tier of `allow --forward` comes after `default`, so that the policies of users come first, as for any `allow`.
@@ -54,6 +58,8 @@ pub struct Rules {
     pub(crate) removes: bool,
     /// The caller can add this before it plans.
     pub own_host: Option<Box<OwnHost>>,
+    /// The hosts that have local rules, which are not in the store. The caller adds them.
+    pub with_local_rules: BTreeSet<String>,
 }
 
 /// What a command asks of a rule.
@@ -86,10 +92,13 @@ impl Rules {
             ids.iter().try_for_each(|id| add(source, &mut plan, id, &ends, wanted, now))?;
         }
         let fleet = Fleet::read(source, &plan, now)?;
-        match Check::new(&fleet, &ids, &ends)? {
-            Some(check) if self.removes => check.removed(&mut plan)?,
-            Some(check) => check.added(self.option, &mut plan)?,
-            None => {}
+        if let Some(check) = Check::new(&fleet, &ids, &ends)? {
+            if self.removes {
+                check.removed(&mut plan)?;
+            } else {
+                check.added(self.option, &mut plan)?;
+            }
+            check.local_rules(&self.with_local_rules, &mut plan);
         }
         if !self.removes {
             NetworkCheck::new(&fleet, self.own_host.as_deref(), &ids, &ends, self.option_flags(now))?
@@ -157,8 +166,18 @@ impl Rules {
                 );
             }
         }
+        for set in ends.other.sites.iter().chain(&ends.forwarded_to.sites) {
+            set.plan(source, plan)?;
+        }
+        if self.common.is_local {
+            add_tier(source, plan, LOCAL_TIER, LOCAL_TIER_ORDER)?;
+        } else if self.common.action == Action::Deny {
+            add_tier(source, plan, DENY_TIER, DENY_TIER_ORDER)?;
+        } else if is_forwarded {
+            add_tier(source, plan, FORWARD_TIER, FORWARD_TIER_ORDER)?;
+        }
         if self.common.action == Action::Deny {
-            return add_tier(source, plan, DENY_TIER, DENY_TIER_ORDER);
+            return Ok(());
         }
         if self.ports.is_empty() {
             let message = format!(
@@ -167,10 +186,7 @@ impl Rules {
             );
             plan.warn(WarningReason::OpensMore, message);
         }
-        if is_forwarded {
-            return add_tier(source, plan, FORWARD_TIER, FORWARD_TIER_ORDER);
-        }
-        if !is_trial && !self.common.own.labels.is_empty() {
+        if !is_forwarded && !is_trial && !self.common.own.labels.is_empty() {
             refuse_closing(source, ends)?;
         }
         Ok(())

@@ -106,9 +106,10 @@ fn owners(fleet: &Fleet<'_>) -> Result<Vec<Owner>, PlanError> {
         owners.push(Owner { labels: host.labels().clone(), nets });
     }
     // No selector matches a block.
-    for set in in_force(fleet.source, Kind::GlobalNetworkSet, &format!("!{BLOCK}"))? {
+    let stored = in_force(fleet.source, Kind::GlobalNetworkSet, &format!("!{BLOCK}"))?;
+    for set in stored.iter().chain(&fleet.new_sites) {
         if set.block().is_none() {
-            owners.push(Owner { labels: set.meta().labels.clone(), nets: entries(&set).collect() });
+            owners.push(Owner { labels: set.meta().labels.clone(), nets: entries(set).collect() });
         }
     }
     Ok(owners)

@@ -15,11 +15,11 @@ use super::periods::RuleOption;
 use super::{protocols, ssh};
 use crate::block::{Blocked, COUNTED_BANS_MAX};
 use crate::fleet::{self, Fleet, Host};
-use crate::peers;
 use crate::plan::Plan;
 use crate::ports::Ports;
 use crate::source::{PlanError, in_force};
 use crate::text::{NAMED_MAX, command_line, first_names};
+use crate::{peers, sites};
 
 /// Other policies that get a warning each. The rest shares one.
 const POLICIES_MAX: usize = 10;
@@ -67,6 +67,7 @@ impl<'a> Check<'a> {
         self.missing_hosts(plan)?;
         self.overriding_rules(plan)?;
         self.other_endpoints(plan);
+        self.hosts_behind_nat(plan)?;
         let has_limit = matches!(option, Some(RuleOption::Limit(_)));
         if self.first.action == Action::Deny {
             self.closing(plan);
@@ -282,6 +283,30 @@ impl<'a> Check<'a> {
                 format!("{hosts} not protected, so {consequence} until: {protect}"),
             );
         }
+    }
+
+    pub(super) fn local_rules(&self, with_local_rules: &BTreeSet<String>, plan: &mut Plan) {
+        let names = self.hosts.iter().map(|host| &host.name).filter(|name| with_local_rules.contains(*name));
+        let names = first_names(names, NAMED_MAX);
+        if !names.is_empty() {
+            let message = format!(
+                "the local rules of {names} come first until they end; `appliance ctl status HOST` shows them"
+            );
+            plan.warn(WarningReason::Overridden, message);
+        }
+    }
+
+    fn hosts_behind_nat(&self, plan: &mut Plan) -> Result<(), PlanError> {
+        let selectors = self.ends.other.selectors.iter().chain(&self.ends.forwarded_to.selectors);
+        let selectors: Vec<Selector> = selectors.filter_map(|text| text.parse().ok()).collect();
+        let is_named = |host: &&Host| selectors.iter().any(|selector| selector.matches(host.labels()));
+        let named = self.fleet.hosts.iter().filter(is_named).map(|host| &host.name).collect();
+        sites::warn_of_nat(
+            self.fleet.source,
+            &named,
+            &self.hosts.iter().map(|host| &host.name).collect(),
+            plan,
+        )
     }
 
     /// An interface with an endpoint of its own does not have the rules of its protected host.

@@ -13,11 +13,11 @@ use appliance_tests::testbed::object;
 
 const POLICIES: usize = 100;
 
-/// Each node saves its ruleset and flushes its store within this time after the last write.
-const SETTLE: Duration = Duration::from_secs(15);
+/// Each node saves its ruleset and its first snapshot, and flushes its store, within this time after the last write.
+const SETTLE: Duration = Duration::from_secs(60);
 
 /// The figures for a day are calculated from this time.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE: Duration = Duration::from_secs(600);
 
 fn main() {
     let lan = Lan::new();
@@ -33,15 +33,17 @@ fn main() {
     sleep(SETTLE);
 
     let nodes = [
-        ("a new node", &alone, Some(20.0)),
-        ("leader of 3, 100 policies", &cluster.nodes[leader], None),
-        ("replica, 100 policies", &cluster.nodes[replica], None),
+        ("a new node", &alone, Some(20.0), None),
+        ("leader of 3, 100 policies", &cluster.nodes[leader], None, None),
+        ("replica, 100 policies", &cluster.nodes[replica], None, Some(10.0)),
     ];
     let used = |node: &Node| node.pid().map(|pid| (cpu(pid), written(pid))).expect("a running node");
-    let before = nodes.map(|(_, node, _)| used(node));
+    let before = nodes.map(|(_, node, ..)| used(node));
     sleep(IDLE);
     print_heading();
-    for ((name, node, memory_target), (cpu_before, written_before)) in nodes.into_iter().zip(before) {
+    for ((name, node, memory_target, written_target), (cpu_before, written_before)) in
+        nodes.into_iter().zip(before)
+    {
         let (cpu, written) = used(node);
         let per_day = (written - written_before) as f64 * 86_400.0 / IDLE.as_secs_f64();
         print_row(
@@ -54,7 +56,7 @@ fn main() {
             100.0 * (cpu - cpu_before).div_duration_f64(IDLE),
             None,
         );
-        print_row(&format!("{name}: written in a day, MB"), per_day / 1e6, None);
+        print_row(&format!("{name}: written in a day, MB"), per_day / 1e6, written_target);
         print_row(&format!("{name}: disk space, MB"), disk(&node.data_dir()) as f64 / 1e6, None);
     }
 

@@ -177,6 +177,8 @@ const CLUSTER: &[Limit] = &[
     limit("networks in the ClusterAccess", "resources/src/kinds/cluster_access.rs NETS_MAX", Count, "use larger networks"),
     limit("one write of a restricted host", "consensus/src/transport/restricted.rs RESTRICTED_COMMAND_BYTES_MAX", Bytes, "its DNAT rules count as unknown"),
     limit("replacements of a restricted host's data in an hour", "appliance/cluster/src/join/attempt.rs REPLACEMENTS_PER_HOUR_MAX", Count, "check its disk"),
+    limit("duration of a rule with `--local`", "resources/planner/src/local.rs LOCAL_SECONDS_MAX", Seconds, "repeat the command later"),
+    limit("local rules and blocks of a host", "appliance/registry/src/local_rules.rs LOCAL_OBJECTS_MAX", Count, "use ranges"),
     limit("duration of `appliance disarm`", "appliance/src/disarm/args.rs DURATION_MAX", Seconds, "choose a shorter one"),
     limit("names of policies in the report of a node", "dataplane/src/policy/desired_report.rs REPORTED_POLICIES_MAX", Count, "further endpoints have only the number of their policies"),
     limit("parts of long lists on a host", "dataplane/src/rule_renderer/index.rs PARTS_MAX", Count, "a packet meets all rules of further lists"),

@@ -9,8 +9,10 @@
 
 pub(crate) mod authors;
 pub(crate) mod live;
+mod local_rules;
 pub(super) mod state;
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +32,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use self::authors::Authors;
+use self::local_rules::LocalRules;
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::queries;
@@ -87,9 +90,14 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let may_be_old = is_current && !catch_up(api).await;
     let client = if let Peer::Address(address) = question.from { Some(address) } else { None };
     let prepared = prepare(api, &spec, client).await?;
+    let mut local = LocalRules::default();
+    if is_current {
+        let hosts = prepared.tracer.places(&question).unwrap_or_default().nodes;
+        local = LocalRules::find(api, if may_be_old { BTreeSet::new() } else { hosts }).await?;
+    }
     let history = api.registry.history().clone();
     let mut status = queries::calculate(move |may_continue| {
-        let status = answer(&history, &prepared, &question, may_continue);
+        let status = answer(&history, &prepared, local, &question, may_continue);
         policy_cache::cache::release(prepared);
         status
     })
@@ -156,11 +164,17 @@ async fn prepare(api: &Api, spec: &Spec, client: Option<IpAddr>) -> Result<Arc<P
 fn answer(
     history: &History,
     prepared: &Prepared,
+    local: LocalRules,
     question: &Question,
     may_continue: MayContinue<'_>,
 ) -> Result<TraceStatus, ApiError> {
-    let answer = prepared.tracer.answer(question);
+    let answer = if local.by_host.is_empty() {
+        prepared.tracer.answer(question)
+    } else {
+        prepared.tracer.with_local_rules(local.by_host).answer(question)
+    };
     let mut answer = answer.map_err(|error| Status::bad_request(format!("spec.{error}")))?;
+    answer.notes.extend(local.notes);
     Authors::new(history, &prepared.records, may_continue).add_to(&mut answer)?;
     if history.is_compacted(prepared.revision) {
         answer.notes.push(

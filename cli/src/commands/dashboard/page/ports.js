@@ -6,7 +6,7 @@ import { service as name } from './flows.js';
 /** @typedef {{interface: string, partly?: boolean}} Opening */
 /** @typedef {{protocol: number, port: number, process?: string, publishedAs?: number, forwardedAt?: string, isOpen: boolean, audience?: string, openOn?: Opening[], cannotSend?: boolean}} Service */
 /** @typedef {{ipVersions: number[], isClosed: boolean, guestBridges: string[]}} Forwarding */
-/** @typedef {{answered: boolean, services: Service[], protocols?: Service[], forwarding?: Forwarding}} Exposure */
+/** @typedef {{answered: boolean, services: Service[], protocols?: Service[], forwarding?: Forwarding, natAddresses?: string[], relay?: string, namedBehindNat?: string[]}} Exposure */
 
 const TITLE = 'Listening';
 

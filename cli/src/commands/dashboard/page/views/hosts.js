@@ -22,6 +22,9 @@ const PAGE = 100;
 /** The endpoints of a host, and the policies of a report, that are drawn. */
 const DRAWN_MAX = 20;
 
+/** Only their host has the policies of this tier, so they have no page. */
+const LOCAL_TIER = 'ctl-local';
+
 const list = { text: '', offset: 0 };
 
 /**
@@ -65,11 +68,15 @@ async function describe(host) {
     h(
       'dl.facts',
       fact('In the cluster', `${host.leader ? 'leader' : host.role}${host.restricted ? ', restricted' : ''}`),
+      exposure?.natAddresses && fact('Behind NAT, seen as', exposure.natAddresses.join(', ')),
+      exposure?.relay && fact('Connects through', exposure.relay),
       fact('Last report', typeof host.reportedMs === 'number' ? ago(host.reportedMs / 1000) : 'none'),
       fact('Enforces', host.enforcedRevision ? `r${host.enforcedRevision}` : 'not known'),
       fact('Certificate', expires ? `valid for ${duration(Math.max(0, expires))}` : 'not known'),
       fact('Version', host.version ?? 'not known'),
     ),
+    exposure?.namedBehindNat &&
+      h('p.callout', `Rules name hosts behind NAT: ${exposure.namedBehindNat.slice(0, DRAWN_MAX).join(', ')}. They match only private addresses, which strangers can have too. Use `, code('site-of:'), ', and behind a relay the address of the site.'),
     report.drift?.lastChange && h('p.callout', `Another program has changed the rules, and they were restored at ${report.drift.lastRepair}: ${report.drift.lastChange}`),
     h(
       '.stack',
@@ -125,7 +132,7 @@ function endpointSheet(host, endpoint, report, tiers) {
 function path(failsafes, { reached, denyingTier, afterPass, isObserved }, profiles) {
   const content = (/** @type {ListedTier} */ { name, policies, morePolicies }) => [
     h('h3', 'Tier ', code(name)),
-    policies.map(policy => h('', link(['policies', policy.name], code(policy.namespace ? `${policy.namespace}/${policy.name}` : policy.name)))),
+    policies.map(policy => h('', name === LOCAL_TIER ? code(policy.name) : link(['policies', policy.name], code(policy.namespace ? `${policy.namespace}/${policy.name}` : policy.name)))),
     morePolicies > 0 && h('p.dim', `and ${morePolicies} more`),
   ];
   const end = isObserved ? 'Everything else would be denied, but is only observed' : 'Everything else is denied';

@@ -1,0 +1,108 @@
+//! The entry: the address with which this host has joined, and the proxy on the way there. A replica needs no other address.
+//!
+//! The file is beside the keys, because it can have a password, and ends with the membership.
+
+use std::path::{Path, PathBuf};
+use std::{fmt, io};
+
+use appliance_consensus::transport;
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use tokio::net::TcpStream;
+
+use super::member_client::{Identity, Server};
+use super::proxy::{self, Proxy};
+use crate::address::{JoinTarget, parse_member_address};
+use crate::data_dir::files::{self, FileError};
+use crate::data_dir::layout;
+use crate::data_dir::node_identity::NodeIdentity;
+
+const FILE: &str = "entry.json";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// `host:port`.
+    address: String,
+    proxy: Option<Proxy>,
+}
+
+/// The value of the setting `proxy`. `off` has none.
+#[derive(Clone, Debug)]
+pub struct ProxySetting(pub Option<Proxy>);
+
+impl ProxySetting {
+    pub fn parse(text: &str) -> Result<ProxySetting, String> {
+        if ["off", "false", ""].contains(&text) {
+            return Ok(ProxySetting(None));
+        }
+        Ok(ProxySetting(Some(Proxy::parse(text).ok_or(proxy::FORM)?)))
+    }
+}
+
+impl Entry {
+    pub fn new(target: &JoinTarget, proxy: Option<&ProxySetting>) -> Entry {
+        Entry { address: target.to_string(), proxy: proxy.and_then(|setting| setting.0.clone()) }
+    }
+
+    /// `None` for the founder of a cluster. A host that has joined with an older version has no file.
+    pub fn load(data_dir: &Path, identity: &NodeIdentity) -> Option<Entry> {
+        match files::read_json(&path(data_dir)) {
+            Ok(Some(entry)) => return Some(entry),
+            Ok(None) => {}
+            Err(error) => tracing::warn!("{error}; set join and proxy if this host needs them"),
+        }
+        Some(Entry { address: identity.joined.clone()?, proxy: None })
+    }
+
+    /// Replaces the parts of the stored entry that the settings name.
+    pub fn update(
+        data_dir: &Path,
+        identity: &NodeIdentity,
+        join: Option<&JoinTarget>,
+        proxy: Option<&ProxySetting>,
+    ) -> Result<(), FileError> {
+        let Some(stored) = Entry::load(data_dir, identity) else { return Ok(()) };
+        let mut entry = stored.clone();
+        if let Some(target) = join {
+            entry.address = target.to_string();
+        }
+        if let Some(ProxySetting(proxy)) = proxy {
+            entry.proxy.clone_from(proxy);
+        }
+        if entry == stored { Ok(()) } else { entry.save(data_dir) }
+    }
+
+    pub(crate) fn save(&self, data_dir: &Path) -> Result<(), FileError> {
+        files::write_json(&path(data_dir), self)
+    }
+
+    /// The API of whichever member answers at the entry.
+    pub fn server(&self, identity: Identity) -> Server {
+        Server { address: self.address.clone(), proxy: self.proxy().cloned(), identity }
+    }
+
+    fn proxy(&self) -> Option<&Proxy> {
+        let host = parse_member_address(&self.address).ok()?.host.to_string();
+        if proxy::is_direct(&host) { None } else { self.proxy.as_ref() }
+    }
+}
+
+impl transport::Entry for Entry {
+    fn connect(&self) -> BoxFuture<'_, io::Result<TcpStream>> {
+        Box::pin(async { self.server(Identity::Any).connect_tcp().await })
+    }
+
+    fn has_proxy(&self) -> bool {
+        self.proxy().is_some()
+    }
+}
+
+impl fmt::Display for Entry {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.server(Identity::Any).fmt(formatter)
+    }
+}
+
+fn path(data_dir: &Path) -> PathBuf {
+    data_dir.join(layout::PKI).join(FILE)
+}

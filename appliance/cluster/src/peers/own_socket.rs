@@ -1,0 +1,37 @@
+//! Opens the TCP connections of the node that no policy closes.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use appliance_resources::always_open::NODE_PRIORITY;
+use futures_util::future::select_ok;
+use socket2::SockRef;
+use tokio::net::{TcpSocket, TcpStream, lookup_host};
+use tokio::time::sleep;
+
+/// Upper limit for the addresses that are tried for one name.
+const RESOLVED_MAX: u32 = 8;
+
+/// The next address of a name is tried after this time, because one of several load balancers may be down.
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(500);
+
+/// Connects to `host:port`.
+pub(crate) async fn connect(address: &str) -> io::Result<TcpStream> {
+    let mut attempts = Vec::new();
+    for (position, address) in (0..RESOLVED_MAX).zip(lookup_host(address).await?) {
+        attempts.push(Box::pin(connect_after(NEXT_ADDRESS_DELAY * position, address)));
+    }
+    if attempts.is_empty() {
+        return Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
+    }
+    Ok(select_ok(attempts).await?.0)
+}
+
+async fn connect_after(delay: Duration, address: SocketAddr) -> io::Result<TcpStream> {
+    sleep(delay).await;
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    // Only a node that enforces nothing lacks the capability for this.
+    let _ = SockRef::from(&socket).set_priority(NODE_PRIORITY);
+    socket.connect(address).await
+}

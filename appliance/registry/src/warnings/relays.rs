@@ -1,0 +1,30 @@
+//! Warns of a ClusterAccess that does not name the proxy or the load balancer of a member.
+
+use appliance_cluster::records::{self, MEMBERS, MemberRecord};
+use appliance_planner::text::first_names;
+use appliance_resources::{AnyResource, Kind};
+use appliance_storage::{Key, Reader};
+
+use super::Written;
+use super::objects::Objects;
+
+const NAMED_MAX: usize = 5;
+
+pub(super) fn check(reader: &Reader, objects: &Objects<'_>, written: &Written<'_>) -> Option<String> {
+    let object = objects.resource(written.of_kind(Kind::ClusterAccess).next()?)?;
+    let AnyResource::ClusterAccess(access) = &object else { return None };
+    let (nets, (_, members)) = (access.spec.parsed_nets(), reader.list(&Key::from(MEMBERS)).ok()?);
+    let mut cut_off = Vec::new();
+    for member in members.iter().filter_map(|record| records::decode::<MemberRecord>(&record.value).ok()) {
+        if let Some(relay) = member.relay.filter(|relay| !nets.iter().any(|net| net.contains(relay))) {
+            cut_off.push(format!("{} through {relay}", member.name));
+        }
+    }
+    if cut_off.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "the ClusterAccess cuts off members that connect through a proxy or load balancer: {}; add these addresses to spec.nets",
+        first_names(cut_off, NAMED_MAX)
+    ))
+}

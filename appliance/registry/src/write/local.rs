@@ -1,0 +1,135 @@
+//! Runs a command with `--local`. It reads this node's copy of the store, and needs no quorum.
+//!
+//! As for `appliance disarm`, neither a required trial nor the PolicyTests apply. The guard for blocks does.
+
+use std::time::Duration;
+
+use appliance_dataplane::local_rules::{LocalObject, LocalObjects};
+use appliance_planner::local::command_of;
+use appliance_planner::plan::{Operation, Plan};
+use appliance_planner::request::Request;
+use appliance_resources::expiry::Time;
+use appliance_resources::{AnyResource, Kind, Status};
+use appliance_storage::{Key, Op};
+use tokio::time::Instant;
+
+use super::command::off_runtime;
+use super::{Write, own_blocks};
+use crate::error::ApiError;
+use crate::local_rules::LOCAL_OBJECTS_MAX;
+use crate::planner_source::StoreSource;
+
+pub struct LocalCommand<'a> {
+    pub request: &'a Request,
+    pub now: Time,
+    /// How long its objects last from now on, also those that exist already.
+    pub duration: Duration,
+    pub dry_run: bool,
+}
+
+pub struct LocalDone {
+    pub plan: Plan,
+    /// One command for each rule or block that has changed.
+    pub commands: Vec<String>,
+}
+
+impl Write<'_> {
+    pub fn local_command(&self, command: &LocalCommand<'_>) -> Result<LocalDone, ApiError> {
+        let change = |objects: &mut LocalObjects| {
+            let mut source = StoreSource::new(self.registry)?;
+            source.local = objects.values().map(|local| local.object.clone()).collect();
+            let plan = command.request.plan(&source, command.now, false)?;
+            let mut changed = objects.clone();
+            let commands = self.apply_locally(&plan, command, &mut changed)?;
+            if !command.dry_run {
+                *objects = changed;
+            }
+            Ok(LocalDone { plan, commands })
+        };
+        off_runtime(|| self.registry.local_rules().change(change))
+    }
+
+    fn apply_locally(
+        &self,
+        plan: &Plan,
+        command: &LocalCommand<'_>,
+        objects: &mut LocalObjects,
+    ) -> Result<Vec<String>, ApiError> {
+        let (ends, mut commands) = (Instant::now() + command.duration, Vec::new());
+        for step in &plan.steps {
+            match &step.operation {
+                Operation::Put(object) | Operation::Keep(object) => {
+                    self.check_local(object)?;
+                    let line = command_of(object)
+                        .map(|line| format!("{line} --for {}", duration_text(command.duration)));
+                    let description = line
+                        .as_ref()
+                        .map(|line| format!("root has added a local rule at {}: {line}", command.now));
+                    let timer = match objects.get(&step.key) {
+                        Some(earlier) => earlier.timer,
+                        None => free_timer(objects)?,
+                    };
+                    objects.insert(
+                        step.key.clone(),
+                        LocalObject { object: object.clone(), ends, timer, description },
+                    );
+                    commands.extend(line);
+                }
+                Operation::Delete => {
+                    let line = objects.remove(&step.key).and_then(|local| command_of(&local.object));
+                    commands.extend(line.map(|line| format!("{line} --remove")));
+                }
+                Operation::Read => {}
+            }
+        }
+        adjust_tier(objects);
+        Ok(commands)
+    }
+
+    fn check_local(&self, object: &AnyResource) -> Result<(), ApiError> {
+        let (reader, key) = (self.registry.reader(), object.key());
+        object.validate().map_err(|errors| Status::invalid(key.kind, &key.name, &errors))?;
+        let put = Op::Put {
+            key: Key::from(key.path()),
+            value: serde_json::to_vec(object).map_err(Status::internal)?,
+        };
+        // The end of the local object would take the stored one out of the kernel.
+        if reader.contains(put.key()) {
+            return Err(Status::bad_request(format!(
+                "the cluster has {key}, whose name --local needs; delete it"
+            ))
+            .into());
+        }
+        own_blocks::check(reader, &[put], &self.addresses.own)
+    }
+}
+
+/// `2h`, `90m` or `45s`.
+pub fn duration_text(duration: Duration) -> String {
+    match duration.as_secs() {
+        seconds if seconds % 3_600 == 0 => format!("{}h", seconds / 3_600),
+        seconds if seconds % 60 == 0 => format!("{}m", seconds / 60),
+        seconds => format!("{seconds}s"),
+    }
+}
+
+fn free_timer(objects: &LocalObjects) -> Result<u16, ApiError> {
+    let free = (1..=LOCAL_OBJECTS_MAX).find(|timer| objects.values().all(|local| local.timer != *timer));
+    let full = || {
+        format!(
+            "a host has at most {LOCAL_OBJECTS_MAX} local rules and blocks; use ranges, or take some back with --remove"
+        )
+    };
+    free.ok_or_else(|| Status::bad_request(full()).into())
+}
+
+/// The tier lasts as long as its last policy.
+fn adjust_tier(objects: &mut LocalObjects) {
+    let policies = objects.values().filter(|local| local.object.policy().is_some());
+    let Some(last) = policies.map(|local| local.ends).max() else {
+        return objects.retain(|key, _| key.kind != Kind::Tier);
+    };
+    for tier in objects.values_mut().filter(|local| local.object.kind() == Kind::Tier) {
+        tier.ends = last;
+    }
+}

@@ -1,0 +1,75 @@
+//! Keeps the network sets of `site-of:` equal to the addresses at which the cluster sees their hosts.
+
+use std::time::Duration;
+
+use appliance_cluster::records::{MEMBERS, NETWORKS, OPEN_TRIAL, author};
+use appliance_planner::plan::manifest;
+use appliance_planner::sites;
+use appliance_planner::source::Source;
+use appliance_resources::sites::SET_PREFIX;
+use appliance_resources::{Kind, ResourceKey};
+use appliance_storage::{Key, Reader, Revision};
+
+use super::Write;
+use super::command::off_runtime;
+use super::plan::Refused;
+use super::transaction::Change;
+use crate::error::ApiError;
+use crate::options::WriteOptions;
+use crate::planner_source::StoreSource;
+use crate::registry::Registry;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs on every member until it is aborted; only the leader does anything.
+pub async fn run(registry: Registry, node_name: String) {
+    let mut checked = Revision::ZERO;
+    loop {
+        registry.raft().until_leader().await;
+        tokio::time::sleep(INTERVAL).await;
+        let revision = registry.reader().revision();
+        if has_new_input(registry.reader(), checked)
+            && let Err(error) = update(&registry, &node_name).await
+        {
+            tracing::debug!("cannot update the addresses of sites, will try again: {error}");
+            continue;
+        }
+        checked = revision;
+    }
+}
+
+/// Writes the sets whose addresses have changed.
+pub async fn update(registry: &Registry, node_name: &str) -> Result<(), ApiError> {
+    let changes = off_runtime(|| changes(registry))?;
+    if !changes.is_empty() {
+        let write = Write::by_node(registry, author::node(node_name, "addresses of sites"));
+        write.transact(&changes, &WriteOptions::default()).await.map_err(Refused::into_first)?;
+    }
+    Ok(())
+}
+
+/// A set on trial stays as it is until the trial has ended.
+fn changes(registry: &Registry) -> Result<Vec<Change>, ApiError> {
+    let (source, mut changes) = (StoreSource::new(registry)?, Vec::new());
+    for key in registry.reader().keys(&sets()).iter().filter_map(|key| ResourceKey::parse(key.as_str()?)) {
+        let Some(mut set) = source.get(&key)? else { continue };
+        if !source.on_trial().contains_key(&key) && sites::refresh(&source, &mut set)? {
+            let version = set.meta().resource_version.clone();
+            let mut set = manifest(set);
+            set.meta_mut().resource_version = version;
+            changes.push(Change::apply(set));
+        }
+    }
+    Ok(changes)
+}
+
+fn has_new_input(reader: &Reader, checked: Revision) -> bool {
+    let endpoints = Key::from(ResourceKey::prefix(Kind::HostEndpoint, None));
+    let inputs = [sets(), endpoints, MEMBERS.into(), NETWORKS.into(), OPEN_TRIAL.into()];
+    let is_input = |key: &Key| inputs.iter().any(|prefix| key.starts_with(prefix));
+    reader.has_any(&sets()) && reader.recent_keys(checked).is_none_or(|(_, keys)| keys.iter().any(is_input))
+}
+
+fn sets() -> Key {
+    Key::from(ResourceKey::global(Kind::GlobalNetworkSet, SET_PREFIX).path())
+}

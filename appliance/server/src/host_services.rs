@@ -1,0 +1,33 @@
+//! Asks hosts what listens on them, and how well they are protected.
+
+use std::collections::BTreeMap;
+
+use appliance_agent::connections::local::LocalConnections;
+use appliance_agent::questions::Question;
+use appliance_agent::questions::ask_nodes::AskNodes;
+use appliance_agent::services::{Reply, Request, TIME_LIMIT};
+
+use crate::api::Api;
+
+/// The answers by node. A restricted host can ask only itself.
+pub(crate) async fn ask(api: &Api, mut request: Request) -> BTreeMap<String, Reply> {
+    let cluster = api.cluster();
+    let local = LocalConnections {
+        registry: api.registry.clone(),
+        node_name: cluster.node_name.clone(),
+        always_open: cluster.always_open.clone(),
+        report: api.options.report.clone(),
+    };
+    let own = request.nodes.take(&cluster.node_name);
+    let own = async { Some((own?, Reply::new(local, request.clone()).await?)) };
+    let others = async {
+        if request.nodes.is_empty() || cluster.restricted {
+            return BTreeMap::new();
+        }
+        let (question, nodes) = (Question::Services(request.clone()), request.nodes.clone());
+        AskNodes { question, nodes, time_limit: TIME_LIMIT }.send(cluster).await.unwrap_or_default()
+    };
+    let (own, mut replies) = tokio::join!(own, others);
+    replies.extend(own);
+    replies
+}

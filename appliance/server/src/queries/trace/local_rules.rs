@@ -1,0 +1,43 @@
+//! Finds the local rules of the hosts that a trace is about. Only each host has its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_agent::services::Request;
+use appliance_analysis::evaluator::Changes;
+use appliance_registry::error::ApiError;
+use appliance_registry::local_rules;
+
+use crate::api::Api;
+use crate::host_reports;
+use crate::host_services;
+
+#[derive(Default)]
+pub(super) struct LocalRules {
+    pub(super) by_host: BTreeMap<String, Changes>,
+    pub(super) notes: Vec<String>,
+}
+
+impl LocalRules {
+    /// Those of this host, and of the `others` that have reported some.
+    pub(super) async fn find(api: &Api, mut others: BTreeSet<String>) -> Result<LocalRules, ApiError> {
+        let (mut found, own) = (LocalRules::default(), api.registry.local_rules().changes());
+        if !own.is_empty() {
+            found.by_host.insert(api.options.node_name.clone(), own);
+        }
+        others.remove(&api.options.node_name);
+        if others.is_empty() {
+            return Ok(found);
+        }
+        let nodes = &others & &host_reports::with_local_rules(api.cluster()).await?;
+        let mut replies =
+            host_services::ask(api, Request { nodes: nodes.clone(), ..Request::default() }).await;
+        for node in nodes {
+            if let Some(reply) = replies.remove(&node) {
+                found.by_host.insert(node, local_rules::decode(&reply.local_rules));
+            } else {
+                found.notes.push(format!("not evaluated: the local rules of {node}, which does not answer"));
+            }
+        }
+        Ok(found)
+    }
+}

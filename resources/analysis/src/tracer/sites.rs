@@ -1,0 +1,96 @@
+//! What NAT between two members means for their connections.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use appliance_resources::sites::{SITES, SITES_OF, Visibility};
+use appliance_resources::stage::InterfaceSide;
+use appliance_resources::{Kind, ObjectMeta, Rule, Selector};
+
+use super::Tracer;
+use super::route::{Hop, Route};
+
+impl Tracer {
+    /// How the members see a host.
+    pub fn visibility(&self, node: &str) -> Visibility {
+        self.topology.visibility(node).cloned().unwrap_or_default()
+    }
+
+    /// The hosts that these rules of `node` name, but do not identify: by their own addresses, or by a site that is unknown.
+    pub(crate) fn named_behind_nat<'a>(
+        &self,
+        node: &str,
+        rules: impl Iterator<Item = &'a Rule>,
+    ) -> BTreeSet<String> {
+        let hidden: BTreeSet<&str> =
+            self.topology.nodes().filter(|other| self.is_hidden(other, node)).collect();
+        if hidden.is_empty() {
+            return BTreeSet::new();
+        }
+        let mut texts: BTreeSet<&str> =
+            rules.flat_map(|rule| [&*rule.source.selector, &*rule.destination.selector]).collect();
+        texts.remove("");
+        let selectors: Vec<Selector> = texts.iter().filter_map(|text| text.parse().ok()).collect();
+        let is_used = |set: &&ObjectMeta| selectors.iter().any(|selector| selector.matches(&set.labels));
+        let sets = self
+            .objects()
+            .of_kind(Kind::GlobalNetworkSet)
+            .map(|(_, object)| object.meta())
+            .filter(|set| set.labels.contains_key(SITES));
+        let of_sites: Vec<Selector> =
+            sets.filter(is_used).filter_map(|set| set.annotations.get(SITES_OF)?.parse().ok()).collect();
+        let mut named = BTreeSet::new();
+        for (host, labels) in self.endpoint_labels() {
+            let selects = |selector: &Selector| selector.matches_with(&|key| labels.get(key).copied());
+            let lacks_site = self.visibility(host) == Visibility::Relayed && of_sites.iter().any(selects);
+            if hidden.contains(host) && (lacks_site || selectors.iter().any(selects)) {
+                named.insert(host.to_owned());
+            }
+        }
+        named
+    }
+
+    /// The address of the NAT router, if the packet of `sender` passes it on its way to `node`.
+    pub(super) fn source_after_nat(&self, sender: &Hop<'_>, node: &str) -> Option<IpAddr> {
+        if !self.leaves_site(sender, node) {
+            return None;
+        }
+        let is_ipv4 = sender.evaluation.request.packet.source.is_ipv4();
+        self.visibility(sender.node).addresses().into_iter().find(|address| address.is_ipv4() == is_ipv4)
+    }
+
+    /// What an answer assumes about the sites of the two ends.
+    pub(super) fn site_notes(&self, route: &Route<'_>) -> Vec<String> {
+        let [sender, .., receiver] = &route.hops[..] else { return Vec::new() };
+        let (from, to, mut notes) = (sender.node, receiver.node, Vec::new());
+        let source = receiver.evaluation.request.packet.source.ip();
+        if source != route.from {
+            notes.push(format!("{from} is behind NAT, so {to} sees the address of its site, {source}"));
+        } else if self.leaves_site(sender, to) {
+            notes.push(format!(
+                "assumed: {to} sees {source}, but {from} is behind NAT or a proxy; for its connections, ask with the address of its site"
+            ));
+        }
+        if self.is_hidden(to, from) {
+            notes.push(format!(
+                "{to} is behind NAT or a proxy, so {from} may reach it only by a port forward or a VPN"
+            ));
+        }
+        notes
+    }
+
+    /// A packet that leaves by another interface than an uplink, as into a VPN, keeps its address.
+    fn leaves_site(&self, sender: &Hop<'_>, node: &str) -> bool {
+        let Some(leaving) = sender.path.interface(InterfaceSide::Leaving) else { return false };
+        let is_ipv4 = sender.evaluation.request.packet.source.is_ipv4();
+        self.is_hidden(sender.node, node)
+            && self
+                .network(sender.node)
+                .is_none_or(|network| network.routing.uplinks(is_ipv4).contains(&leaving))
+    }
+
+    fn is_hidden(&self, host: &str, from: &str) -> bool {
+        let both = self.topology.visibility(host).zip(self.topology.visibility(from));
+        host != from && both.is_some_and(|(own, other)| !own.is_known_to(other))
+    }
+}
