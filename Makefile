@@ -102,6 +102,7 @@ test-boot:
 	$(MAKE) package ARCH=arm64
 	$(ROOT) tests/boot/run
 	$(ROOT) tests/boot/nmap
+	$(ROOT) tests/boot/import
 
 test-nmap:
 	@tests/setup boot
@@ -123,6 +124,7 @@ bench: setup-bench
 	$(ROOT) target/release/bench_policy_tests
 	$(ROOT) target/release/bench_large_sets
 	$(ROOT) target/release/bench_commands
+	$(ROOT) target/release/bench_import
 	$(ROOT) target/release/bench_bans
 	$(ROOT) target/release/bench_blocks
 	$(ROOT) target/release/bench_traffic
@@ -144,7 +146,7 @@ check:
 	cargo fmt --all --check
 	target/tools/lint/bin/ruff check --no-cache docs/examples/*.py
 	target/tools/lint/bin/python -m mypy --strict --cache-dir target/mypy docs/examples/*.py
-	shellcheck -x .ci/run tests/setup tests/platforms tests/schedule tests/fuzz/* tests/data/releases/generate tests/web/run tests/boot/*
+	shellcheck -x .ci/run tests/setup tests/firewalls tests/platforms tests/schedule tests/fuzz/* tests/data/releases/generate tests/web/run tests/boot/*
 	shellcheck -x images/package images/image images/container/nft images/debian/p*
 	cargo clippy --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --document-private-items

@@ -19,11 +19,28 @@ const CTL_ALIAS: &str = "calicoctl";
 
 const CTL: &str = "ctl";
 
-/// Network policy for bare-metal hosts: a replicated store, its API and the enforcer, in one binary.
+const HELP: &str = "{about}
+
+Everyday commands:
+  status   Show what is open, closed and blocked
+  import   Take over the rules of ufw, firewalld, iptables or nftables
+  protect  Close all ports except SSH
+  allow    Open a port: appliance allow 443/tcp
+  deny     Close a port
+  block    Drop everything from an address
+  drops    Show what was denied, and why
+These and the other commands in `appliance ctl --help` work with and without `ctl`.
+
+{usage-heading} {usage}
+
+{all-args}{after-help}";
+
+/// A firewall for this host and its cluster.
 #[derive(Debug, Parser)]
 #[command(
     name = "appliance",
     version,
+    help_template = HELP,
     max_term_width = 110,
     after_help = "Files:\n  \
     /etc/appliance/config.yaml  the settings\n  \
@@ -41,7 +58,7 @@ pub(crate) struct Args {
 pub(crate) enum Command {
     /// Run the node: store, API and enforcer, in the foreground
     Run(Box<RunArgs>),
-    /// Administer a node or its cluster, with the commands of calicoctl
+    /// Manage the firewall and the cluster
     Ctl(Box<appliance_cli::Args>),
     /// Open this host for some minutes, although its policy is in force; also if the node does not run
     Disarm(DisarmArgs),
@@ -49,7 +66,7 @@ pub(crate) enum Command {
     Arm(ArmArgs),
     /// Install this program with its systemd units, manual and configuration file, and start the node
     Install(InstallArgs),
-    /// Delete the data of this node, for another join or for a disk image; the host keeps its last policy
+    /// Delete the data of this node, for another join or for a disk image; unlike `ufw reset`, the host keeps its last policy
     Reset(ResetArgs),
     /// Print version, commit, target, and the versions of the kernel and nft
     Version,
@@ -66,6 +83,9 @@ impl Args {
         let program = if is_ctl_alias(&line) { CTL_ALIAS } else { "appliance ctl" };
         let line = as_ctl(line);
         let is_ctl = line.get(1).is_some_and(|word| word == CTL);
+        if is_ctl && let Some(code) = appliance_cli::reply_to_ufw(&line[2..]) {
+            return Err(code);
+        }
         Args::try_parse_from(&line).map_err(|error| match is_ctl {
             true => appliance_cli::usage_error(program, &line, &error),
             false => error.exit(),
@@ -73,10 +93,17 @@ impl Args {
     }
 }
 
-/// Turns a call through a link named `calicoctl` into `appliance ctl`.
+/// Turns a call through a link named `calicoctl`, or a command without `ctl`, into `appliance ctl`.
 fn as_ctl(mut line: Vec<OsString>) -> Vec<OsString> {
     if is_ctl_alias(&line) {
         line.splice(0..1, ["appliance".into(), CTL.into()]);
+    } else if let Some(word) = line.get(1).and_then(|word| word.to_str())
+        && !Command::has_subcommand(word)
+        && word != "help"
+        && !word.starts_with('-')
+        && appliance_cli::is_command(word)
+    {
+        line.insert(1, CTL.into());
     }
     line
 }
@@ -124,5 +151,9 @@ mod tests {
         let line = |words: &[&str]| as_ctl(words.iter().map(OsString::from).collect());
         assert_eq!(line(&["/usr/bin/calicoctl", "get", "nodes"]), ["appliance", "ctl", "get", "nodes"]);
         assert_eq!(line(&["/usr/bin/appliance", "run"]), ["/usr/bin/appliance", "run"]);
+        assert_eq!(line(&["appliance", "status"]), ["appliance", "ctl", "status"]);
+        for own in ["reset", "version", "help", "--version", "instal"] {
+            assert_eq!(line(&["appliance", own]), ["appliance", own]);
+        }
     }
 }

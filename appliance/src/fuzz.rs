@@ -30,7 +30,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(50);
 
 type Target = fn(&[u8]);
 
-const TARGETS: [(&str, Target); 9] = [
+const TARGETS: [(&str, Target); 10] = [
     ("request", request),
     ("manifest", manifest),
     ("export", export),
@@ -40,6 +40,7 @@ const TARGETS: [(&str, Target); 9] = [
     ("value", value),
     ("listing", listing),
     ("list", list),
+    ("import", appliance_cli::fuzz::import),
 ];
 
 static TARGET: LazyLock<Target> = LazyLock::new(|| {

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use appliance_importer::{Host, Switch, System, read_file, translate};
 use appliance_planner::list_file;
 use time::OffsetDateTime;
 
@@ -32,4 +33,33 @@ pub fn read_argument(text: &str) {
 pub fn read_list(bytes: &[u8]) -> Option<String> {
     let file = list_file::parse(bytes, 16 * 1024 * 1024).ok()?;
     Some(file.nets.iter().map(|net| format!("{net}\n")).collect())
+}
+
+/// Imports the bytes as a file, as each file beside it, and as the output of each program.
+pub fn import(bytes: &[u8]) {
+    let host = Host { to: "h".to_owned(), ssh_ports: [22].into(), is_whole_cluster: true, ..Host::default() };
+    let system = Everywhere(bytes);
+    for firewall in ["rules.v4", SCRIPT].into_iter().flat_map(|name| read_file(&system, Path::new(name))) {
+        let _ = translate(&firewall, &host);
+        let _ = Switch::new(&firewall, Path::new("/")).add_steps(&firewall, &system, &host.network);
+    }
+}
+
+/// With this file, the bytes are the output of nft.
+const SCRIPT: &str = "nftables.conf";
+
+struct Everywhere<'a>(&'a [u8]);
+
+impl System for Everywhere<'_> {
+    fn read(&self, path: &Path) -> std::io::Result<Vec<u8>> {
+        Ok(if path == Path::new(SCRIPT) { b"table t".to_vec() } else { self.0.to_vec() })
+    }
+
+    fn list(&self, folder: &Path) -> std::io::Result<Vec<PathBuf>> {
+        Ok(vec![folder.join("a")])
+    }
+
+    fn run(&self, _: &str, _: &[&str], _: &str) -> std::io::Result<String> {
+        Ok(String::from_utf8_lossy(self.0).into_owned())
+    }
 }

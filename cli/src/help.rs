@@ -5,7 +5,7 @@ const COMMANDS: &str = "\nCommands:\n";
 
 /// Each heading with its commands.
 const GROUPS: [(&str, &str); 7] = [
-    ("Protect hosts", "protect allow deny block status unblock unprotect never-block refresh"),
+    ("Protect hosts", "protect import allow deny block status unblock unprotect never-block refresh"),
     ("See the traffic", "drops flows suggest unused dashboard"),
     (
         "Write policy in YAML",

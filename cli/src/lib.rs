@@ -74,6 +74,7 @@ mod response;
 mod session;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod ufw;
 mod usage;
 mod wait;
 
@@ -118,6 +119,19 @@ pub fn usage_error(program: &str, line: &[OsString], error: &clap::Error) -> Exi
             ExitCode::from(failure_code(usage::command(line).as_deref()))
         }
     }
+}
+
+/// Whether `appliance WORD` stands for `appliance ctl WORD`: a command of `ctl` or of ufw, or a typing error in one.
+pub fn is_command(word: &str) -> bool {
+    usage::is_command(word)
+}
+
+/// Prints the reply to a command in the form of ufw, and returns the exit code. `arguments` are those after `ctl`.
+pub fn reply_to_ufw(arguments: &[OsString]) -> Option<ExitCode> {
+    let words: Vec<&str> = arguments.iter().map(|word| word.to_str()).collect::<Option<_>>()?;
+    let reply = ufw::translate(usage::without_leading_flags(&words))?;
+    Console::of_process().err(&format!("{reply}\n"));
+    Some(ExitCode::from(failure_code(None)))
 }
 
 /// Runs one command, prints its error and returns its exit code.

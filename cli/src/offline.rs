@@ -5,6 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use appliance_protocol::members::Switch;
+use appliance_resources::network::HostNetwork;
 use serde_json::Value;
 
 /// The functions. Each returns JSON to print, or an error message.
@@ -21,6 +22,8 @@ pub struct Offline {
     pub join: fn(Option<String>, &Switch) -> Result<String, String>,
     /// Tries the kernel modules that the rules use. The error says why nft does not work.
     pub try_modules: fn() -> Result<Vec<TriedModule>, String>,
+    /// Reads the interfaces and routes of this host.
+    pub network: fn() -> std::io::Result<HostNetwork>,
 }
 
 /// The arguments of `snapshot restore`.

@@ -15,6 +15,7 @@ use crate::offline::Offline;
 const NO_FILES: &str = "this test has no data directory";
 
 const OFFLINE: Offline = Offline {
+    network: || Ok(Default::default()),
     inspect: |_| Err(NO_FILES.to_owned()),
     restore: |_| Err(NO_FILES.to_owned()),
     reseed: |_| Err(NO_FILES.to_owned()),

@@ -2,13 +2,14 @@
 
 use std::ffi::OsString;
 
+use appliance_planner::suggestion::closest;
 use clap::CommandFactory;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::args::Calicoctl;
 
-/// The commands of ufw that have another name here.
-const UFW: [(&str, &str); 7] = [
+/// The commands of ufw and of other programs that have another name here.
+const UFW: [(&str, &str); 16] = [
     ("enable", "protect"),
     ("disable", "unprotect"),
     ("reset", "unprotect"),
@@ -16,6 +17,15 @@ const UFW: [(&str, &str); 7] = [
     ("limit", "allow PORT --limit 6/30s"),
     ("show", "status"),
     ("logging", "drops"),
+    ("reload", "status"),
+    ("list", "status"),
+    ("undo", "rollback"),
+    ("help", "COMMAND --help"),
+    ("default", "protect"),
+    ("route", "allow PORT --forward"),
+    ("insert", "allow PORT"),
+    ("prepend", "allow PORT"),
+    ("rule", "allow PORT"),
 ];
 
 /// What to print when clap returns no arguments.
@@ -42,25 +52,54 @@ pub(crate) fn describe(program: &str, error: &clap::Error) -> Usage {
         Some(ContextValue::Strings(texts)) => texts.first().map(String::as_str),
         _ => None,
     };
+    let suggested = |kind| match error.get(kind) {
+        Some(ContextValue::Strings(texts)) => texts.iter().map(String::as_str).collect(),
+        _ => Vec::from_iter(context(kind)),
+    };
     let line = match error.kind() {
         ErrorKind::DisplayHelp
         | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
         | ErrorKind::DisplayVersion => {
             return Usage::Help(error.render().to_string());
         }
-        ErrorKind::UnknownArgument => unknown(context(ContextKind::InvalidArg).unwrap_or_default()),
+        ErrorKind::UnknownArgument => {
+            let flag = context(ContextKind::InvalidArg).unwrap_or_default();
+            unknown(flag) + &hint(flag_for(flag, suggested(ContextKind::SuggestedArg)))
+        }
         ErrorKind::InvalidSubcommand => {
             let word = context(ContextKind::InvalidSubcommand).unwrap_or_default();
             let of_ufw = UFW.iter().find(|(theirs, _)| *theirs == word).map(|(_, ours)| *ours);
-            let hint = of_ufw
-                .or(context(ContextKind::SuggestedSubcommand))
-                .map(|suggestion| format!("\n\nDid you mean this?\n\t{suggestion}\n"))
-                .unwrap_or_default();
+            let hint = hint(of_ufw.or(closest(word, suggested(ContextKind::SuggestedSubcommand))));
             format!("unknown command \"{word}\" for \"{program}\"{hint}")
         }
         _ => first_line(&error.render().to_string()),
     };
     Usage::Error(line + "\n")
+}
+
+/// Whether a word is a command here or in ufw, or a typing error in one.
+pub(crate) fn is_command(word: &str) -> bool {
+    let ctl = Calicoctl::command();
+    UFW.iter().any(|(theirs, _)| *theirs == word)
+        || closest(word, ctl.get_subcommands().map(clap::Command::get_name)).is_some()
+}
+
+/// The words from the command on.
+pub(crate) fn without_leading_flags<'a>(words: &'a [&'a str]) -> &'a [&'a str] {
+    match words {
+        ["--socket" | "--kubeconfig" | "--server" | "--reason", _, rest @ ..] => without_leading_flags(rest),
+        [flag, rest @ ..] if flag.starts_with("--") => without_leading_flags(rest),
+        _ => words,
+    }
+}
+
+/// clap also suggests words that only share some letters, and takes `--for` for the nearest to `--form`.
+fn flag_for<'a>(typed: &str, suggested: Vec<&'a str>) -> Option<&'a str> {
+    if typed == "--form" && suggested == ["--for"] { Some("--from") } else { closest(typed, suggested) }
+}
+
+fn hint(suggestion: Option<&str>) -> String {
+    suggestion.map(|suggestion| format!("\n\nDid you mean this?\n\t{suggestion}\n")).unwrap_or_default()
 }
 
 /// `--flag` and `-f` have different messages in calicoctl.
@@ -102,6 +141,10 @@ mod tests {
         check(&["get", "-m"], "unknown shorthand flag: 'm' in -m");
         check(&["foo"], "unknown command \"foo\" for \"calicoctl\"");
         check(&["enable"], "unknown command \"enable\" for \"calicoctl\"\n\nDid you mean this?\n\tprotect\n");
+        check(&["alow"], "unknown command \"alow\" for \"calicoctl\"\n\nDid you mean this?\n\tallow\n");
+        check(&["allow", "--form"], "unknown flag: --form\n\nDid you mean this?\n\t--from\n");
+        check(&["member", "rename"], "unknown command \"rename\" for \"calicoctl\"");
+        check(&["report"], "unknown command \"report\" for \"calicoctl\"");
         check(&["patch", "hep", "a"], "the following required arguments were not provided: --patch <JSON>");
         check(
             &["patch", "hep", "a", "-p", "{}", "-t", "x"],

@@ -1,5 +1,7 @@
 //! The DNAT rules of other programs on this host, such as the published ports of Docker. They are only read, for traces.
+//! The same reader names the other firewalls.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use appliance_resources::nat::{NatCondition, NatRule};
@@ -17,12 +19,14 @@ pub struct NatReader {
     routes: Routes,
     /// The last rules, and the generation of the ruleset then.
     known: Option<(u32, Vec<NatRule>)>,
+    /// The same for the other firewalls.
+    firewalls: Option<(u32, BTreeSet<String>)>,
 }
 
 impl NatReader {
     /// Fails without netlink.
     pub fn open() -> io::Result<NatReader> {
-        Ok(NatReader { netlink: Netlink::open()?, routes: Routes::open()?, known: None })
+        Ok(NatReader { netlink: Netlink::open()?, routes: Routes::open()?, known: None, firewalls: None })
     }
 
     /// The rules in their order. While the ruleset is the same, this only asks for the routes to the targets.
@@ -41,7 +45,7 @@ impl NatReader {
                 None => {}
             }
         }
-        rules.extend(LEGACY_TABLES.into_iter().filter(|(path, _)| has_nat_table(path)).map(
+        rules.extend(LEGACY_TABLES.into_iter().filter(|(path, _)| has_table(path, "nat")).map(
             |(_, is_ipv4)| NatRule {
                 table: "nat of iptables-legacy".to_owned(),
                 conditions: vec![NatCondition::Ipv4(is_ipv4)],
@@ -51,8 +55,21 @@ impl NatReader {
         ));
         Ok(rules)
     }
+
+    /// The other firewalls that can drop packets.
+    pub(crate) fn other_firewalls(&mut self) -> io::Result<BTreeSet<String>> {
+        let generation = self.netlink.generation()?;
+        let mut names = match &self.firewalls {
+            Some((known, names)) if *known == generation => names.clone(),
+            _ => self.firewalls.insert((generation, self.netlink.other_firewalls(crate::TABLE)?)).1.clone(),
+        };
+        if LEGACY_TABLES.iter().any(|(path, _)| has_table(path, "filter")) {
+            names.insert("iptables-legacy (if it has rules)".to_owned());
+        }
+        Ok(names)
+    }
 }
 
-fn has_nat_table(path: &str) -> bool {
-    std::fs::read_to_string(path).is_ok_and(|tables| tables.lines().any(|table| table == "nat"))
+fn has_table(path: &str, name: &str) -> bool {
+    std::fs::read_to_string(path).is_ok_and(|tables| tables.lines().any(|table| table == name))
 }

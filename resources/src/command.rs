@@ -5,7 +5,7 @@
 use serde_json::{Map, Value};
 
 use crate::schema::{self, FieldType, Shape, Spelling, object, string_enum};
-use crate::{Labels, ResourceKey, TrialDeletion};
+use crate::{Labels, ResourceKey, Rule, TrialDeletion};
 
 /// The name of the kind.
 pub const KIND: &str = "Command";
@@ -81,6 +81,36 @@ object! {
         "guests" => guests: Option<Vec<String>>,
         /// Closes nothing, but records what would be denied. Without it, an observation ends.
         "observe" => observe: bool,
+        /// Rules that begin in the same revision.
+        "with" => with: Option<BatchSpec>,
+    }
+
+    /// Many rules for some hosts, as `ctl import` sends them.
+    pub struct BatchSpec {
+        /// The hosts of the ordered rules: names, labels or all. The rules replace those of an earlier batch for them.
+        "to" => to: String,
+        /// Lists for the rules.
+        "lists" => lists: Vec<ListSpec>,
+        /// As for allow, without remove, addresses and download.
+        "allow" => allow: Vec<RuleSpec>,
+        /// As for deny, without remove, addresses and download.
+        "deny" => deny: Vec<RuleSpec>,
+        /// As for block, without download.
+        "block" => block: Vec<BlockSpec>,
+        /// Ordered rules for incoming connections. They come after deny and before allow.
+        "ingress" => ingress: Vec<Rule>,
+        /// The same for outgoing connections.
+        "egress" => egress: Vec<Rule>,
+        /// The same for forwarded connections. Each needs destination.interfaces.
+        "forwarded" => forwarded: Vec<Rule>,
+    }
+
+    /// A list for rules.
+    pub struct ListSpec {
+        /// Its name.
+        "name" => name: String,
+        /// Its addresses, networks or ranges.
+        "addresses" => addresses: Vec<String>,
     }
 
     /// The hosts to open.
@@ -113,6 +143,8 @@ object! {
         "limit" => limit: Option<String>,
         /// For deny: whether clients get an error.
         "reject" => reject: Option<bool>,
+        /// A text that stays with the rule. An empty one removes it.
+        "comment" => comment: Option<String>,
         /// Ends the rule after this time.
         "forSeconds" => for_seconds: Option<u64>,
         /// Takes the rule back.
@@ -252,6 +284,8 @@ string_enum! {
         Replaced,
         /// A list omits some of its addresses.
         LeftOut,
+        /// Another firewall of the host can drop what the rule allows.
+        OtherFirewall,
         /// A PolicyTest fails.
         TestFails,
         /// Any other cause.

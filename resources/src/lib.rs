@@ -56,6 +56,7 @@ mod number;
 pub mod object_meta;
 mod openapi;
 pub mod origin;
+pub mod other_firewalls;
 pub mod packet;
 pub mod patch;
 pub mod protection;

@@ -9,6 +9,7 @@ mod cluster;
 mod docs;
 mod edge;
 mod firewall;
+mod import;
 mod interop;
 mod node;
 mod policy;

@@ -174,7 +174,10 @@ fn read_spec(call: &Call<'_>, body: Bytes) -> Result<CommandSpec, ApiError> {
 
 /// Go sends an empty list as null, which the decoder reads like an omitted field. For these lists, that would widen the command.
 fn refuse_empty_lists(spec: &Value) -> Result<(), String> {
-    for (command, fields) in spec.as_object().into_iter().flatten() {
+    let commands = spec.as_object().into_iter().flatten().map(|(command, fields)| (command.as_str(), fields));
+    let in_batch =
+        ["allow", "deny"].into_iter().filter_map(|verb| spec["protect"]["with"][verb].as_array()).flatten();
+    for (command, fields) in commands.chain(in_batch.map(|rule| ("protect.with", rule))) {
         for list in ["ports", "from", "to", "hosts", "sshFrom", "only"] {
             if fields.get(list).is_some_and(|value| value.is_null() || *value == json!([])) {
                 return Err(format!("spec.{command}.{list} is empty; to get its default, omit it"));

@@ -99,7 +99,11 @@ fn describe(path: &Path, open: bool) -> String {
         _ => "\nNo other member is known, so this may be the only copy of the policy.".to_owned(),
     };
     let state = if open { "This host will accept all traffic." } else { "This host keeps its last policy." };
-    format!("This deletes the objects, keys and snapshots in {}. {state}{cluster}", path.display())
+    format!(
+        "This deletes the objects, keys and snapshots in {}. {state}{cluster}\n\
+         This is not `ufw reset`. To open the ports and keep the cluster, use `appliance unprotect`.",
+        path.display()
+    )
 }
 
 fn confirm(question: &str) -> Result<(), CommandError> {

@@ -93,6 +93,41 @@ pub(crate) struct Protect {
 }
 
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    appliance ctl import\n  \
+    appliance ctl import -f /etc/ufw/user.rules --to role=web --dry-run\n\n\
+    The command shows the result and each difference, and asks. In an SSH session it is a trial, as `protect` is. It never changes the\n\
+    other firewall, but prints the steps that switch it off.")]
+pub(crate) struct Import {
+    /// The output of iptables-save, ufw's user.rules, an nftables.conf or a zone of firewalld [default: the rules in force]
+    #[arg(short = 'f', long, value_name = "PATH")]
+    pub(crate) filename: Option<PathBuf>,
+    /// The hosts that get the rules: names, labels such as role=web, or `all` [default: this host]
+    #[arg(long, value_name = "HOSTS")]
+    pub(crate) to: Option<String>,
+    /// Leave out a rule that the import does not know; its error has the id. Can be repeated
+    #[arg(long, value_name = "ID", value_delimiter = ',')]
+    pub(crate) skip: Vec<String>,
+    /// The port of SSH [default: those on which the host's SSH server listens]
+    #[arg(long, value_name = "PORT", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) ssh_port: Vec<u16>,
+    /// Import nothing, and only print the steps that switch the other firewall of this protected host off
+    #[arg(long, conflicts_with_all = ["filename", "to", "skip", "output"], conflicts_with_all = TRIAL_FLAGS)]
+    pub(crate) steps: bool,
+    /// The folder for the NAT rules, and for the files that the steps use
+    #[arg(long, value_name = "DIR", default_value = "/etc/appliance-import")]
+    pub(crate) save_to: PathBuf,
+    /// Do not ask
+    #[arg(short = 'y', long)]
+    pub(crate) yes: bool,
+    /// No trial, also in an SSH session
+    #[arg(long, conflicts_with_all = TRIAL_FLAGS)]
+    pub(crate) now: bool,
+    #[command(flatten)]
+    pub(crate) change: ChangeFlags,
+}
+
+#[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  appliance ctl unprotect\n  appliance ctl unprotect web1\n\n\
     The labels of the host, and the rules of `allow` and `deny`, stay for the next `protect`. Blocks still apply.")]
 pub(crate) struct Unprotect {
@@ -184,6 +219,9 @@ pub(crate) struct RuleFlags {
     /// With --forward: the hosts that forward, as names, labels or `all` [default: this host]
     #[arg(long, value_name = "HOSTS")]
     pub(crate) at: Vec<String>,
+    /// A text that stays with the rule, and appears in `status`; an empty one removes it
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    pub(crate) comment: Option<String>,
     /// End the rule after this time: 30m, 2h, 7d
     #[arg(long = "for", value_name = "DURATION", value_parser = lifetime)]
     pub(crate) lifetime: Option<Duration>,

@@ -112,6 +112,8 @@ pub(crate) struct GeneralFlags {
 pub(crate) enum Command {
     /// Close all ports of a host except SSH, also those that containers publish
     Protect(firewall::Protect),
+    /// Protect a host with the rules of ufw, firewalld, iptables or nftables
+    Import(firewall::Import),
     /// Undo `protect`: all ports of the host are open again
     Unprotect(firewall::Unprotect),
     /// Open a port of protected hosts
@@ -458,6 +460,7 @@ impl Command {
             Command::Patch(_) | Command::Label(_) | Command::Edit(_) | Command::Diff(_) => true,
             Command::Protect(_) | Command::Unprotect(_) | Command::Allow(_) | Command::Deny(_) => true,
             Command::Block(_) | Command::Unblock(_) | Command::NeverBlock(_) | Command::Refresh(_) => true,
+            Command::Import(args) => !args.steps,
             Command::Suggest(args) => args.enforce,
             Command::Rollback(_) | Command::Sever(_) | Command::Leave(_) => true,
             Command::Trial(verb) => !matches!(verb, trial::Trial::Status(_)),

@@ -124,6 +124,7 @@ const NOW: time::OffsetDateTime = time::macros::datetime!(2026-01-01 00:00 UTC);
 
 /// Functions that know one valid snapshot and return their arguments.
 const OFFLINE: crate::Offline = crate::Offline {
+    network: || Ok(Default::default()),
     join: |_, _| Err("no data directory".into()),
     try_modules: || Ok(Vec::new()),
     inspect: |file| match file.file_name().is_some_and(|name| name == "good.snapshot") {

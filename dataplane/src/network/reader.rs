@@ -54,6 +54,8 @@ impl NetworkReader {
             self.is_outdated = false;
         }
         self.network.nat = self.read_nat();
+        self.network.other_firewalls =
+            self.nat.as_mut().and_then(|reader| reader.other_firewalls().ok()).unwrap_or_default();
         self.network.resolvers = resolvers::read();
         Ok(&self.network)
     }

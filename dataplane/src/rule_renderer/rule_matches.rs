@@ -28,7 +28,7 @@ pub(crate) fn kernel_rules(
 ) -> Vec<Rule> {
     let families: Vec<Family> =
         Family::ALL.into_iter().filter(|family| can_match(table, rule, *family)).collect();
-    if families.len() == 2 && !reads_addresses(rule) {
+    if families.len() == 2 && !reads_addresses(rule) && timer(table, rule).is_none() {
         return for_family(table, rule, None, label, action);
     }
     families.into_iter().flat_map(|family| for_family(table, rule, Some(family), label, action)).collect()
@@ -112,7 +112,7 @@ fn for_family(
         source,
         destination,
     } = rule;
-    let mut head = Vec::new();
+    let mut head = Vec::from_iter(timer(table, rule));
     head.extend(family.map(Expr::NfProto));
     let l4_proto = |op, protocol| Expr::L4Proto { op, protocol };
     head.extend(protocol.map(|number| l4_proto(Op::Eq, number)));
@@ -178,11 +178,16 @@ fn at_interfaces(alternatives: Vec<Vec<Expr>>, side: Side, patterns: &[String]) 
     repeated
 }
 
+/// The match of a local rule. After it, nft 1.1 refuses addresses and rejections, unless a match of the family follows.
+fn timer(table: &Table<'_>, rule: &PolicyRule) -> Option<Expr> {
+    timers::is_running(table, rule.options.expires?)
+}
+
 /// The time in which a rule applies. On a host whose clock is not set, a rule that can admit packets counts as expired.
 fn lifetime(table: &Table<'_>, rule: &PolicyRule) -> Vec<Expr> {
     let Some(end) = rule.options.expires else { return Vec::new() };
-    if let Some(timer) = timers::is_running(table, end) {
-        return vec![timer];
+    if timer(table, rule).is_some() {
+        return Vec::new();
     }
     let start = (rule.action != Action::Deny).then(|| Expr::NotBefore(EARLIEST.into()));
     start.into_iter().chain([Expr::Before(end)]).collect()

@@ -13,10 +13,12 @@
 //! | [`block`] | a GlobalNetworkSet for each address, or some for a [`list`] |
 //! | `--url`, `refresh` | also a ListSource ([`list_source`]). The caller downloads, and reads the files with [`list_file`] |
 //! | [`never_block`] | the SafetySettings |
+//! | `import` ([`batch`]) | those of `protect`, `allow`, `deny` and `block`, and policies with the ordered rules |
 //! | [`rollback`] | all kinds of policy |
 //!
 //! A node plans inside its write pipeline. `ctl` plans only for a node that is too old for that.
 
+mod batch;
 pub mod block;
 mod fleet;
 mod interfaces;

@@ -113,21 +113,21 @@ impl Peers {
 
     /// The selector for these hosts. `None` if there are other peers than hosts.
     pub fn host_selector(&self, source: &dyn Source) -> Result<Option<String>, PlanError> {
-        let Resolved { nets, selectors, lists, .. } = self.resolve(source, None, Unknown::Refuse)?;
+        let Resolved { nets, selectors, lists, .. } = self.resolve(source, &[], Unknown::Refuse)?;
         Ok((!selectors.is_empty() && nets.is_empty() && lists.is_empty()).then(|| selectors.join(" || ")))
     }
 
-    /// Finds out which names are hosts, and which are lists. `new_list` is written together with the rule.
+    /// Finds out which names are hosts, and which are lists. `new_lists` are written together with the rule.
     pub(crate) fn resolve(
         &self,
         source: &dyn Source,
-        new_list: Option<&str>,
+        new_lists: &[&str],
         unknown: Unknown,
     ) -> Result<Resolved, PlanError> {
         let mut resolved = Resolved { nets: self.nets.iter().copied().collect(), ..Resolved::default() };
         for name in &self.names {
             let list = name.strip_prefix("list:").unwrap_or(name);
-            let is_list = if Some(list) == new_list {
+            let is_list = if new_lists.contains(&list) {
                 true
             } else if is_host(source, name)? {
                 false
@@ -147,7 +147,7 @@ impl Peers {
         }
         for target in &self.sites {
             let hosts = Peers::parse("", std::slice::from_ref(target))?
-                .resolve(source, None, unknown)?
+                .resolve(source, &[], unknown)?
                 .selectors
                 .pop();
             let hosts = hosts.ok_or_else(|| format!("{target} is a list, and has no site"))?;

@@ -16,6 +16,7 @@ use appliance_resources::{
 };
 use ipnet::IpNet;
 
+use crate::batch::Batch;
 use crate::fleet::{self, Fleet, SSH_PORT};
 use crate::nets::{NetSet, entries};
 use crate::peers::{Peers, Resolved};
@@ -51,6 +52,7 @@ pub struct Protect {
     pub(crate) observe: bool,
     /// A join has no preview and no trial, so it does not close the gaps of an endpoint that an older version has written.
     pub(crate) is_join: bool,
+    pub(crate) batch: Option<Box<Batch>>,
 }
 
 /// What is known about the SSH server of a host.
@@ -125,6 +127,9 @@ impl Protect {
                 check.overriding_rules(&mut plan)?;
             }
         }
+        if let Some(batch) = &self.batch {
+            batch.plan(&fleet, &own, &mut plan)?;
+        }
         Ok(plan)
     }
 
@@ -142,6 +147,9 @@ impl Protect {
         self.set_labels(&mut endpoint.metadata.labels);
         if stored.why_no_interfaces.is_none() && (old.is_none() || !self.is_join) {
             endpoint.metadata.labels.insert(GUESTS.to_owned(), "filtered".to_owned());
+        }
+        if self.batch.is_some() {
+            endpoint.metadata.annotations.insert(protection::IMPORTED.to_owned(), "true".to_owned());
         }
         if let Some(guests) = &self.guests {
             endpoint.spec.guest_bridges.clone_from(guests);

@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::{
-    BlockSpec, CommandSpec, NeverBlockSpec, ProtectSpec, RefreshSpec, RollbackSpec, RuleSpec, UnblockSpec,
+    BatchSpec, BlockSpec, CommandSpec, NeverBlockSpec, ProtectSpec, RefreshSpec, RollbackSpec, RuleSpec,
+    UnblockSpec,
 };
 use appliance_resources::expiry::{EARLIEST, Time};
-use appliance_resources::protection::check_label;
+use appliance_resources::protection::{COMMENT_MAX, check_label, comment_text};
 use appliance_resources::{Action, Kind, PolicyType};
 
+use crate::batch::Batch;
 use crate::block::{self, Block, Unblock};
 use crate::list::{self, List, Purpose};
 use crate::never_block::NeverBlock;
@@ -79,6 +81,7 @@ impl Request {
     pub fn needs_node(&mut self) -> bool {
         match self {
             Request::NeverBlock(_) => true,
+            Request::Protect(protect) => protect.batch.is_some(),
             Request::Rules(rules) if rules.common.has_sites() => true,
             _ => self.list_to_download().is_some(),
         }
@@ -189,7 +192,25 @@ impl Defaults<'_> {
             guests: interfaces::parse("--guests", spec.guests.as_deref(), interfaces::NONE)?,
             observe: spec.observe,
             is_join: false,
+            batch: spec.with.as_ref().map(|batch| self.batch(batch).map(Box::new)).transpose()?,
         }))
+    }
+
+    fn batch(self, spec: &BatchSpec) -> Result<Batch, String> {
+        let mut batch = Batch::new(spec)?;
+        let allows = spec.allow.iter().map(|rule| self.rules(Action::Allow, rule));
+        let denies = spec.deny.iter().map(|rule| self.rules(Action::Deny, rule));
+        for request in spec.block.iter().map(|block| self.block(block)).chain(denies).chain(allows) {
+            let mut request = request?;
+            let needs_download = request.list_to_download().is_some();
+            match request {
+                Request::Rules(rules) if rules.list.is_none() && !rules.removes => batch.rules.push(*rules),
+                Request::Block(block) if !needs_download => batch.blocks.push(block),
+                _ => return Err("with excludes remove and download, and in rules addresses".to_owned()),
+            }
+        }
+        check_count("with", batch.rules.iter().map(|rules| rules.ports.len().max(1)).sum())?;
+        Ok(batch)
     }
 
     fn rules(self, action: Action, spec: &RuleSpec) -> Result<Request, String> {
@@ -201,6 +222,9 @@ impl Defaults<'_> {
             return Err(format!(
                 "name a port, such as 443/tcp or https, or say who is meant with {flag}; for all ports, write `any`"
             ));
+        }
+        if spec.comment.as_ref().is_some_and(|comment| comment_text(comment) != *comment) {
+            return Err(format!("--comment must be one line of at most {COMMENT_MAX} characters"));
         }
         if spec.remove && (spec.for_seconds.is_some() || spec.addresses.is_some()) {
             return Err("remove excludes forSeconds and addresses".to_owned());
@@ -227,6 +251,7 @@ impl Defaults<'_> {
             own_host: None,
             with_local_rules: Default::default(),
             removes: spec.remove,
+            comment: spec.comment.clone(),
         })))
     }
 

@@ -1,5 +1,6 @@
 //! Parts of names and messages.
 
+use appliance_resources::command::RuleSpec;
 use appliance_resources::expiry::Time;
 
 /// Hosts, rules or blocks that a message names.
@@ -19,16 +20,38 @@ pub fn first_names(names: impl IntoIterator<Item = impl AsRef<str>>, limit: usiz
 pub fn command_line(arguments: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     let mut line = "appliance ctl".to_owned();
     for argument in arguments {
-        let argument = argument.as_ref();
-        let is_plain =
-            argument.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.,:/=".contains(letter));
-        if is_plain && !argument.is_empty() {
-            line += &format!(" {argument}");
-        } else {
-            line += &format!(" '{}'", argument.replace('\'', r"'\''"));
-        }
+        line += &format!(" {}", quoted(argument.as_ref()));
     }
     line
+}
+
+/// A text as one word for a shell.
+pub fn quoted(text: &str) -> String {
+    let is_plain = text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.,:/=".contains(letter));
+    if is_plain && !text.is_empty() { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+/// The arguments of `allow` or `deny` for a rule without a list and an end.
+pub fn rule_arguments(verb: &str, rule: &RuleSpec) -> Vec<String> {
+    let mut words = vec![verb.to_owned(), rule.ports.join(",")];
+    let switches = |flags: &[(&str, bool)]| {
+        Vec::from_iter(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| (*flag).to_owned()))
+    };
+    words.extend(switches(&[("--out", rule.out), ("--forward", rule.forward)]));
+    for (flag, values) in [
+        ("--on", &rule.on),
+        ("--out-on", &rule.out_on),
+        ("--from", &rule.from),
+        ("--to", &rule.to),
+        ("--at", &rule.at),
+    ] {
+        words.extend(values.iter().flat_map(|values| [flag.to_owned(), values.join(",")]));
+    }
+    for (flag, value) in [("--limit", &rule.limit), ("--comment", &rule.comment)] {
+        words.extend(value.iter().flat_map(|value| [flag.to_owned(), value.clone()]));
+    }
+    words.extend(switches(&[("--reject", rule.reject == Some(true)), ("--remove", rule.remove)]));
+    words
 }
 
 /// ` until TIME`, or nothing.

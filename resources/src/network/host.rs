@@ -32,6 +32,9 @@ pub struct HostNetwork {
     pub nat: Vec<NatRule>,
     /// The DNS servers that the host or its local cache asks.
     pub resolvers: BTreeSet<IpAddr>,
+    /// The firewalls beside ours that can drop packets, such as `ufw` or `table inet filter`.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub other_firewalls: BTreeSet<String>,
 }
 
 /// One interface.

@@ -18,6 +18,9 @@ pub const STORED_ROUTES_MAX: usize = 256;
 /// Upper limit for the former names of an interface.
 const FORMER_NAMES_MAX: usize = 8;
 
+/// Upper limit for the other firewalls that a host names.
+const OTHER_FIREWALLS_MAX: usize = 8;
+
 impl HostNetwork {
     /// The description without link-local addresses and the bridge ports of guests, and within the limits.
     #[must_use]
@@ -57,6 +60,12 @@ impl HostNetwork {
             forwards_ipv4: self.forwards_ipv4,
             forwards_ipv6: self.forwards_ipv6,
             nat: self.nat.clone(),
+            other_firewalls: self
+                .other_firewalls
+                .iter()
+                .take(OTHER_FIREWALLS_MAX)
+                .map(|name| name.replace(char::is_control, " "))
+                .collect(),
             resolvers: self.resolvers.iter().copied().take(RESOLVERS_MAX).collect(),
         }
     }

@@ -37,6 +37,12 @@ pub const HOST: &str = "appliance/host";
 pub const OUTGOING: &str = "appliance/outgoing";
 /// The annotation of a policy that `ctl allow` or `ctl deny` has written, with that command. The policy is deleted when it has expired.
 pub const COMMAND: &str = "appliance/command";
+/// The annotation of a policy or of a rule with the text of `--comment`.
+pub const COMMENT: &str = "appliance/comment";
+/// The annotation of an endpoint that `import` has written, and the label by which the next import finds its ordered policies.
+pub const IMPORTED: &str = "appliance/imported";
+/// Upper limit for the characters of a comment, as in iptables.
+pub const COMMENT_MAX: usize = 256;
 /// The annotation of a FelixConfiguration with the settings that the protection has added, separated by commas.
 pub const ADDED: &str = "appliance/added-by-protect";
 
@@ -63,6 +69,11 @@ pub fn host_label(node: &str) -> String {
 /// The selector for one protected host.
 pub fn selector(node: &str) -> String {
     format!("{HOST} == '{}'", host_label(node))
+}
+
+/// Any text as a valid comment: one short line.
+pub fn comment_text(text: &str) -> String {
+    text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).take(COMMENT_MAX).collect()
 }
 
 /// Ten hexadecimal digits that make a shortened name unique.

@@ -29,6 +29,8 @@ pub(super) enum Intent {
     /// `drops` has printed the command for this probe.
     Admit(Probe),
     Block(IpNet),
+    /// A block on one host.
+    LocalBlock(&'static str, IpNet),
     /// A block by a program.
     Ban(IpNet),
     Unblock(IpNet),
@@ -103,7 +105,7 @@ impl Generator {
         let (line, intent) = if self.rng.percent(25) {
             let address =
                 self.rng.choose(&Family::ALL).address(self.rng.choose(&host.neighbours).addresses()[2]);
-            (format!("block {address}"), Intent::Block(address.into()))
+            (format!("block {address}"), Intent::LocalBlock(host.name, address.into()))
         } else {
             let rule = self.changing_rule(site, outcomes);
             if !rule.can_be_local(host.name) {
@@ -114,6 +116,27 @@ impl Generator {
         Some((
             Command { line: format!("{line} --local --for 24h"), intent },
             format!("{line} --local --remove"),
+        ))
+    }
+
+    /// The same for a rule with `site-of:`. The members connect over IPv4, so the cluster knows only that address of a site.
+    pub(super) fn for_site(&mut self, site: &Site, outcomes: &[Outcome]) -> Option<(Command, String)> {
+        let passes_nat = |probe: &Probe| {
+            probe.family == Family::V4
+                && probe.hops.len() == 2
+                && site.layout(probe.hops[0].host).nat_address.is_some()
+        };
+        let candidates: Vec<_> =
+            site.probes.iter().zip(outcomes).filter(|(probe, _)| passes_nat(probe)).collect();
+        if candidates.is_empty() {
+            return None;
+        }
+        let (probe, outcome) = *self.rng.choose(&candidates);
+        let rule = Rule::for_site(probe, *outcome != Outcome::Passed);
+        let removal = format!("{rule} --remove --wait");
+        Some((
+            Command { line: format!("{rule} --wait"), intent: Intent::Add { rule, rejects: false } },
+            removal,
         ))
     }
 

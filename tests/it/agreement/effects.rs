@@ -33,6 +33,9 @@ pub(super) fn check(round: &Round<'_>, intent: &Intent, has_warned: bool) -> Vec
             Intent::Block(network) | Intent::Ban(network) if is_from(packet, network) && packet.passes() => {
                 Some("block does not block")
             }
+            Intent::LocalBlock(..) if may_change(intent, packet) && packet.passes() => {
+                Some("a local block does not block")
+            }
             Intent::Observe(host) | Intent::Unprotect(host)
                 if packet.probe.at(host).is_some()
                     && !packet.passes()
@@ -58,6 +61,7 @@ fn may_change(intent: &Intent, packet: &Packet<'_>) -> bool {
         Intent::Add { rule, .. } => rule.may_affect(packet.probe) && !is_reverse(rule.allows),
         Intent::Remove(rule) => rule.may_affect(packet.probe) && !is_reverse(!rule.allows),
         Intent::Block(network) | Intent::Ban(network) | Intent::Unblock(network) => is_from(packet, network),
+        Intent::LocalBlock(host, network) => is_from(packet, network) && packet.probe.at(host).is_some(),
         Intent::Admit(_) => !packet.has_closed(),
         Intent::Restore(_) => true,
     }

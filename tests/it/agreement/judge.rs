@@ -91,12 +91,15 @@ impl<'a> Judge<'a> {
             };
             let is_on_trial = self.run_command(&command);
             count -= 1;
-            // A rollback does not restore local rules, so each one is taken back at once.
-            if self.rng.percent(15)
-                && let Some((local, line)) = generator.local(self.site, &self.outcomes)
-            {
+            // A rollback does not restore local rules, and a site follows `protect` only after a second. So both end at once.
+            let temporary = match self.rng.below(100) {
+                0..15 => generator.local(self.site, &self.outcomes),
+                15..55 if !is_on_trial => generator.for_site(self.site, &self.outcomes),
+                _ => None,
+            };
+            if let Some((command, line)) = temporary {
                 let intent = Intent::Restore(self.outcomes.clone());
-                self.run_command(&local);
+                self.run_command(&command);
                 self.run_command(&Command { line, intent });
                 count = count.saturating_sub(2);
             }
@@ -166,10 +169,11 @@ impl<'a> Judge<'a> {
     }
 
     fn check_command(&mut self, round: &Round<'_>, intent: &Intent, output: &CommandOutput) {
-        // Each rule for a site says that it admits all machines there, which excuses nothing.
+        // Each rule for a site says that it admits all machines there, which excuses nothing. Nor does another firewall.
         let is_excuse = |line: &str| {
             line.contains("Warning:")
-                && (!line.contains("stands for the whole site") || line.contains("no address"))
+                && !line.contains("another firewall")
+                && !line.contains("stands for the whole site")
         };
         self.findings.add_lasting(|| effects::check(round, intent, output.err.lines().any(is_excuse)));
         if let Intent::Protect(host) = intent {

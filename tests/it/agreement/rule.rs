@@ -89,13 +89,28 @@ impl Rule {
         rule
     }
 
-    /// Whether root on `host` can add the rule with `--local`.
-    pub(super) fn can_be_local(&self, host: &str) -> bool {
-        self.host == host && !self.is_for_all && !self.has_site()
+    /// A rule for the site of the member that sends this probe through NAT.
+    pub(super) fn for_site(probe: &Probe, allows: bool) -> Rule {
+        let server = &probe.hops[1];
+        Rule {
+            allows,
+            direction: Direction::Incoming,
+            host: server.host,
+            is_for_all: false,
+            service: Some(probe.service),
+            from: Some(Peers {
+                word: format!("site-of:{}", probe.client),
+                networks: vec![server.source.into()],
+            }),
+            to: None,
+            arriving: None,
+            leaving: None,
+        }
     }
 
-    fn has_site(&self) -> bool {
-        self.from.iter().chain(&self.to).any(|peers| peers.word.starts_with("site-of:"))
+    /// Whether root on `host` can add the rule with `--local`.
+    pub(super) fn can_be_local(&self, host: &str) -> bool {
+        self.host == host && !self.is_for_all
     }
 
     /// Whether a user expects the rule to decide about the probe on the host for which it is meant.
@@ -186,12 +201,7 @@ fn random_peers(rng: &mut Rng, site: &Site, host: &Layout, machine: &str, probe:
     }
     let member = site.layout(machine);
     if let Some(address) = member.nat_address {
-        let mut peers = Peers::network(family.address(address).into());
-        // The members connect over IPv4, so the cluster knows only that address of the site.
-        if family == Family::V4 && rng.percent(60) {
-            peers.word = format!("site-of:{machine}");
-        }
-        return peers;
+        return Peers::network(family.address(address).into());
     }
     // The addresses of its bridges have a meaning only inside the member.
     let mut networks = Vec::new();

@@ -21,7 +21,7 @@ fn restricted_host_changes_its_rules_without_the_cluster_and_reports_them_later(
 
     let node = &mut cluster.nodes[device];
     let _ = ctl(node, "allow 8055/tcp --local --for 2h").success();
-    let _ = ctl(node, "deny 8056/tcp --local --for 2h").success();
+    let _ = ctl(node, "deny 8056/tcp --reject --local --for 2h").success();
     assert_eq!(open_ports(), [true, false]);
     let _ = ctl(node, &format!("block {} --local --for 2h", client.ipv4)).success();
     node.kill();

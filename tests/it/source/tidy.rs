@@ -24,6 +24,7 @@ const LAYERS: &[&str] = &[
     "dataplane",
     "resources/protocol",
     "resources/analysis",
+    "resources/importer",
     "resources/planner",
     "resources",
 ];

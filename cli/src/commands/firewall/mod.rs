@@ -1,11 +1,12 @@
 //! The commands that need no manifest. [`protect`], [`rule`] and [`block`] turn their arguments into a Command, and [`send`] lets the
 //! node plan and write it. For a node that is too old for that, [`older_node`] runs the same planner here, on a [`remote_source`].
 //!
-//! [`status`] only reads, and [`rule_table`] prints its rules. [`list`] reads what the user has downloaded.
+//! [`status`] only reads, and [`rule_table`] prints its rules. [`list`] reads what the user has downloaded, and [`import`] another firewall.
 
 mod address_status;
 pub(super) mod block;
 pub(super) mod flows;
+pub(super) mod import;
 pub(super) mod list;
 mod list_ages;
 mod older_node;

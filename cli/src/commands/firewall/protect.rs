@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::send::{self, Command, if_given};
 use super::{preview, rule, status};
-use crate::args::firewall::{Protect, Unprotect};
+use crate::args::firewall::{ChangeFlags, Protect, Unprotect};
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
 use crate::environment::Environment;
@@ -32,6 +32,7 @@ pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<Exi
         forward: args.forward.clone(),
         guests: if_given(&args.guests),
         observe: args.observe,
+        with: None,
     };
     let mut command =
         Command::new(env, CommandSpec { protect: Some(spec.clone()), ..CommandSpec::default() })?;
@@ -39,18 +40,27 @@ pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<Exi
     // A host that joins meanwhile is not in the preview, so it stays as it is.
     let endpoints = planned.objects.iter().filter(|object| object["kind"] == Kind::HostEndpoint.name());
     let hosts: Vec<String> = endpoints.map(|endpoint| object::text(endpoint, "/spec/node")).collect();
-    show_preview(args, env, &command.client, &hosts, &planned).await?;
+    show_preview(&args.change, args.yes, env, &command.client, &hosts, &planned).await?;
     (spec.all, spec.hosts) = (false, Some(hosts));
     command.spec.protect = Some(spec);
 
-    let is_in_session = command.client.is_ssh_session();
-    let has_chosen = args.now || args.change.dry_run.is_some() || args.change.trial.confirm.is_some();
-    if !is_in_session || has_chosen || args.observe {
-        return command.run(env, &args.change).await;
+    let needs_trial = command.client.is_ssh_session() && !args.now && !args.observe;
+    run(command, env, &args.change, needs_trial).await
+}
+
+/// With `needs_trial`, the command is a trial even without `--confirm`.
+pub(super) async fn run(
+    command: Command,
+    env: &mut Environment,
+    change: &ChangeFlags,
+    needs_trial: bool,
+) -> Result<ExitStatus, CommandError> {
+    if !needs_trial || change.dry_run.is_some() || change.trial.confirm.is_some() {
+        return command.run(env, change).await;
     }
     let trial = TrialFlags { confirm: Some(TRIAL), detach: !env.interactive, ..TrialFlags::default() };
     let report = |env: &mut Environment, status: &CommandStatus| {
-        send::print(env, &args.change, status);
+        send::print(env, change, status);
         if trial.detach
             && let Some(name) = &status.trial
         {
@@ -73,17 +83,22 @@ pub(crate) async fn unprotect(args: &Unprotect, env: &mut Environment) -> Result
 }
 
 /// Shows what will close, and asks.
-async fn show_preview(
-    args: &Protect,
+pub(super) async fn show_preview(
+    change: &ChangeFlags,
+    has_agreed: bool,
     env: &mut Environment,
     client: &Client,
     hosts: &[String],
     planned: &CommandStatus,
 ) -> Result<(), CommandError> {
-    let objects: Vec<_> = send::changes(planned).into_iter().map(|change| change.object).collect();
+    let objects: Vec<_> = send::changes(planned)
+        .into_iter()
+        .filter(|change| change.operation != "delete")
+        .map(|change| change.object)
+        .collect();
     let exposure = status::ask(client, json!({"hosts": hosts, "objects": objects})).await?;
     let mut preview: String = exposure.hosts.iter().map(preview::render).collect();
-    let asks = !objects.is_empty() && !args.yes && args.change.dry_run.is_none();
+    let asks = planned.changed == Some(true) && !has_agreed && change.dry_run.is_none();
     if asks {
         send::warn(env, planned);
     }
@@ -91,7 +106,7 @@ async fn show_preview(
         (env.discard_typed)();
         preview += "Continue? [y/N] ";
     }
-    if args.change.output.is_some() {
+    if change.output.is_some() {
         env.console.err(&preview);
     } else {
         env.console.out(&preview);

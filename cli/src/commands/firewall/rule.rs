@@ -48,6 +48,7 @@ fn rule(args: &RuleFlags, env: &mut Environment) -> Result<RuleSpec, CommandErro
         out_on: if_given(&args.out_on),
         for_seconds: args.lifetime.map(|lifetime| lifetime.as_secs()),
         remove: args.remove,
+        comment: args.comment.clone(),
         list: args.list.list.clone(),
         download: list::download(&args.list),
         addresses: args

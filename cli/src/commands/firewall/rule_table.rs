@@ -58,7 +58,7 @@ pub(super) fn port(protocol: u8, port: u16) -> String {
 }
 
 fn rule_row(
-    RuleExposure { policy, rule, is_hidden, absent_interfaces, .. }: &RuleExposure,
+    RuleExposure { policy, rule, is_hidden, absent_interfaces, comment, .. }: &RuleExposure,
     direction: PolicyType,
 ) -> Vec<String> {
     let kind = if policy.kind == Kind::Profile.name() { "profile " } else { "" };
@@ -69,7 +69,8 @@ fn rule_row(
     } else {
         absence(&absent_interfaces.join(","))
     };
-    cells(rule, direction).into_iter().chain([format!("{kind}{}{note}", policy.name)]).collect()
+    let comment = comment.as_ref().map(|comment| format!(" # {comment}")).unwrap_or_default();
+    cells(rule, direction).into_iter().chain([format!("{kind}{}{note}{comment}", policy.name)]).collect()
 }
 
 fn absence(interface: &str) -> String {

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::service_lines::{INTERFACES_MAX, ServiceLines, line};
 use super::{address_status, list_ages, rule_table, stored};
-use crate::args::cluster::OutputFormat;
+use crate::args::cluster::{OutputFlag, OutputFormat};
 use crate::args::firewall::Status;
 use crate::client::Client;
 use crate::duration::humanize;
@@ -41,6 +41,14 @@ pub(crate) async fn run(args: &Status, env: &mut Environment) -> Result<ExitStat
     {
         env.console.out(&address_status::text(&client, address, args.format.output).await?);
         return Ok(ExitStatus::Success);
+    }
+    if status.is_err() && matches!(args.host.as_deref(), Some("verbose" | "numbered")) {
+        env.console.err("This is the form of ufw. Here the command is:\n\tappliance ctl status -o wide\n");
+        return Box::pin(run(
+            &Status { host: None, all: false, format: OutputFlag { output: OutputFormat::Wide } },
+            env,
+        ))
+        .await;
     }
     let status = status?;
     let limit = |limit| if args.format.output == OutputFormat::Wide { usize::MAX } else { limit };
@@ -131,6 +139,13 @@ fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
     }
     if let Some(forwarding) = &exposure.forwarding {
         tail.extend(forwarding_lines(forwarding, limit(INTERFACES_MAX)));
+    }
+    if !exposure.other_firewalls.is_empty() {
+        let names = first_names(&exposure.other_firewalls, usize::MAX);
+        tail.push(line(
+            "Other firewall",
+            &format!("{names} can drop what is open here; see `appliance ctl import --help`"),
+        ));
     }
     if !host.nat_addresses.is_empty() {
         let addresses = first_names(host.nat_addresses.iter().map(ToString::to_string), usize::MAX);

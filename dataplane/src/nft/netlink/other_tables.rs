@@ -1,11 +1,13 @@
 //! Finds other tables of the host that can drop packets, or that an older nft cannot read.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use appliance_resources::other_firewalls::owner_of_chain;
+
 use crate::nft::netlink::elements::{INET, SUBSYSTEM};
-use crate::nft::netlink::wire::{Message, attribute, attributes, be32, text};
-use crate::nft::netlink::{GET_RULE, NEW_RULE, Netlink};
+use crate::nft::netlink::wire::{Message, Writer, attribute, attributes, be32, text};
+use crate::nft::netlink::{GET_RULE, NEW_RULE, Netlink, RULE_CHAIN};
 
 // Constants of the kernel, from `linux/netfilter/nf_tables.h`.
 
@@ -21,6 +23,8 @@ const SET_USER_DATA: u16 = 13;
 const KEY_DESCRIPTION: u8 = 3;
 /// `NFTA_CHAIN_TABLE`, `NFTA_RULE_TABLE` and `NFTA_SET_TABLE`.
 pub(super) const TABLE: u16 = 1;
+/// `NFTA_CHAIN_NAME`.
+const CHAIN_NAME: u16 = 3;
 /// `NFTA_CHAIN_POLICY`.
 pub(super) const CHAIN_POLICY: u16 = 5;
 /// `NFTA_RULE_EXPRESSIONS`.
@@ -48,6 +52,48 @@ impl Netlink {
         let [chains, rules] =
             [GET_CHAIN, GET_RULE].map(|kind| self.dump(kind, |request| request.nfgen(0, 0), read));
         Ok(chains?.into_iter().chain(rules?).collect())
+    }
+
+    /// The firewalls besides `inet own` that can drop packets. Programs such as Docker and fail2ban do not count.
+    pub(crate) fn other_firewalls(&self, own: &str) -> io::Result<BTreeSet<String>> {
+        let read = |answer: Message<'_>| {
+            let (family, table) = (*answer.payload.first()?, text(answer.attribute(TABLE)?));
+            let drops = answer.attribute(CHAIN_POLICY).and_then(be32) == Some(DROP);
+            (table != own).then_some(((family, table), (text(answer.attribute(CHAIN_NAME)?), drops)))
+        };
+        let mut tables: BTreeMap<_, BTreeMap<String, bool>> = BTreeMap::new();
+        for (table, chain) in self.dump(GET_CHAIN, |request| request.nfgen(0, 0), read)? {
+            tables.entry(table).or_default().extend([chain]);
+        }
+        let mut firewalls = BTreeSet::new();
+        // Docker 28 drops packets for the addresses of its containers in that table.
+        if tables.values().any(|chains| chains.contains_key("DOCKER-FORWARD")) {
+            tables.retain(|(_, table), _| table != "raw");
+        }
+        for ((family, table), chains) in tables {
+            let only_table = |request: &mut Writer| {
+                request.nfgen(family, 0);
+                request.text(TABLE, &table);
+            };
+            let chain_if_drop = |rule: Message<'_>| {
+                has_drop(rule.attribute(RULE_EXPRESSIONS)?).then_some(text(rule.attribute(RULE_CHAIN)?))
+            };
+            let mut dropping = self.dump(GET_RULE, only_table, chain_if_drop)?;
+            let is_of_docker = |chain: &str| chain == "FORWARD" && chains.contains_key("DOCKER");
+            dropping.extend(
+                chains
+                    .iter()
+                    .filter(|(chain, drops)| **drops && !is_of_docker(chain))
+                    .map(|(chain, _)| chain.clone()),
+            );
+            dropping.retain(|chain| owner_of_chain(&table, chain).is_none());
+            if dropping.iter().any(|chain| chain.starts_with("ufw")) {
+                firewalls.insert("ufw".to_owned());
+            } else if !dropping.is_empty() {
+                firewalls.insert(format!("table {} {table}", family_name(family)));
+            }
+        }
+        Ok(firewalls)
     }
 
     /// The tables with a set whose user data describes its key. nft writes that for each set from version 1.1.2 on.

@@ -8,6 +8,7 @@ use appliance_resources::host_state::{GapKind, HostState, Protection};
 use appliance_resources::list_age::ListAge;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::origin::Reference;
+use appliance_resources::protection::{COMMENT, comment_text};
 use appliance_resources::{
     Action, AnyResource, EnforcementState, EntityRule, HostEndpoint, Kind, Labels, PolicyType, Port,
     ResourceKey, Rule, block,
@@ -49,6 +50,9 @@ pub struct Exposure {
     /// The hosts that its rules name, but which are behind NAT at another site.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub named_behind_nat: BTreeSet<String>,
+    /// The other firewalls of the host that can drop packets.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub other_firewalls: BTreeSet<String>,
     /// The tiers of its endpoints, if the request asks for them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tiers: Vec<EndpointTiers>,
@@ -99,6 +103,9 @@ pub struct RuleExposure {
     /// The interfaces that it names, and at which no packet of the host arrives now.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub absent_interfaces: Vec<String>,
+    /// The comment of the rule, or else of its policy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub comment: Option<String>,
 }
 
 /// A failsafe port.
@@ -211,6 +218,7 @@ impl Exposure {
         exposure.examine(&evaluator, inventory, detail);
         let rules =
             exposure.endpoints.iter().flat_map(|endpoint| endpoint.rules.iter().chain(&endpoint.outgoing));
+        exposure.other_firewalls.clone_from(&inventory.network.other_firewalls);
         exposure.named_behind_nat = tracer.named_behind_nat(node, rules.map(|listed| &listed.rule));
         exposure
     }
@@ -414,7 +422,11 @@ fn endpoint(
             && !ports.iter().any(is_reached);
         let patterns = rule.source.interfaces.iter().chain(&rule.destination.interfaces);
         let absent_interfaces = patterns.filter(|pattern| is_absent(network, pattern)).cloned().collect();
-        RuleExposure { policy: policy.into(), number: index + 1, rule, is_hidden, absent_interfaces }
+        let of_rule = rule.metadata.as_ref().and_then(|metadata| metadata.annotations.get(COMMENT));
+        let comment = of_rule
+            .or_else(|| tracer.objects().get(policy)?.meta().annotations.get(COMMENT))
+            .map(|text| comment_text(text));
+        RuleExposure { policy: policy.into(), number: index + 1, rule, is_hidden, absent_interfaces, comment }
     };
     let rules = |direction| {
         let listed = open.rules(direction).take_while(|_| detail == Detail::WithRules);

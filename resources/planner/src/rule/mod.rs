@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
-use appliance_resources::protection::{COMMAND, DENY_TIER, FORWARD_TIER, LOCAL_TIER};
+use appliance_resources::protection::{COMMAND, COMMENT, DENY_TIER, FORWARD_TIER, LOCAL_TIER};
 use appliance_resources::{
     Action, AnyResource, GlobalNetworkPolicy, Kind, ObjectMeta, PolicyType, ResourceKey, Tier, TierAction,
     TierSpec,
@@ -39,7 +39,7 @@ const LOCAL_TIER_ORDER: f64 = -1_000_000.0;
 /// The tier of `deny` comes before all built-in tiers.
 const DENY_TIER_ORDER: f64 = 100.0;
 /// The tier of `allow --forward` comes after `default`, so that the policies of users come first, as for any `allow`.
-const FORWARD_TIER_ORDER: f64 = 2_000_000.0;
+pub(crate) const FORWARD_TIER_ORDER: f64 = 2_000_000.0;
 
 /// Upper limit for the number of ports times the number of clients times the number of servers in one command.
 const COMBINATIONS_MAX: usize = 1_000_000;
@@ -56,6 +56,7 @@ pub struct Rules {
     /// The new content of a list in `other`.
     pub(crate) list: Option<List>,
     pub(crate) removes: bool,
+    pub(crate) comment: Option<String>,
     /// The caller can add this before it plans.
     pub own_host: Option<Box<OwnHost>>,
     /// The hosts that have local rules, which are not in the store. The caller adds them.
@@ -64,7 +65,9 @@ pub struct Rules {
 
 /// What a command asks of a rule.
 #[derive(Clone, Copy)]
-struct Wanted {
+struct Wanted<'a> {
+    /// `None` leaves the comment, and an empty text removes it.
+    comment: Option<&'a str>,
     /// `None` leaves the option of an existing rule.
     option: Option<RuleOption>,
     end: Option<Time>,
@@ -73,24 +76,8 @@ struct Wanted {
 impl Rules {
     pub(crate) fn plan(&self, source: &dyn Source, now: Time, is_trial: bool) -> Result<Plan, PlanError> {
         let (ids, mut plan) = (self.ids()?, Plan::default());
-        // The rule for a deleted host or list can still be removed.
-        let unknown = if self.removes { Unknown::IsHost } else { Unknown::Refuse };
-        let new_list = self.list.as_ref().map(|list| list.name.as_str());
-        let ends = Ends {
-            own: self.common.own.resolve(source, None, unknown)?,
-            other: self.common.other.resolve(source, new_list, unknown)?,
-            forwarded_to: match &self.common.forward {
-                Some(forward) => forward.to.resolve(source, new_list, unknown)?,
-                None => Resolved::default(),
-            },
-        };
-        if self.removes {
-            ids.iter().try_for_each(|id| remove(source, &mut plan, id))?;
-        } else {
-            self.prepare(source, &mut plan, &ends, is_trial)?;
-            let wanted = Wanted { option: self.option, end: self.end };
-            ids.iter().try_for_each(|id| add(source, &mut plan, id, &ends, wanted, now))?;
-        }
+        let new_lists = Vec::from_iter(self.list.iter().map(|list| list.name.as_str()));
+        let ends = self.write(source, &mut plan, &new_lists, now, is_trial)?;
         let fleet = Fleet::read(source, &plan, now)?;
         if let Some(check) = Check::new(&fleet, &ids, &ends)? {
             if self.removes {
@@ -105,6 +92,35 @@ impl Rules {
                 .run(&mut plan);
         }
         Ok(plan)
+    }
+
+    /// Plans the objects, without a look at other rules. The same plan writes the `new_lists`.
+    pub(crate) fn write(
+        &self,
+        source: &dyn Source,
+        plan: &mut Plan,
+        new_lists: &[&str],
+        now: Time,
+        is_trial: bool,
+    ) -> Result<Ends, PlanError> {
+        // The rule for a deleted host or list can still be removed.
+        let unknown = if self.removes { Unknown::IsHost } else { Unknown::Refuse };
+        let ends = Ends {
+            own: self.common.own.resolve(source, &[], unknown)?,
+            other: self.common.other.resolve(source, new_lists, unknown)?,
+            forwarded_to: match &self.common.forward {
+                Some(forward) => forward.to.resolve(source, new_lists, unknown)?,
+                None => Resolved::default(),
+            },
+        };
+        if self.removes {
+            self.ids()?.iter().try_for_each(|id| remove(source, plan, id))?;
+        } else {
+            self.prepare(source, plan, &ends, is_trial)?;
+            let wanted = Wanted { option: self.option, end: self.end, comment: self.comment.as_deref() };
+            self.ids()?.iter().try_for_each(|id| add(source, plan, id, &ends, wanted, now))?;
+        }
+        Ok(ends)
     }
 
     /// The flags with which another rule gets the same option and the same duration.
@@ -204,7 +220,7 @@ pub(crate) fn add_unless_permanent(
     let is_permanent =
         |stored: &AnyResource| stored.expiries().next().is_none() || Periods::of(stored).is_permanent();
     let Some(stored) = source.get(&id.key())?.filter(is_permanent) else {
-        return add(source, plan, id, ends, Wanted { option: None, end: None }, now);
+        return add(source, plan, id, ends, Wanted { option: None, end: None, comment: None }, now);
     };
     if stored.policy() != Some(&id.spec(ends, &Periods::of(&stored))?) {
         plan.warn(WarningReason::Kept, format!("{} was edited, and stays as it is", stored.key()));
@@ -219,7 +235,7 @@ fn add(
     plan: &mut Plan,
     id: &RuleId,
     ends: &Ends,
-    wanted: Wanted,
+    wanted: Wanted<'_>,
     now: Time,
 ) -> Result<(), PlanError> {
     let key = id.key();
@@ -253,6 +269,11 @@ fn add(
     periods.set(wanted.option, wanted.end);
     let mut metadata = metadata(&key.name, stored.as_ref());
     metadata.annotations.insert(COMMAND.to_owned(), id.command());
+    if wanted.comment == Some("") {
+        metadata.annotations.remove(COMMENT);
+    } else if let Some(comment) = wanted.comment {
+        metadata.annotations.insert(COMMENT.to_owned(), comment.to_owned());
+    }
     let is_changed =
         plan.put(GlobalNetworkPolicy { metadata, spec: id.spec(ends, &periods)? }.into(), stored.as_ref());
     let verb = match (is_changed, id.action) {
@@ -285,7 +306,12 @@ fn remove(source: &dyn Source, plan: &mut Plan, id: &RuleId) -> Result<(), PlanE
     Ok(())
 }
 
-fn add_tier(source: &dyn Source, plan: &mut Plan, name: &str, order: f64) -> Result<(), PlanError> {
+pub(crate) fn add_tier(
+    source: &dyn Source,
+    plan: &mut Plan,
+    name: &str,
+    order: f64,
+) -> Result<(), PlanError> {
     match source.get(&ResourceKey::global(Kind::Tier, name))? {
         Some(AnyResource::Tier(tier)) if tier.spec.default_action != Some(TierAction::Pass) => {
             return Err(format!(

@@ -80,6 +80,18 @@ impl<'a> NetworkCheck<'a> {
 
     pub(super) fn run(&self, plan: &mut Plan) {
         let Some(id) = self.ids.first() else { return };
+        for host in self
+            .hosts
+            .iter()
+            .filter(|host| id.action == Action::Allow && !host.network.other_firewalls.is_empty())
+        {
+            let message = format!(
+                "another firewall on {} can still drop these connections: {}. To switch it off, run there: appliance ctl import --steps",
+                host.name,
+                first_names(&host.network.other_firewalls, NAMED_MAX)
+            );
+            plan.warn(WarningReason::OtherFirewall, message);
+        }
         let leaving = id.forward.iter().flat_map(|forward| &forward.out_on);
         for pattern in id.on.iter().chain(leaving) {
             self.interface(id, pattern, plan);

@@ -71,10 +71,9 @@ fn bad_link() {
             });
         }
     });
-    let (start, wanted) =
-        (Instant::now(), cluster.metric(0, "appliance_store_revision").expect("a revision"));
+    let (start, wanted) = (Instant::now(), cluster.metric(0, "store_revision").expect("a revision"));
     cluster.nodes[device].spawn();
-    let revision = || cluster.metric(device, "appliance_store_revision");
+    let revision = || cluster.metric(device, "store_revision");
     within(CATCH_UP_TIMEOUT, "the device to catch up", revision, |revision| *revision >= Some(wanted));
     print_row("the same link: 10,000 missed revisions, s", start.elapsed().as_secs_f64(), None);
 }

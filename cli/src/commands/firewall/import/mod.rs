@@ -1,0 +1,232 @@
+//! `import`: lets the importer translate another firewall, and sends the result as one `protect` with its rules.
+
+mod system;
+mod text;
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use appliance_importer::{Firewall, Host, Switch, read_file, read_live, translate};
+use appliance_planner::peers::label;
+use appliance_resources::command::{CommandSpec, ProtectSpec};
+use appliance_resources::host_state::Protection;
+use appliance_resources::network::HostNetwork;
+use appliance_resources::packet::UDP;
+use appliance_resources::protection::{IMPORTED, Ssh, endpoint_key};
+use appliance_resources::{AnyResource, Kind, Unknown};
+use serde_json::json;
+
+use self::system::ThisHost;
+use super::send::Command;
+use super::{protect, status, stored};
+use crate::args::firewall::Import;
+use crate::client::Client;
+use crate::environment::Environment;
+use crate::exit::{CommandError, ExitStatus};
+
+/// A part of the refusal of a trial that is too large.
+const TOO_LARGE: &str = "try them one after the other";
+
+pub(crate) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let firewall = match &args.filename {
+        Some(path) => read_file(&ThisHost, path),
+        None => read_live(&ThisHost),
+    };
+    let firewall = firewall.map_err(without_control_codes)?;
+    if args.filename.is_none() && !firewall.denies() {
+        say(
+            args,
+            env,
+            "No other firewall is in force on this host, so nothing was changed. To close its ports: appliance ctl protect\n",
+        );
+        return Ok(ExitStatus::Success);
+    }
+    let client = env.client()?;
+    let network =
+        (env.offline.network)().map_err(|error| format!("cannot read the network of this host: {error}"))?;
+    let exit = if args.steps {
+        ExitStatus::Success
+    } else {
+        import(args, env, &client, &firewall, &network).await?
+    };
+    if matches!(exit, ExitStatus::Success) {
+        let text = next_steps(args, &client, &firewall, &network).await?;
+        say(args, env, &text);
+    }
+    Ok(exit)
+}
+
+async fn import(
+    args: &Import,
+    env: &mut Environment,
+    client: &Client,
+    firewall: &Firewall,
+    network: &HostNetwork,
+) -> Result<ExitStatus, CommandError> {
+    let nodes = stored::list(client, Kind::Node).await?;
+    let to = args.to.clone().map_or_else(|| stored::this_host(client, "name the hosts with --to"), Ok)?;
+    let hosts = select(&to, &nodes)?;
+    let before = status::ask(client, json!({"hosts": hosts})).await?.hosts;
+    let services = before.iter().flat_map(|host| &host.exposure.services);
+    let udp_ports = services.filter(|service| service.protocol == UDP).map(|service| service.port).collect();
+    let plain = ProtectSpec {
+        hosts: Some(hosts.clone()),
+        ssh_ports: args.ssh_port.clone(),
+        ..ProtectSpec::default()
+    };
+    let host = Host {
+        to,
+        network: network.clone(),
+        ssh_ports: ssh_ports(env, &plain).await?,
+        udp_ports: before.iter().all(|host| host.answered).then_some(udp_ports),
+        is_whole_cluster: hosts.len() == nodes.len(),
+        skipped: args.skip.iter().cloned().collect(),
+    };
+    let mut import = translate(firewall, &host).map_err(without_control_codes)?;
+    if args.to.is_some() {
+        import
+            .differences
+            .push("A host that joins later needs this import again, for the options of protect.".to_owned());
+    }
+    let description = text::render(&import, &hosts);
+    let mut spec = ProtectSpec { hosts: plain.hosts, with: Some(import.batch), ..import.protect };
+    if spec.ssh_ports.is_empty() {
+        spec.ssh_ports = plain.ssh_ports;
+    }
+    let has_other_host = hosts.iter().any(|name| !client.is_local() || client.node() != Some(name));
+    let narrows_ssh = spec.ssh_from.is_some() || spec.ssh_ports != args.ssh_port;
+    let mut command = Command::new(env, CommandSpec { protect: Some(spec), ..CommandSpec::default() })?;
+    let planned = command.preview().await?.clone();
+    let is_change = planned.changed == Some(true);
+    // This is what is left of a firewall after the switch.
+    if is_change
+        && !import.filters_incoming
+        && let Some(closed) = before.iter().find(|host| !host.state().is_unprotected())
+    {
+        return Err(format!(
+            "nothing was changed, because these rules would open all ports of {} that they do not name. If you mean that, unprotect it first",
+            closed.name
+        ).into());
+    }
+    say(args, env, &description);
+    protect::show_preview(&args.change, args.yes, env, client, &hosts, &planned).await?;
+    let needs_trial = !args.now && is_change && (client.is_ssh_session() || (narrows_ssh && has_other_host));
+    let result = protect::run(command, env, &args.change, needs_trial).await;
+    result.map_err(|CommandError(why)| {
+        why.replace(TOO_LARGE, "that is too large for a trial, so check the result, and add --now").into()
+    })
+}
+
+/// The hosts that `--to` names.
+fn select(to: &str, nodes: &[AnyResource]) -> Result<Vec<String>, String> {
+    let (labels, names): (Vec<&str>, Vec<&str>) =
+        to.split(',').map(str::trim).partition(|item| item.contains('='));
+    let labels = labels.into_iter().map(label).collect::<Result<Vec<_>, _>>()?;
+    let mut hosts = Vec::new();
+    for node in nodes.iter().map(AnyResource::meta) {
+        let has_labels =
+            !labels.is_empty() && labels.iter().all(|(key, value)| node.labels.get(key) == Some(value));
+        if has_labels || names.iter().any(|name| *name == "all" || name.eq_ignore_ascii_case(&node.name)) {
+            hosts.push(node.name.clone());
+        }
+    }
+    if hosts.is_empty() {
+        return Err(format!(
+            "--to {to:?} names no host of this cluster. To label one: appliance ctl label node HOST role=web"
+        ));
+    }
+    Ok(hosts)
+}
+
+/// The ports that a plain `protect` would keep open.
+async fn ssh_ports(env: &mut Environment, plain: &ProtectSpec) -> Result<BTreeSet<u16>, CommandError> {
+    let mut command =
+        Command::new(env, CommandSpec { protect: Some(plain.clone()), ..CommandSpec::default() })?;
+    let mut ports = BTreeSet::new();
+    for object in &command.preview().await?.objects {
+        if let Ok(AnyResource::FelixConfiguration(own)) =
+            AnyResource::from_value(object.clone(), Unknown::Keep)
+        {
+            ports.extend(Ssh::of(&own).ports);
+        }
+    }
+    Ok(ports)
+}
+
+/// Saves the NAT rules. Steps are only for a host that is protected, because they would open any other.
+async fn next_steps(
+    args: &Import,
+    client: &Client,
+    firewall: &Firewall,
+    network: &HostNetwork,
+) -> Result<String, CommandError> {
+    let is_live = args.filename.is_none() && client.is_local();
+    // The rules of a file must not replace those that this host loads at boot.
+    let folder = if is_live { args.save_to.clone() } else { args.save_to.join("from-file") };
+    let folder = std::path::absolute(folder).map_err(|error| format!("--save-to: {error}"))?;
+    let mut switch = Switch::new(firewall, &folder);
+    if args.change.dry_run.is_some() {
+        let nat = if switch.nat.is_empty() {
+            String::new()
+        } else {
+            format!("saves the NAT rules in {}, and ", folder.display())
+        };
+        return Ok(format!(
+            "\nWithout --dry-run, the import {nat}says how to switch the other firewall off.\n"
+        ));
+    }
+    let status = status::ask(client, json!({})).await?;
+    let state = status.hosts.first().map(|host| host.state().protection);
+    let endpoint = stored::find(client, &endpoint_key(client.node().unwrap_or_default())).await?;
+    let is_imported = endpoint.is_some_and(|endpoint| endpoint.meta().annotations.contains_key(IMPORTED))
+        || (args.steps && args.yes);
+    if is_live
+        && is_imported
+        && matches!(state, Some(Protection::Protected | Protection::Partial))
+        && status.trial.is_none()
+    {
+        switch.add_steps(firewall, &ThisHost, network)?;
+    } else if args.steps {
+        return Err("the steps would open this host, because it has no confirmed import, or a trial is open. If you have protected it with \
+            rules of your own, add --yes".into());
+    }
+    for (path, content) in &switch.files {
+        let written = fs::create_dir_all(&folder).and_then(|()| fs::write(path, content));
+        written.map_err(|error| {
+            format!(
+                "cannot write {}: {error}; repeat the command with another folder in --save-to",
+                path.display()
+            )
+        })?;
+    }
+    let mut text = format!(
+        "\n{}",
+        text::section(
+            "NAT rules and marks are not imported, but saved. These commands load them:",
+            &switch.nat,
+            usize::MAX
+        )
+    );
+    if switch.steps.is_empty() {
+        let condition = if status.trial.is_some() { "After the confirmation" } else { "On each host" };
+        text += &format!(
+            "The other firewall is unchanged. {condition}, this says how to switch it off: appliance ctl import --steps\n"
+        );
+    }
+    Ok(text
+        + &text::section(
+            "The other firewall is still in force. To switch it off, run as root:",
+            &switch.steps,
+            usize::MAX,
+        ))
+}
+
+/// With `-o`, standard output has only the objects.
+fn say(args: &Import, env: &mut Environment, text: &str) {
+    if args.change.output.is_some() { env.console.err(text) } else { env.console.out(text) }
+}
+
+/// An error quotes a line of the input.
+fn without_control_codes(error: String) -> String {
+    error.replace(|letter: char| letter.is_control() && letter != '\n', " ")
+}

@@ -1,0 +1,80 @@
+//! The result of an import, in the form of commands.
+
+use appliance_importer::Import;
+use appliance_planner::text::{quoted, rule_arguments};
+use appliance_resources::command::ProtectSpec;
+use appliance_resources::protection::COMMENT;
+use appliance_resources::rule_text::RuleText;
+use appliance_resources::{PolicyType, Rule};
+
+use crate::commands::firewall::rule_table;
+use crate::output::printable;
+
+/// With more rules of one kind, the differences would be hard to find.
+const RULES_MAX: usize = 200;
+
+pub(super) fn render(Import { protect, batch, differences, .. }: &Import, hosts: &[String]) -> String {
+    let line = |words: Vec<String>| Vec::from_iter(words.iter().map(|word| quoted(word))).join(" ");
+    let mut commands = vec![line(protect_arguments(protect, hosts))];
+    for block in &batch.block {
+        commands.push(match &block.list {
+            Some(name) => format!("block --list {name}  # {} entries", block.addresses.len()),
+            None => format!("block {}", block.addresses.join(",")),
+        });
+    }
+    commands.extend(batch.deny.iter().map(|rule| line(rule_arguments("deny", rule))));
+    commands.extend(batch.allow.iter().map(|rule| line(rule_arguments("allow", rule))));
+    let lists: Vec<String> =
+        batch.lists.iter().map(|list| format!("{}: {} entries", list.name, list.addresses.len())).collect();
+    let incoming =
+        batch.ingress.iter().chain(&batch.forwarded).map(|rule| ordered(rule, PolicyType::Ingress));
+    let mut rules: Vec<String> =
+        incoming.chain(batch.egress.iter().map(|rule| ordered(rule, PolicyType::Egress))).collect();
+    rules.dedup();
+    [
+        section("The other firewall as commands:", &commands, RULES_MAX),
+        section("Lists:", &lists, RULES_MAX),
+        section("In this order, after deny and before allow:", &rules, RULES_MAX),
+        section("Differences:", differences, usize::MAX),
+    ]
+    .concat()
+}
+
+pub(super) fn section(title: &str, lines: &[String], limit: usize) -> String {
+    if lines.is_empty() {
+        return String::new();
+    }
+    let mut text: String = lines.iter().take(limit).map(|line| format!("  {}\n", printable(line))).collect();
+    if lines.len() > limit {
+        text += &format!("  … and {} more; -o yaml prints all\n", lines.len() - limit);
+    }
+    format!("{title}\n{text}\n")
+}
+
+fn protect_arguments(protect: &ProtectSpec, hosts: &[String]) -> Vec<String> {
+    let mut words = vec!["protect".to_owned(), hosts.join(",")];
+    let joined = |values: &Option<Vec<String>>| values.as_ref().map(|values| values.join(","));
+    for (flag, value) in [
+        ("--ssh-from", joined(&protect.ssh_from)),
+        ("--ssh-on", joined(&protect.ssh_on)),
+        ("--outgoing", protect.outgoing.clone()),
+        ("--forward", protect.forward.clone()),
+    ] {
+        words.extend(value.into_iter().flat_map(|value| [flag.to_owned(), value]));
+    }
+    words
+}
+
+fn ordered(rule: &Rule, direction: PolicyType) -> String {
+    let [service, action, peers] = rule_table::cells(rule, direction);
+    let peers = peers.replace(
+        "some ports",
+        &format!("source port {}", RuleText::of(rule).source_ports.unwrap_or_default()),
+    );
+    let comment = rule.metadata.as_ref().and_then(|metadata| metadata.annotations.get(COMMENT));
+    let comment = comment.map(|comment| format!("  # {comment}")).unwrap_or_default();
+    format!(
+        "{action} {service} {}{peers}{comment}",
+        if direction == PolicyType::Ingress { "from " } else { "" }
+    )
+}

@@ -1,0 +1,198 @@
+//! Replies to a command of ufw with the same command in our form. None of these lines has a meaning here.
+
+use appliance_planner::text::{command_line, rule_arguments};
+use appliance_resources::command::RuleSpec;
+
+const ACTIONS: [&str; 4] = ["allow", "deny", "reject", "limit"];
+const KEYWORDS: [&str; 11] =
+    ["from", "to", "port", "proto", "in", "out", "on", "app", "comment", "log", "log-all"];
+
+/// The usual profiles of applications that are no names of services.
+const PROFILES: [(&str, &str); 3] = [
+    ("80/tcp", "Nginx HTTP,Apache,WWW"),
+    ("443/tcp", "Nginx HTTPS,Apache Secure,WWW Secure"),
+    ("80,443/tcp", "Nginx Full,Apache Full,WWW Full"),
+];
+
+fn reply(arguments: &[impl AsRef<str>]) -> String {
+    format!(
+        "nothing was done, because this is the form of ufw. Here the command is:\n\t{}",
+        command_line(arguments)
+    )
+}
+
+/// `None` if the words, which begin with the command, are not in the form of ufw.
+pub(crate) fn translate(words: &[&str]) -> Option<String> {
+    let (mut rule, mut rest) = (RuleSpec::default(), words);
+    loop {
+        rest = match rest {
+            ["default", action, direction @ ..] => return default(action, direction),
+            ["reload"] => {
+                return Some(
+                    "there is nothing to reload, because each change is in force at once".to_owned(),
+                );
+            }
+            ["delete", number] if number.parse::<u32>().is_ok() => {
+                return Some("rules have no numbers here. `appliance ctl status` lists them; repeat the command of a rule with --remove".to_owned());
+            }
+            [word @ ("delete" | "route" | "prepend" | "rule"), later @ ..]
+            | [word @ "insert", _, later @ ..] => {
+                rule.remove |= *word == "delete";
+                rule.forward |= *word == "route";
+                later
+            }
+            _ => break,
+        };
+    }
+    let (action, details) =
+        rest.split_first().filter(|(action, details)| ACTIONS.contains(action) && !details.is_empty())?;
+    let is_of_ufw = |word: &&str| KEYWORDS.contains(word) || (word.contains(' ') && profile(word) != *word);
+    let is_ours =
+        rest.len() == words.len() && ACTIONS[..2].contains(action) && !details.iter().any(is_of_ufw);
+    if is_ours || details.iter().any(|word| word.starts_with('-')) {
+        return None;
+    }
+    Some(
+        read(details, &mut rule)
+            .map_or_else(|why| format!("this is the form of ufw, but {why}"), |()| describe(action, rule)),
+    )
+}
+
+fn default(action: &str, direction: &[&str]) -> Option<String> {
+    let state = match action {
+        "allow" => "open",
+        "deny" | "reject" => "closed",
+        _ => return None,
+    };
+    Some(match (direction, state) {
+        ([] | ["incoming"], "open") => reply(&["allow", "any"]),
+        ([] | ["incoming"], _) => reply(&["protect"]),
+        (["outgoing"], _) => reply(&["protect", "--outgoing", state]),
+        (["routed"], _) => reply(&["protect", "--forward", state]),
+        _ => return None,
+    })
+}
+
+fn read(details: &[&str], rule: &mut RuleSpec) -> Result<(), String> {
+    let (mut port, mut protocol, mut last) = (None, None, "");
+    let mut words = details.iter().copied();
+    while let Some(word) = words.next() {
+        let mut value = || words.next().ok_or_else(|| format!("a value is missing after {word}"));
+        let named = |value: &str| (value != "any").then(|| vec![value.replace('+', "*")]);
+        match word {
+            "in" | "log" | "log-all" => {}
+            "out" => rule.out = !rule.forward,
+            "on" if last == "out" && rule.forward => rule.out_on = named(value()?),
+            "on" => rule.on = named(value()?),
+            "from" => rule.from = named(value()?),
+            "to" => rule.to = named(value()?),
+            "port" | "app" if last == "from" => {
+                return Err("it names a port of the client, which needs a policy in YAML. For a port of the server, write `to any port`".to_owned());
+            }
+            "port" | "app" => port = Some(profile(value()?)),
+            "proto" => protocol = Some(value()?).filter(|name| *name != "any"),
+            "comment" => rule.comment = Some(value()?.to_owned()),
+            _ if port.is_none() => port = Some(profile(word)),
+            _ => return Err(format!("{word:?} is no part of it; see `appliance ctl allow --help`")),
+        }
+        last = word;
+    }
+    rule.ports = vec![match (port, protocol) {
+        (Some(port), Some(protocol)) => format!("{port}/{protocol}"),
+        (None, Some(protocol @ ("tcp" | "udp"))) => format!("any/{protocol}"),
+        (None, Some("ipv6")) => "proto/41".to_owned(),
+        (None, Some("igmp")) => "proto/2".to_owned(),
+        (port, protocol) => port.or(protocol).unwrap_or("any").to_owned(),
+    }];
+    Ok(())
+}
+
+fn describe(action: &str, mut rule: RuleSpec) -> String {
+    let allows = ["allow", "limit"].contains(&action);
+    let is_for_clients = !rule.out && !rule.forward && rule.to.is_none();
+    if let (false, true, "any", Some(from), None) =
+        (allows, is_for_clients, &*rule.ports[0], &rule.from, &rule.on)
+    {
+        return reply(&[if rule.remove { "unblock" } else { "block" }, &from[0]])
+            + "\nA block applies to all hosts of the cluster.";
+    }
+    if !rule.remove {
+        rule.limit = (action == "limit").then(|| "6/30s".to_owned());
+        rule.reject = (action == "reject").then_some(true);
+    }
+    let mut text = reply(&rule_arguments(if allows { "allow" } else { "deny" }, &rule));
+    let is_ssh = ["22", "22/tcp", "ssh", "ssh/tcp", "openssh"].contains(&&*rule.ports[0].to_lowercase());
+    if is_ssh && allows && is_for_clients && !rule.remove && (rule.from.is_some() || rule.on.is_some()) {
+        let mut words = vec!["protect"];
+        for (flag, values) in [("--ssh-from", &rule.from), ("--ssh-on", &rule.on)] {
+            words.extend(values.iter().flat_map(|values| [flag, &values[0]]));
+        }
+        text += &format!(
+            "\nSSH is open to everybody until you restrict it. To admit only these clients:\n\t{}",
+            command_line(words)
+        );
+    }
+    text
+}
+
+fn profile(name: &str) -> &str {
+    PROFILES
+        .into_iter()
+        .find(|(_, names)| names.split(',').any(|known| known == name))
+        .map_or(name, |(ports, _)| ports)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::args::Calicoctl;
+
+    fn commands(line: &str) -> Option<String> {
+        let text = translate(&Vec::from_iter(line.split(' ')))?;
+        let commands = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("\tappliance ctl ")));
+        for command in &commands {
+            Calicoctl::try_parse_from(["ctl"].into_iter().chain(command.split(' '))).unwrap();
+        }
+        Some(commands.join("; "))
+    }
+
+    #[test]
+    fn forms_of_ufw_get_our_command() {
+        for (theirs, ours) in [
+            (
+                "allow from 10.0.0.0/8 to any port 22 proto tcp",
+                "allow 22/tcp --from 10.0.0.0/8; protect --ssh-from 10.0.0.0/8",
+            ),
+            ("allow proto tcp from any to any port 80,443", "allow 80,443/tcp"),
+            ("allow in on eth1", "allow any --on eth1"),
+            ("allow out 53", "allow 53 --out"),
+            ("allow 80 comment web", "allow 80 --comment web"),
+            ("limit ssh", "allow ssh --limit 6/30s"),
+            ("reject out on eth0 to any port 25", "deny 25 --out --on eth0 --reject"),
+            ("delete allow 80", "allow 80 --remove"),
+            ("insert 1 deny from 203.0.113.7", "block 203.0.113.7"),
+            ("delete deny from 203.0.113.7", "unblock 203.0.113.7"),
+            ("route allow in on wg+ out on eth0", "allow any --forward --on 'wg*' --out-on eth0"),
+            ("default deny outgoing", "protect --outgoing closed"),
+            ("allow from 10.0.0.1 port 22", ""),
+        ] {
+            assert_eq!(commands(theirs).as_deref(), Some(ours), "{theirs}");
+        }
+    }
+
+    #[test]
+    fn our_forms_keep_their_meaning() {
+        for line in [
+            "allow 80",
+            "deny ssh http",
+            "allow 80 --to app",
+            "allow 80 --reason from",
+            "delete gnp allow",
+            "status verbose",
+        ] {
+            assert_eq!(commands(line), None, "{line}");
+        }
+    }
+}

@@ -1,0 +1,21 @@
+//! Translates another firewall into our commands. It has no I/O of its own: the caller provides a [`System`].
+//!
+//! ```text
+//!   iptables-save, ufw ──► read ──► model: tables and chains ──► translate ──► Import: protect, rules, differences
+//!   nftables, firewalld                       │
+//!                                             └──► switch: the steps that end it, and the files with its NAT rules
+//! ```
+
+mod model;
+mod read;
+mod switch;
+#[cfg(test)]
+mod tests;
+mod translate;
+
+pub use self::model::firewall::Firewall;
+pub use self::read::system::{FILE_BYTES_MAX, System};
+pub use self::read::{read_file, read_live};
+pub use self::switch::Switch;
+pub use self::translate::host::Host;
+pub use self::translate::{Import, translate};

@@ -1,0 +1,276 @@
+//! Tables, chains and rules, in one form for iptables and nftables.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::rc::Rc;
+
+use appliance_resources::protection::short_hash;
+use appliance_resources::rule::options::Limit;
+
+use super::family::Family;
+use super::interfaces;
+use super::packets::{Field, ICMP_V6, PING};
+use super::ranges::Ranges;
+
+/// The characters of a rule in a message.
+const QUOTED_MAX: usize = 300;
+
+/// The rules of all other firewalls of a host.
+#[derive(Debug, Default)]
+pub struct Firewall {
+    pub(crate) tables: Vec<Table>,
+    /// What the readers have assumed or left out.
+    pub(crate) notes: BTreeSet<String>,
+}
+
+/// An `inet` table of nftables appears once for each family.
+#[derive(Debug)]
+pub(crate) struct Table {
+    pub(crate) backend: Backend,
+    /// `filter`, or for nftables `inet filter`.
+    pub(crate) name: String,
+    pub(crate) family: Family,
+    pub(crate) chains: BTreeMap<String, Chain>,
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) enum Backend {
+    /// With a program such as `ip6tables-nft`.
+    Iptables(String),
+    /// With the table as nft prints it.
+    Nft(String),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Chain {
+    pub(crate) base: Option<Base>,
+    pub(crate) rules: Vec<Rule>,
+}
+
+/// How packets enter a chain, and what happens at its end.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Base {
+    pub(crate) hook: Hook,
+    pub(crate) priority: i32,
+    pub(crate) is_nat: bool,
+    pub(crate) drops: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Hook {
+    Prerouting,
+    Input,
+    Forward,
+    Output,
+    Postrouting,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Rule {
+    pub(crate) conditions: Vec<Condition>,
+    pub(crate) target: Target,
+    pub(crate) origin: Rc<Origin>,
+    pub(crate) comment: Option<Rc<str>>,
+    /// The program that maintains the rule, also after the switch.
+    pub(crate) owner: Option<&'static str>,
+}
+
+/// A line of the input.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Origin {
+    /// `FILE:LINE`, or the chain of a rule in the kernel.
+    pub(crate) place: String,
+    pub(crate) text: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Condition {
+    In(Field, Ranges),
+    /// The value before DNAT.
+    Original(Field, Ranges),
+    /// Holds for the packets in these phases.
+    During(Vec<Phase>),
+    /// The source or the destination has one of these types.
+    Type(Field, Vec<AddressType>),
+    /// With `is_over`, it holds for the packets beyond the limit, and otherwise for the others.
+    Rate {
+        limit: Limit,
+        is_over: bool,
+        is_shared: bool,
+    },
+    /// The result for a packet whose source is not forged.
+    ReversePath(bool),
+    Unknown,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Phase {
+    /// The first packet of a connection.
+    New,
+    /// The same after DNAT.
+    Translated,
+    Response,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum AddressType {
+    Local,
+    Remote,
+    Broadcast,
+    Multicast,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) enum Target {
+    #[default]
+    Continue,
+    Accept,
+    Deny {
+        rejects: bool,
+    },
+    Return,
+    Jump(String),
+    Goto(String),
+    Translate(Translation),
+    /// SNAT, a mark or the like. It decides nothing, and must go on after the switch.
+    Modify,
+    Unknown,
+}
+
+/// The result of DNAT.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Translation {
+    /// `None` for this host.
+    pub(crate) address: Option<u128>,
+    /// `None` if the port stays.
+    pub(crate) ports: Option<(u128, u128)>,
+}
+
+impl Firewall {
+    /// Whether a rule or a policy denies packets, apart from those of programs such as Docker.
+    pub fn denies(&self) -> bool {
+        self.tables.iter().any(Table::denies)
+    }
+
+    pub(crate) fn has_chain(&self, name: &str) -> bool {
+        self.tables.iter().any(|table| table.chains.contains_key(name))
+    }
+}
+
+impl Table {
+    pub(crate) fn denies(&self) -> bool {
+        let is_of_docker = |base: Base| base.hook == Hook::Forward && self.chains.contains_key("DOCKER");
+        self.chains.values().filter_map(|chain| chain.base).any(|base| base.drops && !is_of_docker(base))
+            || self.rules().any(|rule| rule.owner.is_none() && matches!(rule.target, Target::Deny { .. }))
+    }
+
+    pub(crate) fn rules(&self) -> impl Iterator<Item = &Rule> {
+        self.chains.values().flat_map(|chain| &chain.rules)
+    }
+}
+
+impl Hook {
+    pub(crate) fn parse(name: &str) -> Option<Hook> {
+        match name {
+            "PREROUTING" => Some(Hook::Prerouting),
+            "INPUT" => Some(Hook::Input),
+            "FORWARD" => Some(Hook::Forward),
+            "OUTPUT" => Some(Hook::Output),
+            "POSTROUTING" => Some(Hook::Postrouting),
+            _ => None,
+        }
+    }
+}
+
+impl Origin {
+    /// The value for `--skip`. A line number would change with each ban of fail2ban.
+    pub(crate) fn id(&self) -> String {
+        short_hash(&self.text)
+    }
+
+    pub(crate) fn error(&self, why: impl fmt::Display) -> String {
+        format!("{self}\n  {why}")
+    }
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}: {:.QUOTED_MAX$}", self.place, self.text)
+    }
+}
+
+impl Condition {
+    const PHASES: [Phase; 3] = [Phase::New, Phase::Translated, Phase::Response];
+
+    /// A match of a field, without the values that no imported packet has.
+    pub(crate) fn field(family: Family, field: Field, values: Ranges) -> Condition {
+        let values = match field {
+            Field::Protocol if values.has(family.select(PING, ICMP_V6)) => {
+                Ranges::union([&values, &Ranges::of([PING])])
+            }
+            Field::Protocol => values.without(&Ranges::of([PING])),
+            Field::Arriving | Field::Leaving => interfaces::ignore_loopback(&values),
+            Field::Source | Field::Destination if family.loopback().covers(&values) => Ranges::default(),
+            _ => values,
+        };
+        Condition::In(field, values)
+    }
+
+    pub(crate) fn fixed(holds: bool) -> Condition {
+        Condition::during(|_| holds)
+    }
+
+    pub(crate) fn during(holds: impl Fn(Phase) -> bool) -> Condition {
+        Condition::During(Condition::PHASES.into_iter().filter(|phase| holds(*phase)).collect())
+    }
+
+    /// A match of any of these states of connection tracking.
+    pub(crate) fn state(names: &[&str], is_negated: bool) -> Option<Condition> {
+        let mut phases = Vec::new();
+        for name in names {
+            match name.to_lowercase().as_str() {
+                "new" | "original" => phases.extend([Phase::New, Phase::Translated]),
+                "dnat" => phases.push(Phase::Translated),
+                "established" | "reply" => phases.push(Phase::Response),
+                "related" | "invalid" | "untracked" | "snat" => {}
+                _ => return None,
+            }
+        }
+        Some(Condition::during(|phase| phases.contains(&phase) != is_negated))
+    }
+
+    /// `holds` gets the only TCP flag of a usual packet.
+    pub(crate) fn tcp_flag(holds: impl Fn(&str) -> bool) -> Condition {
+        Condition::during(|phase| holds(if phase == Phase::Response { "ack" } else { "syn" }))
+    }
+
+    /// A match of any of these types of routes. `host` is the type of a packet that is not for a group.
+    pub(crate) fn address_type(field: Field, names: &[&str], is_negated: bool) -> Option<Condition> {
+        let mut named = Vec::new();
+        for name in names {
+            match name.to_lowercase().as_str() {
+                "local" => named.push(AddressType::Local),
+                "unicast" => named.push(AddressType::Remote),
+                "host" => named.extend([AddressType::Local, AddressType::Remote]),
+                "broadcast" => named.push(AddressType::Broadcast),
+                "multicast" => named.push(AddressType::Multicast),
+                "anycast" => {}
+                _ => return None,
+            }
+        }
+        let all = [AddressType::Local, AddressType::Remote, AddressType::Broadcast, AddressType::Multicast];
+        Some(Condition::Type(
+            field,
+            all.into_iter().filter(|one| named.contains(one) != is_negated).collect(),
+        ))
+    }
+}
+
+/// Our nearest limit for `rate` packets in a unit of time such as `min`, of which `burst` can come at once.
+pub(crate) fn limit(rate: u32, unit: &str, burst: u32) -> Option<Limit> {
+    let units = [("second", 1), ("minute", 60), ("hour", 3_600), ("day", 86_400)];
+    let (_, period): (_, u64) = units.into_iter().find(|(name, _)| name.starts_with(unit))?;
+    let (rate, burst) = (u64::from(rate), u64::from(burst));
+    let seconds = (burst * period).div_ceil(rate.max(1)).clamp(1, 86_400);
+    format!("{}/{seconds}s", rate * seconds / period).parse().ok()
+}

@@ -1,0 +1,64 @@
+//! The output of `ipset save`.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use super::system::{Input, System};
+use crate::model::family::Family;
+use crate::model::ranges::Ranges;
+
+/// The sets of permanent addresses. Others are missing, so that their rules are unknown.
+#[derive(Default)]
+pub(super) struct Sets(BTreeMap<(Family, String), Ranges>);
+
+impl Sets {
+    /// The sets in the first of the files, or else those in the kernel.
+    pub(super) fn for_rules(system: &dyn System, rules: &Input, files: &[PathBuf]) -> Result<Sets, String> {
+        if !rules.text.contains("--match-set") {
+            return Ok(Sets::default());
+        }
+        let input = match Input::find(system, files)? {
+            Some(file) => Some(file),
+            None => Input::of_program(system, "ipset", &["save"])?,
+        };
+        input.map_or(Ok(Sets::default()), |input| Sets::parse(&input))
+    }
+
+    pub(super) fn get(&self, family: Family, name: &str) -> Option<Ranges> {
+        self.0.get(&(family, name.to_owned())).cloned()
+    }
+
+    fn parse(input: &Input) -> Result<Sets, String> {
+        let mut sets = BTreeMap::new();
+        for line in input.lines().filter(|line| !line.text.is_empty() && !line.text.starts_with('#')) {
+            let words: Vec<&str> =
+                line.text.split_whitespace().take_while(|word| !word.starts_with('"')).collect();
+            let is_plain =
+                !words.iter().any(|word| ["timeout", "netmask", "bitmask", "nomatch"].contains(word));
+            match words[..] {
+                ["create", name, "hash:ip" | "hash:net" | "bitmap:ip", ..] if is_plain => {
+                    let family = if words.contains(&"inet6") { Family::V6 } else { Family::V4 };
+                    sets.insert(name.to_owned(), (family, Vec::new()));
+                }
+                ["add", name, entry, ..] if is_plain => {
+                    if let Some((family, ranges)) = sets.get_mut(name) {
+                        ranges.push(
+                            family
+                                .parse(entry)
+                                .ok_or_else(|| line.error("this is no address of the set's family"))?,
+                        );
+                    }
+                }
+                ["create" | "add", name, ..] => {
+                    sets.remove(name);
+                }
+                _ => return Err(line.error("this is no line of `ipset save`")),
+            }
+        }
+        let entry = |(name, (family, ranges)): (String, (Family, Vec<_>))| {
+            let addresses = Ranges::new(ranges).named(&name);
+            ((family, name), addresses)
+        };
+        Ok(Sets(sets.into_iter().map(entry).collect()))
+    }
+}

@@ -1,0 +1,289 @@
+//! The matches and the target of one rule of iptables. Whatever is not understood becomes [`Condition::Unknown`].
+
+use std::collections::BTreeSet;
+
+use appliance_planner::ports::Ports;
+use appliance_resources::other_firewalls::owner_of;
+use appliance_resources::packet::{TCP, UDP};
+use appliance_resources::services::protocol_number;
+
+use super::ipset::Sets;
+use crate::model::family::Family;
+use crate::model::firewall::{Condition, Rule, Target, Translation, limit};
+use crate::model::interfaces;
+use crate::model::packets::{Field, ICMP_V6, PING, SCTP, WITH_PORTS};
+use crate::model::ranges::Ranges;
+
+/// The modules that match nothing by themselves.
+const MODULES: &str = "tcp udp sctp icmp icmp6 icmpv6 ipv6-icmp multiport iprange state conntrack comment hashlimit recent set \
+    addrtype pkttype";
+
+/// The options that are no match, or that are read together with another one.
+const DETAILS: &str = "-4 -6 -c --comment --reject-with --to --to-destination --to-port --to-ports --limit --limit-burst --set --name \
+    --mask --rsource --rttl --reap --seconds --hitcount --hashlimit-burst --hashlimit-mode --hashlimit-name --hashlimit-htable-expire \
+    --hashlimit-htable-size --hashlimit-htable-max --invert --loose --validmark --random --persistent --rt-type";
+
+const MODIFYING: &str =
+    "MASQUERADE SNAT MARK CONNMARK TCPMSS TOS DSCP TTL HL CLASSIFY CHECKSUM CT SECMARK CONNSECMARK TEE";
+
+/// An option with its values.
+struct Flag<'a> {
+    name: &'a str,
+    values: Vec<&'a str>,
+    is_negated: bool,
+}
+
+struct Parser<'a> {
+    flags: Vec<Flag<'a>>,
+    family: Family,
+    sets: &'a Sets,
+}
+
+pub(super) fn parse(
+    words: &[&str],
+    family: Family,
+    sets: &Sets,
+    notes: &mut BTreeSet<String>,
+) -> Result<Rule, String> {
+    let parser = Parser { flags: flags(words)?, family, sets };
+    let mut rule =
+        Rule { comment: parser.value(&["--comment"]).map(|text| comment(text).into()), ..Rule::default() };
+    for flag in parser.flags.iter().filter(|flag| !is_among(flag.name, DETAILS)) {
+        match (flag.name, &flag.values[..]) {
+            ("-j" | "--jump", [name]) => rule.target = parser.target(name).unwrap_or(Target::Unknown),
+            ("-g" | "--goto", [name]) => rule.target = Target::Goto((*name).to_owned()),
+            ("-j" | "--jump" | "-g" | "--goto", _) => return Err(format!("{} takes one name", flag.name)),
+            ("-m" | "--match", [name]) if is_among(name, MODULES) => {}
+            _ => rule.conditions.push(parser.condition(flag).unwrap_or(Condition::Unknown)),
+        }
+    }
+    // A damaged option can be the target.
+    if rule.conditions.contains(&Condition::Unknown)
+        && parser.flag(&["-j", "--jump", "-g", "--goto"]).is_none()
+    {
+        rule.target = Target::Unknown;
+    }
+    if let Some(name) = parser.value(&["--match-set"]) {
+        rule.owner = owner_of(name);
+        if rule.owner.is_none() {
+            notes.insert(format!(
+                "The set {name} is imported with its present addresses, and does not follow ipset."
+            ));
+        }
+    }
+    rule.conditions.sort();
+    Ok(rule)
+}
+
+impl<'a> Parser<'a> {
+    fn condition(&self, flag: &Flag<'_>) -> Option<Condition> {
+        let (family, is_negated) = (self.family, flag.is_negated);
+        let of = |field, values: Ranges| Some(Condition::field(family, field, values.negated_if(is_negated)));
+        let addresses = |text: &str| list(text, |item| family.parse(item));
+        let interface = |text: &str| Some(Ranges::new([interfaces::parse(text, '+')?]));
+        match (flag.name, &flag.values[..]) {
+            ("-p" | "--protocol" | "--proto", ["all" | "ALL" | "0"]) => Some(Condition::fixed(!is_negated)),
+            ("-p" | "--protocol" | "--proto", [name]) => of(Field::Protocol, Ranges::of([protocol(name)?])),
+            ("-s" | "--source" | "--src" | "--src-range", [text]) => of(Field::Source, addresses(text)?),
+            ("-d" | "--destination" | "--dst" | "--dst-range", [text]) => {
+                of(Field::Destination, addresses(text)?)
+            }
+            ("-i" | "--in-interface", [name]) => of(Field::Arriving, interface(name)?),
+            ("-o" | "--out-interface", [name]) => of(Field::Leaving, interface(name)?),
+            ("--dport" | "--dports" | "--destination-port" | "--destination-ports", [text]) => {
+                of(Field::Port, self.ports(text)?)
+            }
+            ("--sport" | "--sports" | "--source-port" | "--source-ports", [text]) => {
+                of(Field::SourcePort, self.ports(text)?)
+            }
+            ("--match-set", [name, "src"]) => of(Field::Source, self.sets.get(family, name)?),
+            ("--match-set", [name, "dst"]) => of(Field::Destination, self.sets.get(family, name)?),
+            ("--ctorigdstport", [text]) => {
+                Some(Condition::Original(Field::Port, self.ports(text)?.negated_if(is_negated)))
+            }
+            ("--ctorigdst", [text]) => {
+                Some(Condition::Original(Field::Destination, addresses(text)?.negated_if(is_negated)))
+            }
+            ("--state" | "--ctstate" | "--ctdir", [names]) => Condition::state(&items(names), is_negated),
+            ("--src-type", [names]) => Condition::address_type(Field::Source, &items(names), is_negated),
+            ("--pkt-type", ["unicast"]) => Condition::address_type(Field::Destination, &["host"], is_negated),
+            ("--dst-type" | "--pkt-type", [names]) => {
+                Condition::address_type(Field::Destination, &items(names), is_negated)
+            }
+            ("--icmp-type" | "--icmpv6-type", [name]) => {
+                let name = name.trim_end_matches("/0").to_lowercase();
+                let is_ping =
+                    is_among(&name, family.select("8 255 any ping echo-request", "128 ping echo-request"));
+                Some(Condition::fixed(is_ping != is_negated))
+            }
+            ("--syn", []) => Some(Condition::tcp_flag(|flag| (flag == "syn") != is_negated)),
+            ("--tcp-flags", [mask, wanted]) => Some(Condition::tcp_flag(|flag| {
+                let is_examined = mask.eq_ignore_ascii_case("all") || mask.to_lowercase().contains(flag);
+                wanted.eq_ignore_ascii_case(if is_examined { flag } else { "none" }) != is_negated
+            })),
+            // Connection tracking joins fragments, and the kernel drops routing headers.
+            ("-f" | "--fragment", []) | ("-m", ["rt"]) => Some(Condition::fixed(is_negated)),
+            ("-m", ["rpfilter"]) => Some(Condition::ReversePath(self.flag(&["--invert"]).is_none())),
+            _ => self.rate(flag),
+        }
+    }
+
+    fn rate(&self, flag: &Flag<'_>) -> Option<Condition> {
+        let with_burst = |text: &str, burst: &str| {
+            let (rate, unit) = text.split_once('/').unwrap_or((text, "second"));
+            limit(rate.parse().ok()?, unit, self.value(&[burst]).unwrap_or("5").parse().ok()?)
+        };
+        match (flag.name, &flag.values[..]) {
+            ("-m" | "--match", ["limit"]) => {
+                let limit = with_burst(self.value(&["--limit"]).unwrap_or("3/hour"), "--limit-burst")?;
+                Some(Condition::Rate { limit, is_over: false, is_shared: true })
+            }
+            ("--hashlimit" | "--hashlimit-upto" | "--hashlimit-above", [text]) => Some(Condition::Rate {
+                limit: with_burst(text, "--hashlimit-burst")?,
+                is_over: (flag.name == "--hashlimit-above") != flag.is_negated,
+                is_shared: !self.value(&["--hashlimit-mode"]).is_some_and(|mode| mode.contains("srcip")),
+            }),
+            ("--update" | "--rcheck", []) => {
+                let limit = format!("{}/{}s", self.value(&["--hitcount"])?, self.value(&["--seconds"])?)
+                    .parse()
+                    .ok()?;
+                Some(Condition::Rate { limit, is_over: !flag.is_negated, is_shared: false })
+            }
+            _ => None,
+        }
+    }
+
+    fn target(&self, name: &str) -> Option<Target> {
+        Some(match name {
+            "ACCEPT" => Target::Accept,
+            "DROP" | "REJECT" => Target::Deny { rejects: name == "REJECT" },
+            "RETURN" => Target::Return,
+            "LOG" | "NFLOG" | "ULOG" | "AUDIT" | "TRACE" => Target::Continue,
+            "DNAT" => self.translation(self.value(&["--to-destination", "--to"])?)?,
+            "REDIRECT" => self.translation(&format!(
+                "[]:{}",
+                self.value(&["--to-ports", "--to-port", "--to"]).unwrap_or_default()
+            ))?,
+            "CT" if self.flag(&["--notrack"]).is_some() => Target::Unknown,
+            _ if is_among(name, MODIFYING) => Target::Modify,
+            _ => Target::Jump(name.to_owned()),
+        })
+    }
+
+    /// Reads `ADDRESS:PORT`, in which each part can be missing.
+    fn translation(&self, text: &str) -> Option<Target> {
+        let has_port = self.family == Family::V4 || text.contains("]:");
+        let (address, ports) = text.rsplit_once(':').filter(|_| has_port).unwrap_or((text, ""));
+        let address = address.trim_matches(['[', ']']);
+        Some(Target::Translate(Translation {
+            address: if address.is_empty() { None } else { Some(self.family.number(address.parse().ok()?)?) },
+            ports: if ports.is_empty() { None } else { Some(port_range(&ports.replace('-', ":"))?) },
+        }))
+    }
+
+    fn ports(&self, text: &str) -> Option<Ranges> {
+        let named = self.flag(&["-p", "--protocol", "--proto"]).filter(|flag| !flag.is_negated)?;
+        if WITH_PORTS.contains(&protocol(named.values.first()?)?) { list(text, port_range) } else { None }
+    }
+
+    fn flag(&self, names: &[&str]) -> Option<&Flag<'a>> {
+        self.flags.iter().find(|flag| names.contains(&flag.name))
+    }
+
+    fn value(&self, names: &[&str]) -> Option<&'a str> {
+        self.flag(names)?.values.first().copied()
+    }
+}
+
+fn flags<'a>(words: &[&'a str]) -> Result<Vec<Flag<'a>>, String> {
+    let (mut flags, mut is_negated) = (Vec::<Flag<'a>>::new(), false);
+    for word in words.iter().copied() {
+        match flags.last_mut() {
+            Some(last)
+                if last.values.is_empty() && (last.name == "--comment" || last.name.ends_with("-prefix")) =>
+            {
+                last.values.push(word)
+            }
+            _ if word == "!" => is_negated = true,
+            _ if word.starts_with('-') => {
+                let mut parts = word.splitn(2, '=');
+                let name = parts.next().unwrap_or_default();
+                flags.push(Flag {
+                    name,
+                    values: parts.collect(),
+                    is_negated: std::mem::take(&mut is_negated),
+                });
+            }
+            Some(last) if word.is_ascii() => {
+                // Old versions have the `!` after the option.
+                last.is_negated |= std::mem::take(&mut is_negated);
+                last.values.push(word);
+            }
+            _ => {
+                return Err(format!(
+                    "{word:?} is no option; an editor may have replaced a hyphen or a quote"
+                ));
+            }
+        }
+    }
+    Ok(flags)
+}
+
+fn protocol(name: &str) -> Option<u8> {
+    match name.to_lowercase().as_str() {
+        "tcp" => Some(TCP),
+        "udp" => Some(UDP),
+        "sctp" => Some(SCTP),
+        "icmp" => Some(PING),
+        "icmpv6" | "ipv6-icmp" => Some(ICMP_V6),
+        "igmp" => Some(2),
+        "ipencap" => Some(4),
+        "ipv6" => Some(41),
+        // In /etc/protocols, this name does not have the number that Linux uses.
+        "ipip" => Some(94),
+        "pim" => Some(103),
+        "l2tp" => Some(115),
+        other => other.parse().ok().or_else(|| protocol_number(other)),
+    }
+}
+
+/// Reads `22`, `ssh`, `80:90`, `:1023` or `1024:`.
+fn port_range(text: &str) -> Option<(u128, u128)> {
+    let port = |text: &str, omitted: u16| match text.parse::<u16>() {
+        // iptables reads a leading zero as octal.
+        Ok(_) if text.len() > 1 && text.starts_with('0') => None,
+        Ok(port) => Some(port),
+        Err(_) if text.is_empty() => Some(omitted),
+        Err(_) => {
+            match Ports::parse(&[text.to_owned()], "domain 53/tcp\nwww 80/tcp\nbootps 67/udp\nbootpc 68/udp")
+                .ok()?[..]
+            {
+                [Ports::Range { first, last, .. }] if first == last => Some(first),
+                _ => None,
+            }
+        }
+    };
+    let (first, last) = text.split_once(':').unwrap_or((text, text));
+    let (first, last) = (port(first, 0)?, port(last, u16::MAX)?);
+    (first <= last && !text.is_empty()).then_some((first.into(), last.into()))
+}
+
+fn list(text: &str, parse: impl Fn(&str) -> Option<(u128, u128)>) -> Option<Ranges> {
+    Some(Ranges::new(text.split(',').map(parse).collect::<Option<Vec<_>>>()?))
+}
+
+fn items(text: &str) -> Vec<&str> {
+    text.split(',').collect()
+}
+
+fn is_among(word: &str, words: &str) -> bool {
+    words.split(' ').any(|known| known == word)
+}
+
+/// ufw writes the name of a profile as `'dapp_WWW%20Full'`.
+fn comment(text: &str) -> String {
+    match text.strip_prefix("'dapp_") {
+        Some(profile) => profile.trim_end_matches('\'').replace("%20", " "),
+        None => text.to_owned(),
+    }
+}

@@ -1,0 +1,64 @@
+//! The readers. There are two for rules: [`iptables`] for the text of `iptables-save`, and [`nft`] for nft's JSON.
+//!
+//! The files of [`ufw`] have the first form. A [`zone`] of firewalld becomes an [`nft_script`], which nft turns into the second.
+
+mod ipset;
+mod iptables;
+mod iptables_rule;
+mod live;
+mod nft;
+mod nft_match;
+mod nft_rule;
+pub(crate) mod nft_script;
+pub(crate) mod system;
+mod ufw;
+mod zone;
+
+use std::path::Path;
+
+pub use self::live::read_live;
+use self::system::{Input, System};
+use crate::model::firewall::Firewall;
+
+/// The beginnings of lines that only a script has.
+const COMMANDS: [&str; 10] = [
+    "iptables",
+    "ip6tables",
+    "/sbin/",
+    "/usr/sbin/",
+    "$IPT",
+    "${IPT",
+    "ufw ",
+    "sudo ",
+    "firewall-cmd",
+    "nft ",
+];
+
+/// Reads a file of any of the firewalls, with the files that belong to it.
+pub fn read_file(system: &dyn System, path: &Path) -> Result<Firewall, String> {
+    let name = path.display();
+    let input = Input::find(system, &[path])?.ok_or_else(|| format!("{name} does not exist"))?;
+    let first = input.text.trim_start().lines().next().unwrap_or_default();
+    let mut firewall = Firewall::default();
+    if first.starts_with('<') {
+        let script = zone::script(system, &input, &mut firewall.notes)?;
+        nft_script::read(system, &script, &mut firewall)?;
+    } else if (first.starts_with("#!") && !first.contains("nft") && !first.contains("-restore"))
+        || input.has_line(&COMMANDS)
+    {
+        return Err(format!(
+            "{name} is a shell script, and the import runs none. Where its rules are in force, run `appliance ctl import` without -f"
+        ));
+    } else if input.has_line(&["### RULES ###"]) {
+        ufw::read(system, input, &mut firewall)?;
+    } else if input.has_line(&["*", "-A ", "-P "]) {
+        iptables::read_file(system, &input, &mut firewall)?;
+    } else if input.has_line(&["table", "add ", "create ", "include"]) {
+        nft_script::read(system, &nft_script::with_includes(system, &input)?, &mut firewall)?;
+    } else {
+        return Err(format!(
+            "{name} has no rules. -f takes the output of iptables-save, ufw's user.rules, an nftables.conf or a zone of firewalld"
+        ));
+    }
+    Ok(firewall)
+}

@@ -1,0 +1,152 @@
+//! The statements of one rule of nftables. A verdict map or a set of pairs becomes one rule for each element.
+
+use appliance_resources::packet::TCP;
+use nftables::expr::{Expression, Verdict};
+use nftables::stmt::{Limit, NAT};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::nft_match::Matcher;
+use crate::model::family::Family;
+use crate::model::firewall::{Condition, Rule, Target, Translation, limit};
+use crate::model::packets::Field;
+use crate::model::ranges::Ranges;
+
+/// The default of nft.
+const BURST: u32 = 5;
+
+/// Each statement is decoded on its own, because the types of the crate lack some of them.
+pub(super) fn parse(statements: &Value, matcher: &Matcher) -> Vec<Rule> {
+    let mut rules = vec![Rule::default()];
+    for statement in statements.as_array().into_iter().flatten() {
+        let kind = statement.as_object().and_then(|fields| fields.keys().next()).map_or("", String::as_str);
+        let parts =
+            alternatives(kind, statement, matcher).filter(|parts| parts.len() == 1 || rules.len() == 1);
+        let parts = parts.unwrap_or_else(|| match kind {
+            "match" | "limit" | "meter" | "set" | "quota" | "ct count" => {
+                vec![when(vec![Condition::Unknown])]
+            }
+            _ => vec![then(Target::Unknown)],
+        });
+        rules = rules.iter().flat_map(|rule| parts.iter().map(|part| joined(rule, part))).collect();
+    }
+    // A rule can modify a packet and decide about it.
+    if statements.as_array().into_iter().flatten().any(|statement| statement.get("mangle").is_some()) {
+        rules.push(then(Target::Modify));
+    }
+    rules
+}
+
+fn alternatives(kind: &str, statement: &Value, matcher: &Matcher) -> Option<Vec<Rule>> {
+    let (content, family) = (&statement[kind], matcher.family);
+    let expression = |key: &str| decode(&content[key]);
+    let rule = match kind {
+        "match" => {
+            let found =
+                matcher.alternatives(&expression("left")?, content["op"].as_str()?, &expression("right")?)?;
+            return Some(found.into_iter().map(when).collect());
+        }
+        "vmap" => return verdict_map(&expression("key")?, &expression("data")?, matcher),
+        "counter" | "log" | "mangle" => Rule::default(),
+        "snat" | "masquerade" | "ct helper" | "ct timeout" | "flow" | "dup" => then(Target::Modify),
+        "limit" => when(vec![rate(content, true)?]),
+        "meter" => meter(&content["key"], &content["stmt"], family)?,
+        "set" if content["stmt"].as_array().is_none_or(|all| all.len() == 1) => {
+            meter(&content["elem"], &content["stmt"][0], family)?
+        }
+        "reject" => {
+            // nft does not list the match that the kind of the response implies.
+            let implied = match content["type"].as_str() {
+                Some("tcp reset") => Condition::In(Field::Protocol, Ranges::of([TCP])),
+                kind => Condition::fixed(kind != Some(family.select("icmpv6", "icmp"))),
+            };
+            Rule { conditions: vec![implied], ..then(Target::Deny { rejects: true }) }
+        }
+        "dnat" | "redirect" if content["family"] == family.select("ip6", "ip") => Rule::default(),
+        "dnat" | "redirect" => then(Target::Translate(translation(content, matcher)?)),
+        _ => then(target(&Verdict::deserialize(statement).ok()?)),
+    };
+    Some(vec![rule])
+}
+
+/// Newer versions of nft call a test for a route `check`, which the crate does not know.
+fn decode(value: &Value) -> Option<Expression<'static>> {
+    if value["fib"]["result"] == "check" {
+        return decode(&serde_json::json!({"fib": {"result": "oif", "flags": value["fib"]["flags"]}}));
+    }
+    Expression::deserialize(value).ok()
+}
+
+fn verdict_map(key: &Expression<'_>, data: &Expression<'_>, matcher: &Matcher) -> Option<Vec<Rule>> {
+    let mut rules = Vec::new();
+    for element in matcher.elements(data)? {
+        let Expression::List(pair) = element else { return None };
+        let [value, Expression::Verdict(verdict)] = &pair[..] else { return None };
+        for conditions in matcher.alternatives(key, "==", value)? {
+            rules.push(Rule { conditions, ..then(target(verdict)) });
+        }
+    }
+    Some(rules)
+}
+
+/// A statement that adds to a set, and can have a limit for each of its elements.
+fn meter(key: &Value, statement: &Value, family: Family) -> Option<Rule> {
+    let key = key.to_string();
+    let mut conditions = vec![Condition::fixed(!key.contains(family.select("\"ip6\"", "\"ip\"")))];
+    if !statement.is_null() && statement.get("counter").is_none() {
+        conditions.push(rate(statement.get("limit")?, !key.contains("saddr"))?);
+    }
+    Some(when(conditions))
+}
+
+fn rate(content: &Value, is_shared: bool) -> Option<Condition> {
+    let found = Limit::deserialize(content)
+        .ok()
+        .filter(|found| found.rate_unit.as_deref().is_none_or(|unit| unit == "packets"))?;
+    let limit = limit(found.rate, &found.per?, found.burst.filter(|burst| *burst > 0).unwrap_or(BURST))?;
+    Some(Condition::Rate { limit, is_over: found.inv == Some(true), is_shared })
+}
+
+fn translation(content: &Value, matcher: &Matcher) -> Option<Translation> {
+    let mut translation = Translation { address: None, ports: None };
+    let nat = NAT::deserialize(serde_json::json!({"addr": content["addr"], "port": content["port"]})).ok()?;
+    if let Some(address) = &nat.addr {
+        translation.address =
+            Some(matcher.range(Field::Destination, address).filter(|(first, last)| first == last)?.0);
+    }
+    if let Some(ports) = &nat.port {
+        translation.ports = Some(matcher.range(Field::Port, ports)?);
+    }
+    Some(translation)
+}
+
+fn target(verdict: &Verdict<'_>) -> Target {
+    match verdict {
+        Verdict::Accept => Target::Accept,
+        Verdict::Drop => Target::Deny { rejects: false },
+        Verdict::Continue => Target::Continue,
+        Verdict::Return => Target::Return,
+        Verdict::Jump(chain) => Target::Jump(chain.target.to_string()),
+        Verdict::Goto(chain) => Target::Goto(chain.target.to_string()),
+    }
+}
+
+/// A rule with one more statement. What follows a verdict has no effect.
+fn joined(rule: &Rule, part: &Rule) -> Rule {
+    let mut rule = rule.clone();
+    if matches!(rule.target, Target::Continue | Target::Modify) {
+        rule.conditions.extend(part.conditions.iter().cloned());
+        if part.target != Target::Continue {
+            rule.target = part.target.clone();
+        }
+    }
+    rule
+}
+
+fn when(conditions: Vec<Condition>) -> Rule {
+    Rule { conditions, ..Rule::default() }
+}
+
+fn then(target: Target) -> Rule {
+    Rule { target, ..Rule::default() }
+}

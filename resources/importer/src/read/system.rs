@@ -1,0 +1,95 @@
+//! The files and programs that the readers use.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use appliance_resources::text;
+
+use crate::model::firewall::Origin;
+
+/// Upper limit for a file with all that it includes.
+pub const FILE_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// The host on which the import runs.
+pub trait System {
+    /// The content of a file. It may end after [`FILE_BYTES_MAX`] and one more byte.
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
+
+    /// The paths in a folder. Empty if it does not exist.
+    fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>>;
+
+    /// The output of a program. If it fails, the error has its message.
+    fn run(&self, program: &str, arguments: &[&str], input: &str) -> io::Result<String>;
+}
+
+/// A file, or the output of a program.
+pub(crate) struct Input {
+    pub(crate) path: PathBuf,
+    pub(crate) text: String,
+}
+
+impl Input {
+    pub(crate) fn new(name: impl Into<PathBuf>, text: impl Into<String>) -> Input {
+        Input { path: name.into(), text: text.into() }
+    }
+
+    /// The first of these files that exists.
+    pub(crate) fn find(system: &dyn System, paths: &[impl AsRef<Path>]) -> Result<Option<Input>, String> {
+        for path in paths.iter().map(AsRef::as_ref) {
+            let bytes = match system.read(path) {
+                Ok(bytes) => bytes,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
+            };
+            if bytes.len() > FILE_BYTES_MAX {
+                return Err(format!("{} has more than {FILE_BYTES_MAX} bytes", path.display()));
+            }
+            // Only a comment can have other characters than ASCII, and the tools accept any encoding there.
+            let text = text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
+            let text = text.replace("\r\n", "\n").replace('\r', "\n").replace('\u{a0}', " ");
+            return Ok(Some(Input::new(path, text.replace(['\u{feff}', '\u{1a}'], ""))));
+        }
+        Ok(None)
+    }
+
+    /// `None` if the program is not installed.
+    pub(crate) fn of_program(
+        system: &dyn System,
+        program: &str,
+        arguments: &[&str],
+    ) -> Result<Option<Input>, String> {
+        match system.run(program, arguments, "") {
+            Ok(text) => Ok(Some(Input::new(program, text))),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(format!("cannot read the rules with {program}, which needs root: {error}")),
+        }
+    }
+
+    pub(crate) fn lines(&self) -> impl Iterator<Item = Origin> {
+        self.text
+            .lines()
+            .zip(1..)
+            .map(|(text, number)| Origin { place: self.place(number), text: text.trim().to_owned() })
+    }
+
+    pub(crate) fn place(&self, line: u32) -> String {
+        format!("{}:{line}", self.path.display())
+    }
+
+    pub(crate) fn has_line(&self, beginnings: &[&str]) -> bool {
+        self.text
+            .lines()
+            .any(|line| beginnings.iter().any(|beginning| line.trim_start().starts_with(beginning)))
+    }
+
+    pub(crate) fn beside(&self, name: &str) -> PathBuf {
+        self.path.with_file_name(name)
+    }
+
+    /// The last value of a variable in a file with lines such as `NAME="value"`.
+    pub(crate) fn setting(&self, name: &str) -> Option<&str> {
+        let value =
+            self.text.lines().rev().find_map(|line| line.trim().strip_prefix(name)?.strip_prefix('='))?;
+        Some(value.split('#').next()?.trim().trim_matches(['"', '\'']))
+    }
+}

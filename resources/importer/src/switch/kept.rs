@@ -1,0 +1,119 @@
+//! The rules that we do not replace: NAT, marks and the like. They become scripts that load on their own.
+
+use std::collections::BTreeSet;
+
+use appliance_resources::other_firewalls::owner_of;
+
+use crate::model::firewall::{Rule, Table, Target};
+use crate::read::nft_script::by_names;
+
+/// The end of the name of a saved table of nftables.
+pub(super) const SUFFIX: &str = "_kept";
+
+/// The input for `iptables-restore --noflush`. Empty if the table has no such rules.
+pub(super) fn of_iptables(table: &Table) -> String {
+    let chains = modifying_chains(&[table]);
+    if chains.is_empty() {
+        return String::new();
+    }
+    let (mut declarations, mut rules) = (String::new(), String::new());
+    for (name, chain) in table.chains.iter().filter(|(name, _)| chains.contains(name.as_str())) {
+        if chain.base.is_none() {
+            declarations += &format!(":{name} - [0:0]\n");
+        }
+        for rule in chain.rules.iter().filter(|rule| rule.owner.is_none()) {
+            let is_kept = match &rule.target {
+                Target::Jump(to) | Target::Goto(to)
+                    if table.chains.contains_key(to) || owner_of(to).is_some() =>
+                {
+                    chains.contains(to.as_str())
+                }
+                // Before the chains of fail2ban, it would end their effect.
+                Target::Accept => table.name != "filter",
+                Target::Deny { .. } | Target::Continue => false,
+                _ => true,
+            };
+            if is_kept {
+                rules += &format!("-A {name} {}\n", without_position(&rule.origin.text, name));
+            }
+        }
+    }
+    format!("*{}\n{declarations}{rules}COMMIT\n", table.name)
+}
+
+/// A table for `nft -f`, from the parts of one table for both IP versions. Empty if it has no such rules.
+pub(super) fn of_nft(parts: &[&Table], listing: &str) -> String {
+    let (name, modifying) = (parts[0].name.trim_end_matches(SUFFIX), modifying_chains(parts));
+    let is_below_ip = parts[0].chains.is_empty();
+    if modifying.is_empty() && !is_below_ip {
+        return String::new();
+    }
+    let rules = || parts.iter().flat_map(|table| table.rules());
+    let denials: BTreeSet<&str> = rules()
+        .filter(|rule| matches!(rule.target, Target::Deny { .. }))
+        .map(|rule| &*rule.origin.text)
+        .collect();
+    let (mut body, mut chain) = (String::new(), None);
+    for line in
+        listing.lines().skip(1).map(|line| line.rsplit_once(" # handle ").map_or(line, |(text, _)| text))
+    {
+        if let Some(start) = line.strip_prefix("\tchain ") {
+            chain = start.split(' ').next();
+        } else if line == "\t}" {
+            chain = None;
+        } else if !is_below_ip {
+            // The other chains stay empty, because verdict maps and jumps name them.
+            let is_denial = denials.contains(line.trim()) && !line.contains("vmap");
+            if chain.is_some_and(|chain| !modifying.contains(chain))
+                || is_denial
+                || line.starts_with("\tflags ")
+            {
+                continue;
+            }
+            body += &format!(
+                "{}\n",
+                by_names(line).replace("policy drop", "policy accept").replace(" : drop", " : accept")
+            );
+            continue;
+        }
+        body += &format!("{line}\n");
+    }
+    format!("table {name}{SUFFIX}\ndelete table {name}{SUFFIX}\ntable {name}{SUFFIX} {{\n{body}}}\n")
+}
+
+/// The chains from which a packet can reach such a rule.
+fn modifying_chains<'a>(parts: &[&'a Table]) -> BTreeSet<&'a str> {
+    let mut found = BTreeSet::new();
+    loop {
+        let count = found.len();
+        for table in parts {
+            for (name, chain) in &table.chains {
+                let is_nat = table.name == "nat" || chain.base.is_some_and(|base| base.is_nat);
+                let modifies = |rule: &Rule| match &rule.target {
+                    Target::Modify | Target::Translate(_) => true,
+                    Target::Jump(to) | Target::Goto(to) if table.chains.contains_key(to) => {
+                        found.contains(to.as_str())
+                    }
+                    Target::Jump(to) => is_nat && owner_of(to).is_none(),
+                    Target::Unknown => is_nat || rule.origin.text.contains("dnat "),
+                    _ => false,
+                };
+                if chain.rules.iter().any(|rule| rule.owner.is_none() && modifies(rule)) {
+                    found.insert(name.as_str());
+                }
+            }
+        }
+        if found.len() == count {
+            return found;
+        }
+    }
+}
+
+/// A rule without `-A CHAIN` or `-I CHAIN 2`.
+pub(super) fn without_position<'a>(text: &'a str, chain: &str) -> &'a str {
+    let rest = text
+        .split_once(char::is_whitespace)
+        .and_then(|(_, rest)| rest.split_once(chain))
+        .map_or("", |(_, rest)| rest);
+    rest.trim_start_matches(|letter: char| letter.is_whitespace() || letter.is_ascii_digit())
+}

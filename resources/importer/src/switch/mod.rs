@@ -1,0 +1,248 @@
+//! The steps that switch the other firewall off, and the files that they use.
+//!
+//! The usual ways do harm. A flush keeps the policy DROP and empties Docker's chains, ufw empties its chains before it changes its
+//! policies, and firewalld flushes the iptables rules of all programs when it stops. So one transaction removes only the rules that deny.
+
+mod kept;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use appliance_planner::text::quoted;
+use appliance_resources::network::HostNetwork;
+use appliance_resources::other_firewalls::owner_of;
+
+use crate::model::firewall::{Backend, Firewall, Table, Target};
+use crate::read::system::{Input, System};
+
+const UNIT: &str = "appliance-nat.service";
+
+/// The files from which iptables gets its rules at boot, with their units.
+const SAVED_RULES: [(&str, &str); 5] = [
+    ("/etc/iptables/rules.v4", "netfilter-persistent"),
+    ("/etc/sysconfig/iptables", "iptables"),
+    ("/etc/sysconfig/ip6tables", "ip6tables"),
+    ("/etc/iptables/iptables.rules", "iptables"),
+    ("/etc/iptables/ip6tables.rules", "ip6tables"),
+];
+
+/// What is left to do after an import.
+#[derive(Debug, Default)]
+pub struct Switch {
+    /// The files to write, with their contents.
+    pub files: BTreeMap<PathBuf, String>,
+    /// The commands that load the NAT rules from these files.
+    pub nat: Vec<String>,
+    /// Lines for a shell.
+    pub steps: Vec<String>,
+    folder: PathBuf,
+}
+
+impl Switch {
+    /// The files with the NAT rules, without steps.
+    pub fn new(firewall: &Firewall, folder: &Path) -> Switch {
+        let mut switch = Switch { folder: folder.to_owned(), ..Switch::default() };
+        for parts in firewall.tables.chunk_by(|one, next| one.backend == next.backend) {
+            let (program, text) = match &parts[0].backend {
+                Backend::Iptables(program) => {
+                    (program.as_str(), parts.iter().map(kept::of_iptables).collect())
+                }
+                Backend::Nft(listing) if is_replaced(firewall, &parts[0]) || is_kept(firewall, &parts[0]) => {
+                    ("nft", kept::of_nft(&Vec::from_iter(parts), listing))
+                }
+                Backend::Nft(_) => continue,
+            };
+            if !text.is_empty() {
+                let load = switch.add_script("nat", program, &text);
+                if !switch.nat.contains(&load) {
+                    switch.nat.push(load);
+                }
+            }
+        }
+        switch
+    }
+
+    /// Adds the steps for a firewall that is in force on this host. There are none if it denies nothing.
+    pub fn add_steps(
+        &mut self,
+        firewall: &Firewall,
+        system: &dyn System,
+        network: &HostNetwork,
+    ) -> Result<(), String> {
+        if !firewall.denies() {
+            return Ok(());
+        }
+        self.keep_nat_and_forwarding(network);
+        let has_firewalld = firewall.has_chain("filter_INPUT") || firewall.has_chain("INPUT_ZONES");
+        if has_firewalld {
+            self.step("systemctl disable firewalld");
+            self.step("systemctl mask firewalld");
+            self.step("systemctl kill --signal=KILL firewalld  # A normal stop would flush the rules of Docker and fail2ban.");
+        }
+        let has_own_iptables = self.open_iptables(firewall);
+        self.delete_tables(firewall);
+        if firewall.has_chain("ufw-user-input") {
+            self.disable_ufw(system)?;
+        }
+        let count = self.steps.len();
+        for (file, unit) in SAVED_RULES {
+            if Input::find(system, &[file])?.is_some()
+                && system.run("systemctl", &["is-enabled", unit], "").is_ok()
+            {
+                self.step(format!("systemctl disable {unit}"));
+            }
+        }
+        if has_own_iptables && self.steps.len() == count {
+            self.step("# If a script or a unit loads the rules of iptables at boot, remove it.");
+        }
+        if firewall.has_chain("sshguard") {
+            self.step("# The jump to the chain of sshguard ends at the next boot. Change its BACKEND to sshg-fw-nft-sets.");
+        }
+        if (has_firewalld || firewall.has_chain("ufw-user-input"))
+            && Input::find(system, &["/etc/fail2ban/jail.conf"])?.is_some()
+        {
+            self.step("# If the banaction of fail2ban is ufw or firewallcmd, change it to appliance, and restart fail2ban.");
+        }
+        Ok(())
+    }
+
+    fn keep_nat_and_forwarding(&mut self, network: &HostNetwork) {
+        if !self.nat.is_empty() {
+            let commands: String = self.nat.iter().map(|command| format!("ExecStart={command}\n")).collect();
+            let unit = format!(
+                "[Unit]\nDescription=NAT rules of the imported firewall\nDefaultDependencies=no\nAfter=local-fs.target nftables.service\n\
+                 Wants=network-pre.target\nBefore=network-pre.target\n\n[Service]\nType=oneshot\nRemainAfterExit=yes\n{commands}\n\
+                 [Install]\nWantedBy=multi-user.target\n"
+            );
+            let path = self.add_file(UNIT, &unit);
+            self.step(format!("systemctl enable {path}"));
+            if self.files.values().any(|text| text.contains("--match-set")) {
+                self.step(format!(
+                    "# The saved rules use ipset. Add an ExecStartPre that restores their sets to {path}."
+                ));
+            }
+            // The NAT rules of iptables stay in the kernel until the reboot.
+            self.steps.extend(self.nat.iter().filter(|command| command.starts_with("nft ")).cloned());
+        }
+        // firewalld and many scripts switch forwarding on. So does Docker, which then drops all that is not its own.
+        if network.forwards_ipv4 {
+            let ipv6 = if network.forwards_ipv6 { "net.ipv6.conf.all.forwarding = 1\n" } else { "" };
+            let path = self.add_file("60-forwarding.conf", &format!("net.ipv4.ip_forward = 1\n{ipv6}"));
+            self.step(format!("cp {path} /etc/sysctl.d/"));
+        }
+    }
+
+    /// Returns whether some of the rules do not come from ufw.
+    fn open_iptables(&mut self, firewall: &Firewall) -> bool {
+        let mut has_own = false;
+        for table in &firewall.tables {
+            let (Backend::Iptables(program), mut lines) = (&table.backend, String::new()) else { continue };
+            for (name, chain) in &table.chains {
+                if chain.base.is_some_and(|base| base.drops) {
+                    lines += &format!("-P {name} ACCEPT\n");
+                    has_own |= !firewall.has_chain("ufw-user-input");
+                }
+                for rule in chain
+                    .rules
+                    .iter()
+                    .filter(|rule| rule.owner.is_none() && matches!(rule.target, Target::Deny { .. }))
+                {
+                    lines += &format!("-D {name} {}\n", kept::without_position(&rule.origin.text, name));
+                    has_own |= !name.starts_with("ufw");
+                }
+            }
+            if !lines.is_empty() {
+                let load = self.add_script("off", program, &format!("*{}\n{lines}COMMIT\n", table.name));
+                self.step(load);
+            }
+        }
+        has_own
+    }
+
+    fn delete_tables(&mut self, firewall: &Firewall) {
+        let mut has_own = false;
+        for table in firewall.tables.iter().filter(|table| is_replaced(firewall, table)) {
+            let name = &table.name;
+            let is_shared = firewall.tables.iter().any(|other| {
+                matches!(&other.backend, Backend::Iptables(program) if
+                format!("{} {}", program.replace("tables-nft", ""), other.name) == *name)
+            });
+            let has_bans = table.rules().any(|rule| rule.owner.is_some());
+            // A table that firewalld owns can end with its process.
+            let mut commands = vec![format!("add table {name}; delete table {name}")];
+            if is_shared || has_bans {
+                let bases = table
+                    .chains
+                    .iter()
+                    .filter(|(chain, content)| content.base.is_some() && owner_of(chain).is_none());
+                commands = bases
+                    .map(|(chain, _)| format!("flush chain {name} {chain}; delete chain {name} {chain}"))
+                    .collect();
+            }
+            self.step(format!("nft {}", quoted(&commands.join("; "))));
+            has_own |= !name.contains("firewalld");
+        }
+        if has_own {
+            self.step("systemctl disable nftables  # Do not stop it, which would delete the tables of all programs.");
+        }
+    }
+
+    fn disable_ufw(&mut self, system: &dyn System) -> Result<(), String> {
+        if let Some(defaults) = Input::find(system, &["/etc/default/ufw"])? {
+            if defaults.setting("MANAGE_BUILTINS") == Some("yes") {
+                self.step("sed -i 's/^MANAGE_BUILTINS=.*/MANAGE_BUILTINS=no/' /etc/default/ufw");
+            }
+            if let Some(settings) = Input::find(system, &Vec::from_iter(defaults.setting("IPT_SYSCTL")))? {
+                self.step(format!(
+                    "cp {} /etc/sysctl.d/99-ufw.conf",
+                    quoted(&settings.path.to_string_lossy())
+                ));
+            }
+        }
+        self.step("ufw disable");
+        Ok(())
+    }
+
+    /// Returns the command that loads the script.
+    fn add_script(&mut self, name: &str, program: &str, text: &str) -> String {
+        let path = self.add_file(&format!("{name}.{program}"), text);
+        if program == "nft" {
+            format!("nft -f {path}")
+        } else {
+            format!("{program}-restore --noflush {path}")
+        }
+    }
+
+    /// Appends to a file, and returns its path for a shell.
+    fn add_file(&mut self, name: &str, text: &str) -> String {
+        let path = self.folder.join(name);
+        *self.files.entry(path.clone()).or_default() += text;
+        quoted(&path.to_string_lossy())
+    }
+
+    fn step(&mut self, line: impl Into<String>) {
+        let line = line.into();
+        if !self.steps.contains(&line) {
+            self.steps.push(line);
+        }
+    }
+}
+
+/// Whether a table of nftables ends with the switch. The tables of the user end together, because one unit loads them.
+fn is_replaced(firewall: &Firewall, table: &Table) -> bool {
+    let is_of_user = |table: &Table| {
+        let name = table.name.rsplit(' ').next().unwrap_or_default();
+        matches!(table.backend, Backend::Nft(_))
+            && owner_of(name).is_none()
+            && name != "firewalld"
+            && !name.ends_with(kept::SUFFIX)
+    };
+    table.name.ends_with(" firewalld")
+        || (is_of_user(table) && firewall.tables.iter().any(|other| is_of_user(other) && other.denies()))
+}
+
+/// Whether an earlier switch has saved this table, so that the new file needs it too.
+fn is_kept(firewall: &Firewall, table: &Table) -> bool {
+    let Some(original) = table.name.strip_suffix(kept::SUFFIX) else { return false };
+    !firewall.tables.iter().any(|other| other.name == original && is_replaced(firewall, other))
+}

@@ -1,0 +1,175 @@
+//! Files in, commands out. The end-to-end tests compare the results with the real firewalls.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use appliance_planner::text::rule_arguments;
+use expect_test::expect;
+
+use crate::{Host, System, read_file, translate};
+
+const RULES: &str = include_str!("../../../tests/data/import/rules.v4");
+
+struct Files<'a>(&'a [(&'a str, &'a str)]);
+
+impl System for Files<'_> {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let found = self.0.iter().find(|(name, _)| Path::new(name) == path);
+        found.map(|(_, text)| text.as_bytes().to_vec()).ok_or(io::ErrorKind::NotFound.into())
+    }
+
+    fn list(&self, _: &Path) -> io::Result<Vec<PathBuf>> {
+        Ok(self.0.iter().map(|(name, _)| name.into()).collect())
+    }
+
+    fn run(&self, _: &str, _: &[&str], _: &str) -> io::Result<String> {
+        Err(io::ErrorKind::NotFound.into())
+    }
+}
+
+/// Imports the first file.
+fn import(files: &[(&str, &str)], skipped: &str) -> Result<String, String> {
+    let host = Host {
+        to: "h".to_owned(),
+        ssh_ports: [22].into(),
+        is_whole_cluster: true,
+        skipped: [skipped.to_owned()].into(),
+        ..Host::default()
+    };
+    let import = translate(&read_file(&Files(files), Path::new(files[0].0))?, &host)?;
+    let mut lines =
+        Vec::from_iter(import.protect.ssh_from.map(|from| format!("ssh from {}", from.join(","))));
+    lines.extend(import.batch.block.iter().map(|block| format!("block {}", block.addresses.join(","))));
+    lines.extend(import.batch.deny.iter().map(|rule| rule_arguments("deny", rule).join(" ")));
+    lines.extend(import.batch.allow.iter().map(|rule| rule_arguments("allow", rule).join(" ")));
+    lines.extend(import.batch.ingress.iter().map(|rule| serde_json::json!(rule).to_string()));
+    Ok(lines.join("\n"))
+}
+
+fn of_rules(rules: &str, skipped: &str) -> Result<String, String> {
+    let text = format!(
+        "*filter\n:INPUT DROP\n:FORWARD DROP\n:a -\n{rules}\n-A INPUT -p tcp --dport 22 -j ACCEPT\nCOMMIT\n"
+    );
+    import(&[("rules.v4", &text)], skipped)
+}
+
+#[test]
+fn usual_rules_become_commands_however_the_file_is_saved() {
+    let clean = import(&[("rules.v4", RULES)], "").unwrap();
+    expect![[r#"
+        ssh from 192.0.2.0/25,::/0
+        allow 8443/tcp --on eth0 --from 0.0.0.0/0 --to h --comment published
+        allow 9100/tcp --from 192.0.2.0/25 --to h
+        allow 80/tcp --from 0.0.0.0/0 --to h --comment the shop
+        allow 443/tcp --from 0.0.0.0/0 --to h --comment the shop
+        allow 53/udp --on wg* --from 0.0.0.0/0 --to h --limit 5/1s
+        allow any --from ::/0 --to h
+        allow any --forward --from ::/0 --at h"#]]
+    .assert_eq(&clean);
+    for text in [
+        RULES.replace('\n', " \r\n"),
+        format!("\u{feff}{RULES}"),
+        RULES.replace("-A ", "# a\n\n[3:120] -A\t"),
+    ] {
+        assert_eq!(import(&[("rules.v4", &text)], "").unwrap(), clean);
+    }
+}
+
+#[test]
+fn only_an_address_that_is_denied_everywhere_becomes_a_block() {
+    let rules = "-A INPUT -s 203.0.113.7 -j DROP";
+    assert!(of_rules(rules, "").unwrap().starts_with("block 203.0.113.7"));
+    for exception in ["-A FORWARD -j ACCEPT", "-A INPUT -p icmp -j ACCEPT"] {
+        assert!(!of_rules(&format!("{exception}\n{rules}"), "").unwrap().contains("block"));
+    }
+}
+
+#[test]
+fn unknown_match_stops_the_import_only_if_it_can_change_a_verdict() {
+    let plain = of_rules("", "");
+    for harmless in [
+        "-m mark --mark 1 -j LOG",
+        "-p udp -m ttl --ttl-eq 1 -j DROP",
+        "-i lo -m mark --mark 1 -j ACCEPT",
+        "-m mark --mark 1 -j a",
+    ] {
+        assert_eq!(of_rules(&format!("-A INPUT {harmless}"), ""), plain, "{harmless}");
+    }
+    for decisive in [
+        "-m mark --mark 1 -j ACCEPT",
+        "-m connlimit --connlimit-above 3 -j DROP",
+        "-m time -j RETURN",
+        "-j NFQUEUE",
+        "-s a.example -j ACCEPT",
+    ] {
+        let rule = format!("-A INPUT {decisive}");
+        let error = of_rules(&rule, "").unwrap_err();
+        assert!(error.contains(&format!("rules.v4:5: {rule}")), "{error}");
+        assert_eq!(of_rules(&rule, error.split_whitespace().last().unwrap()), plain);
+    }
+}
+
+#[test]
+fn rules_of_programs_stay_with_them_and_open_nothing() {
+    let text = "*raw
+        -A PREROUTING -d 172.17.0.2/32 ! -i docker0 -j DROP
+        COMMIT
+        *filter
+        :INPUT DROP
+        :FORWARD DROP
+        :ts-forward -
+        :KUBE-FORWARD -
+        :DOCKER-BLOCK -
+        :DOCKER -
+        -A FORWARD -j ts-forward
+        -A FORWARD -j KUBE-FORWARD
+        -A FORWARD -j DOCKER-BLOCK
+        -A FORWARD -j DOCKER
+        -A ts-forward -m mark --mark 0x40000/0xff0000 -j ACCEPT
+        -A KUBE-FORWARD -m mark --mark 0x4000/0x4000 -j ACCEPT
+        -A DOCKER-BLOCK -i eth0 -j DROP
+        -A DOCKER -d 172.17.0.2/32 -o docker0 -p tcp --dport 80 -j ACCEPT
+        COMMIT
+        *nat
+        :DOCKER -
+        -A PREROUTING -j DOCKER
+        -A DOCKER ! -i docker0 -p tcp --dport 8080 -j DNAT --to-destination 172.17.0.2:80
+        COMMIT";
+    let result = import(&[("rules.v4", text)], "").unwrap();
+    assert!(
+        result.contains("deny 8080/tcp --on eth0") && result.contains("allow 8080/tcp --from"),
+        "{result}"
+    );
+    assert!(result.contains("allow any --forward --on tailscale0"), "{result}");
+    assert!(!result.contains("172.17.0.2"), "{result}");
+}
+
+#[test]
+fn limit_keeps_its_rate() {
+    let result =
+        of_rules("-A INPUT -p tcp --dport 80 -m limit --limit 100/s --limit-burst 150 -j ACCEPT", "")
+            .unwrap();
+    assert!(result.contains("--limit 200/2s"), "{result}");
+}
+
+#[test]
+fn bad_files_are_refused_with_their_cause() {
+    for (text, cause) in [
+        ("#!/bin/sh\n$IPT -F\n", "shell script"),
+        ("iptables -A INPUT -j DROP\n", "shell script"),
+        ("", "has no rules"),
+        ("*filter\n:INPUT DROP\n", "may be cut off"),
+        ("*filter\n-A INPUT -j a\n-A a -j DROP\nCOMMIT", "f:3"),
+        ("*filter\n:a -\n-A INPUT -j a\n-A a -j a\nCOMMIT", "a loop"),
+        ("*filter\n-A INPUT -p tcp –dport 22 -j ACCEPT\nCOMMIT", "replaced a hyphen"),
+        ("include \"f\"", "a loop"),
+        ("include \"g\"", "does not exist"),
+        ("<zone><port port='1; flush ruleset' protocol='tcp'/></zone>", "no valid value"),
+        ("<zone>\n<service name='a'/></zone>", "f:2: <service>: services/a.xml"),
+        ("<service/>", "no <zone>"),
+        (&"<zone>".repeat(100_000), "levels"),
+    ] {
+        let error = import(&[("f", text)], "").unwrap_err();
+        assert!(error.contains(cause), "{cause}: {error}");
+    }
+}

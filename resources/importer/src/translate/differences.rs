@@ -1,0 +1,127 @@
+//! Where the import differs from the other firewall on purpose. Each difference leaves a note.
+
+use appliance_resources::always_open::DHCP;
+use appliance_resources::packet::UDP;
+use appliance_resources::protection::{Bridge, DNS_PORT};
+
+use super::decision::{Decision, Direction, Verdict, reached};
+use super::hooks;
+use super::host::Findings;
+use super::walk::Route;
+use crate::model::family::Family;
+use crate::model::firewall::{Firewall, Phase};
+use crate::model::interfaces;
+use crate::model::packets::Field;
+use crate::model::ranges::Ranges;
+
+/// These hold for each import.
+pub(super) const ALWAYS: [&str; 3] = [
+    "The cluster's ports (by default 2380/tcp and 6443/tcp), lo, the DHCP client, IGMP and neighbour discovery are always open.",
+    "Of the rules for ICMP, only those for ping are imported. Errors about a connection pass, and invalid packets are dropped.",
+    "Log rules are left out. `appliance ctl drops` shows what is denied.",
+];
+
+/// ufw admits these on each host.
+const MULTICAST_SERVICES: [(&str, u16); 2] = [("mDNS", 5353), ("SSDP", 1900)];
+
+/// Changes the decisions of a route, and notes what a protected host does otherwise.
+pub(super) fn apply(
+    firewall: &Firewall,
+    route: &Route<'_>,
+    decisions: &mut Vec<Decision>,
+    findings: &mut Findings,
+) -> Result<(), String> {
+    match route.direction {
+        Direction::Incoming => omit_unused_multicast(route, decisions, findings),
+        Direction::Outgoing => {
+            let queries = route.packets.with_port(UDP, DNS_PORT);
+            if reached(decisions.iter().filter(|one| one.packets.overlaps(&queries)), &queries)
+                .into_iter()
+                .any(Decision::denies)
+            {
+                findings.note("Outgoing DNS is always open: over UDP to any server, and over TCP to the resolvers of the host.");
+            }
+        }
+        Direction::Forwarded if firewall.has_chain("DOCKER") => {
+            admit_later_networks(route, decisions, findings)
+        }
+        Direction::Forwarded => {}
+    }
+    omit_dhcp(route, decisions);
+    if decisions.iter().any(|decision| matches!(decision.verdict, Verdict::Allow(Some(_)))) {
+        findings.note(
+            "A limit such as 6/30s admits six connections at once and then one every five seconds, counts each port for itself, and drops \
+             the others.",
+        );
+    }
+    // Docker admits the responses only at its bridges, which is enough for its connections.
+    if route.direction == Direction::Forwarded && firewall.has_chain("DOCKER") {
+        return Ok(());
+    }
+    let responses = hooks::decide(
+        firewall,
+        &Route { phase: Phase::Response, ..route.clone() },
+        &mut Findings::default(),
+    )?;
+    if let Some(denial) = responses.iter().find(|decision| decision.denies())
+        && decisions.iter().any(Decision::allows)
+    {
+        findings.note(format!(
+            "Responses always pass, so an allowed port opens if only its responses were denied, as by {}",
+            denial.origin
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn note_owners(firewall: &Firewall, findings: &mut Findings) {
+    for owner in firewall.tables.iter().flat_map(|table| table.rules()).filter_map(|rule| rule.owner) {
+        findings.note(format!("The rules of {owner} stay with it, so what they deny is not imported."));
+    }
+    if firewall.has_chain("DOCKER") {
+        findings.note("Containers reach the published ports, and DNS and DHCP of the host. Other machines do not reach their own addresses.");
+    }
+}
+
+fn omit_dhcp(route: &Route<'_>, decisions: &mut Vec<Decision>) {
+    for dhcp in DHCP.iter().filter(|dhcp| dhcp.is_ipv4 == (route.family == Family::V4)) {
+        let mut packets = route.packets.with_port(UDP, dhcp.destination);
+        if let Some(port) = dhcp.source {
+            packets[Field::SourcePort] = Ranges::of([port]);
+        }
+        if route.direction == if dhcp.is_ingress { Direction::Incoming } else { Direction::Outgoing } {
+            decisions.retain(|decision| !packets.covers(&decision.packets));
+        }
+    }
+}
+
+fn omit_unused_multicast(route: &Route<'_>, decisions: &mut Vec<Decision>, findings: &mut Findings) {
+    let Some(used) = &route.host.udp_ports else { return };
+    for (name, port) in MULTICAST_SERVICES.into_iter().filter(|(_, port)| !used.contains(port)) {
+        let (packets, count) = (
+            route.packets.with_port(UDP, port).with(Field::Destination, route.family.multicast()),
+            decisions.len(),
+        );
+        decisions.retain(|decision| !(decision.allows() && packets.covers(&decision.packets)));
+        if decisions.len() < count {
+            findings.note(format!(
+                "The rule for multicast {name} is left out, because nothing listens on {port}/udp."
+            ));
+        }
+    }
+}
+
+/// Docker gives each new network a bridge with a random name, and admits it in its own rules.
+fn admit_later_networks(route: &Route<'_>, decisions: &mut Vec<Decision>, findings: &mut Findings) {
+    if !decisions.last().is_some_and(Decision::denies) {
+        return;
+    }
+    if route.host.network.interfaces.keys().any(|name| name.starts_with("br-") && Bridge::of(name).is_none())
+    {
+        return findings
+            .note("Each network that Docker creates later needs `allow any --forward --on BRIDGE`.");
+    }
+    findings.note("Forwarding from br-* is allowed, for the networks that Docker creates later.");
+    let packets = route.packets.with(Field::Arriving, interfaces::matching("br-*"));
+    decisions.insert(decisions.len() - 1, Decision::new(packets, Verdict::ALLOW));
+}

@@ -1,0 +1,54 @@
+//! What the translation needs to know beside the rules, and what it has to tell.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use appliance_resources::network::HostNetwork;
+
+use crate::model::firewall::Origin;
+
+/// Upper limit for the rules that the jumps, returns and tables of a firewall expand to.
+const EXPANDED_MAX: usize = 2_000_000;
+
+/// The host of the import, and the options of the user.
+#[derive(Debug, Default)]
+pub struct Host {
+    /// The hosts that get the rules, as for `--to`.
+    pub to: String,
+    /// The network of the host.
+    pub network: HostNetwork,
+    /// The ports of its SSH server.
+    pub ssh_ports: BTreeSet<u16>,
+    /// The UDP ports on which it listens. `None` if they are not known.
+    pub udp_ports: Option<BTreeSet<u16>>,
+    /// Whether all hosts of the cluster get the rules. Only then a block means the same as a rule.
+    pub is_whole_cluster: bool,
+    /// The ids of the unknown rules to leave out.
+    pub skipped: BTreeSet<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Findings {
+    /// The differences between the two firewalls.
+    pub(super) notes: BTreeSet<String>,
+    /// The rules that are not understood, and can change a verdict.
+    pub(super) unknown: BTreeSet<Rc<Origin>>,
+    expanded: usize,
+}
+
+impl Findings {
+    pub(super) fn note(&mut self, text: impl Into<String>) {
+        self.notes.insert(text.into());
+    }
+
+    /// Counts the rules that `origin` expands to.
+    pub(super) fn count(&mut self, rules: usize, origin: &Origin) -> Result<(), String> {
+        self.expanded += rules;
+        if self.expanded > EXPANDED_MAX {
+            return Err(origin.error(format!(
+                "here the firewall expands to more than {EXPANDED_MAX} rules; use sets and fewer jumps"
+            )));
+        }
+        Ok(())
+    }
+}

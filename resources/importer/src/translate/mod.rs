@@ -1,0 +1,151 @@
+//! From tables and chains to `protect` with its rules. Each direction and IP version is translated on its own.
+//!
+//! 1. [`walk`] follows the jumps of a base chain, and [`hooks`] combines the chains into one list of [`decision`]s.
+//! 2. [`published`] adds those for DNAT, and [`differences`] makes the intended changes.
+//! 3. [`blocks`] and [`ssh`] take out what comes before all our rules, and [`simplify`] what changes nothing.
+//! 4. [`commands`] takes what needs no order, and the rest is [`ordered`].
+
+mod blocks;
+mod commands;
+mod decision;
+mod differences;
+mod hooks;
+pub(crate) mod host;
+mod lists;
+mod merge;
+mod ordered;
+mod published;
+mod services;
+mod simplify;
+mod ssh;
+mod walk;
+
+use appliance_resources::command::{BatchSpec, ProtectSpec};
+
+use self::commands::Commands;
+use self::decision::{Decision, Direction, Verdict};
+use self::host::{Findings, Host};
+use self::lists::Lists;
+use self::published::Published;
+use self::walk::Route;
+use crate::model::family::Family;
+use crate::model::firewall::{Firewall, Phase};
+use crate::model::packets::Packets;
+
+/// Unknown rules that an error names.
+const NAMED_MAX: usize = 20;
+
+const DIRECTIONS: [Direction; 3] = [Direction::Incoming, Direction::Outgoing, Direction::Forwarded];
+
+/// Another firewall in our terms.
+#[derive(Debug)]
+pub struct Import {
+    /// The options of `protect`, without hosts and rules.
+    pub protect: ProtectSpec,
+    /// The rules.
+    pub batch: BatchSpec,
+    /// Where the result differs from the other firewall, as sentences.
+    pub differences: Vec<String>,
+    /// Whether the other firewall denies the connections to the host that no rule names.
+    pub filters_incoming: bool,
+}
+
+/// Fails if a rule is not understood and can change a verdict.
+pub fn translate(firewall: &Firewall, host: &Host) -> Result<Import, String> {
+    let (mut findings, mut filters_incoming) = (Findings::default(), false);
+    let mut all: [[Vec<Decision>; 2]; 3] = Default::default();
+    for family in Family::ALL {
+        let route = |direction| Route {
+            host,
+            family,
+            direction,
+            phase: Phase::New,
+            publisher: None,
+            packets: Packets::all(family),
+            translated: Default::default(),
+        };
+        let published = Published::find(firewall, &route(Direction::Incoming), &mut findings)?;
+        for (direction, first) in
+            DIRECTIONS.into_iter().zip([published.incoming, Vec::new(), published.forwarded])
+        {
+            let mut decisions = hooks::decide(firewall, &route(direction), &mut findings)?;
+            if direction == Direction::Incoming && decisions.last().is_some_and(Decision::denies) {
+                filters_incoming = true;
+            } else if direction == Direction::Incoming {
+                findings.note(format!(
+                    "The other firewall leaves the ports without a rule open for {}, and so does the result.",
+                    family.select("IPv4", "IPv6")
+                ));
+            }
+            differences::apply(firewall, &route(direction), &mut decisions, &mut findings)?;
+            all[direction as usize][family as usize] = [first, decisions].concat();
+        }
+    }
+    refuse_unknown(&findings)?;
+    differences::note_owners(firewall, &mut findings);
+    let (protect, batch) = express(all, host, &mut findings)?;
+    let notes = findings.notes.into_iter().chain(firewall.notes.iter().cloned());
+    Ok(Import {
+        protect,
+        batch,
+        differences: notes.chain(differences::ALWAYS.map(str::to_owned)).collect(),
+        filters_incoming,
+    })
+}
+
+fn express(
+    mut all: [[Vec<Decision>; 2]; 3],
+    host: &Host,
+    findings: &mut Findings,
+) -> Result<(ProtectSpec, BatchSpec), String> {
+    let [incoming, _, forwarded] = &mut all;
+    let mut batch = BatchSpec {
+        to: host.to.clone(),
+        block: blocks::extract(incoming, forwarded, host),
+        ..BatchSpec::default()
+    };
+    let mut protect = ProtectSpec::default();
+    ssh::extract(incoming, host, &mut protect, findings);
+
+    let (mut commands, mut lists) = (Commands::default(), Lists::new(host.to.clone()));
+    for (direction, mut both) in DIRECTIONS.into_iter().zip(all) {
+        let is_closed = direction == Direction::Incoming
+            || both.iter().any(|decisions| decisions.last().is_some_and(Decision::denies));
+        let (usual, state) = if is_closed { (Verdict::DROP, "closed") } else { (Verdict::ALLOW, "open") };
+        for (family, decisions) in Family::ALL.into_iter().zip(&mut both) {
+            let needed = simplify::simplify(
+                std::mem::take(decisions),
+                &Packets::all(family),
+                direction,
+                usual,
+                findings,
+            )?;
+            *decisions = commands.take(needed, family, direction);
+        }
+        let rules = ordered::rules(&both, direction, &mut lists);
+        match direction {
+            Direction::Incoming => batch.ingress = rules,
+            Direction::Outgoing => (batch.egress, protect.outgoing) = (rules, Some(state.to_owned())),
+            Direction::Forwarded => (batch.forwarded, protect.forward) = (rules, Some(state.to_owned())),
+        }
+    }
+    commands.write(&mut lists, &mut batch);
+    batch.lists = lists.into_specs();
+    Ok((protect, batch))
+}
+
+fn refuse_unknown(findings: &Findings) -> Result<(), String> {
+    if findings.unknown.is_empty() {
+        return Ok(());
+    }
+    let mut text = "nothing was changed, because these rules can change a verdict, and have a match, a set or a target that the import \
+        does not know:\n"
+        .to_owned();
+    for origin in findings.unknown.iter().take(NAMED_MAX) {
+        text += &format!("  {origin}\n    To import the others without it: --skip {}\n", origin.id());
+    }
+    if findings.unknown.len() > NAMED_MAX {
+        text += &format!("  and {} more", findings.unknown.len() - NAMED_MAX);
+    }
+    Err(text)
+}

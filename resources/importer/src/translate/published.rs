@@ -1,0 +1,147 @@
+//! Ports that DNAT publishes. The other firewall filters them after the translation, and a protected host before it.
+
+use std::collections::BTreeMap;
+
+use appliance_resources::protection::Bridge;
+
+use super::decision::{Decision, Decisions, Direction, Kind, Verdict};
+use super::host::Findings;
+use super::walk::{Route, Walk};
+use super::{hooks, services};
+use crate::model::firewall::{Firewall, Hook, Phase, Translation};
+use crate::model::interfaces;
+use crate::model::packets::{Field, Packets};
+use crate::model::ranges::Ranges;
+
+/// The decisions that come before all others of their direction.
+#[derive(Default)]
+pub(super) struct Published {
+    pub(super) incoming: Vec<Decision>,
+    pub(super) forwarded: Vec<Decision>,
+}
+
+impl Published {
+    /// `route` is that of all incoming connections.
+    pub(super) fn find(
+        firewall: &Firewall,
+        route: &Route<'_>,
+        findings: &mut Findings,
+    ) -> Result<Published, String> {
+        let mut published = Published::default();
+        for (table, chain, base) in hooks::base_chains(firewall, route, Hook::Prerouting)
+            .into_iter()
+            .filter(|(_, _, base)| base.is_nat)
+        {
+            let mut exempt = Decisions::default();
+            for decision in Walk::new(route, table, base, findings).chain(chain, 0)? {
+                match decision.verdict {
+                    Verdict::Allow(None) if decision.doubt.is_none() => exempt.push(decision),
+                    Verdict::Translate(to)
+                        if decision.doubt.is_none() && has_known_port(&decision.packets, to) =>
+                    {
+                        let mut parts = vec![decision.packets.clone()];
+                        for earlier in exempt.overlapping(&decision.packets) {
+                            parts = parts.iter().flat_map(|part| part.without(&earlier.packets)).collect();
+                            findings.count(parts.len(), &earlier.origin)?;
+                        }
+                        for part in parts {
+                            published.add(firewall, route, &decision.with(part), to, findings)?;
+                        }
+                    }
+                    _ => findings.unknown.extend([decision.doubt.unwrap_or(decision.origin)]),
+                }
+            }
+        }
+        Ok(published)
+    }
+
+    fn add(
+        &mut self,
+        firewall: &Firewall,
+        arrival: &Route<'_>,
+        nat: &Decision,
+        to: Translation,
+        findings: &mut Findings,
+    ) -> Result<(), String> {
+        let (family, destinations) = (arrival.family, &nat.packets[Field::Destination]);
+        let mut own = arrival.host.network.links().filter_map(|(_, net)| family.number(net.addr()));
+        let is_at_host = destinations.has(0_u8) || own.any(|address| destinations.has(address));
+        // These are the addresses of services, which change all the time.
+        if !is_at_host && nat.owner().is_some() {
+            return Ok(());
+        }
+        let route = translated_route(arrival, nat, to);
+        let is_forwarded = route.direction == Direction::Forwarded;
+        for decision in hooks::decide(firewall, &route, findings)? {
+            if decision.allows() && is_forwarded {
+                let ports = services::names(&decision.packets).unwrap_or_default().join(",");
+                findings.note(format!(
+                    "{ports} is published, and stays open at the addresses of this host. Ports that you publish later need `allow`."
+                ));
+                let mut packets = decision.packets.clone();
+                for (field, value) in route.translated.iter().filter(|(field, _)| **field != Field::Leaving) {
+                    packets[*field] = Ranges::of([*value]);
+                }
+                if !is_at_host {
+                    findings.note(format!(
+                        "Clients can also reach the target of this rule directly: {}",
+                        nat.origin.text
+                    ));
+                }
+                self.forwarded.push(Decision {
+                    kind: if is_at_host { Kind::Published } else { Kind::Explicit },
+                    ..decision.with(packets)
+                });
+            }
+            let comment = decision.allows().then(|| nat.comment.clone().unwrap_or("published".into()));
+            self.incoming.push(Decision { comment, kind: Kind::Remainder, ..decision });
+        }
+        Ok(())
+    }
+}
+
+/// With a range as the target, the kernel keeps a port that is within it.
+fn has_known_port(packets: &Packets, to: Translation) -> bool {
+    to.ports.is_none_or(|(first, last)| {
+        first == last || Ranges::new([(first, last)]).covers(&packets[Field::Port])
+    })
+}
+
+fn translated_route<'a>(arrival: &Route<'a>, nat: &Decision, to: Translation) -> Route<'a> {
+    let mut route = Route {
+        phase: Phase::Translated,
+        publisher: nat.owner(),
+        packets: nat.packets.clone(),
+        translated: BTreeMap::new(),
+        ..arrival.clone()
+    };
+    route
+        .translated
+        .extend(to.ports.filter(|(first, last)| first == last).map(|(port, _)| (Field::Port, port)));
+    let Some(number) = to.address else { return route };
+    route.translated.insert(Field::Destination, number);
+    let (network, address) = (&arrival.host.network, arrival.family.address(number));
+    if network.is_own(address) || address.is_loopback() {
+        return route;
+    }
+    route.direction = Direction::Forwarded;
+    let mut leaving = network.leaving(None, address, address).first().map(|name| (*name).to_owned());
+    // Docker does not translate for its bridges, whose containers reach the port through its proxy.
+    let excepted = interfaces::patterns(&nat.packets[Field::Arriving].complement());
+    if nat.owner().is_some()
+        && excepted.iter().all(|name| Bridge::of(name).is_some() || Some(name) == leaving.as_ref())
+    {
+        route.packets[Field::Arriving] = Ranges::all();
+    }
+    // A file can come from a host with other routes.
+    if nat.owner().is_some()
+        && let Some((_, rest)) = nat.origin.text.split_once("! -i ")
+    {
+        leaving = rest.split(' ').next().map(str::to_owned);
+    }
+    route.translated.insert(
+        Field::Leaving,
+        leaving.and_then(|name| interfaces::parse(&name, '*')).map_or(0, |(name, _)| name),
+    );
+    route
+}

@@ -1,0 +1,134 @@
+//! Reduces a list of decisions to those that a protected host needs, in a form that our rules can express.
+
+use appliance_resources::packet::{TCP, UDP};
+
+use super::decision::{Decision, Decisions, Direction, Kind, Verdict};
+use super::host::Findings;
+use super::services::PROTOCOLS_MAX;
+use super::{hooks, merge};
+use crate::model::interfaces;
+use crate::model::packets::{Field, PING, Packets};
+use crate::model::ranges::Ranges;
+
+/// Upper limit for exceptions within exceptions.
+const EXCEPTIONS_MAX: usize = 32;
+
+/// `all` are the packets of the IP version. `usual` is what the host does without a rule.
+pub(super) fn simplify(
+    decisions: Vec<Decision>,
+    all: &Packets,
+    direction: Direction,
+    usual: Verdict,
+    findings: &mut Findings,
+) -> Result<Vec<Decision>, String> {
+    let mut defaults = vec![Decision::new(all.clone(), usual)];
+    if direction == Direction::Incoming {
+        defaults.push(Decision::new(all.with(Field::Protocol, Ranges::of([PING])), Verdict::ALLOW));
+    }
+    let mut later = Decisions::from_iter(defaults.clone());
+    for decision in needed(decisions, &defaults, direction, findings).into_iter().rev() {
+        add_without_negation(&mut later, decision, all, 0, findings)?;
+    }
+    Ok(merge::neighbours(needed(later.into_reversed(), &defaults, direction, findings)))
+}
+
+/// The decisions that change the result. `defaults` follow them, and are in reverse order.
+fn needed(
+    decisions: Vec<Decision>,
+    defaults: &[Decision],
+    direction: Direction,
+    findings: &mut Findings,
+) -> Vec<Decision> {
+    let mut earlier = Decisions::from_iter(hooks::reachable(decisions));
+    let mut later = Decisions::from_iter(defaults.iter().cloned());
+    let (ping, transport) = (Ranges::of([PING]), Ranges::of([TCP, UDP]));
+    while let Some(mut decision) = earlier.pop() {
+        // Most firewalls decide about ping first, so that it never gets here.
+        let is_decided = |next: &Decision| {
+            next.packets[Field::Protocol] == ping
+                && next.packets.and(&decision.packets).is_some_and(|common| earlier.covers(&common))
+        };
+        let mut different = later.following(&decision.packets);
+        different.retain(|next| !next.verdict.is_like(decision.verdict) && !is_decided(next));
+        if decision.kind == Kind::Published {
+            different.retain(|next| next.packets != defaults[0].packets);
+        }
+        let protocols = Ranges::union(different.iter().map(|next| &next.packets[Field::Protocol]));
+        if !is_worth_keeping(&decision, direction, &earlier, &later) {
+            let narrower = [&ping, &transport]
+                .into_iter()
+                .find(|narrower| decision.denies() && narrower.covers(&protocols));
+            let is_reduced = protocols.is_empty()
+                || narrower.is_some_and(|narrower| !narrower.covers(&decision.packets[Field::Protocol]));
+            if is_reduced && decision.verdict == (Verdict::Deny { rejects: true }) {
+                findings.note("Connections that no rule names are dropped, and not rejected.");
+            }
+            if protocols.is_empty() {
+                continue;
+            }
+            // With fewer protocols, a denial does not depend on its place after the rule for ping.
+            if let Some(narrower) = narrower {
+                decision.packets[Field::Protocol] = decision.packets[Field::Protocol].and(narrower);
+            }
+        }
+        later.push(decision);
+    }
+    let mut decisions = later.into_reversed();
+    decisions.truncate(decisions.len() - defaults.len());
+    decisions
+}
+
+/// Whether the user expects the rule even if the default does the same.
+fn is_worth_keeping(
+    decision: &Decision,
+    direction: Direction,
+    earlier: &Decisions,
+    later: &Decisions,
+) -> bool {
+    let packets = &decision.packets;
+    if decision.kind != Kind::Explicit || direction == Direction::Forwarded {
+        return false;
+    }
+    if decision.denies() {
+        !earlier.overlapping(packets).any(Decision::allows)
+    } else {
+        decision.comment.is_some() && !later.following(packets).iter().any(|next| next.denies())
+    }
+}
+
+/// Our rules cannot exclude interfaces or several protocols. So the decision gets them too, and copies of the later decisions for
+/// them come before it.
+fn add_without_negation(
+    later: &mut Decisions,
+    decision: Decision,
+    all: &Packets,
+    depth: usize,
+    findings: &mut Findings,
+) -> Result<(), String> {
+    findings.count(1, &decision.origin)?;
+    if depth == EXCEPTIONS_MAX {
+        return Err(decision.origin.error("its interfaces have too many exceptions"));
+    }
+    let mut wide = decision.packets.clone();
+    for field in [Field::Arriving, Field::Leaving] {
+        wide[field] = interfaces::widened(&wide[field]);
+    }
+    if wide[Field::Protocol].values().count() > PROTOCOLS_MAX {
+        wide[Field::Protocol] = all[Field::Protocol].clone();
+    }
+    let mut exceptions = Vec::new();
+    for excepted in wide.without(&decision.packets) {
+        exceptions.extend(later.following(&excepted).into_iter().filter_map(|next| next.within(&excepted)));
+    }
+    later.push(decision.with(wide));
+    for exception in exceptions.into_iter().rev() {
+        add_without_negation(
+            later,
+            Decision { kind: Kind::Remainder, ..exception },
+            all,
+            depth + 1,
+            findings,
+        )?;
+    }
+    Ok(())
+}

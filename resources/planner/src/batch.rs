@@ -1,0 +1,157 @@
+//! Many rules in the revision of a `protect`. They are written as by their commands, but not compared with each other.
+
+use std::collections::BTreeSet;
+
+use appliance_resources::command::{BatchSpec, WarningReason};
+use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
+use appliance_resources::protection::{FORWARD_TIER, IMPORTED, short_hash};
+use appliance_resources::{
+    AnyResource, GlobalNetworkPolicy, Kind, PolicySpec, PolicyType, ResourceKey, Rule, Selector,
+};
+
+use crate::block::Block;
+use crate::fleet::{Fleet, Host};
+use crate::list::{self, List, Purpose};
+use crate::peers::Peers;
+use crate::plan::{Plan, metadata};
+use crate::rule::{FORWARD_TIER_ORDER, Rules, add_tier};
+use crate::source::{PlanError, Source};
+use crate::text::{NAMED_MAX, first_names, slug};
+
+/// The order of the first such policy. It comes before all rules of `allow`.
+const ORDER: f64 = 10_000.0;
+
+/// More rules in one direction go on in another policy.
+const RULES_PER_POLICY: usize = 1_000;
+
+#[derive(Debug)]
+pub(crate) struct Batch {
+    to: Peers,
+    lists: Vec<List>,
+    pub(crate) rules: Vec<Rules>,
+    pub(crate) blocks: Vec<Block>,
+    ingress: Vec<Rule>,
+    egress: Vec<Rule>,
+    forwarded: Vec<Rule>,
+}
+
+impl Batch {
+    /// The caller adds the rules and blocks.
+    pub(crate) fn new(spec: &BatchSpec) -> Result<Batch, String> {
+        let mut lists = Vec::new();
+        for list in &spec.lists {
+            lists.push(List::parse(
+                list::parse_name(&list.name).map_err(|why| format!("list {why}"))?,
+                &list.addresses,
+            )?);
+        }
+        Ok(Batch {
+            to: Peers::parse("--to", std::slice::from_ref(&spec.to))?,
+            lists,
+            rules: Vec::new(),
+            blocks: Vec::new(),
+            ingress: spec.ingress.clone(),
+            egress: spec.egress.clone(),
+            forwarded: spec.forwarded.clone(),
+        })
+    }
+
+    /// Adds to the plan that protects these hosts.
+    pub(crate) fn plan(&self, fleet: &Fleet<'_>, hosts: &[&Host], plan: &mut Plan) -> Result<(), PlanError> {
+        for block in &self.blocks {
+            let Plan { steps, messages, warnings, .. } = block.plan(fleet.source, fleet.now)?;
+            plan.steps.extend(steps);
+            plan.messages.extend(messages);
+            warnings.into_iter().for_each(|warning| plan.warn(warning.reason, warning.message));
+        }
+        for list in &self.lists {
+            list.replace(fleet.source, plan, Purpose::Rules)?;
+        }
+        let names: Vec<&str> = self.lists.iter().map(|list| list.name.as_str()).collect();
+        for rules in &self.rules {
+            rules.write(fleet.source, plan, &names, fleet.now, false)?;
+        }
+        self.write_ordered(fleet.source, plan)?;
+        // Rules share their tiers.
+        let mut keys = BTreeSet::new();
+        plan.steps.retain(|step| keys.insert(step.key.clone()));
+        warn_of_other_policies(fleet, hosts, &keys, plan);
+        Ok(())
+    }
+
+    fn write_ordered(&self, source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
+        let selector = self
+            .to
+            .host_selector(source)?
+            .ok_or_else(|| "--to takes only hosts, labels and `all`".to_owned())?;
+        let id = format!("{}-{}", slug(&self.to.values().join(" ")), short_hash(&selector));
+        if !self.forwarded.is_empty() {
+            add_tier(source, plan, FORWARD_TIER, FORWARD_TIER_ORDER)?;
+        }
+        let own = parts(&self.ingress, &self.egress)
+            .map(|spec| PolicySpec { tier: DEFAULT_TIER.to_owned(), ..spec });
+        let forwarded = parts(&self.forwarded, &[]).map(|spec| PolicySpec {
+            tier: FORWARD_TIER.to_owned(),
+            apply_on_forward: true,
+            ..spec
+        });
+        let mut unused = source.list(Kind::GlobalNetworkPolicy, &format!("{IMPORTED}={id}"))?;
+        for (spec, number) in own.zip(1..).chain(forwarded.zip(1..)) {
+            let name =
+                format!("imported-{}{id}-{number}", if spec.apply_on_forward { "forward-" } else { "" });
+            let stored = source.get(&ResourceKey::global(Kind::GlobalNetworkPolicy, &name))?;
+            unused.retain(|policy| policy.meta().name != name);
+            let mut metadata = metadata(&name, stored.as_ref());
+            metadata.labels.insert(IMPORTED.to_owned(), id.clone());
+            let spec =
+                PolicySpec { selector: selector.clone(), order: Some(ORDER + f64::from(number)), ..spec };
+            if plan.put(GlobalNetworkPolicy { metadata, spec }.into(), stored.as_ref()) && stored.is_some() {
+                plan.warn(WarningReason::Replaced, format!("this replaces the rules of the policy {name}"));
+            }
+            plan.say(format!("Ordered rules: policy {name}"));
+        }
+        for policy in &unused {
+            plan.delete(policy);
+            plan.warn(
+                WarningReason::Replaced,
+                format!("this deletes the policy {} of an earlier import", policy.meta().name),
+            );
+        }
+        Ok(())
+    }
+}
+
+/// As few policies as the rules need.
+fn parts<'a>(ingress: &'a [Rule], egress: &'a [Rule]) -> impl Iterator<Item = PolicySpec> + 'a {
+    (0..ingress.len().max(egress.len()).div_ceil(RULES_PER_POLICY)).map(move |number| {
+        let [ingress, egress] = [ingress, egress]
+            .map(|rules| rules.chunks(RULES_PER_POLICY).nth(number).unwrap_or_default().to_vec());
+        let directions = [(PolicyType::Ingress, &ingress), (PolicyType::Egress, &egress)];
+        let types = directions
+            .into_iter()
+            .filter(|(_, rules)| !rules.is_empty())
+            .map(|(direction, _)| direction)
+            .collect();
+        PolicySpec { types, ingress, egress, ..PolicySpec::default() }
+    })
+}
+
+fn warn_of_other_policies(
+    fleet: &Fleet<'_>,
+    hosts: &[&Host],
+    planned: &BTreeSet<ResourceKey>,
+    plan: &mut Plan,
+) {
+    let applies = |policy: &&AnyResource| {
+        let selector = policy.policy().and_then(|spec| spec.selector.parse::<Selector>().ok());
+        selector.is_some_and(|selector| hosts.iter().any(|host| selector.matches(host.labels())))
+    };
+    let others = fleet.policies.iter().filter(|policy| !planned.contains(&policy.key())).filter(applies);
+    let names = first_names(others.map(|policy| &policy.meta().name), NAMED_MAX);
+    if !names.is_empty() {
+        plan.warn(
+            WarningReason::Kept,
+            format!("these earlier rules stay, and can open or close more: {names}"),
+        );
+    }
+}

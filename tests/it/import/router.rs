@@ -1,0 +1,107 @@
+//! A router with a node and with the programs of the other firewalls, whose files are private.
+
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+use std::thread;
+
+use appliance_tests::ctl::{CommandOutput, run};
+use appliance_tests::eventually::eventually;
+use appliance_tests::packets::{carries_data, open};
+use appliance_tests::prerequisites::{appliance, tool};
+use appliance_tests::process::KillOnDrop;
+use appliance_tests::router::Routed;
+use appliance_tests::tree::root;
+
+use super::probes::{Probe, Prober, Service};
+
+pub(super) struct Router {
+    /// The process with the mount namespace.
+    holder: KillOnDrop,
+    prober: Prober,
+    pub(super) hosts: Routed,
+}
+
+impl Router {
+    pub(super) fn new(backend: &str) -> Router {
+        let _ = tool("firewalls/usr/sbin/ufw");
+        let hosts = Routed::new();
+        let mut command = hosts.r1.namespace.command("unshare");
+        command.arg("--mount").arg(root().join("tests/firewalls")).arg(backend).stdout(Stdio::piped());
+        let mut holder = KillOnDrop(command.spawn().expect("start"));
+        let ready = BufReader::new(holder.0.stdout.take().expect("a pipe")).lines().next();
+        assert!(ready.is_some(), "tests/firewalls has failed");
+        let router = Router { holder, prober: Prober::new(&hosts), hosts };
+        eventually("all neighbours", || router.prober.send(&router.hosts).1, BTreeSet::is_empty);
+        eventually(
+            "the feature level",
+            || router.shell("appliance deny 1 --on eth0 --dry-run"),
+            |output| output.code == 0,
+        );
+        router
+    }
+
+    pub(super) fn command(&self, script: &str) -> Command {
+        let mut command = Command::new("nsenter");
+        let script = format!("appliance() {{ '{}' \"$@\"; }}\n{script}", appliance().display());
+        command.args(["--mount", "--net", "--target", &self.holder.0.id().to_string(), "sh", "-ec", &script]);
+        command
+            .env("PATH", format!("{}:/usr/sbin", std::env::var("PATH").expect("PATH")))
+            .env("APPLIANCE_SOCKET", self.hosts.node.socket())
+            .env("DATA", root().join("tests/data/import"));
+        command.env_remove("SSH_CONNECTION");
+        command
+    }
+
+    pub(super) fn shell(&self, script: &str) -> CommandOutput {
+        run(&mut self.command(script), "")
+    }
+
+    /// The probes that pass. A second round finds those that were late on a busy machine.
+    pub(super) fn passing(&self) -> BTreeSet<Probe> {
+        let round = || {
+            let _ = self.shell("conntrack -F").success();
+            self.prober.send(&self.hosts).0
+        };
+        &round() | &round()
+    }
+
+    /// Imports with these arguments, and runs the printed steps while packets flow. Returns the output of the import.
+    pub(super) fn switch(&self, arguments: &str) -> String {
+        let (before, import) =
+            (self.passing(), format!("appliance import --yes --now --wait --ssh-port 22 {arguments}"));
+        let output = self.shell(&import).success();
+        let history = || self.shell("appliance history").success();
+        let first = history();
+        let _ = self.shell(&import).success();
+        assert_eq!(
+            first.lines().count(),
+            history().lines().count(),
+            "a second import has changed something\n{output}"
+        );
+
+        let printed = self.shell("appliance import --steps").success();
+        let steps = printed.split_once("run as root:\n").map_or("", |(_, steps)| steps);
+        let Routed { r1, p0, .. } = &self.hosts;
+        let has_ssh = before.contains(&(p0.ipv4.into(), r1.ipv4.into(), Service::Tcp(22)));
+        let mut session = has_ssh.then(|| open(&p0.namespace, r1.ipv4.into(), 22).expect("a session"));
+        thread::scope(|threads| {
+            let running = threads.spawn(|| self.shell(steps).success());
+            while !running.is_finished() {
+                let opened = &self.prober.send(&self.hosts).0 - &before;
+                assert!(opened.is_empty(), "opened: {opened:?}\n{output}{steps}");
+                assert!(session.as_mut().is_none_or(carries_data), "SSH has ended\n{steps}");
+            }
+        });
+        let after = self.passing();
+        assert!(
+            before == after,
+            "opened: {:?}\nclosed: {:?}\n{output}{steps}",
+            &after - &before,
+            &before - &after
+        );
+        let again = self.shell(&import.replace(arguments, "")).success();
+        assert!(again.starts_with("No other firewall"), "{again}");
+        output
+    }
+}
