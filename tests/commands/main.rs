@@ -54,10 +54,11 @@ fn commands_do_what_the_manual_says() {
     }
 }
 
-/// These are rare: a limit that ends before the limit of another rule, and a label that only the open trial lacks.
+/// These are rare: a limit that ends before the limit of another rule, a label that only the open trial lacks, and a rollback to
+/// before the set of a site that a trial uses.
 #[test]
 fn rare_sequences() {
-    for seed in [17_265, 15_462] {
+    for seed in [17_265, 15_462, 14_489] {
         if let Err(fault) = run(&generate::sequence(seed), &mut Counts::new()) {
             panic!("APPLIANCE_SEED={seed}: {}", fault.message);
         }

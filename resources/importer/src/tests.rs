@@ -145,6 +145,13 @@ fn rules_of_programs_stay_with_them_and_open_nothing() {
 }
 
 #[test]
+fn rules_for_too_many_commands_stay_ordered() {
+    let rules: String =
+        (1..=6_000).map(|port| format!("-A INPUT -p udp --dport {port} -j ACCEPT\n")).collect();
+    assert_eq!(of_rules(&rules, "").unwrap().matches("UDP").count(), 6_000);
+}
+
+#[test]
 fn limit_keeps_its_rate() {
     let result =
         of_rules("-A INPUT -p tcp --dport 80 -m limit --limit 100/s --limit-burst 150 -j ACCEPT", "")

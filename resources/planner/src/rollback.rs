@@ -11,6 +11,7 @@ use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::kinds::tier::built_in_values;
 use appliance_resources::kinds::trial::OBJECTS_MAX;
 use appliance_resources::protection::{self, Ssh};
+use appliance_resources::sites::SITES;
 use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey};
 
 use crate::plan::{Plan, manifest};
@@ -123,6 +124,10 @@ impl Rollback {
 
     fn states<'a>(&'a self, stored: &'a [AnyResource]) -> Result<States<'a>, String> {
         let (mut past, mut now) = (by_key(&self.past), by_key(stored));
+        // All rules for a site share its set, also later ones and those on trial. Without a rule, it has no effect.
+        now.retain(|key, object| {
+            !object.meta().labels.contains_key(SITES) || past.contains_key(key) || self.names(key)
+        });
         let (Scope::Only(keys) | Scope::Undo(keys)) = &self.scope else {
             // A set that an edit has turned into something else keeps the name of a ban.
             now.retain(|_, object| object.ban().is_none());

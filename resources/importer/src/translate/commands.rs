@@ -17,8 +17,11 @@ use crate::model::interfaces;
 use crate::model::packets::{Field, Packets};
 use crate::model::ranges::Ranges;
 
+/// Each command is an object, and one revision has at most 10,000. So longer lists stay in ordered policies.
+const COMMANDS_MAX: usize = 5_000;
+
 /// The rules so far. Those that differ only in the addresses at the other end are one command.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Commands {
     positions: BTreeMap<Key, usize>,
     /// Each with the other ends for both IP versions.
@@ -45,7 +48,7 @@ impl Commands {
         family: Family,
         direction: Direction,
     ) -> Vec<Decision> {
-        let (mut earlier, all) = (Decisions::from_iter(decisions), Packets::all(family));
+        let (mut earlier, all) = (Decisions::from_iter(decisions.clone()), Packets::all(family));
         // The later decisions that a packet would meet before an `allow`, or in any order with it.
         let (mut overriding, mut ordered, mut taken) = (Decisions::default(), Vec::new(), Vec::new());
         while let Some(decision) = earlier.pop() {
@@ -60,7 +63,12 @@ impl Commands {
             }
             if is_command { taken.push(decision) } else { ordered.push(decision) }
         }
-        taken.iter().rev().for_each(|decision| self.add(decision, family, direction));
+        let mut extended = self.clone();
+        taken.iter().rev().for_each(|decision| extended.add(decision, family, direction));
+        if extended.all.len() > COMMANDS_MAX {
+            return decisions;
+        }
+        *self = extended;
         ordered.reverse();
         ordered
     }

@@ -90,8 +90,10 @@ fn add_replica(cluster: &mut Cluster, followed_port: u16, link: Link) -> usize {
         );
         assert_eq!(cluster.hosts[0].namespace.shell(&script), "");
     }
+    // As behind NAT, no member reaches the host, so it stays a replica.
+    let nat = "nft 'add table nat; add chain nat input { type filter hook input priority 0; tcp flags == syn drop; }'";
+    assert_eq!(cluster.hosts[number].namespace.shell(nat), "");
     let node = &mut cluster.nodes[number];
-    node.set_environment("APPLIANCE_REPLICA_ONLY", "true");
     node.run();
     let _ = node.ctl_on_host(&["join", &server.to_string(), "--token", &token]).success();
     assert!(node.logged("following member").contains(&format!("{server}:{followed_port}")));

@@ -3,12 +3,15 @@
 use std::fs;
 use std::net::Ipv4Addr;
 
-use appliance_bench::targets::{median, milliseconds, print_heading, print_row};
+use appliance_bench::targets::{milliseconds, print_heading, print_row};
 use appliance_tests::cluster::{Cluster, Options};
+
+const ROUNDS: u8 = 3;
 
 fn main() {
     print_heading();
-    let [small, large] = [1_000, 10_000].map(|rules| median(|_| import(rules)));
+    let [small, large] =
+        [1_000, 10_000].map(|rules| (0..ROUNDS).map(|_| import(rules)).sum::<f64>() / f64::from(ROUNDS));
     print_row("import of 1,000 rules and 10,000 addresses, ms", small, None);
     print_row("import of 10,000 rules and 100,000 addresses, ms", large, None);
     print_row("the second against the first", large / small, Some(12.0));
