@@ -16,12 +16,17 @@ mod observed;
 mod step;
 mod verdicts;
 
+use std::thread;
+
 use appliance_tests::rng::seed;
 
 use self::judge::{Counts, Fault};
 use self::step::Step;
 
 const SEQUENCES: u64 = 100;
+
+/// `ctl` runs in a main thread, which has more stack than that of a test.
+const STACK_BYTES: usize = 8 * 1024 * 1024;
 
 /// A run ends after this many failed sequences, because shrinking takes long.
 const FAULTS_MAX: usize = 12;
@@ -68,7 +73,15 @@ fn rare_sequences() {
 /// Each sequence has its own runtime, whose end stops the tasks of its member.
 fn run(steps: &[Step], counts: &mut Counts) -> Result<(), Fault> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    runtime.block_on(Box::pin(judge::run(steps, counts)))
+    thread::scope(|scope| {
+        let work = || runtime.block_on(Box::pin(judge::run(steps, counts)));
+        thread::Builder::new()
+            .stack_size(STACK_BYTES)
+            .spawn_scoped(scope, work)
+            .expect("a thread")
+            .join()
+            .expect("no panic")
+    })
 }
 
 /// Removes each step without which the sequence still fails.

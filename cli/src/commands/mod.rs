@@ -64,7 +64,7 @@ async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus,
     match command {
         Command::Protect(args) => firewall::protect::protect(&args, env).await,
         Command::Unprotect(args) => firewall::protect::unprotect(&args, env).await,
-        Command::Import(args) => firewall::import::run(&args, env).await,
+        Command::Import(args) => Box::pin(firewall::import::run(&args, env)).await,
         Command::Allow(args) => firewall::rule::allow(&args, env).await,
         Command::Deny(args) => firewall::rule::deny(&args, env).await,
         Command::Block(args) => firewall::block::block(&args, env).await,

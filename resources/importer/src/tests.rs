@@ -42,7 +42,14 @@ fn import(files: &[(&str, &str)], skipped: &str) -> Result<String, String> {
     lines.extend(import.batch.block.iter().map(|block| format!("block {}", block.addresses.join(","))));
     lines.extend(import.batch.deny.iter().map(|rule| rule_arguments("deny", rule).join(" ")));
     lines.extend(import.batch.allow.iter().map(|rule| rule_arguments("allow", rule).join(" ")));
-    lines.extend(import.batch.ingress.iter().map(|rule| serde_json::json!(rule).to_string()));
+    lines.extend(
+        import
+            .batch
+            .ingress
+            .iter()
+            .chain(&import.batch.forwarded)
+            .map(|rule| serde_json::json!(rule).to_string()),
+    );
     Ok(lines.join("\n"))
 }
 
@@ -149,6 +156,14 @@ fn rules_for_too_many_commands_stay_ordered() {
     let rules: String =
         (1..=6_000).map(|port| format!("-A INPUT -p udp --dport {port} -j ACCEPT\n")).collect();
     assert_eq!(of_rules(&rules, "").unwrap().matches("UDP").count(), 6_000);
+}
+
+#[test]
+fn published_port_does_not_open_its_target_to_denied_clients() {
+    let rules = "-A FORWARD -s 192.0.2.0/24 -j DROP\n-A FORWARD -j ACCEPT\nCOMMIT
+        *nat\n-A PREROUTING -p tcp --dport 81 -j DNAT --to 10.0.1.2:80\nCOMMIT\n*filter";
+    let result = of_rules(rules, "").unwrap();
+    assert!(result.contains("deny 81/tcp --from 192.0.2.0/24") && !result.contains("10.0.1.2"), "{result}");
 }
 
 #[test]

@@ -30,7 +30,9 @@ fn describe_shows_what_the_host_enforces() {
     let testbed = Testbed::enforcing(&format!("{ALLOWING}---{POLICY}"));
     assert!(testbed.reaches(8055), "the policy is in force");
     let describe = |kind: &str, name: &str| testbed.node.ctl(&["describe", kind, name]).success();
-    let enforced = |text: &String| text.contains("Enforced:    yes, by node h1 at revision ");
+    let enforced = |text: &String| {
+        text.contains("Enforced:    yes, by node h1 at revision ") && text.contains("allow-http")
+    };
     let endpoint = eventually("the report of the node", || describe("hep", "h1-eth0"), enforced);
     assert!(endpoint.contains("\n  ingress     default   allow-http   host\n"), "{endpoint}");
     assert!(endpoint.contains("Profiles:    projectcalico-default-allow\n"), "{endpoint}");

@@ -39,12 +39,7 @@ impl Published {
                     Verdict::Translate(to)
                         if decision.doubt.is_none() && has_known_port(&decision.packets, to) =>
                     {
-                        let mut parts = vec![decision.packets.clone()];
-                        for earlier in exempt.overlapping(&decision.packets) {
-                            parts = parts.iter().flat_map(|part| part.without(&earlier.packets)).collect();
-                            findings.count(parts.len(), &earlier.origin)?;
-                        }
-                        for part in parts {
+                        for part in remainder(&decision.packets, &exempt, findings)? {
                             published.add(firewall, route, &decision.with(part), to, findings)?;
                         }
                     }
@@ -72,32 +67,56 @@ impl Published {
         }
         let route = translated_route(arrival, nat, to);
         let is_forwarded = route.direction == Direction::Forwarded;
+        let mut denials = Decisions::default();
         for decision in hooks::decide(firewall, &route, findings)? {
             if decision.allows() && is_forwarded {
                 let ports = services::names(&decision.packets).unwrap_or_default().join(",");
                 findings.note(format!(
                     "{ports} is published, and stays open at the addresses of this host. Ports that you publish later need `allow`."
                 ));
-                let mut packets = decision.packets.clone();
-                for (field, value) in route.translated.iter().filter(|(field, _)| **field != Field::Leaving) {
-                    packets[*field] = Ranges::of([*value]);
-                }
                 if !is_at_host {
-                    findings.note(format!(
-                        "Clients can also reach the target of this rule directly: {}",
-                        nat.origin.text
-                    ));
+                    findings.note(direct_access(nat));
                 }
-                self.forwarded.push(Decision {
-                    kind: if is_at_host { Kind::Published } else { Kind::Explicit },
-                    ..decision.with(packets)
-                });
+                let kind = if is_at_host { Kind::Published } else { Kind::Explicit };
+                for mut packets in remainder(&decision.packets, &denials, findings)? {
+                    for (field, value) in
+                        route.translated.iter().filter(|(field, _)| **field != Field::Leaving)
+                    {
+                        packets[*field] = Ranges::of([*value]);
+                    }
+                    self.forwarded.push(Decision {
+                        kind,
+                        origin: nat.origin.clone(),
+                        ..decision.with(packets)
+                    });
+                }
+            } else if decision.denies() {
+                denials.push(decision.clone());
             }
             let comment = decision.allows().then(|| nat.comment.clone().unwrap_or("published".into()));
             self.incoming.push(Decision { comment, kind: Kind::Remainder, ..decision });
         }
         Ok(())
     }
+}
+
+/// The note for a rule that forwards the connections of a DNAT rule. It cannot tell them from others to the same server.
+pub(super) fn direct_access(nat: &Decision) -> String {
+    format!("The clients of this rule can also reach its target directly: {}", nat.origin.text)
+}
+
+/// The packets that none of the earlier decisions has.
+fn remainder(
+    packets: &Packets,
+    earlier: &Decisions,
+    findings: &mut Findings,
+) -> Result<Vec<Packets>, String> {
+    let mut parts = vec![packets.clone()];
+    for decision in earlier.overlapping(packets) {
+        parts = parts.iter().flat_map(|part| part.without(&decision.packets)).collect();
+        findings.count(parts.len(), &decision.origin)?;
+    }
+    Ok(parts)
 }
 
 /// With a range as the target, the kernel keeps a port that is within it.

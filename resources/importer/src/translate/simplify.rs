@@ -5,7 +5,7 @@ use appliance_resources::packet::{TCP, UDP};
 use super::decision::{Decision, Decisions, Direction, Kind, Verdict};
 use super::host::Findings;
 use super::services::PROTOCOLS_MAX;
-use super::{hooks, merge};
+use super::{hooks, merge, published};
 use crate::model::interfaces;
 use crate::model::packets::{Field, PING, Packets};
 use crate::model::ranges::Ranges;
@@ -70,6 +70,9 @@ fn needed(
             if let Some(narrower) = narrower {
                 decision.packets[Field::Protocol] = decision.packets[Field::Protocol].and(narrower);
             }
+        }
+        if decision.kind == Kind::Published {
+            findings.note(published::direct_access(&decision));
         }
         later.push(decision);
     }
