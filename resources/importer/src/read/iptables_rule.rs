@@ -173,7 +173,10 @@ impl<'a> Parser<'a> {
     /// Reads `ADDRESS:PORT`, in which each part can be missing.
     fn translation(&self, text: &str) -> Option<Target> {
         let has_port = self.family == Family::V4 || text.contains("]:");
-        let (address, ports) = text.rsplit_once(':').filter(|_| has_port).unwrap_or((text, ""));
+        let (address, ports) = match text.rsplit_once(':') {
+            Some(parts) if has_port => parts,
+            _ => (text, ""),
+        };
         let address = address.trim_matches(['[', ']']);
         Some(Target::Translate(Translation {
             address: if address.is_empty() { None } else { Some(self.family.number(address.parse().ok()?)?) },

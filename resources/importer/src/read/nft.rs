@@ -88,8 +88,12 @@ pub(super) fn is_of_iptables(firewall: &Firewall, chain: &Value) -> bool {
 fn chains(objects: &[Value], firewall: &Firewall) -> BTreeMap<String, Chain> {
     let mut chains = BTreeMap::new();
     for chain in objects.iter().filter_map(|object| object.get("chain")) {
-        let hook = Hook::parse(&word(chain, "hook").to_uppercase().replace("INGRESS", "PREROUTING"));
-        let base = hook.filter(|_| !is_of_iptables(firewall, chain)).map(|hook| Base {
+        let hook = if is_of_iptables(firewall, chain) {
+            None
+        } else {
+            Hook::parse(&word(chain, "hook").to_uppercase().replace("INGRESS", "PREROUTING"))
+        };
+        let base = hook.map(|hook| Base {
             hook,
             priority: chain["prio"].as_i64().and_then(|priority| priority.try_into().ok()).unwrap_or(0),
             is_nat: chain["type"] == "nat",

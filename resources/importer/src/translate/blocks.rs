@@ -16,10 +16,13 @@ pub(super) fn extract(
     forwarded: &[Vec<Decision>; 2],
     host: &Host,
 ) -> Vec<BlockSpec> {
+    if !host.is_whole_cluster {
+        return Vec::new();
+    }
     let (mut lists, mut addresses) = (Lists::new(format!("{}-blocked", host.to)), Vec::new());
     let spared: Vec<_> =
         NetSet::private().all().iter().copied().chain(host.network.links().map(|(_, net)| net)).collect();
-    for family in Family::ALL.into_iter().filter(|_| host.is_whole_cluster) {
+    for family in Family::ALL {
         let (all, spared) =
             (Packets::all(family), Ranges::new(spared.iter().filter_map(|net| family.range(net))));
         let (forwarded, mut kept) =

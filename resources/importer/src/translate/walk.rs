@@ -164,7 +164,10 @@ impl<'a> Walk<'a> {
     fn jump(&mut self, name: &'a str, depth: usize) -> Result<Rc<[Decision]>, String> {
         // That chain has the addresses of the present containers, which matter only behind their published ports.
         let is_direct_access = name == "DOCKER" && !self.base.is_nat && self.route.phase == Phase::New;
-        let Some(chain) = self.table.chains.get(name).filter(|_| !is_direct_access) else {
+        if is_direct_access {
+            return Ok(Rc::default());
+        }
+        let Some(chain) = self.table.chains.get(name) else {
             return Ok(Rc::default());
         };
         if !self.known.contains_key(name) {

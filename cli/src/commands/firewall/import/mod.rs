@@ -64,7 +64,10 @@ async fn import(
     network: &HostNetwork,
 ) -> Result<ExitStatus, CommandError> {
     let nodes = stored::list(client, Kind::Node).await?;
-    let to = args.to.clone().map_or_else(|| stored::this_host(client, "name the hosts with --to"), Ok)?;
+    let to = match &args.to {
+        Some(to) => to.clone(),
+        None => stored::this_host(client, "name the hosts with --to")?,
+    };
     let hosts = select(&to, &nodes)?;
     let before = status::ask(client, json!({"hosts": hosts})).await?.hosts;
     let services = before.iter().flat_map(|host| &host.exposure.services);
