@@ -57,6 +57,7 @@ impl Reader {
     }
 
     /// The same for the wanted keys, and a caller that has an earlier list. Its records that are still current are not read from disk.
+    /// `is_wanted` runs under the lock of the index, so it must not use the store.
     pub fn list_again<'a>(
         &self,
         prefixes: &[Key],
@@ -67,8 +68,9 @@ impl Reader {
             let core = self.shared.read();
             core.db.failure()?;
             let entries = prefixes.iter().flat_map(|prefix| core.index.range(prefix));
+            let wanted = entries.filter(|(key, _)| is_wanted(key));
             let entries: Vec<(Key, IndexEntry)> =
-                entries.map(|(key, entry)| (key.clone(), entry.clone())).collect();
+                wanted.map(|(key, entry)| (key.clone(), entry.clone())).collect();
             (core.state.revision, entries, core.db.clone(), core.pin())
         };
         let read =
@@ -76,7 +78,7 @@ impl Reader {
                 Some(record) if record.mod_revision == entry.counters.at.revision => Ok(record.clone()),
                 _ => read_current(&db, key, entry),
             };
-        Ok((revision, entries.iter().filter(|(key, _)| is_wanted(key)).map(read).collect::<Result<_, _>>()?))
+        Ok((revision, entries.iter().map(read).collect::<Result<_, _>>()?))
     }
 
     /// Whether there is a record under a prefix. It reads only the index.
@@ -97,6 +99,12 @@ impl Reader {
             .filter(|(_, entry)| entry.counters.at.revision > after)
             .map(|(key, _)| key.clone())
             .collect()
+    }
+
+    /// Sorts keys in the order of their records on the disk. In this order, reading many small records loads each page once.
+    pub fn sort_for_reading(&self, keys: &mut [Key]) {
+        let core = self.shared.read();
+        keys.sort_by_cached_key(|key| core.index.get(key).map(|entry| entry.counters.at));
     }
 
     /// Whether a record exists. It reads only the index.

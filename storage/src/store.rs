@@ -21,6 +21,7 @@ use crate::mvcc::state::State;
 use crate::mvcc::verify::CheckedHistory;
 use crate::options::{ClusterId, StoreOptions};
 use crate::reader::Reader;
+use crate::revision::Revision;
 use crate::shared::{Core, Shared};
 use crate::snapshot_file::inspect;
 use crate::snapshot_file::write::Snapshot;
@@ -138,7 +139,7 @@ impl Store {
 
     /// Purges some entries of the compacted history. Returns whether there are more. `apply` purges as well; this is
     /// for times without writes. It also starts writing the buffered rows to sled, so that a killed process finds
-    /// nearly everything in its store.
+    /// nearly everything in its store, and rewrites a database whose file has grown much larger than its data.
     pub fn purge(&mut self) -> Result<bool, Fatal> {
         self.purge_some().inspect_err(|_| self.shared.watch_cache.stop())
     }
@@ -154,6 +155,7 @@ impl Store {
             self.shared.commit(&core.db, &purge_rows(&core.db, &purge)?, true)?;
         }
         core.db.request_flush();
+        core.db.rewrite_if_due(|| core.index.bytes + core.sizes.since(Revision::ZERO));
         Ok(self.purge_queue.is_due(compacted, core.pins.purge_limits()))
     }
 
@@ -200,6 +202,7 @@ impl Store {
         let cluster = self.options.cluster.or(self.cluster());
         let options = StoreOptions { cluster, ..self.options.clone() };
         let format = identity::read_format(&self.shared.read().db)?.unwrap_or(identity::DATABASE_FORMAT);
+        self.shared.read().db.end_rewrite();
         let (db, loaded) = build(&self.directory, stream, &options, self.applied_index(), format)?;
         let Loaded { cluster, state, history, requests } = loaded;
         let CheckedHistory { index, superseded, chains, sizes, .. } = history;
@@ -233,7 +236,6 @@ mod tests {
         database::layout::{Row, Tree},
         key::Key,
         mvcc::entry::Location,
-        revision::Revision,
     };
 
     fn put(value: u64) -> Option<Command> {
@@ -274,6 +276,32 @@ mod tests {
             );
             assert_eq!(*store.reader().get(&Key::from("a")).unwrap().unwrap().value, value);
         }
+    }
+
+    #[test]
+    fn file_that_is_much_larger_than_its_data_is_rewritten() {
+        let folder = tempfile::tempdir().unwrap();
+        let options = StoreOptions { ballast_bytes: 0, ..StoreOptions::default() };
+        let mut store = Store::open(folder.path(), options.clone()).unwrap();
+        store.apply(&[(1, put(1))]).unwrap();
+        store.checkpoint().unwrap();
+        let file = folder.path().join("db-1/db");
+        let file_bytes = || std::fs::metadata(&file).unwrap().len();
+        // Writes would need a minute to leave as many unused segments.
+        std::fs::File::options().write(true).open(&file).unwrap().set_len(40 << 20).unwrap();
+        for _ in 0..3_000 {
+            if file_bytes() < 4 << 20 {
+                break;
+            }
+            store.purge().unwrap();
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+        assert!(file_bytes() < 4 << 20);
+        store.apply(&[(2, put(2))]).unwrap();
+        store.checkpoint().unwrap();
+        drop(store);
+        let store = Store::open(folder.path(), options).unwrap();
+        assert_eq!((store.repair(), store.applied_index()), (None, 2));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The database: reads see committed rows at once, and a background thread writes them to sled.
 //!
-//! Only this module and [`crate::database::sled_guard`] call sled. They do not know what the rows mean.
+//! This folder does not know what the rows mean.
 
 use std::{
     fs::File,
@@ -20,6 +20,7 @@ use crate::{
         chunk::{self, BlobReader},
         compression::decompress,
         layout::{Row, Tree},
+        rewrite,
         sled_guard::SledGuard,
         writer::Writer,
     },
@@ -39,8 +40,6 @@ pub(crate) struct Db {
     /// The first field, so that the thread stops before sled is closed.
     writer: Writer,
     sled: Arc<SledGuard>,
-    /// sled's main file. sled's flush does not sync it, so `sync` does.
-    main: File,
     /// The last log entry whose effect is on the disk. 0 until the first sync, because the data may have been read from the
     /// page cache.
     durable: AtomicU64,
@@ -51,15 +50,11 @@ pub(crate) struct Db {
 impl Db {
     /// Opens the database in `path`, or creates it there. `lock` keeps other processes out of it.
     pub(crate) fn open(path: &Path, lock: Arc<File>) -> Result<Db, Fatal> {
+        rewrite::remove_copy(path)?;
         let sled = Arc::new(SledGuard::open(path)?);
-        let main = path.join("db");
-        let main = File::open(&main).map_err(|error| Fatal::io("open", &main, &error))?;
-        let writer = Writer::start({
-            let sled = sled.clone();
-            move |rows| sled.write(rows).is_ok()
-        });
+        let writer = Writer::start(sled.clone());
         let writer = writer.map_err(|error| Fatal::io("start a thread for", path, &error))?;
-        Ok(Db { writer, sled, main, durable: AtomicU64::new(0), _lock: lock })
+        Ok(Db { writer, sled, durable: AtomicU64::new(0), _lock: lock })
     }
 
     /// Compresses new rows and exports from now on. Only for a database that older versions refuse to open.
@@ -170,18 +165,31 @@ impl Db {
         self.writer.request_flush();
     }
 
+    /// Starts a [`rewrite`] in the background if the file is much larger than the keys and values, with their history.
+    pub(crate) fn rewrite_if_due(&self, data_bytes: impl FnOnce() -> u64) {
+        let file_bytes = self.sled.file_bytes();
+        if file_bytes > rewrite::threshold(0) && file_bytes > rewrite::threshold(data_bytes()) {
+            self.writer.request_rewrite(file_bytes);
+        }
+    }
+
+    /// Ends a rewrite, so that the caller can remove the directory.
+    pub(crate) fn end_rewrite(&self) {
+        self.writer.flush();
+    }
+
     /// Makes all committed rows durable: sled's flush writes them to the file, and fdatasync to the disk.
     pub(crate) fn sync(&self) -> Result<(), Fatal> {
         self.writer.flush();
         self.sled.flush()?;
-        self.sync_main()?;
+        self.sled.sync_main()?;
         self.check_blobs()
     }
 
     /// Makes the state durable. All log entries up to `applied` must be committed.
     pub(crate) fn sync_state(&self, applied: u64) -> Result<(), Fatal> {
         // sled's flush blocks its readers and writers until the disk has the rest. This leaves little for it to write.
-        self.sync_main()?;
+        self.sled.sync_main()?;
         self.sync()?;
         self.durable.fetch_max(applied, Ordering::AcqRel);
         Ok(())
@@ -190,11 +198,6 @@ impl Db {
     /// The last log entry whose effect is known to be on the disk.
     pub(crate) fn durable(&self) -> u64 {
         self.durable.load(Ordering::Acquire)
-    }
-
-    fn sync_main(&self) -> Result<(), Fatal> {
-        let synced = self.main.sync_data();
-        synced.map_err(|error| self.fail(Fatal::io("fdatasync", &self.sled.path().join("db"), &error)))
     }
 
     /// Checks that sled has put nothing into `blobs/`. sled never syncs the files there, and our rows are too small for it.
@@ -305,6 +308,43 @@ mod tests {
         db.sync().expect("synced");
         assert_eq!(db.sled.tree(Tree::Sm).len(), 10_000);
         assert!(db.writer.read_buffer(|buffer| buffer.range(Tree::Sm, &[])).is_empty());
+    }
+
+    #[test]
+    fn rewrite_keeps_all_rows_for_scans_commits_and_restarts() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let db = open(folder.path());
+        let row = |key: u16, value: u8| Row {
+            tree: Tree::Rev,
+            key: key.to_be_bytes().to_vec(),
+            value: Some(vec![value; 500]),
+        };
+        for value in 0..20 {
+            db.commit(&(0..1_000).map(|key| row(key, value)).collect::<Vec<_>>()).expect("committed");
+            db.sync().expect("synced");
+        }
+        let (mut expected, file) = (scanned(&db, &[]), folder.path().join("sled/db"));
+        let inode = || std::os::unix::fs::MetadataExt::ino(&std::fs::metadata(&file).expect("the file"));
+        let old = inode();
+        assert_eq!(rewrite::run(&db.sled, &|| false), Ok(false));
+        assert_eq!((inode(), folder.path().join("rewrite").exists()), (old, false));
+
+        let mut seen = 0;
+        db.scan::<Fatal>(Tree::Rev, &[], |_, _| {
+            seen += 1;
+            if seen == 500 {
+                db.commit(&[row(1_000, 1)])?;
+                assert_eq!(rewrite::run(&db.sled, &|| true), Ok(true));
+            }
+            Ok(true)
+        })
+        .expect("scanned");
+        assert_eq!(seen, 1_000);
+        assert!(inode() != old && !folder.path().join("rewrite").exists());
+        db.sync().expect("synced");
+        drop(db);
+        expected.push((1_000_u16.to_be_bytes().to_vec(), vec![1; 500]));
+        assert!(scanned(&open(folder.path()), &[]) == expected);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! LOCK             locked by the process that has opened the store
 //! CURRENT          the name of the current database
 //! db-<n>/          a sled database; a second one exists only while it is built
+//! rewrite/         a copy of the current database, until it takes its place
 //! quarantine-<n>/  the newest two damaged databases
 //! snapshots/       the newest two exported snapshots
 //! ballast          space that is freed if sled cannot open on a full disk

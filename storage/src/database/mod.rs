@@ -1,6 +1,7 @@
 //! The sled database and the files around it.
 //!
-//! [`db`] and [`sled_guard`] are the only modules that call sled. Committed rows wait in a [`write_buffer`], and the thread of
+//! [`db`], [`rewrite`] and [`sled_guard`] are the only modules that call sled.
+//! Committed rows wait in a [`write_buffer`], and the thread of
 //! [`writer`] moves them to sled, through [`compression`]. [`chunk`] splits blobs into rows of a size that sled stores durably, and [`layout`] names
 //! the trees and keys. [`identity`] stores the format and the cluster of a database. [`directory`] manages the files
 //! of a store, and [`durable_file`] writes files that survive a power failure.
@@ -12,6 +13,7 @@ pub(crate) mod directory;
 pub(crate) mod durable_file;
 pub(crate) mod identity;
 pub(crate) mod layout;
+mod rewrite;
 mod sled_guard;
 pub(crate) mod write_buffer;
 pub(crate) mod writer;

@@ -4,11 +4,12 @@
 //! to every later call.
 
 use std::{
+    fs::File,
     io,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
     sync::{
-        OnceLock,
+        Arc, OnceLock, PoisonError, RwLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -26,8 +27,8 @@ use crate::{
 /// database cannot be changed.
 const SEGMENT_BYTES: usize = 512 * 1024;
 
-/// sled's page cache. Current values have their own cache, and keys their index.
-const CACHE_BYTES: u64 = 4 * 1024 * 1024;
+/// sled's page cache. Current values have their own cache, and keys their index. The pages need twice this size in memory.
+const CACHE_BYTES: u64 = 1024 * 1024;
 
 /// Attempts to get sled's own lock, and the time between them: one second in total.
 const LOCK_ATTEMPTS: u32 = 20;
@@ -37,12 +38,20 @@ const LOCK_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(super) struct SledGuard {
     path: PathBuf,
-    sled: sled::Db,
-    /// In the order of [`Tree`].
-    trees: [sled::Tree; 3],
+    opened: RwLock<Arc<Opened>>,
     failed: OnceLock<Fatal>,
     /// Whether new rows are compressed.
     pub(super) compresses: AtomicBool,
+}
+
+/// What a [rewrite](super::rewrite) replaces. A scan that has begun goes on in the old one, which has the same rows.
+#[derive(Debug)]
+struct Opened {
+    sled: sled::Db,
+    /// In the order of [`Tree`].
+    trees: [sled::Tree; 3],
+    /// sled's main file. sled's flush does not sync it.
+    main: File,
 }
 
 impl SledGuard {
@@ -61,10 +70,11 @@ impl SledGuard {
             let trees = [sled.open_tree("meta")?, sled.open_tree("rev")?, sled.open_tree("sm")?];
             Ok((sled, trees))
         })?;
+        let main = path.join("db");
+        let main = File::open(&main).map_err(|error| Fatal::io("open", &main, &error))?;
         Ok(SledGuard {
             path: path.to_owned(),
-            sled,
-            trees,
+            opened: RwLock::new(Arc::new(Opened { sled, trees, main })),
             failed: OnceLock::new(),
             compresses: AtomicBool::new(false),
         })
@@ -87,7 +97,8 @@ impl SledGuard {
             .map(|((tree, key), value)| (*tree, key, value.as_ref().map(|value| stored(*tree, value))))
             .collect();
         self.call(|| {
-            self.trees
+            self.opened()
+                .trees
                 .as_slice()
                 .transaction(|trees| {
                     for (tree, key, value) in &rows {
@@ -110,11 +121,36 @@ impl SledGuard {
 
     /// Passes all written data to the kernel. This does not sync the main file.
     pub(super) fn flush(&self) -> Result<(), Fatal> {
-        self.call(|| self.sled.flush()).map(|_| ())
+        self.call(|| self.opened().sled.flush()).map(|_| ())
     }
 
-    pub(super) fn tree(&self, tree: Tree) -> &sled::Tree {
-        &self.trees[tree as usize]
+    /// Makes what sled has flushed durable.
+    pub(super) fn sync_main(&self) -> Result<(), Fatal> {
+        let synced = self.opened().main.sync_data();
+        synced.map_err(|error| self.fail(Fatal::io("fdatasync", &self.path.join("db"), &error)))
+    }
+
+    /// The size of the main file.
+    pub(super) fn file_bytes(&self) -> u64 {
+        self.opened().main.metadata().map_or(0, |metadata| metadata.len())
+    }
+
+    pub(super) fn tree(&self, tree: Tree) -> sled::Tree {
+        self.opened().trees[tree as usize].clone()
+    }
+
+    /// Continues with a database that has the same rows, and is now at the path of this one. sled needs its own path only while it
+    /// opens, and for large pages, which it does not get.
+    pub(super) fn replace(&self, copy: SledGuard) {
+        // Closing the old database takes time, so it happens after the lock is released.
+        let _old = std::mem::replace(
+            &mut *self.opened.write().unwrap_or_else(PoisonError::into_inner),
+            copy.opened(),
+        );
+    }
+
+    fn opened(&self) -> Arc<Opened> {
+        self.opened.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(super) fn path(&self) -> &Path {

@@ -1,7 +1,9 @@
 //! The thread that writes committed rows to sled, so that a commit does not wait for sled.
 //!
 //! It writes the [`WriteBuffer`] when that has enough rows, or when a caller asks for it. If sled fails, the rows stay in
-//! the buffer and the thread stops. The `write` function reports the failure.
+//! the buffer and the thread stops. The [`SledGuard`] keeps the failure.
+//!
+//! The same thread runs a [`rewrite`]. It gives that up as soon as somebody would have to wait for it.
 
 use std::{
     io,
@@ -9,10 +11,10 @@ use std::{
     thread::{self, JoinHandle},
 };
 
-use crate::database::{
-    layout::Row,
-    write_buffer::{BufferedRows, WriteBuffer},
-};
+use crate::database::{layout::Row, rewrite, sled_guard::SledGuard, write_buffer::WriteBuffer};
+
+/// After a rewrite that has changed nothing, this many requests are ignored. The store makes one each second.
+const IGNORED_REQUESTS: u32 = 3;
 
 /// The handle of the thread. Dropping it stops the thread; rows that are still in the buffer then do not reach sled.
 #[derive(Debug)]
@@ -39,15 +41,30 @@ struct State {
     requested: u64,
     /// The thread writes no more: sled failed, or the handle was dropped.
     stopped: bool,
+    rewrite: Rewrite,
+    /// The callers that wait in `flush`.
+    waiting: usize,
+    /// A smaller file is not rewritten, because the last rewrite has shown that it would gain little.
+    rewrite_bytes_min: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Rewrite {
+    #[default]
+    Possible,
+    /// It is requested, or runs.
+    Due,
+    /// This many requests are still ignored.
+    Paused(u32),
 }
 
 impl Writer {
-    /// Starts the thread. `write` writes rows to sled, all or none, and returns whether it succeeded.
-    pub(crate) fn start(write: impl FnMut(&BufferedRows) -> bool + Send + 'static) -> io::Result<Writer> {
+    /// Starts the thread.
+    pub(super) fn start(sled: Arc<SledGuard>) -> io::Result<Writer> {
         let shared = Arc::<Shared>::default();
         let thread = thread::Builder::new().name("sled-writer".to_owned()).spawn({
             let shared = shared.clone();
-            move || shared.run(write)
+            move || shared.run(&sled)
         })?;
         Ok(Writer { shared, thread: Some(thread) })
     }
@@ -71,15 +88,29 @@ impl Writer {
         }
     }
 
-    /// Waits until everything in the buffer is in sled. Returns at once if the thread has stopped.
+    /// Starts a rewrite of a file with this size, without waiting.
+    pub(crate) fn request_rewrite(&self, file_bytes: u64) {
+        let mut state = self.shared.lock();
+        state.rewrite = match state.rewrite {
+            Rewrite::Paused(0) => Rewrite::Possible,
+            Rewrite::Paused(requests) => Rewrite::Paused(requests - 1),
+            Rewrite::Possible if file_bytes < state.rewrite_bytes_min => Rewrite::Possible,
+            Rewrite::Possible | Rewrite::Due => Rewrite::Due,
+        };
+        self.shared.changed.notify_all();
+    }
+
+    /// Waits until everything in the buffer is in sled, and no rewrite runs. Returns at once if the thread has stopped.
     pub(crate) fn flush(&self) {
         let added = {
             let mut state = self.shared.lock();
             state.requested = state.added;
+            state.waiting += 1;
             state.added
         };
         self.shared.changed.notify_all();
-        drop(self.shared.wait_while(|state| state.written < added && !state.stopped));
+        let is_pending = |state: &State| state.written < added || state.rewrite == Rewrite::Due;
+        self.shared.wait_while(|state| is_pending(state) && !state.stopped).waiting -= 1;
     }
 
     /// Reads the buffer. A row that has left the buffer is in sled.
@@ -89,19 +120,22 @@ impl Writer {
 }
 
 impl Shared {
-    fn run(&self, mut write: impl FnMut(&BufferedRows) -> bool) {
+    fn run(&self, sled: &SledGuard) {
         loop {
-            let (rows, last) = {
-                let idle = |state: &State| {
-                    !state.buffer.should_flush() && state.requested <= state.written && !state.stopped
-                };
-                let mut state = self.wait_while(idle);
-                if state.stopped {
-                    return;
-                }
-                (state.buffer.begin_flush(), state.added)
-            };
-            let succeeded = write(&rows);
+            let has_rows = |state: &State| state.buffer.should_flush() || state.requested > state.written;
+            let mut state =
+                self.wait_while(|state| !has_rows(state) && state.rewrite != Rewrite::Due && !state.stopped);
+            if state.stopped {
+                return;
+            }
+            if !has_rows(&state) {
+                drop(state);
+                self.rewrite(sled);
+                continue;
+            }
+            let (rows, last) = (state.buffer.begin_flush(), state.added);
+            drop(state);
+            let succeeded = sled.write(&rows).is_ok();
             let mut state = self.lock();
             if succeeded {
                 state.buffer.end_flush();
@@ -111,6 +145,28 @@ impl Shared {
             }
             self.changed.notify_all();
         }
+    }
+
+    fn rewrite(&self, sled: &SledGuard) {
+        let before = sled.file_bytes();
+        let result = rewrite::run(sled, &|| {
+            let state = self.lock();
+            !state.buffer.is_full() && state.waiting == 0 && !state.stopped
+        });
+        let (after, mut state) = (sled.file_bytes(), self.lock());
+        state.rewrite = Rewrite::Possible;
+        match result {
+            Ok(true) => {
+                tracing::debug!("rewrote the database from {before} to {after} bytes");
+                state.rewrite_bytes_min = after + after / 2;
+            }
+            Ok(false) => state.rewrite = Rewrite::Paused(IGNORED_REQUESTS),
+            Err(error) => {
+                tracing::warn!(%error, "cannot rewrite the database, so its file keeps growing");
+                state.rewrite_bytes_min = before + before / 2;
+            }
+        }
+        self.changed.notify_all();
     }
 
     fn wait_while(&self, condition: impl Fn(&State) -> bool) -> MutexGuard<'_, State> {
