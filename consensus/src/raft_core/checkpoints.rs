@@ -1,12 +1,17 @@
 //! Decides when the next checkpoint is due, and which entries the log keeps after it.
 //!
 //! A checkpoint makes the state durable and exports the whole of it. So the interval grows with the size of the
-//! state: the next checkpoint waits until the log has grown by the size of the last export.
+//! state: the next checkpoint waits until the log has grown by the size of the last export. A member that gets no entries for
+//! a moment begins one much earlier, because no write waits for it then. So only a burst of writes makes the log large.
 
 use crate::config::Config;
 
 /// A checkpoint is due after this many bytes of applied entries.
 const CHECKPOINT_BYTES: u64 = 64 * 1_024 * 1_024;
+
+/// The same for a member that has applied no entry for [`QUIET_TICKS`].
+const QUIET_CHECKPOINT_BYTES: u64 = 8 * 1_024 * 1_024;
+const QUIET_TICKS: u32 = 20;
 
 /// If the log is larger than this, it keeps no entries before a checkpoint: [`Config::retained_entries`] of the largest
 /// commands would fill a disk.
@@ -18,8 +23,10 @@ const LAG_BYTES: u64 = 512 * 1_024 * 1_024;
 /// Counts applied entries since the last checkpoint.
 pub(crate) struct Checkpoints {
     config: Config,
-    /// Bytes that make the next checkpoint due: [`CHECKPOINT_BYTES`], or the size of the last export if that is larger.
-    bytes_max: u64,
+    /// The size of the last export.
+    export_bytes: u64,
+    /// The ticks since the last entry was applied.
+    quiet_ticks: u32,
     /// Entries and bytes that were applied since the last checkpoint began.
     entries: u64,
     bytes: u64,
@@ -35,7 +42,8 @@ impl Checkpoints {
                 .saturating_sub(config.retained_entries)
                 .saturating_sub(config.checkpoint_entries),
             bytes: log_bytes.saturating_sub(CHECKPOINT_BYTES),
-            bytes_max: CHECKPOINT_BYTES,
+            export_bytes: 0,
+            quiet_ticks: 0,
             in_progress: false,
             config: config.clone(),
         }
@@ -44,11 +52,21 @@ impl Checkpoints {
     pub(crate) fn applied(&mut self, entries: u64, bytes: u64) {
         self.entries += entries;
         self.bytes += bytes;
+        if entries > 0 {
+            self.quiet_ticks = 0;
+        }
+    }
+
+    pub(crate) fn tick(&mut self) {
+        self.quiet_ticks = self.quiet_ticks.saturating_add(1);
     }
 
     /// Begins a checkpoint if one is due and none is in progress. Returns whether it did.
     pub(crate) fn begin_if_due(&mut self) -> bool {
-        let is_due = self.entries >= self.config.checkpoint_entries || self.bytes >= self.bytes_max;
+        let bytes_max =
+            if self.quiet_ticks >= QUIET_TICKS { QUIET_CHECKPOINT_BYTES } else { CHECKPOINT_BYTES };
+        let is_due =
+            self.entries >= self.config.checkpoint_entries || self.bytes >= bytes_max.max(self.export_bytes);
         let begins = is_due && !self.in_progress;
         if begins {
             (self.entries, self.bytes, self.in_progress) = (0, 0, true);
@@ -59,7 +77,7 @@ impl Checkpoints {
     /// The checkpoint has ended. `export_bytes` is the size of the exported state, or `None` if the export failed.
     pub(crate) fn finish(&mut self, export_bytes: Option<u64>) {
         self.in_progress = false;
-        self.bytes_max = CHECKPOINT_BYTES.max(export_bytes.unwrap_or(0));
+        self.export_bytes = export_bytes.unwrap_or(0);
     }
 
     /// Returns the last entry that the log need not keep.
@@ -132,6 +150,21 @@ mod tests {
             let mut checkpoints = Checkpoints::new(&config(), entries, bytes);
             assert_eq!(checkpoints.begin_if_due(), due, "{entries} entries, {bytes} bytes");
         }
+    }
+
+    #[test]
+    fn quiet_member_keeps_a_short_log_but_exports_no_more_than_it_has_logged() {
+        let mut checkpoints = Checkpoints::new(&config(), 0, 0);
+        let mut is_due_after = |bytes, ticks, export_bytes| {
+            checkpoints.finish(Some(export_bytes));
+            checkpoints.applied(1, bytes);
+            (0..ticks).for_each(|_| checkpoints.tick());
+            checkpoints.begin_if_due()
+        };
+        assert!(!is_due_after(QUIET_CHECKPOINT_BYTES - 1, QUIET_TICKS, 0));
+        assert!(!is_due_after(1, QUIET_TICKS - 1, 0), "writes are going on");
+        assert!(!is_due_after(1, QUIET_TICKS, 2 * QUIET_CHECKPOINT_BYTES));
+        assert!(is_due_after(1, QUIET_TICKS, 0));
     }
 
     #[test]

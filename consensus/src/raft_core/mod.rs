@@ -176,6 +176,7 @@ impl<M: StateMachine> RaftCore<M> {
         self.node.tick();
         self.membership.tick();
         self.proposals.tick();
+        self.checkpoints.tick();
         self.tick_status();
         if let Some(context) = self.reads.tick() {
             self.node.read_index(context);

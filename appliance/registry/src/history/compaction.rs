@@ -1,4 +1,4 @@
-//! Compacts the history of the store: once a minute by its length, and within seconds if it exceeds its limit in bytes.
+//! Compacts the history of the store: within seconds if it exceeds its length, or its limit in bytes.
 //!
 //! The leader proposes the revision, so that all members compact to the same one. Before that, it copies the changes that must stay
 //! to the archive.
@@ -25,8 +25,8 @@ use crate::upload::Cleanup;
 /// The history can exceed its limit in bytes by the writes of one interval.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// The length of the history is checked in one of this many intervals.
-const INTERVALS_FOR_LENGTH: usize = 12;
+/// The index of the history is updated in one of this many intervals.
+const INTERVALS_FOR_INDEX: usize = 12;
 
 /// Changes of policy that are kept, and as many rewrites of large objects and changes of bans.
 const POLICY_CHANGES: usize = 10_000;
@@ -39,7 +39,7 @@ pub async fn run(store: RecordStore, history: History, node_name: String) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let compactor = Compactor { store, history, node_name, kept: POLICY_CHANGES };
     let mut uploads = Cleanup::default();
-    for round in (0..INTERVALS_FOR_LENGTH).cycle() {
+    for round in (0..INTERVALS_FOR_INDEX).cycle() {
         compactor.store.raft().until_in_group().await;
         ticks.tick().await;
         if let Err(error) =
@@ -64,18 +64,23 @@ pub(crate) struct Compactor {
 }
 
 impl Compactor {
-    pub(crate) async fn compact_if_due(&self, checks_length: bool) -> Result<(), RecordStoreError> {
-        if checks_length && !self.store.raft().status().is_replica {
+    pub(crate) async fn compact_if_due(&self, updates_index: bool) -> Result<(), RecordStoreError> {
+        if updates_index && !self.store.raft().status().is_replica {
             self.history.prepare().await?;
         }
-        if !self.store.raft().status().is_leader() || !checks_length && self.due_by_size()?.is_none() {
+        if !self.store.raft().status().is_leader() || self.due()?.is_none() {
             return Ok(());
         }
         self.store.catch_up().await?;
-        match self.store.reader().compaction_due(author::now_ms())?.max(self.due_by_size()?) {
+        match self.due()? {
             Some(before) => self.compact(before).await,
             None => Ok(()),
         }
+    }
+
+    /// The revision to compact to.
+    fn due(&self) -> Result<Option<Revision>, Fatal> {
+        Ok(self.store.reader().compaction_due(author::now_ms())?.max(self.due_by_size()?))
     }
 
     /// `None` while some members cannot read a history from which large changes are missing.
