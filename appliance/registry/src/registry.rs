@@ -61,16 +61,17 @@ impl Current {
 
 impl Registry {
     pub fn new(raft: Raft, reader: Reader) -> Registry {
+        let policy = PolicyCache::default();
         Registry {
             raft,
             history: History::new(reader.clone()),
             reader,
             has_reports: false,
             trial_clock: TrialClock::default(),
-            policy: PolicyCache::default(),
+            set_budget: SetBudget::new(policy.bans.clone()),
+            policy,
             local_rules: LocalRules::default(),
             test_runs: TestRuns::default(),
-            set_budget: SetBudget::default(),
             tested_writes: Arc::default(),
         }
     }

@@ -157,8 +157,10 @@ impl Syncer {
         records.extend(self.reader.list(&Key::from(ADDRESSES))?.1);
         // The records of all bans together would need more memory than the node.
         let mut failure = None;
-        let owned = self.reader.keys(&bans::records::prefix()).into_iter().filter(has_owner);
-        let owned = owned.filter_map(|key| {
+        let mut owned = self.reader.keys(&bans::records::prefix());
+        owned.retain(has_owner);
+        self.reader.sort_for_reading(&mut owned);
+        let owned = owned.into_iter().filter_map(|key| {
             self.reader.get(&key).unwrap_or_else(|error| {
                 failure = Some(error);
                 None

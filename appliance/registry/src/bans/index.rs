@@ -52,6 +52,23 @@ impl Bans {
         Ok(Arc::clone(&self.current(reader)?.others))
     }
 
+    /// [`changed_keys`] without the bans, which are too many to read for each caller. A `known` key stays, because its set can have
+    /// become a ban.
+    pub(crate) fn changed_others<T>(
+        &self,
+        reader: &Reader,
+        kinds: &[Kind],
+        after: Revision,
+        known: &BTreeMap<Key, T>,
+    ) -> Result<(Revision, BTreeSet<Key>), Fatal> {
+        let (revision, mut keys) = changed_keys(reader, kinds, after, known.keys());
+        if keys.iter().any(has_owner) {
+            let others = self.others(reader)?;
+            keys.retain(|key| !has_owner(key) || others.contains(key) || known.contains_key(key));
+        }
+        Ok((revision, keys))
+    }
+
     /// [`Reader::list_again`] for all records but bans.
     pub(crate) fn list_others<'a>(
         &self,
@@ -93,7 +110,7 @@ impl Bans {
         let index = self.current(reader)?;
         let mut bans: Vec<_> =
             index.bans.iter().filter(|(key, entry)| now < entry.end && !replaced.contains(key)).collect();
-        bans.sort_by_key(|(_, entry)| Reverse(entry.revision));
+        bans.sort_unstable_by_key(|(key, entry)| (Reverse(entry.revision), *key));
         let ban = |(key, entry): &(&Key, &Entry)| {
             Some(Ban { net: net_in_key(key)?, end: (entry.end != NEVER).then_some(entry.end) })
         };
@@ -133,7 +150,9 @@ impl Bans {
         let mut index = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = index.bans.keys().chain(index.others.iter());
         let (revision, keys) = changed_keys(reader, &[Kind::GlobalNetworkSet], index.revision, known);
-        for key in keys.into_iter().filter(has_owner) {
+        let mut keys: Vec<Key> = keys.into_iter().filter(has_owner).collect();
+        reader.sort_for_reading(&mut keys);
+        for key in keys {
             let record = reader.get(&key)?;
             index.set(reader.shared_key(key), record);
         }
@@ -161,6 +180,19 @@ mod tests {
 
     use super::*;
     use crate::testing::{TestRegistry, put_ban};
+
+    #[tokio::test]
+    async fn other_readers_get_no_ban_unless_they_know_its_key() {
+        let node = TestRegistry::start().await;
+        let (ban, known_ban) = (put_ban(1, Time(0)), put_ban(2, Time(0)));
+        let edited = Op::Put { key: put_ban(3, Time(0)).key().clone(), value: b"{}".to_vec() };
+        let known = BTreeMap::from([(known_ban.key().clone(), ())]);
+        let expected = BTreeSet::from([known_ban.key().clone(), edited.key().clone()]);
+        node.cluster.records.txn(Author::default(), Vec::new(), vec![ban, known_ban, edited]).await.unwrap();
+        let (reader, kinds) = (node.registry.reader(), [Kind::GlobalNetworkSet]);
+        let (_, keys) = Bans::default().changed_others(reader, &kinds, Revision::ZERO, &known).unwrap();
+        assert_eq!(keys, expected);
+    }
 
     #[tokio::test]
     async fn limit_refuses_only_new_bans() {

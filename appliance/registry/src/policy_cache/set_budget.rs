@@ -11,7 +11,7 @@ use appliance_dataplane::policy::set_cost::{self, SetUse, Totals};
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
 use appliance_storage::{Fatal, Key, Op, Reader, Revision};
 
-use crate::changed_keys::changed_keys;
+use crate::bans::Bans;
 use crate::error::ApiError;
 use crate::parallel::{self, MayContinue};
 use crate::{bans, stored};
@@ -33,8 +33,11 @@ const WITH_RULES: [Kind; 5] = [
 ];
 
 /// What each stored object costs, so that a check decodes only those that have changed. Clones share it.
-#[derive(Clone, Default)]
-pub(crate) struct SetBudget(Arc<Mutex<Known>>);
+#[derive(Clone)]
+pub(crate) struct SetBudget {
+    known: Arc<Mutex<Known>>,
+    bans: Bans,
+}
 
 #[derive(Default)]
 struct Known {
@@ -53,6 +56,10 @@ enum Changed {
 }
 
 impl SetBudget {
+    pub(crate) fn new(bans: Bans) -> SetBudget {
+        SetBudget { known: Arc::default(), bans }
+    }
+
     /// Checks the operations of a write.
     pub(crate) async fn check_write(&self, reader: &Reader, ops: &[Op]) -> Result<(), ApiError> {
         let changed = |op: &Op| {
@@ -91,8 +98,8 @@ impl SetBudget {
                 (Key::from(key.path()), Arc::new(cost))
             };
             let changes: Vec<(Key, Arc<SetUse>)> = changes.into_iter().map(cost).collect();
-            let mut known = budget.0.lock().unwrap_or_else(PoisonError::into_inner);
-            known.update(&reader)?;
+            let mut known = budget.known.lock().unwrap_or_else(PoisonError::into_inner);
+            known.update(&reader, &budget.bans)?;
             // Nearly all writes end here, so their cost does not depend on the number of objects.
             let totals =
                 changes.iter().fold(known.totals, |totals, (key, new)| totals.replace(known.cost(key), new));
@@ -120,9 +127,9 @@ impl Known {
     }
 
     /// Reads the objects that have changed since the last call.
-    fn update(&mut self, reader: &Reader) -> Result<(), Fatal> {
-        let (revision, keys) =
-            changed_keys(reader, &[&SETS[..], &WITH_RULES].concat(), self.revision, self.objects.keys());
+    fn update(&mut self, reader: &Reader, bans: &Bans) -> Result<(), Fatal> {
+        let kinds = [&SETS[..], &WITH_RULES].concat();
+        let (revision, keys) = bans.changed_others(reader, &kinds, self.revision, &self.objects)?;
         for key in keys {
             // Bans have a limit of their own.
             let record =
@@ -212,7 +219,10 @@ mod tests {
             )
             .await;
             let mut listed = Known::default();
-            followed.update(reader).and_then(|()| listed.update(reader)).unwrap();
+            followed
+                .update(reader, &Bans::default())
+                .and_then(|()| listed.update(reader, &Bans::default()))
+                .unwrap();
             assert_eq!((followed.totals, followed.totals.networks), (listed.totals, all));
         }
         followed.set(Key::from(ResourceKey::global(Kind::GlobalNetworkSet, "b").path()), SetUse::default());
@@ -224,11 +234,11 @@ mod tests {
         let node = TestRegistry::start().await;
         let (reader, mut known) = (node.registry.reader(), Known::default());
         node.put("GlobalNetworkSet", "a", json!({})).await;
-        known.update(reader).unwrap();
+        known.update(reader, &Bans::default()).unwrap();
         // A list would find it again.
         known.objects.clear();
         node.put("GlobalNetworkSet", "b", json!({})).await;
-        known.update(reader).unwrap();
+        known.update(reader, &Bans::default()).unwrap();
         let changed = Key::from(ResourceKey::global(Kind::GlobalNetworkSet, "b").path());
         assert_eq!(Vec::from_iter(known.objects.keys()), [&changed]);
     }

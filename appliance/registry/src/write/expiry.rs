@@ -14,7 +14,6 @@ use appliance_storage::{Key, Record, Revision};
 use super::Write;
 use super::plan::Refused;
 use super::transaction::{Action, Change};
-use crate::changed_keys::changed_keys;
 use crate::error::ApiError;
 use crate::options::{DeleteOptions, WriteOptions};
 use crate::policy_cache::prepared::now;
@@ -103,7 +102,8 @@ impl Known {
     /// Decodes the objects that have changed.
     fn update(&mut self, registry: &Registry) -> Result<(), ApiError> {
         let (reader, kinds) = (registry.reader(), [Kind::GlobalNetworkPolicy, Kind::GlobalNetworkSet]);
-        let (revision, keys) = changed_keys(reader, &kinds, self.revision, self.objects.keys());
+        let (revision, keys) =
+            registry.bans().changed_others(reader, &kinds, self.revision, &self.objects)?;
         for key in keys {
             match reader.get(&key)?.and_then(|record| Some((record.mod_revision, end(&record)?))) {
                 Some(ending) => self.objects.insert(key, ending),
