@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::cluster::{Cluster, Options};
-use crate::testbed::Testbed;
+use crate::node::Node;
 
 /// The library that `make setup-test` unpacks.
 fn library() -> PathBuf {
@@ -48,16 +48,16 @@ pub fn adjustable_cluster(directory: &Path, options: Options) -> (Cluster, Vec<P
     (cluster, offset_files)
 }
 
-impl Testbed {
+impl Node {
     /// Restarts the node, and returns the file with the offset of its clock.
     pub fn adjustable_clock(&mut self) -> PathBuf {
-        let offset_file = self.node.data_dir().with_file_name("clock");
+        let offset_file = self.data_dir().with_file_name("clock");
         set_clock_offset(&offset_file, 0);
         for (variable, value) in clock_environment(&offset_file) {
-            self.node.set_environment(variable, &value);
+            self.set_environment(variable, &value);
         }
-        self.node.stop();
-        self.node.run();
+        self.stop();
+        self.run();
         offset_file
     }
 }

@@ -35,7 +35,7 @@ fn wait_for_content(node: &Node, expected: &str) {
 #[test]
 fn blocked_list_follows_its_urls_without_a_trial_or_a_clock() {
     let (mut testbed, server) = with_server();
-    let clock = testbed.adjustable_clock();
+    let clock = testbed.node.adjustable_clock();
     let node = &testbed.node;
     change(node, "protect --yes --ssh-port 22 --ssh-from 203.0.113.0/25");
     let (ipv4, ipv6) =

@@ -97,7 +97,7 @@ fn long_reason_is_recorded() {
 #[test]
 fn clock_jumps_change_nothing_and_connections_continue() {
     let mut testbed = Testbed::enforcing(BARE);
-    let clock = testbed.adjustable_clock();
+    let clock = testbed.node.adjustable_clock();
     let _ = disarm(&testbed, "test").success();
     let message = || testbed.node.report()["status"]["message"].to_string();
     eventually_true("the report", || message().contains("disarmed"));

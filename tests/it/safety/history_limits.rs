@@ -136,7 +136,7 @@ fn check_copies(api: &Api, copies: &[Value]) {
 #[test]
 fn time_names_its_revision_although_the_clock_was_set_back() {
     let mut testbed = Testbed::enforcing(BARE);
-    let clock = testbed.adjustable_clock();
+    let clock = testbed.node.adjustable_clock();
     let write = |offset: i64, action: &str| {
         set_clock_offset(&clock, offset);
         testbed.node.apply(&policy("web", &format!("ingress: [{{action: {action}}}]")));

@@ -1,7 +1,7 @@
 //! `make bench`: the memory of a node with many bans, and a month of a public server.
 //!
-//! In the month, each day has a new version of a list, an edit, and single bans, which end three days later. A day lasts only as long
-//! as its writes, so the store keeps its largest history, which real days never reach.
+//! In the month, each day has a new version of a list, an edit, and single bans, which end three days later. After each day, the clock of
+//! the node is set forward, because the store keeps all changes of the last hour.
 
 use std::net::Ipv4Addr;
 use std::ops::Range;
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use appliance_bench::targets::{median, milliseconds, print_heading, print_row};
 use appliance_tests::api::Api;
+use appliance_tests::clocks::set_clock_offset;
 use appliance_tests::netns::Lan;
 use appliance_tests::node::Node;
 use appliance_tests::prerequisites;
@@ -22,14 +23,24 @@ const COMMANDS: &str = "/apis/appliance/v1/commands";
 /// The node returns free memory every five seconds.
 const SETTLING: Duration = Duration::from_secs(11);
 
-/// The leader compacts the history once a minute.
-const COMPACTION: Duration = Duration::from_secs(75);
+/// The leader compacts the history within five seconds, and a quiet node then compacts its log.
+const NIGHT: Duration = Duration::from_secs(8);
 
 const DAYS: u32 = 30;
 const BANS_PER_DAY: u32 = 3_334;
 const DAYS_OF_BAN: u32 = 3;
 const LIST_ENTRIES: u32 = 20_000;
 const CLIENTS: u32 = 16;
+
+/// The log and the database grow and shrink in turn, so the highest values of these periods are compared.
+const DAYS_OF_PERIOD: u32 = 10;
+
+/// In bytes.
+#[derive(Default)]
+struct Usage {
+    memory: u64,
+    disk: u64,
+}
 
 fn main() {
     prerequisites::check();
@@ -39,7 +50,7 @@ fn main() {
         in_force(Node::start(&lan.host(2), "h1"));
     }
     if part.as_deref() != Some("memory") {
-        month(&Node::start(&lan.host(3), "h1"));
+        month(Node::start(&lan.host(3), "h1"));
     }
 }
 
@@ -64,14 +75,19 @@ fn in_force(mut node: Node) {
         median(|_| milliseconds(|| drop(ctl(&node, "status")))),
         None,
     );
-    let ban = |round| milliseconds(|| drop(ctl(&node, &format!("block 192.0.2.{round} --by bench --wait"))));
-    print_row("one more ban is enforced, ms", median(ban), None);
+    let ban = |node: &Node, number| {
+        milliseconds(|| drop(ctl(node, &format!("block 192.0.2.{number} --by bench --wait"))))
+    };
+    print_row("one more ban is enforced, ms", median(|round| ban(&node, round)), None);
     node.stop();
     node.run();
+    print_row("the first ban after a restart is enforced, ms", ban(&node, 200), None);
     print_row("memory after a restart, MB", memory_after_use(&node), Some(150.0));
 }
 
-fn month(node: &Node) {
+fn month(mut node: Node) {
+    let clock = node.adjustable_clock();
+    let (node, mut largest) = (&node, Usage::default());
     ctl(node, "protect --yes --ssh-port 22");
     let bans_of = |day: u32| day * BANS_PER_DAY..(day + 1) * BANS_PER_DAY;
     for day in 0..DAYS {
@@ -85,10 +101,15 @@ fn month(node: &Node) {
         if let Some(earlier) = day.checked_sub(DAYS_OF_BAN) {
             one_by_one(node, "unblock", bans_of(earlier));
         }
-        if [20, 25, DAYS].contains(&(day + 1)) {
-            thread::sleep(COMPACTION);
-            print_row(&format!("memory after day {}, MB", day + 1), memory_after_use(node), None);
-            print_row(&format!("disk after day {}, MB", day + 1), disk(&node.data_dir()) as f64 / 1e6, None);
+        set_clock_offset(&clock, i64::from(day + 1) * 86_400);
+        thread::sleep(NIGHT);
+        largest.memory = largest.memory.max(rss(node.pid().expect("a running node")));
+        largest.disk = largest.disk.max(disk(&node.data_dir()));
+        if (day + 1).is_multiple_of(DAYS_OF_PERIOD) {
+            let days = format!("days {} to {}", day + 2 - DAYS_OF_PERIOD, day + 1);
+            print_row(&format!("most memory in {days}, MB"), largest.memory as f64 / 1e6, None);
+            print_row(&format!("most disk space in {days}, MB"), largest.disk as f64 / 1e6, None);
+            largest = Usage::default();
         }
     }
     let history = ctl(node, "history --limit 1000 -o wide");
