@@ -205,7 +205,7 @@ mod tests {
 
     #[test]
     fn page_documents_every_setting() {
-        let page = include_str!("../../../docs/settings.md");
+        let page = include_str!("../../../docs/cluster/settings.md");
         for setting in SETTINGS.iter().filter(|setting| !setting.hidden) {
             let (flag, variable) = (format!("| `--{}", setting.name), variable(setting.name));
             let row = page

@@ -84,7 +84,7 @@ fn check_host(has_package: bool, prefix: &Path) -> Result<(), CommandError> {
         .into());
     }
     if system::run("systemctl", &["--version"]).is_err() {
-        return Err("this host has no systemd; let its init system start `appliance run`, as docs/installation.md describes".into());
+        return Err("this host has no systemd; let its init system start `appliance run`, as docs/start/installation.md describes".into());
     }
     let copies: Vec<String> = UNITS.iter().map(|unit| format!("/etc/systemd/system/{unit}")).collect();
     if copies.iter().any(|copy| Path::new(copy).is_file()) {

@@ -1,6 +1,7 @@
 //! Runs the examples of the documentation on real hosts, and compares their output with the page.
 //!
 //! Each page has its own network. A host gets a node before its first command as root, unless this command is `appliance run`.
+//! With `APPLIANCE_PAGE=trials`, only the pages with that text in their path run.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -60,6 +61,10 @@ fn commands_print_what_the_pages_show() {
     let (skipped, run): (Vec<&Block>, Vec<&Block>) = commands.partition(|block| block.is_skipped());
     assert!(skipped.len() <= SKIPPED_MAX && run.len() > 30, "{} skipped, {} run", skipped.len(), run.len());
 
+    let wanted = std::env::var("APPLIANCE_PAGE").unwrap_or_default();
+    let pages: Vec<&Page> =
+        pages.iter().filter(|page| page.path.to_string_lossy().contains(&wanted)).collect();
+    assert!(!pages.is_empty(), "no page has {wanted:?} in its path");
     let failures: Vec<String> = thread::scope(|scope| {
         let threads: Vec<_> =
             pages.iter().map(|page| scope.spawn(|| Network::default().play(page))).collect();

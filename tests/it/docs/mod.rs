@@ -20,7 +20,7 @@ use appliance_tests::tree::root;
 
 /// A Markdown page of the documentation.
 struct Page {
-    /// The path below the root of the repository, for example `docs/clusters.md`.
+    /// The path below the root of the repository, for example `docs/cluster/clusters.md`.
     path: PathBuf,
     text: String,
 }

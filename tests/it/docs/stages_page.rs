@@ -1,4 +1,4 @@
-//! The reference page of the stages, from the table in `appliance_resources::stage`. `docs/concepts.md`, `ARCHITECTURE.md` and this page have
+//! The reference page of the stages, from the table in `appliance_resources::stage`. `docs/yaml/concepts.md`, `ARCHITECTURE.md` and this page have
 //! the same diagram.
 
 use std::path::Path;
@@ -21,8 +21,8 @@ const NOTES: &str = "
 - Priorities are lower than those of other firewalls, so this policy comes first. With `chainInsertMode: Append` in the
   [FelixConfiguration](felixconfiguration.md), it comes last: each priority is 10 higher.
 - A `HostEndpoint` with `interfaceName: \"*\"` applies to interfaces without an endpoint of their own.
-- The chain `blocks` comes just before `pre-dnat`, on every host that has [blocks](../allow-and-block.md#block-an-address).
-- `published` exists only on a [protected host](../allow-and-block.md#protect-a-host). It evaluates new connections to an address of the host
+- The chain `blocks` comes just before `pre-dnat`, on every host that has [blocks](../everyday/allow-and-block.md#block-an-address).
+- `published` exists only on a [protected host](../everyday/allow-and-block.md#protect-a-host). It evaluates new connections to an address of the host
   before NAT, instead of `input`.
 - `untracked-ingress` and `pre-dnat` also open the failsafe ports of hosts behind this one.
 - *Replies* of failsafe connections need a rule before connection tracking, because nothing else shows that they are replies.
@@ -36,7 +36,7 @@ pub(super) fn page() -> String {
         "{ABOUT}\n```text\n{}```\n\n\
          | stage | hook, priority | endpoint | policies |\n|---|---|---|---|\n{rows}\n\
          | stage | Allow | Deny | no rule matches | open before policy | applies to `*` endpoints |\n|---|---|---|---|---|---|\n{details}{NOTES}",
-        diagram("docs/concepts.md")
+        diagram("docs/yaml/concepts.md")
     )
 }
 
@@ -105,7 +105,7 @@ fn diagram(page: &str) -> String {
 
 #[test]
 fn diagram_has_every_stage_and_is_the_same_on_all_pages() {
-    let concepts = diagram("docs/concepts.md");
+    let concepts = diagram("docs/yaml/concepts.md");
     assert_eq!(concepts, diagram("ARCHITECTURE.md"));
     for stage in Stage::ALL {
         assert!(concepts.contains(stage.info().name), "{} is missing", stage.info().name);

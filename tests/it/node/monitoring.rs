@@ -66,7 +66,7 @@ fn metrics_follow_accept_and_are_documented() {
     let mut rows: Vec<String> = of("# HELP ").zip(of("# TYPE ")).map(row).collect();
     rows.sort();
     // The table is the end of the page. `UPDATE_EXPECT=1` writes it again.
-    let path = root().join("docs/monitoring.md");
+    let path = root().join("docs/cluster/monitoring.md");
     let page = fs::read_to_string(&path).expect("the page");
     let (before, _) = page.split_once(TABLE_HEAD).expect("a table of metrics");
     expect_file![path].assert_eq(&format!("{before}{TABLE_HEAD}{}", rows.concat()));
@@ -91,7 +91,7 @@ fn prometheus_config(node: &Node, folder: &str) -> String {
     fs::copy(node.data_dir().join("pki/ca.crt"), format!("{folder}/appliance-ca.crt")).expect("copy the CA");
     fs::copy(root().join("images/monitoring/alerts.yml"), format!("{folder}/alerts.yml"))
         .expect("copy the rules");
-    let page = fs::read_to_string(root().join("docs/monitoring.md")).expect("the page");
+    let page = fs::read_to_string(root().join("docs/cluster/monitoring.md")).expect("the page");
     let config = page.split("```").find_map(|block| block.strip_prefix("yaml\n")).expect("a configuration");
     let config = config.replace("10.0.0.1:6443, 10.0.0.2:6443, 10.0.0.3:6443", "127.0.0.1:6443");
     format!("global: {{scrape_interval: 1s, evaluation_interval: 1s}}\n{config}")

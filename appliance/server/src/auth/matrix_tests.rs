@@ -1,4 +1,4 @@
-//! Sends each kind of request as each identity. The result is the table in `docs/security.md`; `UPDATE_EXPECT=1` writes it again.
+//! Sends each kind of request as each identity. The result is the table in `docs/team/security.md`; `UPDATE_EXPECT=1` writes it again.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -30,7 +30,7 @@ fn actions() -> Vec<(&'static str, Vec<String>)> {
     };
     let live = r#"{"spec": {"from": "192.0.2.1", "to": "192.0.2.2:80", "live": true, "for": "0s"}}"#;
     vec![
-        ("use the [health probes](monitoring.md#health-probes); join with a token", all("GET /livez; POST /cluster/join")),
+        ("use the [health probes](../cluster/monitoring.md#health-probes); join with a token", all("GET /livez; POST /cluster/join")),
         (
             "read the version, the metrics and the description of the API",
             all("GET /version; GET /metrics; GET /api; GET /api/v1; GET /apis; GET /apis/appliance; GET /apis/appliance/v1;
@@ -51,7 +51,7 @@ fn actions() -> Vec<(&'static str, Vec<String>)> {
         ("ask all hosts to answer a ping", all("POST /cluster/ping")),
         ("pass other questions to hosts", all("POST /cluster/questions")),
         (
-            "write [policy and endpoints](reference/kinds.md#policy), start trials, sever connections",
+            "write [policy and endpoints](../reference/kinds.md#policy), start trials, sever connections",
             [
                 writes(Writers::Operators),
                 all(r#"POST /apis/appliance/v1/commands?dryRun=All {"spec":{"block":{"addresses":["198.51.100.1"]}}}"#),
@@ -60,7 +60,7 @@ fn actions() -> Vec<(&'static str, Vec<String>)> {
             .concat(),
         ),
         (
-            "refresh a [list](lists.md#from-a-url), or remove its URL",
+            "refresh a [list](../everyday/lists.md#from-a-url), or remove its URL",
             all(r#"POST /apis/appliance/v1/commands {"spec":{"refresh":{"list":"x"}}}; DELETE /apis/appliance/v1/listsources/x"#),
         ),
         ("change the Node of the own host, with its labels", all("PUT /apis/projectcalico.org/v3/nodes/n2")),
@@ -119,7 +119,7 @@ async fn table_of_rights_is_in_the_manual() {
         }
         table.push('\n');
     }
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/security.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/team/security.md");
     let page = std::fs::read_to_string(&path).expect("the page");
     let (before, old) = page.split_once(HEAD).expect("the table");
     let after: String = old.split_inclusive('\n').skip_while(|line| line.starts_with('|')).collect();

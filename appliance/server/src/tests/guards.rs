@@ -95,7 +95,7 @@ async fn write(api: &Harness, way: Way, policy: &Value, dry_run: bool) -> Reply 
     }
 }
 
-/// Whether a guard lets dry runs pass. `docs/api.md` lists these.
+/// Whether a guard lets dry runs pass. `docs/yaml/api.md` lists these.
 #[derive(Clone, Copy, PartialEq)]
 enum DryRuns {
     Refused,

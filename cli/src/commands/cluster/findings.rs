@@ -40,7 +40,7 @@ fn protection(host: &str, state: &HostState) -> Option<String> {
     match state.protection {
         Protection::Open if state.is_unprotected() => Some(format!(
             "{host} is unprotected: no HostEndpoint applies to its interfaces. Run `appliance ctl protect {host}`, or write one \
-             as in docs/protect-a-host.md, then: appliance ctl apply -f FILE --confirm 60s"
+             as in docs/yaml/protect-a-host.md, then: appliance ctl apply -f FILE --confirm 60s"
         )),
         Protection::Observed => Some(format!(
             "{host} is unprotected: it is only observed, and accepts all traffic. To enforce its rules: appliance ctl protect {host}"

@@ -160,7 +160,7 @@ const CALCULATIONS: &[Limit] = &[
 
 #[rustfmt::skip]
 const HISTORY: &[Limit] = &[
-    limit("[size](../history.md#size), by default", "resources/src/kinds/safety_settings.rs HISTORY_MIB_DEFAULT", Mebibytes, "old versions of large objects are removed first"),
+    limit("[size](../everyday/history.md#size), by default", "resources/src/kinds/safety_settings.rs HISTORY_MIB_DEFAULT", Mebibytes, "old versions of large objects are removed first"),
     limit("changes of policy, and rewrites of large objects", "appliance/registry/src/history/compaction.rs POLICY_CHANGES", Count, "the oldest are removed"),
     limit("versions that `blame` compares", "cli/src/commands/blame.rs VERSIONS_MAX", Count, "older lines have no author"),
     limit("ended trials", "appliance/registry/src/write/trial.rs ENDED_KEPT", Count, "the oldest are deleted"),
