@@ -47,6 +47,10 @@ object! {
         "refresh" => refresh: Option<RefreshSpec>,
         /// Restores the policy of an earlier revision.
         "rollback" => rollback: Option<RollbackSpec>,
+        /// Changes nothing. The messages are the lines of the rules file.
+        "export" => export: bool,
+        /// Makes the cluster equal to a rules file.
+        "sync" => sync: Option<SyncSpec>,
         /// Starts a Trial with this duration, from 5s to 1h, instead of storing the change.
         "trial" => trial: Option<String>,
         /// The time from which forSeconds counts, as in RFC 3339. If omitted, the time of the node.
@@ -111,6 +115,32 @@ object! {
         "name" => name: String,
         /// Its addresses, networks or ranges.
         "addresses" => addresses: Vec<String>,
+    }
+
+    /// A rules file.
+    pub struct SyncSpec {
+        /// Its commands. Each must name its hosts, and none can have an end.
+        "lines" => lines: Vec<SyncLine>,
+        /// Whether a dry run looks for connections to SSH that the change denies, and warns of them with NarrowsSsh.
+        "checkSsh" => check_ssh: bool,
+        /// The difference of an earlier dry run. The command is refused if it would now change anything else.
+        "agreed" => agreed: Option<Vec<String>>,
+    }
+
+    /// Exactly one command of a rules file.
+    pub struct SyncLine {
+        /// The number of its line, for errors.
+        "number" => number: u64,
+        /// A setting that is omitted gets its default, except that the ports of SSH stay.
+        "protect" => protect: Option<ProtectSpec>,
+        /// Opens all ports of hosts again.
+        "unprotect" => unprotect: Option<UnprotectSpec>,
+        /// An option that is omitted is removed.
+        "allow" => allow: Option<RuleSpec>,
+        /// An option that is omitted is removed.
+        "deny" => deny: Option<RuleSpec>,
+        /// A block without an owner.
+        "block" => block: Option<BlockSpec>,
     }
 
     /// The hosts to open.
@@ -239,6 +269,8 @@ object! {
         "messages" => messages: Vec<String>,
         /// Why the effect can differ from what the command says.
         "warnings" => warnings: Vec<CommandWarning>,
+        /// The commands that end (-), begin (+) or get another content (~). An object that no command writes has its kind and name.
+        "difference" => difference: Vec<String>,
         /// The objects that are created or replaced.
         "written" => written: Vec<ObjectName>,
         /// The objects that are deleted.
@@ -280,6 +312,8 @@ string_enum! {
         ClosesMore,
         /// Something stays that its author may expect to change.
         Kept,
+        /// A client that can reach SSH now cannot reach it afterwards.
+        NarrowsSsh,
         /// Something that a user has set is lost.
         Replaced,
         /// A list omits some of its addresses.

@@ -59,10 +59,9 @@ impl Batch {
     /// Adds to the plan that protects these hosts.
     pub(crate) fn plan(&self, fleet: &Fleet<'_>, hosts: &[&Host], plan: &mut Plan) -> Result<(), PlanError> {
         for block in &self.blocks {
-            let Plan { steps, messages, warnings, .. } = block.plan(fleet.source, fleet.now)?;
-            plan.steps.extend(steps);
-            plan.messages.extend(messages);
-            warnings.into_iter().for_each(|warning| plan.warn(warning.reason, warning.message));
+            let mut planned = block.plan(fleet.source, fleet.now)?;
+            plan.messages.append(&mut planned.messages);
+            plan.append(planned);
         }
         for list in &self.lists {
             list.replace(fleet.source, plan, Purpose::Rules)?;

@@ -64,7 +64,7 @@ impl Block {
     }
 }
 
-fn block(
+pub(crate) fn block(
     source: &dyn Source,
     plan: &mut Plan,
     net: IpNet,
@@ -237,7 +237,7 @@ pub(crate) fn step(seconds: Option<u64>) -> u64 {
     STEPS.into_iter().find(|step| step * 60 <= seconds.unwrap_or(0)).unwrap_or(1)
 }
 
-fn key(net: IpNet, by: Option<&str>) -> ResourceKey {
+pub(crate) fn key(net: IpNet, by: Option<&str>) -> ResourceKey {
     let mut name = ban::name_without_owner(net);
     if let Some(by) = by {
         name += &format!(".{}", slug(&format!("{} {by}", &short_hash(by)[..ban::OWNER_HASH_DIGITS])));

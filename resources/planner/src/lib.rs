@@ -15,9 +15,13 @@
 //! | [`never_block`] | the SafetySettings |
 //! | `import` ([`batch`]) | those of `protect`, `allow`, `deny` and `block`, and policies with the ordered rules |
 //! | [`rollback`] | all kinds of policy |
+//! | `export`, `sync` ([`rules_file`]) | those of `protect`, `allow`, `deny` and `block` |
+//!
+//! [`as_command`] goes the other way, from an object to its command.
 //!
 //! A node plans inside its write pipeline. `ctl` plans only for a node that is too old for that.
 
+pub mod as_command;
 mod batch;
 pub mod block;
 mod fleet;
@@ -35,6 +39,7 @@ pub mod protect;
 pub mod request;
 pub mod rollback;
 pub mod rule;
+pub mod rules_file;
 mod sharp_change;
 pub mod sites;
 pub mod source;

@@ -42,7 +42,7 @@ pub struct List {
 }
 
 /// What a network set is for.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Purpose {
     Rules,
     Block { end: Option<Time> },

@@ -8,7 +8,7 @@ use appliance_resources::{AnyResource, Kind, ListSource, ListSourceSpec, Resourc
 
 use crate::plan::{Plan, metadata};
 use crate::source::{PlanError, Source};
-use crate::text::{command_line, slug};
+use crate::text::{command_line, duration, slug};
 
 /// Providers refuse clients that download more often.
 const USUAL_PERIOD_MIN: Duration = Duration::from_secs(5 * 60);
@@ -30,6 +30,13 @@ impl Origin {
         match self {
             Origin::File => None,
             Origin::Urls(spec) | Origin::Refresh(spec) => Some(spec),
+        }
+    }
+
+    /// Makes an omitted `every` mean the default, and not the stored value.
+    pub(crate) fn forget_stored_period(&mut self) {
+        if let Origin::Urls(spec) = self {
+            spec.every = Some(duration(spec.period().as_secs()));
         }
     }
 

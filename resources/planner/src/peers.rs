@@ -39,6 +39,9 @@ pub(crate) enum Unknown {
     IsHost,
 }
 
+/// Whether a name is that of a list, or else of a host. The error is for a name that is neither.
+pub(crate) type IsList<'a> = &'a dyn Fn(&str) -> Result<bool, PlanError>;
+
 impl Peers {
     /// Parses the values of a flag. The labels in one value belong together.
     pub fn parse(flag: &str, values: &[String]) -> Result<Peers, String> {
@@ -84,6 +87,20 @@ impl Peers {
         Ok(if is_anywhere { Peers::default() } else { peers })
     }
 
+    /// The peers that a selector of single labels matches, such as `role == 'web' || role == 'db'`. `None` for any other selector.
+    pub fn of_selector(selector: &str) -> Option<Peers> {
+        let mut values = Vec::new();
+        for term in selector.split(" || ") {
+            let (key, value) = term.strip_suffix('\'')?.split_once(" == '")?;
+            values.push(match key {
+                protection::HOST | LIST => value.to_owned(),
+                PROTECTED => "all".to_owned(),
+                _ => format!("{key}={value}"),
+            });
+        }
+        Peers::parse("", &values).ok()
+    }
+
     /// One host.
     pub fn host(name: String) -> Peers {
         Peers { names: [name].into(), ..Peers::default() }
@@ -124,32 +141,35 @@ impl Peers {
         new_lists: &[&str],
         unknown: Unknown,
     ) -> Result<Resolved, PlanError> {
+        self.resolve_with(&|name| {
+            if new_lists.contains(&list_name(name)) {
+                return Ok(true);
+            }
+            if is_host(source, name)? {
+                return Ok(false);
+            }
+            match check_list(source, list_name(name)) {
+                Ok(()) => Ok(true),
+                Err(PlanError::Refused(_)) if unknown == Unknown::IsHost => Ok(false),
+                Err(error) => Err(error),
+            }
+        })
+    }
+
+    /// The same for a caller that knows the names.
+    pub(crate) fn resolve_with(&self, is_list: IsList<'_>) -> Result<Resolved, PlanError> {
         let mut resolved = Resolved { nets: self.nets.iter().copied().collect(), ..Resolved::default() };
         for name in &self.names {
-            let list = name.strip_prefix("list:").unwrap_or(name);
-            let is_list = if new_lists.contains(&list) {
-                true
-            } else if is_host(source, name)? {
-                false
-            } else {
-                match check_list(source, list) {
-                    Ok(()) => true,
-                    Err(PlanError::Refused(_)) if unknown == Unknown::IsHost => false,
-                    Err(error) => return Err(error),
-                }
-            };
-            if is_list {
-                resolved.lists.push(format!("{LIST} == '{list}'"));
+            if is_list(name)? {
+                resolved.lists.push(list_selector(list_name(name)));
             } else {
                 resolved.hosts.push(name.clone());
                 resolved.selectors.push(protection::selector(name));
             }
         }
         for target in &self.sites {
-            let hosts = Peers::parse("", std::slice::from_ref(target))?
-                .resolve(source, &[], unknown)?
-                .selectors
-                .pop();
+            let hosts =
+                Peers::parse("", std::slice::from_ref(target))?.resolve_with(is_list)?.selectors.pop();
             let hosts = hosts.ok_or_else(|| format!("{target} is a list, and has no site"))?;
             let set = SiteSet { target: target.clone(), hosts };
             resolved.lists.push(set.selector());
@@ -248,19 +268,36 @@ fn is_host(source: &dyn Source, name: &str) -> Result<bool, PlanError> {
     Ok(is_valid && source.get(&ResourceKey::global(Kind::Node, name))?.is_some())
 }
 
-fn check_list(source: &dyn Source, name: &str) -> Result<(), PlanError> {
-    let unknown = format!(
+/// The list that a name means if it is no host.
+pub(crate) fn list_name(name: &str) -> &str {
+    name.strip_prefix("list:").unwrap_or(name)
+}
+
+pub(crate) fn list_selector(list: &str) -> String {
+    format!("{LIST} == '{list}'")
+}
+
+/// The refusal of a name that is neither a host nor a list.
+pub(crate) fn unknown_name(name: &str) -> String {
+    format!(
         "{name:?} is no host of this cluster and no list. Names in DNS are not resolved, so write an address; `appliance ctl status --all` \
          lists the hosts"
-    );
+    )
+}
+
+/// The refusal of a rule with a list that is a block.
+pub(crate) fn blocked_list(name: &str) -> String {
+    format!("the list {name} is blocked, so no rule applies to it")
+}
+
+fn check_list(source: &dyn Source, name: &str) -> Result<(), PlanError> {
+    let unknown = unknown_name(name);
     if list::parse_name(name).is_err() {
         return Err(unknown.into());
     }
     match source.list(Kind::GlobalNetworkSet, &format!("{LIST}={name}"))?.first() {
         None => Err(unknown.into()),
-        Some(part) if part.block().is_some() => {
-            Err(format!("the list {name} is blocked, so no rule applies to it").into())
-        }
+        Some(part) if part.block().is_some() => Err(blocked_list(name).into()),
         Some(_) => Ok(()),
     }
 }

@@ -4,6 +4,8 @@ use appliance_resources::command::{CommandStatus, CommandWarning, WarningReason}
 use appliance_resources::expiry::Time;
 use appliance_resources::{AnyResource, ObjectMeta, ResourceKey};
 
+use crate::as_command::{self, Line};
+
 /// The warnings with one reason. More would hide those with another.
 const WARNINGS_MAX: usize = 16;
 
@@ -18,6 +20,8 @@ pub struct Plan {
     pub messages: Vec<String>,
     /// Why its effect can differ from that.
     pub warnings: Vec<CommandWarning>,
+    /// What ends and begins, as commands. It is complete when [`crate::request::Request::plan`] returns.
+    pub difference: Vec<String>,
 }
 
 /// One object of a plan.
@@ -29,6 +33,8 @@ pub struct Step {
     pub version: u64,
     /// What happens to it.
     pub operation: Operation,
+    /// The command of the stored object, if that changes.
+    pub(crate) earlier: Option<Line>,
 }
 
 /// What happens to an object. The objects here are [manifests](manifest).
@@ -77,7 +83,38 @@ impl Plan {
 
     fn add(&mut self, key: ResourceKey, stored: Option<&AnyResource>, operation: Operation) {
         let version = stored.and_then(|stored| stored.meta().resource_version.as_ref()?.parse().ok());
-        self.steps.push(Step { key, version: version.unwrap_or(0), operation });
+        let earlier = match operation {
+            Operation::Put(_) | Operation::Delete => stored.and_then(Line::of),
+            Operation::Keep(_) | Operation::Read => None,
+        };
+        self.steps.push(Step { key, version: version.unwrap_or(0), operation, earlier });
+    }
+
+    /// Adds the steps and the warnings of another plan.
+    pub(crate) fn append(&mut self, other: Plan) {
+        self.steps.extend(other.steps);
+        self.depends_on_endpoints |= other.depends_on_endpoints;
+        for warning in other.warnings {
+            self.warn(warning.reason, warning.message);
+        }
+    }
+
+    /// Describes the steps, unless the command has done that in its own way.
+    pub(crate) fn complete_difference(&mut self, now: Time) {
+        if !self.difference.is_empty() {
+            return;
+        }
+        let changes = self.changes().map(|step| as_command::Change {
+            key: step.key.clone(),
+            existed: step.version != 0,
+            exists: step.operation != Operation::Delete,
+            before: step.earlier.clone(),
+            after: match &step.operation {
+                Operation::Put(object) => Line::of(object),
+                _ => None,
+            },
+        });
+        self.difference = as_command::difference(changes.collect(), now);
     }
 
     pub(crate) fn say(&mut self, message: String) {
@@ -113,6 +150,7 @@ impl Plan {
             changed: Some(self.is_change()),
             messages: self.messages,
             warnings: self.warnings,
+            difference: self.difference,
             ..CommandStatus::default()
         };
         for Step { key, operation, .. } in &self.steps {

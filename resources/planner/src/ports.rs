@@ -54,6 +54,24 @@ impl Ports {
         Ok(all)
     }
 
+    /// The protocol and the ports of a rule. `None` for a named port, and for other ICMP messages than echo requests.
+    pub(crate) fn of_rule(rule: &Rule) -> Option<Vec<Ports>> {
+        let Some(protocol) = rule.protocol else { return Some(vec![Ports::Any]) };
+        if rule.icmp.is_some() {
+            let is_ping = |ping: &Rule| (ping.protocol, &ping.icmp) == (rule.protocol, &rule.icmp);
+            return Rule::ping(rule.action).iter().any(is_ping).then(|| vec![Ports::Ping]);
+        }
+        if rule.destination.ports.is_empty() {
+            return Some(vec![Ports::Protocol(protocol.number())]);
+        }
+        let Protocol::Name(name) = protocol else { return None };
+        let range = |port: &Port| match port {
+            Port::Range { min, max } => Some(Ports::Range { first: *min, last: *max, protocol: Some(name) }),
+            _ => None,
+        };
+        rule.destination.ports.iter().map(range).collect()
+    }
+
     /// One rule for each protocol.
     pub(crate) fn rules(self, action: Action) -> Vec<Rule> {
         let rule = |protocol| Rule { protocol: Some(protocol), ..Rule::new(action) };

@@ -52,11 +52,13 @@ pub struct Protect {
     pub(crate) observe: bool,
     /// A join has no preview and no trial, so it does not close the gaps of an endpoint that an older version has written.
     pub(crate) is_join: bool,
+    /// Whether the hosts lose the labels that the request does not have.
+    pub(crate) replaces_labels: bool,
     pub(crate) batch: Option<Box<Batch>>,
 }
 
 /// What is known about the SSH server of a host.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct SshSearch {
     /// Its ports. Empty if the host was not asked, or does not answer.
     pub found: Vec<u16>,
@@ -69,7 +71,7 @@ pub struct SshSearch {
 }
 
 /// The stored objects that a protection builds on.
-struct Stored {
+pub(crate) struct Stored {
     endpoints: Vec<AnyResource>,
     configurations: Vec<FelixConfiguration>,
     why_no_interfaces: Option<String>,
@@ -91,21 +93,10 @@ impl Protect {
         if self.hosts.len() * self.allow.len() > RULES_MAX {
             return Err(format!("--allow would write more than {RULES_MAX} rules, one for each host and port; use `allow --to all`").into());
         }
-        if let Some(why) = &stored.why_no_interfaces
-            && (self.names_interfaces() || self.closes_forwarding == Some(true))
-        {
-            return Err(why.clone().into());
-        }
-        stored.depend_on_shared_settings(source, &mut plan);
-        add_shared_policies(source, &mut plan)?;
+        stored.plan_shared(source, &mut plan)?;
         self.warn_of_blocked_clients(source, &mut plan)?;
         for (host, search) in &self.hosts {
-            let key = ResourceKey::global(Kind::Node, host);
-            let node = source.get(&key)?;
-            plan.depend_on(key, node.as_ref());
-            let labels = node.map(|node| node.meta().labels.clone()).unwrap_or_default();
-            self.plan_host(&stored, &mut plan, host, labels, search)?;
-            self.check_interfaces(source, &stored, &mut plan, host, search)?;
+            self.plan_member(source, &stored, &mut plan, host, search)?;
             let ends = Ends { own: Resolved::host(host), ..Ends::default() };
             let ids: Vec<RuleId> = self.allow.iter().map(|ports| open_to_all(host, *ports)).collect();
             for id in &ids {
@@ -131,6 +122,40 @@ impl Protect {
             batch.plan(&fleet, &own, &mut plan)?;
         }
         Ok(plan)
+    }
+
+    /// Gives each omitted setting its default instead of its stored value, as a line of a rules file does.
+    pub(crate) fn set_defaults(&mut self) {
+        for (key, closes) in [(OUTGOING, &mut self.closes_outgoing), (FORWARD, &mut self.closes_forwarding)] {
+            let has_label = self.labels.remove(key).is_some_and(|value| value == "closed");
+            closes.get_or_insert(has_label);
+        }
+        self.ssh_from.get_or_insert_default();
+        self.ssh_on.get_or_insert_default();
+        self.guests.get_or_insert_default();
+        self.replaces_labels = true;
+    }
+
+    /// Plans the objects of one host, without its rules.
+    pub(crate) fn plan_member(
+        &self,
+        source: &dyn Source,
+        stored: &Stored,
+        plan: &mut Plan,
+        host: &str,
+        search: &SshSearch,
+    ) -> Result<(), PlanError> {
+        if let Some(why) = &stored.why_no_interfaces
+            && (self.names_interfaces() || self.closes_forwarding == Some(true))
+        {
+            return Err(why.clone().into());
+        }
+        let key = ResourceKey::global(Kind::Node, host);
+        let node = source.get(&key)?;
+        plan.depend_on(key, node.as_ref());
+        let labels = node.map(|node| node.meta().labels.clone()).unwrap_or_default();
+        self.plan_host(stored, plan, host, labels, search)?;
+        self.check_interfaces(source, stored, plan, host, search)
     }
 
     /// Plans the endpoint and the failsafe ports of one host. `labels` are those of its Node.
@@ -247,8 +272,14 @@ impl Protect {
     }
 
     /// A list leaves out the networks of `--ssh-from` only when it is downloaded, and blocks apply to SSH too.
-    fn warn_of_blocked_clients(&self, source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
-        let Some(clients) = &self.ssh_from else { return Ok(()) };
+    pub(crate) fn warn_of_blocked_clients(
+        &self,
+        source: &dyn Source,
+        plan: &mut Plan,
+    ) -> Result<(), PlanError> {
+        let Some(clients) = self.ssh_from.as_ref().filter(|clients| !clients.is_empty()) else {
+            return Ok(());
+        };
         let blocks = source.list(Kind::GlobalNetworkSet, BLOCK)?;
         let blocked = NetSet::new(blocks.iter().flat_map(entries).collect());
         for net in clients.iter().filter(|net| net.prefix_len() > 0 && blocked.overlaps(net)) {
@@ -262,6 +293,9 @@ impl Protect {
     }
 
     fn set_labels(&self, labels: &mut Labels) {
+        if self.replaces_labels {
+            labels.retain(|key, value| protection::check_label(key, value).is_err());
+        }
         labels.extend(self.labels.clone());
         for (key, closes) in [(OUTGOING, self.closes_outgoing), (FORWARD, self.closes_forwarding)] {
             if closes == Some(true) {
@@ -321,8 +355,7 @@ pub fn join(
     let protect = Protect { labels: labels.clone(), ssh_ports, is_join: true, ..Protect::default() };
     protect.plan_host(&stored, &mut plan, &host, node.meta().labels.clone(), &SshSearch::default())?;
     plan.put(node, old.as_ref());
-    stored.depend_on_shared_settings(source, &mut plan);
-    add_shared_policies(source, &mut plan)?;
+    stored.plan_shared(source, &mut plan)?;
     Ok(plan)
 }
 
@@ -354,17 +387,8 @@ fn has_route(network: &HostNetwork, patterns: &[String], clients: BTreeSet<IpNet
     names.any(|name| patterns.iter().any(|pattern| interface::matches(pattern, name)))
 }
 
-/// A policy that a user has changed stays as it is.
-fn add_shared_policies(source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
-    for policy in protection::policies() {
-        let stored = source.get(&policy.key())?;
-        plan.put(stored.clone().unwrap_or(policy), stored.as_ref());
-    }
-    Ok(())
-}
-
 /// A rule of `--allow`.
-fn open_to_all(host: &str, ports: Ports) -> RuleId {
+pub(crate) fn open_to_all(host: &str, ports: Ports) -> RuleId {
     let (own, other) = (Peers::host(host.to_owned()), Peers::default());
     RuleId {
         is_local: false,
@@ -379,7 +403,7 @@ fn open_to_all(host: &str, ports: Ports) -> RuleId {
 }
 
 impl Stored {
-    fn read(source: &dyn Source) -> Result<Stored, PlanError> {
+    pub(crate) fn read(source: &dyn Source) -> Result<Stored, PlanError> {
         let configurations = source.list(Kind::FelixConfiguration, "")?;
         Ok(Stored {
             why_no_interfaces: source.why_no_interfaces()?,
@@ -411,6 +435,16 @@ impl Stored {
             }
         }
         Ok(own)
+    }
+
+    /// Plans what all protected hosts share. A policy that a user has changed stays as it is.
+    pub(crate) fn plan_shared(&self, source: &dyn Source, plan: &mut Plan) -> Result<(), PlanError> {
+        self.depend_on_shared_settings(source, plan);
+        for policy in protection::policies() {
+            let stored = source.get(&policy.key())?;
+            plan.put(stored.clone().unwrap_or(policy), stored.as_ref());
+        }
+        Ok(())
     }
 
     /// A host gets no failsafe ports of its own if the shared ones have its SSH port, so these must not change meanwhile.

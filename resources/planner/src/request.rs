@@ -22,6 +22,7 @@ use crate::rollback::{Rollback, Scope};
 use crate::rule::Rules;
 use crate::rule::id::{Forward, RuleId};
 use crate::rule::periods::RuleOption;
+use crate::rules_file::{RulesFile, export};
 use crate::source::{PlanError, Source};
 use crate::{interfaces, list_source, local, nets, sites, unprotect};
 
@@ -33,6 +34,9 @@ const ITEMS_MAX: usize = 10_000;
 
 /// The value of `limit` that removes a limit.
 pub const NO_LIMIT: &str = "none";
+
+/// Why a command must name its hosts.
+pub(crate) const NO_SOCKET: &str = "this command does not use the socket of a host";
 
 /// A command.
 #[derive(Debug)]
@@ -53,6 +57,10 @@ pub enum Request {
     Refresh(List),
     /// `rollback`.
     Rollback(Rollback),
+    /// `export`.
+    Export,
+    /// `sync`.
+    Sync(Box<RulesFile>),
 }
 
 /// What a command needs for the values that it omits.
@@ -80,7 +88,7 @@ impl Request {
     /// Whether only a node of this version can run the command.
     pub fn needs_node(&mut self) -> bool {
         match self {
-            Request::NeverBlock(_) => true,
+            Request::NeverBlock(_) | Request::Sync(_) => true,
             Request::Protect(protect) => protect.batch.is_some(),
             Request::Rules(rules) if rules.common.has_sites() => true,
             _ => self.list_to_download().is_some(),
@@ -98,6 +106,8 @@ impl Request {
             never_block,
             refresh,
             rollback,
+            export,
+            sync,
             ..
         } = spec;
         let requests = [
@@ -110,12 +120,14 @@ impl Request {
             never_block.as_ref().map(parse_never_block),
             refresh.as_ref().map(parse_refresh),
             rollback.as_ref().map(parse_rollback),
+            export.then_some(Ok(Request::Export)),
+            sync.as_ref().map(|spec| Ok(Request::Sync(Box::new(RulesFile::parse(spec, defaults.now)?)))),
         ];
         let mut requests = requests.into_iter().flatten();
         match (requests.next(), requests.next()) {
             (Some(request), None) => request,
             _ => Err(
-                "spec must have exactly one of protect, unprotect, allow, deny, block, unblock, neverBlock, refresh and rollback"
+                "spec must have exactly one of protect, unprotect, allow, deny, block, unblock, neverBlock, refresh, rollback, export and sync"
                     .to_owned(),
             ),
         }
@@ -131,7 +143,9 @@ impl Request {
             | Request::Unblock(_)
             | Request::NeverBlock(_)
             | Request::Refresh(_)
-            | Request::Rollback(_) => None,
+            | Request::Rollback(_)
+            | Request::Export
+            | Request::Sync(_) => None,
         }
     }
 
@@ -147,7 +161,15 @@ impl Request {
 
     /// Plans the command. `is_trial` is whether the changes will be tried first.
     pub fn plan(&self, source: &dyn Source, now: Time, is_trial: bool) -> Result<Plan, PlanError> {
+        let mut plan = self.plan_objects(source, now, is_trial)?;
+        plan.complete_difference(now);
+        Ok(plan)
+    }
+
+    fn plan_objects(&self, source: &dyn Source, now: Time, is_trial: bool) -> Result<Plan, PlanError> {
         match self {
+            Request::Export => export::plan(source),
+            Request::Sync(file) => file.plan(source, now, is_trial),
             Request::Protect(protect) => protect.plan(source, now),
             Request::Unprotect(hosts) => unprotect::plan(hosts, source),
             Request::Rules(rules) => rules.plan(source, now, is_trial),
@@ -192,6 +214,7 @@ impl Defaults<'_> {
             guests: interfaces::parse("--guests", spec.guests.as_deref(), interfaces::NONE)?,
             observe: spec.observe,
             is_join: false,
+            replaces_labels: false,
             batch: spec.with.as_ref().map(|batch| self.batch(batch).map(Box::new)).transpose()?,
         }))
     }
@@ -332,9 +355,7 @@ impl Defaults<'_> {
     }
 
     fn this_host(self, remedy: &str) -> Result<String, String> {
-        self.host
-            .map(str::to_owned)
-            .ok_or_else(|| format!("this command does not use the socket of a host, so {remedy}"))
+        self.host.map(str::to_owned).ok_or_else(|| format!("{NO_SOCKET}, so {remedy}"))
     }
 
     /// The end of something that lasts for some seconds, as a multiple of `step` seconds.

@@ -18,11 +18,13 @@ pub fn first_names(names: impl IntoIterator<Item = impl AsRef<str>>, limit: usiz
 
 /// A command that a user can paste into a shell. Each argument stays one word, whatever it contains.
 pub fn command_line(arguments: impl IntoIterator<Item = impl AsRef<str>>) -> String {
-    let mut line = "appliance ctl".to_owned();
-    for argument in arguments {
-        line += &format!(" {}", quoted(argument.as_ref()));
-    }
-    line
+    format!("appliance ctl {}", quoted_words(arguments))
+}
+
+/// The same without `appliance ctl`, as a rules file has it.
+pub fn quoted_words(arguments: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    let words: Vec<String> = arguments.into_iter().map(|word| quoted(word.as_ref())).collect();
+    words.join(" ")
 }
 
 /// A text as one word for a shell.
@@ -45,13 +47,31 @@ pub fn rule_arguments(verb: &str, rule: &RuleSpec) -> Vec<String> {
         ("--to", &rule.to),
         ("--at", &rule.at),
     ] {
-        words.extend(values.iter().flat_map(|values| [flag.to_owned(), values.join(",")]));
+        // Labels in one value must all match, so each label gets a flag of its own.
+        let (labels, plain): (Vec<String>, Vec<String>) =
+            values.iter().flatten().cloned().partition(|value| value.contains('='));
+        if !plain.is_empty() {
+            words.extend([flag.to_owned(), plain.join(",")]);
+        }
+        for labels in labels {
+            words.extend([flag.to_owned(), labels]);
+        }
     }
     for (flag, value) in [("--limit", &rule.limit), ("--comment", &rule.comment)] {
         words.extend(value.iter().flat_map(|value| [flag.to_owned(), value.clone()]));
     }
     words.extend(switches(&[("--reject", rule.reject == Some(true)), ("--remove", rule.remove)]));
     words
+}
+
+/// A duration in the largest unit that divides it, as `--for` and `--every` take it.
+pub(crate) fn duration(seconds: u64) -> String {
+    for (unit, name) in [(3_600, 'h'), (60, 'm')] {
+        if seconds.is_multiple_of(unit) {
+            return format!("{}{name}", seconds / unit);
+        }
+    }
+    format!("{seconds}s")
 }
 
 /// ` until TIME`, or nothing.

@@ -90,6 +90,8 @@ object! {
         "time" => time: String,
         /// The user.
         "author" => author: String,
+        /// The login behind a local client, such as the user who ran sudo, as the kernel of that host knows it.
+        "person" => person: String,
         /// The address of the client, or unix and the user id of a local client.
         "source" => source: String,
         /// The host whose socket or admin.kubeconfig the author used.
@@ -100,6 +102,8 @@ object! {
         "action" => action: String,
         /// The reason that the author gave.
         "reason" => reason: String,
+        /// The commands that make this change. Lists have them only with the parameter commands=true.
+        "commands" => commands: Vec<String>,
         /// The changed objects.
         "changes" => changes: Vec<ObjectChange>,
     }

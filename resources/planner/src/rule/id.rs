@@ -15,8 +15,9 @@ use appliance_resources::{
 
 use super::periods::Periods;
 use crate::interfaces;
-use crate::peers::{Peers, Resolved};
+use crate::peers::{IsList, Peers, Resolved, list_name, list_selector};
 use crate::ports::Ports;
+use crate::source::PlanError;
 use crate::text::{command_line, slug};
 
 /// The flags with values, in the order of the canonical command.
@@ -99,6 +100,25 @@ impl RuleId {
         (id.key() == policy.key()).then_some(id)
     }
 
+    /// The same, unless the policy was edited since, so that the command would write something else.
+    pub(crate) fn of_unedited(policy: &AnyResource) -> Option<RuleId> {
+        let id = RuleId::of_policy(policy)?;
+        let ends = id.ends(&|name| Ok(uses_list(policy, list_name(name)))).ok()?;
+        let spec = id.spec(&ends, &Periods::of(policy)).ok()?;
+        (policy.policy() == Some(&spec)).then_some(id)
+    }
+
+    pub(crate) fn ends(&self, is_list: IsList<'_>) -> Result<Ends, PlanError> {
+        Ok(Ends {
+            own: self.own.resolve_with(is_list)?,
+            other: self.other.resolve_with(is_list)?,
+            forwarded_to: match &self.forward {
+                Some(forward) => forward.to.resolve_with(is_list)?,
+                None => Resolved::default(),
+            },
+        })
+    }
+
     /// The command with one more flag, for pasting.
     pub fn command_line(&self, flag: &str) -> String {
         command_line(self.arguments().iter().map(String::as_str).chain([flag]))
@@ -107,6 +127,21 @@ impl RuleId {
     /// The canonical command, without the options. Stored names contain its hash, so it must never change.
     pub fn command(&self) -> String {
         self.arguments().join(" ")
+    }
+
+    /// What remains of the rule for the objects that it needs besides its policy.
+    pub(crate) fn without_ports_and_addresses(&self) -> RuleId {
+        let sites = |peers: &Peers| Peers { sites: peers.sites.clone(), ..Peers::default() };
+        let forward =
+            self.forward.as_ref().map(|forward| Forward { to: sites(&forward.to), out_on: Vec::new() });
+        RuleId { ports: Ports::Any, other: sites(&self.other), forward, ..self.clone() }
+    }
+
+    /// A rules file has the rules of the same hosts together, in the order of their ports.
+    pub(crate) fn place_in_file(&self) -> impl Ord + use<> {
+        let first_port = if let Ports::Range { first, .. } = self.ports { first } else { 0 };
+        let is_outgoing = self.direction == PolicyType::Egress;
+        (self.own.values(), self.forward.is_some(), is_outgoing, first_port, self.command())
     }
 
     pub(crate) fn key(&self) -> ResourceKey {
@@ -159,6 +194,12 @@ impl RuleId {
             None => own.interfaces.is_empty(),
         };
         shares_own && interface::overlap(&self.on, &other.interfaces)
+    }
+
+    /// The hosts and lists at all its ends.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
+        let of_servers = self.forward.iter().flat_map(|forward| &forward.to.names);
+        self.own.names.iter().chain(&self.other.names).chain(of_servers)
     }
 
     pub(crate) fn has_sites(&self) -> bool {
@@ -264,6 +305,14 @@ impl Ends {
         let selector = self.selector();
         selector.parse().map_err(|error| format!("{selector}: {error}"))
     }
+}
+
+/// Whether a rule of an object names this list in the way that commands do.
+pub(crate) fn uses_list(object: &AnyResource, list: &str) -> bool {
+    let selector = list_selector(list);
+    object
+        .rules()
+        .any(|rule| rule.source.selector.contains(&selector) || rule.destination.selector.contains(&selector))
 }
 
 fn has_one_family(rule: &Rule) -> bool {

@@ -74,24 +74,45 @@ struct Wanted<'a> {
 }
 
 impl Rules {
+    /// One permanent rule without an option.
+    pub(crate) fn plain(id: RuleId) -> Rules {
+        Rules {
+            ports: vec![id.ports],
+            common: id,
+            option: None,
+            end: None,
+            list: None,
+            removes: false,
+            comment: None,
+            own_host: None,
+            with_local_rules: BTreeSet::new(),
+        }
+    }
+
     pub(crate) fn plan(&self, source: &dyn Source, now: Time, is_trial: bool) -> Result<Plan, PlanError> {
-        let (ids, mut plan) = (self.ids()?, Plan::default());
+        let mut plan = Plan::default();
         let new_lists = Vec::from_iter(self.list.iter().map(|list| list.name.as_str()));
         let ends = self.write(source, &mut plan, &new_lists, now, is_trial)?;
-        let fleet = Fleet::read(source, &plan, now)?;
-        if let Some(check) = Check::new(&fleet, &ids, &ends)? {
+        self.compare(&Fleet::read(source, &plan, now)?, &ends, &mut plan)?;
+        Ok(plan)
+    }
+
+    /// Warns of the other rules and the networks that change the effect.
+    pub(crate) fn compare(&self, fleet: &Fleet<'_>, ends: &Ends, plan: &mut Plan) -> Result<(), PlanError> {
+        let ids = self.ids()?;
+        if let Some(check) = Check::new(fleet, &ids, ends)? {
             if self.removes {
-                check.removed(&mut plan)?;
+                check.removed(plan)?;
             } else {
-                check.added(self.option, &mut plan)?;
+                check.added(self.option, plan)?;
             }
-            check.local_rules(&self.with_local_rules, &mut plan);
+            check.local_rules(&self.with_local_rules, plan);
         }
         if !self.removes {
-            NetworkCheck::new(&fleet, self.own_host.as_deref(), &ids, &ends, self.option_flags(now))?
-                .run(&mut plan);
+            NetworkCheck::new(fleet, self.own_host.as_deref(), &ids, ends, self.option_flags(fleet.now))?
+                .run(plan);
         }
-        Ok(plan)
+        Ok(())
     }
 
     /// Plans the objects, without a look at other rules. The same plan writes the `new_lists`.
@@ -125,11 +146,7 @@ impl Rules {
 
     /// The flags with which another rule gets the same option and the same duration.
     fn option_flags(&self, now: Time) -> Vec<String> {
-        let mut flags = match self.option {
-            Some(RuleOption::Limit(limit)) => vec!["--limit".to_owned(), limit.to_string()],
-            Some(RuleOption::Reject) => vec!["--reject".to_owned()],
-            _ => Vec::new(),
-        };
+        let mut flags = self.option.map(RuleOption::flags).unwrap_or_default();
         if let Some(end) = self.end {
             // The end is rounded up by one second.
             flags.extend(["--for".to_owned(), format!("{}s", end.0.saturating_sub(now.0 + 1))]);
@@ -137,7 +154,7 @@ impl Rules {
         flags
     }
 
-    fn ids(&self) -> Result<Vec<RuleId>, String> {
+    pub(crate) fn ids(&self) -> Result<Vec<RuleId>, String> {
         let RuleId { own, other, forward, .. } = &self.common;
         let own = forward.as_ref().map_or(own, |forward| &forward.to);
         let ports = if self.ports.is_empty() { &[Ports::Any] } else { &self.ports[..] };
@@ -150,7 +167,7 @@ impl Rules {
     }
 
     /// Checks that the rules can be added, and plans the objects that they need.
-    fn prepare(
+    pub(crate) fn prepare(
         &self,
         source: &dyn Source,
         plan: &mut Plan,
@@ -267,15 +284,7 @@ fn add(
         );
     }
     periods.set(wanted.option, wanted.end);
-    let mut metadata = metadata(&key.name, stored.as_ref());
-    metadata.annotations.insert(COMMAND.to_owned(), id.command());
-    if wanted.comment == Some("") {
-        metadata.annotations.remove(COMMENT);
-    } else if let Some(comment) = wanted.comment {
-        metadata.annotations.insert(COMMENT.to_owned(), comment.to_owned());
-    }
-    let is_changed =
-        plan.put(GlobalNetworkPolicy { metadata, spec: id.spec(ends, &periods)? }.into(), stored.as_ref());
+    let is_changed = plan.put(policy(id, ends, &periods, wanted.comment, stored.as_ref())?, stored.as_ref());
     let verb = match (is_changed, id.action) {
         (true, Action::Allow) => "Allowed",
         (true, _) => "Denied",
@@ -292,6 +301,24 @@ fn add(
         );
     }
     Ok(())
+}
+
+/// The policy of a rule. Without a `comment`, that of the stored one stays, and an empty one removes it.
+pub(crate) fn policy(
+    id: &RuleId,
+    ends: &Ends,
+    periods: &Periods,
+    comment: Option<&str>,
+    stored: Option<&AnyResource>,
+) -> Result<AnyResource, String> {
+    let mut metadata = metadata(&id.key().name, stored);
+    metadata.annotations.insert(COMMAND.to_owned(), id.command());
+    if comment == Some("") {
+        metadata.annotations.remove(COMMENT);
+    } else if let Some(comment) = comment {
+        metadata.annotations.insert(COMMENT.to_owned(), comment.to_owned());
+    }
+    Ok(GlobalNetworkPolicy { metadata, spec: id.spec(ends, periods)? }.into())
 }
 
 /// A rule that does not exist is no error, so that a script can be repeated.

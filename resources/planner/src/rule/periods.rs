@@ -35,6 +35,15 @@ impl RuleOption {
             None => RuleOption::Plain,
         }
     }
+
+    /// The flags of a command with this option.
+    pub(crate) fn flags(self) -> Vec<String> {
+        match self {
+            RuleOption::Plain => Vec::new(),
+            RuleOption::Limit(limit) => vec!["--limit".to_owned(), limit.to_string()],
+            RuleOption::Reject => vec!["--reject".to_owned()],
+        }
+    }
 }
 
 /// A period begins at the end of the one before it.
@@ -78,6 +87,29 @@ impl Periods {
             };
             self.0.push(Period { option, end });
         }
+        self.join_equal();
+    }
+
+    /// Replaces or removes the period without an end. Those with an end stay.
+    pub(crate) fn set_permanent(&mut self, option: Option<RuleOption>) {
+        self.0.retain(|period| period.end.is_some());
+        if let Some(option) = option {
+            self.0.push(Period { option, end: None });
+        }
+        self.join_equal();
+    }
+
+    /// The option of the period without an end.
+    pub(crate) fn permanent(&self) -> Option<RuleOption> {
+        self.0.last().filter(|last| last.end.is_none()).map(|last| last.option)
+    }
+
+    /// The option and the end of the first period.
+    pub(crate) fn first(&self) -> Option<(RuleOption, Option<Time>)> {
+        self.0.first().map(|period| (period.option, period.end))
+    }
+
+    fn join_equal(&mut self) {
         let same_options = self.0.chunk_by(|one, next| one.option == next.option);
         self.0 = same_options.filter_map(<[Period]>::last).copied().collect();
     }
@@ -88,7 +120,7 @@ impl Periods {
     }
 
     pub(crate) fn is_permanent(&self) -> bool {
-        self.0.last().is_some_and(|last| last.end.is_none())
+        self.permanent().is_some()
     }
 
     /// The flag that removes the option of the last period, if there is one.

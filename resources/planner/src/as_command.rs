@@ -1,0 +1,366 @@
+//! From stored objects back to the commands that write them: for the rules file, for differences, and for the history.
+//!
+//! It reads only the object. A rule that was edited as YAML has no command, because that would name something else than its effect.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_resources::block::LIST;
+use appliance_resources::command::RuleSpec;
+use appliance_resources::expiry::Time;
+use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
+use appliance_resources::protection::{self, COMMENT, FORWARD, OUTGOING, Ssh, comment_text};
+use appliance_resources::rule::cidr::net_text;
+use appliance_resources::sites::SITES;
+use appliance_resources::{
+    AnyResource, HostEndpoint, Kind, Labels, ListSourceSpec, PolicyType, ResourceKey, Rule, ban,
+};
+
+use crate::block::{self, single_net};
+use crate::peers::Peers;
+use crate::ports::Ports;
+use crate::rule::id::RuleId;
+use crate::rule::periods::{Periods, RuleOption};
+use crate::text::{duration, quoted_words};
+
+/// The command of one object.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Line {
+    subject: Subject,
+    /// The arguments after those of the subject.
+    options: Vec<String>,
+    end: Option<Time>,
+}
+
+/// What a command is about. Several objects can have the same one.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    Host(String),
+    /// The arguments that identify the rule.
+    Rule(Vec<String>),
+    /// The address, and for a ban the owner as its name has it.
+    Block(Vec<String>),
+    BlockedList(String),
+    /// No command writes it alone.
+    RuleList(String),
+    /// An object that commands add as they need it.
+    Shared,
+}
+
+/// One object of a change.
+pub struct Change {
+    /// The object.
+    pub key: ResourceKey,
+    /// Whether it was stored before.
+    pub existed: bool,
+    /// Whether it is stored afterwards.
+    pub exists: bool,
+    /// Its command before the change.
+    pub before: Option<Line>,
+    /// Its command afterwards.
+    pub after: Option<Line>,
+}
+
+/// What `protect` sets at the endpoint of a host.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Settings {
+    pub(crate) labels: Labels,
+    pub(crate) closes_outgoing: bool,
+    pub(crate) closes_forwarding: bool,
+    pub(crate) guests: Vec<String>,
+    pub(crate) observes: bool,
+}
+
+/// The objects of one subject in a change.
+#[derive(Default)]
+struct Group {
+    before: Option<Line>,
+    after: Option<Line>,
+    /// Whether the endpoint of a host is deleted. Its other object can stay.
+    is_unprotected: bool,
+    changes: Vec<Change>,
+}
+
+impl Line {
+    /// `None` for an object that no command writes.
+    pub fn of(object: &AnyResource) -> Option<Line> {
+        let line = |subject, options| Some(Line { subject, options, end: object.expiries().next() });
+        match object {
+            AnyResource::HostEndpoint(endpoint) if protection::is_own_endpoint(endpoint) => {
+                line(Subject::Host(endpoint.spec.node.clone()), Settings::of(endpoint).flags())
+            }
+            AnyResource::FelixConfiguration(own) => {
+                let (host, ssh) = (own.metadata.name.strip_prefix(NODE_PREFIX)?, Ssh::of(own));
+                if ssh == Ssh::default() {
+                    return None;
+                }
+                line(Subject::Host(host.to_owned()), ssh_flags(&ssh))
+            }
+            AnyResource::ListSource(source) => {
+                line(list_subject(&source.metadata.name, source.spec.block), url_flags(&source.spec))
+            }
+            AnyResource::GlobalNetworkSet(set) => match set.metadata.labels.get(LIST) {
+                Some(list) => line(list_subject(list, object.block().is_some()), Vec::new()),
+                None if set.metadata.labels.contains_key(SITES) => line(Subject::Shared, Vec::new()),
+                None => line(Subject::Block(block_arguments(object)?), Vec::new()),
+            },
+            _ if is_shared(object) => line(Subject::Shared, Vec::new()),
+            _ => {
+                let (id, (option, end)) = (RuleId::of_unedited(object)?, Periods::of(object).first()?);
+                Some(Line {
+                    subject: Subject::Rule(id.arguments()),
+                    options: rule_flags(object, option),
+                    end,
+                })
+            }
+        }
+    }
+
+    /// The command of a rule, without its end. `None` for any other object.
+    pub fn rule_text(&self) -> Option<String> {
+        let Subject::Rule(arguments) = &self.subject else { return None };
+        Some(quoted_words(arguments.iter().chain(&self.options)))
+    }
+
+    /// The command as it would be typed at the time `now`.
+    fn text(&self, now: Time) -> String {
+        let mut words = self.subject.arguments();
+        words.extend(self.options.iter().cloned());
+        if let Some(end) = self.end.filter(|end| now < *end) {
+            words.extend(["--for".to_owned(), rounded_duration(end.0 - now.0)]);
+        }
+        quoted_words(words)
+    }
+}
+
+impl Subject {
+    fn arguments(&self) -> Vec<String> {
+        match self {
+            Subject::Host(host) => words(["protect", host]),
+            Subject::Rule(arguments) => arguments.clone(),
+            Subject::Block(arguments) => [words(["block"]), arguments.clone()].concat(),
+            Subject::BlockedList(list) => words(["block", "--list", list]),
+            Subject::RuleList(list) => words(["allow", "--list", list]),
+            Subject::Shared => Vec::new(),
+        }
+    }
+
+    /// The command that takes it back. `None` if there is none.
+    fn removal(&self) -> Option<Vec<String>> {
+        match self {
+            Subject::Host(host) => Some(words(["unprotect", host])),
+            Subject::Rule(arguments) => Some([arguments.clone(), words(["--remove"])].concat()),
+            Subject::Block(arguments) => Some([words(["unblock"]), arguments.clone()].concat()),
+            Subject::BlockedList(list) => Some(words(["unblock", "--list", list])),
+            Subject::RuleList(_) | Subject::Shared => None,
+        }
+    }
+
+    fn is_list(&self) -> bool {
+        matches!(self, Subject::BlockedList(_) | Subject::RuleList(_))
+    }
+}
+
+impl Change {
+    /// The subject, if commands explain both versions, and the difference between them.
+    fn subject(&self) -> Option<&Subject> {
+        let subject =
+            if self.exists { &self.after.as_ref()?.subject } else { &self.before.as_ref()?.subject };
+        let is_invisible = self.before == self.after && !subject.is_list() && *subject != Subject::Shared;
+        if is_invisible { None } else { Some(subject) }
+    }
+
+    fn sign(&self) -> char {
+        match (self.existed, self.exists) {
+            (false, _) => '+',
+            (true, true) => '~',
+            (true, false) => '-',
+        }
+    }
+}
+
+/// The commands that end (`-`) and begin (`+`), and the lists and other objects that get another content (`~`).
+pub(crate) fn difference(changes: Vec<Change>, now: Time) -> Vec<String> {
+    let (groups, others) = grouped(changes);
+    let mut lines = Vec::new();
+    for Group { before, after, is_unprotected, .. } in groups.into_values() {
+        let before = before.map(|line| line.text(now));
+        let after = if is_unprotected { None } else { after.map(|line| line.text(now)) };
+        if before == after {
+            lines.extend(after.map(|text| format!("~ {text}")));
+        } else {
+            lines.extend(before.map(|text| format!("- {text}")));
+            lines.extend(after.map(|text| format!("+ {text}")));
+        }
+    }
+    lines.extend(others.iter().map(|change| format!("{} {}", change.sign(), change.key)));
+    lines
+}
+
+/// The commands that make a change at the time `now`. An object from YAML has only its kind and its name.
+pub fn commands(changes: Vec<Change>, now: Time) -> Vec<String> {
+    let (groups, mut others) = grouped(changes);
+    let mut lines = Vec::new();
+    for (subject, Group { after, is_unprotected, changes, .. }) in groups {
+        // A list that only loses its URL or one of its parts is still in force.
+        let is_partial = subject.is_list()
+            && changes.iter().all(|change| change.key.kind == Kind::ListSource)
+            || matches!(subject, Subject::Host(_)) && !is_unprotected;
+        match (after, subject.removal()) {
+            (Some(line), _) if !is_unprotected => lines.push(line.text(now)),
+            (_, Some(removal)) if !is_partial => lines.push(quoted_words(removal)),
+            _ => others.extend(changes),
+        }
+    }
+    for Change { key, exists, .. } in others {
+        let mut command = words([if exists { "apply" } else { "delete" }, &key.kind.singular(), &key.name]);
+        if let Some(namespace) = &key.namespace {
+            command.extend(words(["-n", namespace]));
+        }
+        lines.push(quoted_words(command));
+    }
+    lines
+}
+
+/// The arguments of `allow` for a rule of these hosts that names only a protocol, ports and the other end, as a suggested rule does.
+/// `None` if no command has its selector or its ICMP type.
+pub fn of_rule(rule: &Rule, direction: PolicyType, hosts: &Peers) -> Option<RuleSpec> {
+    let is_outgoing = direction == PolicyType::Egress;
+    let other = if is_outgoing { &rule.destination } else { &rule.source };
+    let mut peers = other.nets.clone();
+    if !other.selector.is_empty() {
+        peers.extend(Peers::of_selector(&other.selector)?.values());
+    }
+    let (own, other) = (Some(hosts.values()), if peers.is_empty() { None } else { Some(peers) });
+    let (from, to) = if is_outgoing { (own, other) } else { (other, own) };
+    let ports = Ports::of_rule(rule)?.iter().map(Ports::to_string).collect();
+    Some(RuleSpec { ports, from, to, out: is_outgoing, ..RuleSpec::default() })
+}
+
+/// Joins the objects of each subject. What a command changes besides its subject is left out of the others.
+fn grouped(changes: Vec<Change>) -> (BTreeMap<Subject, Group>, Vec<Change>) {
+    let (mut groups, mut others) = (BTreeMap::<Subject, Group>::new(), Vec::new());
+    for change in changes {
+        let Some(subject) = change.subject().cloned() else {
+            others.push(change);
+            continue;
+        };
+        let group = groups.entry(subject).or_default();
+        group.is_unprotected |= change.key.kind == Kind::HostEndpoint && !change.exists;
+        for (joined, line) in [(&mut group.before, &change.before), (&mut group.after, &change.after)] {
+            match (joined.as_mut(), line) {
+                (Some(joined), Some(line)) => joined.options.extend(line.options.iter().cloned()),
+                (None, line) => joined.clone_from(line),
+                (Some(_), None) => {}
+            }
+        }
+        group.changes.push(change);
+    }
+    let shared = groups.remove(&Subject::Shared).unwrap_or_default();
+    if groups.is_empty() {
+        others.extend(shared.changes);
+    }
+    let hosts: BTreeSet<&String> = groups
+        .keys()
+        .filter_map(|subject| if let Subject::Host(host) = subject { Some(host) } else { None })
+        .collect();
+    others.retain(|change| change.key.kind != Kind::Node || !hosts.contains(&change.key.name));
+    (groups, others)
+}
+
+impl Settings {
+    pub(crate) fn of(endpoint: &HostEndpoint) -> Settings {
+        let mut labels = endpoint.metadata.labels.clone();
+        labels.retain(|key, value| protection::check_label(key, value).is_ok());
+        let [closes_outgoing, closes_forwarding] =
+            [OUTGOING, FORWARD].map(|key| labels.remove(key).is_some_and(|value| value == "closed"));
+        let (guests, observes) = (endpoint.spec.guest_bridges.clone(), endpoint.is_observed());
+        Settings { labels, closes_outgoing, closes_forwarding, guests, observes }
+    }
+
+    pub(crate) fn flags(&self) -> Vec<String> {
+        let mut flags = list_flag("--label", self.labels.iter().map(|(key, value)| format!("{key}={value}")));
+        for (flag, is_closed) in [("--outgoing", self.closes_outgoing), ("--forward", self.closes_forwarding)]
+        {
+            if is_closed {
+                flags.extend(words([flag, "closed"]));
+            }
+        }
+        flags.extend(list_flag("--guests", self.guests.iter().cloned()));
+        if self.observes {
+            flags.push("--observe".to_owned());
+        }
+        flags
+    }
+}
+
+pub(crate) fn ssh_flags(ssh: &Ssh) -> Vec<String> {
+    [
+        list_flag("--ssh-port", ssh.ports.iter().map(u16::to_string)),
+        list_flag("--ssh-from", ssh.from.iter().cloned()),
+        list_flag("--ssh-on", ssh.on.iter().cloned()),
+    ]
+    .concat()
+}
+
+/// The option and the comment of a rule.
+pub(crate) fn rule_flags(policy: &AnyResource, option: RuleOption) -> Vec<String> {
+    let mut flags = option.flags();
+    if let Some(comment) = policy.meta().annotations.get(COMMENT) {
+        flags.extend(["--comment".to_owned(), comment_text(comment)]);
+    }
+    flags
+}
+
+pub(crate) fn url_flags(spec: &ListSourceSpec) -> Vec<String> {
+    let mut flags: Vec<String> = spec.urls.iter().flat_map(|url| words(["--url", url])).collect();
+    if spec.period() != ListSourceSpec::default().period() {
+        flags.extend(["--every".to_owned(), duration(spec.period().as_secs())]);
+    }
+    if spec.public_only && !spec.block {
+        flags.push("--public-only".to_owned());
+    }
+    flags
+}
+
+/// Whether it is a tier of commands, or an unedited policy that all protected hosts share.
+pub(crate) fn is_shared(object: &AnyResource) -> bool {
+    let name = &object.meta().name;
+    match object.kind() {
+        Kind::Tier => protection::is_tier_of_commands(name),
+        Kind::GlobalNetworkPolicy if name.starts_with("protected-") => {
+            let mut policies = protection::policies().into_iter();
+            policies.any(|shared| shared.meta().name == *name && shared.policy() == object.policy())
+        }
+        _ => false,
+    }
+}
+
+fn block_arguments(set: &AnyResource) -> Option<Vec<String>> {
+    let (net, name) = (single_net(set)?, &set.meta().name);
+    if set.key() == block::key(net, None) {
+        return Some(vec![net_text(&net)]);
+    }
+    // The name has a hash of the owner, and then its words.
+    let (_, owner) = ban::owner_in_name(name)?.split_once('-')?;
+    Some(words([&net_text(&net), "--by", owner]))
+}
+
+fn list_subject(list: &str, is_blocked: bool) -> Subject {
+    if is_blocked { Subject::BlockedList(list.to_owned()) } else { Subject::RuleList(list.to_owned()) }
+}
+
+/// The end of a command is a little later than its `--for` says.
+fn rounded_duration(seconds: u64) -> String {
+    let unit = [3_600, 60].into_iter().find(|unit| seconds >= *unit && seconds % unit <= seconds / 50 + 2);
+    duration(seconds - seconds % unit.unwrap_or(1))
+}
+
+/// A flag whose values have commas between them, or nothing without values.
+fn list_flag(flag: &str, values: impl Iterator<Item = String>) -> Vec<String> {
+    let values: Vec<String> = values.collect();
+    if values.is_empty() { Vec::new() } else { vec![flag.to_owned(), values.join(",")] }
+}
+
+pub(crate) fn words<const N: usize>(words: [&str; N]) -> Vec<String> {
+    words.map(str::to_owned).into()
+}

@@ -1,0 +1,61 @@
+//! `export`. The same state gives the same text, so a file in git changes only with the rules.
+
+use std::collections::BTreeSet;
+
+use appliance_resources::command::WarningReason;
+
+use super::state::{Objects, State};
+use crate::peers::list_name;
+use crate::plan::Plan;
+use crate::source::{PlanError, Source};
+use crate::text::first_names;
+
+const HEAD: &str = "# The rules of the cluster. To apply them: appliance ctl sync -f FILE";
+
+/// Objects that a comment names.
+const NAMED_MAX: usize = 50;
+
+/// A plan without a change, whose messages are the lines of the file.
+pub(crate) fn plan(source: &dyn Source) -> Result<Plan, PlanError> {
+    let (objects, unchanged) = (Objects::read(source)?, Plan::default());
+    let state = objects.state(&unchanged);
+    let lines = state.lines();
+    let mut plan = Plan { messages: vec![HEAD.to_owned()], ..Plan::default() };
+    let notes = notes(&state, &|list| lines.sources.contains(list));
+    for (title, lines) in [("Hosts", &lines.hosts), ("Rules", &lines.rules), ("Blocks", &lines.blocks)] {
+        if !lines.is_empty() {
+            plan.messages.extend([String::new(), format!("# {title}")]);
+            plan.messages.extend(lines.iter().cloned());
+        }
+    }
+    if !notes.is_empty() {
+        plan.messages.push(String::new());
+        plan.messages.extend(notes.iter().map(|note| format!("# {note}")));
+    }
+    if !source.on_trial().is_empty() {
+        plan.warn(WarningReason::Kept, "the file lacks the changes of the open trial");
+    }
+    Ok(plan)
+}
+
+/// What a reader of the file would otherwise miss.
+fn notes(state: &State<'_>, has_line: &dyn Fn(&str) -> bool) -> Vec<String> {
+    let names = state.rules.values().flat_map(|rule| rule.id.names());
+    let is_known = |name: &str| state.nodes.contains(name) || state.lists.contains_key(list_name(name));
+    let unknown: BTreeSet<&String> = names.filter(|name| !is_known(name)).collect();
+    let unprotected = state.nodes.iter().filter(|node| !state.hosts.contains_key(*node));
+    let lists = state.lists.keys().filter(|list| !has_line(list));
+    let in_yaml = state.in_yaml.iter().map(|object| object.key().to_string());
+    let mut notes = Vec::new();
+    for (text, names) in [
+        ("Not protected", first_names(unprotected, NAMED_MAX)),
+        ("In rules, but no host and no list any more", first_names(unknown, NAMED_MAX)),
+        ("Lists whose content is not in this file", first_names(lists, NAMED_MAX)),
+        ("In YAML, and not in this file", first_names(in_yaml, NAMED_MAX)),
+    ] {
+        if !names.is_empty() {
+            notes.push(format!("{text}: {names}"));
+        }
+    }
+    notes
+}

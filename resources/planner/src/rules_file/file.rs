@@ -1,0 +1,190 @@
+//! The parsed lines of a rules file. Each error names its line.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_resources::command::{CommandSpec, SyncLine, SyncSpec};
+use appliance_resources::expiry::Time;
+use appliance_resources::protection::endpoint_key;
+use appliance_resources::{ListSourceSpec, ResourceKey};
+use ipnet::IpNet;
+
+use crate::block::Block;
+use crate::list::{List, Purpose};
+use crate::plan::{Operation, Plan};
+use crate::protect::{Protect, SshSearch, open_to_all};
+use crate::request::{Defaults, NO_SOCKET, Request};
+use crate::rule::Rules;
+
+/// Upper limit for the rules and blocks of a file. One revision can add half of them and delete as many others.
+const ENTRIES_MAX: usize = 25_000;
+
+/// A request to make the cluster equal to a file.
+#[derive(Debug, Default)]
+pub struct RulesFile {
+    pub(super) protections: Vec<Numbered<Protect>>,
+    pub(super) unprotected: Vec<Numbered<BTreeSet<String>>>,
+    /// Without the content of their lists.
+    pub(super) rules: Vec<Numbered<Rules>>,
+    pub(super) blocks: BTreeMap<IpNet, u64>,
+    pub(super) lists: BTreeMap<String, Numbered<NewList>>,
+    /// The lists that the caller has not downloaded, because they follow their URLs already.
+    pub(super) unchanged_lists: BTreeSet<String>,
+    pub(super) agreed: Option<BTreeSet<String>>,
+    /// All members. The caller adds them, and asks those that [need it](RulesFile::protects) for their SSH ports.
+    pub members: BTreeMap<String, SshSearch>,
+    /// Whether the caller should look for connections to SSH that the change denies.
+    pub checks_ssh: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Numbered<T> {
+    pub(super) line: u64,
+    pub(super) value: T,
+}
+
+#[derive(Debug)]
+pub(super) struct NewList {
+    pub(super) list: List,
+    pub(super) purpose: Purpose,
+}
+
+impl RulesFile {
+    pub(crate) fn parse(spec: &SyncSpec, now: Time) -> Result<RulesFile, String> {
+        if spec.lines.is_empty() {
+            return Err("the file has no command, so it would remove all rules".to_owned());
+        }
+        let agreed = spec.agreed.clone().map(BTreeSet::from_iter);
+        let mut file = RulesFile { agreed, checks_ssh: spec.check_ssh, ..RulesFile::default() };
+        for line in &spec.lines {
+            file.add(line, now).map_err(|why| at_line(line.number, &why))?;
+        }
+        let rules: usize = file.rules.iter().map(|rules| rules.value.ports.len()).sum();
+        if rules + file.blocks.len() > ENTRIES_MAX {
+            return Err(format!(
+                "the file has more than {ENTRIES_MAX} rules and blocks; use lists, labels or ranges"
+            ));
+        }
+        Ok(file)
+    }
+
+    /// Whether a line protects this member.
+    pub fn protects(&self, host: &str) -> bool {
+        let mut named = self.protections.iter().map(|protect| &protect.value.named);
+        named.any(|named| named.is_empty() || named.contains(host))
+    }
+
+    /// The members whose endpoints a plan of this file writes or confirms.
+    pub fn hosts_in<'a>(&'a self, plan: &Plan) -> impl Iterator<Item = &'a String> + use<'a> {
+        let kept =
+            plan.steps.iter().filter(|step| matches!(step.operation, Operation::Put(_) | Operation::Keep(_)));
+        let keys: BTreeSet<ResourceKey> = kept.map(|step| step.key.clone()).collect();
+        self.members.keys().filter(move |host| keys.contains(&endpoint_key(host)))
+    }
+
+    /// The lists that the caller must download before it plans, with their lines. `stored` returns the source that a list has now.
+    pub fn lists_to_download(
+        &mut self,
+        stored: impl Fn(&str) -> Option<ListSourceSpec>,
+    ) -> Vec<(u64, &mut List)> {
+        let mut lists = Vec::new();
+        for (name, Numbered { line, value }) in &mut self.lists {
+            let Some(wanted) = value.list.origin.spec() else { continue };
+            if stored(name).is_some_and(|stored| has_same_source(&stored, wanted)) {
+                self.unchanged_lists.insert(name.clone());
+            } else {
+                value.list.origin.forget_stored_period();
+                lists.push((*line, &mut value.list));
+            }
+        }
+        lists
+    }
+
+    fn add(&mut self, spec: &SyncLine, now: Time) -> Result<(), String> {
+        let SyncLine { number: line, protect, unprotect, allow, deny, block } = spec.clone();
+        let spec = CommandSpec { protect, unprotect, allow, deny, block, ..CommandSpec::default() };
+        let request = Request::parse(&spec, Defaults { host: None, now }).map_err(without_socket)?;
+        if request.end().is_some() {
+            return Err("a file has only what is permanent; run a command with --for by itself".to_owned());
+        }
+        match request {
+            Request::Protect(protect) if protect.batch.is_none() => self.add_protection(line, protect),
+            Request::Unprotect(value) => {
+                self.unprotected.push(Numbered { line, value });
+                Ok(())
+            }
+            Request::Rules(rules) => self.add_rules(line, *rules),
+            Request::Block(Block::Addresses { nets, by: None, .. }) => {
+                self.blocks.extend(nets.into_iter().map(|net| (net, line)));
+                Ok(())
+            }
+            Request::Block(Block::List { list, .. }) => {
+                self.add_list(line, list, Purpose::Block { end: None })
+            }
+            Request::Block(_) => {
+                Err("a block with --by belongs to its program, and not into the file".to_owned())
+            }
+            _ => Err("a file has no such command".to_owned()),
+        }
+    }
+
+    fn add_protection(&mut self, line: u64, mut protect: Protect) -> Result<(), String> {
+        let ports = std::mem::take(&mut protect.allow);
+        if !ports.is_empty() && protect.named.is_empty() {
+            return Err("with --all, write the ports on a line of their own: allow PORT --to all".to_owned());
+        }
+        for host in &protect.named {
+            for ports in &ports {
+                self.rules.push(Numbered { line, value: Rules::plain(open_to_all(host, *ports)) });
+            }
+        }
+        protect.set_defaults();
+        self.protections.push(Numbered { line, value: protect });
+        Ok(())
+    }
+
+    fn add_rules(&mut self, line: u64, mut rules: Rules) -> Result<(), String> {
+        if rules.removes {
+            return Err("to remove a rule, delete its line".to_owned());
+        }
+        if rules.ports.is_empty() {
+            return Err("the rule names no port; for all ports, write `any`".to_owned());
+        }
+        if let Some(list) = rules.list.take() {
+            self.add_list(line, list, Purpose::Rules)?;
+        }
+        self.rules.push(Numbered { line, value: rules });
+        Ok(())
+    }
+
+    fn add_list(&mut self, line: u64, list: List, purpose: Purpose) -> Result<(), String> {
+        let Some(Numbered { line: first, value: earlier }) = self.lists.get(&list.name) else {
+            self.lists.insert(list.name.clone(), Numbered { line, value: NewList { list, purpose } });
+            return Ok(());
+        };
+        if earlier.purpose == purpose
+            && earlier.list.nets == list.nets
+            && earlier.list.origin.spec() == list.origin.spec()
+        {
+            return Ok(());
+        }
+        Err(format!(
+            "line {first} gives the list {} another content; here, name it only with --list",
+            list.name
+        ))
+    }
+}
+
+/// An error with the number of its line.
+pub fn at_line(line: u64, why: &str) -> String {
+    format!("line {line}: {why}")
+}
+
+/// A command never takes `--public-only` away from the same URLs, because a Deny rule may rely on it.
+fn has_same_source(stored: &ListSourceSpec, wanted: &ListSourceSpec) -> bool {
+    (&stored.urls, stored.period(), stored.block) == (&wanted.urls, wanted.period(), wanted.block)
+        && (stored.public_only || stored.block || !wanted.public_only)
+}
+
+fn without_socket(why: String) -> String {
+    why.replace(NO_SOCKET, "a line must mean the same on every host")
+}

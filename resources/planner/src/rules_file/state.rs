@@ -1,0 +1,214 @@
+//! The stored objects that a rules file is about, and the lines that stand for them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_resources::block::LIST;
+use appliance_resources::protection::{self, Ssh};
+use appliance_resources::rule::cidr::net_text;
+use appliance_resources::{AnyResource, Kind, ListSourceSpec, ResourceKey, ban};
+use ipnet::IpNet;
+
+use crate::as_command::{Settings, is_shared, rule_flags, ssh_flags, url_flags, words};
+use crate::block::{self, single_net};
+use crate::plan::{Operation, Plan};
+use crate::rule::id::{RuleId, uses_list};
+use crate::rule::periods::{Periods, RuleOption};
+use crate::source::{PlanError, Source, as_configuration};
+use crate::text::quoted_words;
+
+const KINDS: [Kind; 8] = [
+    Kind::Node,
+    Kind::HostEndpoint,
+    Kind::FelixConfiguration,
+    Kind::GlobalNetworkPolicy,
+    Kind::NetworkPolicy,
+    Kind::Profile,
+    Kind::GlobalNetworkSet,
+    Kind::ListSource,
+];
+
+/// The objects of these kinds, without bans.
+pub(super) struct Objects(BTreeMap<ResourceKey, AnyResource>);
+
+#[derive(Default)]
+pub(super) struct State<'a> {
+    pub(super) nodes: BTreeSet<&'a str>,
+    pub(super) hosts: BTreeMap<&'a str, Protection>,
+    /// The rules that have a period without an end, by the names of their policies.
+    pub(super) rules: BTreeMap<&'a str, PermanentRule<'a>>,
+    /// The permanent blocks without an owner.
+    pub(super) blocks: BTreeMap<IpNet, &'a AnyResource>,
+    pub(super) lists: BTreeMap<&'a str, StoredList<'a>>,
+    /// The policies, endpoints and blocks that no command has written.
+    pub(super) in_yaml: Vec<&'a AnyResource>,
+    /// The objects with rules that the file does not have.
+    other_users: Vec<&'a AnyResource>,
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) struct Protection {
+    pub(super) settings: Settings,
+    pub(super) ssh: Ssh,
+}
+
+pub(super) struct PermanentRule<'a> {
+    pub(super) id: RuleId,
+    pub(super) option: RuleOption,
+    pub(super) policy: &'a AnyResource,
+}
+
+#[derive(Default)]
+pub(super) struct StoredList<'a> {
+    pub(super) is_blocked: bool,
+    pub(super) source: Option<(&'a AnyResource, &'a ListSourceSpec)>,
+    pub(super) parts: Vec<&'a AnyResource>,
+}
+
+/// The lines of a state, each group in its order.
+#[derive(Default)]
+pub(super) struct Lines<'a> {
+    pub(super) hosts: Vec<String>,
+    pub(super) rules: Vec<String>,
+    pub(super) blocks: Vec<String>,
+    /// The lists whose URLs are in one of the lines.
+    pub(super) sources: BTreeSet<&'a str>,
+}
+
+impl Objects {
+    pub(super) fn read(source: &dyn Source) -> Result<Objects, PlanError> {
+        let mut objects = BTreeMap::new();
+        for kind in KINDS {
+            objects.extend(source.list(kind, "")?.into_iter().map(|object| (object.key(), object)));
+        }
+        Ok(Objects(objects))
+    }
+
+    pub(super) fn get(&self, key: &ResourceKey) -> Option<&AnyResource> {
+        self.0.get(key)
+    }
+
+    /// The state after a plan.
+    pub(super) fn state<'a>(&'a self, plan: &'a Plan) -> State<'a> {
+        let mut objects: BTreeMap<&ResourceKey, &AnyResource> = self.0.iter().collect();
+        for step in plan.changes() {
+            match &step.operation {
+                Operation::Put(object) => objects.insert(&step.key, object),
+                _ => objects.remove(&step.key),
+            };
+        }
+        let mut state = State::default();
+        for object in objects.values() {
+            state.add(object, &objects);
+        }
+        state
+    }
+}
+
+impl<'a> State<'a> {
+    fn add(&mut self, object: &'a AnyResource, all: &BTreeMap<&ResourceKey, &'a AnyResource>) {
+        let name = object.meta().name.as_str();
+        match object {
+            AnyResource::Node(_) => {
+                self.nodes.insert(name);
+            }
+            AnyResource::HostEndpoint(endpoint) if protection::is_own_endpoint(endpoint) => {
+                let host = endpoint.spec.node.as_str();
+                let own = all.get(&protection::configuration_key(host)).copied().and_then(as_configuration);
+                let ssh = own.map(Ssh::of).unwrap_or_default();
+                self.hosts.insert(host, Protection { settings: Settings::of(endpoint), ssh });
+            }
+            AnyResource::HostEndpoint(_) => self.in_yaml.push(object),
+            AnyResource::GlobalNetworkPolicy(_) | AnyResource::NetworkPolicy(_) => self.add_policy(object),
+            AnyResource::Profile(_) => self.other_users.push(object),
+            AnyResource::GlobalNetworkSet(_) => self.add_set(object),
+            AnyResource::ListSource(source) => {
+                let list = self.lists.entry(name).or_default();
+                list.is_blocked |= source.spec.block;
+                list.source = Some((object, &source.spec));
+            }
+            _ => {}
+        }
+    }
+
+    fn add_policy(&mut self, policy: &'a AnyResource) {
+        let Some(id) = RuleId::of_unedited(policy) else {
+            if !is_shared(policy) {
+                self.in_yaml.push(policy);
+                self.other_users.push(policy);
+            }
+            return;
+        };
+        match Periods::of(policy).permanent() {
+            Some(option) => {
+                self.rules.insert(&policy.meta().name, PermanentRule { id, option, policy });
+            }
+            None => self.other_users.push(policy),
+        }
+    }
+
+    fn add_set(&mut self, set: &'a AnyResource) {
+        if let Some(name) = set.meta().labels.get(LIST) {
+            let list = self.lists.entry(name).or_default();
+            list.is_blocked |= set.block().is_some();
+            list.parts.push(set);
+            return;
+        }
+        let has_owner = ban::owner_in_name(&set.meta().name).is_some();
+        if set.block().is_none() || set.expiries().next().is_some() || has_owner {
+            return;
+        }
+        match single_net(set) {
+            Some(net) if set.key() == block::key(net, None) => {
+                self.blocks.insert(net, set);
+            }
+            _ => self.in_yaml.push(set),
+        }
+    }
+
+    /// Whether a list is needed by a rule that the file cannot have.
+    pub(super) fn has_other_user(&self, list: &str) -> bool {
+        self.other_users.iter().any(|object| uses_list(object, list))
+    }
+
+    pub(super) fn lines(&self) -> Lines<'a> {
+        let mut lines = Lines::default();
+        for (host, Protection { settings, ssh }) in &self.hosts {
+            lines
+                .hosts
+                .push(quoted_words([words(["protect", host]), settings.flags(), ssh_flags(ssh)].concat()));
+        }
+        let mut rules: Vec<&PermanentRule<'_>> = self.rules.values().collect();
+        rules.sort_by_cached_key(|rule| rule.id.place_in_file());
+        for PermanentRule { id, option, policy } in rules {
+            let mut arguments = id.arguments();
+            // The URL of a list for rules can only be set together with a rule.
+            let followed = id.other.names.iter().filter_map(|name| self.followed(name));
+            let mut unprinted =
+                followed.filter(|(list, _)| uses_list(policy, list) && !lines.sources.contains(list));
+            if let Some((list, spec)) = unprinted.next() {
+                arguments.extend([words(["--list", list]), url_flags(spec)].concat());
+                lines.sources.insert(list);
+            }
+            lines.rules.push(quoted_words([arguments, rule_flags(policy, *option)].concat()));
+        }
+        lines.blocks.extend(self.blocks.keys().map(|net| quoted_words(["block", &net_text(net)])));
+        for (name, _) in self.lists.iter().filter(|(_, list)| list.is_blocked) {
+            if let Some((list, spec)) = self.followed(name) {
+                lines.blocks.push(quoted_words([words(["block", "--list", list]), url_flags(spec)].concat()));
+                lines.sources.insert(list);
+            }
+        }
+        lines
+    }
+
+    fn followed(&self, name: &str) -> Option<(&'a str, &'a ListSourceSpec)> {
+        let (name, list) = self.lists.get_key_value(name)?;
+        Some((name, list.source?.1))
+    }
+}
+
+impl Lines<'_> {
+    pub(super) fn all(&self) -> impl Iterator<Item = &String> {
+        self.hosts.iter().chain(&self.rules).chain(&self.blocks)
+    }
+}

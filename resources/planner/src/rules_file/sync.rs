@@ -1,0 +1,406 @@
+//! `sync`: plans the change from the stored state to a rules file.
+//!
+//! Its work is linear in the lines. A line that is in force already gets no step, so a concurrent change counts as a later one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_resources::command::WarningReason;
+use appliance_resources::expiry::Time;
+use appliance_resources::protection::{self, COMMENT, Ssh};
+use appliance_resources::{AnyResource, ResourceKey};
+use ipnet::IpNet;
+
+use super::file::{NewList, Numbered, RulesFile, at_line};
+use super::state::{Objects, PermanentRule, Protection, State};
+use crate::as_command::Settings;
+use crate::fleet::{self, Fleet};
+use crate::list::{self, Purpose};
+use crate::never_block::warn_of_ssh_clients;
+use crate::peers::{blocked_list, list_name, unknown_name};
+use crate::plan::{Operation, Plan};
+use crate::protect::{Protect, SshSearch, Stored};
+use crate::rule::id::{Ends, RuleId, uses_list};
+use crate::rule::periods::{Periods, RuleOption};
+use crate::rule::{self, Rules, ssh};
+use crate::source::{PlanError, Source};
+use crate::text::{NAMED_MAX, first_names};
+use crate::{block, unprotect};
+
+/// The new lines that are compared with all other rules. Each comparison reads all of them.
+const COMPARED_MAX: usize = 20;
+
+/// Objects in YAML that the warning names.
+const IN_YAML_MAX: usize = 20;
+
+/// One run of the planner.
+struct Planner<'a> {
+    file: &'a RulesFile,
+    source: &'a dyn Source,
+    objects: &'a Objects,
+    state: &'a State<'a>,
+    now: Time,
+    is_trial: bool,
+    plan: Plan,
+    /// The lists whose content changes, for the difference.
+    new_contents: Vec<String>,
+}
+
+/// What a line asks of one rule.
+#[derive(Clone, Copy, PartialEq)]
+struct Wanted<'a> {
+    option: RuleOption,
+    comment: &'a str,
+}
+
+impl RulesFile {
+    pub(crate) fn plan(&self, source: &dyn Source, now: Time, is_trial: bool) -> Result<Plan, PlanError> {
+        let (objects, unchanged) = (Objects::read(source)?, Plan::default());
+        let state = &objects.state(&unchanged);
+        let (plan, new_contents) = (Plan::default(), Vec::new());
+        let mut planner =
+            Planner { file: self, source, objects: &objects, state, now, is_trial, plan, new_contents };
+        let hosts = planner.plan_hosts()?;
+        planner.plan_lists()?;
+        let rules = planner.plan_rules()?;
+        planner.plan_blocks()?;
+        planner.remove_lists()?;
+        planner.remove_repeated_steps();
+        planner.warn_of_effects(&hosts, &rules)?;
+        planner.finish()
+    }
+}
+
+impl<'a> Planner<'a> {
+    /// Returns the hosts whose protection changes.
+    fn plan_hosts(&mut self) -> Result<BTreeSet<&'a String>, PlanError> {
+        let (stored, mut lines, mut changed) = (Stored::read(self.source)?, BTreeMap::new(), BTreeSet::new());
+        let mut note_line = |host: &'a String, line: u64| match lines.insert(host, line) {
+            Some(first) => {
+                Err(at_line(line, &format!("line {first} is about {host} too; write one line for each host")))
+            }
+            None => Ok(()),
+        };
+        for Numbered { line, value: protect } in &self.file.protections {
+            let all = protect.named.is_empty().then(|| self.file.members.keys());
+            let mut has_changed = false;
+            for host in protect.named.iter().chain(all.into_iter().flatten()) {
+                note_line(host, *line)?;
+                if on_line(*line, self.plan_host(&stored, protect, host))? {
+                    changed.insert(host);
+                    has_changed = true;
+                }
+            }
+            if has_changed && changed.len() <= COMPARED_MAX {
+                protect.warn_of_blocked_clients(self.source, &mut self.plan)?;
+            }
+        }
+        if !changed.is_empty() {
+            stored.plan_shared(self.source, &mut self.plan)?;
+        }
+        let mut opened = BTreeSet::new();
+        for Numbered { line, value: hosts } in &self.file.unprotected {
+            for host in hosts {
+                note_line(host, *line)?;
+                if self.state.hosts.contains_key(host.as_str()) {
+                    opened.insert(host.clone());
+                } else if !self.state.nodes.contains(host.as_str()) {
+                    return Err(at_line(*line, &no_member(host)).into());
+                }
+            }
+        }
+        if !opened.is_empty() {
+            let mut planned = unprotect::plan(&opened, self.source)?;
+            if !changed.is_empty() {
+                let shared = protection::policies().map(|policy| policy.key());
+                planned.steps.retain(|step| !shared.contains(&step.key));
+            }
+            self.plan.append(planned);
+        }
+        Ok(changed)
+    }
+
+    /// Returns false if the host is as the line says. It need not be a member then, and need not answer.
+    fn plan_host(&mut self, stored: &Stored, protect: &Protect, host: &str) -> Result<bool, PlanError> {
+        let earlier = self.state.hosts.get(host);
+        if earlier.is_some_and(|earlier| *earlier == protection_of(protect, &earlier.ssh)) {
+            return Ok(false);
+        }
+        let search = self.file.members.get(host).ok_or_else(|| no_member(host))?;
+        let search = match earlier {
+            Some(earlier) => SshSearch { found: Vec::from_iter(earlier.ssh.ports.clone()), ..search.clone() },
+            None => search.clone(),
+        };
+        protect.plan_member(self.source, stored, &mut self.plan, host, &search)?;
+        Ok(true)
+    }
+
+    fn plan_lists(&mut self) -> Result<(), PlanError> {
+        for (name, Numbered { line, value: NewList { list, purpose } }) in &self.file.lists {
+            if self.file.unchanged_lists.contains(name) {
+                continue;
+            }
+            let mut planned = Plan::default();
+            on_line(*line, list.replace(self.source, &mut planned, *purpose))?;
+            if planned.is_change() {
+                self.new_contents.append(&mut planned.messages);
+                self.plan.append(planned);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the lines that add or change a rule.
+    fn plan_rules(&mut self) -> Result<Vec<(&'a Rules, Ends)>, PlanError> {
+        let mut named: BTreeMap<String, Numbered<Wanted<'_>>> = BTreeMap::new();
+        let (mut changed, mut prepared) = (Vec::new(), BTreeSet::new());
+        for Numbered { line, value: rules } in &self.file.rules {
+            let option = rules.option.unwrap_or(RuleOption::Plain);
+            let wanted = Wanted { option, comment: rules.comment.as_deref().unwrap_or_default() };
+            let mut new = Vec::new();
+            for id in rules.ids().map_err(|why| at_line(*line, &why))? {
+                let key = id.key();
+                match named.insert(key.name.clone(), Numbered { line: *line, value: wanted }) {
+                    Some(first) if first.value != wanted => {
+                        let why =
+                            format!("line {} has the same rule with another option or comment", first.line);
+                        return Err(at_line(*line, &why).into());
+                    }
+                    None if self.stored_rule(&key) != Some(wanted) => new.push(id),
+                    _ => {}
+                }
+            }
+            if new.is_empty() {
+                continue;
+            }
+            let ends = on_line(*line, rules.common.ends(&|name| self.is_list(name)))?;
+            // This reads all endpoints, and depends neither on the ports nor on the addresses of the other end.
+            if prepared.insert(rules.common.without_ports_and_addresses().command()) {
+                on_line(*line, rules.prepare(self.source, &mut self.plan, &ends, self.is_trial))?;
+            }
+            for id in &new {
+                on_line(*line, self.put_rule(id, &ends, wanted))?;
+            }
+            changed.push((rules, ends));
+        }
+        for (_, rule) in self.state.rules.iter().filter(|(name, _)| !named.contains_key(**name)) {
+            self.remove_rule(rule)?;
+        }
+        Ok(changed)
+    }
+
+    fn stored_rule(&self, key: &ResourceKey) -> Option<Wanted<'a>> {
+        let rule = self.state.rules.get(key.name.as_str())?;
+        let comment = rule.policy.meta().annotations.get(COMMENT).map_or("", String::as_str);
+        Some(Wanted { option: rule.option, comment })
+    }
+
+    fn is_list(&self, name: &str) -> Result<bool, PlanError> {
+        let list = list_name(name);
+        let is_blocked = match (self.file.lists.get(list), self.state.lists.get(list)) {
+            (Some(new), _) => new.value.purpose != Purpose::Rules,
+            _ if self.state.nodes.contains(name) => return Ok(false),
+            (None, Some(stored)) => stored.is_blocked,
+            (None, None) => return Err(unknown_name(name).into()),
+        };
+        if is_blocked { Err(blocked_list(list).into()) } else { Ok(true) }
+    }
+
+    fn put_rule(&mut self, id: &RuleId, ends: &Ends, wanted: Wanted<'_>) -> Result<(), PlanError> {
+        let stored = self.objects.get(&id.key());
+        let mut periods = Periods::default();
+        if let Some(stored) = stored {
+            if RuleId::of_unedited(stored).is_some() {
+                periods = Periods::of(stored);
+            } else {
+                let message = format!("{} was edited, and its line replaces it", stored.key());
+                self.plan.warn(WarningReason::Replaced, message);
+            }
+        }
+        periods.remove_ended(self.now);
+        periods.set_permanent(Some(wanted.option));
+        self.plan.put(rule::policy(id, ends, &periods, Some(wanted.comment), stored)?, stored);
+        Ok(())
+    }
+
+    /// The periods with an end stay.
+    fn remove_rule(&mut self, PermanentRule { id, policy, .. }: &PermanentRule<'_>) -> Result<(), PlanError> {
+        let mut periods = Periods::of(policy);
+        periods.remove_ended(self.now);
+        periods.set_permanent(None);
+        let Some(end) = periods.end() else {
+            self.plan.delete(policy);
+            return Ok(());
+        };
+        let ends = id.ends(&|name| Ok(uses_list(policy, list_name(name))))?;
+        self.plan.put(rule::policy(id, &ends, &periods, None, Some(policy))?, Some(policy));
+        self.plan.warn(
+            WarningReason::Kept,
+            format!("a command with --for keeps this until {end}: {}", id.command()),
+        );
+        Ok(())
+    }
+
+    fn plan_blocks(&mut self) -> Result<(), PlanError> {
+        let mut added: Vec<IpNet> = Vec::new();
+        for (net, line) in self.file.blocks.iter().filter(|(net, _)| !self.state.blocks.contains_key(net)) {
+            on_line(*line, block::block(self.source, &mut self.plan, *net, None, None))?;
+            added.push(*net);
+        }
+        let mut of_ssh = Plan::default();
+        warn_of_ssh_clients(self.source, &added, &mut of_ssh)?;
+        for warning in of_ssh.warnings {
+            self.plan.warn(WarningReason::NarrowsSsh, warning.message);
+        }
+        for (_, set) in self.state.blocks.iter().filter(|(net, _)| !self.file.blocks.contains_key(net)) {
+            self.plan.delete(set);
+        }
+        Ok(())
+    }
+
+    /// Ends the downloads that the file does not have. A list from a file stays, because an export cannot restore it.
+    fn remove_lists(&mut self) -> Result<(), PlanError> {
+        let named = self.file.rules.iter().flat_map(|rules| rules.value.common.names());
+        let named: BTreeSet<&str> = named.map(|name| list_name(name)).collect();
+        for name in self.state.lines().sources {
+            let Some(stored) = self.state.lists.get(name) else { continue };
+            if self.file.lists.contains_key(name) {
+                continue;
+            }
+            if stored.is_blocked {
+                self.plan.append(list::unblock(self.source, name)?);
+            } else if self.state.has_other_user(name) {
+                let message =
+                    format!("the list {name} keeps its URL, because a rule outside of the file uses it");
+                self.plan.warn(WarningReason::Kept, message);
+            } else {
+                stored.source.iter().for_each(|(source, _)| self.plan.delete(source));
+                if !named.contains(name) {
+                    stored.parts.iter().for_each(|part| self.plan.delete(part));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Rules share their tiers and sites, and hosts their settings.
+    fn remove_repeated_steps(&mut self) {
+        let steps = &mut self.plan.steps;
+        steps.sort_by_key(|step| matches!(step.operation, Operation::Keep(_) | Operation::Read));
+        let mut keys = BTreeSet::new();
+        steps.retain(|step| keys.insert(step.key.clone()));
+    }
+
+    fn warn_of_effects(
+        &mut self,
+        hosts: &BTreeSet<&String>,
+        rules: &[(&Rules, Ends)],
+    ) -> Result<(), PlanError> {
+        if !self.plan.is_change() {
+            return Ok(());
+        }
+        let fleet = Fleet::read(self.source, &self.plan, self.now)?;
+        let changed = fleet.hosts.iter().filter(|host| host.is_of_protect() && hosts.contains(&host.name));
+        let changed: Vec<_> = changed.collect();
+        ssh::check_earlier_rules(&fleet, &changed, &mut self.plan);
+        let enforcing: Vec<_> = fleet.hosts.iter().filter(|host| !host.is_open).collect();
+        fleet::warn_of_gaps(&enforcing, &mut self.plan);
+        for (rules, ends) in rules.iter().take(COMPARED_MAX) {
+            rules.compare(&fleet, ends, &mut self.plan)?;
+        }
+        if rules.len() > COMPARED_MAX {
+            let message = format!(
+                "only the first {COMPARED_MAX} of {} new lines were compared with the other rules; `appliance ctl status` marks \
+                 rules without an effect",
+                rules.len()
+            );
+            self.plan.warn(WarningReason::Other, message);
+        }
+        Ok(())
+    }
+
+    fn finish(mut self) -> Result<Plan, PlanError> {
+        let after = self.objects.state(&self.plan);
+        let mut difference = difference(self.state, &after);
+        let left_alone = left_alone(&after);
+        // A download can have another content each time, and its URL is in a line of its own.
+        if let Some(agreed) = &self.file.agreed
+            && let Some(line) = difference.iter().find(|line| !agreed.contains(*line))
+        {
+            return Err(format!(
+                "the cluster has changed since the difference was shown, and this is new: {line}"
+            )
+            .into());
+        }
+        difference.extend(self.new_contents.iter().map(|content| format!("~ {content}")));
+        for message in left_alone {
+            self.plan.warn(WarningReason::Kept, message);
+        }
+        if !self.source.on_trial().is_empty() {
+            self.plan
+                .warn(WarningReason::Kept, "the changes of the open trial are not compared with the file");
+        }
+        let count = |sign| difference.iter().filter(|line| line.starts_with(sign)).count();
+        self.plan.messages = vec![if self.plan.is_change() {
+            format!("The cluster follows the file: {} added, {} removed", count('+'), count('-'))
+        } else {
+            "The cluster is equal to the file".to_owned()
+        }];
+        self.plan.difference = difference;
+        Ok(self.plan)
+    }
+}
+
+/// The protection that a line asks for. Without ports of its own, it has the `earlier` ones.
+fn protection_of(protect: &Protect, earlier: &Ssh) -> Protection {
+    let settings = Settings {
+        labels: protect.labels.clone(),
+        closes_outgoing: protect.closes_outgoing == Some(true),
+        closes_forwarding: protect.closes_forwarding == Some(true),
+        guests: protect.guests.clone().unwrap_or_default(),
+        observes: protect.observe,
+    };
+    let ssh = Ssh {
+        ports: if protect.searches_ssh() { earlier.ports.clone() } else { protect.ssh_ports.clone() },
+        from: protect.ssh_from.iter().flatten().map(IpNet::to_string).collect(),
+        on: protect.ssh_on.clone().unwrap_or_default(),
+    };
+    Protection { settings, ssh }
+}
+
+/// The lines that only one of two states has.
+fn difference(before: &State<'_>, after: &State<'_>) -> Vec<String> {
+    let (before, after) = (before.lines(), after.lines());
+    let mut difference = Vec::new();
+    for (sign, these, those) in [('-', &before, &after), ('+', &after, &before)] {
+        let those: BTreeSet<&String> = those.all().collect();
+        difference
+            .extend(these.all().filter(|line| !those.contains(line)).map(|line| format!("{sign} {line}")));
+    }
+    difference
+}
+
+/// Names what can open or close ports although the file does not have it.
+fn left_alone(state: &State<'_>) -> Vec<String> {
+    let mut messages = Vec::new();
+    let in_yaml = first_names(state.in_yaml.iter().map(|object| object.key().to_string()), IN_YAML_MAX);
+    if !in_yaml.is_empty() {
+        messages.push(format!("these objects are in YAML, and stay as they are: {in_yaml}"));
+    }
+    let open = first_names(state.nodes.iter().filter(|node| !state.hosts.contains_key(*node)), NAMED_MAX);
+    let has_endpoints = state.in_yaml.iter().any(|object| matches!(object, AnyResource::HostEndpoint(_)));
+    if !open.is_empty() && !has_endpoints {
+        messages.push(format!("no line protects {open}, where all ports stay open"));
+    }
+    messages
+}
+
+fn no_member(host: &str) -> String {
+    format!("no member has the name {host}; `appliance ctl status --all` lists them")
+}
+
+fn on_line<T>(line: u64, result: Result<T, PlanError>) -> Result<T, PlanError> {
+    result.map_err(|error| match error {
+        PlanError::Refused(why) => PlanError::Refused(at_line(line, &why)),
+        unreadable @ PlanError::Unreadable(_) => unreadable,
+    })
+}
