@@ -2,7 +2,7 @@
 //!
 //! This file collects what the planner cannot read from the store. The registry plans and writes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use appliance_agent::{listeners, services};
@@ -26,7 +26,6 @@ use appliance_registry::write::transaction::{Action, Change};
 use appliance_registry::{planner_source, warnings};
 use appliance_resources::command::{self as wire, CommandSpec, CommandStatus, WarningReason};
 use appliance_resources::expiry::{EARLIEST, Time};
-use appliance_resources::packet::TCP;
 use appliance_resources::{Kind, ResourceKey, Status, StatusCause};
 use appliance_storage::{Author, Op, Revision};
 use bytes::Bytes;
@@ -35,12 +34,13 @@ use serde_json::{Value, json};
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::lists::refresh::Refresh;
+use crate::lists::state::Followed;
 use crate::queries::{self, exposure};
 use crate::request::{Scope, Verb};
 use crate::response::body;
 use crate::verbs::trials::hosts;
 use crate::verbs::{create, transaction};
-use crate::{host_services, local_command};
+use crate::{local_command, ssh_search, sync};
 
 /// Limit for the body: a list with a million of the longest networks.
 const BODY_BYTES_MAX: usize = 48 * 1024 * 1024;
@@ -76,6 +76,7 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
     match &mut request {
         Request::Protect(protect) => add_hosts(api, call, protect).await?,
         Request::Rules(rules) => rules.with_local_rules = local_command::hosts_with_rules(api).await?,
+        Request::Sync(file) => sync::add_members(api, call, file).await?,
         Request::Rollback(rollback) => {
             planner_source::read_past(&api.registry, rollback).await?;
             if author.reason.is_empty() {
@@ -85,10 +86,7 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
         }
         _ => {}
     }
-    let refresh = match request.list_to_download() {
-        Some(list) => Some(download(api, call, list, now, trial.is_none() && !options.dry_run).await?),
-        None => None,
-    };
+    let refreshes = download_lists(api, call, &mut request, now, trial.is_none() && !options.dry_run).await?;
     let trial = new_trial(api, trial, &author, &options).await?;
     let command = Command {
         request: &request,
@@ -97,7 +95,7 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
         authorise: &|change| authorise(call, change),
     };
     let mut result = api.write(call, author).command(&command, &options).await;
-    if let Some(refresh) = refresh {
+    for refresh in refreshes {
         refresh.finish(&mut result).await;
     }
     let mut done = result?;
@@ -120,6 +118,12 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
             }
             if plan.is_change() {
                 warn_of_objects(api, call, &request, &mut plan, revision, &unstored);
+            }
+            if let Request::Sync(file) = &request
+                && file.checks_ssh
+                && options.dry_run
+            {
+                Box::pin(sync::warn_of_ssh(api, file, &mut plan)).await?;
             }
             plan.into_status(shows_objects)
         }
@@ -177,7 +181,9 @@ fn refuse_empty_lists(spec: &Value) -> Result<(), String> {
     let commands = spec.as_object().into_iter().flatten().map(|(command, fields)| (command.as_str(), fields));
     let in_batch =
         ["allow", "deny"].into_iter().filter_map(|verb| spec["protect"]["with"][verb].as_array()).flatten();
-    for (command, fields) in commands.chain(in_batch.map(|rule| ("protect.with", rule))) {
+    let lines = spec["sync"]["lines"].as_array().into_iter().flatten().filter_map(Value::as_object);
+    let in_lines = lines.flat_map(|line| line.values()).map(|fields| ("sync.lines", fields));
+    for (command, fields) in commands.chain(in_batch.map(|rule| ("protect.with", rule))).chain(in_lines) {
         for list in ["ports", "from", "to", "hosts", "sshFrom", "only"] {
             if fields.get(list).is_some_and(|value| value.is_null() || *value == json!([])) {
                 return Err(format!("spec.{command}.{list} is empty; to get its default, omit it"));
@@ -221,38 +227,37 @@ async fn describe_own_host(api: &Api) -> Option<Box<OwnHost>> {
 /// Finds the members to protect, and asks them for their SSH ports.
 async fn add_hosts(api: &Api, call: &Call<'_>, protect: &mut Protect) -> Result<(), ApiError> {
     let members = exposure::members(api, &protect.named, protect.named.is_empty())?;
-    let mut replies = BTreeMap::new();
-    let ssh = protect.searches_ssh();
-    if ssh || protect.names_interfaces() {
-        // The hosts connect to their own ports for this, which a viewer must not cause.
-        if transaction::authorise(call).is_err() {
-            call.authorise(
-                Verb::Update,
-                &Scope { kind: Kind::FelixConfiguration, namespace: None, name: None },
-            )?;
-        }
-        let nodes = members.iter().map(|member| member.name.clone()).collect();
-        replies =
-            host_services::ask(api, services::Request { nodes, ssh, inventory: true, ..Default::default() })
-                .await;
-    }
+    let names: BTreeSet<String> = members.into_iter().map(|member| member.name).collect();
+    protect.hosts = if protect.searches_ssh() || protect.names_interfaces() {
+        ssh_search::ask(api, call, names, protect.searches_ssh()).await?
+    } else {
+        names.into_iter().map(|name| (name, SshSearch::default())).collect()
+    };
     let session = call.ssh_connections().first().map(|session| session.local.port());
-    for member in members {
-        let reply = replies.remove(&member.name).unwrap_or_default();
-        let search = SshSearch {
-            found: reply.ssh_ports,
-            listening: reply
-                .services
-                .iter()
-                .filter(|service| service.protocol == TCP)
-                .map(|service| service.port)
-                .collect(),
-            network: reply.inventory.map(|inventory| inventory.bounded().network),
-            session: if own_host(api, call) == Some(&member.name) { session } else { None },
-        };
-        protect.hosts.insert(member.name, search);
+    if let Some(search) = own_host(api, call).and_then(|name| protect.hosts.get_mut(name)) {
+        search.session = session;
     }
     Ok(())
+}
+
+async fn download_lists<'a>(
+    api: &'a Api,
+    call: &Call<'_>,
+    request: &mut Request,
+    sent: Time,
+    is_stored: bool,
+) -> Result<Vec<Refresh<'a>>, ApiError> {
+    let mut refreshes = Vec::new();
+    if let Request::Sync(file) = request {
+        let stored = |name: &str| Some(Followed::read(api.registry.reader(), name).ok()??.spec);
+        for (line, list) in file.lists_to_download(stored) {
+            let refresh = download(api, call, list, sent, is_stored).await;
+            refreshes.push(refresh.map_err(|error| sync::on_line(line, &error))?);
+        }
+    } else if let Some(list) = request.list_to_download() {
+        refreshes.push(download(api, call, list, sent, is_stored).await?);
+    }
+    Ok(refreshes)
 }
 
 /// Checks the role first, because even a dry run makes the node send requests. `sent` is the time of the client.
@@ -326,7 +331,7 @@ fn warn_of_objects(
     let reader = api.registry.reader();
     let mut written: Vec<ResourceKey> = plan.changes().map(|step| step.key.clone()).collect();
     let reason = match request {
-        Request::Protect(_) => {
+        Request::Protect(_) | Request::Sync(_) => {
             written.retain(|key| key.kind == Kind::FelixConfiguration);
             WarningReason::ClosesMore
         }

@@ -38,6 +38,8 @@ pub(crate) mod queries;
 pub(crate) mod request;
 pub mod response;
 pub(crate) mod router;
+mod ssh_search;
+mod sync;
 #[cfg(test)]
 mod tests;
 pub(crate) mod verbs;

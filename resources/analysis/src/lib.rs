@@ -14,6 +14,7 @@ pub mod coverage;
 pub mod evaluator;
 pub mod exposure;
 pub mod impact;
+pub mod narrowed_ssh;
 pub mod policy_tests;
 pub mod tracer;
 pub mod traffic;

@@ -9,6 +9,7 @@ use appliance_analysis::evaluator::{Changes, Evaluation, Evaluator, Host};
 use appliance_analysis::traffic::{Decision, Direction, Flow, Key as FlowKey, Outcome};
 use appliance_dataplane::connections::Connection;
 use appliance_dataplane::traffic::{RuleNames, Sample, rule_id};
+use appliance_registry::policy_cache::changes;
 use appliance_registry::policy_cache::host_policy::{HostPolicy, HostScope};
 use appliance_registry::policy_cache::prepared::{self, Prepared};
 use appliance_resources::check::Check;
@@ -20,6 +21,7 @@ use appliance_resources::stage::HookPoint;
 use appliance_resources::{NodeReportStatus, TrialState};
 use appliance_storage::Revision;
 
+use super::PendingChange;
 use super::decisions::{Decided, SharedDecisions, flow_key};
 use super::own_policies::OwnPolicies;
 use super::paths::Paths;
@@ -154,16 +156,56 @@ impl Decider {
 
     /// Whether the policy allows a denied flow now, at the interface where it was denied.
     pub(super) fn allows_now(&mut self, flow: &Flow) -> bool {
+        let mut packets = self.first_packets(flow);
+        packets.truncate(1);
+        self.evaluate(&packets).is_some_and(|Decided { decision, .. }| {
+            decision.verdict == Outcome::Allow && !decision.is(Check::PolicyUnknown)
+        })
+    }
+
+    /// Those of the flows that the stored policy allows, and a change denies. Each gets the decision after the change.
+    pub(super) fn denied_after(
+        &mut self,
+        change: &PendingChange,
+        flows: Vec<Flow>,
+    ) -> Result<Vec<Flow>, String> {
+        if flows.is_empty() {
+            return Ok(flows);
+        }
+        self.follow_network();
+        let registry = &self.local.registry;
+        let changes = match change {
+            PendingChange::Objects { objects, delete } => changes::of_request(objects, delete),
+            PendingChange::Trial(name) => registry.trial_changes(name),
+        };
+        let changes = changes.map_err(|error| error.to_string())?;
+        // The policy is not kept: most hosts need all of it only for this answer.
+        let stored = registry.temporary_policy().map_err(|error| error.to_string())?;
+        let (stored, host) =
+            (stored.tracer.with_changes(registry.local_rules().changes()), self.host(&changes));
+        let (before, after) =
+            (stored.evaluator_for(host.clone()), stored.with_changes(changes).evaluator_for(host));
+        let mut denied = Vec::new();
+        for flow in flows {
+            let packets = self.first_packets(&flow);
+            let Some(packet) = packets.iter().find(|packet| before.verdict(packet) == Verdict::Allow) else {
+                continue;
+            };
+            let evaluation = after.evaluate(packet);
+            if evaluation.verdict == Verdict::Deny {
+                denied.push(Flow { decision: Decision::of(Outcome::Deny, &evaluation), ..flow });
+            }
+        }
+        Ok(denied)
+    }
+
+    fn first_packets(&mut self, flow: &Flow) -> Vec<Packet> {
         let FlowKey { source, destination, protocol, port } = flow.key;
         let mut connection = Connection::to_port(source, destination, protocol, port);
         if flow.direction != Direction::Outgoing {
             self.paths.translate(&mut connection);
         }
-        let mut packets = self.paths.first_packets(&connection);
-        packets.truncate(1);
-        self.evaluate(&packets).is_some_and(|Decided { decision, .. }| {
-            decision.verdict == Outcome::Allow && !decision.is(Check::PolicyUnknown)
-        })
+        self.paths.first_packets(&connection)
     }
 
     /// Decides about a connection that has passed. `None` for one inside of the host, or without a route.
@@ -230,17 +272,22 @@ impl Decider {
             None => Changes::new(),
         };
         changes.extend(self.local.registry.local_rules().changes());
-        let mut host = Host {
-            name: self.local.node_name.clone(),
-            interfaces: self.paths.network.addresses(),
-            protected: protected_interfaces(&self.local.report.borrow(), &changes),
-            always_open: self.local.always_open.borrow().clone(),
-        };
-        host.always_open.resolvers.clone_from(&self.paths.network.resolvers);
+        let host = self.host(&changes);
         let tried = (!changes.is_empty()).then(|| self.prepared.tracer.with_changes(changes));
         let tracer = tried.as_ref().unwrap_or(&self.prepared.tracer);
         let preview = self.has_preview.then(|| tracer.as_if_enforced(&staged).evaluator_for(host.clone()));
         Ok(Evaluators { enforced: tracer.evaluator_for(host), preview })
+    }
+
+    fn host(&self, changes: &Changes) -> Host {
+        let mut host = Host {
+            name: self.local.node_name.clone(),
+            interfaces: self.paths.network.addresses(),
+            protected: protected_interfaces(&self.local.report.borrow(), changes),
+            always_open: self.local.always_open.borrow().clone(),
+        };
+        host.always_open.resolvers.clone_from(&self.paths.network.resolvers);
+        host
     }
 
     fn scope(&self) -> HostScope {

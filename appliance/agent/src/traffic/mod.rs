@@ -31,7 +31,10 @@ use std::time::Duration;
 
 use appliance_analysis::traffic::{Filter, HostTraffic, Observation};
 use appliance_dataplane::traffic::RuleNames;
+use appliance_registry::options::Freshness;
+use appliance_resources::TrialDeletion;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -74,6 +77,22 @@ pub enum Subject {
         ids: Option<Vec<u32>>,
         revision: u64,
     },
+    /// The flows of the last hour that were answered, that the stored policy allows, and that a change denies.
+    Stopped {
+        change: PendingChange,
+        /// The node needs at least this revision.
+        revision: u64,
+        /// The maximum number of flows.
+        limit: usize,
+    },
+}
+
+/// A change that is not stored.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum PendingChange {
+    Objects { objects: Vec<Value>, delete: Vec<TrialDeletion> },
+    Trial(String),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -154,6 +173,12 @@ impl Traffic {
             if let Subject::Usage { revision, .. } = subject {
                 let local = self.recorder.lock().await.as_ref().map_err(String::clone)?.local().clone();
                 local.wait_reported(revision, TIME_LIMIT / 2).await?;
+            }
+            if let Subject::Stopped { revision, .. } = subject {
+                let registry =
+                    self.recorder.lock().await.as_ref().map_err(String::clone)?.local().registry.clone();
+                let fresh = registry.wait_until_fresh(Freshness::NotOlderThan(revision)).await;
+                fresh.map_err(|_| format!("does not have revision {revision} yet"))?;
             }
             self.with_recorder(move |recorder| recorder.answer(&subject)).await
         };

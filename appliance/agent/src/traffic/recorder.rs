@@ -8,7 +8,7 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::time::Instant;
 
-use appliance_analysis::traffic::{Filter, Flow, Observation, Outcome};
+use appliance_analysis::traffic::{Filter, Flow, HostTraffic, Observation, Outcome};
 use appliance_dataplane::TABLE;
 use appliance_dataplane::connections::{Connection, Connections};
 use appliance_dataplane::traffic::{Counters, RuleNames, Sample, Samples};
@@ -24,7 +24,7 @@ use super::decider::Decider;
 use super::recent::{Recent, SECONDS_KEPT};
 use super::records::Records;
 use super::schedule::{Reading, Schedule};
-use super::{PolicyPackets, Reply, Settings, Subject, sampler};
+use super::{PendingChange, PolicyPackets, Reply, Settings, Subject, sampler};
 use crate::connections::local::LocalConnections;
 
 const CONNECTION_COUNT: &str = "/proc/sys/net/netfilter/nf_conntrack_count";
@@ -32,6 +32,9 @@ const CONNECTION_COUNT: &str = "/proc/sys/net/netfilter/nf_conntrack_count";
 /// Upper limit for the flows in an observation that need their own rule, and for those among which they are searched.
 const UNCOVERED_MAX: usize = 100;
 const SEARCHED_MAX: usize = 2_000;
+
+/// Upper limit for the flows that are evaluated with a change.
+const COMPARED_MAX: usize = 20_000;
 
 pub(super) struct Recorder {
     kernel: Kernel,
@@ -154,7 +157,26 @@ impl Recorder {
             }
             Subject::Observation(seconds) => Reply::Observation(self.observation(now, *seconds)),
             Subject::Usage { ids, .. } => Reply::Usage(self.records.archive.usage(now, ids.as_deref())),
+            Subject::Stopped { change, limit, .. } => match self.stopped(now, change, *limit) {
+                Ok(traffic) => Reply::Flows(traffic),
+                Err(why) => Reply::Problem(format!("cannot read the change: {why}")),
+            },
         }
+    }
+
+    fn stopped(&mut self, now: u32, change: &PendingChange, limit: usize) -> Result<HostTraffic, String> {
+        let verdicts = vec![Outcome::Allow, Outcome::WouldDeny];
+        let filter = Filter { seconds: SECONDS_KEPT, verdicts, limit: COMPARED_MAX, ..Filter::default() };
+        let HostTraffic { mut flows, more_flows, seconds, omitted, .. } = self.records.select(now, &filter);
+        // A flow has one row for each rule that has allowed it.
+        flows.sort_unstable_by_key(|flow| (flow.key, flow.last_seconds_ago));
+        flows.retain(|flow| flow.answered + flow.open > 0);
+        flows.dedup_by_key(|flow| flow.key);
+        let flows = self.decider.denied_after(change, flows)?;
+        let omitted = omitted + more_flows as u64;
+        let mut traffic = HostTraffic { flows, seconds, omitted, ..HostTraffic::default() };
+        traffic.keep_first(limit, &|_| false);
+        Ok(traffic)
     }
 
     fn observation(&mut self, now: u32, seconds: u32) -> Observation {

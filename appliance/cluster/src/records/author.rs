@@ -17,17 +17,24 @@ pub struct Provenance {
     pub credential: Option<String>,
     /// The member on that host, or the one with whose rights the credential was created.
     pub origin: Option<MemberId>,
+    /// The login behind a client of the socket, as one word.
+    pub person: Option<String>,
 }
 
 impl Provenance {
     pub fn of_member(id: MemberId, name: &str) -> Provenance {
-        Provenance { host: Some(name.to_owned()), credential: None, origin: Some(id) }
+        Provenance { host: Some(name.to_owned()), origin: Some(id), ..Provenance::default() }
     }
 
     /// For example `unix:0 host=node1 origin=0123456789abcdef`.
     pub fn to_source(&self, address: &str) -> String {
         let origin = self.origin.map(|id| id.to_string());
-        let fields = [("host", &self.host), ("credential", &self.credential), ("origin", &origin)];
+        let fields = [
+            ("host", &self.host),
+            ("credential", &self.credential),
+            ("origin", &origin),
+            ("person", &self.person),
+        ];
         let fields =
             fields.into_iter().filter_map(|(name, value)| Some(format!(" {name}={}", value.as_ref()?)));
         std::iter::once(address.to_owned()).chain(fields).collect()
@@ -39,7 +46,15 @@ impl Provenance {
             |name: &str| source.split(' ').find_map(|word| word.strip_prefix(name)).map(str::to_owned);
         let origin = field("origin=").and_then(|id| id.parse().ok());
         let address = source.split(' ').next().unwrap_or_default();
-        (address, Provenance { host: field("host="), credential: field("credential="), origin })
+        (
+            address,
+            Provenance {
+                host: field("host="),
+                credential: field("credential="),
+                origin,
+                person: field("person="),
+            },
+        )
     }
 }
 

@@ -63,7 +63,7 @@ impl Write<'_> {
         // The end of a trial writes records that the plan must see.
         if let Some(open) = open_trial::read(self.registry.reader())?
             && self.registry.trial_clock().time_left(&open).is_zero()
-            && matches!(command.request, Request::Protect(_) | Request::Unprotect(_))
+            && matches!(command.request, Request::Protect(_) | Request::Unprotect(_) | Request::Sync(_))
             && !options.dry_run
         {
             trial_expiry::expire(self.registry, &self.author, &open).await?;
@@ -120,6 +120,7 @@ impl Write<'_> {
                 let trial = trial::opened(new.with(&changes), &self.author)?;
                 let protects = match command.request {
                     Request::Protect(protect) => protect.hosts.keys().cloned().collect(),
+                    Request::Sync(file) => file.hosts_in(&planned).cloned().collect(),
                     _ => BTreeSet::new(),
                 };
                 let hosts = TrialHosts { absent: new.absent.clone(), protects: Some(protects) };
@@ -132,15 +133,16 @@ impl Write<'_> {
             plan.purpose = Purpose::Refresh;
         }
         add_conditions(&mut plan, &planned, &source);
-        self.forget_expired_trials(command, &mut plan);
+        self.forget_expired_trials(command, &planned, &mut plan);
         Ok((plan, planned))
     }
 
     /// `status` names the expired trial of a protection until the next decision about its host, even one that changes no object.
-    fn forget_expired_trials(&self, command: &Command<'_>, plan: &mut Plan) {
+    fn forget_expired_trials(&self, command: &Command<'_>, planned: &Planned, plan: &mut Plan) {
         let hosts: Vec<&String> = match command.request {
             Request::Protect(protect) => protect.hosts.keys().collect(),
             Request::Unprotect(hosts) => hosts.iter().collect(),
+            Request::Sync(file) => file.hosts_in(planned).collect(),
             _ => return,
         };
         for host in hosts {

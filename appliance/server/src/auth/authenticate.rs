@@ -35,6 +35,7 @@ pub(crate) fn authenticate(
     let caller = with_token(caller, headers);
     let (identity, provenance) =
         check(cluster, &caller, now).unwrap_or((Identity::Anonymous, Provenance::default()));
+    let provenance = Provenance { person: caller.provenance.person.clone(), ..provenance };
     Caller { identity, provenance, ..caller }
 }
 
@@ -89,7 +90,8 @@ fn check(cluster: &ClusterHandle, caller: &Caller, now: OffsetDateTime) -> Optio
 fn credential(cluster: &ClusterHandle, id: &str) -> Option<(CredentialRecord, Provenance)> {
     let record = cluster.records.get_local::<CredentialRecord>(&records::credential_key(id));
     let record = record.inspect_err(|error| tracing::warn!("cannot read a credential: {error}")).ok()??.value;
-    let provenance = Provenance { host: None, credential: Some(record.id.clone()), origin: record.origin };
+    let provenance =
+        Provenance { credential: Some(record.id.clone()), origin: record.origin, ..Provenance::default() };
     Some((record, provenance))
 }
 

@@ -6,6 +6,7 @@
 pub mod bind;
 pub mod connection;
 pub(crate) mod limits;
+mod person;
 pub mod tls_listener;
 pub mod unavailable;
 pub mod unix_listener;

@@ -5,6 +5,7 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use super::person;
 use appliance_cluster::access::caller::{Caller, Identity, Proof};
 use appliance_cluster::access::role::Role;
 use appliance_cluster::records::author::Provenance;
@@ -74,9 +75,15 @@ impl SocketListener {
                 () = shutdown.cancelled() => return connections,
             };
             let Some((stream, _)) = bind::pause_if_failed(accepted).await else { continue };
-            let (caller, responder, shutdown) = (local_caller(&stream), responder.clone(), shutdown.clone());
+            let (mut caller, responder, shutdown) =
+                (local_caller(&stream), responder.clone(), shutdown.clone());
             connections.spawn(async move {
                 let _counted = responder.count_connection("unix");
+                if caller.identity != Identity::Anonymous
+                    && let Some(process) = stream.peer_cred().ok().and_then(|peer| peer.pid())
+                {
+                    caller.provenance.person = person::behind(process).await;
+                }
                 // No TLS, so no ALPN: all clients of the socket speak HTTP/1.
                 connection::serve(stream, Protocol::Http1, caller, responder, Activity::default(), shutdown)
                     .await;

@@ -13,6 +13,6 @@ pub(crate) mod ages;
 mod download;
 pub(crate) mod refresh;
 mod schedule;
-mod state;
+pub(crate) mod state;
 pub mod task;
 mod tls;

@@ -35,9 +35,9 @@ pub(super) struct Attempt {
 }
 
 /// A list that follows URLs.
-pub(super) struct Followed {
+pub(crate) struct Followed {
     pub(super) name: String,
-    pub(super) spec: ListSourceSpec,
+    pub(crate) spec: ListSourceSpec,
     /// The revision of the ListSource.
     pub(super) revision: Revision,
     pub(super) last: Option<Versioned<Attempt>>,
@@ -54,7 +54,7 @@ impl Followed {
         Ok(all)
     }
 
-    pub(super) fn read(reader: &Reader, name: &str) -> Result<Option<Followed>, ApiError> {
+    pub(crate) fn read(reader: &Reader, name: &str) -> Result<Option<Followed>, ApiError> {
         let Some(record) = reader.get(&source_key(name))? else { return Ok(None) };
         let Ok(source) = records::decode::<ListSource>(&record.value) else { return Ok(None) };
         // An older record belongs to a deleted list with the same name.

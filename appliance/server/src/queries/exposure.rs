@@ -15,6 +15,7 @@ use appliance_registry::error::ApiError;
 use appliance_registry::policy_cache::changes;
 use appliance_registry::{expired_protection, local_rules, open_trial, spared};
 use appliance_resources::host_state::{HostState, Protection};
+use appliance_resources::packet::LOOPBACK;
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::sites::Visibility;
 use appliance_resources::{Kind, Status};
@@ -27,7 +28,7 @@ use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::host_services::ask;
 use crate::lists::ages;
-use crate::queries::{self, blocks, trace};
+use crate::queries::{self, audit, blocks, trace};
 use crate::request::{Scope, Verb};
 
 #[derive(Default, Deserialize)]
@@ -43,6 +44,8 @@ struct ExposureSpec {
     objects: Vec<Value>,
     /// Whether a response about one host lists its tiers instead of its rules.
     tiers: bool,
+    /// Whether a response about one host says who has written each rule, and when it has last matched.
+    audit: bool,
     /// With this, the response says only whether and why this address is blocked.
     address: Option<IpAddr>,
 }
@@ -129,7 +132,11 @@ pub(crate) async fn exposure(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
             trial,
         })
     });
-    queries::created("Exposure", &json!({}), &status.await??)
+    let mut status = status.await??;
+    if let ([host], true) = (&mut status.hosts[..], spec.audit) {
+        audit::add(api, host, status.revision).await?;
+    }
+    queries::created("Exposure", &json!({}), &status)
 }
 
 /// The named members, or all. Without either, this one.
@@ -188,6 +195,12 @@ impl Policy<'_> {
         let with_local = (!local.is_empty()).then(|| tracer.with_changes(local));
         let tracer = with_local.as_ref().unwrap_or(tracer);
         let inventory = inventory.map(Inventory::bounded).filter(Inventory::has_routes);
+        if let Some(inventory) = &inventory
+            && matches!(self.detail, Detail::WithRules | Detail::WithTiers)
+        {
+            host.addresses = inventory.network.addresses();
+            host.addresses.retain(|name, addresses| name != LOOPBACK && !addresses.is_empty());
+        }
         host.exposure = match &inventory {
             Some(inventory) => Exposure::new(tracer, &host.name, inventory, self.detail),
             None => Exposure::of_ports(tracer, &host.name, &services, self.detail),

@@ -1,6 +1,7 @@
 //! `POST /apis/appliance/v1/impacts`: what a change would do. `POST /apis/appliance/v1/severs`: ends denied connections.
 //!
-//! An impact has three sources, because none is complete alone: the rules, the open connections of all nodes, and the tests.
+//! An impact has four sources, because none is complete alone: the rules, the open connections and the recent flows of all nodes, and
+//! the tests.
 
 use std::collections::BTreeSet;
 
@@ -9,9 +10,11 @@ use appliance_agent::connections::messages::{Found, Operator, Purpose, Reply, Se
 use appliance_agent::questions::Question;
 use appliance_agent::questions::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
 use appliance_agent::services::own_network;
+use appliance_agent::traffic::PendingChange;
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::impact::RuleImpact;
 use appliance_analysis::policy_tests::Check;
+use appliance_analysis::traffic::TrafficStatus;
 use appliance_cluster::host;
 use appliance_cluster::records::feature_level::{self, REPLICAS};
 use appliance_protocol::queries::{Connections, UnknownNode};
@@ -25,7 +28,7 @@ use serde_json::{Value, json};
 
 use crate::api::{Answer, Api};
 use crate::call::Call;
-use crate::queries;
+use crate::queries::{self, traffic};
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -36,6 +39,8 @@ struct ImpactSpec {
     /// Only asks whether the change closes SSH. No other node is asked.
     #[serde(rename = "sshOnly")]
     ssh_only: bool,
+    /// Only asks which recent flows this trial denies.
+    trial: Option<String>,
 }
 
 #[derive(Default, Serialize)]
@@ -46,7 +51,12 @@ struct NodeConnections {
 }
 
 pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
-    let ImpactSpec { objects, delete, ssh_only } = queries::read_spec(call, "Impact", body)?;
+    let ImpactSpec { objects, delete, ssh_only, trial } = queries::read_spec(call, "Impact", body)?;
+    if let Some(name) = trial {
+        let flows =
+            stopped_flows(api, call, PendingChange::Trial(name), api.registry.reader().revision().0).await?;
+        return queries::created("Impact", &json!({}), &json!({"flows": flows}));
+    }
     let changes = changes::of_request(&objects, &delete)?;
     if ssh_only {
         return closed_logins(api, call, changes).await;
@@ -67,13 +77,29 @@ pub(crate) async fn impact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     });
     let calculation =
         async { Ok(calculation.await?.map_err(|error| Status::bad_request(error.to_string()))?) };
+    let change = PendingChange::Objects { objects: objects.clone(), delete: delete.clone() };
+    let flows = stopped_flows(api, call, change, revision);
     let connections = ask_nodes(api, call, revision, Purpose::Preview { objects, delete });
-    let ((rules, tests), mut connections) = tokio::try_join!(calculation, connections)?;
+    let ((rules, tests), mut connections, flows) = tokio::try_join!(calculation, connections, flows)?;
     if !queries::may_change_policy(call) {
         connections.nodes.iter_mut().for_each(|node| node.found.examples.clear());
     }
-    let status = json!({"revision": revision, "rules": rules, "connections": connections, "tests": tests});
+    let status = json!({"revision": revision, "rules": rules, "connections": connections, "flows": flows, "tests": tests});
     queries::created("Impact", &json!({}), &status)
+}
+
+/// A viewer gets only their number.
+async fn stopped_flows(
+    api: &Api,
+    call: &Call<'_>,
+    change: PendingChange,
+    revision: u64,
+) -> Result<TrafficStatus, ApiError> {
+    let mut status = traffic::stopped(api, change, revision).await?;
+    if traffic::authorise(api, call).is_err() {
+        status.traffic.keep_first(0, &|_| false);
+    }
+    Ok(status)
 }
 
 async fn closed_logins(api: &Api, call: &Call<'_>, changes: Changes) -> Answer {

@@ -2,6 +2,7 @@
 //!
 //! Nothing is stored. The answer is the same object with a `status`, as for a SelfSubjectAccessReview.
 
+mod audit;
 mod blocks;
 pub(crate) mod exposure;
 pub(crate) mod impact;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use appliance_agent::questions::Question;
-use appliance_agent::questions::ask_nodes::AskNodes;
-use appliance_agent::traffic::{Reply, Request, SECONDS_KEPT, Subject, TIME_LIMIT};
+use appliance_agent::questions::ask_nodes::{AskNodes, QUESTION_BYTES_MAX};
+use appliance_agent::traffic::{PendingChange, Reply, Request, SECONDS_KEPT, Subject, TIME_LIMIT};
 use appliance_analysis::traffic::{Filter, Names, Suggestion, TrafficStatus};
 use appliance_registry::error::ApiError;
 use appliance_resources::expiry::Time;
@@ -22,6 +22,9 @@ use crate::queries;
 
 /// Upper limit for the flows in a response.
 const FLOWS_MAX: usize = 2_000;
+
+/// The same for the flows that a change denies.
+const STOPPED_MAX: usize = 200;
 
 /// With many hosts, each sends its share of this number, or at least [`FLOWS_OF_HOST_MIN`].
 const FLOWS_OF_ALL_MAX: usize = 5_000;
@@ -68,9 +71,35 @@ pub(crate) async fn flows(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         hosts.retain(|name| !api.cluster().restricted || *name == api.cluster().node_name);
     }
     let limit = if filter.limit == 0 { FLOWS_MAX } else { filter.limit.min(FLOWS_MAX) };
-    filter.limit = (FLOWS_OF_ALL_MAX / hosts.len().max(1)).max(FLOWS_OF_HOST_MIN).min(limit);
+    filter.limit = share(&hosts, limit);
     filter.seconds = if filter.seconds == 0 { SECONDS_KEPT } else { filter.seconds };
-    let (stored, replies) = tokio::join!(api.registry.policy(), ask(api, hosts, Subject::Flows(filter)));
+    queries::created("Traffic", &json!({}), &collect(api, hosts, Subject::Flows(filter), limit).await?)
+}
+
+/// The flows of the last hour that a change denies, at all hosts.
+pub(super) async fn stopped(
+    api: &Api,
+    change: PendingChange,
+    revision: u64,
+) -> Result<TrafficStatus, ApiError> {
+    let hosts = members(api)?;
+    let subject = Subject::Stopped { change, revision, limit: share(&hosts, STOPPED_MAX) };
+    collect(api, hosts, subject, STOPPED_MAX).await
+}
+
+/// The number of flows that each host sends.
+fn share(hosts: &BTreeSet<String>, limit: usize) -> usize {
+    (FLOWS_OF_ALL_MAX / hosts.len().max(1)).max(FLOWS_OF_HOST_MIN).min(limit)
+}
+
+/// Asks for flows, and gives the most important ones their names.
+async fn collect(
+    api: &Api,
+    hosts: BTreeSet<String>,
+    subject: Subject,
+    limit: usize,
+) -> Result<TrafficStatus, ApiError> {
+    let (stored, replies) = tokio::join!(api.registry.policy(), ask(api, hosts, subject));
     let (stored, reader, now) = (stored?, api.registry.reader().clone(), OffsetDateTime::now_utc());
     let status = queries::calculate(move |_| {
         let (mut status, names) = (TrafficStatus::default(), Names::new(&stored.tracer));
@@ -96,7 +125,7 @@ pub(crate) async fn flows(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         }
         Ok::<_, ApiError>(status)
     });
-    queries::created("Traffic", &json!({}), &status.await??)
+    status.await?
 }
 
 pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
@@ -141,19 +170,25 @@ pub(super) async fn ask(api: &Api, mut nodes: BTreeSet<String>, subject: Subject
     let cluster = api.cluster();
     let own = nodes.take(&cluster.node_name);
     let own = async { Some((own?, api.options.traffic.answer(subject.clone()).await)) };
+    let question = Question::Traffic(Request { nodes: nodes.clone(), subject: subject.clone() });
+    let not_asked = if cluster.restricted {
+        Some("was not asked, because this host is restricted")
+    } else if question.encode().len() > QUESTION_BYTES_MAX {
+        Some("was not asked, because the question is too large")
+    } else {
+        None
+    };
     let others = async {
-        if nodes.is_empty() || cluster.restricted {
+        if nodes.is_empty() || not_asked.is_some() {
             return BTreeMap::new();
         }
-        let question = Question::Traffic(Request { nodes: nodes.clone(), subject: subject.clone() });
         AskNodes { question, nodes: nodes.clone(), time_limit: TIME_LIMIT }
             .send(cluster)
             .await
             .unwrap_or_default()
     };
     let (own, mut replies) = tokio::join!(own, others);
-    let reason =
-        if cluster.restricted { "was not asked, because this host is restricted" } else { "does not answer" };
+    let reason = not_asked.unwrap_or("does not answer");
     for node in nodes {
         replies.entry(node).or_insert_with(|| Reply::Problem(reason.to_owned()));
     }

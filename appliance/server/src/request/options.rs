@@ -39,6 +39,8 @@ pub(crate) struct ListOptions {
     pub(crate) until: Option<OffsetDateTime>,
     /// For revisions: also those of administrative actions.
     pub(crate) audit: bool,
+    /// For revisions: whether each has the commands of its change.
+    pub(crate) commands: bool,
     /// For revisions: which changes of bans.
     pub(crate) bans: Option<BanFilter>,
 }
@@ -204,6 +206,7 @@ pub(crate) fn list_options(kind: Kind, query: &str) -> Result<ListOptions, ApiEr
         next,
         until: until.transpose()?,
         audit: query.flag("audit").unwrap_or(false),
+        commands: query.flag("commands").unwrap_or(false),
     })
 }
 

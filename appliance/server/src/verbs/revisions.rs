@@ -3,15 +3,20 @@
 //! A list has the newest revision first. It contains the changes of objects, and with the parameter `audit` the administrative
 //! actions. The field selector `spec.changes` finds those of one kind or one object, and the parameter `until` omits those after a time.
 
+use std::collections::BTreeSet;
+
 use appliance_cluster::records::audit::AuditRecord;
 use appliance_cluster::records::author::Provenance;
 use appliance_cluster::records::{self, AUDIT};
+use appliance_planner::as_command::{self, Line};
 use appliance_registry::bans;
 use appliance_registry::bans::records::net_in_key;
 use appliance_registry::error::ApiError;
 use appliance_registry::history::History;
 use appliance_registry::registry::Registry;
+use appliance_registry::stored;
 use appliance_registry::write::admission::creation_time;
+use appliance_resources::expiry::Time;
 use appliance_resources::{
     ChangeOperation, Kind, ObjectChange, ObjectMeta, Reason, ResourceKey, Revision as Object, RevisionSpec,
     Status,
@@ -28,6 +33,9 @@ use crate::request::options::{BanFilter, ListOptions, get_options, list_options}
 use crate::request::{Scope, Verb};
 use crate::response;
 use crate::response::representation::{ListMetadata, Stored};
+
+/// Upper limit for the commands of one revision.
+const COMMANDS_MAX: usize = 100;
 
 pub(crate) async fn respond(api: &Api, call: &Call<'_>, verb: Verb, scope: &Scope) -> Answer {
     match verb {
@@ -66,7 +74,11 @@ async fn get(api: &Api, call: &Call<'_>, scope: &Scope) -> Answer {
     };
     let Some(change) = change else { return Err(not_found(&api.registry, &key)?.into()) };
     let changes = change.events.iter().filter_map(|event| whole_change(event)).collect();
-    let record = record(change.revision, spec(&change.author, changes, action(&change)))?;
+    let spec = RevisionSpec {
+        commands: commands(&change, |_| true),
+        ..spec(&change.author, changes, action(&change))
+    };
+    let record = record(change.revision, spec)?;
     let body = renderer.object(Stored::of(Kind::Revision, &record))?;
     Ok(response::answer(StatusCode::OK, renderer.representation.format, body))
 }
@@ -113,7 +125,14 @@ async fn page(registry: &Registry, options: &ListOptions) -> Result<(ListMetadat
                 .changes
                 .retain(|change| net_in_key(&change.key).is_some_and(|net| net.contains(&address)));
         }
-        let spec = outline_spec(history, revision, &outline, options.audit)?;
+        let mut spec = outline_spec(history, revision, &outline, options.audit)?;
+        if options.commands
+            && let Some(spec) = &mut spec
+            && let Some(change) = history.change(revision)?
+        {
+            let listed: BTreeSet<&Key> = outline.changes.iter().map(|change| &change.key).collect();
+            spec.commands = commands(&change, |key| listed.contains(key));
+        }
         let record = spec.map(|spec| record(revision, spec)).transpose()?;
         if let Some(record) = record.filter(|record| options.selection.selects(record)) {
             if records.len() == limit {
@@ -159,16 +178,40 @@ pub(crate) fn outline_spec(
     Ok((action.is_some() || !changes.is_empty()).then(|| spec(&outline.author, changes, action)))
 }
 
+/// The commands for the wanted objects of a change.
+fn commands(change: &PastChange, is_wanted: impl Fn(&Key) -> bool) -> Vec<String> {
+    let mut changes = Vec::new();
+    for event in change.events.iter().filter(|event| is_wanted(&event.key)) {
+        let Some(key) = event.key.as_str().and_then(ResourceKey::parse) else { continue };
+        if key.kind == Kind::Trial {
+            continue;
+        }
+        // The history can lack the value of a large object.
+        let line = |record: &Option<Record>| Line::of(&stored::decode(&key, &record.as_ref()?.value).ok()?);
+        let (before, after) = (line(&event.before), line(&event.after));
+        let (existed, exists) = (event.before.is_some(), event.after.is_some());
+        changes.push(as_command::Change { key, existed, exists, before, after });
+    }
+    let mut commands = as_command::commands(changes, Time(change.author.time / 1_000));
+    if commands.len() > COMMANDS_MAX {
+        let more = commands.drain(COMMANDS_MAX..).count();
+        commands.push(format!("# and {more} more"));
+    }
+    commands
+}
+
 fn action(change: &PastChange) -> Option<String> {
     let written = change.events.iter().find(|event| event.key.as_str() == Some(AUDIT))?.after.as_ref()?;
     records::decode::<AuditRecord>(&written.value).ok().map(|record| record.action)
 }
 
-fn spec(author: &Author, changes: Vec<ObjectChange>, action: Option<String>) -> RevisionSpec {
-    let (address, Provenance { host, credential, .. }) = Provenance::from_source(&author.source);
+pub(crate) fn spec(author: &Author, changes: Vec<ObjectChange>, action: Option<String>) -> RevisionSpec {
+    let (address, Provenance { host, credential, person, .. }) = Provenance::from_source(&author.source);
     RevisionSpec {
         time: creation_time(author.time),
         author: author.name.clone(),
+        person: person.unwrap_or_default(),
+        commands: Vec::new(),
         source: address.to_owned(),
         host: host.unwrap_or_default(),
         credential: credential.unwrap_or_default(),

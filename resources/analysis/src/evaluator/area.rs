@@ -104,7 +104,7 @@ impl Area {
         address(value, self.is_ipv4)
     }
 
-    pub(super) fn contains(&self, dimension: Dimension, value: u128) -> bool {
+    pub(crate) fn contains(&self, dimension: Dimension, value: u128) -> bool {
         self.ranges(dimension).is_none_or(|ranges| {
             let after = ranges.partition_point(|(first, _)| *first <= value);
             after > 0 && value <= ranges[after - 1].1

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use appliance_planner::as_command::Line;
 use appliance_resources::expiry::Time;
 use appliance_resources::host_state::{GapKind, HostState, Protection};
 use appliance_resources::list_age::ListAge;
@@ -106,6 +107,41 @@ pub struct RuleExposure {
     /// The comment of the rule, or else of its policy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub comment: Option<String>,
+    /// The command that has written its policy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    /// The last change of its policy, if the request asks for it and the policy is stored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub change: Option<LastChange>,
+    /// Its matches on this host, if the request asks for them and the host has answered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub usage: Option<RuleUsage>,
+}
+
+/// Who has last written an object.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LastChange {
+    /// The revision.
+    pub revision: u64,
+    /// Its time, as in RFC 3339.
+    pub time: String,
+    /// The user.
+    pub author: String,
+    /// The login behind that user.
+    pub person: String,
+    /// The reason that the author gave.
+    pub reason: String,
+}
+
+/// When a rule has last matched.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RuleUsage {
+    /// `None` if it has never matched.
+    pub last_seconds_ago: Option<u32>,
+    /// For how long the host has watched it.
+    pub watched_seconds: u32,
 }
 
 /// A failsafe port.
@@ -193,6 +229,12 @@ pub struct HostExposure {
     /// The proxy or load balancer through which it connects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub relay: Option<IpAddr>,
+    /// The addresses of its interfaces, in a response about this host alone.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub addresses: BTreeMap<String, Vec<IpAddr>>,
+    /// The last change of the settings with its failsafe ports, if the request asks for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failsafe_change: Option<LastChange>,
 }
 
 /// A blocked address or list.
@@ -426,7 +468,18 @@ fn endpoint(
         let comment = of_rule
             .or_else(|| tracer.objects().get(policy)?.meta().annotations.get(COMMENT))
             .map(|text| comment_text(text));
-        RuleExposure { policy: policy.into(), number: index + 1, rule, is_hidden, absent_interfaces, comment }
+        let command = tracer.objects().get(policy).and_then(Line::of).and_then(|line| line.rule_text());
+        RuleExposure {
+            policy: policy.into(),
+            number: index + 1,
+            rule,
+            is_hidden,
+            absent_interfaces,
+            comment,
+            command,
+            change: None,
+            usage: None,
+        }
     };
     let rules = |direction| {
         let listed = open.rules(direction).take_while(|_| detail == Detail::WithRules);

@@ -15,8 +15,8 @@ mod tests;
 
 pub use self::forwarding::{ForwardedPath, Forwarding};
 pub use self::host::{
-    Block, Detail, EndpointExposure, Exposure, ExposureStatus, FailsafePort, HostExposure, OpenTrial,
-    RuleExposure, blocks,
+    Block, Detail, EndpointExposure, Exposure, ExposureStatus, FailsafePort, HostExposure, LastChange,
+    OpenTrial, RuleExposure, RuleUsage, blocks,
 };
 pub use self::inventory::Inventory;
 pub use self::service::{Audience, Opening, Service};

@@ -1,0 +1,56 @@
+//! Adds to the rules of a host who has written them, and when they have last matched there.
+
+use std::collections::BTreeMap;
+
+use appliance_agent::traffic::{Reply, Subject};
+use appliance_analysis::exposure::{HostExposure, LastChange, RuleUsage};
+use appliance_dataplane::traffic::rule_id;
+use appliance_registry::error::ApiError;
+use appliance_resources::protection::configuration_key;
+use appliance_resources::{Kind, PolicyType, ResourceKey, RevisionSpec};
+use appliance_storage::Key;
+
+use crate::api::Api;
+use crate::queries::traffic;
+use crate::verbs::revisions;
+
+/// `revision` is that of the policy which the host's rules are from.
+pub(super) async fn add(api: &Api, host: &mut HostExposure, revision: u64) -> Result<(), ApiError> {
+    let mut usages = BTreeMap::new();
+    if host.answered {
+        let replies =
+            traffic::ask(api, [host.name.clone()].into(), Subject::Usage { ids: None, revision }).await;
+        if let Some(Reply::Usage(rules)) = replies.into_values().next() {
+            for rule in rules {
+                usages
+                    .insert(rule.id, RuleUsage { last_seconds_ago: rule.last, watched_seconds: rule.since });
+            }
+        }
+    }
+    host.failsafe_change = last_change(api, &configuration_key(&host.name))?;
+    for endpoint in &mut host.exposure.endpoints {
+        for rule in &mut endpoint.rules {
+            let Some(kind) = Kind::from_name(&rule.policy.kind) else { continue };
+            let key = ResourceKey {
+                kind,
+                namespace: rule.policy.namespace.clone(),
+                name: rule.policy.name.clone(),
+            };
+            rule.change = last_change(api, &key)?;
+            rule.usage = usages.get(&rule_id(&key, PolicyType::Ingress, rule.number - 1)).copied();
+        }
+    }
+    Ok(())
+}
+
+/// `None` if the object is not stored.
+fn last_change(api: &Api, key: &ResourceKey) -> Result<Option<LastChange>, ApiError> {
+    let Some(record) = api.registry.reader().get(&Key::from(key.path()))? else { return Ok(None) };
+    let spec = api
+        .registry
+        .history()
+        .author(record.mod_revision)?
+        .map(|author| revisions::spec(&author, Vec::new(), None));
+    let RevisionSpec { time, author, person, reason, .. } = spec.unwrap_or_default();
+    Ok(Some(LastChange { revision: record.mod_revision.0, time, author, person, reason }))
+}

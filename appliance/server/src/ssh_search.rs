@@ -1,0 +1,43 @@
+//! Asks hosts what `protect` must know about them: their SSH ports, their listeners and their networks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_agent::services;
+use appliance_planner::protect::SshSearch;
+use appliance_registry::error::ApiError;
+use appliance_resources::Kind;
+use appliance_resources::packet::TCP;
+
+use crate::api::Api;
+use crate::call::Call;
+use crate::host_services;
+use crate::request::{Scope, Verb};
+use crate::verbs::transaction;
+
+/// A result for each host, which is empty if it does not answer. With `ssh`, the hosts look for their SSH servers.
+pub(crate) async fn ask(
+    api: &Api,
+    call: &Call<'_>,
+    hosts: BTreeSet<String>,
+    ssh: bool,
+) -> Result<BTreeMap<String, SshSearch>, ApiError> {
+    // The hosts connect to their own ports for this, which a viewer must not cause.
+    if transaction::authorise(call).is_err() {
+        call.authorise(Verb::Update, &Scope { kind: Kind::FelixConfiguration, namespace: None, name: None })?;
+    }
+    let request = services::Request { nodes: hosts.clone(), ssh, inventory: true, ..Default::default() };
+    let mut replies = host_services::ask(api, request).await;
+    let mut searches = BTreeMap::new();
+    for host in hosts {
+        let reply = replies.remove(&host).unwrap_or_default();
+        let listening = reply.services.iter().filter(|service| service.protocol == TCP);
+        let search = SshSearch {
+            listening: listening.map(|service| service.port).collect(),
+            found: reply.ssh_ports,
+            network: reply.inventory.map(|inventory| inventory.bounded().network),
+            session: None,
+        };
+        searches.insert(host, search);
+    }
+    Ok(searches)
+}

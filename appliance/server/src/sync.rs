@@ -1,0 +1,108 @@
+//! What the command `sync` needs besides the store: the members, their SSH ports, and whether its change narrows SSH.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use appliance_analysis::evaluator::Changes;
+use appliance_analysis::narrowed_ssh::{self, SshServer};
+use appliance_analysis::tracer::{KINDS, Tracer};
+use appliance_planner::plan::{Operation, Plan};
+use appliance_planner::protect::SshSearch;
+use appliance_planner::rules_file::{RulesFile, at_line};
+use appliance_planner::text::first_names;
+use appliance_registry::error::ApiError;
+use appliance_resources::command::WarningReason;
+use appliance_resources::kinds::felix_configuration::NODE_PREFIX;
+use appliance_resources::protection::{Ssh, endpoint_key};
+use appliance_resources::{AnyResource, Kind};
+use appliance_storage::Key;
+
+use crate::api::Api;
+use crate::call::Call;
+use crate::queries::{self, exposure};
+use crate::ssh_search;
+
+/// The port of a host that has neither named nor found one.
+const SSH_PORT: u16 = 22;
+
+/// Hosts that the warning names.
+const NAMED_MAX: usize = 10;
+
+/// Only the hosts that get their first protection are asked, so a host that is switched off does not stop the command.
+pub(crate) async fn add_members(api: &Api, call: &Call<'_>, file: &mut RulesFile) -> Result<(), ApiError> {
+    let mut new = BTreeSet::new();
+    for member in exposure::members(api, &BTreeSet::new(), true)? {
+        let is_protected = api.registry.reader().contains(&Key::from(endpoint_key(&member.name).path()));
+        if !is_protected && file.protects(&member.name) {
+            new.insert(member.name.clone());
+        }
+        file.members.insert(member.name, SshSearch::default());
+    }
+    if !new.is_empty() {
+        file.members.extend(ssh_search::ask(api, call, new, true).await?);
+    }
+    Ok(())
+}
+
+/// The same error, with the line that has caused it.
+pub(crate) fn on_line(line: u64, error: &ApiError) -> ApiError {
+    let mut status = error.status().clone();
+    status.message = at_line(line, &status.message);
+    status.into()
+}
+
+/// Compares the verdicts before and after a plan. A block closes SSH on purpose, so the planner decides about those.
+pub(crate) async fn warn_of_ssh(api: &Api, file: &RulesFile, plan: &mut Plan) -> Result<(), ApiError> {
+    let mut changes = Changes::new();
+    for step in plan.changes().filter(|step| KINDS.contains(&step.key.kind)) {
+        match &step.operation {
+            Operation::Put(object) if object.block().is_some() => None,
+            Operation::Put(object) => changes.insert(step.key.clone(), Some(object.clone())),
+            _ => changes.insert(step.key.clone(), None),
+        };
+    }
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let found: Vec<(String, Vec<u16>)> =
+        file.members.iter().map(|(name, search)| (name.clone(), search.found.clone())).collect();
+    let stored = api.registry.policy().await?;
+    let hosts = queries::calculate(move |may_continue| {
+        let (before, after) = (&stored.tracer, stored.tracer.with_changes(changes));
+        narrowed_ssh::hosts(before, &after, &servers(before, &after, found), may_continue)
+    });
+    let hosts = first_names(hosts.await?, NAMED_MAX);
+    if !hosts.is_empty() {
+        plan.warn(
+            WarningReason::NarrowsSsh,
+            format!("fewer clients can reach SSH on {hosts} after this change"),
+        );
+    }
+    Ok(())
+}
+
+/// `found` has each member, with the ports that it has found if it was asked.
+fn servers(before: &Tracer, after: &Tracer, found: Vec<(String, Vec<u16>)>) -> BTreeMap<String, SshServer> {
+    let (mut earlier, mut later) = (settings(before), settings(after));
+    let mut servers = BTreeMap::new();
+    for (host, found) in found {
+        let (earlier, later) =
+            (earlier.remove(&host).unwrap_or_default(), later.remove(&host).unwrap_or_default());
+        let mut ports: BTreeSet<u16> = found.into_iter().chain(earlier.ports).collect();
+        if ports.is_empty() {
+            ports.insert(SSH_PORT);
+        }
+        let depends_on_rules = later.is_restricted() || !ports.is_subset(&later.ports);
+        servers.insert(host, SshServer { ports, depends_on_rules });
+    }
+    servers
+}
+
+fn settings(policy: &Tracer) -> BTreeMap<String, Ssh> {
+    let of_host = |object: &AnyResource| match object {
+        AnyResource::FelixConfiguration(own) => {
+            Some((own.metadata.name.strip_prefix(NODE_PREFIX)?.to_owned(), Ssh::of(own)))
+        }
+        _ => None,
+    };
+    policy.of_kind(Kind::FelixConfiguration).filter_map(of_host).collect()
+}
