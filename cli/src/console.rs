@@ -10,8 +10,12 @@ use std::collections::BTreeSet;
 use std::io::{self, IsTerminal, Write};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use appliance_resources::command::WarningReason;
+
+use crate::exit::{CommandError, ExitStatus};
 use crate::origin::Origins;
-use crate::output::printable;
+use crate::outcome::Outcome;
+use crate::output::{json, printable};
 use crate::progress::Progress;
 
 /// Upper limit for different warnings of one command.
@@ -23,6 +27,9 @@ pub(crate) struct Console {
     closed: bool,
     warnings: Warnings,
     progress: Progress,
+    outcome: Outcome,
+    /// Whether standard output goes into the outcome.
+    collects_output: bool,
     /// Standard output is a terminal.
     pub(crate) terminal: bool,
 }
@@ -55,6 +62,8 @@ impl Console {
             closed: false,
             warnings: Warnings::default(),
             progress: Progress::default(),
+            outcome: Outcome::default(),
+            collects_output: false,
             terminal: false,
         }
     }
@@ -62,6 +71,10 @@ impl Console {
     /// Prints to standard output and flushes, so that the rows of a watch appear at once.
     pub(crate) fn out(&mut self, text: &str) {
         self.print_warnings();
+        if self.collects_output {
+            self.outcome.record().output.push_str(text);
+            return;
+        }
         let text = if self.terminal { without_control_characters(text) } else { Cow::Borrowed(text) };
         match &mut self.sink {
             Sink::Process => {
@@ -75,6 +88,32 @@ impl Console {
                 self.closed |= *prints_left == 0;
             }
         }
+    }
+
+    /// From now on, standard output gets only what [`Console::print_outcome`] prints.
+    pub(crate) fn collect_output(&mut self) {
+        self.collects_output = true;
+    }
+
+    /// Where a command notes what it has changed.
+    pub(crate) fn outcome(&self) -> Outcome {
+        self.outcome.clone()
+    }
+
+    /// Prints the result for `--json`, if the command has that flag.
+    pub(crate) fn print_outcome(&mut self, status: &Result<ExitStatus, CommandError>) {
+        if !std::mem::take(&mut self.collects_output) {
+            return;
+        }
+        let mut record = std::mem::take(&mut *self.outcome.record());
+        record.error = match status {
+            Ok(ExitStatus::Success | ExitStatus::Differs) => None,
+            Ok(ExitStatus::NotConfirmed) => Some("the change was not confirmed".to_owned()),
+            Ok(ExitStatus::NoAnswer) => Some("no member answers".to_owned()),
+            Ok(_) => Some("the command has failed; standard error has the cause".to_owned()),
+            Err(CommandError(text)) => Some(text.trim_end().to_owned()),
+        };
+        self.out(&json::render(&serde_json::json!(record)));
     }
 
     /// Prints to standard error.
@@ -92,6 +131,9 @@ impl Console {
 
     /// Prints a warning to standard error.
     pub(crate) fn warn(&mut self, warning: &str) {
+        if self.collects_output {
+            self.outcome.record().note_warning(WarningReason::Other, warning);
+        }
         self.print_err(&format!("Warning: {}\n", printable(warning)));
     }
 
@@ -129,6 +171,8 @@ impl Console {
             closed: false,
             warnings: Warnings::default(),
             progress: Progress::default(),
+            outcome: Outcome::default(),
+            collects_output: false,
             terminal: false,
         }
     }

@@ -5,13 +5,16 @@ const COMMANDS: &str = "\nCommands:\n";
 
 /// Each heading with its commands.
 const GROUPS: [(&str, &str); 7] = [
-    ("Protect hosts", "protect import allow deny block status unblock unprotect never-block refresh"),
+    (
+        "Protect hosts",
+        "protect import allow deny block status unblock unprotect never-block refresh export sync",
+    ),
     ("See the traffic", "drops flows suggest unused dashboard"),
     (
         "Write policy in YAML",
         "apply get describe diff edit label delete create replace patch validate explain",
     ),
-    ("Check and undo", "trace test trial sever history blame rollback"),
+    ("Check and undo", "trace test trial sever report history blame undo rollback"),
     ("Cluster", "cluster token join leave member leader node snapshot recover"),
     ("Access", "kubeconfig credential ca"),
     ("Other", "datastore convert endpoint version completion"),

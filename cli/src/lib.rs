@@ -3,8 +3,8 @@
 //!
 //! # What scripts can rely on
 //!
-//! * Exit code 0: everything was done. 1: anything failed, in part or as a whole, and every usage error. Three commands answer a
-//!   question, and have the code 2 for errors: `diff` (0 no difference, 1 a difference), `trace` (0 allowed, 1 denied) and `test`
+//! * Exit code 0: everything was done. 1: anything failed, in part or as a whole, and every usage error. Four commands answer a
+//!   question, and have the code 2 for errors: `diff` and `sync --check` (0 no difference, 1 a difference), `trace` (0 allowed, 1 denied) and `test`
 //!   (0 passed, 1 failed). With `--confirm`, 3 means that the change was not confirmed, and 4 that no member answers.
 //!   Only this file chooses exit codes.
 //! * Results go to standard output. The final error goes to standard error, without a prefix. The `endpoint` commands
@@ -66,6 +66,7 @@ mod node_reports;
 mod object;
 mod offline;
 mod origin;
+mod outcome;
 mod output;
 mod past;
 mod progress;
@@ -87,6 +88,7 @@ pub use completion::{complete, script as completion_script};
 pub use offline::{Offline, RestoreArgs, TriedModule};
 pub use session::ssh_connection;
 
+use args::rules_file::SyncFile;
 use args::{Calicoctl, Command};
 use console::Console;
 use environment::Environment;
@@ -137,13 +139,14 @@ pub fn reply_to_ufw(arguments: &[OsString]) -> Option<ExitCode> {
 /// Runs one command, prints its error and returns its exit code.
 fn execute(args: Args, env: &mut Environment) -> u8 {
     let failure_code = failure_code(match args.command {
-        Some(Command::Diff(_)) => Some("diff"),
+        Some(Command::Diff(_) | Command::Sync(SyncFile { check: true, .. })) => Some("diff"),
         Some(Command::Trace(_)) => Some("trace"),
         Some(Command::Test(_)) => Some("test"),
         _ => None,
     });
     let status = dispatch(args, env);
     env.console.print_warnings();
+    env.console.print_outcome(&status);
     match status {
         Ok(ExitStatus::Success) => 0,
         Ok(ExitStatus::Differs | ExitStatus::Denied | ExitStatus::TestFailed) => 1,
@@ -169,6 +172,14 @@ fn dispatch(args: Args, env: &mut Environment) -> Result<ExitStatus, CommandErro
         env.console.out(&help::grouped(ctl.render_help().to_string()));
         return Ok(ExitStatus::Success);
     };
+    if args.general.json {
+        if !command.writes() {
+            return Err("--json is for the commands that change something; the others have -o json".into());
+        }
+        env.console.collect_output();
+        // A question would not be visible.
+        env.interactive = false;
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime =
         runtime.map_err(|error| CommandError(format!("cannot start the async runtime: {error}")))?;

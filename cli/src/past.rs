@@ -18,6 +18,7 @@ use crate::response::decode;
 
 /// Revisions in one request.
 const PAGE_REVISIONS: &str = "250";
+const PAGE_WITH_COMMANDS: &str = "25";
 
 /// Finds the revision for a number, a time, or a duration before now. A time means the last revision that was made until then.
 /// Clocks can be wrong, so this revision is printed.
@@ -41,9 +42,11 @@ pub(crate) async fn find_revision(
     Ok(number)
 }
 
-/// Parses a time, or a duration before now.
+/// Parses a time, the beginning of a day in UTC, or a duration before now.
 pub(crate) fn parse_time(text: &str, now: OffsetDateTime) -> Result<OffsetDateTime, CommandError> {
-    let time = OffsetDateTime::parse(text, &Rfc3339).ok();
+    let time = OffsetDateTime::parse(text, &Rfc3339)
+        .or_else(|_| OffsetDateTime::parse(&format!("{text}T00:00:00Z"), &Rfc3339))
+        .ok();
     let time = time.or_else(|| now.checked_sub(duration::parse(text).ok()?.try_into().ok()?));
     time.ok_or_else(|| {
         let message = format!(
@@ -69,6 +72,8 @@ pub(crate) struct Revisions<'a> {
     client: &'a Client,
     field_selector: Option<String>,
     bans: Option<String>,
+    /// Whether each revision has its commands. For these, the node reads its objects.
+    pub(crate) with_commands: bool,
     page: std::vec::IntoIter<Value>,
     /// The continue token of the next page; empty for the first page, `None` after the last one.
     token: Option<String>,
@@ -88,13 +93,21 @@ impl Revisions<'_> {
             Subject::Bans(Some(address)) => Some(address.to_string()),
             Subject::All | Subject::Kind(_) | Subject::Object(_) => None,
         };
-        Revisions { client, field_selector, bans, page: Vec::new().into_iter(), token: Some(String::new()) }
+        Revisions {
+            client,
+            field_selector,
+            bans,
+            with_commands: false,
+            page: Vec::new().into_iter(),
+            token: Some(String::new()),
+        }
     }
 
     pub(crate) async fn next(&mut self) -> Result<Option<Value>, CommandError> {
         if let Some(token) = self.token.take_if(|_| self.page.as_slice().is_empty()) {
             let query = [
-                ("limit", Some(PAGE_REVISIONS)),
+                ("limit", Some(if self.with_commands { PAGE_WITH_COMMANDS } else { PAGE_REVISIONS })),
+                ("commands", self.with_commands.then_some("true")),
                 ("continue", Some(token.as_str())),
                 ("fieldSelector", self.field_selector.as_deref()),
                 ("bans", self.bans.as_deref()),

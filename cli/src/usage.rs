@@ -9,7 +9,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use crate::args::Calicoctl;
 
 /// The commands of ufw and of other programs that have another name here.
-const UFW: [(&str, &str); 16] = [
+const UFW: [(&str, &str); 15] = [
     ("enable", "protect"),
     ("disable", "unprotect"),
     ("reset", "unprotect"),
@@ -19,7 +19,6 @@ const UFW: [(&str, &str); 16] = [
     ("logging", "drops"),
     ("reload", "status"),
     ("list", "status"),
-    ("undo", "rollback"),
     ("help", "COMMAND --help"),
     ("default", "protect"),
     ("route", "allow PORT --forward"),
@@ -144,7 +143,7 @@ mod tests {
         check(&["alow"], "unknown command \"alow\" for \"calicoctl\"\n\nDid you mean this?\n\tallow\n");
         check(&["allow", "--form"], "unknown flag: --form\n\nDid you mean this?\n\t--from\n");
         check(&["member", "rename"], "unknown command \"rename\" for \"calicoctl\"");
-        check(&["report"], "unknown command \"report\" for \"calicoctl\"");
+        check(&["repair"], "unknown command \"repair\" for \"calicoctl\"");
         check(&["patch", "hep", "a"], "the following required arguments were not provided: --patch <JSON>");
         check(
             &["patch", "hep", "a", "-p", "{}", "-t", "x"],

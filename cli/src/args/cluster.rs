@@ -143,6 +143,8 @@ pub(crate) enum Cluster {
         /// Print nothing if there is no problem
         #[arg(short, long)]
         quiet: bool,
+        #[command(flatten)]
+        format: OutputFlag,
     },
     /// Allow objects that need a newer version, without waiting for members that are switched off
     #[command(after_help = "Examples:\n  \

@@ -30,8 +30,17 @@ pub(crate) struct ChangeFlags {
     /// Time limit for --wait
     #[arg(long, value_name = "DURATION", default_value = "1m", requires = "wait", value_parser = duration::parse_timeout)]
     pub(crate) timeout: Duration,
+    /// Change nothing, but show the verdicts, open connections, recent flows and tests that the change affects
+    #[arg(long, conflicts_with_all = TRIAL_FLAGS, conflicts_with = "wait")]
+    pub(crate) impact: bool,
     #[command(flatten)]
     pub(crate) trial: TrialFlags,
+}
+
+impl ChangeFlags {
+    pub(crate) fn is_dry_run(&self) -> bool {
+        self.dry_run.is_some() || self.impact
+    }
 }
 
 /// The formats of manifests.
@@ -114,6 +123,9 @@ pub(crate) struct Import {
     /// Import nothing, and only print the steps that switch the other firewall of this protected host off
     #[arg(long, conflicts_with_all = ["filename", "to", "skip", "output"], conflicts_with_all = TRIAL_FLAGS)]
     pub(crate) steps: bool,
+    /// Import nothing, and only print the result as lines for `sync`
+    #[arg(long, conflicts_with_all = ["steps", "output"], conflicts_with_all = TRIAL_FLAGS)]
+    pub(crate) commands: bool,
     /// The folder for the NAT rules, and for the files that the steps use
     #[arg(long, value_name = "DIR", default_value = "/etc/appliance-import")]
     pub(crate) save_to: PathBuf,
@@ -184,7 +196,7 @@ pub(crate) struct Deny {
     #[arg(long, conflicts_with = "reject")]
     pub(crate) no_reject: bool,
     /// After the change, end the open connections that the policy denies
-    #[arg(long, conflicts_with_all = ["dry_run", "local"], conflicts_with_all = TRIAL_FLAGS)]
+    #[arg(long, conflicts_with_all = ["dry_run", "impact", "local"], conflicts_with_all = TRIAL_FLAGS)]
     pub(crate) sever: bool,
     #[command(flatten)]
     pub(crate) change: ChangeFlags,
@@ -288,7 +300,7 @@ pub(crate) struct Block {
     #[arg(long, value_name = "NAME", conflicts_with = "list")]
     pub(crate) by: Option<String>,
     /// With --by: return at once; the local node makes the change as soon as it runs and has a quorum
-    #[arg(long, requires = "by", conflicts_with_all = ["list", "dry_run", "output", "wait"], conflicts_with_all = TRIAL_FLAGS)]
+    #[arg(long, requires = "by", conflicts_with_all = ["list", "dry_run", "impact", "output", "wait"], conflicts_with_all = TRIAL_FLAGS)]
     pub(crate) queue: bool,
     #[command(flatten)]
     pub(crate) list: ListFlags,
@@ -319,7 +331,7 @@ pub(crate) struct Unblock {
     #[arg(long, value_name = "NAME", conflicts_with = "list")]
     pub(crate) by: Option<String>,
     /// With --by: return at once; the local node makes the change as soon as it runs and has a quorum
-    #[arg(long, requires = "by", conflicts_with_all = ["list", "dry_run", "output", "wait"], conflicts_with_all = TRIAL_FLAGS)]
+    #[arg(long, requires = "by", conflicts_with_all = ["list", "dry_run", "impact", "output", "wait"], conflicts_with_all = TRIAL_FLAGS)]
     pub(crate) queue: bool,
     #[command(flatten)]
     pub(crate) change: ChangeFlags,

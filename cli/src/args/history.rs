@@ -13,9 +13,18 @@ pub(crate) struct History {
     /// Namespace of the object
     #[arg(short = 'n', long, value_name = "NS")]
     pub(crate) namespace: Option<String>,
-    /// Number of revisions, the newest first
-    #[arg(long, value_name = "NUMBER", default_value_t = 20)]
-    pub(crate) limit: usize,
+    /// Only the changes since this time or revision: 2026-12-24, 2026-12-24T18:00:00Z, 7d, 4711
+    #[arg(long, value_name = "TIME")]
+    pub(crate) since: Option<String>,
+    /// Only the changes of this user, or of this person behind sudo
+    #[arg(long, value_name = "NAME")]
+    pub(crate) author: Option<String>,
+    /// Show the person behind each change, and the change as its commands
+    #[arg(long)]
+    pub(crate) commands: bool,
+    /// Number of revisions, the newest first [default: 20; with --since, all]
+    #[arg(long, value_name = "NUMBER")]
+    pub(crate) limit: Option<usize>,
     /// ps, wide, yaml, json, name, custom-columns=HEADING,... or go-template=TEXT
     #[arg(short = 'o', long, value_name = "FORMAT", default_value = "ps")]
     pub(crate) output: String,
@@ -33,7 +42,7 @@ pub(crate) struct Diff {
     /// Compare with this revision or time instead of now
     #[arg(long, value_name = "REVISION", requires = "from")]
     pub(crate) to: Option<String>,
-    /// Also show the verdicts that change, the open connections that could not be opened again, and the tests that fail
+    /// Also show the verdicts that change, the open connections and recent flows that it denies, and the tests that fail
     #[arg(long, requires = "filename", conflicts_with = "from")]
     pub(crate) impact: bool,
     /// With --impact: exit status 2 if a node does not answer, or if the list of verdicts is incomplete
@@ -55,12 +64,37 @@ pub(crate) struct Rollback {
     /// Namespace of the objects in --only
     #[arg(short = 'n', long, value_name = "NS")]
     pub(crate) namespace: Option<String>,
+    #[command(flatten)]
+    pub(crate) restore: RestoreFlags,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Undo {
+    /// The revision, as `history` lists it [default: the last change of policy by a user]
+    #[arg(value_name = "REVISION")]
+    pub(crate) revision: Option<u64>,
+    #[command(flatten)]
+    pub(crate) restore: RestoreFlags,
+}
+
+/// What `rollback` and `undo` share.
+#[derive(Debug, clap::Args)]
+pub(crate) struct RestoreFlags {
     /// Only list what would change
     #[arg(long, conflicts_with = "now")]
     pub(crate) dry_run: bool,
+    /// Change nothing, but show the verdicts, open connections, recent flows and tests that the change affects
+    #[arg(long, conflicts_with = "now")]
+    pub(crate) impact: bool,
     /// Make the change at once, without a trial
     #[arg(long)]
     pub(crate) now: bool,
+    /// With --now: wait until every node has reported that it enforces the change
+    #[arg(long, requires = "now")]
+    pub(crate) wait: bool,
+    /// Time limit for --wait
+    #[arg(long, value_name = "DURATION", default_value = "1m", requires = "wait", value_parser = duration::parse_timeout)]
+    pub(crate) timeout: Duration,
     /// Enforce the change only for this time (5s to 1h), unless you confirm it
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "60s", conflicts_with = "now")]
     pub(crate) confirm: Duration,

@@ -8,6 +8,7 @@ mod datastore;
 pub(crate) mod firewall;
 mod history;
 mod read;
+pub(crate) mod rules_file;
 pub(crate) mod traffic;
 pub(crate) mod trial;
 mod write;
@@ -20,7 +21,7 @@ use clap::Subcommand;
 use crate::logging;
 
 pub(crate) use datastore::{CheckFelix, Datastore, Import, Migrate};
-pub(crate) use history::{Blame, Diff, History, Rollback};
+pub(crate) use history::{Blame, Diff, History, RestoreFlags, Rollback, Undo};
 pub(crate) use read::{Describe, Explain, Get, Test, TestFormat, Trace, TraceFormat};
 pub(crate) use write::{
     Apply, Create, Delete, DryRun, Edit, Label, Patch, PatchType, PruneFlags, Sever, Write, WriteFlags,
@@ -29,7 +30,7 @@ pub(crate) use write::{
 /// The first line of the help.
 pub(crate) const ABOUT: &str = "Manage the firewall of this host and of its cluster";
 /// The last line of the help.
-const EXIT_STATUS: &str = "Exit status: 0 if everything was done, otherwise 1. `diff`: 0 no difference, 1 a difference, 2 an error. \
+const EXIT_STATUS: &str = "Exit status: 0 if everything was done, otherwise 1. `diff` and `sync --check`: 0 no difference, 1 a difference, 2 an error. \
     `trace`: 0 allowed, 1 denied, 2 an error. `test`: 0 passed, 1 failed, 2 an error. \
     `--confirm`: 3 not confirmed, 4 no answer.";
 
@@ -99,6 +100,9 @@ pub(crate) struct GeneralFlags {
     /// Make the change without the PolicyTests; the reason is stored with its revision
     #[arg(long, global = true, value_name = "REASON", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) skip_tests: Option<String>,
+    /// For a command that changes something: print only JSON, with changed, difference, warnings and revision
+    #[arg(long, global = true)]
+    pub(crate) json: bool,
     /// Ignored; accepted for compatibility with calicoctl
     #[arg(long, global = true, value_name = "NAME", hide = true)]
     pub(crate) context: Option<String>,
@@ -130,6 +134,13 @@ pub(crate) enum Command {
     Refresh(firewall::Refresh),
     /// Show whether a host is protected, which ports are open, and what is blocked
     Status(firewall::Status),
+    /// Print the protection, rules and blocks of all hosts as commands, for git and `sync`
+    #[command(after_help = "Examples:\n  appliance ctl export > firewall.rules")]
+    Export,
+    /// Make the cluster equal to a file of such commands, in one revision
+    Sync(rules_file::SyncFile),
+    /// List each open port of each host with its clients, comment, author, date and last use
+    Report(rules_file::Report),
     /// Show what hosts have denied, and by which rule
     Drops(traffic::Drops),
     /// Show the allowed and the denied connections, each with its rule
@@ -234,6 +245,7 @@ pub(crate) enum Command {
         after_help = "Examples:\n  \
         appliance ctl history\n  \
         appliance ctl history gnp allow-http\n\n  \
+        # What one person has changed this week, as commands\n  appliance ctl history --commands --author ana --since 7d\n\n  \
         # One change, with the objects before and after it\n  appliance ctl get revision 4711 -o yaml\n\n\
         Give a reason for a change with --reason. The history has at least the last 10000 changes of policy."
     )]
@@ -251,6 +263,12 @@ pub(crate) enum Command {
         # Restore one policy as it was two hours ago, without a trial\n  appliance ctl rollback 2h --only gnp/allow-http --now\n\n\
         All changes are made in one new revision, or none of them. Nodes, workload endpoints, PolicyTests and SafetySettings stay as they are.")]
     Rollback(Rollback),
+    /// Take back one change, and keep all later ones
+    #[command(after_help = "Examples:\n  \
+        # The last change of policy\n  appliance ctl undo\n\n  \
+        appliance ctl undo 4711 --dry-run\n\n\
+        Like a rollback, it is a trial of one minute unless you add --now.")]
+    Undo(Undo),
     /// Show, confirm or end a change on trial, which `--confirm` has started
     #[command(subcommand)]
     Trial(trial::Trial),
@@ -453,6 +471,20 @@ impl Command {
             )
     }
 
+    /// Whether `--json` can describe the result: the command changes objects, or the cluster itself.
+    pub(crate) fn writes(&self) -> bool {
+        match self {
+            Command::Diff(_) | Command::Edit(_) => false,
+            Command::Join(_) | Command::Recover(_) | Command::Leader(_) | Command::Kubeconfig(_) => true,
+            Command::Cluster(verb) => matches!(verb, cluster::Cluster::RaiseFeatureLevel(_)),
+            Command::Member(verb) => !matches!(verb, cluster::Member::List(_)),
+            Command::Token(verb) => !matches!(verb, cluster::Token::List(_)),
+            Command::Credential(verb) => !matches!(verb, cluster::Credential::List(_)),
+            Command::Ca(verb) => matches!(verb, cluster::Ca::Rotate { .. }),
+            _ => self.changes(),
+        }
+    }
+
     /// Whether the command changes objects, or calculates a change.
     pub(crate) fn changes(&self) -> bool {
         match self {
@@ -460,7 +492,8 @@ impl Command {
             Command::Patch(_) | Command::Label(_) | Command::Edit(_) | Command::Diff(_) => true,
             Command::Protect(_) | Command::Unprotect(_) | Command::Allow(_) | Command::Deny(_) => true,
             Command::Block(_) | Command::Unblock(_) | Command::NeverBlock(_) | Command::Refresh(_) => true,
-            Command::Import(args) => !args.steps,
+            Command::Sync(_) | Command::Undo(_) => true,
+            Command::Import(args) => !args.steps && !args.commands,
             Command::Suggest(args) => args.enforce,
             Command::Rollback(_) | Command::Sever(_) | Command::Leave(_) => true,
             Command::Trial(verb) => !matches!(verb, trial::Trial::Status(_)),

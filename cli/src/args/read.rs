@@ -18,7 +18,7 @@ pub(crate) struct Get {
     /// ps, wide, yaml, json, name, custom-columns=HEADING,..., go-template=TEXT or go-template-file=PATH
     #[arg(short = 'o', long, value_name = "FORMAT", default_value = "ps")]
     pub(crate) output: String,
-    /// With names: omit uid, resourceVersion, creationTimestamp and similar fields
+    /// Omit uid, resourceVersion, creationTimestamp and similar fields
     #[arg(long)]
     pub(crate) export: bool,
     /// Print metadata.managedFields, which name the client that has set each field

@@ -107,6 +107,9 @@ pub(crate) struct Suggest {
     /// Also rules for outgoing connections, although they are open
     #[arg(long)]
     pub(crate) out: bool,
+    /// Print the rules as lines for `sync`, instead of YAML
+    #[arg(long, conflicts_with = "enforce")]
+    pub(crate) commands: bool,
     /// Apply the policy and end the observation of these hosts, on trial [default: for 5m]
     #[arg(long)]
     pub(crate) enforce: bool,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
+use super::cluster::OutputFlag;
 use crate::duration;
 
 /// The options of [`TrialFlags`]. An option that conflicts with `--confirm` must name all of them: otherwise clap accepts the
@@ -31,9 +32,9 @@ pub(crate) struct TrialFlags {
 /// `trial`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Trial {
-    /// Show the open trial, or the last one, and the nodes that enforce it
+    /// Show the open trial, or the last one, the nodes that enforce it, and the flows that it stops
     #[command(after_help = "Examples:\n  appliance ctl trial status\n  appliance ctl get trials")]
-    Status(TrialName),
+    Status(TrialShow),
     /// Keep the change of a trial: write its objects
     #[command(after_help = "Examples:\n  appliance ctl trial confirm\n\n\
         Log in again before you confirm. An open connection works under any policy, so it does not prove that you can still\n\
@@ -51,6 +52,15 @@ pub(crate) struct TrialName {
     pub(crate) name: Option<String>,
 }
 
+/// `trial status`.
+#[derive(Debug, Args)]
+pub(crate) struct TrialShow {
+    #[command(flatten)]
+    pub(crate) trial: TrialName,
+    #[command(flatten)]
+    pub(crate) format: OutputFlag,
+}
+
 /// `trial confirm`.
 #[derive(Debug, Default, Args)]
 pub(crate) struct TrialConfirm {
@@ -62,4 +72,7 @@ pub(crate) struct TrialConfirm {
     /// Keep the change although hosts do not enforce it or have stopped answering; it may cut them off
     #[arg(long)]
     pub(crate) force: bool,
+    /// Ask first if the trial denies flows that worked before it; without a terminal, refuse then
+    #[arg(long)]
+    pub(crate) ask: bool,
 }

@@ -36,6 +36,8 @@ use tokio::sync::Mutex;
 use crate::config::Connection;
 use crate::console::{Console, Warnings};
 use crate::error::{ApiError, ClientError, NO_QUORUM_FOR_CHANGES};
+use crate::outcome::Outcome;
+use crate::output::printable;
 use crate::progress::Progress;
 
 pub(crate) use events::EventStream;
@@ -57,6 +59,7 @@ pub(crate) struct Client {
     /// Time limit for the head of a response.
     response_timeout: Duration,
     warnings: Warnings,
+    outcome: Outcome,
     progress: Progress,
     /// The number of the server that is asked next.
     server: AtomicUsize,
@@ -92,9 +95,9 @@ impl Client {
         mut options: ClientOptions,
         console: &Console,
     ) -> Result<Client, ClientError> {
-        // A header value cannot contain line breaks.
+        // A header value cannot contain line breaks or other control characters.
         for text in options.reason.iter_mut().chain(&mut options.skip_tests) {
-            *text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+            *text = printable(text).split_whitespace().collect::<Vec<_>>().join(" ");
         }
         let transport = Transport::new(connection)?;
         Ok(Client {
@@ -105,6 +108,7 @@ impl Client {
             login_ports: None,
             response_timeout: RESPONSE_TIMEOUT,
             warnings: console.warnings(),
+            outcome: console.outcome(),
             progress: console.progress(),
             server: AtomicUsize::new(0),
             idle: Mutex::new(None),
@@ -157,6 +161,11 @@ impl Client {
     /// What is shown while the command takes long.
     pub(crate) fn progress(&self) -> &Progress {
         &self.progress
+    }
+
+    /// Where a write notes its effect.
+    pub(crate) fn outcome(&self) -> &Outcome {
+        &self.outcome
     }
 
     /// The number of servers.
@@ -268,7 +277,13 @@ impl Client {
     /// Sends a request, with the retries that are safe for it.
     async fn request(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, ClientError> {
         let repeatable = method == Method::GET || path.starts_with("/apis/");
-        self.attempt(method, path, body, Retry::new(self.transport.servers(), repeatable)).await
+        let response =
+            self.attempt(method, path, body, Retry::new(self.transport.servers(), repeatable)).await?;
+        // What remains are the writes of the admin API. They have no difference, and no revision.
+        if !repeatable && !path.contains("dryRun") {
+            self.outcome.record().changed = true;
+        }
+        Ok(response)
     }
 
     async fn attempt(

@@ -2,7 +2,10 @@
 
 use std::net::IpAddr;
 
+use appliance_resources::expiry::EARLIEST;
 use appliance_resources::{Kind, Revision};
+use serde_json::Value;
+use time::OffsetDateTime;
 
 use crate::args::History;
 use crate::commands::{get, kind};
@@ -10,8 +13,25 @@ use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::NamespaceFlags;
 use crate::output::Format;
-use crate::past::{Revisions, Subject};
+use crate::output::table::Table;
+use crate::past::{Revisions, Subject, parse_time};
 use crate::response::decode;
+
+/// The number of revisions without `--limit` and `--since`.
+const LIMIT: usize = 20;
+
+/// The value of `--since`.
+enum Since {
+    Revision(u64),
+    Time(OffsetDateTime),
+}
+
+enum Age {
+    Wanted,
+    Older,
+    /// A host without a clock has made the revision, so the search goes on.
+    Unknown,
+}
 
 pub(super) async fn run(args: &History, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let format = Format::parse(&args.output)?;
@@ -23,24 +43,82 @@ pub(super) async fn run(args: &History, env: &mut Environment) -> Result<ExitSta
         [word] if word.parse::<IpAddr>().is_ok() => Subject::Bans(word.parse().ok()),
         words => parse_subject(words, args.namespace.as_deref())?,
     };
+    let since = args.since.as_deref().map(|text| Since::parse(text, env.now)).transpose()?;
+    let limit = args.limit.unwrap_or(if since.is_some() { usize::MAX } else { LIMIT });
     let client = env.client()?;
     let (mut history, mut revisions) = (Revisions::new(&client, &subject), Vec::new());
-    while revisions.len() <= args.limit
-        && let Some(revision) = history.next().await?
+    history.with_commands = args.commands || !is_table;
+    while revisions.len() <= limit
+        && let Some(object) = history.next().await?
     {
+        let revision = decode::<Revision>(&object).unwrap_or_default();
+        match since.as_ref().map(|since| since.compare(&revision, env.now)) {
+            Some(Age::Older) => break,
+            Some(Age::Unknown) => continue,
+            Some(Age::Wanted) | None => {}
+        }
+        let spec = &revision.spec;
         // `history trial` has them.
-        let is_only_trial = decode::<Revision>(&revision).is_ok_and(|revision| revision.spec.is_only_trial());
-        if !(is_only_trial && matches!(subject, Subject::All | Subject::Edits)) {
-            revisions.push(revision);
+        let is_hidden = spec.is_only_trial() && matches!(subject, Subject::All | Subject::Edits);
+        if !is_hidden && args.author.as_ref().is_none_or(|name| *name == spec.author || *name == spec.person)
+        {
+            revisions.push(object);
         }
     }
-    let has_older = revisions.len() > args.limit;
-    revisions.truncate(args.limit);
-    env.console.out(&get::render_list(&format, Kind::Revision, revisions)?);
+    let has_older = revisions.len() > limit;
+    revisions.truncate(limit);
+    if args.commands && is_table {
+        env.console.out(&table_of_commands(&revisions));
+    } else {
+        env.console.out(&get::render_list(&format, Kind::Revision, revisions)?);
+    }
     if has_older && is_table {
         env.console.err("There are older revisions: use a higher --limit.\n");
     }
     Ok(ExitStatus::Success)
+}
+
+impl Since {
+    fn parse(text: &str, now: OffsetDateTime) -> Result<Since, CommandError> {
+        match text.parse() {
+            Ok(revision) => Ok(Since::Revision(revision)),
+            Err(_) => parse_time(text, now).map(Since::Time),
+        }
+    }
+
+    fn compare(&self, revision: &Revision, now: OffsetDateTime) -> Age {
+        let is_wanted = match (self, parse_time(&revision.spec.time, now)) {
+            (Since::Revision(first), _) => {
+                revision.metadata.name.parse().is_ok_and(|number: u64| number >= *first)
+            }
+            (Since::Time(first), Ok(time)) if time >= EARLIEST => {
+                time.unix_timestamp() >= first.unix_timestamp()
+            }
+            (Since::Time(_), _) => return Age::Unknown,
+        };
+        if is_wanted { Age::Wanted } else { Age::Older }
+    }
+}
+
+/// A revision has one row for each of its commands.
+fn table_of_commands(revisions: &[Value]) -> String {
+    let mut rows = Vec::new();
+    for Revision { metadata, spec } in revisions.iter().filter_map(|object| decode(object).ok()) {
+        let mut commands = if spec.commands.is_empty() { vec![spec.summary()] } else { spec.commands };
+        let person = if spec.person.is_empty() { "-".to_owned() } else { spec.person };
+        rows.push(vec![metadata.name, spec.time, spec.author, person, commands.remove(0), spec.reason]);
+        for command in commands {
+            rows.push(vec![
+                String::new(),
+                String::new(),
+                String::new(),
+                String::new(),
+                command,
+                String::new(),
+            ]);
+        }
+    }
+    Table::new(&["REVISION", "TIME", "AUTHOR", "PERSON", "COMMAND", "REASON"], rows).render()
 }
 
 /// Reads `KIND`, `KIND NAME` or `KIND/NAME`.

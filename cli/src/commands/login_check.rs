@@ -20,20 +20,27 @@ struct Login {
     to: String,
 }
 
+/// The `spec` of an Impact.
+pub(super) fn impact_spec(changes: Vec<Change>) -> Value {
+    let (deleted, written): (Vec<Change>, Vec<Change>) =
+        changes.into_iter().partition(|change| change.operation == "delete");
+    let objects: Vec<Value> = written.into_iter().map(|change| change.object).collect();
+    let delete: Vec<Reference> = deleted.iter().map(|change| Reference::from(&change.target)).collect();
+    json!({"objects": objects, "delete": delete})
+}
+
 /// Prints the warning. The write itself reports all errors, and a node of an older version cannot answer.
 pub(super) async fn warn(env: &mut Environment, client: &Client, changes: impl IntoIterator<Item = Change>) {
     if !client.knows_ssh() {
         return;
     }
-    let changes = changes.into_iter().filter(|change| KINDS.contains(&change.target.kind));
-    let (deleted, written): (Vec<Change>, Vec<Change>) =
-        changes.partition(|change| change.operation == "delete");
-    if deleted.is_empty() && written.is_empty() {
+    let changes: Vec<Change> =
+        changes.into_iter().filter(|change| KINDS.contains(&change.target.kind)).collect();
+    if changes.is_empty() {
         return;
     }
-    let objects: Vec<Value> = written.into_iter().map(|change| change.object).collect();
-    let delete = deleted.iter().map(|change| Reference::from(&change.target));
-    let spec = json!({"spec": {"objects": objects, "delete": delete.collect::<Vec<_>>(), "sshOnly": true}});
+    let mut spec = json!({"spec": impact_spec(changes)});
+    spec["spec"]["sshOnly"] = true.into();
     let answer = client.create(IMPACTS, &spec).await.unwrap_or_default();
     let closed: Vec<Login> = decode(&answer["status"]["closedLogins"]).unwrap_or_default();
     let Some(first) = closed.first() else { return };

@@ -72,6 +72,9 @@ async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus,
         Command::NeverBlock(args) => firewall::list::never_block(&args, env).await,
         Command::Refresh(args) => firewall::list::refresh(&args, env).await,
         Command::Status(args) => firewall::status::run(&args, env).await,
+        Command::Export => firewall::rules_file::export(env).await,
+        Command::Sync(args) => Box::pin(firewall::rules_file::sync(&args, env)).await,
+        Command::Report(args) => firewall::report::run(&args, env).await,
         Command::Drops(args) => firewall::flows::drops(&args.filter, env).await,
         Command::Flows(args) => firewall::flows::flows(&args.filter, env).await,
         Command::Suggest(args) => firewall::suggest::run(&args, env).await,
@@ -111,6 +114,7 @@ async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus,
         Command::History(args) => history::run(&args, env).await,
         Command::Blame(args) => blame::run(&args, env).await,
         Command::Rollback(args) => rollback::run(&args, env).await,
+        Command::Undo(args) => Box::pin(rollback::undo(&args, env)).await,
         Command::Trial(verb) => trial::run(verb, env).await,
         Command::Describe(args) => describe::run(&args, env).await,
         Command::Trace(args) => trace::run(&args, env).await,
@@ -123,7 +127,9 @@ async fn run_verb(command: Command, env: &mut Environment) -> Result<ExitStatus,
         Command::Cluster(cluster::args::Cluster::RaiseFeatureLevel(args)) => {
             cluster::feature_level::run(&args, env).await
         }
-        Command::Cluster(cluster::args::Cluster::Check { quiet }) => cluster::status::check(quiet, env).await,
+        Command::Cluster(cluster::args::Cluster::Check { quiet, format }) => {
+            cluster::status::check(quiet, format.output, env).await
+        }
         Command::Join(args) => cluster::join::run(args, env).await,
         Command::Leave(args) => cluster::leave::run(&args, env).await,
         Command::Datastore(args) => datastore::run(args, env).await,

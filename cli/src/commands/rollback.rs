@@ -1,29 +1,75 @@
-//! `rollback`: restores the policy of an earlier revision, in one new revision. By default it starts a trial.
+//! `rollback` restores the policy of an earlier revision, and `undo` takes one change back. Both make one new revision, by default
+//! after a trial.
 
 use appliance_planner::rollback;
 use appliance_resources::command::{CommandSpec, CommandStatus, ObjectName, RollbackSpec};
+use appliance_resources::{Kind, Revision};
 
-use crate::args::Rollback;
 use crate::args::trial::TrialFlags;
+use crate::args::{RestoreFlags, Rollback, Undo, WriteFlags};
+use crate::client::Client;
 use crate::commands::firewall::send::{Command, if_given};
 use crate::commands::kind;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::NamespaceFlags;
-use crate::past;
+use crate::past::{self, Revisions, Subject};
+use crate::response::decode;
+use crate::wait;
+
+/// How the names of the nodes begin as authors.
+const SYSTEM: &str = "system:";
 
 pub(super) async fn run(args: &Rollback, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let only = args.only.iter().map(|text| parse_name(text, args)).collect::<Result<Vec<_>, _>>()?;
     let client = env.client()?;
     let revision = past::find_revision(&client, &args.revision, env).await?;
-    let spec = RollbackSpec { revision, only: if_given(&only), undo: args.undo };
+    restore(RollbackSpec { revision, only: if_given(&only), undo: args.undo }, &args.restore, env).await
+}
+
+pub(super) async fn undo(args: &Undo, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let revision = match args.revision {
+        Some(revision) => revision,
+        None => last_change(&env.client()?, env).await?,
+    };
+    restore(RollbackSpec { revision, only: None, undo: true }, &args.restore, env).await
+}
+
+/// The last change of policy by a user. Bans, downloads of lists, joins and ends of timed rules are no such changes.
+async fn last_change(client: &Client, env: &mut Environment) -> Result<u64, CommandError> {
+    let mut history = Revisions::new(client, &Subject::Edits);
+    while let Some(revision) = history.next().await? {
+        let Revision { metadata, spec } = decode(&revision)?;
+        let mut kinds = spec.changes.iter().filter_map(|change| Kind::from_name(&change.kind));
+        if kinds.any(|kind| Kind::POLICY.contains(&kind))
+            && !spec.author.starts_with(SYSTEM)
+            && spec.action.is_empty()
+        {
+            let author = if spec.person.is_empty() { &spec.author } else { &spec.person };
+            env.console.err(&format!(
+                "The last change is revision {}, by {author} at {}.\n",
+                metadata.name, spec.time
+            ));
+            return Ok(metadata.name.parse().map_err(|_| format!("{:?} is no revision", metadata.name))?);
+        }
+    }
+    Err("the history has no change of policy that a user has made".into())
+}
+
+async fn restore(
+    spec: RollbackSpec,
+    flags: &RestoreFlags,
+    env: &mut Environment,
+) -> Result<ExitStatus, CommandError> {
+    let RollbackSpec { revision, undo, .. } = spec;
     // An older node does not know that the change is a rollback.
-    env.default_reason(rollback::reason(revision, args.undo));
-    let mut command = Command::new(env, CommandSpec { rollback: Some(spec), ..CommandSpec::default() })?;
+    env.default_reason(rollback::reason(revision, undo));
+    let spec = CommandSpec { rollback: Some(spec), show_objects: flags.impact, ..CommandSpec::default() };
+    let mut command = Command::new(env, spec)?;
     let report = |env: &mut Environment, status: &CommandStatus| {
         if status.changed == Some(true) {
             status.messages.iter().for_each(|line| env.console.out(&format!("{line}\n")));
-        } else if args.undo {
+        } else if undo {
             env.console.out(&format!(
                 "Nothing to do: no change of policy in revision {revision} is left to undo.\n"
             ));
@@ -31,16 +77,22 @@ pub(super) async fn run(args: &Rollback, env: &mut Environment) -> Result<ExitSt
             env.console.out(&format!("Nothing to do: the policy is that of revision {revision}.\n"));
         }
     };
-    if !args.now && !args.dry_run {
-        let (confirm, probe) = (Some(args.confirm), args.probe.clone());
-        let flags = TrialFlags { confirm, probe, detach: args.detach, at_console: args.at_console };
+    let is_dry_run = flags.dry_run || flags.impact;
+    if !flags.now && !is_dry_run {
+        let (confirm, probe) = (Some(flags.confirm), flags.probe.clone());
+        let flags = TrialFlags { confirm, probe, detach: flags.detach, at_console: flags.at_console };
         return command.try_out(env, &flags, report).await;
     }
-    let status = command.write(env, args.dry_run).await?;
+    let status = command.write(env, is_dry_run).await?;
     report(env, &status);
-    if status.changed == Some(true) && !args.dry_run {
-        let verb = if args.undo { "Undid" } else { "Restored" };
+    if flags.impact {
+        command.print_impact(env, &status).await?;
+    }
+    if status.changed == Some(true) && !is_dry_run {
+        let verb = if undo { "Undid" } else { "Restored" };
         env.console.out(&format!("{verb} revision {revision} as revision {}.\n", status.revision));
+        let waiting = WriteFlags { wait: flags.wait, timeout: flags.timeout, ..WriteFlags::default() };
+        wait::until_enforced(&command.client, &waiting, status.revision, &[]).await?;
     }
     Ok(ExitStatus::Success)
 }

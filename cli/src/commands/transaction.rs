@@ -79,7 +79,10 @@ pub(crate) async fn commit_or(
         Ok(answer) => {
             let revision = if dry_run { 0 } else { object::version(&answer).parse().unwrap_or(0) };
             let results: Option<Vec<OperationResult>> = decode(&answer["results"])?;
-            Ok(results.iter().flatten().map(|result| written(result, revision)).collect())
+            let results = results.iter().flatten().zip(changes);
+            Ok(results
+                .map(|(result, change)| written(result, revision).noted(client, &change.target))
+                .collect())
         }
         Err(ClientError::Api(error)) => match refused(changes, &error) {
             refused if refused.is_empty() => Err(ClientError::Api(error).into()),

@@ -39,6 +39,12 @@ impl Written {
     pub(crate) fn local(effect: Effect) -> Written {
         Written { effect, revision: 0 }
     }
+
+    /// Adds the effect to the outcome of the command.
+    pub(crate) fn noted(self, client: &Client, target: &ResourceKey) -> Written {
+        client.outcome().of_object(target, self.effect, self.revision);
+        self
+    }
 }
 
 /// Why an object was not written.
@@ -166,7 +172,7 @@ impl<'a> Writer<'a> {
                 object::set_version(&mut object, &version);
             }
             match self.client.replace(&self.query(&object_path(target)), &object).await {
-                Ok(after) => return Ok(self.updated(&before, &after)),
+                Ok(after) => return Ok(self.updated(&before, &after).noted(self.client, target)),
                 Err(error) if error.is_conflict() && required.is_none() && !has_own_version => {
                     tracing::info!(%target, attempt, "another client changed the object, trying again");
                     tokio::time::sleep(UPDATE_PAUSE * attempt).await;
@@ -196,7 +202,8 @@ impl<'a> Writer<'a> {
             options["dryRun"] = json!(["All"]);
         }
         match self.client.delete(&object_path(target), &options).await {
-            Ok(answer) => Ok(Written { effect: Effect::Deleted, revision: self.revision(&answer) }),
+            Ok(answer) => Ok(Written { effect: Effect::Deleted, revision: self.revision(&answer) }
+                .noted(self.client, target)),
             Err(error) if skip && error.is_not_found(target) => Ok(Written::local(Effect::Skipped)),
             Err(error) => Err(write_error("delete", target, error)),
         }
@@ -204,7 +211,7 @@ impl<'a> Writer<'a> {
 
     async fn post(&self, target: &ResourceKey, object: &Value) -> Result<Written, ClientError> {
         let created = self.client.create(&self.query(&collection_of(target)), object).await?;
-        Ok(Written { effect: Effect::Created, revision: self.revision(&created) })
+        Ok(Written { effect: Effect::Created, revision: self.revision(&created) }.noted(self.client, target))
     }
 
     /// The result of an update. A node returns an unchanged object with its old version.

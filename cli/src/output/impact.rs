@@ -1,18 +1,24 @@
-//! The impact of a change as text: connections, verdicts and tests.
+//! The impact of a change as text: connections, flows, verdicts and tests.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use appliance_analysis::impact::{RuleImpact, Traffic, VerdictChange};
 use appliance_analysis::policy_tests::CaseReport;
+use appliance_analysis::traffic::TrafficStatus;
 use appliance_protocol::queries::{Connections, UnknownNode};
 use appliance_resources::PolicyType;
 use appliance_resources::rule::verdict::Verdict;
 use serde::Deserialize;
 
 use super::{first_names, printable, test_report};
+use crate::duration::humanize;
 
 /// Endpoints that a line about verdicts names. The others are counted.
 const NAMED_MAX: usize = 4;
+
+/// Flows that get a line each.
+const FLOWS_MAX: usize = 20;
 
 /// The status of an Impact, or of a Sever, which has only connections.
 #[derive(Default, Deserialize)]
@@ -20,6 +26,8 @@ const NAMED_MAX: usize = 4;
 pub(crate) struct Impact {
     rules: RuleImpact,
     connections: Connections<NodeConnections>,
+    /// An older node does not know them.
+    pub(crate) flows: Option<TrafficStatus>,
     tests: Vec<CaseReport>,
 }
 
@@ -57,7 +65,43 @@ pub(crate) fn render(impact: &Impact) -> String {
     let connections = connections("Open connections that cannot reconnect", "YOU", impact);
     let failures = tests.iter().map(|case| format!("  {}", test_report::failure(case)));
     let summary = format!("Test cases that the change breaks: {}\n", tests.len());
-    [joined(&lines), connections, summary].into_iter().chain(failures).collect()
+    [joined(&lines), connections, impact.flows.as_ref().map(recent_flows).unwrap_or_default(), summary]
+        .into_iter()
+        .chain(failures)
+        .collect()
+}
+
+fn recent_flows(status: &TrafficStatus) -> String {
+    let at_least = if status.unknown.is_empty() && status.traffic.omitted == 0 { "" } else { "at least " };
+    let mut lines =
+        vec![format!("Flows of the last hour that would be denied: {at_least}{}", flow_count(status))];
+    lines.extend(flow_lines(status).iter().map(|line| format!("  {line}")));
+    joined(&lines)
+}
+
+/// The number of flows that a change denies. A viewer gets none of them.
+pub(crate) fn flow_count(status: &TrafficStatus) -> usize {
+    status.traffic.flows.len().saturating_add(status.traffic.more_flows)
+}
+
+/// The first of these flows: `web1: 9100/tcp from mon1 (10.0.0.4) to web1, last seen 5s ago`.
+pub(crate) fn flow_lines(status: &TrafficStatus) -> Vec<String> {
+    let mut lines = Vec::new();
+    for flow in status.traffic.flows.iter().take(FLOWS_MAX) {
+        let end = |address: IpAddr, name: &str| match flow.text(name) {
+            "" => address.to_string(),
+            name if name == flow.host => name.to_owned(),
+            name => format!("{name} ({address})"),
+        };
+        let (from, to) = (end(flow.key.source, "sourceName"), end(flow.key.destination, "destinationName"));
+        let age = humanize(u64::from(flow.last_seconds_ago.max(1)) * 1_000);
+        lines.push(format!("{}: {} from {from} to {to}, last seen {age} ago", flow.host, flow.key.service()));
+    }
+    let more = flow_count(status) - lines.len();
+    if more > 0 && !lines.is_empty() {
+        lines.push(format!("and {more} more"));
+    }
+    lines
 }
 
 /// The denied connections of each node, and the nodes without an answer. `yours` marks the sessions of the operator.

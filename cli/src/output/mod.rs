@@ -6,6 +6,7 @@
 pub(crate) mod boxed_table;
 pub(crate) mod cluster_status;
 pub(crate) mod columns;
+pub(crate) mod csv;
 mod go_float;
 pub(crate) mod go_template;
 pub(crate) mod impact;
@@ -65,9 +66,12 @@ impl Format {
     }
 }
 
-/// Replaces control characters by blanks, so that text from a node cannot send escape sequences to the terminal.
+/// Replaces control characters by blanks, so that text from a node cannot send escape sequences to the terminal, or reverse
+/// the rest of its line.
 pub(crate) fn printable(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
+    let changes_direction =
+        |letter: char| matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    text.replace(|letter: char| letter.is_control() || changes_direction(letter), " ")
 }
 
 #[cfg(test)]

@@ -135,7 +135,7 @@ fn export_can_be_applied() {
     assert_eq!(node.ctl("apply -f -", &exported).status, 0);
     let list = node.stored("hep --export");
     for field in ["uid", "resourceVersion", "creationTimestamp"] {
-        assert!(list["items"][0]["metadata"].get(field).is_some(), "{list}");
+        assert!(!list.to_string().contains(field), "{list}");
     }
 }
 

@@ -28,9 +28,13 @@ const TOKEN_PREFIX: &str = "at1.";
 
 pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = local_client(env, "join")?;
+    let mut earlier = None;
     let is_stopped = args.data_dir.is_some()
         || match client.get_without_retry(path::STATUS).await {
-            Ok(_) => false,
+            Ok(status) => {
+                earlier = decode::<ClusterStatus>(&status).ok().map(|status| status.node);
+                false
+            }
             // With another socket, the default data directory is probably not the right one either.
             Err(ClientError::SocketMissing(socket)) if socket.as_os_str() == DEFAULT_SOCKET => true,
             Err(ClientError::Api(api)) if api.code == 503 => {
@@ -51,11 +55,13 @@ pub(crate) async fn run(args: Join, env: &mut Environment) -> Result<ExitStatus,
         let join = env.offline.join;
         let joined = tokio::task::spawn_blocking(move || join(args.data_dir, &request)).await;
         let name = joined.map_err(|error| error.to_string())??;
+        env.console.outcome().record().changed = true;
         env.console
             .out(&format!("{name} has joined the cluster. Start its node now: systemctl start appliance\n"));
         return Ok(ExitStatus::Success);
     }
     let member: MemberName = decode(&post(&client, path::SWITCH, &request).await?)?;
+    env.console.outcome().record().changed = earlier.as_ref() != Some(&member.id);
     env.console.err(&format!("Accepted as {}; waiting for the policy\n", member.name));
     let status = wait_until_following(&client, &member).await?;
     let (name, cluster, others) = (&member.name, &status.cluster, status.members.len() - 1);

@@ -97,7 +97,7 @@ fn cluster_path(collection: &str, name: &str, verb: &str) -> String {
 }
 
 /// Prints a response in the chosen format. `text` produces the table; its argument is true for the wide one.
-fn render(output: OutputFormat, answer: &Value, text: impl FnOnce(bool) -> String) -> String {
+pub(super) fn render(output: OutputFormat, answer: &Value, text: impl FnOnce(bool) -> String) -> String {
     match output {
         OutputFormat::Table => text(false),
         OutputFormat::Wide => text(true),

@@ -5,7 +5,7 @@
 
 use appliance_protocol::path;
 use appliance_protocol::status::ClusterStatus;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::args::{OutputFlag, OutputFormat};
 use super::{cluster_error, findings, render};
@@ -43,7 +43,11 @@ pub(crate) async fn run(args: &OutputFlag, env: &mut Environment) -> Result<Exit
     Ok(if status.quorum { ExitStatus::Success } else { ExitStatus::Failure })
 }
 
-pub(crate) async fn check(quiet: bool, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(crate) async fn check(
+    quiet: bool,
+    format: OutputFormat,
+    env: &mut Environment,
+) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
     let (_, mut status, _) = best_status(&client).await?;
     let (reports, refused) = read_reports(&client, &mut status).await;
@@ -51,12 +55,13 @@ pub(crate) async fn check(quiet: bool, env: &mut Environment) -> Result<ExitStat
     let of_reports = limited(findings::of_reports(&status, &reports, env.now));
     let refused = refused.iter().map(|line| format!("Not enforced: {line}")).collect();
     let problems = [advice(&status, env.now), status.alarms, refused, of_reports].concat();
-    for problem in &problems {
-        env.console.out(&format!("- {}\n", printable(problem)));
-    }
-    if problems.is_empty() && !quiet {
-        env.console.out("No problems found.\n");
-    }
+    let text = |_| {
+        if problems.is_empty() && !quiet {
+            return "No problems found.\n".to_owned();
+        }
+        problems.iter().map(|problem| format!("- {}\n", printable(problem))).collect()
+    };
+    env.console.out(&render(format, &json!({"ok": problems.is_empty(), "problems": problems}), text));
     Ok(if problems.is_empty() { ExitStatus::Success } else { ExitStatus::Failure })
 }
 

@@ -24,6 +24,9 @@ use crate::object;
 /// What each change of the page is.
 const ON_TRIAL: [&str; 3] = ["--confirm", "10m", "--detach"];
 
+/// The flags that say which connections a rule is for.
+const ALLOW_FLAGS: [&str; 7] = ["--from", "--to", "--out", "--on", "--forward", "--out-on", "--at"];
+
 /// The objects and the lines of each that a difference shows.
 const OBJECTS_MAX: usize = 50;
 const LINES_MAX: usize = 200;
@@ -82,8 +85,12 @@ pub(super) async fn act(
     action: &str,
     body: &Value,
 ) -> Option<Result<Value, ClientError>> {
-    let name = body["name"].as_str().filter(|name| is_name(name))?;
     let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
+    if action == "allow" {
+        let arguments = [allow_arguments(body["command"].as_str()?)?, words(&ON_TRIAL)].concat();
+        return Some(run(connection, &arguments, "").await.map_err(ClientError::Output));
+    }
+    let name = body["name"].as_str().filter(|name| is_name(name))?;
     let (mut arguments, mut input) = (words(&ON_TRIAL), String::new());
     let command = match action {
         "keep" | "revert" => {
@@ -112,6 +119,13 @@ pub(super) async fn act(
         _ => return None,
     };
     Some(run(connection, &[command, arguments].concat(), &input).await.map_err(ClientError::Output))
+}
+
+/// The arguments in the remedy of a denied flow, if that adds one rule. No other flag can pass, such as one that names a file.
+fn allow_arguments(remedy: &str) -> Option<Vec<String>> {
+    let words = shlex::split(remedy.strip_prefix("appliance ctl ")?)?;
+    let is_known = |word: &String| !word.starts_with('-') || ALLOW_FLAGS.contains(&word.as_str());
+    if words.first()? == "allow" && words.iter().all(is_known) { Some(words) } else { None }
 }
 
 async fn run(connection: &[OsString], arguments: &[String], input: &str) -> std::io::Result<Value> {
@@ -180,4 +194,19 @@ fn key(reference: &Value) -> Option<ResourceKey> {
 fn without_version(mut object: Value) -> Value {
     object::take_version(&mut object);
     object
+}
+
+#[test]
+fn button_can_only_add_a_rule() {
+    let words = allow_arguments("appliance ctl allow 80/tcp --from 'role=web' --to db1");
+    assert_eq!(words.unwrap().join(" "), "allow 80/tcp --from role=web --to db1");
+    for other in [
+        "unprotect db1",
+        "allow 80 --remove",
+        "allow 80 -f /etc/shadow --list x",
+        "allow 80 --server=x",
+        "allow '80",
+    ] {
+        assert_eq!(allow_arguments(&format!("appliance ctl {other}")), None, "{other}");
+    }
 }

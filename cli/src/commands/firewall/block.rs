@@ -8,8 +8,8 @@ use crate::args::firewall::{Block, Unblock};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 
-pub(crate) async fn block(args: &Block, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let block = BlockSpec {
+pub(super) fn spec(args: &Block, env: &mut Environment) -> Result<BlockSpec, CommandError> {
+    Ok(BlockSpec {
         addresses: match &args.list.filename {
             Some(path) => list::read(env, path, args.list.public_only)?,
             None => args.addresses.clone(),
@@ -18,7 +18,11 @@ pub(crate) async fn block(args: &Block, env: &mut Environment) -> Result<ExitSta
         download: list::download(&args.list),
         by: args.by.clone(),
         for_seconds: args.lifetime.map(|lifetime| lifetime.as_secs()),
-    };
+    })
+}
+
+pub(crate) async fn block(args: &Block, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let block = spec(args, env)?;
     let mut spec = CommandSpec { local: args.local, ..CommandSpec::default() };
     if args.remove {
         spec.unblock = Some(UnblockSpec { addresses: block.addresses, list: block.list, by: block.by });

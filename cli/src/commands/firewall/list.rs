@@ -51,19 +51,29 @@ pub(super) fn download(flags: &ListFlags) -> Option<DownloadSpec> {
     })
 }
 
+/// The name of a file for messages, and its content. It reads one byte more than the limit, so that the caller can refuse it.
+pub(super) fn read_bytes(
+    env: &mut Environment,
+    path: &Path,
+    limit: usize,
+) -> Result<(String, Vec<u8>), CommandError> {
+    let is_stdin = path == Path::new("-");
+    let (name, mut bytes) =
+        (if is_stdin { "standard input".to_owned() } else { path.display().to_string() }, Vec::new());
+    let mut read = |file: &mut dyn Read| file.take(limit as u64 + 1).read_to_end(&mut bytes);
+    let size =
+        if is_stdin { read(&mut env.stdin) } else { File::open(path).and_then(|mut file| read(&mut file)) };
+    size.map_err(|error| format!("cannot read {name}: {error}"))?;
+    Ok((name, bytes))
+}
+
 /// The networks in a file.
 pub(super) fn read(
     env: &mut Environment,
     path: &Path,
     public_only: bool,
 ) -> Result<Vec<String>, CommandError> {
-    let is_stdin = path == Path::new("-");
-    let (name, mut bytes) =
-        (if is_stdin { "standard input".to_owned() } else { path.display().to_string() }, Vec::new());
-    let mut read = |file: &mut dyn Read| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes);
-    let size =
-        if is_stdin { read(&mut env.stdin) } else { File::open(path).and_then(|mut file| read(&mut file)) };
-    size.map_err(|error| format!("cannot read {name}: {error}"))?;
+    let (name, bytes) = read_bytes(env, path, FILE_BYTES_MAX)?;
     let file = list_file::parse(&bytes, FILE_BYTES_MAX)
         .map_err(|error| format!("{}; nothing was changed", error.describe(&name)))?;
     if let Some(warning) = file.warning {

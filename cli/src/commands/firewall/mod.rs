@@ -2,6 +2,7 @@
 //! node plan and write it. For a node that is too old for that, [`older_node`] runs the same planner here, on a [`remote_source`].
 //!
 //! [`status`] only reads, and [`rule_table`] prints its rules. [`list`] reads what the user has downloaded, and [`import`] another firewall.
+//! [`rules_file`] has `export` and `sync`, and [`report`] lists the open ports of all hosts for an audit.
 
 mod address_status;
 pub(super) mod block;
@@ -14,8 +15,10 @@ mod preview;
 pub(super) mod protect;
 mod queue;
 pub(super) mod remote_source;
+pub(super) mod report;
 pub(super) mod rule;
 mod rule_table;
+pub(super) mod rules_file;
 pub(super) mod send;
 mod service_lines;
 pub(super) mod status;

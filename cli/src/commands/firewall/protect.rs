@@ -19,12 +19,13 @@ use crate::object;
 /// The time for a new login.
 const TRIAL: Duration = Duration::from_secs(120);
 
-pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<ExitStatus, CommandError> {
-    let mut spec = ProtectSpec {
+/// `services` has the names of ports in the format of `/etc/services`.
+pub(super) fn spec(args: &Protect, services: &str) -> Result<ProtectSpec, String> {
+    Ok(ProtectSpec {
         hosts: if_given(&args.hosts),
         all: args.all,
         labels: args.labels.iter().cloned().collect(),
-        allow: rule::ports(&args.allow)?,
+        allow: rule::ports(&args.allow, services)?,
         ssh_from: if_given(&args.ssh_from),
         ssh_ports: args.ssh_port.clone(),
         outgoing: args.outgoing.clone(),
@@ -33,7 +34,11 @@ pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<Exi
         guests: if_given(&args.guests),
         observe: args.observe,
         with: None,
-    };
+    })
+}
+
+pub(crate) async fn protect(args: &Protect, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let mut spec = spec(args, &rule::system_services())?;
     let mut command =
         Command::new(env, CommandSpec { protect: Some(spec.clone()), ..CommandSpec::default() })?;
     let planned = command.preview().await?.clone();
@@ -55,7 +60,7 @@ pub(super) async fn run(
     change: &ChangeFlags,
     needs_trial: bool,
 ) -> Result<ExitStatus, CommandError> {
-    if !needs_trial || change.dry_run.is_some() || change.trial.confirm.is_some() {
+    if !needs_trial || change.is_dry_run() || change.trial.confirm.is_some() {
         return command.run(env, change).await;
     }
     let trial = TrialFlags { confirm: Some(TRIAL), detach: !env.interactive, ..TrialFlags::default() };
@@ -98,7 +103,7 @@ pub(super) async fn show_preview(
         .collect();
     let exposure = status::ask(client, json!({"hosts": hosts, "objects": objects})).await?;
     let mut preview: String = exposure.hosts.iter().map(preview::render).collect();
-    let asks = planned.changed == Some(true) && !has_agreed && change.dry_run.is_none();
+    let asks = planned.changed == Some(true) && !has_agreed && !change.is_dry_run();
     if asks {
         send::warn(env, planned);
     }

@@ -14,6 +14,24 @@ use crate::exit::{CommandError, ExitStatus};
 const SYSTEM_SERVICES: &str = "/etc/services";
 
 pub(crate) async fn allow(args: &Allow, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let allow = Some(allow_spec(args, &system_services(), env)?);
+    Command::new(env, CommandSpec { allow, local: args.rule.local, ..CommandSpec::default() })?
+        .run(env, &args.change)
+        .await
+}
+
+pub(crate) async fn deny(args: &Deny, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let deny = Some(deny_spec(args, &system_services(), env)?);
+    Command::new(env, CommandSpec { deny, local: args.rule.local, ..CommandSpec::default() })?
+        .run(env, &args.change)
+        .await
+}
+
+pub(super) fn allow_spec(
+    args: &Allow,
+    services: &str,
+    env: &mut Environment,
+) -> Result<RuleSpec, CommandError> {
     let limit = match args.limit {
         Some(mut limit) => {
             limit.per_64 |= args.per_64;
@@ -22,23 +40,21 @@ pub(crate) async fn allow(args: &Allow, env: &mut Environment) -> Result<ExitSta
         None if args.no_limit => Some(NO_LIMIT.to_owned()),
         None => None,
     };
-    let rule = RuleSpec { limit, ..rule(&args.rule, env)? };
-    Command::new(env, CommandSpec { allow: Some(rule), local: args.rule.local, ..CommandSpec::default() })?
-        .run(env, &args.change)
-        .await
+    Ok(RuleSpec { limit, ..rule(&args.rule, services, env)? })
 }
 
-pub(crate) async fn deny(args: &Deny, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+pub(super) fn deny_spec(
+    args: &Deny,
+    services: &str,
+    env: &mut Environment,
+) -> Result<RuleSpec, CommandError> {
     let reject = (args.reject || args.no_reject).then_some(args.reject);
-    let rule = RuleSpec { reject, ..rule(&args.rule, env)? };
-    Command::new(env, CommandSpec { deny: Some(rule), local: args.rule.local, ..CommandSpec::default() })?
-        .run(env, &args.change)
-        .await
+    Ok(RuleSpec { reject, ..rule(&args.rule, services, env)? })
 }
 
-fn rule(args: &RuleFlags, env: &mut Environment) -> Result<RuleSpec, CommandError> {
+fn rule(args: &RuleFlags, services: &str, env: &mut Environment) -> Result<RuleSpec, CommandError> {
     Ok(RuleSpec {
-        ports: ports(&args.ports)?,
+        ports: ports(&args.ports, services)?,
         from: if_given(&args.from),
         to: if_given(&args.to),
         out: args.out,
@@ -62,8 +78,12 @@ fn rule(args: &RuleFlags, env: &mut Environment) -> Result<RuleSpec, CommandErro
 }
 
 /// Replaces the names of services by their numbers, because the node does not have the names of this machine.
-pub(super) fn ports(arguments: &[String]) -> Result<Vec<String>, String> {
-    let ports = Ports::parse(arguments, &std::fs::read_to_string(SYSTEM_SERVICES).unwrap_or_default())?;
+pub(super) fn ports(arguments: &[String], services: &str) -> Result<Vec<String>, String> {
+    let ports = Ports::parse(arguments, services)?;
     // An empty argument is an error, and must not look like a command without a port.
     Ok(if ports.is_empty() { arguments.to_vec() } else { ports.iter().map(Ports::to_string).collect() })
+}
+
+pub(super) fn system_services() -> String {
+    std::fs::read_to_string(SYSTEM_SERVICES).unwrap_or_default()
 }

@@ -13,7 +13,7 @@ use crate::args::WriteFlags;
 use crate::args::firewall::{ChangeFlags, ObjectFormat};
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
-use crate::commands::login_check;
+use crate::commands::login_check::{self, IMPACTS};
 use crate::commands::transaction::Change;
 use crate::commands::trial::start::{self, Started};
 use crate::environment::Environment;
@@ -26,8 +26,8 @@ use crate::{object, output, wait};
 const SHORT_LIST_MAX: usize = 10_000;
 
 pub(crate) struct Command {
-    pub(super) client: Client,
-    pub(super) spec: CommandSpec,
+    pub(crate) client: Client,
+    pub(crate) spec: CommandSpec,
     preview: Option<CommandStatus>,
 }
 
@@ -41,7 +41,7 @@ impl Command {
     }
 
     /// Makes the change, or tries it, and prints the result.
-    pub(super) async fn run(
+    pub(crate) async fn run(
         mut self,
         env: &mut Environment,
         flags: &ChangeFlags,
@@ -50,15 +50,34 @@ impl Command {
         if flags.trial.confirm.is_some() {
             return self.try_out(env, &flags.trial, |env, status| print(env, flags, status)).await;
         }
-        let status = self.write(env, flags.dry_run.is_some()).await?;
+        self.spec.show_objects |= flags.impact;
+        let status = self.write(env, flags.is_dry_run()).await?;
         print(env, flags, &status);
+        if flags.impact {
+            self.print_impact(env, &status).await?;
+        }
         // The node responds to a local command only when it enforces the change.
-        let is_stored = flags.dry_run.is_none() && !self.spec.local;
+        let is_stored = !flags.is_dry_run() && !self.spec.local;
         if (status.changed == Some(true) || self.client.has_lost_response()) && is_stored {
             let waiting = WriteFlags { wait: flags.wait, timeout: flags.timeout, ..WriteFlags::default() };
             wait::until_enforced(&self.client, &waiting, status.revision, &[]).await?;
         }
         check_unblocked(&status).map(|()| ExitStatus::Success)
+    }
+
+    /// Prints what the objects of a dry run would do.
+    pub(crate) async fn print_impact(
+        &self,
+        env: &mut Environment,
+        status: &CommandStatus,
+    ) -> Result<(), CommandError> {
+        if self.spec.local {
+            return Err("--impact is not for a command with --local".into());
+        }
+        let response =
+            self.client.create(IMPACTS, &json!({"spec": login_check::impact_spec(changes(status))})).await?;
+        env.console.out(&output::impact::render(&decode(&response["status"])?));
+        Ok(())
     }
 
     /// The result of a dry run, with its objects.
@@ -87,6 +106,7 @@ impl Command {
             login_check::warn(env, &self.client, changes).await;
         }
         let status = post(&self.client, &self.spec, is_dry_run).await?;
+        self.client.outcome().of_command(&status);
         warn(env, &status);
         Ok(status)
     }
@@ -116,6 +136,7 @@ impl Command {
             Ok(status) => status,
             Err(error) => return start::failed(env, error),
         };
+        self.client.outcome().of_command(&status);
         warn(env, &status);
         let Some(name) = status.trial.clone() else {
             report(env, &status);
@@ -177,6 +198,9 @@ fn applied(status: &CommandStatus) -> impl Iterator<Item = Change> {
 
 /// Prints the warnings that are not printed yet.
 pub(super) fn warn(env: &mut Environment, status: &CommandStatus) {
+    for warning in &status.warnings {
+        env.console.outcome().record().note_warning(warning.reason, &warning.message);
+    }
     let warnings = status.warnings.iter().filter(|warning| warning.reason != WarningReason::StillBlocked);
     env.console.warnings().add(warnings.map(|warning| warning.message.clone()));
     env.console.print_warnings();
@@ -191,10 +215,10 @@ fn check_unblocked(status: &CommandStatus) -> Result<(), CommandError> {
 
 /// With `-o`, standard output has only the objects.
 pub(super) fn print(env: &mut Environment, flags: &ChangeFlags, status: &CommandStatus) {
-    let suffix = match (&status.trial, flags.dry_run) {
+    let suffix = match (&status.trial, flags.is_dry_run()) {
         (Some(_), _) => " (on trial)",
-        (None, Some(_)) => " (dry run)",
-        (None, None) => "",
+        (None, true) => " (dry run)",
+        (None, false) => "",
     };
     let text: String = status.messages.iter().map(|line| format!("{line}{suffix}\n")).collect();
     let Some(format) = flags.output else { return env.console.out(&text) };

@@ -257,7 +257,7 @@ fn cluster(status: &ExposureStatus, now: Time, blocks_max: usize) -> String {
     text(&lines)
 }
 
-fn summary(host: &HostExposure) -> &'static str {
+pub(super) fn summary(host: &HostExposure) -> &'static str {
     match host.state().protection {
         Protection::Protected => "protected",
         Protection::Partial => "NOT fully protected",

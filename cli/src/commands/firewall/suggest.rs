@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use appliance_analysis::traffic::{SuggestedRule, Suggestion};
+use appliance_planner::as_command;
 use appliance_planner::peers::Peers;
 use appliance_planner::plan::Plan;
-use appliance_planner::text::slug;
+use appliance_planner::text::{quoted_words, rule_arguments, slug};
 use appliance_resources::protection::{OBSERVE, short_hash};
+use appliance_resources::rule_text::RuleText;
 use appliance_resources::{
     AnyResource, GlobalNetworkPolicy, Kind, ObjectMeta, PolicySpec, PolicyType, Selector, yaml,
 };
@@ -45,6 +47,10 @@ pub(crate) async fn run(args: &Suggest, env: &mut Environment) -> Result<ExitSta
     warn_of_unknown(env, &suggestion.unknown);
     if suggestion.hosts.is_empty() || (args.enforce && !suggestion.unknown.is_empty()) {
         return Err("there is no policy without the data of these hosts".into());
+    }
+    if args.commands {
+        env.console.out(&(head(&suggestion) + &as_commands(&to, &suggestion)?));
+        return Ok(ExitStatus::Success);
     }
     let policy = policy(&to.values().concat(), &selector, &suggestion);
     env.console.out(&with_comments(&policy, &suggestion));
@@ -101,12 +107,38 @@ fn policy(hosts: &str, selector: &str, suggestion: &Suggestion) -> GlobalNetwork
     GlobalNetworkPolicy { metadata: ObjectMeta::named(format!("suggested-{name}")), spec }
 }
 
-/// The manifest, with the data of each rule before it.
-fn with_comments(policy: &GlobalNetworkPolicy, suggestion: &Suggestion) -> String {
+/// The comments before the rules.
+fn head(suggestion: &Suggestion) -> String {
     let hosts =
         suggestion.hosts.iter().map(|(host, seconds)| format!("{host} in the last {}", age(*seconds)));
     let mut text = format!("# What was answered by {}.\n", first_names(hosts, NAMED_MAX));
     text.extend(suggestion.notes.iter().map(|note| format!("# Note: {}\n", printable(note))));
+    text
+}
+
+/// The comment before a rule.
+fn comment(SuggestedRule { connections, last_seconds_ago, .. }: &SuggestedRule) -> String {
+    let plural = if *connections == 1 { "" } else { "s" };
+    format!("# {connections} connection{plural}, the last {} ago\n", age(*last_seconds_ago))
+}
+
+/// The lines for a rules file.
+fn as_commands(hosts: &Peers, suggestion: &Suggestion) -> Result<String, String> {
+    let incoming = suggestion.ingress.iter().map(|rule| (rule, PolicyType::Ingress));
+    let outgoing = suggestion.egress.iter().flatten().map(|rule| (rule, PolicyType::Egress));
+    let mut text = String::new();
+    for (suggested, direction) in incoming.chain(outgoing) {
+        let spec = as_command::of_rule(&suggested.rule, direction, hosts).ok_or_else(|| {
+            format!("no command means `{}`; omit --commands to get YAML", RuleText::of(&suggested.rule))
+        })?;
+        text += &format!("{}{}\n", comment(suggested), quoted_words(rule_arguments("allow", &spec)));
+    }
+    Ok(text)
+}
+
+/// The manifest, with the data of each rule before it.
+fn with_comments(policy: &GlobalNetworkPolicy, suggestion: &Suggestion) -> String {
+    let mut text = head(suggestion);
     let mut head = policy.clone();
     (head.spec.ingress, head.spec.egress) = (Vec::new(), Vec::new());
     text += &yaml::write(&AnyResource::from(head).to_value());
@@ -114,10 +146,8 @@ fn with_comments(policy: &GlobalNetworkPolicy, suggestion: &Suggestion) -> Strin
         [("ingress", &suggestion.ingress[..]), ("egress", suggestion.egress.as_deref().unwrap_or_default())]
     {
         text.extend((!rules.is_empty()).then(|| format!("  {direction}:\n")));
-        for SuggestedRule { rule, connections, last_seconds_ago } in rules {
-            let plural = if *connections == 1 { "" } else { "s" };
-            text +=
-                &format!("  # {connections} connection{plural}, the last {} ago\n", age(*last_seconds_ago));
+        for suggested @ SuggestedRule { rule, .. } in rules {
+            text += &format!("  {}", comment(suggested));
             text.extend(yaml::write(&json!([rule])).lines().map(|line| format!("  {line}\n")));
         }
     }

@@ -88,10 +88,12 @@ pub(super) async fn run(args: &Get, env: &mut Environment) -> Result<ExitStatus,
             Err(error) => causes.push(query.cause(&error)),
         }
     }
-    let export = args.export && !args.words.get(1..).unwrap_or_default().is_empty();
-    if export {
-        for result in &mut found {
-            result.object = object::without_cluster_fields(result.object.take());
+    if args.export {
+        for Found { object, .. } in &mut found {
+            for item in object.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten() {
+                *item = object::without_cluster_fields(item.take());
+            }
+            *object = object::without_cluster_fields(object.take());
         }
     }
     let as_number = match &format {

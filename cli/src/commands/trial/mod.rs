@@ -2,6 +2,7 @@
 //!
 //! [`start`] checks the change, and starts the trial. [`decision`] asks the operator. [`probe`] decides without a question. [`nodes`]
 //! finds out which nodes enforce the change. [`running`] has the requests about a trial, and [`state`] reads the responses.
+//! [`stopped_flows`] warns of what the change denies.
 
 mod decision;
 mod nodes;
@@ -9,6 +10,7 @@ mod probe;
 mod running;
 pub(super) mod start;
 mod state;
+mod stopped_flows;
 
 use appliance_protocol::OpenEnum::Known;
 use appliance_resources::kinds::trial::AT_CONSOLE;
@@ -18,11 +20,13 @@ use serde_json::json;
 use self::running::{Ended, RunningTrial};
 use self::state::State;
 use crate::api_path::{collection_path, with_query};
-use crate::args::trial::{Trial, TrialName};
+use crate::args::trial::{Trial, TrialName, TrialShow};
 use crate::client::Client;
+use crate::commands::cluster::render;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::{self, text};
+use crate::output::impact::flow_count;
 
 const WHO_AM_I: &str = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
 
@@ -35,6 +39,13 @@ pub(super) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
             if args.trial.name.is_none() {
                 check_own(&client, &trial).await?;
             }
+            if trial.phase == TrialPhase::Open {
+                let flows = stopped_flows::find(&client, &trial).await;
+                let stops_flows = stopped_flows::warn(env, flows.as_ref());
+                if args.ask && (stops_flows || flows.is_none()) {
+                    ask_to_keep(env, stops_flows)?;
+                }
+            }
             let trial = RunningTrial::new(&client, &trial);
             let ended = if args.force { trial.force().await? } else { trial.confirm().await? };
             Ok(report(env, &trial, ended))
@@ -45,6 +56,7 @@ pub(super) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
             let trial = RunningTrial::new(&client, &trial);
             match trial.abort().await? {
                 Ended::NotConfirmed { revision } => {
+                    note_end(env, &revision, true);
                     env.console.out(&format!(
                         "Trial {} has ended. Revision {revision} is in force.\n",
                         trial.name()
@@ -55,6 +67,22 @@ pub(super) async fn run(command: Trial, env: &mut Environment) -> Result<ExitSta
             }
         }
     }
+}
+
+fn ask_to_keep(env: &mut Environment, stops_flows: bool) -> Result<(), CommandError> {
+    let why = if stops_flows {
+        "it denies flows that worked"
+    } else {
+        "the node has not said in time which flows it denies"
+    };
+    if env.interactive {
+        (env.discard_typed)();
+        env.console.err(&format!("Keep the change, although {why}? [y/N] "));
+        if ["y", "yes"].contains(&env.read_line()?.to_lowercase().as_str()) {
+            return Ok(());
+        }
+    }
+    Err(format!("the trial is not confirmed, because {why}. It stays open until its time is over").into())
 }
 
 /// A client that tells the node about the terminal of the operator.
@@ -119,28 +147,48 @@ async fn warn_of_open_trial(env: &mut Environment, client: &Client) {
     }
 }
 
-async fn status(args: &TrialName, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+async fn status(args: &TrialShow, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let client = env.client()?;
-    let trial = find(&client, args).await?;
+    let trial = find(&client, &args.trial).await?;
     let State { name, phase, spec, status, .. } = &trial;
     let TrialStatus { started_by, started_at, ended_by, ended_at, reason, .. } = status;
-    let started = format!("started by {started_by} at {started_at}");
+    let objects = spec.put.len() + spec.delete.len();
+    let mut fields = json!({"name": name, "phase": phase.to_string(), "objects": objects, "duration": spec.duration,
+        "startedBy": started_by, "startedAt": started_at, "endedBy": ended_by, "endedAt": ended_at, "reason": reason});
+    let (started, mut flows) = (format!("started by {started_by} at {started_at}"), None);
     let line = if *phase == TrialPhase::Open {
-        format!("{}, {started} for {}", nodes::read(&client, &trial).await?, spec.duration)
+        let nodes = nodes::read(&client, &trial).await?;
+        flows = stopped_flows::find(&client, &trial).await;
+        fields["nodes"] = json!(nodes);
+        if let Some(flows) = &flows {
+            fields["stoppedFlows"] =
+                json!({"count": flow_count(flows), "flows": flows.traffic.flows, "unknown": flows.unknown});
+        }
+        format!("{nodes}, {started} for {}", spec.duration)
     } else {
         let by = if ended_by.is_empty() { "" } else { " by " };
         let colon = if reason.is_empty() { "" } else { ": " };
         format!("{phase}{by}{ended_by} at {ended_at}{colon}{reason}, {started}")
     };
-    env.console.out(&format!("Trial {name}: {}, {line}\n", count(spec.put.len() + spec.delete.len())));
+    let mut text = format!("Trial {name}: {}, {line}\n", count(objects));
     if matches!(phase, Known(TrialPhase::Aborted | TrialPhase::Expired))
         && let Some(counts) = nodes::connections(&client, name).await
     {
-        env.console.out(&format!(
+        text += &format!(
             "TCP connections that began during the trial and were still open at its end: {counts}\n"
-        ));
+        );
     }
+    env.console.out(&render(args.format.output, &fields, |_| text));
+    stopped_flows::warn(env, flows.as_ref());
     Ok(ExitStatus::Success)
+}
+
+/// Notes for `--json` that the trial is over.
+fn note_end(env: &Environment, revision: &str, is_change: bool) {
+    let outcome = env.console.outcome();
+    let mut record = outcome.record();
+    (record.changed, record.trial) = (is_change, None);
+    record.note_revision(revision.parse().unwrap_or(0));
 }
 
 /// `1 object` or `3 objects`.
@@ -152,10 +200,12 @@ fn count(count: usize) -> String {
 fn report(env: &mut Environment, trial: &RunningTrial<'_>, ended: Ended) -> ExitStatus {
     match ended {
         Ended::Confirmed { revision } => {
+            note_end(env, &revision, true);
             env.console.out(&format!("Kept as revision {revision}.\n"));
             ExitStatus::Success
         }
         Ended::NotConfirmed { revision } => {
+            note_end(env, &revision, false);
             env.console.err(&format!("Not confirmed. Revision {revision} is in force.\n"));
             ExitStatus::NotConfirmed
         }

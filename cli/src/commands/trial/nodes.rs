@@ -26,7 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const NAMED_MAX: usize = 3;
 
 /// The state of a trial on all nodes.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Debug, Default, PartialEq, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct Nodes {
     total: usize,
     pub(super) in_force: usize,

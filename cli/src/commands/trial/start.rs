@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 pub(crate) use super::running::refusal;
 use super::running::{Ended, RunningTrial, is_outcome_unknown};
 use super::state::State;
-use super::{client, count, decision, nodes, probe, report, warn_of_open_trial};
+use super::{client, count, decision, nodes, note_end, probe, report, stopped_flows, warn_of_open_trial};
 use crate::api_path::{collection_path, with_query};
 use crate::args::trial::TrialFlags;
 use crate::client::Client;
@@ -101,11 +101,14 @@ pub(crate) async fn follow(
 ) -> Result<ExitStatus, CommandError> {
     let created = State::open(&started.name, started.revision, started.duration);
     let trial = RunningTrial::new(client, &created);
+    client.outcome().record().trial = Some(started.name.clone());
+    client.outcome().record().note_revision(started.revision);
     let Ok(nodes) = nodes::wait(client, &created).await else {
         return Ok(report(env, &trial, Ended::NoAnswer { may_be_confirmed: false }));
     };
     if nodes.in_force == 0 {
         trial.abort().await?;
+        note_end(env, "", false);
         return Err(format!("the change is {nodes}; the trial was ended, and nothing was changed").into());
     }
     in_force(env);
@@ -119,6 +122,9 @@ pub(crate) async fn follow(
     }
     if flags.detach {
         return Ok(ExitStatus::Success);
+    }
+    if flags.probe.is_empty() {
+        stopped_flows::warn(env, stopped_flows::find(client, &created).await.as_ref());
     }
     let ended = match flags.probe.as_slice() {
         [] if client.is_ssh_session() => decision::ask(env, &trial, decision::WAITING).await?,

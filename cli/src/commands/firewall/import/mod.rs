@@ -49,7 +49,7 @@ pub(crate) async fn run(args: &Import, env: &mut Environment) -> Result<ExitStat
     } else {
         import(args, env, &client, &firewall, &network).await?
     };
-    if matches!(exit, ExitStatus::Success) {
+    if matches!(exit, ExitStatus::Success) && !args.commands {
         let text = next_steps(args, &client, &firewall, &network).await?;
         say(args, env, &text);
     }
@@ -90,6 +90,10 @@ async fn import(
         import
             .differences
             .push("A host that joins later needs this import again, for the options of protect.".to_owned());
+    }
+    if args.commands {
+        env.console.out(&text::rules_file(&import, &hosts)?);
+        return Ok(ExitStatus::Success);
     }
     let description = text::render(&import, &hosts);
     let mut spec = ProtectSpec { hosts: plain.hosts, with: Some(import.batch), ..import.protect };
@@ -168,7 +172,7 @@ async fn next_steps(
     let folder = if is_live { args.save_to.clone() } else { args.save_to.join("from-file") };
     let folder = std::path::absolute(folder).map_err(|error| format!("--save-to: {error}"))?;
     let mut switch = Switch::new(firewall, &folder);
-    if args.change.dry_run.is_some() {
+    if args.change.is_dry_run() {
         let nat = if switch.nat.is_empty() {
             String::new()
         } else {
@@ -224,9 +228,9 @@ async fn next_steps(
         ))
 }
 
-/// With `-o`, standard output has only the objects.
+/// With `-o` and `--commands`, standard output has only the result.
 fn say(args: &Import, env: &mut Environment, text: &str) {
-    if args.change.output.is_some() { env.console.err(text) } else { env.console.out(text) }
+    if args.change.output.is_some() || args.commands { env.console.err(text) } else { env.console.out(text) }
 }
 
 /// An error quotes a line of the input.

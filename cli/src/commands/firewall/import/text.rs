@@ -1,8 +1,8 @@
 //! The result of an import, in the form of commands.
 
 use appliance_importer::Import;
-use appliance_planner::text::{quoted, rule_arguments};
-use appliance_resources::command::ProtectSpec;
+use appliance_planner::text::{quoted_words, rule_arguments};
+use appliance_resources::command::{ListSpec, ProtectSpec, RuleSpec};
 use appliance_resources::protection::COMMENT;
 use appliance_resources::rule_text::RuleText;
 use appliance_resources::{PolicyType, Rule};
@@ -14,16 +14,15 @@ use crate::output::printable;
 const RULES_MAX: usize = 200;
 
 pub(super) fn render(Import { protect, batch, differences, .. }: &Import, hosts: &[String]) -> String {
-    let line = |words: Vec<String>| Vec::from_iter(words.iter().map(|word| quoted(word))).join(" ");
-    let mut commands = vec![line(protect_arguments(protect, hosts))];
+    let mut commands = vec![quoted_words(protect_arguments(protect, hosts))];
     for block in &batch.block {
         commands.push(match &block.list {
             Some(name) => format!("block --list {name}  # {} entries", block.addresses.len()),
             None => format!("block {}", block.addresses.join(",")),
         });
     }
-    commands.extend(batch.deny.iter().map(|rule| line(rule_arguments("deny", rule))));
-    commands.extend(batch.allow.iter().map(|rule| line(rule_arguments("allow", rule))));
+    commands.extend(batch.deny.iter().map(|rule| quoted_words(rule_arguments("deny", rule))));
+    commands.extend(batch.allow.iter().map(|rule| quoted_words(rule_arguments("allow", rule))));
     let lists: Vec<String> =
         batch.lists.iter().map(|list| format!("{}: {} entries", list.name, list.addresses.len())).collect();
     let incoming =
@@ -38,6 +37,46 @@ pub(super) fn render(Import { protect, batch, differences, .. }: &Import, hosts:
         section("Differences:", differences, usize::MAX),
     ]
     .concat()
+}
+
+/// The lines for a rules file. The addresses of a list stand in its place, because the file must be complete.
+pub(super) fn rules_file(
+    Import { protect, batch, differences, .. }: &Import,
+    hosts: &[String],
+) -> Result<String, String> {
+    let ordered = batch.ingress.len() + batch.egress.len() + batch.forwarded.len();
+    if ordered > 0 {
+        return Err(format!(
+            "commands cannot express this firewall, because the order of {ordered} of its rules matters. Import it without --commands; \
+             `appliance ctl export` then prints the other rules"
+        ));
+    }
+    let mut protection = protect_arguments(protect, hosts);
+    if !protect.ssh_ports.is_empty() {
+        let ports: Vec<String> = protect.ssh_ports.iter().map(u16::to_string).collect();
+        protection.extend(["--ssh-port".to_owned(), ports.join(",")]);
+    }
+    let mut lines: Vec<String> =
+        differences.iter().map(|difference| format!("# Difference: {difference}")).collect();
+    lines.push(quoted_words(protection));
+    let addresses = batch.block.iter().flat_map(|block| &block.addresses);
+    lines.extend(addresses.map(|address| quoted_words(["block", address])));
+    for (verb, rules) in [("deny", &batch.deny), ("allow", &batch.allow)] {
+        lines.extend(
+            rules.iter().map(|rule| quoted_words(rule_arguments(verb, &without_lists(rule, &batch.lists)))),
+        );
+    }
+    Ok(lines.iter().map(|line| printable(line) + "\n").collect())
+}
+
+fn without_lists(rule: &RuleSpec, lists: &[ListSpec]) -> RuleSpec {
+    let addresses =
+        |value: &String| match lists.iter().find(|list| list.name == value.trim_start_matches("list:")) {
+            Some(list) => list.addresses.clone(),
+            None => vec![value.clone()],
+        };
+    let replaced = |values: &Option<Vec<String>>| Some(values.as_ref()?.iter().flat_map(addresses).collect());
+    RuleSpec { from: replaced(&rule.from), to: replaced(&rule.to), ..rule.clone() }
 }
 
 pub(super) fn section(title: &str, lines: &[String], limit: usize) -> String {

@@ -1,0 +1,63 @@
+//! The arguments and help texts of `sync` and `report`, and the commands that a rules file can have.
+
+use std::path::PathBuf;
+
+use clap::{Args, Parser, ValueEnum};
+
+use super::firewall::{Allow, Block, ChangeFlags, Deny, Protect, Unprotect};
+use super::trial::TRIAL_FLAGS;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    appliance ctl export > firewall.rules\n  \
+    appliance ctl sync -f firewall.rules\n\n  \
+    # In cron or CI: has somebody changed a rule by hand?\n  appliance ctl sync -f firewall.rules --check\n\n\
+    Each line is a command: protect, unprotect, allow, deny or block. Rules and blocks that the file lacks are removed. Bans, rules with\n\
+    --for, hosts that the file does not name, and policies in YAML stay. A change that narrows SSH needs --confirm or --now.")]
+pub(crate) struct SyncFile {
+    /// The rules file, or - for stdin
+    #[arg(short = 'f', long, value_name = "PATH")]
+    pub(crate) filename: PathBuf,
+    /// Only show the difference: exit status 0 none, 1 a difference, 2 an error
+    #[arg(long, conflicts_with_all = ["now", "wait"], conflicts_with_all = TRIAL_FLAGS)]
+    pub(crate) check: bool,
+    /// Do not ask
+    #[arg(short = 'y', long)]
+    pub(crate) yes: bool,
+    /// No trial, although the change narrows SSH
+    #[arg(long, conflicts_with_all = TRIAL_FLAGS)]
+    pub(crate) now: bool,
+    #[command(flatten)]
+    pub(crate) change: ChangeFlags,
+}
+
+/// One line of a rules file.
+#[derive(Debug, Parser)]
+#[command(no_binary_name = true, disable_help_subcommand = true, disable_help_flag = true)]
+pub(crate) enum FileCommand {
+    Protect(Protect),
+    Unprotect(Unprotect),
+    Allow(Allow),
+    Deny(Deny),
+    Block(Block),
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  appliance ctl report\n  appliance ctl report db1 -o json\n  appliance ctl report -o csv > open-ports.csv"
+)]
+pub(crate) struct Report {
+    /// Names of hosts [default: all]
+    #[arg(value_name = "HOST")]
+    pub(crate) hosts: Vec<String>,
+    /// table, json or csv
+    #[arg(short = 'o', long, value_name = "FORMAT", default_value = "table", hide_possible_values = true)]
+    pub(crate) output: ReportFormat,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ReportFormat {
+    Table,
+    Json,
+    Csv,
+}

@@ -1,0 +1,78 @@
+//! `export` and `sync`. [`words`] splits a file as a shell would, and [`parse`] reads each line with the parser of the command line.
+//! The node plans the change, and says what differs.
+
+mod parse;
+mod words;
+
+use appliance_resources::command::{CommandSpec, CommandStatus, SyncSpec, WarningReason};
+
+use super::protect::read_consent;
+use super::send::{self, Command};
+use crate::args::rules_file::SyncFile;
+use crate::environment::Environment;
+use crate::exit::{CommandError, ExitStatus};
+use crate::output::printable;
+
+pub(crate) async fn export(env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let mut command = Command::new(env, CommandSpec { export: true, ..CommandSpec::default() })?;
+    let status = command.write(env, true).await?;
+    env.console.out(&text(&status.messages));
+    Ok(ExitStatus::Success)
+}
+
+pub(crate) async fn sync(args: &SyncFile, env: &mut Environment) -> Result<ExitStatus, CommandError> {
+    let (name, lines) = parse::read(env, &args.filename)?;
+    let is_trial = args.change.trial.confirm.is_some();
+    let spec = SyncSpec { lines, check_ssh: !args.now && !is_trial, agreed: None };
+    let mut command = Command::new(env, CommandSpec { sync: Some(spec), ..CommandSpec::default() })?;
+    let planned = command.preview().await.map_err(|error| with_file(&name, &error.to_string()))?.clone();
+    let is_change = planned.changed == Some(true);
+    if args.change.output.is_some() {
+        env.console.err(&text(&planned.difference));
+    } else {
+        env.console.out(&text(&planned.difference));
+    }
+    send::warn(env, &planned);
+    if args.check || args.change.is_dry_run() || !is_change {
+        command.client.outcome().of_command(&planned);
+        if !args.check || !is_change {
+            send::print(env, &args.change, &planned);
+        }
+        if args.change.impact {
+            command.print_impact(env, &planned).await?;
+        }
+        return Ok(if args.check && is_change { ExitStatus::Differs } else { ExitStatus::Success });
+    }
+    if narrows_ssh(&planned) && !args.now && !is_trial {
+        return Err("nothing was changed, because this narrows SSH. Add --confirm 2m, so that the change ends unless you can log in \
+                    again, or --now"
+            .into());
+    }
+    if !args.yes {
+        if env.interactive {
+            (env.discard_typed)();
+            env.console.err("Continue? [y/N] ");
+        }
+        read_consent(env)?;
+    }
+    if let Some(spec) = &mut command.spec.sync {
+        spec.agreed = Some(planned.difference);
+    }
+    command.run(env, &args.change).await
+}
+
+fn narrows_ssh(status: &CommandStatus) -> bool {
+    status.warnings.iter().any(|warning| warning.reason == WarningReason::NarrowsSsh)
+}
+
+/// The node knows the number of a line, but not the file.
+fn with_file(name: &str, error: &str) -> String {
+    match error.split_once("line ").and_then(|(before, rest)| Some((before, rest.split_once(": ")?))) {
+        Some(("", (number, why))) => format!("{name}, line {number}: {why}; nothing was changed"),
+        _ => error.to_owned(),
+    }
+}
+
+fn text(lines: &[String]) -> String {
+    lines.iter().map(|line| printable(line) + "\n").collect()
+}

@@ -1,0 +1,152 @@
+//! Reads the commands of a rules file with the parser of the command line.
+
+use std::path::{Path, PathBuf};
+
+use appliance_planner::rules_file::at_line;
+use appliance_resources::command::{SyncLine, UnprotectSpec};
+use appliance_resources::text;
+use clap::error::ErrorKind;
+use clap::{CommandFactory, FromArgMatches};
+
+use super::words::{self, Line};
+use crate::args::firewall::{ChangeFlags, ListFlags};
+use crate::args::rules_file::FileCommand;
+use crate::commands::firewall::send::if_given;
+use crate::commands::firewall::{block, list, protect, rule};
+use crate::environment::Environment;
+use crate::exit::CommandError;
+use crate::ufw;
+use crate::usage::{self, Usage};
+
+/// Upper limit for a file.
+const FILE_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// The bad lines that one run names.
+const ERRORS_MAX: usize = 20;
+
+/// `/etc/services` differs between hosts, so a file has only the built-in names of ports.
+const NO_SERVICES: &str = "";
+
+struct Parser<'a> {
+    /// Building it takes much longer than a line.
+    commands: clap::Command,
+    /// Where the files of lists are.
+    folder: &'a Path,
+}
+
+/// The name of the file for messages, and its commands.
+pub(super) fn read(env: &mut Environment, path: &Path) -> Result<(String, Vec<SyncLine>), CommandError> {
+    let (name, bytes) = list::read_bytes(env, path, FILE_BYTES_MAX)?;
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(format!("{name} has more than {FILE_BYTES_MAX} bytes; put addresses into lists").into());
+    }
+    let text = text::decode(&bytes).map_err(|error| format!("{name}: {error}"))?;
+    let mut parser =
+        Parser { commands: FileCommand::command(), folder: path.parent().unwrap_or(Path::new("")) };
+    let (mut lines, mut errors) = (Vec::new(), Vec::new());
+    for Line { number, words, hint } in words::split(&text) {
+        match words.map_err(CommandError).and_then(|words| parser.line(&words, env)) {
+            Ok(line) => lines.push(SyncLine { number, ..line }),
+            Err(CommandError(why)) => {
+                let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
+                errors.push(format!("{name}, {}{hint}\n", at_line(number, &why)));
+            }
+        }
+    }
+    if !errors.is_empty() {
+        let more = errors.drain(ERRORS_MAX.min(errors.len())..).count();
+        let more = if more == 0 { String::new() } else { format!("{more} more lines have errors; ") };
+        return Err(format!("{}{more}nothing was changed", errors.concat()).into());
+    }
+    if lines.is_empty() {
+        return Err(
+            format!("{name} has no command, so it would remove all rules; nothing was changed").into()
+        );
+    }
+    Ok((name, lines))
+}
+
+impl Parser<'_> {
+    fn line(&mut self, words: &[String], env: &mut Environment) -> Result<SyncLine, CommandError> {
+        if let Some(reply) = ufw::translate(&Vec::from_iter(words.iter().map(String::as_str))) {
+            return Err(one_line(&reply).into());
+        }
+        let matches = self.commands.try_get_matches_from_mut(words);
+        let command = matches.and_then(|matches| FileCommand::from_arg_matches(&matches));
+        let mut line = SyncLine::default();
+        match command.map_err(|error| describe(&error, words))? {
+            FileCommand::Protect(args) => {
+                check_flags(&args.change, &[])?;
+                line.protect = Some(protect::spec(&args, NO_SERVICES)?);
+            }
+            FileCommand::Unprotect(args) => {
+                check_flags(&args.change, &[])?;
+                line.unprotect = Some(UnprotectSpec { hosts: if_given(&args.hosts) });
+            }
+            FileCommand::Allow(mut args) => {
+                check_flags(&args.change, &[("--local", args.rule.local)])?;
+                self.locate(&mut args.rule.list)?;
+                line.allow = Some(rule::allow_spec(&args, NO_SERVICES, env)?);
+            }
+            FileCommand::Deny(mut args) => {
+                check_flags(&args.change, &[("--local", args.rule.local), ("--sever", args.sever)])?;
+                self.locate(&mut args.rule.list)?;
+                line.deny = Some(rule::deny_spec(&args, NO_SERVICES, env)?);
+            }
+            FileCommand::Block(mut args) => {
+                check_flags(&args.change, &[("--local", args.local), ("--remove", args.remove)])?;
+                self.locate(&mut args.list)?;
+                line.block = Some(block::spec(&args, env)?);
+            }
+        }
+        Ok(line)
+    }
+
+    /// The file of a list is beside the rules file, wherever `sync` runs.
+    fn locate(&self, list: &mut ListFlags) -> Result<(), CommandError> {
+        if list.filename == Some(PathBuf::from("-")) {
+            return Err("a line cannot read standard input; name a file".into());
+        }
+        list.filename = list.filename.take().map(|path| self.folder.join(path));
+        Ok(())
+    }
+}
+
+/// `--yes`, `--now` and `--wait` are harmless in a pasted line. These flags would make it mean something else than it says.
+fn check_flags(change: &ChangeFlags, others: &[(&str, bool)]) -> Result<(), String> {
+    let of_run = [
+        ("--dry-run", change.dry_run.is_some()),
+        ("--impact", change.impact),
+        ("--confirm", change.trial.confirm.is_some()),
+        ("--output", change.output.is_some()),
+    ];
+    if let Some((flag, _)) = of_run.iter().find(|(_, is_set)| *is_set) {
+        return Err(format!("{flag} is for the whole file, so give it to sync"));
+    }
+    match others.iter().find(|(_, is_set)| *is_set) {
+        Some((flag, _)) => Err(format!("a file has no {flag}; run that command by itself")),
+        None => Ok(()),
+    }
+}
+
+fn describe(error: &clap::Error, words: &[String]) -> String {
+    if words.first().is_some_and(|first| first.ends_with(':') || first == "---") {
+        return "this looks like YAML, which is for `appliance ctl apply`".to_owned();
+    }
+    if words.iter().any(|word| word == "--reason") {
+        return "--reason is for the whole file, so give it to sync; a rule can have a --comment".to_owned();
+    }
+    match (error.kind(), usage::describe("a rules file", error)) {
+        (ErrorKind::InvalidSubcommand, _) | (_, Usage::Help(_)) => {
+            format!(
+                "{:?} is no command of a rules file; it has protect, unprotect, allow, deny and block",
+                words[0]
+            )
+        }
+        (_, Usage::Error(text)) => one_line(&text),
+    }
+}
+
+fn one_line(text: &str) -> String {
+    text.replace("\n\n", ". ").split_whitespace().collect::<Vec<_>>().join(" ")
+}

@@ -1,0 +1,100 @@
+//! Splits the text of a rules file into commands and their words, with the quotes, comments and continued lines of a shell.
+//!
+//! Nothing is expanded, so a line means the same everywhere.
+
+use appliance_resources::text::lookalike;
+
+/// One command.
+#[derive(Debug, PartialEq)]
+pub(super) struct Line {
+    /// Where it begins. The first line is 1.
+    pub(super) number: u64,
+    /// Its words from the command on, or why it has none.
+    pub(super) words: Result<Vec<String>, String>,
+    /// A character that looks like another one, for the error of a command that cannot be read.
+    pub(super) hint: Option<String>,
+}
+
+/// The lines that have a command.
+pub(super) fn split(text: &str) -> Vec<Line> {
+    let (mut lines, mut pending) = (Vec::new(), None);
+    for (line, number) in text.lines().zip(1..) {
+        let (first, mut joined) = pending.take().unwrap_or((number, String::new()));
+        // An editor does not show a blank after the backslash.
+        let line = line.trim_end();
+        match line.strip_suffix('\\') {
+            Some(start) if !ends_in_comment(&format!("{joined}{start}")) => {
+                joined.push_str(start);
+                pending = Some((first, joined));
+            }
+            _ => {
+                joined.push_str(line);
+                lines.push(Line { number: first, words: words(&joined), hint: lookalike(&joined) });
+            }
+        }
+    }
+    if let Some((number, _)) = pending {
+        let why = "the file ends after a backslash, so it may have been cut off".to_owned();
+        lines.push(Line { number, words: Err(why), hint: None });
+    }
+    lines.retain(|line| !line.words.as_ref().is_ok_and(Vec::is_empty));
+    lines
+}
+
+/// A backslash at the end of a comment continues nothing.
+fn ends_in_comment(text: &str) -> bool {
+    let words = shlex::split(text);
+    words.is_some() && words == shlex::split(&format!("{text} word"))
+}
+
+fn words(line: &str) -> Result<Vec<String>, String> {
+    let mut words = shlex::split(line).ok_or("a quote is not closed")?;
+    let count = words.len();
+    let is_program = |word: &str| word.rsplit('/').next() == Some("appliance");
+    for is_prefix in
+        [|word: &str| word == "$", |word: &str| word == "sudo", is_program, |word: &str| word == "ctl"]
+    {
+        if words.first().is_some_and(|first| is_prefix(first)) {
+            words.remove(0);
+        }
+    }
+    if words.is_empty() && count > 0 {
+        return Err("the line has no command".to_owned());
+    }
+    Ok(words)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(text: &str, expected: &[(u64, Result<&str, &str>)]) {
+        let found: Vec<_> = split(text)
+            .into_iter()
+            .map(|line| (line.number, line.words.map(|words| words.join("|"))))
+            .collect();
+        let found: Vec<_> =
+            found.iter().map(|(number, words)| (*number, words.as_deref().map_err(String::as_str))).collect();
+        assert_eq!(found, expected, "{text:?}");
+    }
+
+    #[test]
+    fn lines_are_read_as_in_a_shell() {
+        check("# hosts\n\n  allow 80 --comment 'a # b' # why\r\n", &[(3, Ok("allow|80|--comment|a # b"))]);
+        check(
+            "$ sudo /usr/bin/appliance ctl allow 80 \\ \r\n\t--to web1\nappliance deny 1",
+            &[(1, Ok("allow|80|--to|web1")), (3, Ok("deny|1"))],
+        );
+        check("# allow 80 \\\nallow 81 # c:\\\nallow 82", &[(2, Ok("allow|81")), (3, Ok("allow|82"))]);
+        check("allow --comment \"$HOME \\\n* x\"", &[(1, Ok("allow|--comment|$HOME * x"))]);
+    }
+
+    #[test]
+    fn broken_line_does_not_take_the_next_one_with_it() {
+        check(
+            "allow --comment it's\nallow 80\nsudo",
+            &[(1, Err("a quote is not closed")), (2, Ok("allow|80")), (3, Err("the line has no command"))],
+        );
+        check("allow 22 \\\n", &[(1, Err("the file ends after a backslash, so it may have been cut off"))]);
+    }
+}

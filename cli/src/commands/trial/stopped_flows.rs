@@ -1,0 +1,42 @@
+//! The flows that worked before the open trial, and that it denies.
+
+use std::time::Duration;
+
+use appliance_analysis::traffic::TrafficStatus;
+use serde_json::json;
+use tokio::time::timeout;
+
+use super::state::State;
+use crate::client::Client;
+use crate::commands::login_check::IMPACTS;
+use crate::environment::Environment;
+use crate::output::impact::{Impact, flow_count, flow_lines};
+use crate::response::decode;
+
+/// The hosts have three seconds for their answers.
+const TIME_LIMIT: Duration = Duration::from_secs(4);
+
+/// The search may use only this part of a trial, because the confirmation must still arrive.
+const PARTS_OF_TRIAL: u32 = 10;
+
+/// `None` if the node is older, or does not answer in time.
+pub(super) async fn find(client: &Client, trial: &State) -> Option<TrafficStatus> {
+    let (limit, spec) =
+        (TIME_LIMIT.min(trial.spec.duration() / PARTS_OF_TRIAL), json!({"spec": {"trial": trial.name}}));
+    let response = timeout(limit, client.create(IMPACTS, &spec)).await.ok()?.ok()?;
+    decode::<Impact>(&response["status"]).ok()?.flows
+}
+
+/// Prints a warning for each of the first flows, and returns whether there are any.
+pub(super) fn warn(env: &mut Environment, flows: Option<&TrafficStatus>) -> bool {
+    let Some(flows) = flows.filter(|flows| flow_count(flows) > 0) else { return false };
+    let count = match flow_count(flows) {
+        1 => "1 flow that worked before the trial is".to_owned(),
+        count => format!("{count} flows that worked before the trial are"),
+    };
+    env.console.warn(&format!("{count} denied now"));
+    for line in flow_lines(flows) {
+        env.console.warn(&format!("  {line}"));
+    }
+    true
+}

@@ -1,0 +1,74 @@
+//! What a command has changed, for `--json`.
+//!
+//! Each way to write notes its effect here: a Command, a transaction, a single object, a trial and the admin API. So a command needs
+//! no code of its own for the flag.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use appliance_resources::ResourceKey;
+use appliance_resources::command::{CommandStatus, CommandWarning, WarningReason};
+use serde::Serialize;
+
+use crate::output::summary::Effect;
+
+/// All clones share one record.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Outcome(Arc<Mutex<Record>>);
+
+/// The object that `--json` prints.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Record {
+    /// Whether something has changed or is on trial, or with a dry run would.
+    pub(crate) changed: bool,
+    pub(crate) difference: Vec<String>,
+    pub(crate) warnings: Vec<CommandWarning>,
+    /// That of the last change, or else the one that the node has read.
+    pub(crate) revision: Option<u64>,
+    /// The trial that is still open.
+    pub(crate) trial: Option<String>,
+    /// What the command prints without the flag.
+    pub(crate) output: String,
+    pub(crate) error: Option<String>,
+}
+
+impl Outcome {
+    pub(crate) fn record(&self) -> MutexGuard<'_, Record> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn of_command(&self, status: &CommandStatus) {
+        let mut record = self.record();
+        record.changed |= status.changed == Some(true);
+        record.difference.extend(status.difference.iter().cloned());
+        record.note_revision(status.revision);
+    }
+
+    pub(crate) fn of_object(&self, key: &ResourceKey, effect: Effect, revision: u64) {
+        let mut record = self.record();
+        record.note_revision(revision);
+        let sign = match effect {
+            Effect::Created => '+',
+            Effect::Configured => '~',
+            Effect::Deleted => '-',
+            _ => return,
+        };
+        record.changed = true;
+        record.difference.push(format!("{sign} {key}"));
+    }
+}
+
+impl Record {
+    /// 0 stands for an unknown revision.
+    pub(crate) fn note_revision(&mut self, revision: u64) {
+        if revision != 0 {
+            self.revision = self.revision.max(Some(revision));
+        }
+    }
+
+    /// A text keeps the reason with which it came first.
+    pub(crate) fn note_warning(&mut self, reason: WarningReason, message: &str) {
+        if self.warnings.iter().all(|known| known.message != message) {
+            self.warnings.push(CommandWarning { reason, message: message.to_owned() });
+        }
+    }
+}
