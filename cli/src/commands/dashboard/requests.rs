@@ -62,7 +62,7 @@ macro_rules! files {
     ($($name:literal),+) => { [$(($name, include_str!(concat!("page", $name)))),+] };
 }
 
-const FILES: [(&str, &str); 16] = files!(
+const FILES: [(&str, &str); 20] = files!(
     "/index.html",
     "/style.css",
     "/app.js",
@@ -71,10 +71,14 @@ const FILES: [(&str, &str); 16] = files!(
     "/format.js",
     "/flows.js",
     "/frame.js",
+    "/graph.js",
     "/ports.js",
     "/protocols.js",
+    "/rules.js",
+    "/verdicts.js",
     "/views/overview.js",
     "/views/hosts.js",
+    "/views/map.js",
     "/views/traffic.js",
     "/views/trace.js",
     "/views/policies.js",

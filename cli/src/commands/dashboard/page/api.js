@@ -1,7 +1,7 @@
 // The requests to `appliance ctl dashboard`, which forwards them to a node, and the types of the responses.
 
 /** @typedef {{kind: string, namespace?: string | null, name: string}} Reference */
-/** @typedef {{protection: string, gaps?: {message: string}[], policyMayBeOld?: boolean}} HostState */
+/** @typedef {{protection: string, gaps?: {kind: string, name?: string, message: string}[], trial?: string, policyMayBeOld?: boolean}} HostState */
 /**
  * @typedef {{name: string, id: string, role: string, leader: boolean, reachable: boolean, restricted: boolean, version?: string,
  *   enforcement?: string, enforcedRevision?: number, reportedMs?: number, lastContactMs?: number, certificateExpires?: string, hostState?: HostState}} Member
@@ -10,10 +10,10 @@
 /** @typedef {{metadata: {name: string, labels?: Record<string, string>}, spec: {node: string, interfaceName?: string}}} Endpoint */
 /** @typedef {{metadata: {name: string}, spec: {order?: number, defaultAction?: string}}} Tier */
 /** @typedef {Record<string, unknown>} Rule */
-/** @typedef {{verdict: string, tier?: string, policy?: Reference, rule?: number, check?: string}} Decision */
+/** @typedef {{verdict: string, tier?: string, policy?: Reference, rule?: number, check?: string, command?: string}} Decision */
 /**
  * @typedef {Decision & {host: string, direction: string, source: string, destination: string, protocol: number, port: number,
- *   count: number, open: number, perMinute: number[], firstSecondsAgo: number, lastSecondsAgo: number, answeredSecondsAgo?: number,
+ *   count: number, answered: number, open: number, perMinute: number[], firstSecondsAgo: number, lastSecondsAgo: number, answeredSecondsAgo?: number,
  *   allowedNow?: boolean, isScan: boolean, sourceName?: string, destinationName?: string, service?: string, remedy?: string}} Flow
  */
 /**
@@ -22,13 +22,13 @@
  */
 /** @typedef {{direction: string, number: number, rule: Rule, text?: string, unused: boolean, packets: number | null, lastSecondsAgo: number | null, watchedSeconds: number | null}} RuleUse */
 /**
- * @typedef {Reference & {tier: string, order: number | null, selector: string, selectorText?: string, revision: number, author: string | null,
+ * @typedef {Reference & {tier: string, order: number | null, selector: string, selectorText?: string, command?: string | null, revision: number, author: string | null,
  *   endpoints: number, hosts: number, silentHosts: string[], rules: RuleUse[]}} Policy
  */
 /** @typedef {{policies: Policy[], total: number, staged: number, tiers: Tier[]}} RuleUsage */
 /**
- * @typedef {{metadata: {name: string}, spec: {time: string, author: string, source?: string, reason?: string, action?: string,
- *   changes?: (Reference & {operation: string})[]}}} Revision
+ * @typedef {{metadata: {name: string}, spec: {time: string, author: string, person?: string, source?: string, reason?: string, action?: string,
+ *   commands?: string[], changes?: (Reference & {operation: string})[]}}} Revision
  */
 
 const KEY = 'secret';
@@ -105,7 +105,7 @@ export const traffic = (hosts, filter) => orError(query('traffics', { hosts, fil
  */
 export async function revisions(limit, token = '') {
   /** @type {{items: Revision[], metadata: {continue?: string}}} */
-  const list = await request(`/apis/appliance/v1/revisions?${new URLSearchParams({ limit: String(limit), continue: token, bans: 'none' })}`);
+  const list = await request(`/apis/appliance/v1/revisions?${new URLSearchParams({ limit: String(limit), continue: token, bans: 'none', commands: 'true' })}`);
   const isPolicy = (/** @type {Revision} */ { spec }) => spec.changes?.some(({ kind }) => !['Trial', 'NodeReport'].includes(kind));
   return { ...list, items: list.items.filter(isPolicy) };
 }

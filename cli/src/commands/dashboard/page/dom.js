@@ -5,7 +5,7 @@
 /** @typedef {{[name: string]: string | number | boolean | null | undefined | ((event: Event) => unknown)}} Attributes */
 
 const SVG = 'http://www.w3.org/2000/svg';
-const HANDLERS = /** @type {const} */ (['onclick', 'oninput', 'onchange', 'onsubmit']);
+const HANDLERS = /** @type {const} */ (['onclick', 'oninput', 'onchange', 'onsubmit', 'ontoggle']);
 const ICON_COLOURS = { ok: 't-ok', deny: 't-deny', trial: 't-trial', warn: 't-trial', staged: 't-staged', none: '', pass: '' };
 
 /** @typedef {keyof typeof ICON_COLOURS} Icon */
@@ -155,6 +155,13 @@ export function table(classes, caption, columns, ...bodies) {
  * @param {Content[]} content
  */
 export const sheet = (title, aside, ...content) => h('section.sheet', h('header', h('h2', [title]), [aside]), content);
+
+/**
+ * A value with its title, for a `dl`.
+ * @param {string} title
+ * @param {Content[]} value
+ */
+export const fact = (title, ...value) => h('', h('dt', title), h('dd', value));
 
 /**
  * One station on the path of a packet.

@@ -4,10 +4,13 @@
 
 import { code, h, link, row, svg, table } from './dom.js';
 import { CHECK, ago, decisionText, many, number, some } from './format.js';
-import { state } from './frame.js';
+import { actionButton, state } from './frame.js';
 import { PROTOCOLS, serviceText } from './protocols.js';
 
 export const DENIED = ['Deny', 'WouldDeny'];
+
+/** @type {Record<string, [import('./dom.js').Icon, string]>} */
+export const VERDICTS = { Allow: ['ok', 'Allowed'], Deny: ['deny', 'Denied'], WouldDeny: ['staged', 'Would be denied'] };
 
 /** @param {{protocol: number}} flow */
 const protocolOf = flow => PROTOCOLS[flow.protocol] ?? String(flow.protocol);
@@ -16,10 +19,21 @@ const protocolOf = flow => PROTOCOLS[flow.protocol] ?? String(flow.protocol);
 export const service = flow => serviceText(protocolOf(flow), flow.port);
 
 /**
+ * Whether a flow that was denied would pass now. A host that enforces no rules still drops the packets of blocked addresses.
+ * @param {Flow} flow
+ */
+export function passesNow({ verdict, allowedNow, host, check }) {
+  if (allowedNow) return true;
+  if (verdict !== 'Deny') return false;
+  const protection = state.cluster.members.find(member => member.name === host)?.hostState?.protection ?? '';
+  return protection === 'Disarmed' || (['Observed', 'Open'].includes(protection) && check !== CHECK.Blocked);
+}
+
+/**
  * Whether a change has stopped a flow that worked.
  * @param {Flow} flow
  */
-export const isBroken = flow => flow.verdict === 'Deny' && !flow.allowedNow && flow.answeredSecondsAgo !== undefined && flow.check !== CHECK.ConnectionTracking;
+export const isBroken = flow => flow.verdict === 'Deny' && !passesNow(flow) && flow.answeredSecondsAgo !== undefined && flow.check !== CHECK.ConnectionTracking;
 
 /**
  * The name of a host says all. That of a set does not say which of its addresses is meant.
@@ -37,7 +51,7 @@ export const ends = flow => [
 
 /** @param {Flow} flow */
 export function tag(flow) {
-  if (flow.allowedNow) return h('span.tag.t-ok', 'allowed now');
+  if (passesNow(flow)) return h('span.tag.t-ok', 'passes now');
   if (flow.verdict === 'WouldDeny') return h('span.tag.t-staged', 'would be denied');
   return isBroken(flow) && h('span.tag.t-trial', `worked until ${ago(Math.max(5, flow.answeredSecondsAgo ?? 0))}`);
 }
@@ -52,7 +66,24 @@ export function tracePath(flow) {
 }
 
 /** @param {Flow} flow */
-export const why = flow => link(tracePath(flow), { 'aria-label': `Why: ${flow.source} to ${flow.destination}, ${service(flow)}` }, 'Why');
+const flowText = flow => `${flow.source} to ${flow.destination}, ${service(flow)}`;
+
+/** @param {Flow} flow */
+export const why = flow => link(tracePath(flow), { 'aria-label': `Why: ${flowText(flow)}` }, 'Why');
+
+/**
+ * The button for a flow that one more rule admits. Other remedies remove a rule or a block, which can admit much more than this flow.
+ * @param {Flow} flow
+ */
+export function allowButton(flow) {
+  const command = flow.remedy;
+  if (!command?.startsWith('appliance ctl allow ') || command.split(' ').includes('--remove') || passesNow(flow)) return false;
+  const text = [h('p.remedy', 'This adds one rule:', code(command)), h('p', 'It is a trial of ten minutes, and reverts by itself unless you keep it.')];
+  return actionButton('Allow…', 'allow', { command }, { question: { title: 'Allow this flow?', text, answer: 'Allow on trial' }, description: flowText(flow) });
+}
+
+/** @param {Flow} flow */
+export const actions = flow => h('.do', allowButton(flow), why(flow));
 
 /**
  * One bar for each minute. The number beside it says the same for those who cannot see it.
@@ -76,7 +107,7 @@ export function deniedTable(caption, traffic) {
   if (flows.length === 0 && scans.count === 0) return [h('p.dim.lead', 'Nothing was denied in the last 15 minutes.'), missingHosts(traffic)];
   const rows = flows.map(flow => {
     const text = [ends(flow), ' ', h('span.nw', service(flow)), h('.dim', decisionText(flow), ' ', tag(flow))];
-    return row(h('td.num', number(flow.count)), spark(flow), text, why(flow));
+    return row(h('td.num', number(flow.count)), spark(flow), text, actions(flow));
   });
   const scanText = ['Scans', h('.dim', `From ${many(scans.addresses, 'address', 'addresses')}`)];
   const scanRow = scans.count > 0 && row(h('td.num', number(scans.count)), h('td.only-wide'), scanText, link(['traffic', 'scans'], 'Show'));

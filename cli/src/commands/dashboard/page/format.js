@@ -4,6 +4,8 @@
 
 /** The values of the API's enum `Check` that the page distinguishes. A source test compares them with the enum. */
 export const CHECK = Object.freeze({
+  Blocked: 'blocked',
+  Cluster: 'cluster',
   ConnectionTracking: 'connection tracking',
   End: 'end',
   EndOfTier: 'end of tier',
@@ -53,23 +55,31 @@ export const some = names => names.slice(0, 4).join(', ') + (names.length > 4 ? 
 export const ruleText = (text, rule) => text ?? JSON.stringify(rule);
 
 /**
- * `default › web › rule 1`.
+ * The command that has written the deciding rule, or else its place, such as `default › web › rule 1`.
  * @param {Omit<Decision, 'verdict'>} decision
  */
-export function decisionText({ tier, policy, rule, check }) {
+export function decisionText({ tier, policy, rule, check, command }) {
+  if (command) return check ? `${command} (${check})` : command;
+  if (check === CHECK.End || (check === CHECK.EndOfTier && tier === 'default')) return 'no rule allows it';
   const name = policy && [policy.namespace, policy.name].filter(Boolean).join('/');
-  return [tier, name, rule && `rule ${rule}`, check === CHECK.End ? 'no policy or profile' : check].filter(Boolean).join(' › ');
+  return [tier, name, rule && `rule ${rule}`, check].filter(Boolean).join(' › ');
 }
 
 /**
- * The reason of a change, or else its objects.
+ * The first command of a change. A node of an older version names only the objects.
  * @param {Revision} revision
  */
-export function summary({ spec: { reason, changes = [] } }) {
-  const objects = changes.filter(change => change.kind !== 'Trial');
-  if (reason || objects.length === 0) return reason ?? '';
-  return `${objects[0].operation} ${objects[0].name}${objects.length > 1 ? ` and ${objects.length - 1} more` : ''}`;
+export function summary({ spec: { commands = [], changes = [] } }) {
+  const objects = changes.filter(change => change.kind !== 'Trial').map(({ operation, name }) => `${operation} ${name}`);
+  if (commands.length === 0) return objects.length > 1 ? `${objects[0]} and ${number(objects.length - 1)} more` : (objects[0] ?? '');
+  return commands.length > 1 ? `${commands[0]}, …` : commands[0];
 }
+
+/**
+ * `ana as root`, if the kernel knows the person behind the user.
+ * @param {{author: string, person?: string}} spec
+ */
+export const who = ({ author, person }) => (person && person !== author ? `${person} as ${author}` : author);
 
 /**
  * One argument of a command that the user can paste into a shell. A link to the page can contain any text.

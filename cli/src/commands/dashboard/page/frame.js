@@ -4,10 +4,11 @@
 /** @import {Content, Icon} from './dom.js' */
 
 import { Refusal, query, request } from './api.js';
-import { button, byId, h, icon, link, update } from './dom.js';
-import { duration, time } from './format.js';
+import { button, byId, code, h, icon, link, update } from './dom.js';
+import { duration, time, who } from './format.js';
 
 /** @typedef {{name: string, author: string, reason: string, seconds: number, ends: number}} Trial */
+/** @typedef {{question?: {title: string, text: Content, answer: string}, description?: string, advice?: Content}} ActionOptions */
 
 /** After this time without a response, the page is marked as old. */
 const SILENCE_MS = 5000;
@@ -87,7 +88,7 @@ async function readTrial() {
   const { metadata, status } = await request(`/apis/appliance/v1/trials/${trial.name}?resourceVersion=0`);
   /** @type {Revision | undefined} */
   const start = await request(`/apis/appliance/v1/revisions/${metadata.resourceVersion}`).catch(() => undefined);
-  state.trial = { name: trial.name, author: status.startedBy, reason: start?.spec.reason ?? '', seconds: trial.secondsLeft, ends };
+  state.trial = { name: trial.name, author: who({ author: status.startedBy, person: start?.spec.person }), reason: start?.spec.reason ?? '', seconds: trial.secondsLeft, ends };
 }
 
 /**
@@ -100,9 +101,22 @@ function health({ reachable, hostState, reportedMs, lastContactMs }) {
   if (!reachable && silence) return { icon: 'none', text: `silent for ${duration(silence / 1000)}` };
   if (!reachable || !hostState) return PROTECTION.Unknown;
   const shown = PROTECTION[hostState.protection] ?? PROTECTION.Unknown;
-  if (!hostState.policyMayBeOld) return shown;
-  return { icon: shown.icon === 'ok' ? 'warn' : shown.icon, text: `${shown.text}, and its policy may be old` };
+  const text = hostState.trial && hostState.protection !== 'OnTrial' ? `${shown.text}, with a change on trial` : shown.text;
+  if (!hostState.policyMayBeOld) return { ...shown, text };
+  return { icon: shown.icon === 'ok' ? 'warn' : shown.icon, text: `${text}, and its policy may be old` };
 }
+
+/** @param {Member} member */
+export function roleText({ restricted, leader, role }) {
+  if (restricted) return 'restricted';
+  return leader ? 'leader' : role;
+}
+
+/**
+ * The labels that users have chosen.
+ * @param {{labels?: Record<string, string>}[]} endpoints
+ */
+export const ownLabels = endpoints => new Map(endpoints.flatMap(({ labels = {} }) => Object.entries(labels)).filter(([key]) => !key.startsWith('appliance/')));
 
 /** The members, those with problems first. */
 export function hosts() {
@@ -136,14 +150,14 @@ function say(text) {
 
 /**
  * @param {string} title
- * @param {string} text
+ * @param {Content} text
  * @param {[label: string, run: () => unknown]} [choice]
  */
 function showDialog(title, text, choice) {
   const dialog = /** @type {HTMLDialogElement} */ (byId('dialog'));
   const close = button(choice ? 'Cancel' : 'Close', () => dialog.close());
   const choose = choice && button(choice[0], () => (dialog.close(), choice[1]()));
-  dialog.replaceChildren(h('h2', { id: 'dialog-title' }, title), h('p', text), h('.acts', close, choose));
+  dialog.replaceChildren(h('h2', { id: 'dialog-title' }, title), h('', [text]), h('.acts', close, choose));
   dialog.showModal();
 }
 
@@ -151,20 +165,21 @@ function showDialog(title, text, choice) {
  * A button that runs a command of `ctl`.
  * @param {string} label
  * @param {string} action
- * @param {{name: string, namespace?: string | null}} target
- * @param {string} [question] Asked before.
+ * @param {{name: string, namespace?: string | null} | {command: string}} target
+ * @param {ActionOptions} [options] The question comes before the command, and the advice after its failure. The description is for screen readers.
  */
-export function actionButton(label, action, target, question) {
+export function actionButton(label, action, target, { question, description, advice } = {}) {
   const run = async () => {
     /** @type {{done: boolean, text: string}} */
     const { done, text } = await request(`/actions/${action}`, target).catch(error => ({ done: false, text: error.message }));
     if (done) say(text.split('\n')[0]);
-    else showDialog('That did not work', text);
+    else showDialog('That did not work', [h('p', text), advice]);
     await readState();
     state.refresh();
   };
-  const ask = () => showDialog(`${label.replace('…', '')} ${target.name}?`, question ?? '', [label.replace('…', ''), run]);
-  return button(label, question ? ask : run, obstacle() !== '');
+  const element = button(label, question ? () => showDialog(question.title, question.text, [question.answer, run]) : run, obstacle() !== '');
+  if (description) element.setAttribute('aria-label', `${label} ${description}`);
+  return element;
 }
 
 /** @returns {Content} */
@@ -193,9 +208,17 @@ function trialNotice({ name, author, reason }, left) {
       '.acts',
       link(['changes', name], 'Review'),
       actionButton('Revert now', 'revert', { name }),
-      actionButton('Keep…', 'keep', { name }, 'The change is then stored, and does not end by itself. “Review” shows what it denies.'),
+      keepButton(name),
     ),
   );
+}
+
+/** @param {string} name */
+function keepButton(name) {
+  const text = h('p', 'The change is then stored, and does not end by itself. “Review” shows what it denies.');
+  // A page behind an SSH tunnel is older than each trial that it starts, so it cannot prove that a login still works.
+  const advice = h('p.remedy', 'To keep the change after a new login, open another SSH connection to a host, and run:', code(`sudo appliance ctl trial confirm ${name}`));
+  return actionButton('Keep…', 'keep', { name }, { question: { title: `Keep ${name}?`, text, answer: 'Keep' }, advice });
 }
 
 /** Draws the notices and the bottom line. It runs each second, so a page that has stopped does not look healthy. */

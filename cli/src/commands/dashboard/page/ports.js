@@ -1,41 +1,49 @@
 // The ports and protocols of a host, to whom they are open, and what the host forwards. The node has decided all of it.
 
-import { code, h, row, sheet, table } from './dom.js';
-import { service as name } from './flows.js';
+import { code, h, icon, row, sheet, table } from './dom.js';
+import { some } from './format.js';
+import { portText } from './protocols.js';
 
 /** @typedef {{interface: string, partly?: boolean}} Opening */
-/** @typedef {{protocol: number, port: number, process?: string, publishedAs?: number, forwardedAt?: string, isOpen: boolean, audience?: string, openOn?: Opening[], cannotSend?: boolean}} Service */
-/** @typedef {{ipVersions: number[], isClosed: boolean, guestBridges: string[]}} Forwarding */
-/** @typedef {{answered: boolean, services: Service[], protocols?: Service[], forwarding?: Forwarding, natAddresses?: string[], relay?: string, namedBehindNat?: string[]}} Exposure */
+/** @typedef {{protocol: number, port: number, process?: string, publishedAs?: number, forwardedAt?: string, redirectedTo?: number, isOpen: boolean, isOpenByGap?: boolean, audience?: string, openOn?: Opening[], cannotSend?: boolean}} Service */
+/** @typedef {{ipVersions: number[], isClosed: boolean, guestBridges: string[], paths?: {from: string, to: string, isOpen: boolean, partly?: boolean}[]}} Forwarding */
+/** @typedef {{answered: boolean, services: Service[], protocols?: Service[], forwarding?: Forwarding, clusterPorts: number[]}} Ports */
 
 const TITLE = 'Listening';
 
-/** @param {Exposure} exposure */
-export function portsSheet({ services, protocols = [], forwarding }) {
-  const rows = [...services, ...protocols].map(service => row(code(name(service)), user(service), audience(service) + (service.cannotSend ? '; cannot send' : '')));
-  return sheet(TITLE, forwarding && h('span.dim', forwardingText(forwarding)), table('', TITLE, ['Port', 'Used by', 'Open to'], rows));
+/** @param {Ports} ports */
+export function portsSheet({ services, protocols = [], forwarding, clusterPorts }) {
+  const rows = [...services, ...protocols].map(service =>
+    row(
+      code(portText(service)),
+      clusterPorts.includes(service.port) && service.protocol === 6 ? 'the cluster' : user(service),
+      h('.ico', icon(service.isOpen ? 'ok' : 'deny'), h('span', service.isOpen ? `open to ${audience(service)}` : 'closed', service.isOpenByGap && ', until the problems are solved', service.cannotSend && '; cannot send')),
+    ),
+  );
+  return sheet(TITLE, forwarding && h('span.dim', forwardingText(forwarding)), table('.dense', TITLE, ['Port', 'Used by', 'State'], rows));
 }
 
 /** @param {Service} service */
-function user({ process, publishedAs, forwardedAt }) {
+function user({ process, publishedAs, forwardedAt, redirectedTo }) {
   if (forwardedAt) return `published at ${forwardedAt}`;
+  if (redirectedTo) return `redirected to ${redirectedTo}`;
   return publishedAs ? 'published' : (process ?? '');
 }
 
 /** @param {Service} service */
-function audience({ isOpen, audience, openOn = [] }) {
-  if (!isOpen) return 'nobody';
+function audience({ audience, openOn = [] }) {
   // An older node does not say to whom.
   if (!audience) return 'some or all clients';
   const interfaces = [...new Set(openOn.map(open => open.interface))].join(', ');
-  const some = openOn.every(open => open.partly) ? ', some clients' : '';
-  if (audience === 'guests') return `only guests on ${interfaces}${some}`;
-  return audience === 'interfaces' ? `only ${interfaces}${some}` : `outside${some}`;
+  const clients = openOn.every(open => open.partly) ? 'some clients' : 'all clients';
+  if (audience === 'guests') return `${clients} among the guests on ${interfaces}`;
+  return audience === 'interfaces' ? `${clients} on ${interfaces}` : clients;
 }
 
 /** @param {Forwarding} forwarding */
-function forwardingText({ ipVersions, isClosed, guestBridges }) {
-  const state = isClosed ? 'closed' : 'open';
-  const guests = guestBridges.length > 0 ? `; guests on ${guestBridges.join(', ')}` : '';
+function forwardingText({ ipVersions, isClosed, guestBridges, paths = [] }) {
+  const exceptions = [...new Set(paths.filter(path => path.partly || path.isOpen === isClosed).map(({ from, to }) => `${from} to ${to}`))];
+  const state = (isClosed ? 'closed' : 'open') + (exceptions.length > 0 ? `, except ${some(exceptions)}` : '');
+  const guests = guestBridges.length > 0 ? `; guests on ${some(guestBridges)}` : '';
   return `Forwarding is ${ipVersions.length > 0 ? state : 'off'}${guests}`;
 }

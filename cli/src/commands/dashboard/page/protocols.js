@@ -12,3 +12,13 @@ export function serviceText(protocol, port) {
   if (WITH_PORTS.includes(protocol)) return `${protocol} ${port}`;
   return protocol.startsWith('ICMP') ? `${protocol} type ${port}` : protocol;
 }
+
+/**
+ * `443/tcp` or `gre`, as `allow` takes it.
+ * @param {{protocol: number, port: number}} service
+ */
+export function portText({ protocol, port }) {
+  const name = PROTOCOLS[protocol];
+  if (!name) return `protocol ${protocol}`;
+  return WITH_PORTS.includes(name) ? `${port}/${name.toLowerCase()}` : name.toLowerCase();
+}

@@ -1,19 +1,20 @@
 // The open trial and the history. Each change shows its difference, and what it or its undoing does.
 
-/** @import {Revision} from '../api.js' */
+/** @import {Revision, Traffic} from '../api.js' */
 /** @import {Page} from '../app.js' */
 /** @import {Content, Icon} from '../dom.js' */
+/** @import {VerdictChange} from '../verdicts.js' */
 
-import { orError, query, request, revisions, traffic } from '../api.js';
-import { address, button, code, h, icon, link } from '../dom.js';
-import { isBroken } from '../flows.js';
-import { many, some, summary, time } from '../format.js';
+import { orError, query, request, revisions } from '../api.js';
+import { address, button, code, h, icon } from '../dom.js';
+import { ends, missingHosts, service, why } from '../flows.js';
+import { many, some, summary, time, who } from '../format.js';
 import { actionButton, obstacle, state } from '../frame.js';
+import { verdictTexts } from '../verdicts.js';
 
-/** @typedef {{differences: {object: string, lines: string[], moreLines: number}[], moreObjects: number, impact: {objects: object[], delete: object[]}}} Change */
-/** @typedef {{verdict: string, direction: string, endpoints: string[], protocols: string[], ports: string[], from: string[], to: string[]}} VerdictChange */
+/** @typedef {{differences: {object: string, lines: string[], moreLines: number}[], moreObjects: number, commands?: string[], impact: {objects: object[], delete: object[]}}} Change */
 /**
- * @typedef {{rules: {endpoints: string[], verdicts: VerdictChange[]}, tests: {test: string, case: number}[] | null,
+ * @typedef {{rules: {endpoints: string[], verdicts: VerdictChange[]}, tests: {test: string, case: number}[] | null, flows?: Traffic,
  *   connections: {unknown: {node: string}[], nodes: {count: number, examples: {from: string, to: string, yours: boolean}[]}[]}}} Impact
  */
 
@@ -33,12 +34,12 @@ let last;
 export async function changes(id) {
   const [history, { trial }] = [await revisions(PAGE, older.at(-1)), state];
   const current = id && (/^\d+$/.test(id) || id === trial?.name) ? id : (trial?.name ?? history.items[0]?.metadata.name);
-  /** @type {(name: string, title: string, tag: Content, author: string, when: string) => Content} */
+  /** @type {(name: string, title: Content, tag: Content, author: string, when: string) => Content} */
   const item = (name, title, tag, author, when) =>
     h(
       'a',
       { href: address(['changes', name]), 'aria-current': name === current && 'page' },
-      h('span.r', h('span', title || h('span.dim', 'no reason given')), [tag]),
+      h('span.r', h('span', [title]), [tag]),
       h('span.r.dim', h('span', code(label(name)), ` ${author}`), h('span.nw', when)),
     );
   const next = history.metadata.continue;
@@ -46,9 +47,9 @@ export async function changes(id) {
     'nav.pick',
     { 'aria-label': 'Changes' },
     !id && h('h1.hide', { tabindex: -1 }, 'Changes'),
-    trial && [h('h2', 'Not final'), item(trial.name, trial.reason, h('span', h('span.tag.t-trial', 'on trial')), trial.author, '')],
+    trial && [h('h2', 'Not final'), item(trial.name, h('span.clamp', trial.reason || 'A change on trial'), h('span', h('span.tag.t-trial', 'on trial')), trial.author, '')],
     h('h2', 'History, newest first'),
-    history.items.map(revision => item(revision.metadata.name, summary(revision), null, revision.spec.author, time(new Date(revision.spec.time)))),
+    history.items.map(revision => item(revision.metadata.name, [code(summary(revision)), h('span.clamp', revision.spec.reason)], null, who(revision.spec), time(new Date(revision.spec.time)))),
     (next || older.length > 0) &&
       h('.pages', button('Newer', () => (older.pop(), state.refresh()), older.length === 0), button('Older', () => (older.push(next ?? ''), state.refresh()), !next)),
   );
@@ -71,14 +72,25 @@ async function describe(id, heading) {
   const [change, revision] = await Promise.all([request(`/changes/${id}`), trial ? undefined : request(`/apis/appliance/v1/revisions/${id}`)]);
   const [isPolicy, key] = [change.impact.objects.length + change.impact.delete.length > 0, `${id} ${state.cluster.revision} ${state.cluster.quorum}`];
   if (isPolicy && last?.key !== key) last = { key, impact: orError(query('impacts', change.impact)) };
-  const [impact, denied] = await Promise.all([isPolicy && last?.impact, trial && traffic([], { verdicts: ['Deny'], limit: 100 })]);
-  const broken = denied && !(denied instanceof Error) ? denied.flows.filter(isBroken).length : undefined;
-  const origin = revision ? `${revision.spec.author}, ${time(new Date(revision.spec.time))}` : trial?.author;
+  /** @type {Promise<{flows: Traffic} | Error> | undefined} */
+  const ofTrial = trial && orError(query('impacts', { trial: id }));
+  const [impact, stopped] = await Promise.all([isPolicy && last?.impact, ofTrial]);
+  const origin = revision ? `${who(revision.spec)}, ${time(new Date(revision.spec.time))}` : trial?.author;
+  const commands = revision?.spec.commands ?? change.commands ?? [];
+  const [reason, title] = revision ? [revision.spec.reason, code(summary(revision))] : [trial?.reason, commands.length === 1 ? code(commands[0]) : 'A change on trial'];
+  const differences = h('ul.diff', change.differences.map(difference), change.moreObjects > 0 && line('.head', '', `and ${many(change.moreObjects, 'more object')}`));
+  // Only the objects show what a manifest has changed.
+  const hasManifest = commands.length === 0 || commands.some(command => /^(apply|delete) /.test(command));
   return [
-    h(heading, { tabindex: -1 }, (revision ? summary(revision) : trial?.reason) || 'A change on trial'),
+    h(heading, { tabindex: -1 }, title),
     h('p.dim', code(label(id)), `, ${origin}`),
-    h('ul.diff', change.differences.map(difference), change.moreObjects > 0 && line('.head', '', `and ${many(change.moreObjects, 'more object')}`)),
-    impact && [h('h2', trial ? 'What it does' : 'What undoing it would do'), impact instanceof Error ? h('p.dim.remedy', impact.message) : effects(impact, broken)],
+    reason && h('p.lead', reason),
+    commands.length > 1 && h('ul.diff', commands.map(command => line('', h('span.dim', { 'aria-hidden': 'true' }, '$'), command))),
+    hasManifest ? differences : h('details.objects', h('summary', 'The changed objects as YAML'), differences),
+    impact && [
+      h('h2', trial ? 'What it does' : 'What undoing it would do'),
+      impact instanceof Error ? h('p.dim.remedy', impact.message) : effects(impact, stopped && !(stopped instanceof Error) ? stopped.flows : impact.flows, trial ? 'stops' : 'would stop'),
+    ],
     revision &&
       h(
         '.acts',
@@ -108,28 +120,32 @@ function difference({ object, lines, moreLines }) {
 
 /**
  * @param {Impact} impact
- * @param {number} [broken] The flows that have worked, and are denied now.
+ * @param {Traffic | undefined} stopped The flows of the last hour that the change denies. An older node does not know them.
+ * @param {string} verb
  */
-function effects({ rules, connections, tests }, broken) {
+function effects({ rules, connections, tests }, stopped, verb) {
   /** @type {(name: Icon, title: string, ...text: Content[]) => Content} */
   const effect = (name, title, ...text) => [h('dt', icon(name), title), h('dd', text)];
-  const list = (/** @type {Content[]} */ items) => h('ul', items.slice(0, LISTED_MAX).map(item => h('li', [item])));
+  const list = (/** @type {Content[]} */ items) => h('ul', items.slice(0, LISTED_MAX).map(item => h('li', [item])), items.length > LISTED_MAX && h('li.dim', `and ${items.length - LISTED_MAX} more`));
+  const flows = stopped ? stopped.flows.length + stopped.moreFlows : 0;
   const examples = connections.nodes.flatMap(node => node.examples);
   const count = connections.nodes.reduce((sum, node) => sum + node.count, 0);
   const yours = examples.some(example => example.yours) ? h('b.t-deny', 'Your own login is among them.') : 'Your own is not affected.';
   const unknown = connections.unknown.length > 0 && ` No answer from ${some(connections.unknown.map(({ node }) => node))}.`;
-  const verdictText = (/** @type {VerdictChange} */ { verdict, direction, protocols, ports, from, to }) =>
-    [verdict, direction.toLowerCase(), some(protocols), some(ports), from.length > 0 && `from ${some(from)}`, to.length > 0 && `to ${some(to)}`].filter(Boolean).join(' ');
   return h(
     'dl.effect',
     rules.verdicts.length === 0
-      ? effect('ok', 'Verdicts', 'None changes.')
-      : effect(rules.verdicts[0].verdict === 'Deny' ? 'warn' : 'ok', 'Verdicts', `At ${some(rules.endpoints)}:`, list(rules.verdicts.map(change => code(verdictText(change))))),
+      ? effect('ok', 'Ports', 'None opens or closes.')
+      : effect(rules.verdicts[0].verdict === 'Deny' ? 'warn' : 'ok', 'Ports', list(verdictTexts(rules.verdicts, hostsByEndpoint()))),
     count === 0
       ? effect(unknown ? 'none' : 'ok', 'Open connections', 'None is affected.', unknown)
       : effect('warn', 'Open connections', `${count} could not be opened again, and last until one end closes. `, yours, unknown, list(examples.map(({ from, to }) => code(`${from} → ${to}`)))),
-    broken !== undefined &&
-      (broken === 0 ? effect('ok', 'Traffic', 'No flow that has worked is denied.') : effect('warn', 'Traffic', `${many(broken, 'flow')} worked before, and not now. `, link(['traffic'], 'Show'))),
+    stopped &&
+      (flows === 0
+        ? effect(missingHosts(stopped) ? 'none' : 'ok', 'Traffic', `It ${verb} no flow of the last hour.`, missingHosts(stopped))
+        : effect('warn', 'Traffic', `It ${verb} ${many(flows, 'flow')} that worked in the last hour.`, list(stopped.flows.map(flow => [ends(flow), ` ${service(flow)} `, why(flow)])), missingHosts(stopped))),
     tests?.length ? effect('deny', 'Policy tests', list(tests.map(failed => [code(failed.test), ` case ${failed.case} fails`]))) : effect(tests ? 'ok' : 'none', 'Policy tests', tests ? 'None breaks.' : 'Not known.'),
   );
 }
+
+const hostsByEndpoint = () => new Map([...state.endpoints.values()].flat().map(({ metadata, spec }) => [metadata.name, spec.node]));

@@ -1,31 +1,37 @@
-// The list of hosts, and for one of them what it denies, to whom its ports are open, and which policies a packet meets.
+// The list of hosts, and for one of them what `ctl status` shows, what it has denied, and on request its tiers.
 
 /** @import {Reference} from '../api.js' */
 /** @import {Page} from '../app.js' */
 /** @import {Content} from '../dom.js' */
-/** @import {Exposure} from '../ports.js' */
+/** @import {Exposures, HostExposure} from '../rules.js' */
 
 import { orError, query, request, traffic } from '../api.js';
-import { address, code, h, icon, link, pages, search, sheet, station } from '../dom.js';
+import { address, code, fact, h, icon, link, pages, search, sheet, station } from '../dom.js';
 import { DENIED, deniedTable } from '../flows.js';
 import { ago, duration, many } from '../format.js';
-import { hosts, state } from '../frame.js';
+import { hosts, ownLabels, roleText, state } from '../frame.js';
 import { portsSheet } from '../ports.js';
+import { listsSheet, rulesSheets } from '../rules.js';
 
 /** @typedef {Reference & {interfaces?: string[], reason?: string, ingressPolicies?: string[], egressPolicies?: string[], unlistedPolicies?: number, profiles?: string[]}} EndpointReport */
 /** @typedef {{message?: string, endpoints?: EndpointReport[], settings?: {name: string, value: string}[], drift?: {lastRepair?: string, lastChange?: string}}} Report */
 /** @typedef {{name: string, policies: Reference[], morePolicies: number}} ListedTier */
 /** @typedef {{reached: ListedTier[], denyingTier?: string, afterPass: ListedTier[], isObserved: boolean}} TierOrder */
 /** @typedef {{endpoint: Reference, ingress: TierOrder, egress: TierOrder}} EndpointTiers */
+/** @typedef {Exposures & {hosts: {tiers?: EndpointTiers[]}[]}} WithTiers */
 
 const PAGE = 100;
 /** The endpoints of a host, and the policies of a report, that are drawn. */
 const DRAWN_MAX = 20;
+const ADDRESSES_MAX = 6;
 
 /** Only their host has the policies of this tier, so they have no page. */
 const LOCAL_TIER = 'ctl-local';
 
 const list = { text: '', offset: 0 };
+
+/** The tiers need a second query to the host, so they are read only while they are open. */
+let showsTiers = false;
 
 /**
  * @param {string} [name]
@@ -37,7 +43,7 @@ export async function hostsView(name) {
   const found = all.filter(known => known.name.includes(list.text.trim().toLowerCase()));
   const change = (/** @type {Partial<typeof list>} */ values) => (Object.assign(list, values), state.refresh());
   const item = (/** @type {typeof host} */ known) =>
-    h('a', { href: address(['hosts', known.name]), 'aria-current': known === host && 'page' }, h('.ico', icon(known.icon), code(known.name)), h('.dim.in', `${known.role}, ${known.text}`));
+    h('a', { href: address(['hosts', known.name]), 'aria-current': known === host && 'page' }, h('.ico', icon(known.icon), code(known.name)), h('.dim.in', `${roleText(known)}, ${known.text}`));
   const picker = h(
     'nav.pick',
     { 'aria-label': 'Hosts' },
@@ -57,44 +63,82 @@ export async function hostsView(name) {
 async function describe(host) {
   /** @type {Promise<{status: Report}>} */
   const reported = request(`/apis/appliance/v1/nodereports/${host.name}`);
-  const [answer, exposure, denied] = await Promise.all([orError(reported), host.reachable ? readExposure(host.name) : undefined, host.reachable && traffic([host.name], { verdicts: DENIED, limit: 8 })]);
+  /** @type {(tiers: boolean) => Promise<WithTiers | Error>} */
+  const ask = tiers => orError(query('exposures', { hosts: [host.name], tiers }));
+  const [answer, exposures, withTiers, denied] = await Promise.all([orError(reported), ask(false), showsTiers && ask(true), host.reachable && traffic([host.name], { verdicts: DENIED, limit: 8 })]);
   const report = answer instanceof Error ? { message: `Its report is not known: ${answer.message}` } : answer.status;
-  const fact = (/** @type {string} */ title, /** @type {string} */ value) => h('', h('dt', title), h('dd', value));
-  const expires = host.certificateExpires && (Date.parse(host.certificateExpires) - Date.now()) / 1000;
+  const exposure = exposures instanceof Error ? undefined : exposures.hosts[0];
   const keeps = host.icon === 'none' ? 'A host keeps its last policy without the cluster.' : (report.message ?? '');
   return [
     h('p', icon(host.icon), ` It is ${host.text}. ${keeps}`),
-    host.hostState?.gaps?.map(gap => h('p.callout', `Problem: ${gap.message}`)),
-    h(
-      'dl.facts',
-      fact('In the cluster', `${host.leader ? 'leader' : host.role}${host.restricted ? ', restricted' : ''}`),
-      exposure?.natAddresses && fact('Behind NAT, seen as', exposure.natAddresses.join(', ')),
-      exposure?.relay && fact('Connects through', exposure.relay),
-      fact('Last report', typeof host.reportedMs === 'number' ? ago(host.reportedMs / 1000) : 'none'),
-      fact('Enforces', host.enforcedRevision ? `r${host.enforcedRevision}` : 'not known'),
-      fact('Certificate', expires ? `valid for ${duration(Math.max(0, expires))}` : 'not known'),
-      fact('Version', host.version ?? 'not known'),
-    ),
-    exposure?.namedBehindNat &&
-      h('p.callout', `Rules name hosts behind NAT: ${exposure.namedBehindNat.slice(0, DRAWN_MAX).join(', ')}. They match only private addresses, which strangers can have too. Use `, code('site-of:'), ', and behind a relay the address of the site.'),
-    report.drift?.lastChange && h('p.callout', `Another program has changed the rules, and they were restored at ${report.drift.lastRepair}: ${report.drift.lastChange}`),
+    facts(host, exposure),
+    notes(host, exposure, report).map(note => h('p.callout', [note])),
     h(
       '.stack',
-      denied && sheet('Denied here now', link(['traffic'], 'All traffic'), deniedTable('Denied here now', denied)),
+      exposures instanceof Error ? h('p.dim', `Its rules are not known: ${exposures.message}`) : rulesSheets(exposures),
       exposure?.answered && portsSheet(exposure),
-      report.endpoints?.slice(0, DRAWN_MAX).map(endpoint => endpointSheet(host.name, endpoint, report, exposure?.tiers ?? [])),
+      denied && sheet('Denied here in the last 15 minutes', link(['traffic'], 'All traffic'), deniedTable('Denied flows', denied)),
+      !(exposures instanceof Error) && listsSheet(exposures),
+      tiersDetail(host.name, report, withTiers),
     ),
   ];
 }
 
 /**
- * The ports of a host, and the tiers of its endpoints. An older node refuses the query.
- * @param {string} host
+ * @param {ReturnType<typeof hosts>[number]} host
+ * @param {HostExposure | undefined} exposure
  */
-async function readExposure(host) {
-  /** @type {{hosts: (Exposure & {tiers?: EndpointTiers[]})[]} | Error} */
-  const answer = await orError(query('exposures', { hosts: [host], tiers: true }));
-  return answer instanceof Error ? undefined : answer.hosts[0];
+function facts(host, exposure) {
+  const expires = host.certificateExpires && (Date.parse(host.certificateExpires) - Date.now()) / 1000;
+  const addresses = Object.entries(exposure?.addresses ?? {}).flatMap(([name, all]) => all.map(own => h('', code(own), h('span.dim', ` ${name}`))));
+  const labels = [...ownLabels(exposure?.endpoints ?? [])].map(label => h('', code(label.join('='))));
+  return h(
+    'dl.facts',
+    fact('Addresses', addresses.length > 0 ? addresses.slice(0, ADDRESSES_MAX) : 'not known', addresses.length > ADDRESSES_MAX && h('.dim', `and ${addresses.length - ADDRESSES_MAX} more`)),
+    exposure && fact('Labels', labels.length > 0 ? labels : 'none'),
+    exposure?.natAddresses && fact('Behind NAT, seen as', exposure.natAddresses.join(', ')),
+    exposure?.relay && fact('Connects through', exposure.relay),
+    fact('In the cluster', roleText(host)),
+    fact('Enforces', host.enforcedRevision ? `r${host.enforcedRevision}` : 'not known', typeof host.reportedMs === 'number' && h('.dim', `reported ${ago(host.reportedMs / 1000)}`)),
+    fact('Version', host.version ?? 'not known', expires ? h('.dim', `certificate valid for ${duration(Math.max(0, expires))}`) : null),
+  );
+}
+
+/**
+ * @param {ReturnType<typeof hosts>[number]} host
+ * @param {HostExposure | undefined} exposure
+ * @param {Report} report
+ * @returns {Content[]}
+ */
+function notes(host, exposure, { drift }) {
+  const problems = new Set([...(exposure?.problems ?? []), ...(host.hostState?.gaps ?? []).map(gap => gap.message)]);
+  return [
+    ...[...problems].map(problem => `Problem: ${problem}`),
+    exposure?.expiredTrial && `Problem: the trial ${exposure.expiredTrial} of its last protection has ended without a confirmation.`,
+    exposure?.otherFirewalls && `Another firewall can drop what is open here: ${exposure.otherFirewalls.join(', ')}.`,
+    exposure?.namedBehindNat && [
+      `Rules name hosts behind NAT: ${exposure.namedBehindNat.slice(0, DRAWN_MAX).join(', ')}. They match only private addresses, which strangers can have too. Use `,
+      code('site-of:'),
+      ', and behind a relay the address of the site.',
+    ],
+    drift?.lastChange && `Another program has changed the rules, and they were restored at ${drift.lastRepair}: ${drift.lastChange}`,
+  ].filter(Boolean);
+}
+
+/**
+ * @param {string} host
+ * @param {Report} report
+ * @param {WithTiers | Error | false} answer
+ */
+function tiersDetail(host, report, answer) {
+  const ontoggle = (/** @type {Event} */ event) => {
+    const { open } = /** @type {HTMLDetailsElement} */ (event.target);
+    if (open === showsTiers) return;
+    showsTiers = open;
+    state.refresh();
+  };
+  const sheets = answer && report.endpoints?.slice(0, DRAWN_MAX).map(endpoint => endpointSheet(host, endpoint, report, answer instanceof Error ? [] : (answer.hosts[0].tiers ?? [])));
+  return Boolean(report.endpoints?.length) && h('details', { open: showsTiers, ontoggle }, h('summary', 'Endpoints, tiers and policies'), h('.stack', sheets));
 }
 
 /**
@@ -104,7 +148,7 @@ async function readExposure(host) {
  * @param {EndpointTiers[]} tiers
  */
 function endpointSheet(host, endpoint, report, tiers) {
-  const labels = Object.entries(state.endpoints.get(host)?.find(stored => stored.metadata.name === endpoint.name)?.metadata.labels ?? {});
+  const labels = ownLabels([state.endpoints.get(host)?.find(stored => stored.metadata.name === endpoint.name)?.metadata ?? {}]);
   const interfaces = endpoint.interfaces?.map(name => (name === '*' ? 'all interfaces' : name)).join(', ') || 'no interface';
   const failsafes = (/** @type {string} */ name) => report.settings?.find(setting => setting.name === name)?.value.replaceAll(':', ' ').replaceAll(',', ', ') || 'none';
   const id = (/** @type {Reference} */ { kind, namespace, name }) => `${kind}/${namespace ?? ''}/${name}`;
@@ -113,7 +157,7 @@ function endpointSheet(host, endpoint, report, tiers) {
   const profiles = endpoint.profiles ?? [];
   return sheet(
     [code(interfaces), ' ', h('code.dim', endpoint.name)],
-    h('span.dim', labels.filter(([key]) => !key.startsWith('appliance/')).map(label => label.join('=')).join(', ')),
+    h('span.dim', [...labels].map(label => label.join('=')).join(', ')),
     endpoint.reason && h('p.callout', endpoint.reason),
     h(
       '.halves',
@@ -138,7 +182,7 @@ function path(failsafes, { reached, denyingTier, afterPass, isObserved }, profil
   const end = isObserved ? 'Everything else would be denied, but is only observed' : 'Everything else is denied';
   return h(
     'ol.path',
-    station('', 'pass', h('h3', 'Failsafe ports, always open'), h('p.dim', failsafes)),
+    station('', 'pass', h('h3', 'Failsafe ports, and those of the cluster'), h('p.dim', failsafes)),
     reached.map(tier => station('', 'pass', content(tier), (!denyingTier || tier !== reached.at(-1)) && h('p.dim', 'Other packets go on'))),
     !denyingTier && profiles.length > 0 && station('', 'pass', h('h3', 'Profiles'), h('p', code(profiles.join(', ')))),
     station('.stop', isObserved ? 'staged' : 'deny', h('h3', end), reached.length === 0 && h('p.dim', 'No policy selects this direction.')),

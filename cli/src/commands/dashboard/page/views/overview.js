@@ -7,8 +7,8 @@
 import { orError, query, revisions, traffic } from '../api.js';
 import { code, h, icon, link, row, sheet, table } from '../dom.js';
 import { DENIED, deniedTable, ends, isBroken, service, why } from '../flows.js';
-import { ago, many, number, summary, time } from '../format.js';
-import { hosts, state, voters } from '../frame.js';
+import { ago, many, number, summary, time, who } from '../format.js';
+import { hosts, roleText, state, voters } from '../frame.js';
 
 const ROWS = 8;
 const UNUSED_DAYS = 30;
@@ -26,7 +26,7 @@ export async function overview() {
     h(
       '.two',
       sheet('Hosts', link(['hosts'], 'All hosts'), hostsTable()),
-      sheet('Denied now', link(['traffic'], 'All traffic'), deniedTable('Denied now, new ones first', denied)),
+      sheet('Denied in the last 15 minutes', link(['traffic'], 'All traffic'), deniedTable('Denied flows, new ones first', denied)),
       sheet('Last changes', link(['changes'], 'History'), changes),
       findings(unused),
     ),
@@ -68,7 +68,7 @@ function clusterAnswer() {
 function trafficAnswer(denied) {
   if (denied instanceof Error) return answer('none', 'The traffic is not known', denied.message);
   const broken = denied.flows.filter(isBroken);
-  if (broken.length === 0) return answer('ok', 'No change has broken a flow', `${many(denied.denied, 'packet')} denied in the last 15 minutes. None belongs to a flow that has worked.`);
+  if (broken.length === 0) return answer('ok', 'No change has broken a flow', `${many(denied.denied, 'packet')} denied in the last 15 minutes. No flow that has worked is denied now.`);
   return answer('warn', `${many(broken.length, 'flow')} stopped working`, ends(broken[0]), ` ${service(broken[0])} was answered before, and is denied now. `, why(broken[0]));
 }
 
@@ -77,7 +77,7 @@ function hostsTable() {
   const rows = all.slice(0, ROWS).map(host =>
     row(
       h('.ico', icon(host.icon), h('span', link(['hosts', host.name], code(host.name)), h(host.icon === 'ok' ? 'span.hide' : '.dim', ` ${host.text}`))),
-      host.leader ? 'leader' : host.role,
+      roleText(host),
       h('td.nw', typeof host.reportedMs === 'number' ? ago(host.reportedMs / 1000) : 'none'),
       h('td.num', host.enforcedRevision ? code(`r${host.enforcedRevision}`) : 'not known'),
     ),
@@ -88,7 +88,7 @@ function hostsTable() {
 /** @param {import('../api.js').Revision} revision */
 function change(revision) {
   const { metadata, spec } = revision;
-  return row(h('td.nw', link(['changes', metadata.name], code(`r${metadata.name}`))), [summary(revision), h('.dim', `${spec.author}, ${time(new Date(spec.time))}`)]);
+  return row(h('td.nw', link(['changes', metadata.name], code(`r${metadata.name}`))), [code(summary(revision)), spec.reason && h('.clamp', spec.reason), h('.dim', `${who(spec)}, ${time(new Date(spec.time))}`)]);
 }
 
 /** @param {RuleUsage | Error} unused */
@@ -96,8 +96,8 @@ function findings(unused) {
   const policies = unused instanceof Error ? [] : unused.policies.filter(policy => policy.silentHosts.length === 0);
   const rows = [
     ...state.cluster.alarms.slice(0, ROWS).map(alarm => row(alarm, link(['hosts'], 'Hosts'))),
-    ...policies.map(({ name, endpoints }) =>
-      row([code(name), endpoints === 0 ? ' applies to no host' : ` has a rule without a match in ${UNUSED_DAYS} days`], link(['policies', name], 'Policy')),
+    ...policies.map(({ name, command, endpoints }) =>
+      row([code(command ?? name), endpoints === 0 ? ' applies to no host' : ` has a rule without a match in ${UNUSED_DAYS} days`], link(['policies', name], 'Policy')),
     ),
   ];
   return rows.length > 0 && sheet('Worth a look', null, table('.dense.look', 'Worth a look', [], rows));

@@ -58,7 +58,7 @@ function tierHeading(name, tiers) {
 
 /** @param {Policy} policy */
 function item(policy) {
-  const { name, namespace, kind, rules } = policy;
+  const { name, namespace, kind, command, rules } = policy;
   const isStaged = kind.startsWith('Staged');
   const shown = rules.filter(rule => filter.show !== 'unused' || rule.unused);
   const author = policy.author && h('span.dim.nw', `${policy.author}, r${policy.revision}`);
@@ -68,7 +68,8 @@ function item(policy) {
     h('span.ord', policy.order === null ? '' : number(policy.order)),
     h(
       '',
-      h('h3.named', code(namespace ? `${namespace}/${name}` : name), author),
+      h('h3.named', code(command ?? (namespace ? `${namespace}/${name}` : name)), author),
+      command && h('.dim', code(name)),
       h('.dim.sel', code(policy.selectorText || policy.selector || 'all()'), h('span', `${many(policy.endpoints, 'endpoint')}, ${many(policy.hosts, 'host')}`)),
     ),
     h(

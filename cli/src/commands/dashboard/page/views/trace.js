@@ -6,12 +6,12 @@
 
 import { orError, query, traffic } from '../api.js';
 import { address, code, h, icon, link, select, station } from '../dom.js';
-import { DENIED, ends, service, tracePath } from '../flows.js';
+import { DENIED, allowButton, ends, passesNow, service, tracePath } from '../flows.js';
 import { CHECK, decisionText, ruleText, shellWord } from '../format.js';
 import { state } from '../frame.js';
 import { PROTOCOLS, WITH_PORTS, serviceText } from '../protocols.js';
 
-/** @typedef {{tier?: string, policy?: Reference, check?: string, rule?: number, action?: string, message?: string, revision?: number, author?: string, reason?: string, content?: Rule, text?: string}} Step */
+/** @typedef {{tier?: string, policy?: Reference, check?: string, rule?: number, action?: string, message?: string, revision?: number, author?: string, reason?: string, content?: Rule, text?: string, command?: string}} Step */
 /** @typedef {{node: string, interface: string, direction: string, verdict: string, steps: Step[]}} Half */
 /** @typedef {{verdict?: string, halves: Half[], notes: string[], choices?: {from: string, to: string, via?: string, interface?: string, verdict: string}[]}} Answer */
 /** @typedef {{from: string, to: string, protocol: string, port: string, policy: string, via: string, arriving: string}} Question */
@@ -28,7 +28,7 @@ export async function trace(from = '', to = '', protocol = 'TCP', port = '443', 
   /** @type {(trial: boolean) => Promise<Answer | Error>} */
   const ask = trial => orError(query('traces', { from, to: server, via: via || undefined, interface: arriving || undefined, trial, rules: true }));
   const isAsked = from !== '' && to !== '';
-  const denied = (/** @type {object} */ filter) => traffic([], { verdicts: DENIED, limit: 8, ...filter }).then(all => (all instanceof Error ? [] : all.flows.filter(flow => !flow.allowedNow)));
+  const denied = (/** @type {object} */ filter) => traffic([], { verdicts: DENIED, limit: 8, ...filter }).then(all => (all instanceof Error ? [] : all.flows.filter(flow => !passesNow(flow))));
   const own = /^[\d.]+$|:/.test(from) ? denied({ address: `${from}/${from.includes(':') ? 128 : 32}`, port: WITH_PORTS.includes(protocol) ? Number(port) : undefined, limit: 100 }) : [];
   const [answer, stored, flows, ofClient] = await Promise.all([isAsked && ask(onTrial), isAsked && onTrial && ask(false), denied({}), own]);
   const flow = ofClient.find(known => address(tracePath(known).slice(0, 5)) === address(['trace', from, to, protocol, port]));
@@ -76,7 +76,7 @@ function form({ from, to, protocol, port, policy, via, arriving }, denied) {
     ),
     h('.halves', h('label', 'Via (optional)', input('via', via)), h('label', 'Interface (optional)', h('input.mono', { name: 'arriving', value: arriving, spellcheck: 'false', autocapitalize: 'off' }))),
     h('button', 'Trace'),
-    denied.length > 0 && h('.only-wide', h('h2.lead', 'Denied now'), h('ul', [...new Map(denied.map(flow => [tracePath(flow).join(), flow])).values()].map(flow => h('li.lead', link(tracePath(flow), ends(flow), ` ${service(flow)}`))))),
+    denied.length > 0 && h('.only-wide', h('h2.lead', 'Recently denied'), h('ul', [...new Map(denied.map(flow => [tracePath(flow).join(), flow])).values()].map(flow => h('li.lead', link(tracePath(flow), ends(flow), ` ${service(flow)}`))))),
   );
 }
 
@@ -86,6 +86,12 @@ function form({ from, to, protocol, port, policy, via, arriving }, denied) {
  * @param {Content[]} text
  */
 const verdict = (name, title, ...text) => h('.verdict', icon(name), h('', h('h2.big', [title]), text));
+
+/**
+ * The rest of a sentence that begins with the verdict.
+ * @param {Step | Flow} decision
+ */
+const because = decision => (decision.policy ? [' by ', code(decisionText(decision))] : `: ${decisionText(decision)}`);
 
 /** @param {Half} half */
 const deciding = half => half.steps.at(-1) ?? {};
@@ -106,7 +112,7 @@ function explain({ from, to, protocol, port }, answer, stored, flow) {
   }
   const half = answer.halves.find(known => known.verdict === 'Deny') ?? answer.halves.at(-1);
   const [step, isAllowed] = [half ? deciding(half) : {}, answer.verdict === 'Allow'];
-  const cause = step.check === CHECK.EndOfTier ? [': no rule of tier ', code(step.tier), ' matches'] : half ? [' by ', code(decisionText(step))] : ': no policy applies';
+  const cause = half ? because(step) : ': no policy applies';
   const before = stored && !(stored instanceof Error) && stored.verdict !== answer.verdict && stored.halves.at(-1);
   return [
     verdict(
@@ -115,10 +121,10 @@ function explain({ from, to, protocol, port }, answer, stored, flow) {
       h('p', flow ? ends(flow) : [code(from), h('span.arrow', ' → '), code(to)], ` ${serviceText(protocol, port)}, new connection`),
       step.policy && step.revision && h('p.dim', `It was last changed in r${step.revision} by ${step.author}${step.reason ? `: ${step.reason}` : '.'}`),
     ),
-    before && state.trial && h('p.callout', `${isAllowed ? 'Denied' : 'Allowed'} without the trial, by `, code(decisionText(deciding(before))), '. ', link(['changes', state.trial.name], 'See the change')),
-    flow?.verdict === 'WouldDeny' && h('p.callout', 'This is not enforced yet. Then it would be denied by ', code(decisionText(flow)), '.'),
-    flow?.verdict === 'Deny' && isAllowed && h('p.callout', 'Its packets were denied by ', code(decisionText(flow)), '. A limit, or an earlier policy, does not show here.'),
-    flow?.remedy && (!isAllowed || flow.verdict === 'WouldDeny') && h('p.remedy', 'To admit it:', code(flow.remedy)),
+    before && state.trial && h('p.callout', `${isAllowed ? 'Denied' : 'Allowed'} without the trial`, because(deciding(before)), '. ', link(['changes', state.trial.name], 'See the change')),
+    flow?.verdict === 'WouldDeny' && h('p.callout', 'This is not enforced yet. Then it would be denied', because(flow), '.'),
+    flow?.verdict === 'Deny' && isAllowed && h('p.callout', 'Its packets were denied', because(flow), '. A limit, or an earlier policy, does not show here.'),
+    flow?.remedy && (!isAllowed || flow.verdict === 'WouldDeny') && h('p.remedy', 'To admit it:', code(flow.remedy), allowButton(flow)),
     h('.stack', answer.halves.map(known => hop(known, known === half))),
     notes,
   ];
@@ -141,7 +147,7 @@ function hop(half, isOpen) {
     icon(isAllowed ? 'ok' : 'deny'),
     h('h2', isIngress ? ' Arrives at ' : ' Leaves ', code(half.node)),
     half.interface !== '*' && [isIngress ? ' on ' : ' by ', code(half.interface)],
-    h('span.dim', `: ${isAllowed ? 'allowed' : 'denied'} by ${decisionText(deciding(half))}`),
+    h('span.dim', isAllowed ? ', allowed' : ', denied', because(deciding(half))),
   ];
   return h('section.sheet.hop', h('details', { open: isOpen }, h('summary', summary), omitted > 0 && h('p.dim', `${omitted} earlier rules do not match.`), h('ol.path', stations)));
 }
@@ -150,13 +156,13 @@ function hop(half, isOpen) {
  * @param {Step[]} steps Those of one policy, or a check.
  */
 function policySteps(steps) {
-  const [{ policy, check, message, action }] = steps;
+  const [{ policy, command, check, message, action }] = steps;
   if (!policy) return h(action ? 'p' : 'p.dim', check === CHECK.EndOfTier ? ['No rule matches, and this tier ends with ', h('b', 'Deny'), '.'] : (message ?? 'The port is not one of them.'));
   const rule = (/** @type {Step} */ step) => {
     const classes = step.action ? (step.action === 'Deny' ? '.hit' : '.hit.ok') : '';
     return h(`li${classes}`, h('span', step.rule), code(step.content ? ruleText(step.text, step.content) : step.action), h('span', step.action && step.rule ? 'matches' : step.message));
   };
-  return h('', link(['policies', policy.name], code(policy.name)), h('ol.rules', steps.map(rule)));
+  return h('', link(['policies', policy.name], code(command ?? policy.name)), h('ol.rules', steps.map(rule)));
 }
 
 /**

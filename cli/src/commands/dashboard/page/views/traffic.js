@@ -5,7 +5,7 @@
 
 import { traffic } from '../api.js';
 import { button, code, h, icon, row, search, segments, select, table } from '../dom.js';
-import { DENIED, ends, missingHosts, service, spark, tag, why } from '../flows.js';
+import { DENIED, VERDICTS, actions, ends, missingHosts, service, spark, tag } from '../flows.js';
 import { decisionText, duration, many, number, shellWord } from '../format.js';
 import { state } from '../frame.js';
 
@@ -18,9 +18,6 @@ const RESULTS = {
   all: { label: 'All', verdicts: [], command: 'flows' },
   staged: { label: 'Would deny', verdicts: ['WouldDeny'], command: 'drops --verdict would-deny' },
 };
-
-/** @type {Record<string, [import('../dom.js').Icon, string]>} */
-const VERDICTS = { Allow: ['ok', 'Allowed'], Deny: ['deny', 'Denied'], WouldDeny: ['staged', 'Would be denied'] };
 
 const filter = { text: '', result: 'denied', groups: 'rule', host: '', isPaused: false };
 
@@ -95,10 +92,10 @@ function flowRow(flow, byRule) {
   return row(
     h('td.num', number(flow.count)),
     spark(flow),
-    [ends(flow), notes, !byRule && h('.dim', `${VERDICTS[flow.verdict][1]} by ${decisionText(flow)}`)],
+    [ends(flow), notes, !byRule && h('.dim', `${VERDICTS[flow.verdict][1]}: ${decisionText(flow)}`)],
     h('td.nw', service(flow), flow.service && h('span.dim', ` ${flow.service}`)),
     h('td.nw.only-wide', duration(flow.firstSecondsAgo)),
-    why(flow),
+    actions(flow),
   );
 }
 

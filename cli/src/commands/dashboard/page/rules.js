@@ -1,0 +1,130 @@
+// The rules of a host as `ctl status` lists them, in the order in which a packet meets them: blocks, ports that are always open, rules.
+
+/** @import {HostState, Reference, Rule} from './api.js' */
+/** @import {Content} from './dom.js' */
+/** @import {Ports} from './ports.js' */
+
+import { code, h, row, sheet, station, table } from './dom.js';
+import { duration, many, number, ruleText, some, time } from './format.js';
+import { portText } from './protocols.js';
+
+/** @typedef {{policy: Reference, rule: Rule, text?: string, command?: string, comment?: string, isHidden?: boolean, absentInterfaces?: string[]}} ListedRule */
+/** @typedef {{name: string, interface: string, labels: Record<string, string>, rules: ListedRule[], outgoing: ListedRule[]}} ListedEndpoint */
+/** @typedef {{protocol: number, port: number, net?: string, interface?: string, isAbsent?: boolean, openedBy?: string}} Failsafe */
+/**
+ * @typedef {Ports & {hostState?: HostState, endpoints: ListedEndpoint[], failsafes: Failsafe[], hasClusterAccess: boolean, problems: string[],
+ *   addresses?: Record<string, string[]>, natAddresses?: string[], relay?: string, namedBehindNat?: string[], otherFirewalls?: string[], expiredTrial?: string}} HostExposure
+ */
+/** @typedef {{name: string, list: boolean, entries: number, expires?: string}} Block */
+/** @typedef {{name: string, changed: string | null, downloaded: string | null, everySeconds: number | null, leftOut: string[], problem: string | null}} ListAge */
+/** @typedef {{hosts: HostExposure[], blocks: Block[], moreBlocks: number, neverBlocked?: string[], lists?: ListAge[]}} Exposures */
+
+const ENDPOINTS_MAX = 20;
+const RULES_MAX = 100;
+const BLOCKS_MAX = 10;
+
+/**
+ * One box for each endpoint. Blocks also apply to a host without any.
+ * @param {Exposures} exposures The response about one host.
+ */
+export function rulesSheets(exposures) {
+  const [host] = exposures.hosts;
+  if (host.endpoints.length === 0) return sheet('Rules', null, h('ol.path', blocks(exposures), station('', 'warn', h('h3', 'All ports are open'))));
+  const more = host.endpoints.length - ENDPOINTS_MAX;
+  return [host.endpoints.slice(0, ENDPOINTS_MAX).map(endpoint => endpointSheet(exposures, endpoint)), more > 0 && h('p.dim', `and ${many(more, 'more endpoint')}`)];
+}
+
+/**
+ * @param {Exposures} exposures
+ * @param {ListedEndpoint} endpoint
+ */
+function endpointSheet(exposures, endpoint) {
+  const [host] = exposures.hosts;
+  const isOnly = host.endpoints.length === 1 && 'appliance/protected' in endpoint.labels;
+  const cluster = host.clusterPorts.map(port => portText({ protocol: 6, port })).join(', ');
+  const alwaysOpen = [host.failsafes.map(failsafe), cluster && item(cluster, `from ${host.hasClusterAccess ? 'members and the networks of the ClusterAccess' : 'anywhere'}, for the cluster`)];
+  return sheet(
+    isOnly ? 'Rules' : ['Rules of ', code(endpoint.name), endpoint.interface && [' on ', code(endpoint.interface)]],
+    h('span.dim', 'in the order in which a packet meets them'),
+    h(
+      'ol.path',
+      blocks(exposures),
+      station('', 'pass', h('h3', 'Always open'), h('ul.typed', alwaysOpen)),
+      station('', 'pass', h('h3', 'Incoming connections'), rules(endpoint.rules)),
+      end(host, endpoint),
+    ),
+    h('h3.lead', 'Outgoing connections'),
+    rules(endpoint.outgoing),
+  );
+}
+
+/**
+ * @param {string} typed
+ * @param {(string | false | undefined)[]} notes
+ */
+const item = (typed, ...notes) => h('li', code(typed), notes.map(note => note && h('span.dim', note)));
+
+/** @param {Exposures} exposures */
+function blocks({ blocks, moreBlocks, neverBlocked }) {
+  const more = Math.max(0, blocks.length - BLOCKS_MAX) + moreBlocks;
+  const block = (/** @type {Block} */ { name, list, entries, expires }) =>
+    item(list ? `block --list ${name}` : `block ${name}`, (list || entries > 1) && many(entries, 'entry', 'entries'), expires && `until ${time(new Date(expires))}`);
+  return station(
+    '',
+    blocks.length > 0 ? 'deny' : 'pass',
+    h('h3', blocks.length > 0 ? 'Blocked' : 'Nothing is blocked'),
+    h('ul.typed', blocks.slice(0, BLOCKS_MAX).map(block), more > 0 && h('li.dim', `and ${number(more)} more`)),
+    neverBlocked && h('p.dim', `Never blocked: ${some(neverBlocked)}`),
+  );
+}
+
+/** @param {Failsafe} open */
+function failsafe(open) {
+  const clients = `from ${open.net ?? 'anywhere'}${open.interface ? ` on ${open.interface}` : ''}, a failsafe port`;
+  return item(portText(open), clients, open.isAbsent && `(interface ${open.interface} is absent)`, open.openedBy && `(${open.openedBy} opens it for all clients)`);
+}
+
+/** @param {ListedRule[]} listed */
+function rules(listed) {
+  // One command can write several rules, for TCP and UDP or for IPv4 and IPv6. It has no effect only if none of them has.
+  const effective = new Set(listed.filter(rule => !rule.isHidden).map(rule => rule.policy.name));
+  const distinct = listed.filter((rule, index) => !rule.command || rule.command !== listed[index - 1]?.command);
+  const line = (/** @type {ListedRule} */ { command, text, rule, policy, comment, isHidden, absentInterfaces }) =>
+    item(
+      command ?? ruleText(text, rule),
+      !command && `${policy.kind === 'Profile' ? 'profile' : 'policy'} ${policy.name}`,
+      !command && comment && `# ${comment}`,
+      (command ? !effective.has(policy.name) : isHidden) && '(no effect: an earlier rule decides)',
+      absentInterfaces && `(interface ${absentInterfaces.join(', ')} is absent)`,
+    );
+  if (distinct.length === 0) return h('p.dim', 'There is no rule.');
+  return h('ul.typed', distinct.slice(0, RULES_MAX).map(line), distinct.length > RULES_MAX && h('li.dim', `and ${number(distinct.length - RULES_MAX)} more`));
+}
+
+/**
+ * What happens to a packet that no rule matches.
+ * @param {HostExposure} host
+ * @param {ListedEndpoint} endpoint
+ * @returns {Content}
+ */
+function end({ hostState }, { name, labels }) {
+  const { protection, gaps = [] } = hostState ?? { protection: 'Unknown' };
+  if (protection === 'Open' || protection === 'Disarmed') return station('', 'warn', h('h3', 'These rules are not in force, so all ports are open'));
+  if (gaps.some(gap => gap.kind === 'Endpoint' && gap.name === name)) return station('', 'warn', h('h3', 'These rules are not in force as they are written'));
+  if (labels['appliance/observe'] === 'true') return station('', 'staged', h('h3', 'Everything else would be denied, but is only observed'));
+  if (protection === 'Unknown') return station('', 'none', h('h3', 'Everything else is denied, if the host has this policy'));
+  return station('', 'deny', h('h3', 'Everything else is denied'), gaps.length > 0 && h('p.dim', 'The problems above are exceptions.'));
+}
+
+/** @param {Exposures} exposures */
+export function listsSheet({ lists = [] }) {
+  const when = (/** @type {string | null} */ moment) => (moment ? time(new Date(moment)) : 'not known');
+  const rows = lists.map(({ name, changed, downloaded, everySeconds, leftOut, problem }) =>
+    row(
+      [code(name), leftOut.map(note => h('.dim', note)), problem && h('.t-deny', `Problem: ${problem}`)],
+      when(changed),
+      everySeconds ? `${when(downloaded)}, every ${duration(everySeconds)}` : 'no, it is from a file',
+    ),
+  );
+  return rows.length > 0 && sheet('Lists', null, table('.dense', 'Lists', ['Name', 'Changed', 'Downloaded'], rows));
+}
