@@ -3,7 +3,7 @@
 /** @typedef {{kind: string, namespace?: string | null, name: string}} Reference */
 /** @typedef {{protection: string, gaps?: {kind: string, name?: string, message: string}[], trial?: string, policyMayBeOld?: boolean}} HostState */
 /**
- * @typedef {{name: string, id: string, role: string, leader: boolean, reachable: boolean, restricted: boolean, version?: string,
+ * @typedef {{name: string, id: string, role: string, leader: boolean, reachable: boolean, restricted: boolean, api: string[], peer: string[], version?: string,
  *   enforcement?: string, enforcedRevision?: number, reportedMs?: number, lastContactMs?: number, certificateExpires?: string, hostState?: HostState}} Member
  */
 /** @typedef {{quorum: boolean, revision?: number, node: string, members: Member[], alarms: string[]}} Cluster */

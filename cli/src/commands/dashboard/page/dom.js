@@ -97,8 +97,14 @@ export function svg(tag, ...content) {
 /** @param {Icon} name */
 export const icon = name => svg('svg', { class: `i ${ICON_COLOURS[name]}`, 'aria-hidden': 'true' }, svg('use', { href: `#i-${name}` }));
 
+/**
+ * A browser would break the line inside of a flag, after a hyphen.
+ * @param {Content} part
+ */
+const keepFlags = part => (typeof part === 'string' ? part.split(/(?<= )(--[a-z-]{1,16})/).map((text, index) => (index % 2 ? h('span.nw', text) : text)) : part);
+
 /** @param {Content[]} content */
-export const code = (...content) => h('code', content);
+export const code = (...content) => h('code', content.map(keepFlags));
 
 /**
  * The address of a view.

@@ -178,6 +178,7 @@ export function actionButton(label, action, target, { question, description, adv
     state.refresh();
   };
   const element = button(label, question ? () => showDialog(question.title, question.text, [question.answer, run]) : run, obstacle() !== '');
+  element.classList.add('writes');
   if (description) element.setAttribute('aria-label', `${label} ${description}`);
   return element;
 }
@@ -230,6 +231,8 @@ export function drawFrame() {
     state.trial = undefined;
   } else if (trial && ANNOUNCED.includes(left)) say(`${trial.name} reverts in ${left} seconds`);
   update(byId('notices'), [fault(), state.trial && trialNotice(state.trial, left)]);
+  // Without a node, a view is not drawn again.
+  document.querySelectorAll('button.writes').forEach(element => element.toggleAttribute('disabled', obstacle() !== ''));
   byId('notices').style.setProperty('--left', `${trial ? (100 * left) / trial.seconds : 0}%`);
   document.body.classList.toggle('old', isOld());
   byId('node').textContent = cluster.members.find(member => member.id === cluster.node)?.name ?? '';

@@ -2,7 +2,6 @@
 
 /** @import {Flow} from './api.js' */
 
-import { CHECK } from './format.js';
 import { portText } from './protocols.js';
 
 /** @typedef {{name: string, isHosts: boolean, members: Set<string>}} Group The members are its hosts or addresses that have a flow. */
@@ -10,7 +9,7 @@ import { portText } from './protocols.js';
 
 /** The groups on each side of the picture, and its edges. More cannot be told apart. */
 export const GROUPS_MAX = 10;
-export const EDGES_MAX = 24;
+const EDGES_MAX = 24;
 
 const VERDICT_ORDER = ['Deny', 'WouldDeny', 'Allow'];
 
@@ -57,7 +56,7 @@ function distinct(flows, hostGroups) {
   const arrived = new Set(flows.filter(flow => flow.direction === 'Incoming').map(key));
   const isDecidedByServer = (/** @type {Flow} */ flow) =>
     flow.direction !== 'Incoming' && flow.verdict === 'Allow' && (arrived.has(key(flow)) || (hostGroups.has(flow.destinationName ?? '') && flow.answered + flow.open === 0));
-  return flows.filter(flow => flow.check !== CHECK.Cluster && flow.check !== CHECK.ConnectionTracking && !isDecidedByServer(flow));
+  return flows.filter(flow => !isDecidedByServer(flow));
 }
 
 /**

@@ -15,7 +15,7 @@ const TITLE = 'Listening';
 export function portsSheet({ services, protocols = [], forwarding, clusterPorts }) {
   const rows = [...services, ...protocols].map(service =>
     row(
-      code(portText(service)),
+      h('td.nw', code(portText(service))),
       clusterPorts.includes(service.port) && service.protocol === 6 ? 'the cluster' : user(service),
       h('.ico', icon(service.isOpen ? 'ok' : 'deny'), h('span', service.isOpen ? `open to ${audience(service)}` : 'closed', service.isOpenByGap && ', until the problems are solved', service.cannotSend && '; cannot send')),
     ),

@@ -9,7 +9,7 @@ export const WITH_PORTS = ['TCP', 'UDP', 'SCTP', 'UDPLite'];
  * @param {string | number} port
  */
 export function serviceText(protocol, port) {
-  if (WITH_PORTS.includes(protocol)) return `${protocol} ${port}`;
+  if (WITH_PORTS.includes(protocol)) return `${port}/${protocol.toLowerCase()}`;
   return protocol.startsWith('ICMP') ? `${protocol} type ${port}` : protocol;
 }
 

@@ -49,11 +49,11 @@ function endpointSheet(exposures, endpoint) {
     h(
       'ol.path',
       blocks(exposures),
-      station('', 'pass', h('h3', 'Always open'), h('ul.typed', alwaysOpen)),
+      station('', 'pass', h('h3', 'Open before any rule'), h('ul.typed', alwaysOpen)),
       station('', 'pass', h('h3', 'Incoming connections'), rules(endpoint.rules)),
       end(host, endpoint),
     ),
-    h('h3.lead', 'Outgoing connections'),
+    h('h3.outgoing', 'Outgoing connections'),
     rules(endpoint.outgoing),
   );
 }

@@ -86,11 +86,11 @@ async function describe(id, heading) {
     h('p.dim', code(label(id)), `, ${origin}`),
     reason && h('p.lead', reason),
     commands.length > 1 && h('ul.diff', commands.map(command => line('', h('span.dim', { 'aria-hidden': 'true' }, '$'), command))),
-    hasManifest ? differences : h('details.objects', h('summary', 'The changed objects as YAML'), differences),
     impact && [
-      h('h2', trial ? 'What it does' : 'What undoing it would do'),
+      h('h2.effects', trial ? 'What it does' : 'What undoing it would do'),
       impact instanceof Error ? h('p.dim.remedy', impact.message) : effects(impact, stopped && !(stopped instanceof Error) ? stopped.flows : impact.flows, trial ? 'stops' : 'would stop'),
     ],
+    hasManifest ? differences : h('details.objects', h('summary', 'The changed objects as YAML'), differences),
     revision &&
       h(
         '.acts',

@@ -43,7 +43,7 @@ export async function hostsView(name) {
   const found = all.filter(known => known.name.includes(list.text.trim().toLowerCase()));
   const change = (/** @type {Partial<typeof list>} */ values) => (Object.assign(list, values), state.refresh());
   const item = (/** @type {typeof host} */ known) =>
-    h('a', { href: address(['hosts', known.name]), 'aria-current': known === host && 'page' }, h('.ico', icon(known.icon), code(known.name)), h('.dim.in', `${roleText(known)}, ${known.text}`));
+    h('a', { href: address(['hosts', known.name]), 'aria-current': known === host && 'page' }, h('.ico', icon(known.icon), code(known.name)), h('.dim.in', known.restricted ? `${known.text}; restricted` : known.text));
   const picker = h(
     'nav.pick',
     { 'aria-label': 'Hosts' },

@@ -1,17 +1,21 @@
 // Who talks to whom: clients on the left, servers on the right, and a line for each verdict between two groups. A table has the same.
 
-/** @import {Traffic} from '../api.js' */
+/** @import {Flow, Traffic} from '../api.js' */
 /** @import {Page} from '../app.js' */
 /** @import {Edge, Group} from '../graph.js' */
 
 import { traffic } from '../api.js';
 import { button, code, h, icon, pages, row, select, sheet, svg, table } from '../dom.js';
 import { DENIED, VERDICTS, missingHosts, passesNow, why } from '../flows.js';
-import { many, number, some } from '../format.js';
+import { CHECK, many, number, some } from '../format.js';
 import { ownLabels, state } from '../frame.js';
 import { GROUPS_MAX, byName, drawable, edgesOf } from '../graph.js';
+import { PROTOCOLS } from '../protocols.js';
 
-/** @typedef {{name: string, width: number, client: number, server: number, letter: number}} Size The widths of the picture, of its boxes and of a letter. */
+/**
+ * The widths of the picture, of its boxes and of a letter, and whether the ports and the client of an edge need a line each.
+ * @typedef {{name: string, width: number, client: number, server: number, letter: number, isStacked: boolean}} Size
+ */
 
 /** The most that a node sends. Denied and allowed flows have a query each, because the denied ones come first. */
 const FLOWS_MAX = 2000;
@@ -19,8 +23,8 @@ const PAGE = 50;
 
 /** @type {Size[]} The style sheet shows one of them. A scaled picture would be too small on a phone. */
 const SIZES = [
-  { name: 'large', width: 900, client: 200, server: 280, letter: 7.9 },
-  { name: 'small', width: 320, client: 108, server: 136, letter: 6.7 },
+  { name: 'large', width: 960, client: 200, server: 400, letter: 7.9, isStacked: false },
+  { name: 'small', width: 320, client: 112, server: 144, letter: 6.7, isStacked: true },
 ];
 
 /** Heights in the picture: the titles of the sides, a row of text, the space between boxes, and the least box of a client. */
@@ -52,7 +56,7 @@ export async function mapView() {
   const key = [...keys, BY_HOST].includes(filter.key) ? filter.key : (keys[0] ?? BY_HOST);
   const hostGroups = new Map([...labels].map(([host, own]) => [host, key === BY_HOST ? host : own.has(key) ? `${key}=${own.get(key)}` : `without ${key}`]));
   const current = denied.flows.filter(flow => !passesNow(flow));
-  const all = edgesOf([...current, ...allowed.flows], hostGroups);
+  const all = edgesOf(withoutNoise([...current, ...allowed.flows]), hostGroups);
   const names = [...new Set([...new Set(all.flatMap(edge => [edge.from, edge.to]))].sort(byName).map(group => group.name))];
   const group = names.includes(filter.group) ? filter.group : '';
   const edges = all.filter(edge => !group || edge.from.name === group || edge.to.name === group);
@@ -77,6 +81,17 @@ export async function mapView() {
     ),
   ];
   return { content, command: 'flows', isPaused: filter.isPaused };
+}
+
+/**
+ * Removes invalid packets, and the connections between members. An open host has no rule that would mark these, so their ports tell.
+ * @param {Flow[]} flows
+ */
+function withoutNoise(flows) {
+  const clusterPorts = new Map(state.cluster.members.map(({ name, api, peer }) => [name, [...api, ...peer].map(address => Number(address.split(':').at(-1)))]));
+  const isOfCluster = (/** @type {Flow} */ { verdict, protocol, port, sourceName = '', destinationName = '' }) =>
+    verdict === 'Allow' && PROTOCOLS[protocol] === 'TCP' && clusterPorts.has(sourceName) && clusterPorts.get(destinationName)?.includes(port);
+  return flows.filter(flow => flow.check !== CHECK.ConnectionTracking && flow.check !== CHECK.Cluster && !isOfCluster(flow));
 }
 
 /** @type {(name: string) => [string, string]} */
@@ -106,17 +121,19 @@ function legend() {
 }
 
 /**
- * Each edge ends in a row of its own in the box of its server, so its ports never cover those of another.
+ * Each edge ends in a row of its own in the box of its server, so its ports never cover those of another. The row repeats the client,
+ * because lines that cross are hard to follow.
  * @param {Edge[]} edges Sorted by server.
  * @param {Size} size
  */
-function picture(edges, { name, width, client, server, letter }) {
+function picture(edges, { name, width, client, server, letter, isStacked }) {
+  const rowHeight = isStacked ? ROW + 14 : ROW;
   const side = (/** @type {'from' | 'to'} */ end) => [...new Set(edges.map(edge => edge[end]))].sort(byName).map(group => ({ group, edges: edges.filter(edge => edge[end] === group) }));
   const [clients, servers] = [side('from'), side('to')];
-  const heights = [clients.map(box => Math.max(CLIENT, 6 * box.edges.length)), servers.map(box => CLIENT + ROW * box.edges.length)];
+  const heights = [clients.map(box => Math.max(CLIENT, 6 * box.edges.length)), servers.map(box => CLIENT + rowHeight * box.edges.length)];
   const height = Math.max(...heights.map(boxes => sum(boxes) + GAP * boxes.length));
   const [clientTops, serverTops] = heights.map(boxes => spread(boxes, height));
-  const left = width - server;
+  const [left, column] = [width - server, (server - 30) / (isStacked ? 1 : 2)];
   const letters = (/** @type {number} */ space) => Math.floor(space / letter);
 
   /** @type {(group: Group, x: number, y: number, across: number, down: number) => SVGElement} */
@@ -132,14 +149,15 @@ function picture(edges, { name, width, client, server, letter }) {
   const line = (/** @type {Edge} */ edge) => {
     const [from, to] = [clients.findIndex(known => known.group === edge.from), servers.findIndex(known => known.group === edge.to)];
     const start = clientTops[from] + (heights[0][from] * (clients[from].edges.indexOf(edge) + 1)) / (clients[from].edges.length + 1);
-    const [end, middle] = [serverTops[to] + CLIENT + ROW * servers[to].edges.indexOf(edge) + 6, (client + left) / 2];
+    const [end, middle] = [serverTops[to] + CLIENT + rowHeight * servers[to].edges.indexOf(edge) + 6, (client + left) / 2];
     return svg(
       'g',
       { class: `edge ${edge.verdict}` },
       svg('title', `${VERDICTS[edge.verdict][1]}: ${edge.from.name} to ${edge.to.name}, ${some(ports(edge))}`),
       svg('path', { d: `M${client} ${start}C${middle} ${start} ${middle} ${end} ${left + 3} ${end}` }),
       mark(edge.verdict, left + 5, end),
-      svg('text', { x: left + 26, y: end + 4 }, fitted(ports(edge), letters(server - 30))),
+      svg('text', { x: left + 26, y: end + 4 }, fitted(ports(edge), letters(column))),
+      svg('text', { class: 'client', x: left + 26 + (isStacked ? 0 : column), y: end + (isStacked ? 17 : 4) }, `${isStacked ? '' : 'from '}${shorten(edge.from.name, letters(column) - (isStacked ? 0 : 5))}`),
     );
   };
   return svg(
