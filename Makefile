@@ -13,7 +13,7 @@ PACKAGES := --workspace --exclude appliance-bench
 export APPLIANCE_SEED ?= 1
 export PROPTEST_RNG_SEED ?= 1
 
-.PHONY: help run build package image quick test test-all test-long test-interop test-older-releases test-fuzz test-random test-platforms test-boot test-nmap test-web screenshots check demo bench bench-fleet deny clean
+.PHONY: help run build package image quick test test-all test-long test-interop test-older-releases test-fuzz test-random test-platforms test-boot test-nmap test-web test-ansible screenshots check demo bench bench-fleet deny clean
 .PHONY: setup setup-test setup-test-all setup-bench
 
 help:
@@ -33,6 +33,7 @@ help:
 	@echo 'make test-nmap       nmap checks status beside Docker and WireGuard, in a virtual machine (part of test-boot)'
 	@echo 'make test-web        the web page in Chromium (part of test-all)'
 	@echo 'make screenshots     its pictures in docs/images, from a real cluster'
+	@echo 'make test-ansible    the Ansible collection, over SSH against three hosts (part of test-all)'
 	@echo 'make demo      show allowed traffic before and after a policy, between two network namespaces'
 	@echo 'make bench     compare the speed with etcd, kubectl and nft (release build, some minutes)'
 	@echo 'make bench-fleet     measure 250 hosts, and 5000 replicas without a store (NODES=100 REPLICAS=1000 for other sizes, BASELINE=COMMIT to compare)'
@@ -63,7 +64,7 @@ test: setup-test
 	@mkdir -p $(FUZZ_SEEDS)
 	@SUDO='$(ROOT)' tests/schedule test
 
-test-all: test test-long test-web test-interop test-older-releases test-fuzz
+test-all: test test-long test-web test-ansible test-interop test-older-releases test-fuzz
 
 test-long: setup-test
 	@SUDO='$(ROOT)' tests/schedule long
@@ -86,6 +87,11 @@ test-web screenshots:
 	@tests/setup web
 	cargo build $(PACKAGES) --bins --tests
 	$(ROOT) tests/web/run $(@:-web=) target/debug/appliance
+
+test-ansible:
+	@tests/setup ansible
+	cargo build $(PACKAGES) --bins --tests
+	$(ROOT) tests/ansible/run test target/debug/appliance
 
 test-random:
 	@seed=$$(od -A n -N 4 -t u4 /dev/urandom | tr -d ' ') && set -x && \
@@ -125,6 +131,7 @@ bench: setup-bench
 	$(ROOT) target/release/bench_large_sets
 	$(ROOT) target/release/bench_commands
 	$(ROOT) target/release/bench_import
+	$(ROOT) target/release/bench_sync
 	$(ROOT) target/release/bench_bans
 	$(ROOT) target/release/bench_blocks
 	$(ROOT) target/release/bench_traffic
@@ -143,10 +150,12 @@ bench-fleet: setup-bench
 check:
 	@tests/setup lint
 	tests/web/run check
+	tests/ansible/run check
 	cargo fmt --all --check
 	target/tools/lint/bin/ruff check --no-cache docs/examples/*.py
 	target/tools/lint/bin/python -m mypy --strict --cache-dir target/mypy docs/examples/*.py
 	shellcheck -x .ci/run tests/setup tests/firewalls tests/platforms tests/schedule tests/fuzz/* tests/data/releases/generate tests/web/run tests/boot/*
+	shellcheck -x tests/ansible/run tests/ansible/host tests/ansible/systemctl
 	shellcheck -x images/package images/image images/container/nft images/debian/p*
 	cargo clippy --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --document-private-items

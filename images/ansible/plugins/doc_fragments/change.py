@@ -1,0 +1,30 @@
+"""The documentation that the modules which change policy share."""
+
+
+class ModuleDocFragment:
+    DOCUMENTATION = """
+options:
+  confirm:
+    description:
+      - Makes the change a trial of this many seconds, and returns its name as C(trial).
+      - The tasks C(confirm) of the role C(appliance.firewall.node) keep the change if new connections work.
+      - A cluster has one open trial at a time, so add C(run_once).
+    type: int
+  wait:
+    description: Waits until every node enforces the change. A trial ignores this option.
+    type: bool
+    default: false
+  reason:
+    description: The reason that the history shows for the change.
+    type: str
+attributes:
+  check_mode:
+    description: The node checks the change without making it.
+    support: full
+  diff_mode:
+    description: Shows the lines that the change adds and removes.
+    support: full
+notes:
+  - The result has the fields C(changed), C(difference), C(revision), C(trial) and C(output) of C(appliance ctl --json).
+    Each warning becomes a warning of Ansible, and C(warning_reasons) lists their reasons, such as C(NarrowsSsh).
+"""

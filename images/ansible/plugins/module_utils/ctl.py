@@ -1,0 +1,88 @@
+"""Runs `appliance ctl` for a module, and turns its JSON into the result of the task."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from ansible.module_utils.basic import AnsibleModule
+
+# The sudo of some distributions leaves this folder out of PATH.
+INSTALL_FOLDER = "/usr/local/bin"
+
+# The options of the documentation fragment `change`.
+CHANGE_OPTIONS: dict[str, dict[str, Any]] = {
+    "confirm": {"type": "int"},
+    "wait": {"type": "bool", "default": False},
+    "reason": {"type": "str"},
+}
+
+
+def find_program(module: AnsibleModule) -> str | None:
+    """Returns the path of `appliance`, if this host has it."""
+    path: str | None = module.get_bin_path("appliance", opt_dirs=[INSTALL_FOLDER])
+    return path
+
+
+def flag(name: str, value: object) -> list[str]:
+    """Returns an option, unless its value is None. With `=`, a value that begins with a dash is not another option."""
+    return [] if value is None else [f"--{name}={value}"]
+
+
+def own_member(status: dict[str, Any]) -> Any:
+    """Returns this host's entry in the output of `cluster status`."""
+    return next(member for member in status["members"] if member["id"] == status["node"])
+
+
+class Ctl:
+    """The admin command of this host. Each error of a command fails the task."""
+
+    def __init__(self, module: AnsibleModule) -> None:
+        self.module = module
+        self.program = find_program(module)
+        if self.program is None:
+            module.fail_json(msg="appliance is not installed on this host")
+
+    def read(self, *arguments: str) -> Any:
+        """Returns the output of a command that has `-o json`."""
+        status, output, errors = self._run([*arguments, "-o", "json"])
+        if status != 0:
+            self.module.fail_json(msg=errors.strip(), rc=status)
+        return json.loads(output)
+
+    def change(self, command: str, arguments: list[str], folder: str | None = None) -> dict[str, Any]:
+        """Runs a command that changes policy, in the way that check mode and CHANGE_OPTIONS ask for."""
+        options = self.module.params
+        flags = flag("reason", options["reason"])
+        if self.module.check_mode:
+            flags += ["--dry-run"]
+        elif options["confirm"] is not None:
+            flags += [f"--confirm={options['confirm']}s", "--detach"]
+        elif options["wait"]:
+            flags += ["--wait"]
+        return self.write([command, *flags, *arguments], folder=folder)
+
+    def write(self, arguments: list[str], stdin: str | None = None, folder: str | None = None) -> dict[str, Any]:
+        """Runs a command that has `--json`, shows its warnings, and returns the result for the task."""
+        status, output, errors = self._run(["--json", *arguments], stdin, folder)
+        try:
+            outcome = json.loads(output)
+        except ValueError:
+            # An older version has no --json.
+            self.module.fail_json(msg=errors.strip() or output, rc=status)
+        for warning in outcome["warnings"]:
+            self.module.warn(warning["message"])
+        result = {key: outcome[key] for key in ("changed", "difference", "revision", "trial", "output")}
+        result["warning_reasons"] = sorted({warning["reason"] for warning in outcome["warnings"]})
+        if status != 0:
+            self.module.fail_json(msg=outcome["error"] or errors.strip(), rc=status, **result)
+        if outcome["difference"]:
+            result["diff"] = {"prepared": "".join(f"{line}\n" for line in outcome["difference"])}
+        return result
+
+    def _run(self, arguments: list[str], stdin: str | None = None, folder: str | None = None) -> tuple[int, str, str]:
+        # By default, Ansible would replace `$HOME` in a comment.
+        status, output, errors = self.module.run_command(
+            [self.program, "ctl", *arguments], data=stdin, cwd=folder, expand_user_and_vars=False
+        )
+        return status, output, errors

@@ -1,0 +1,49 @@
+"""`appliance ctl protect`."""
+
+from __future__ import annotations
+
+from ansible.module_utils.basic import AnsibleModule
+
+from ..module_utils.ctl import CHANGE_OPTIONS, Ctl
+
+DOCUMENTATION = """
+module: protect
+short_description: Close the ports of hosts, except for SSH and those of the cluster
+description:
+  - Runs C(appliance ctl protect) for the role C(appliance.firewall.node). Labels and other options belong into a rules file.
+  - Without O(confirm), the change is no trial.
+author: The appliance project
+extends_documentation_fragment: appliance.firewall.change
+options:
+  hosts:
+    description: The names of the nodes.
+    type: list
+    elements: str
+    required: true
+"""
+
+EXAMPLES = """
+- name: Protect two hosts on trial
+  appliance.firewall.protect:
+    hosts: [web1, web2]
+    confirm: 120
+  run_once: true
+"""
+
+
+def main() -> None:
+    module = AnsibleModule(
+        argument_spec={"hosts": {"type": "list", "elements": "str", "required": True}, **CHANGE_OPTIONS},
+        supports_check_mode=True,
+    )
+    options = module.params
+    # Without a name, the command would protect the host on which it runs.
+    if not options["hosts"]:
+        module.fail_json(msg="`hosts` is an empty list; nothing was changed")
+    # In an SSH session, the command would start a trial that nobody confirms.
+    now = ["--now"] if options["confirm"] is None else []
+    module.exit_json(**Ctl(module).change("protect", ["--yes", *now, "--", *options["hosts"]]))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,138 @@
+"""`appliance ctl allow` and `deny`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from ansible.module_utils.basic import AnsibleModule
+
+from ..module_utils.ctl import CHANGE_OPTIONS, Ctl, flag
+
+DOCUMENTATION = """
+module: rule
+short_description: Allow or deny a port
+description:
+  - Adds or removes a rule, as C(appliance ctl allow) and C(appliance ctl deny) do.
+  - An existing rule loses a comment, limit or reject option that the task does not have.
+  - M(appliance.firewall.rules_file) removes each rule that its file lacks, so use only one of the two modules in a cluster.
+author: The appliance project
+extends_documentation_fragment: appliance.firewall.change
+options:
+  action:
+    description: Whether the rule allows or denies.
+    type: str
+    choices: [allow, deny]
+    default: allow
+  port:
+    description: Ports, ranges, services or protocols, such as V(443/tcp), V(6000-6007), V(https), V(ping) or V(any).
+    type: list
+    elements: str
+    required: true
+  from:
+    description: The clients, as addresses, networks, hosts, lists or labels. The default is anywhere, or with O(out) this host.
+    type: list
+    elements: str
+  to:
+    description: The servers, in the same form. The default is this host, or with O(out) or O(forward) anywhere.
+    type: list
+    elements: str
+  out:
+    description: The rule is for outgoing connections.
+    type: bool
+    default: false
+  forward:
+    description: The rule is for connections that the host forwards.
+    type: bool
+    default: false
+  interface:
+    description: Only for connections that arrive at these interfaces, or with O(out) leave there.
+    type: list
+    elements: str
+  out_interface:
+    description: With O(forward), only for connections that leave at these interfaces.
+    type: list
+    elements: str
+  at:
+    description: With O(forward), the hosts that forward. The default is this host.
+    type: list
+    elements: str
+  comment:
+    description: A text that stays with the rule.
+    type: str
+    default: ""
+  limit:
+    description: For V(allow), the highest rate of new connections from one address, such as V(6/30s).
+    type: str
+  reject:
+    description: For V(deny), answers with an error instead of dropping the packet.
+    type: bool
+    default: false
+  state:
+    description: Whether the rule exists.
+    type: str
+    choices: [present, absent]
+    default: present
+"""
+
+EXAMPLES = """
+- name: Open HTTPS on each host of the play
+  appliance.firewall.rule:
+    port: https
+
+- name: Let the web servers reach the database
+  appliance.firewall.rule:
+    port: postgresql
+    from: role=web
+    to: role=db
+    comment: orders of the shop
+  run_once: true
+"""
+
+# The options with a list, and their flags.
+LISTS = {"from": "from", "to": "to", "interface": "on", "out_interface": "out-on", "at": "at"}
+
+
+def arguments(options: dict[str, Any]) -> list[str]:
+    words = [f"--{name}" for name in ("out", "forward") if options[name]]
+    words += [f"--{name}={value}" for option, name in LISTS.items() for value in options[option] or []]
+    if options["state"] == "absent":
+        words += ["--remove"]
+    else:
+        words += flag("comment", options["comment"])
+        if options["action"] == "allow":
+            words += flag("limit", options["limit"]) or ["--no-limit"]
+        else:
+            words += ["--reject" if options["reject"] else "--no-reject"]
+    return [*words, "--", *options["port"]]
+
+
+def main() -> None:
+    module = AnsibleModule(
+        argument_spec={
+            "action": {"type": "str", "choices": ["allow", "deny"], "default": "allow"},
+            "port": {"type": "list", "elements": "str", "required": True},
+            **{option: {"type": "list", "elements": "str"} for option in LISTS},
+            "out": {"type": "bool", "default": False},
+            "forward": {"type": "bool", "default": False},
+            "comment": {"type": "str", "default": ""},
+            "limit": {"type": "str"},
+            "reject": {"type": "bool", "default": False},
+            "state": {"type": "str", "choices": ["present", "absent"], "default": "present"},
+            **CHANGE_OPTIONS,
+        },
+        supports_check_mode=True,
+    )
+    options = module.params
+    for option in ("port", *LISTS):
+        # An empty group of clients must not open the port for everyone.
+        if options[option] == []:
+            module.fail_json(msg=f"`{option}` is an empty list; nothing was changed")
+    if options["action"] == "deny" and options["limit"] is not None:
+        module.fail_json(msg="`limit` needs the action allow")
+    if options["action"] == "allow" and options["reject"]:
+        module.fail_json(msg="`reject` needs the action deny")
+    module.exit_json(**Ctl(module).change(options["action"], arguments(options)))
+
+
+if __name__ == "__main__":
+    main()
