@@ -2,7 +2,7 @@
 
 const { chromium } = require('playwright-core');
 
-const VIEWS = ['overview', 'hosts', 'hosts/db1', 'traffic', 'trace/web1/db1/TCP/5432', 'policies', 'changes'];
+const VIEWS = ['overview', 'hosts', 'hosts/db1', 'map', 'traffic', 'trace/web1/db1/TCP/5432', 'policies', 'changes'];
 const LOOKS = [360, 1280].flatMap(width => ['light', 'dark'].map(colorScheme => ({ width, colorScheme })));
 
 const launch = () => chromium.launch({ executablePath: '/usr/bin/chromium' });
@@ -48,4 +48,31 @@ const withHosts = count => page =>
     await route.fulfill({ json });
   });
 
-module.exports = { LOOKS, VIEWS, launch, open, setLook, show, withHosts };
+const ROLES = 'web api db cache queue search mail dns proxy build metrics logs vault batch files auth billing ledger video chat'.split(' ');
+
+/** Adds hosts with labels, and answers the map's queries for traffic with the most flows that a node sends. */
+const withFleet = count => async page => {
+  await withHosts(count)(page);
+  const numbers = Array.from({ length: count - 3 }, (_, index) => index + 3);
+  await page.route('**/hostendpoints?*', async route => {
+    const json = await (await route.fetch()).json();
+    const labels = number => ({ role: ROLES[number % ROLES.length], site: `site-${number % 7}`, rack: `a-long-name-for-the-rack-${number % 200}` });
+    json.items.push(...numbers.map(number => ({ metadata: { name: `protected-z${number}`, labels: labels(number) }, spec: { node: `z${number}` } })));
+    await route.fulfill({ json });
+  });
+  const flow = (index, verdict) => {
+    const [client, server] = [numbers[(index * 7) % numbers.length], numbers[(index * index + 11 * index) % numbers.length]];
+    const address = number => `10.1.${number >> 8}.${number & 255}`;
+    const ends = { source: address(client), sourceName: `z${client}`, destination: address(server), destinationName: `z${server}`, host: `z${server}` };
+    return { ...ends, verdict, direction: 'Incoming', protocol: 6, port: 8000 + (index % 13), count: 1 + (index % 50), answered: 1, open: 0, perMinute: [], firstSecondsAgo: 60, lastSecondsAgo: 1 };
+  };
+  await page.route('**/traffics', async route => {
+    const { limit, verdicts } = route.request().postDataJSON().spec.filter;
+    if (limit < 2_000) return route.fallback();
+    const json = await (await route.fetch()).json();
+    const flows = Array.from({ length: limit }, (_, index) => flow(index, verdicts[index % verdicts.length]));
+    await route.fulfill({ json: { status: { ...json.status, flows, moreFlows: 1_500 } } });
+  });
+};
+
+module.exports = { LOOKS, VIEWS, launch, open, setLook, show, withFleet };

@@ -10,7 +10,9 @@ const { APPLIANCE } = process.env;
 const HOSTS = { web1: '10.0.1.11', web2: '10.0.1.12', db1: '10.0.1.21' };
 const OTHERS = { backup: '10.0.2.5', laptop: '10.0.9.7', internet: '203.0.113.9' };
 const ADDRESSES = { ...HOSTS, ...OTHERS };
-const SERVER = 'for (const port of [22, 443, 873, 5432, 9100]) net.createServer(client => client.on("error", () => {}).end()).listen(port)';
+const SERVER = 'for (const port of [22, 443, 873, 5432, 7300, 9100]) net.createServer(client => client.on("error", () => {}).end()).listen(port)';
+/** Its time begins with the connection, because the start of a process can take longer on a busy machine. */
+const CLIENT = 'net.connect(process.argv[2], process.argv[1], () => process.exit(0)); setTimeout(() => setImmediate(() => process.exit(1)), 1500)';
 
 const shell = line => execFileSync('sh', ['-ec', line]);
 
@@ -93,7 +95,7 @@ class Cluster {
 
   /** Whether a new TCP connection is answered. */
   async reaches(from, to, port) {
-    const [code] = await once(spawn('ip', ['netns', 'exec', from, 'timeout', '1.5', 'bash', '-c', `: </dev/tcp/${ADDRESSES[to] ?? to}/${port}`]), 'exit');
+    const [code] = await once(spawn('ip', ['netns', 'exec', from, process.execPath, '-e', CLIENT, ADDRESSES[to] ?? to, port], { stdio: 'ignore' }), 'exit');
     return code === 0;
   }
 
@@ -111,7 +113,7 @@ class Cluster {
 
   /** Connections that are allowed, connections that are denied, and a scan. */
   async send() {
-    shell(`ip netns exec internet bash -c 'for port in $(seq 130 140); do echo >/dev/udp/${HOSTS.web1}/$port; done'`);
+    shell(`ip netns exec internet bash --norc -c 'for port in $(seq 130 140); do echo >/dev/udp/${HOSTS.web1}/$port; done'`);
     const flows = ['internet web1 443', 'web1 db1 5432', 'web2 db1 5432', 'backup db1 873', 'laptop db1 5432', 'db1 web2 9100'];
     await Promise.all(flows.map(flow => this.reaches(...flow.split(' '))));
   }

@@ -1,6 +1,7 @@
 // `make bench`: the time until each view is drawn, with 10,000 policies and a list of 1,000 hosts, of which three run.
+// The map gets 4,000 invented flows.
 
-const { VIEWS, launch, open, show, withHosts } = require('./browser.js');
+const { VIEWS, launch, open, show, withFleet } = require('./browser.js');
 const { Cluster, deny } = require('./cluster.js');
 
 const TARGET_MS = 500;
@@ -14,10 +15,13 @@ async function main() {
     cluster.apply(Array.from({ length: 1_000 }, (_, number) => policy(first + number)));
   }
   cluster.ctl('allow 8443/tcp --wait');
-  const page = await open(browser, await cluster.dashboard(), withHosts(1_000));
+  const page = await open(browser, await cluster.dashboard(), withFleet(1_000));
   await show(page, 'trace');
   const times = VIEWS.map(() => []);
   for (let round = 0; round < ROUNDS; round++) {
+    // The map and the traffic keep their response for five seconds, which would hide the time of the query.
+    await page.reload();
+    await page.locator('main h1').first().waitFor({ state: 'attached' });
     for (const [index, view] of VIEWS.entries()) times[index].push(await show(page, view));
   }
   VIEWS.forEach((view, index) => {

@@ -5,7 +5,7 @@ const { get } = require('node:http');
 const { after, before, describe, it } = require('node:test');
 const axe = require('axe-core');
 
-const { LOOKS, VIEWS, launch, open, setLook, show, withHosts } = require('./browser.js');
+const { LOOKS, VIEWS, launch, open, setLook, show, withFleet } = require('./browser.js');
 const { Cluster, HOSTS, deny, eventually } = require('./cluster.js');
 
 let cluster, browser, url, page;
@@ -13,6 +13,7 @@ let cluster, browser, url, page;
 const sees = (text, where = page) => where.getByText(text).locator('visible=true').first().waitFor({ timeout: 60_000 });
 const button = (name, where = page) => where.getByRole('button', { name, exact: true });
 const databaseIs = isOpen => eventually(`the database to be ${isOpen ? 'open' : 'closed'}`, async () => (await cluster.reaches('web1', 'db1', 5432)) === isOpen);
+const tableRow = (table, name, where = page) => where.getByRole('table', { name: table }).getByRole('row', { name }).first().waitFor({ timeout: 60_000 });
 const trialEnds = (where = page) => where.getByRole('timer').waitFor({ state: 'detached', timeout: 60_000 });
 
 /** What is shown has no violation, and does not scroll sideways. */
@@ -64,18 +65,121 @@ describe('the page', () => {
     await page.getByRole('radio', { name: 'All', exact: true }).check();
     for (const [from, source, to, port, isAllowed] of [['laptop', '10.0.9.7', 'db1', 5432, false], ['db1', HOSTS.db1, 'web2', 9100, false], ['web1', HOSTS.web1, 'db1', 5432, true], ['backup', '10.0.2.5', 'db1', 873, true]]) {
       await show(page, 'traffic');
-      await page.getByRole('link', { name: `Why: ${source} to ${HOSTS[to]}, TCP ${port}` }).first().click();
+      await page.getByRole('link', { name: `Why: ${source} to ${HOSTS[to]}, ${port}/tcp` }).first().click();
       const verdict = await page.locator('.verdict h2').textContent();
       const { flows } = JSON.parse(cluster.ctl(`flows ${to} --address ${source} --port ${port} -o json`));
       const decided = flows.find(flow => flow.verdict !== 'WouldDeny');
-      if (decided) assert.ok(verdict.includes(decided.policy ? `${decided.policy.name} › rule ${decided.rule}` : `tier ${decided.tier}`), verdict);
+      if (decided) assert.ok(verdict.includes(decided.policy ? decided.command : 'no rule allows it'), verdict);
       else await sees(`Then it would be denied by default › ${flows[0].policy.name}`);
       assert.deepEqual([verdict.startsWith('Allowed'), await cluster.reaches(from, to, port)], [isAllowed, isAllowed], verdict);
     }
   });
 
-  it('is accessible in each view, and shows a reason as text', async () => {
-    const reason = '<img src=x onerror=alert(1)>';
+  it('shows a host as status does: blocks first, and rules as they were typed', async () => {
+    cluster.ctl('block 198.51.100.9 --for 1h');
+    cluster.ctl('block --list spam -f -', { input: '192.0.2.0/28\n192.0.2.64/28\n' });
+    cluster.ctl('allow 7200 --from 10.0.9.0/24 --to db1 --comment <img/src=x> --wait');
+    await show(page, 'hosts/db1');
+    await sees('allow 7200 --from');
+    const [blocks, open, rules, end] = await page.locator('ol.path > li').allInnerTexts();
+    assert.match(blocks, /^Blocked\s+block --list spam\s+2 entries\s+block 198\.51\.100\.9\s+until /);
+    assert.match(open, /22\/tcp\s+from anywhere[^]*2380\/tcp/);
+    assert.match(open, /6443\/tcp/);
+    assert.deepEqual(rules.match(/allow 7200.*/g), ["allow 7200 --from 10.0.9.0/24 --to db1 --comment '<img/src=x>'"]);
+    assert.match(rules, /allow 5432\/tcp --from role=web --to role=db/);
+    assert.equal(end, 'Everything else is denied');
+    assert.match(await page.locator('.facts').innerText(), /10\.0\.1\.21 eth0\s+Labels\s+role=db/);
+    await Promise.all([tableRow('Listening', /5432\/tcp.*open to some clients/), tableRow('Listening', /9100\/tcp.*closed/), tableRow('Lists', /spam/)]);
+    assert.doesNotMatch(await page.locator('main').innerText(), /Tier|allow-|\{"/);
+
+    await page.getByText('Endpoints, tiers and policies').click();
+    await sees('Tier default');
+    await assertAccessible('tiers');
+    await page.getByText('Endpoints, tiers and policies').click();
+  });
+
+  it('shows each change as its command, and what its undoing closes', async () => {
+    await show(page, 'changes');
+    await page.getByRole('link', { name: /^allow 5432\/tcp --from role=web --to role=db the shop needs its database/ }).click();
+    await sees(/^Closes 5432\/tcp on db1 from 10\.0\.1\.11/);
+    await sees('It would stop 2 flows');
+  });
+
+  it('names the person behind a change, and a restricted host', async () => {
+    // The login of whoever runs the tests is not known, and the cluster has only voters.
+    const edit = (other, path, change) =>
+      other.route(path, async route => {
+        const json = await (await route.fetch()).json();
+        change(json);
+        await route.fulfill({ json });
+      });
+    const other = await open(browser, url, async other => {
+      await edit(other, '**/revisions?*', ({ items }) => items.forEach(({ spec }) => (spec.person = 'ana')));
+      await edit(other, '**/cluster/status', ({ members }) => Object.assign(members.find(({ name }) => name === 'web2'), { role: 'replica', restricted: true, leader: false }));
+    });
+    await Promise.all([tableRow('Last changes', /ana as root/, other), tableRow('Hosts', /web2.*restricted/, other)]);
+    await other.unrouteAll({ behavior: 'ignoreErrors' });
+    await other.close();
+  });
+
+  it('draws who talks to whom, by a label or by host', async () => {
+    await cluster.send();
+    await show(page, 'map');
+    const rows = [/role=web role=db Allowed 5432\/tcp 2 flows/, /office role=db Denied 5432\/tcp/, /role=db role=web Denied 9100\/tcp/, /backup role=db Would be denied 873\/tcp/];
+    for (const name of rows) await tableRow('The map as a table', name);
+    const titles = await page.locator('.map.large .edge > title').allTextContents();
+    assert.equal(titles.length, await page.locator('.edges tbody tr').count());
+    assert.ok(titles.includes('Denied: role=db to role=web, 9100/tcp'), titles.join('\n'));
+    // The client has let these packets leave, which does not make the flow an allowed one.
+    assert.doesNotMatch(titles.join('\n'), /Allowed: .*(9100|2380)/);
+    const shapes = await page.locator('.map.large .edge').evaluateAll(edges => edges.map(edge => [getComputedStyle(edge.querySelector('path')).strokeDasharray, edge.querySelector('use').href.baseVal]));
+    assert.deepEqual([0, 1].map(part => new Set(shapes.map(shape => shape[part])).size), [3, 3]);
+
+    await page.getByLabel('Group by').selectOption({ label: 'each host' });
+    await tableRow('The map as a table', /web2 db1 Allowed 5432\/tcp 1 flow/);
+    await page.getByLabel('Only').selectOption('backup');
+    await eventually('only the flows of the backup', async () => (await page.locator('.edges tbody tr').allInnerTexts()).every(text => text.startsWith('backup')));
+    await page.getByLabel('Only').selectOption('');
+  });
+
+  it('allows a denied flow on trial, after a question', async () => {
+    const allow = where => button(`Allow… 10.0.9.7 to ${HOSTS.db1}, 5432/tcp`, where);
+    await show(page, 'hosts/db1');
+    await allow(page).click();
+    await sees('appliance ctl allow 5432/tcp --from 10.0.9.7 --to db1');
+    await assertAccessible('question');
+    await button('Cancel').click();
+    assert.equal(await cluster.reaches('laptop', 'db1', 5432), false);
+
+    await allow(page).click();
+    await button('Allow on trial').click();
+    await eventually('the laptop to reach the database', () => cluster.reaches('laptop', 'db1', 5432));
+    assert.equal(await cluster.reaches('backup', 'db1', 5432), false);
+    await sees('It is protected, with a change on trial');
+    await tableRow('Denied flows', /10\.0\.9\.7.*passes now/);
+    assert.equal(await allow(page).count(), 0);
+    await show(page, 'changes');
+    await page.getByRole('heading', { name: 'allow 5432/tcp --from 10.0.9.7 --to db1' }).waitFor();
+    await sees('Opens 5432/tcp on db1 from 10.0.9.7');
+    await button('Revert now').click();
+    await Promise.all([trialEnds(), eventually('the laptop to be denied', async () => !(await cluster.reaches('laptop', 'db1', 5432)))]);
+  });
+
+  it('lists only the flows that a trial stops', async () => {
+    await cluster.startTrial('10m');
+    await show(page, 'changes');
+    await sees('It stops 2 flows');
+    const effects = await page.locator('.effect').innerText();
+    assert.match(effects, /web2\s*→\s*to\s*db1 5432\/tcp/);
+    // The laptop was already denied before this trial.
+    assert.doesNotMatch(effects, /10\.0\.9\.7/);
+    await button('Revert now').click();
+    await Promise.all([trialEnds(), databaseIs(true)]);
+  });
+
+  it('is accessible in each view, and shows a long reason as text that wraps', async () => {
+    const reason = `<img src=x onerror=alert(1)> https://tickets.example.org/${'0123456789'.repeat(16)}`;
+    cluster.ctl('allow 7201/tcp --to db1', { reason });
     await cluster.startTrial('10m', reason);
     await sees(reason);
     for (const view of VIEWS) {
@@ -91,6 +195,8 @@ describe('the page', () => {
     await sees('Your role, viewer, cannot change policy', viewer);
     assert.ok(await button('Revert now', viewer).isDisabled());
     await assertAccessible('viewer', viewer);
+    await show(viewer, 'map');
+    await sees('see the traffic', viewer);
     await viewer.close();
   });
 
@@ -110,6 +216,7 @@ describe('the page', () => {
     await cluster.startTrial('10m');
     await keep(page);
     await sees('does not prove that you can log in');
+    await sees(/^sudo appliance ctl trial confirm t-/);
     await assertAccessible('dialog');
     await button('Close').click();
 
@@ -126,6 +233,34 @@ describe('the page', () => {
     await remote.close();
   });
 
+  it('has no alarm for a flow that was stopped, and passes since its host is only observed', async () => {
+    const stopped = () => JSON.parse(cluster.ctl('drops web2 --port 7300 -o json')).flows.some(flow => flow.answeredSecondsAgo !== undefined);
+    cluster.ctl('allow 7300/tcp --to web2 --wait');
+    assert.ok(await cluster.reaches('db1', 'web2', 7300));
+    await eventually('the answered flow', () => JSON.parse(cluster.ctl('flows web2 --port 7300 -o json')).flows.some(flow => flow.answered > 0));
+    cluster.ctl('allow 7300/tcp --to web2 --remove --wait');
+    await eventually('the stopped flow', async () => !(await cluster.reaches('db1', 'web2', 7300)) && stopped());
+    await show(page, 'overview');
+    await tableRow('Denied flows', /7300\/tcp.*worked until/);
+    // The flows that earlier tests have stopped stay in the alarm.
+    const alarms = async () => Number((await page.locator('.answers').innerText()).match(/(\d+) flows? stopped working/)?.[1] ?? 0);
+    const before = await alarms();
+    cluster.ctl('protect web2 --observe --ssh-port 22 --yes --wait');
+    assert.ok(await cluster.reaches('db1', 'web2', 7300));
+    await eventually('one alarm less', async () => (await alarms()) === before - 1);
+    await show(page, 'hosts/web2');
+    await tableRow('Denied flows', /7300\/tcp.*passes now/);
+  });
+
+  it('says that a host is protected on trial', async () => {
+    cluster.ctl('protect web2 --ssh-port 22 --yes --confirm 10m --detach');
+    await show(page, 'overview');
+    await tableRow('Hosts', /web2 protected only on trial/);
+    await button('Revert now').click();
+    await trialEnds();
+    cluster.ctl('protect web2 --ssh-port 22 --yes --wait');
+  });
+
   it('enforces a staged policy on trial', async () => {
     await show(page, 'policies');
     await button('Enforce on trial').click();
@@ -136,12 +271,16 @@ describe('the page', () => {
 
   for (const [state, stopped, notice] of [['quorum', ['web2', 'db1'], 'No quorum: 1 of 3 voters'], ['node', ['web1'], 'web1 does not answer']]) {
     it(`disables the buttons without its ${state}, and the trial ends by itself`, async () => {
-      await show(page, 'overview');
+      await cluster.reaches('db1', 'web1', 9100);
+      await show(page, 'hosts/web1');
+      const allow = button(`Allow… ${HOSTS.db1} to ${HOSTS.web1}, 9100/tcp`);
+      await allow.waitFor();
       await cluster.startTrial('25s');
       await button('Keep…').waitFor();
       await cluster.without(stopped, async () => {
         await sees(notice);
         assert.ok((await button('Keep…').isDisabled()) && (await button('Revert now').isDisabled()));
+        assert.ok(await allow.isDisabled());
         await assertAccessible(state);
         await trialEnds();
       });
@@ -153,7 +292,7 @@ describe('the page', () => {
   it('shows the state that the node reports for an observed, an open and a partly protected host', async () => {
     await show(page, 'hosts/web2');
     await sees('Everything else is denied');
-    await page.getByRole('table', { name: 'Listening' }).getByRole('row', { name: /TCP 6443.*outside/ }).waitFor();
+    await tableRow('Listening', /6443\/tcp the cluster open to all clients/);
     cluster.ctl('protect web2 --observe --ssh-port 22 --yes');
     await sees('It is only observed');
     await sees('Everything else would be denied');
@@ -163,6 +302,7 @@ describe('the page', () => {
     cluster.ctl('apply -f -', { input: JSON.stringify(typo) });
     await sees('Problem: HostEndpoint typo: there is no interface eno1');
     await sees('It is not protected');
+    await sees('These rules are not in force');
     assert.equal(await page.getByText('Everything else').count(), 0);
 
     cluster.ctl('delete hostendpoint typo');
@@ -174,13 +314,24 @@ describe('the page', () => {
     await sees('2 of 3 hosts protected');
   });
 
-  it('draws one page of many hosts and policies', async () => {
+  it('draws one page of many hosts and policies, and a bounded map', async () => {
     cluster.apply(Array.from({ length: 150 }, (_, number) => ['GlobalNetworkPolicy', `many-${number}`, deny(10_000 + number)]));
-    const large = await open(browser, url, withHosts(1_000));
+    const large = await open(browser, url, withFleet(1_000));
     for (const [view, item] of [['hosts', 'nav.pick a'], ['policies', 'li.pol']]) {
       await show(large, view);
       assert.equal(await large.locator(item).count(), 100);
     }
+    await show(large, 'map');
+    for (const key of ['site', 'role', 'rack', 'each host']) {
+      await large.getByLabel('Group by').selectOption({ label: key });
+      await tableRow('The map as a table', key === 'each host' ? /^z\d+ / : new RegExp(`^${key}=`), large);
+      const [edges, groups] = await Promise.all(['.edge', '.group'].map(part => large.locator(`.map.large ${part}`).count()));
+      assert.ok(edges >= 10 && edges <= 24 && groups <= 20, `${key}: ${edges} edges, ${groups} groups`);
+      await sees(new RegExp(`The picture has ${edges} of [\\d,]+ lines`), large);
+    }
+    await sees('3,000 less important flows', large);
+    await assertAccessible('large map', large);
+    assert.deepEqual(large.problems, []);
     await large.unrouteAll({ behavior: 'ignoreErrors' });
   });
 
