@@ -1,7 +1,7 @@
 // Takes the pictures of the manual from a real cluster, in which a trial has cut the web servers from their database.
 
 const { LOOKS, VIEWS, launch, open, setLook, show, withFleet } = require('./browser.js');
-const { Cluster, eventually } = require('./cluster.js');
+const { Cluster } = require('./cluster.js');
 
 const PICTURES = { overview: 'overview', host: 'hosts/db1', map: 'map', trace: 'trace/web1/db1/TCP/5432' };
 
@@ -22,8 +22,7 @@ async function main() {
   await cluster.protect();
   cluster.ctl('block 198.51.100.0/24', { reason: 'password guessing' });
   cluster.ctl('flows');
-  cluster.ctl('deny postgresql --from role=web --to role=db --confirm 10m --detach', { reason: 'close the database' });
-  await eventually('the trial', async () => !(await cluster.reaches('web1', 'db1', 5432)));
+  await cluster.startTrial('10m');
   for (let round = 0; round < 3; round++) await cluster.send();
   const url = await cluster.dashboard();
   const page = await open(browser, url);

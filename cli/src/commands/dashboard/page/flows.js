@@ -25,7 +25,7 @@ export const service = flow => serviceText(protocolOf(flow), flow.port);
 export function passesNow({ verdict, allowedNow, host, check }) {
   if (allowedNow) return true;
   if (verdict !== 'Deny') return false;
-  const protection = state.cluster.members.find(member => member.name === host)?.hostState?.protection ?? '';
+  const protection = state.members.get(host)?.hostState?.protection ?? '';
   return protection === 'Disarmed' || (['Observed', 'Open'].includes(protection) && check !== CHECK.Blocked);
 }
 
@@ -40,7 +40,7 @@ export const isBroken = flow => flow.verdict === 'Deny' && !passesNow(flow) && f
  * @param {string} address
  * @param {string} [name]
  */
-const end = (address, name) => [code({ title: address }, name ?? address), name && !state.cluster.members.some(member => member.name === name) && h('code.dim', ` ${address}`)];
+const end = (address, name) => [code({ title: address }, name ?? address), name && !state.members.has(name) && h('code.dim', ` ${address}`)];
 
 /** @param {Flow} flow */
 export const ends = flow => [

@@ -30,6 +30,8 @@ const PROTECTION = {
 export const state = {
   /** @type {Cluster} */
   cluster: { quorum: true, node: '', members: [], alarms: [] },
+  /** @type {Map<string, Member>} By name. */
+  members: new Map(),
   /** @type {Map<string, Endpoint[]>} By host. */
   endpoints: new Map(),
   /** @type {Trial | undefined} */
@@ -52,7 +54,7 @@ export async function readState() {
     if (isChanged) await Promise.all([readEndpoints(), readTrial()]);
     // The state of a host also changes without a revision, for example when it is disarmed.
     const hasOtherStates = hostStates(cluster) !== hostStates(state.cluster);
-    Object.assign(state, { cluster, answered: new Date(), error: '' });
+    Object.assign(state, { cluster, members: new Map(cluster.members.map(member => [member.name, member])), answered: new Date(), error: '' });
     return isChanged || hasOtherStates;
   } catch (error) {
     state.error = error instanceof Refusal ? error.message : '`appliance ctl dashboard` has ended';

@@ -88,7 +88,8 @@ function failsafe(open) {
 function rules(listed) {
   // One command can write several rules, for TCP and UDP or for IPv4 and IPv6. It has no effect only if none of them has.
   const effective = new Set(listed.filter(rule => !rule.isHidden).map(rule => rule.policy.name));
-  const distinct = listed.filter((rule, index) => !rule.command || rule.command !== listed[index - 1]?.command);
+  const identity = (/** @type {ListedRule} */ { policy, command, text, rule }) => `${policy.name} ${command ?? ruleText(text, rule)}`;
+  const distinct = listed.filter((rule, index) => index === 0 || identity(rule) !== identity(listed[index - 1]));
   const line = (/** @type {ListedRule} */ { command, text, rule, policy, comment, isHidden, absentInterfaces }) =>
     item(
       command ?? ruleText(text, rule),
