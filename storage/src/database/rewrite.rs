@@ -71,10 +71,11 @@ fn copy_and_exchange(old: &SledGuard, may_continue: &dyn Fn() -> bool) -> Result
     sync_files(&path).map_err(|error| failed("sync", error))?;
     renameat_with(CWD, &path, CWD, old.path(), RenameFlags::EXCHANGE)
         .map_err(|error| failed("rename", error.into()))?;
-    old.replace(new);
+    // A flush of the new database must not count as durable before the exchange is.
     let store = path.parent().unwrap_or(&path);
-    sync_directory(store).map_err(|error| old.fail(Fatal::io("sync", store, &error)))?;
-    Ok(true)
+    let synced = sync_directory(store).map_err(|error| old.fail(Fatal::io("sync", store, &error)));
+    old.replace(new);
+    synced.map(|()| true)
 }
 
 fn copy_tree(
