@@ -2,6 +2,7 @@
 //!
 //! In the month, each day has a new version of a list, an edit, and single bans, which end three days later. After each day, the clock of
 //! the node is set forward, because the store keeps all changes of the last hour.
+//! `bench_bans memory` runs only the first part, and `bench_bans month 60` only the second, for 60 days.
 
 use std::net::Ipv4Addr;
 use std::ops::Range;
@@ -50,7 +51,8 @@ fn main() {
         in_force(Node::start(&lan.host(2), "h1"));
     }
     if part.as_deref() != Some("memory") {
-        month(Node::start(&lan.host(3), "h1"));
+        let days = std::env::args().nth(2).map_or(DAYS, |text| text.parse().expect("a number of days"));
+        month(Node::start(&lan.host(3), "h1"), days);
     }
 }
 
@@ -85,12 +87,12 @@ fn in_force(mut node: Node) {
     print_row("memory after a restart, MB", memory_after_use(&node), Some(150.0));
 }
 
-fn month(mut node: Node) {
+fn month(mut node: Node, days: u32) {
     let clock = node.adjustable_clock();
     let (node, mut largest) = (&node, Usage::default());
     ctl(node, "protect --yes --ssh-port 22");
     let bans_of = |day: u32| day * BANS_PER_DAY..(day + 1) * BANS_PER_DAY;
-    for day in 0..DAYS {
+    for day in 0..days {
         ctl(node, &format!("allow {}/tcp --reason edit-{day}-", 8_000 + day));
         let first = 1_000_000 + day * LIST_ENTRIES / 10;
         send(
@@ -106,14 +108,14 @@ fn month(mut node: Node) {
         largest.memory = largest.memory.max(rss(node.pid().expect("a running node")));
         largest.disk = largest.disk.max(disk(&node.data_dir()));
         if (day + 1).is_multiple_of(DAYS_OF_PERIOD) {
-            let days = format!("days {} to {}", day + 2 - DAYS_OF_PERIOD, day + 1);
-            print_row(&format!("most memory in {days}, MB"), largest.memory as f64 / 1e6, None);
-            print_row(&format!("most disk space in {days}, MB"), largest.disk as f64 / 1e6, None);
+            let period = format!("days {} to {}", day + 2 - DAYS_OF_PERIOD, day + 1);
+            print_row(&format!("most memory in {period}, MB"), largest.memory as f64 / 1e6, None);
+            print_row(&format!("most disk space in {period}, MB"), largest.disk as f64 / 1e6, None);
             largest = Usage::default();
         }
     }
     let history = ctl(node, "history --limit 1000 -o wide");
-    let lost = (0..DAYS).filter(|day| !history.contains(&format!("edit-{day}-"))).count();
+    let lost = (0..days).filter(|day| !history.contains(&format!("edit-{day}-"))).count();
     print_row("edits that the history has lost", lost as f64, Some(0.0));
 }
 
