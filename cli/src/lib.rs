@@ -118,7 +118,9 @@ pub fn usage_error(program: &str, line: &[OsString], error: &clap::Error) -> Exi
         }
         usage::Usage::Error(text) => {
             console.err(&text);
-            ExitCode::from(failure_code(usage::command(line).as_deref()))
+            let command = usage::command(line);
+            let compares = command.as_deref() == Some("sync") && line.iter().any(|word| word == "--check");
+            ExitCode::from(failure_code(if compares { Some("diff") } else { command.as_deref() }))
         }
     }
 }

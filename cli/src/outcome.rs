@@ -43,6 +43,13 @@ impl Outcome {
         record.note_revision(status.revision);
     }
 
+    /// For a change that was noted by its dry run, and is refused after all.
+    pub(crate) fn forget_change(&self) {
+        let mut record = self.record();
+        record.changed = false;
+        record.difference.clear();
+    }
+
     pub(crate) fn of_object(&self, key: &ResourceKey, effect: Effect, revision: u64) {
         let mut record = self.record();
         record.note_revision(revision);

@@ -91,6 +91,14 @@ pub fn lookalike(text: &str) -> Option<String> {
     })
 }
 
+/// Replaces control characters by blanks, so that a user's text cannot send escape sequences to the terminal, or reverse
+/// the rest of its line.
+pub fn printable(text: &str) -> String {
+    let changes_direction =
+        |letter: char| matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    text.replace(|letter: char| letter.is_control() || changes_direction(letter), " ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

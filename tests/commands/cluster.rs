@@ -183,9 +183,26 @@ impl Cluster {
         self.create("/apis/appliance/v1/policytests", "closed", json!({"cases": [case]})).await;
     }
 
+    /// Removes what `require_trial` and `add_test` have stored.
+    pub(crate) async fn remove_guards(&self) {
+        for path in ["safetysettings/default", "policytests/closed"] {
+            let reply = self.api.delete(&format!("/apis/appliance/v1/{path}"), Value::Null).await;
+            assert!(matches!(reply.summary().get(..3), Some("200" | "404")), "{}", reply.summary());
+        }
+    }
+
     async fn create(&self, path: &str, name: &str, spec: Value) {
         let reply = self.api.post(path, json!({"metadata": {"name": name}, "spec": spec})).await;
         assert_eq!(reply.summary(), "201");
+    }
+
+    /// Deletes objects without any guard.
+    pub(crate) async fn delete(&self, is_deleted: impl Fn(&AnyResource) -> bool) {
+        let objects = self.stored().into_iter().filter(|(_, object)| is_deleted(object));
+        let ops: Vec<Op> = objects.map(|(key, _)| Op::Delete { key: Key::from(key.path()) }).collect();
+        if !ops.is_empty() {
+            self.api.cluster.records.txn(author::node("n1", ""), Vec::new(), ops).await.expect("a write");
+        }
     }
 
     pub(crate) fn save(&self) {

@@ -6,9 +6,9 @@ use appliance_cli::testing::Output;
 
 use crate::cluster::Cluster;
 use crate::model::{Model, Subject, Wanted, changed, labels, without_bans};
-use crate::observed;
 use crate::step::{AT_HOST, Action, Command, HOSTS, OPERATOR, Rule, Step, Way, Who};
 use crate::verdicts::{LOCAL, NO_RULE, Verdict, is_known};
+use crate::{observed, rules_file};
 
 /// The beginnings of the lines with which a command says that it has done something.
 const CLAIMS: [&str; 12] = [
@@ -57,21 +57,28 @@ pub(crate) async fn run(steps: &[Step], counts: &mut Counts) -> Result<(), Fault
         is_ambiguous: false,
         counts,
     };
-    let mut result = Ok(());
-    for (index, step) in steps.iter().enumerate() {
-        if let Err(message) = judge.step(step).await {
-            result = Err(Fault { step: index, message });
-            break;
-        }
-        if judge.is_ambiguous {
-            break;
-        }
-    }
+    let result = judge.sequence(steps).await;
     judge.cluster.stop().await;
     result
 }
 
 impl Judge<'_> {
+    async fn sequence(&mut self, steps: &[Step]) -> Result<(), Fault> {
+        let mut earlier = String::new();
+        for (index, step) in steps.iter().enumerate() {
+            let fault = |message| Fault { step: index, message };
+            self.step(step).await.map_err(fault)?;
+            if self.is_ambiguous {
+                return Ok(());
+            }
+            if index == steps.len() / 2 {
+                earlier = rules_file::export(&self.cluster).await.map_err(fault)?;
+            }
+        }
+        let checked = Box::pin(rules_file::check(&self.cluster, &self.model, &earlier)).await;
+        checked.map_err(|message| Fault { step: steps.len(), message })
+    }
+
     async fn step(&mut self, step: &Step) -> Result<(), String> {
         self.model.history.push((self.cluster.revision(), self.model.stored.clone()));
         match step {

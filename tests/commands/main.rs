@@ -13,6 +13,7 @@ mod generate;
 mod judge;
 mod model;
 mod observed;
+mod rules_file;
 mod step;
 mod verdicts;
 

@@ -20,12 +20,20 @@ use crate::verdicts::{Probe, Verdict};
 
 /// Compares verdicts, options and labels. So it finds each change that no command has named.
 pub(crate) fn compare(cluster: &Cluster, model: &Model) -> Result<(), String> {
+    let stored = cluster.stored();
+    for host in HOSTS {
+        let node = stored.get(&ResourceKey::global(Kind::Node, host));
+        equal_labels(&format!("the Node {host}"), node, model.nodes.get(host))?;
+    }
+    compare_policy(cluster, model)
+}
+
+/// The same without the labels of the Nodes.
+pub(crate) fn compare_policy(cluster: &Cluster, model: &Model) -> Result<(), String> {
     let (stored, facts, now) = (cluster.stored(), model.in_force(), Time::from(cluster.now));
     let objects = cluster.in_force(stored.clone());
     equal("whether a trial is open", cluster.trial().is_some(), model.trial.is_some())?;
     for host in HOSTS {
-        let node = stored.get(&ResourceKey::global(Kind::Node, host));
-        equal_labels(&format!("the Node {host}"), node, model.nodes.get(host))?;
         equal_labels(
             &format!("the protection of {host}"),
             objects.get(&endpoint_key(host)),

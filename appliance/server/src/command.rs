@@ -88,11 +88,13 @@ pub(crate) async fn run(api: &Api, call: &Call<'_>, body: Bytes) -> Answer {
     }
     let refreshes = download_lists(api, call, &mut request, now, trial.is_none() && !options.dry_run).await?;
     let trial = new_trial(api, trial, &author, &options).await?;
+    // Whoever can read the rules can compare them with a file, so a check in CI needs no credential that can write.
+    let only_compares = options.dry_run && matches!(request, Request::Sync(_));
     let command = Command {
         request: &request,
         now,
         trial: trial.as_ref(),
-        authorise: &|change| authorise(call, change),
+        authorise: &|change| if only_compares { Ok(()) } else { authorise(call, change) },
     };
     let mut result = api.write(call, author).command(&command, &options).await;
     for refresh in refreshes {
@@ -233,10 +235,7 @@ async fn add_hosts(api: &Api, call: &Call<'_>, protect: &mut Protect) -> Result<
     } else {
         names.into_iter().map(|name| (name, SshSearch::default())).collect()
     };
-    let session = call.ssh_connections().first().map(|session| session.local.port());
-    if let Some(search) = own_host(api, call).and_then(|name| protect.hosts.get_mut(name)) {
-        search.session = session;
-    }
+    ssh_search::add_session(api, call, &mut protect.hosts);
     Ok(())
 }
 
@@ -331,7 +330,7 @@ fn warn_of_objects(
     let reader = api.registry.reader();
     let mut written: Vec<ResourceKey> = plan.changes().map(|step| step.key.clone()).collect();
     let reason = match request {
-        Request::Protect(_) | Request::Sync(_) => {
+        Request::Protect(_) => {
             written.retain(|key| key.kind == Kind::FelixConfiguration);
             WarningReason::ClosesMore
         }

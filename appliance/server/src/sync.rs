@@ -40,6 +40,7 @@ pub(crate) async fn add_members(api: &Api, call: &Call<'_>, file: &mut RulesFile
     if !new.is_empty() {
         file.members.extend(ssh_search::ask(api, call, new, true).await?);
     }
+    ssh_search::add_session(api, call, &mut file.members);
     Ok(())
 }
 
@@ -63,12 +64,11 @@ pub(crate) async fn warn_of_ssh(api: &Api, file: &RulesFile, plan: &mut Plan) ->
     if changes.is_empty() {
         return Ok(());
     }
-    let found: Vec<(String, Vec<u16>)> =
-        file.members.iter().map(|(name, search)| (name.clone(), search.found.clone())).collect();
+    let members = file.members.clone();
     let stored = api.registry.policy().await?;
     let hosts = queries::calculate(move |may_continue| {
         let (before, after) = (&stored.tracer, stored.tracer.with_changes(changes));
-        narrowed_ssh::hosts(before, &after, &servers(before, &after, found), may_continue)
+        narrowed_ssh::hosts(before, &after, &servers(before, &after, members), may_continue)
     });
     let hosts = first_names(hosts.await?, NAMED_MAX);
     if !hosts.is_empty() {
@@ -80,17 +80,22 @@ pub(crate) async fn warn_of_ssh(api: &Api, file: &RulesFile, plan: &mut Plan) ->
     Ok(())
 }
 
-/// `found` has each member, with the ports that it has found if it was asked.
-fn servers(before: &Tracer, after: &Tracer, found: Vec<(String, Vec<u16>)>) -> BTreeMap<String, SshServer> {
+/// Only those `members` that were asked have found ports.
+fn servers(
+    before: &Tracer,
+    after: &Tracer,
+    members: BTreeMap<String, SshSearch>,
+) -> BTreeMap<String, SshServer> {
     let (mut earlier, mut later) = (settings(before), settings(after));
     let mut servers = BTreeMap::new();
-    for (host, found) in found {
+    for (host, search) in members {
         let (earlier, later) =
             (earlier.remove(&host).unwrap_or_default(), later.remove(&host).unwrap_or_default());
-        let mut ports: BTreeSet<u16> = found.into_iter().chain(earlier.ports).collect();
+        let mut ports: BTreeSet<u16> = search.found.into_iter().chain(earlier.ports).collect();
         if ports.is_empty() {
             ports.insert(SSH_PORT);
         }
+        ports.extend(search.session);
         let depends_on_rules = later.is_restricted() || !ports.is_subset(&later.ports);
         servers.insert(host, SshServer { ports, depends_on_rules });
     }

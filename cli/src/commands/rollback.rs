@@ -13,6 +13,7 @@ use crate::commands::kind;
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
 use crate::object::NamespaceFlags;
+use crate::output::printable;
 use crate::past::{self, Revisions, Subject};
 use crate::response::decode;
 use crate::wait;
@@ -20,11 +21,24 @@ use crate::wait;
 /// How the names of the nodes begin as authors.
 const SYSTEM: &str = "system:";
 
+/// How a change is printed. Scripts read the objects that `rollback` names.
+#[derive(Clone, Copy, PartialEq)]
+enum Shown {
+    Objects,
+    Commands,
+}
+
 pub(super) async fn run(args: &Rollback, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let only = args.only.iter().map(|text| parse_name(text, args)).collect::<Result<Vec<_>, _>>()?;
     let client = env.client()?;
     let revision = past::find_revision(&client, &args.revision, env).await?;
-    restore(RollbackSpec { revision, only: if_given(&only), undo: args.undo }, &args.restore, env).await
+    restore(
+        RollbackSpec { revision, only: if_given(&only), undo: args.undo },
+        &args.restore,
+        Shown::Objects,
+        env,
+    )
+    .await
 }
 
 pub(super) async fn undo(args: &Undo, env: &mut Environment) -> Result<ExitStatus, CommandError> {
@@ -32,7 +46,7 @@ pub(super) async fn undo(args: &Undo, env: &mut Environment) -> Result<ExitStatu
         Some(revision) => revision,
         None => last_change(&env.client()?, env).await?,
     };
-    restore(RollbackSpec { revision, only: None, undo: true }, &args.restore, env).await
+    restore(RollbackSpec { revision, only: None, undo: true }, &args.restore, Shown::Commands, env).await
 }
 
 /// The last change of policy by a user. Bans, downloads of lists, joins and ends of timed rules are no such changes.
@@ -59,6 +73,7 @@ async fn last_change(client: &Client, env: &mut Environment) -> Result<u64, Comm
 async fn restore(
     spec: RollbackSpec,
     flags: &RestoreFlags,
+    shown: Shown,
     env: &mut Environment,
 ) -> Result<ExitStatus, CommandError> {
     let RollbackSpec { revision, undo, .. } = spec;
@@ -68,7 +83,10 @@ async fn restore(
     let mut command = Command::new(env, spec)?;
     let report = |env: &mut Environment, status: &CommandStatus| {
         if status.changed == Some(true) {
-            status.messages.iter().for_each(|line| env.console.out(&format!("{line}\n")));
+            // An older node sends no difference.
+            let has_commands = shown == Shown::Commands && !status.difference.is_empty();
+            let lines = if has_commands { &status.difference } else { &status.messages };
+            lines.iter().for_each(|line| env.console.out(&format!("{}\n", printable(line))));
         } else if undo {
             env.console.out(&format!(
                 "Nothing to do: no change of policy in revision {revision} is left to undo.\n"

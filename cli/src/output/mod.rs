@@ -18,6 +18,8 @@ pub(crate) mod test_report;
 pub(crate) mod trace;
 pub(crate) mod wrapped_text;
 
+pub(crate) use appliance_resources::text::printable;
+
 pub(crate) use appliance_planner::text::first_names;
 
 /// The output format of `get`.
@@ -64,14 +66,6 @@ impl Format {
         go_template::check(&text)?;
         Ok(Format::GoTemplate(text))
     }
-}
-
-/// Replaces control characters by blanks, so that text from a node cannot send escape sequences to the terminal, or reverse
-/// the rest of its line.
-pub(crate) fn printable(text: &str) -> String {
-    let changes_direction =
-        |letter: char| matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    text.replace(|letter: char| letter.is_control() || changes_direction(letter), " ")
 }
 
 #[cfg(test)]

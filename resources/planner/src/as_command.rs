@@ -22,6 +22,17 @@ use crate::rule::id::RuleId;
 use crate::rule::periods::{Periods, RuleOption};
 use crate::text::{duration, quoted_words};
 
+/// Options, and the arguments that take them back.
+const RESETS: [(&str, &str); 7] = [
+    ("--ssh-from", "--ssh-from any"),
+    ("--ssh-on", "--ssh-on any"),
+    ("--outgoing", "--outgoing open"),
+    ("--forward", "--forward open"),
+    ("--guests", "--guests none"),
+    ("--limit", "--no-limit"),
+    ("--reject", "--no-reject"),
+];
+
 /// The command of one object.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Line {
@@ -115,10 +126,19 @@ impl Line {
         }
     }
 
-    /// The command of a rule, without its end. `None` for any other object.
-    pub fn rule_text(&self) -> Option<String> {
-        let Subject::Rule(arguments) = &self.subject else { return None };
-        Some(quoted_words(arguments.iter().chain(&self.options)))
+    /// Adds the flags that reset the options of an earlier line, which a command would otherwise keep.
+    fn replacing(mut self, earlier: Option<&Line>) -> Line {
+        let had = |flag: &str| earlier.is_some_and(|earlier| earlier.has(flag));
+        for (flag, reset) in RESETS {
+            if had(flag) && !self.has(flag) {
+                self.options.extend(reset.split(' ').map(str::to_owned));
+            }
+        }
+        self
+    }
+
+    fn has(&self, flag: &str) -> bool {
+        self.options.iter().any(|word| word == flag)
     }
 
     /// The command as it would be typed at the time `now`.
@@ -178,6 +198,12 @@ impl Change {
     }
 }
 
+/// The `allow` or `deny` that has written a policy, without its end. `None` for any other object.
+pub fn of_policy(object: &AnyResource) -> Option<String> {
+    let Line { subject: Subject::Rule(arguments), options, .. } = Line::of(object)? else { return None };
+    Some(quoted_words(arguments.iter().chain(&options)))
+}
+
 /// The commands that end (`-`) and begin (`+`), and the lists and other objects that get another content (`~`).
 pub(crate) fn difference(changes: Vec<Change>, now: Time) -> Vec<String> {
     let (groups, others) = grouped(changes);
@@ -200,13 +226,13 @@ pub(crate) fn difference(changes: Vec<Change>, now: Time) -> Vec<String> {
 pub fn commands(changes: Vec<Change>, now: Time) -> Vec<String> {
     let (groups, mut others) = grouped(changes);
     let mut lines = Vec::new();
-    for (subject, Group { after, is_unprotected, changes, .. }) in groups {
+    for (subject, Group { before, after, is_unprotected, changes }) in groups {
         // A list that only loses its URL or one of its parts is still in force.
         let is_partial = subject.is_list()
             && changes.iter().all(|change| change.key.kind == Kind::ListSource)
             || matches!(subject, Subject::Host(_)) && !is_unprotected;
         match (after, subject.removal()) {
-            (Some(line), _) if !is_unprotected => lines.push(line.text(now)),
+            (Some(line), _) if !is_unprotected => lines.push(line.replacing(before.as_ref()).text(now)),
             (_, Some(removal)) if !is_partial => lines.push(quoted_words(removal)),
             _ => others.extend(changes),
         }
@@ -237,7 +263,9 @@ pub fn of_rule(rule: &Rule, direction: PolicyType, hosts: &Peers) -> Option<Rule
 }
 
 /// Joins the objects of each subject. What a command changes besides its subject is left out of the others.
-fn grouped(changes: Vec<Change>) -> (BTreeMap<Subject, Group>, Vec<Change>) {
+fn grouped(mut changes: Vec<Change>) -> (BTreeMap<Subject, Group>, Vec<Change>) {
+    // The flags of `protect` have the order that they have in a rules file.
+    changes.sort_by_key(|change| change.key.kind != Kind::HostEndpoint);
     let (mut groups, mut others) = (BTreeMap::<Subject, Group>::new(), Vec::new());
     for change in changes {
         let Some(subject) = change.subject().cloned() else {

@@ -152,7 +152,7 @@ pub(crate) fn warn_of_ssh_clients(
     let names = first_names(nets.iter().filter(|net| clients.overlaps(net)).map(net_text), NAMED_MAX);
     if !names.is_empty() {
         plan.warn(
-            WarningReason::ClosesMore,
+            WarningReason::NarrowsSsh,
             format!("the block of {names} also closes SSH for clients that --ssh-from admits; `never-block` exempts them"),
         );
     }

@@ -247,7 +247,9 @@ impl Defaults<'_> {
             ));
         }
         if spec.comment.as_ref().is_some_and(|comment| comment_text(comment) != *comment) {
-            return Err(format!("--comment must be one line of at most {COMMENT_MAX} characters"));
+            return Err(format!(
+                "--comment must be one line of at most {COMMENT_MAX} characters, without control characters"
+            ));
         }
         if spec.remove && (spec.for_seconds.is_some() || spec.addresses.is_some()) {
             return Err("remove excludes forSeconds and addresses".to_owned());

@@ -73,7 +73,7 @@ pub fn selector(node: &str) -> String {
 
 /// Any text as a valid comment: one short line.
 pub fn comment_text(text: &str) -> String {
-    text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).take(COMMENT_MAX).collect()
+    crate::text::printable(text).chars().take(COMMENT_MAX).collect()
 }
 
 /// Ten hexadecimal digits that make a shortened name unique.

@@ -32,7 +32,8 @@ const BEHIND: [(&str, &str, Ipv4Addr); 4] = [
 ];
 
 /// Commands that only read. They are repeated, because a node reports a change a moment after it.
-const READS: [&str; 9] = [
+const READS: [&str; 10] = [
+    "appliance ctl trial status",
     "appliance ctl drops",
     "appliance ctl flows",
     "appliance ctl get",

@@ -13,7 +13,7 @@ use super::{assert_has, change, ctl};
 
 const THREE: &str = "192.0.2.1\n192.0.2.3\n192.0.2.5\n";
 
-fn with_server() -> (Testbed, ListServer) {
+pub(super) fn with_server() -> (Testbed, ListServer) {
     let mut testbed = Testbed::new();
     let server = ListServer::start(&testbed.h2);
     restart_with(&mut testbed.node, &server.environment());

@@ -1,5 +1,6 @@
 //! The commands that need no manifest: `protect`, `allow`, `deny`, `block` and `status`.
 
+mod audit;
 mod bans;
 mod blocks;
 mod exposure;
@@ -14,6 +15,8 @@ mod needed_traffic;
 mod protect;
 mod rate_limits;
 mod rules;
+mod rules_file;
+mod safe_changes;
 mod saved_blocks;
 mod ssh_search;
 mod ssh_sessions;
@@ -33,6 +36,12 @@ pub(crate) fn change(node: &Node, line: &str) -> String {
     let output = ctl(node, line).success();
     node.wait_enforced();
     output
+}
+
+/// The standard output as JSON.
+#[track_caller]
+fn json(output: &CommandOutput) -> serde_json::Value {
+    serde_json::from_str(&output.out).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 
 /// The objects that the commands write, with their versions.

@@ -72,3 +72,14 @@ fn comment_stays_until_it_is_replaced() {
             .contains("appliance ctl allow 80 --comment 'a b'")
     );
 }
+
+#[test]
+fn commands_of_an_import_are_a_rules_file() {
+    let testbed = Testbed::new();
+    let node = &testbed.node;
+    let file = node.ctl_with(&["import", "-f", "-", "--commands"], RULES).success();
+    assert!(file.contains("allow 8055/tcp --from 172.17.0.0/16 --to h1\n"), "{file}");
+    assert!(testbed.reaches(8056));
+    let _ = node.ctl_with(&["sync", "-f", "-", "--yes", "--now", "--wait"], &file).success();
+    assert_eq!([22, 8055, 8056].map(|port| testbed.reaches(port)), [true, true, false]);
+}

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use appliance_agent::traffic::{Reply, RuleUse, Subject};
 use appliance_dataplane::policy::endpoint_selector;
 use appliance_dataplane::traffic::rule_id;
+use appliance_planner::as_command;
 use appliance_registry::error::ApiError;
 use appliance_registry::policy_cache::prepared::Prepared;
 use appliance_registry::stored;
@@ -199,6 +200,6 @@ fn describe(
     let spec = policy.policy();
     json!({"kind": key.kind.name(), "namespace": key.namespace, "name": key.name, "tier": spec.map(|spec| &spec.tier),
         "order": spec.and_then(|spec| spec.order), "selector": spec.map(|spec| &spec.selector), "revision": revision.map(|revision| revision.0),
-        "selectorText": spec.map(|spec| selector_text(&spec.selector)),
+        "selectorText": spec.map(|spec| selector_text(&spec.selector)), "command": as_command::of_policy(policy),
         "author": author, "endpoints": endpoints, "hosts": hosts.len(), "silentHosts": silent, "rules": rules(policy).map(rule).collect::<Vec<_>>()})
 }

@@ -5,6 +5,7 @@
 use std::ffi::OsString;
 use std::process::Stdio;
 
+use appliance_planner::as_command::{self, Line};
 use appliance_planner::plan::{Operation, Step};
 use appliance_planner::rollback::Rollback;
 use appliance_resources::origin::Reference;
@@ -74,8 +75,21 @@ pub(super) async fn describe(client: &Client, name: &str) -> Result<Value, Clien
     }
     let shown: Vec<Value> = changes.iter().take(OBJECTS_MAX).map(difference).collect();
     Ok(
-        json!({"differences": shown, "moreObjects": changes.len() - shown.len(), "impact": {"objects": objects, "delete": delete}}),
+        json!({"commands": commands(&changes), "differences": shown, "moreObjects": changes.len() - shown.len(), "impact": {"objects": objects, "delete": delete}}),
     )
+}
+
+fn commands(changes: &[Changed]) -> Vec<String> {
+    let line =
+        |object: &Option<Value>| Line::of(&AnyResource::from_value(object.clone()?, Unknown::Keep).ok()?);
+    let changes = changes.iter().map(|Changed { key, before, after }| as_command::Change {
+        key: key.clone(),
+        existed: before.is_some(),
+        exists: after.is_some(),
+        before: line(before),
+        after: line(after),
+    });
+    as_command::commands(changes.collect(), time::OffsetDateTime::now_utc().into())
 }
 
 /// Runs the command of a button, and returns whether it has succeeded and what it has printed. `None` for another request.

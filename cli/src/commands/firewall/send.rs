@@ -153,8 +153,9 @@ impl Command {
     }
 
     fn can_close_ssh(&self) -> bool {
-        let CommandSpec { protect, allow, deny, rollback, .. } = &self.spec;
+        let CommandSpec { protect, allow, deny, rollback, sync, .. } = &self.spec;
         protect.is_some()
+            || sync.is_some()
             || rollback.is_some()
             || allow.as_ref().is_some_and(|rule| rule.remove)
             || deny.as_ref().is_some_and(|rule| !rule.remove)

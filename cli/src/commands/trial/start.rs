@@ -61,7 +61,10 @@ pub(crate) async fn run_with(
     }
     match create(&client, duration, &changes).await {
         Ok(started) => follow(env, &client, flags, &started, |_| ()).await,
-        Err(error) => failed(env, error),
+        Err(error) => {
+            client.outcome().forget_change();
+            failed(env, error)
+        }
     }
 }
 

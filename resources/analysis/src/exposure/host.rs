@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use appliance_planner::as_command::Line;
+use appliance_planner::as_command;
 use appliance_resources::expiry::Time;
 use appliance_resources::host_state::{GapKind, HostState, Protection};
 use appliance_resources::list_age::ListAge;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::origin::Reference;
 use appliance_resources::protection::{COMMENT, comment_text};
+use appliance_resources::rule_text::RuleText;
 use appliance_resources::{
     Action, AnyResource, EnforcementState, EntityRule, HostEndpoint, Kind, Labels, PolicyType, Port,
     ResourceKey, Rule, block,
@@ -98,6 +99,8 @@ pub struct RuleExposure {
     pub number: usize,
     /// The rule as it is stored.
     pub rule: Rule,
+    /// The same as one line of text.
+    pub text: String,
     /// Whether it allows ports whose connections never reach it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_hidden: bool,
@@ -468,10 +471,11 @@ fn endpoint(
         let comment = of_rule
             .or_else(|| tracer.objects().get(policy)?.meta().annotations.get(COMMENT))
             .map(|text| comment_text(text));
-        let command = tracer.objects().get(policy).and_then(Line::of).and_then(|line| line.rule_text());
+        let command = tracer.objects().get(policy).and_then(as_command::of_policy);
         RuleExposure {
             policy: policy.into(),
             number: index + 1,
+            text: RuleText::of(&rule).to_string(),
             rule,
             is_hidden,
             absent_interfaces,

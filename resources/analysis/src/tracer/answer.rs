@@ -92,6 +92,9 @@ pub struct Step {
     /// The `content` as one line of text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
+    /// The command that has written the policy, if the request asks for the content.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
     /// The last change of the rule or the object, if the caller knows it.
     #[serde(flatten)]
     pub change: Option<Change>,

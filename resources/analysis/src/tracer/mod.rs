@@ -444,6 +444,7 @@ impl Tracer {
                 .and_then(|(policy, rule)| policy.rules_for(half.direction).get(rule - 1));
             step.content = rule.cloned().map(Box::new);
             step.text = rule.map(|rule| RuleText::of(rule).to_string());
+            step.command = policy.and_then(appliance_planner::as_command::of_policy);
         }
     }
 

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use appliance_planner::as_command;
 use appliance_planner::block::single_net;
 use appliance_planner::rule::id::RuleId;
 use appliance_planner::text::command_line;
@@ -72,9 +73,15 @@ impl<'a> Names<'a> {
                 "service",
                 protocol_name(flow.key.protocol).or(service_at(&flow.key.service())).map(str::to_owned),
             ),
+            ("command", self.deciding_policy(flow).and_then(as_command::of_policy)),
             ("remedy", self.remedy(flow)),
         ];
         flow.texts.extend(texts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?))));
+    }
+
+    fn deciding_policy(&self, flow: &Flow) -> Option<&'a AnyResource> {
+        let name = &flow.decision.policy.as_ref()?.name;
+        self.tracer.objects().get(&ResourceKey::global(Kind::GlobalNetworkPolicy, name))
     }
 
     fn name(&self, address: IpAddr, is_blocked: bool) -> Option<String> {
@@ -102,10 +109,8 @@ impl<'a> Names<'a> {
                 None => command_line(["unblock", &net_text(&single_net(block)?)]),
             });
         }
-        if let Some(policy) = decision.policy.as_ref().filter(|_| decision.check.is_none()) {
-            let stored =
-                self.tracer.objects().get(&ResourceKey::global(Kind::GlobalNetworkPolicy, &policy.name))?;
-            return Some(RuleId::of_policy(stored)?.command_line("--remove"));
+        if decision.policy.is_some() && decision.check.is_none() {
+            return Some(RuleId::of_policy(self.deciding_policy(flow)?)?.command_line("--remove"));
         }
         if decision.is(Check::ProtectedHost) {
             let key = self.after_nat(flow).unwrap_or(flow.key);

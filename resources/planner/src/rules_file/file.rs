@@ -15,7 +15,7 @@ use crate::protect::{Protect, SshSearch, open_to_all};
 use crate::request::{Defaults, NO_SOCKET, Request};
 use crate::rule::Rules;
 
-/// Upper limit for the rules and blocks of a file. One revision can add half of them and delete as many others.
+/// Upper limit for the rules and blocks of a file. One revision has room for these and for the objects of the hosts.
 const ENTRIES_MAX: usize = 25_000;
 
 /// A request to make the cluster equal to a file.

@@ -41,6 +41,8 @@ pub(super) struct State<'a> {
     pub(super) lists: BTreeMap<&'a str, StoredList<'a>>,
     /// The policies, endpoints and blocks that no command has written.
     pub(super) in_yaml: Vec<&'a AnyResource>,
+    /// The rules whose periods all have an end.
+    pub(super) timed: Vec<RuleId>,
     /// The objects with rules that the file does not have.
     other_users: Vec<&'a AnyResource>,
 }
@@ -142,7 +144,10 @@ impl<'a> State<'a> {
             Some(option) => {
                 self.rules.insert(&policy.meta().name, PermanentRule { id, option, policy });
             }
-            None => self.other_users.push(policy),
+            None => {
+                self.timed.push(id);
+                self.other_users.push(policy);
+            }
         }
     }
 
@@ -180,16 +185,19 @@ impl<'a> State<'a> {
         let mut rules: Vec<&PermanentRule<'_>> = self.rules.values().collect();
         rules.sort_by_cached_key(|rule| rule.id.place_in_file());
         for PermanentRule { id, option, policy } in rules {
-            let mut arguments = id.arguments();
-            // The URL of a list for rules can only be set together with a rule.
-            let followed = id.other.names.iter().filter_map(|name| self.followed(name));
-            let mut unprinted =
-                followed.filter(|(list, _)| uses_list(policy, list) && !lines.sources.contains(list));
-            if let Some((list, spec)) = unprinted.next() {
-                arguments.extend([words(["--list", list]), url_flags(spec)].concat());
-                lines.sources.insert(list);
+            let line =
+                |url: Vec<String>| quoted_words([id.arguments(), url, rule_flags(policy, *option)].concat());
+            // The URL of a list for rules can only be set together with a rule, so a rule with several is repeated.
+            let mut has_line = false;
+            for (list, spec) in id.other.names.iter().filter_map(|name| self.followed(name)) {
+                if uses_list(policy, list) && lines.sources.insert(list) {
+                    lines.rules.push(line([words(["--list", list]), url_flags(spec)].concat()));
+                    has_line = true;
+                }
             }
-            lines.rules.push(quoted_words([arguments, rule_flags(policy, *option)].concat()));
+            if !has_line {
+                lines.rules.push(line(Vec::new()));
+            }
         }
         lines.blocks.extend(self.blocks.keys().map(|net| quoted_words(["block", &net_text(net)])));
         for (name, _) in self.lists.iter().filter(|(_, list)| list.is_blocked) {

@@ -18,7 +18,7 @@ use crate::list::{self, Purpose};
 use crate::never_block::warn_of_ssh_clients;
 use crate::peers::{blocked_list, list_name, unknown_name};
 use crate::plan::{Operation, Plan};
-use crate::protect::{Protect, SshSearch, Stored};
+use crate::protect::{Protect, Stored};
 use crate::rule::id::{Ends, RuleId, uses_list};
 use crate::rule::periods::{Periods, RuleOption};
 use crate::rule::{self, Rules, ssh};
@@ -125,11 +125,14 @@ impl<'a> Planner<'a> {
         if earlier.is_some_and(|earlier| *earlier == protection_of(protect, &earlier.ssh)) {
             return Ok(false);
         }
-        let search = self.file.members.get(host).ok_or_else(|| no_member(host))?;
-        let search = match earlier {
-            Some(earlier) => SshSearch { found: Vec::from_iter(earlier.ssh.ports.clone()), ..search.clone() },
-            None => search.clone(),
-        };
+        let mut search = self.file.members.get(host).ok_or_else(|| no_member(host))?.clone();
+        if let Some(earlier) = earlier {
+            search.found = Vec::from_iter(earlier.ssh.ports.clone());
+        }
+        // A line with `--ssh-port` is exact. If it closes the port of the session, the change counts as narrowing SSH.
+        if !protect.searches_ssh() {
+            search.session = None;
+        }
         protect.plan_member(self.source, stored, &mut self.plan, host, &search)?;
         Ok(true)
     }
@@ -227,16 +230,12 @@ impl<'a> Planner<'a> {
         let mut periods = Periods::of(policy);
         periods.remove_ended(self.now);
         periods.set_permanent(None);
-        let Some(end) = periods.end() else {
+        if periods.end().is_none() {
             self.plan.delete(policy);
             return Ok(());
-        };
+        }
         let ends = id.ends(&|name| Ok(uses_list(policy, list_name(name))))?;
         self.plan.put(rule::policy(id, &ends, &periods, None, Some(policy))?, Some(policy));
-        self.plan.warn(
-            WarningReason::Kept,
-            format!("a command with --for keeps this until {end}: {}", id.command()),
-        );
         Ok(())
     }
 
@@ -246,11 +245,7 @@ impl<'a> Planner<'a> {
             on_line(*line, block::block(self.source, &mut self.plan, *net, None, None))?;
             added.push(*net);
         }
-        let mut of_ssh = Plan::default();
-        warn_of_ssh_clients(self.source, &added, &mut of_ssh)?;
-        for warning in of_ssh.warnings {
-            self.plan.warn(WarningReason::NarrowsSsh, warning.message);
-        }
+        warn_of_ssh_clients(self.source, &added, &mut self.plan)?;
         for (_, set) in self.state.blocks.iter().filter(|(net, _)| !self.file.blocks.contains_key(net)) {
             self.plan.delete(set);
         }
@@ -385,6 +380,10 @@ fn left_alone(state: &State<'_>) -> Vec<String> {
     let in_yaml = first_names(state.in_yaml.iter().map(|object| object.key().to_string()), IN_YAML_MAX);
     if !in_yaml.is_empty() {
         messages.push(format!("these objects are in YAML, and stay as they are: {in_yaml}"));
+    }
+    let timed = first_names(state.timed.iter().map(RuleId::command), NAMED_MAX);
+    if !timed.is_empty() {
+        messages.push(format!("these rules have --for, and stay until their end: {timed}"));
     }
     let open = first_names(state.nodes.iter().filter(|node| !state.hosts.contains_key(*node)), NAMED_MAX);
     let has_endpoints = state.in_yaml.iter().any(|object| matches!(object, AnyResource::HostEndpoint(_)));

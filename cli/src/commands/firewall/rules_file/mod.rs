@@ -68,6 +68,9 @@ fn narrows_ssh(status: &CommandStatus) -> bool {
 /// The node knows the number of a line, but not the file.
 fn with_file(name: &str, error: &str) -> String {
     match error.split_once("line ").and_then(|(before, rest)| Some((before, rest.split_once(": ")?))) {
+        Some(("", (number, why))) if why.contains("nothing was changed") => {
+            format!("{name}, line {number}: {why}")
+        }
         Some(("", (number, why))) => format!("{name}, line {number}: {why}; nothing was changed"),
         _ => error.to_owned(),
     }
