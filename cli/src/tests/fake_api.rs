@@ -159,7 +159,8 @@ impl FakeApi {
         if write && std::mem::take(&mut state.hang_up) {
             return None;
         }
-        if write && std::mem::take(&mut state.uncertain) {
+        let is_query = parts.uri.path().ends_with("/impacts");
+        if write && !is_query && std::mem::take(&mut state.uncertain) {
             return Some(refuse(&Status::timeout("leadership moved")));
         }
         if state.quorum_lost_after.is_some_and(|count| state.requests.len() > count) {

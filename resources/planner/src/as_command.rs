@@ -17,6 +17,7 @@ use appliance_resources::{
 
 use crate::block::{self, single_net};
 use crate::peers::Peers;
+use crate::plan::{Operation, Plan};
 use crate::ports::Ports;
 use crate::rule::id::RuleId;
 use crate::rule::periods::{Periods, RuleOption};
@@ -205,8 +206,18 @@ pub fn of_policy(object: &AnyResource) -> Option<String> {
 }
 
 /// The commands that end (`-`) and begin (`+`), and the lists and other objects that get another content (`~`).
-pub(crate) fn difference(changes: Vec<Change>, now: Time) -> Vec<String> {
-    let (groups, others) = grouped(changes);
+pub(crate) fn difference(plan: &Plan, now: Time) -> Vec<String> {
+    let changes = plan.changes().map(|step| Change {
+        key: step.key.clone(),
+        existed: step.version != 0,
+        exists: step.operation != Operation::Delete,
+        before: step.earlier.as_ref().and_then(Line::of),
+        after: match &step.operation {
+            Operation::Put(object) => Line::of(object),
+            _ => None,
+        },
+    });
+    let (groups, others) = grouped(changes.collect());
     let mut lines = Vec::new();
     for Group { before, after, is_unprotected, .. } in groups.into_values() {
         let before = before.map(|line| line.text(now));

@@ -1,10 +1,9 @@
 //! The changes of one command, the state on which they depend, and what the command says about them.
 
+use appliance_resources::block::LIST;
 use appliance_resources::command::{CommandStatus, CommandWarning, WarningReason};
 use appliance_resources::expiry::Time;
 use appliance_resources::{AnyResource, ObjectMeta, ResourceKey};
-
-use crate::as_command::{self, Line};
 
 /// The warnings with one reason. More would hide those with another.
 const WARNINGS_MAX: usize = 16;
@@ -33,8 +32,8 @@ pub struct Step {
     pub version: u64,
     /// What happens to it.
     pub operation: Operation,
-    /// The command of the stored object, if that changes.
-    pub(crate) earlier: Option<Line>,
+    /// The stored object, if that changes. A part of a list lacks its networks, which can be many.
+    pub(crate) earlier: Option<AnyResource>,
 }
 
 /// What happens to an object. The objects here are [manifests](manifest).
@@ -84,7 +83,7 @@ impl Plan {
     fn add(&mut self, key: ResourceKey, stored: Option<&AnyResource>, operation: Operation) {
         let version = stored.and_then(|stored| stored.meta().resource_version.as_ref()?.parse().ok());
         let earlier = match operation {
-            Operation::Put(_) | Operation::Delete => stored.and_then(Line::of),
+            Operation::Put(_) | Operation::Delete => stored.cloned().map(without_list_content),
             Operation::Keep(_) | Operation::Read => None,
         };
         self.steps.push(Step { key, version: version.unwrap_or(0), operation, earlier });
@@ -97,24 +96,6 @@ impl Plan {
         for warning in other.warnings {
             self.warn(warning.reason, warning.message);
         }
-    }
-
-    /// Describes the steps, unless the command has done that in its own way.
-    pub(crate) fn complete_difference(&mut self, now: Time) {
-        if !self.difference.is_empty() {
-            return;
-        }
-        let changes = self.changes().map(|step| as_command::Change {
-            key: step.key.clone(),
-            existed: step.version != 0,
-            exists: step.operation != Operation::Delete,
-            before: step.earlier.clone(),
-            after: match &step.operation {
-                Operation::Put(object) => Line::of(object),
-                _ => None,
-            },
-        });
-        self.difference = as_command::difference(changes.collect(), now);
     }
 
     pub(crate) fn say(&mut self, message: String) {
@@ -184,4 +165,13 @@ pub(crate) fn metadata(name: &str, stored: Option<&AnyResource>) -> ObjectMeta {
 /// Whether something that ends at `stored` lasts at least until `wanted`. `None` is no end.
 pub(crate) fn lasts(stored: Option<Time>, wanted: Option<Time>) -> bool {
     stored.is_none() || (wanted.is_some() && stored >= wanted)
+}
+
+fn without_list_content(mut object: AnyResource) -> AnyResource {
+    if let AnyResource::GlobalNetworkSet(set) = &mut object
+        && set.metadata.labels.contains_key(LIST)
+    {
+        set.spec.nets = Vec::new();
+    }
+    object
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::command::{
     BatchSpec, BlockSpec, CommandSpec, NeverBlockSpec, ProtectSpec, RefreshSpec, RollbackSpec, RuleSpec,
-    UnblockSpec,
+    SyncLine, SyncSpec, UnblockSpec,
 };
 use appliance_resources::expiry::{EARLIEST, Time};
 use appliance_resources::protection::{COMMENT_MAX, check_label, comment_text};
@@ -22,9 +22,9 @@ use crate::rollback::{Rollback, Scope};
 use crate::rule::Rules;
 use crate::rule::id::{Forward, RuleId};
 use crate::rule::periods::RuleOption;
-use crate::rules_file::{RulesFile, export};
+use crate::rules_file::{RulesFile, at_line, export};
 use crate::source::{PlanError, Source};
-use crate::{interfaces, list_source, local, nets, sites, unprotect};
+use crate::{as_command, interfaces, list_source, local, nets, sites, unprotect};
 
 /// Upper limit for `--for`.
 pub const FOR_SECONDS_MAX: u64 = 3_650 * 24 * 60 * 60;
@@ -36,7 +36,7 @@ const ITEMS_MAX: usize = 10_000;
 pub const NO_LIMIT: &str = "none";
 
 /// Why a command must name its hosts.
-pub(crate) const NO_SOCKET: &str = "this command does not use the socket of a host";
+const NO_SOCKET: &str = "this command does not use the socket of a host";
 
 /// A command.
 #[derive(Debug)]
@@ -121,7 +121,7 @@ impl Request {
             refresh.as_ref().map(parse_refresh),
             rollback.as_ref().map(parse_rollback),
             export.then_some(Ok(Request::Export)),
-            sync.as_ref().map(|spec| Ok(Request::Sync(Box::new(RulesFile::parse(spec, defaults.now)?)))),
+            sync.as_ref().map(|spec| parse_sync(spec, defaults.now)),
         ];
         let mut requests = requests.into_iter().flatten();
         match (requests.next(), requests.next()) {
@@ -162,7 +162,10 @@ impl Request {
     /// Plans the command. `is_trial` is whether the changes will be tried first.
     pub fn plan(&self, source: &dyn Source, now: Time, is_trial: bool) -> Result<Plan, PlanError> {
         let mut plan = self.plan_objects(source, now, is_trial)?;
-        plan.complete_difference(now);
+        // `sync` compares whole lines of a rules file, so it has its own.
+        if plan.difference.is_empty() {
+            plan.difference = as_command::difference(&plan, now);
+        }
         Ok(plan)
     }
 
@@ -390,6 +393,35 @@ fn option(action: Action, spec: &RuleSpec) -> Result<Option<RuleOption>, String>
         }
         (Action::Deny, None, Some(true)) => Ok(Some(RuleOption::Reject)),
         _ => Err("limit is only for allow, and reject only for deny".to_owned()),
+    }
+}
+
+fn parse_sync(spec: &SyncSpec, now: Time) -> Result<Request, String> {
+    let mut file = RulesFile::new(spec)?;
+    for line in &spec.lines {
+        add_line(&mut file, line, now).map_err(|why| at_line(line.number, &why))?;
+    }
+    file.check_size()?;
+    Ok(Request::Sync(Box::new(file)))
+}
+
+fn add_line(file: &mut RulesFile, spec: &SyncLine, now: Time) -> Result<(), String> {
+    let SyncLine { number: line, protect, unprotect, allow, deny, block } = spec.clone();
+    let spec = CommandSpec { protect, unprotect, allow, deny, block, ..CommandSpec::default() };
+    let request = Request::parse(&spec, Defaults { host: None, now })
+        .map_err(|why| why.replace(NO_SOCKET, "a line must mean the same on every host"))?;
+    if request.end().is_some() {
+        return Err("a file has only what is permanent; run a command with --for by itself".to_owned());
+    }
+    match request {
+        Request::Protect(protect) if protect.batch.is_none() => file.add_protection(line, protect),
+        Request::Unprotect(hosts) => {
+            file.add_unprotected(line, hosts);
+            Ok(())
+        }
+        Request::Rules(rules) => file.add_rules(line, *rules),
+        Request::Block(block) => file.add_block(line, block),
+        _ => Err("a file has no such command".to_owned()),
     }
 }
 

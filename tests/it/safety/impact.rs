@@ -201,6 +201,7 @@ fn impact_has_new_tiers_moved_endpoints_and_broken_tests() {
         "Allowed after the change:",
         "  h1-eth0 ingress: tcp port 443 from other than 10.0.0.0/8 (IPv4)",
         "Open connections that cannot reconnect: 0",
+        "Flows of the last hour that would be denied: 0",
         "Test cases that the change breaks: 1",
         "  closed case 1: 172.17.0.9 -> 172.17.0.2:443/tcp: expected Deny, got Allow",
     ];

@@ -45,7 +45,13 @@ fn replica_confirms_although_the_api_of_two_members_is_silent() {
         .ctl_with(&["apply", "-f", "-", "--confirm", "1h", "--detach"], TRIED)
         .success();
     let kept = cluster.ctl(replica, &["trial", "confirm", "--at-console"]);
-    assert!(kept.code == 0 && kept.err.is_empty(), "{kept:?}");
+    assert!(kept.code == 0 && without_flows(&kept.err).is_empty(), "{kept:?}");
+}
+
+/// The trials of these tests deny flows, and the warnings about those come first.
+fn without_flows(errors: &str) -> String {
+    let is_about_flows = |line: &&str| line.ends_with("denied now") || line.contains(", last seen ");
+    errors.lines().skip_while(is_about_flows).collect()
 }
 
 #[test]
@@ -83,7 +89,10 @@ fn old_connection_confirms() {
     assert!(packets::carries_data(&mut old), "open connections continue");
     for command in [&["trial", "confirm"][..], &["trial", "confirm", "--at-console"]] {
         let refused = hosts.cluster.nodes[0].ctl_in_session(&old, command).failure();
-        assert!(refused.starts_with("This connection is older than the change. Log in again."), "{refused}");
+        assert!(
+            without_flows(&refused).starts_with("This connection is older than the change. Log in again."),
+            "{refused}"
+        );
     }
     let to_itself =
         packets::open(&hosts.cluster.hosts[0].namespace, hosts.addresses[0], OPEN).expect("a session");

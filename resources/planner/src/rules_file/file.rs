@@ -1,9 +1,8 @@
-//! The parsed lines of a rules file. Each error names its line.
+//! The parsed lines of a rules file, with their numbers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use appliance_resources::command::{CommandSpec, SyncLine, SyncSpec};
-use appliance_resources::expiry::Time;
+use appliance_resources::command::SyncSpec;
 use appliance_resources::protection::endpoint_key;
 use appliance_resources::{ListSourceSpec, ResourceKey};
 use ipnet::IpNet;
@@ -12,7 +11,6 @@ use crate::block::Block;
 use crate::list::{List, Purpose};
 use crate::plan::{Operation, Plan};
 use crate::protect::{Protect, SshSearch, open_to_all};
-use crate::request::{Defaults, NO_SOCKET, Request};
 use crate::rule::Rules;
 
 /// Upper limit for the rules and blocks of a file. One revision has room for these and for the objects of the hosts.
@@ -49,22 +47,23 @@ pub(super) struct NewList {
 }
 
 impl RulesFile {
-    pub(crate) fn parse(spec: &SyncSpec, now: Time) -> Result<RulesFile, String> {
+    /// A file without its lines.
+    pub(crate) fn new(spec: &SyncSpec) -> Result<RulesFile, String> {
         if spec.lines.is_empty() {
             return Err("the file has no command, so it would remove all rules".to_owned());
         }
         let agreed = spec.agreed.clone().map(BTreeSet::from_iter);
-        let mut file = RulesFile { agreed, checks_ssh: spec.check_ssh, ..RulesFile::default() };
-        for line in &spec.lines {
-            file.add(line, now).map_err(|why| at_line(line.number, &why))?;
-        }
-        let rules: usize = file.rules.iter().map(|rules| rules.value.ports.len()).sum();
-        if rules + file.blocks.len() > ENTRIES_MAX {
+        Ok(RulesFile { agreed, checks_ssh: spec.check_ssh, ..RulesFile::default() })
+    }
+
+    pub(crate) fn check_size(&self) -> Result<(), String> {
+        let rules: usize = self.rules.iter().map(|rules| rules.value.ports.len()).sum();
+        if rules + self.blocks.len() > ENTRIES_MAX {
             return Err(format!(
                 "the file has more than {ENTRIES_MAX} rules and blocks; use lists, labels or ranges"
             ));
         }
-        Ok(file)
+        Ok(())
     }
 
     /// Whether a line protects this member.
@@ -99,35 +98,24 @@ impl RulesFile {
         lists
     }
 
-    fn add(&mut self, spec: &SyncLine, now: Time) -> Result<(), String> {
-        let SyncLine { number: line, protect, unprotect, allow, deny, block } = spec.clone();
-        let spec = CommandSpec { protect, unprotect, allow, deny, block, ..CommandSpec::default() };
-        let request = Request::parse(&spec, Defaults { host: None, now }).map_err(without_socket)?;
-        if request.end().is_some() {
-            return Err("a file has only what is permanent; run a command with --for by itself".to_owned());
-        }
-        match request {
-            Request::Protect(protect) if protect.batch.is_none() => self.add_protection(line, protect),
-            Request::Unprotect(value) => {
-                self.unprotected.push(Numbered { line, value });
-                Ok(())
-            }
-            Request::Rules(rules) => self.add_rules(line, *rules),
-            Request::Block(Block::Addresses { nets, by: None, .. }) => {
+    pub(crate) fn add_unprotected(&mut self, line: u64, hosts: BTreeSet<String>) {
+        self.unprotected.push(Numbered { line, value: hosts });
+    }
+
+    pub(crate) fn add_block(&mut self, line: u64, block: Block) -> Result<(), String> {
+        match block {
+            Block::Addresses { nets, by: None, .. } => {
                 self.blocks.extend(nets.into_iter().map(|net| (net, line)));
                 Ok(())
             }
-            Request::Block(Block::List { list, .. }) => {
-                self.add_list(line, list, Purpose::Block { end: None })
-            }
-            Request::Block(_) => {
+            Block::Addresses { .. } => {
                 Err("a block with --by belongs to its program, and not into the file".to_owned())
             }
-            _ => Err("a file has no such command".to_owned()),
+            Block::List { list, .. } => self.add_list(line, list, Purpose::Block { end: None }),
         }
     }
 
-    fn add_protection(&mut self, line: u64, mut protect: Protect) -> Result<(), String> {
+    pub(crate) fn add_protection(&mut self, line: u64, mut protect: Protect) -> Result<(), String> {
         let ports = std::mem::take(&mut protect.allow);
         if !ports.is_empty() && protect.named.is_empty() {
             return Err("with --all, write the ports on a line of their own: allow PORT --to all".to_owned());
@@ -142,7 +130,7 @@ impl RulesFile {
         Ok(())
     }
 
-    fn add_rules(&mut self, line: u64, mut rules: Rules) -> Result<(), String> {
+    pub(crate) fn add_rules(&mut self, line: u64, mut rules: Rules) -> Result<(), String> {
         if rules.removes {
             return Err("to remove a rule, delete its line".to_owned());
         }
@@ -183,8 +171,4 @@ pub fn at_line(line: u64, why: &str) -> String {
 fn has_same_source(stored: &ListSourceSpec, wanted: &ListSourceSpec) -> bool {
     (&stored.urls, stored.period(), stored.block) == (&wanted.urls, wanted.period(), wanted.block)
         && (stored.public_only || stored.block || !wanted.public_only)
-}
-
-fn without_socket(why: String) -> String {
-    why.replace(NO_SOCKET, "a line must mean the same on every host")
 }
