@@ -68,7 +68,12 @@ pub(crate) async fn warn_of_ssh(api: &Api, file: &RulesFile, plan: &mut Plan) ->
     let stored = api.registry.policy().await?;
     let hosts = queries::calculate(move |may_continue| {
         let (before, after) = (&stored.tracer, stored.tracer.with_changes(changes));
-        narrowed_ssh::hosts(before, &after, &servers(before, &after, members), may_continue)
+        let servers = servers(before, &after, members);
+        // The comparison is slow for thousands of new rules, and no rule closes a port that is open to everybody.
+        if servers.values().all(|server| !server.depends_on_rules) {
+            return BTreeSet::new();
+        }
+        narrowed_ssh::hosts(before, &after, &servers, may_continue)
     });
     let hosts = first_names(hosts.await?, NAMED_MAX);
     if !hosts.is_empty() {
