@@ -44,7 +44,10 @@ pub(crate) async fn ask(
 
 /// Notes the port of the user's own session, whose server the host may not recognize.
 pub(crate) fn add_session(api: &Api, call: &Call<'_>, hosts: &mut BTreeMap<String, SshSearch>) {
-    if let Some(search) = hosts.get_mut(&api.options.node_name).filter(|_| call.caller.is_at_socket()) {
+    if !call.caller.is_at_socket() {
+        return;
+    }
+    if let Some(search) = hosts.get_mut(&api.options.node_name) {
         search.session = call.ssh_connections().first().map(|session| session.local.port());
     }
 }
