@@ -7,6 +7,7 @@ import json
 import re
 import shutil
 import sys
+import threading
 import time
 from pathlib import Path
 
@@ -147,6 +148,17 @@ class Steps:
         check_closed(self.web2, 8080)
         check_closed(self.db1, 8080)
 
+    def modules_wait_for_a_quorum(self) -> None:
+        def signal_nodes(name: str) -> None:
+            for host in (self.web1, self.web2):
+                run("kill", "-s", name, host.path("/run/node.pid").read_text().strip())
+
+        signal_nodes("STOP")
+        eventually("db1 has no quorum", lambda: self.db1.run("sh", "-c", "appliance ctl cluster status >/dev/null || echo lost") != "")
+        Path("info.yml").write_text(json.dumps([{"hosts": "db1", "become": True, "tasks": [{"appliance.firewall.node_info": {}}]}]))
+        threading.Timer(8, signal_nodes, ["CONT"]).start()
+        play("info.yml")
+
     def manual_sets_up_five_hosts(self) -> None:
         web3, mon1 = Host("web3", 3), Host("mon1", 5)
         self.hosts += [web3, mon1]
@@ -188,6 +200,7 @@ def main() -> None:
         steps.rule_added_by_hand_is_found_and_removed,
         steps.lockout_fails_and_keeps_the_access,
         steps.modules_add_and_remove_rules,
+        steps.modules_wait_for_a_quorum,
         steps.manual_sets_up_five_hosts,
     ):
         start = time.monotonic()

@@ -3,12 +3,19 @@
 from __future__ import annotations
 
 import json
+import time
 from typing import Any
 
 from ansible.module_utils.basic import AnsibleModule
 
 # The sudo of some distributions leaves this folder out of PATH.
 INSTALL_FOLDER = "/usr/local/bin"
+
+# How long a module waits for a quorum. An election on a busy host takes some seconds.
+QUORUM_SECONDS = 30
+
+# Between two reads of a state for which a module waits.
+POLL_SECONDS = 0.5
 
 # The options of the documentation fragment `change`.
 CHANGE_OPTIONS: dict[str, dict[str, Any]] = {
@@ -43,9 +50,26 @@ class Ctl:
         if self.program is None:
             module.fail_json(msg="appliance is not installed on this host")
 
+    def cluster_status(self) -> Any:
+        """Returns the output of `cluster status`, as soon as the cluster has a quorum."""
+        end = time.monotonic() + QUORUM_SECONDS
+        while True:
+            status, output, errors = self._run(["cluster", "status", "-o", "json"])
+            if status == 0:
+                return json.loads(output)
+            # Without a quorum, the command prints the status and fails. After any other error, it prints no status.
+            if not output:
+                self.module.fail_json(msg=errors.strip(), rc=status)
+            if time.monotonic() > end:
+                self.module.fail_json(msg="the cluster has no quorum; `appliance ctl cluster status` names the missing members")
+            time.sleep(POLL_SECONDS)
+
     def read(self, *arguments: str) -> Any:
-        """Returns the output of a command that has `-o json`."""
+        """Returns the output of a command that has `-o json`. It repeats a read that failed, because the cause may be an election."""
         status, output, errors = self._run([*arguments, "-o", "json"])
+        if status != 0:
+            self.cluster_status()
+            status, output, errors = self._run([*arguments, "-o", "json"])
         if status != 0:
             self.module.fail_json(msg=errors.strip(), rc=status)
         return json.loads(output)

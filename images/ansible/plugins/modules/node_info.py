@@ -53,9 +53,7 @@ def main() -> None:
     if find_program(module) is None:
         module.exit_json(program=None)
     ctl = Ctl(module)
-    status = ctl.read("cluster", "status")
-    if not status["quorum"]:
-        module.fail_json(msg="the cluster has no quorum; `appliance ctl cluster status` names the missing members")
+    status = ctl.cluster_status()
     own = own_member(status)
     endpoints = ctl.read("get", "hostendpoints")["items"]
     module.exit_json(

@@ -6,7 +6,7 @@ import time
 
 from ansible.module_utils.basic import AnsibleModule
 
-from ..module_utils.ctl import Ctl, own_member
+from ..module_utils.ctl import POLL_SECONDS, Ctl, own_member
 
 DOCUMENTATION = """
 module: trial
@@ -38,12 +38,10 @@ EXAMPLES = """
   run_once: true
 """
 
-# Between two reads of the report. The wait ends with the trial at the latest.
-POLL_SECONDS = 0.5
-
 
 def wait_until_in_force(ctl: Ctl, name: str) -> None:
-    node = own_member(ctl.read("cluster", "status"))["name"]
+    """The wait ends with the trial at the latest."""
+    node = own_member(ctl.cluster_status())["name"]
     while True:
         report = ctl.read("get", "nodereport", node)["status"].get("trial") or {}
         if report.get("name") == name:
