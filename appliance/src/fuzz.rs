@@ -1,5 +1,5 @@
-//! Fuzz targets: what clients send to the API, the files that an administrator gives to `ctl` and to the node, and short texts
-//! with a syntax of their own.
+//! Fuzz targets: what clients send to the API, the files that an administrator gives to `ctl` and to the node, short texts
+//! with a syntax of their own, and the packets of DNS servers.
 //!
 //! libFuzzer changes the inputs and keeps those that reach new code. A panic, a hang and too much memory are failures, and so is an
 //! answer with the code 500. `tests/fuzz/run` builds this module, and selects the target with an environment variable.
@@ -30,7 +30,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(50);
 
 type Target = fn(&[u8]);
 
-const TARGETS: [(&str, Target); 10] = [
+const TARGETS: [(&str, Target); 11] = [
     ("request", request),
     ("manifest", manifest),
     ("export", export),
@@ -41,6 +41,7 @@ const TARGETS: [(&str, Target); 10] = [
     ("listing", listing),
     ("list", list),
     ("import", appliance_cli::fuzz::import),
+    ("dns", appliance_dataplane::dns::fuzz),
 ];
 
 static TARGET: LazyLock<Target> = LazyLock::new(|| {

@@ -8,7 +8,8 @@
 //!
 //! `policy` selects what applies to this node. `rule_renderer` turns it into nftables rules. `nft` compares these
 //! with the kernel's table and changes it. `reconciler` is the loop around them, and `saved_ruleset` keeps the result
-//! for the next boot. `traffic` reads what the rules do. `policy`, `rule_renderer` and most of `nft` are functions without clock, disk and network (see
+//! for the next boot. `traffic` reads what the rules do, and `dns` finds the addresses of the names in them.
+//! `policy`, `rule_renderer` and most of `nft` are functions without clock, disk and network (see
 //! `clippy.toml`).
 //!
 //! Guarantees:
@@ -26,6 +27,7 @@ extern crate self as appliance_dataplane;
 
 pub mod connections;
 pub mod disarm;
+pub mod dns;
 pub mod filtered_endpoints;
 pub mod interfaces;
 pub mod listeners;

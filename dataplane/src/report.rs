@@ -98,11 +98,18 @@ impl Reporter {
         if self.report.full_limits == gaps {
             return;
         }
-        for gap in gaps.iter().filter(|gap| !self.report.full_limits.contains(gap)) {
-            tracing::warn!("{}", gap.message);
-        }
+        warn_of_new(&gaps, &self.report.full_limits);
         self.report.full_limits = gaps;
         self.publish();
+    }
+
+    /// Reports why rules by name do not follow DNS.
+    pub(crate) fn dns_problems(&mut self, gaps: Vec<Gap>) {
+        if self.report.dns_problems != gaps {
+            warn_of_new(&gaps, &self.report.dns_problems);
+            self.report.dns_problems = gaps;
+            self.publish();
+        }
     }
 
     /// Reports the last trial.
@@ -168,5 +175,11 @@ impl Reporter {
             }
             changed
         });
+    }
+}
+
+fn warn_of_new(gaps: &[Gap], reported: &[Gap]) {
+    for gap in gaps.iter().filter(|gap| !reported.contains(gap)) {
+        tracing::warn!("{}", gap.message);
     }
 }

@@ -23,7 +23,8 @@ object! {
         /// Interface (it has no endpoint), Ipv6 (ipv6Support is false), Endpoint (it has an error), Outdated (the kernel lacks the
         /// current policy), Disarmed, Disabled (--no-enforce), Guests (they bypass the protection of an older version),
         /// RenamedInterface (a Deny rule or a failsafe port no longer matches it), FullLimit (a rate limit does not count
-        /// further sources), LocalRule (root has added a rule without the cluster) or Other.
+        /// further sources), LocalRule (root has added a rule without the cluster), DnsName (a rule by name
+        /// does not follow DNS) or Other.
         "kind" => kind: GapKind,
         /// The name of the interface or of the object.
         "name" => name: String,
@@ -77,6 +78,8 @@ string_enum! {
         FullLimit,
         /// Root has added a rule with `--local`.
         LocalRule,
+        /// The host cannot learn the addresses of the names in its rules, or keeps old ones because a lookup fails.
+        DnsName,
         /// A node of another version has reported the gap.
         #[default]
         #[serde(other)]
@@ -125,7 +128,7 @@ impl Protection {
 
 impl GapKind {
     /// All variants.
-    pub const ALL: [GapKind; 11] = [
+    pub const ALL: [GapKind; 12] = [
         GapKind::Interface,
         GapKind::Ipv6,
         GapKind::Endpoint,
@@ -136,6 +139,7 @@ impl GapKind {
         GapKind::RenamedInterface,
         GapKind::FullLimit,
         GapKind::LocalRule,
+        GapKind::DnsName,
         GapKind::Other,
     ];
 
@@ -145,8 +149,8 @@ impl GapKind {
             GapKind::Endpoint => false,
             // The evaluator knows the packets that these gaps admit.
             GapKind::Guests | GapKind::RenamedInterface | GapKind::LocalRule => false,
-            // A limit applies only to ports that are open.
-            GapKind::FullLimit => false,
+            // Limits and names apply only to ports that are open.
+            GapKind::FullLimit | GapKind::DnsName => false,
             GapKind::Interface
             | GapKind::Ipv6
             | GapKind::Outdated

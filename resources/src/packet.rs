@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use crate::ProtocolName;
+use crate::rule::domain::AddressNames;
 use crate::stage::{HookPoint, InterfaceSide};
 
 /// The protocol number of ICMP.
@@ -43,6 +44,8 @@ pub struct Packet {
     pub icmp: Option<IcmpMessage>,
     /// What connection tracking knows about the packet.
     pub connection: ConnectionState,
+    /// The DNS names of the source and of the final destination. Without any, no rule with names matches.
+    pub names: AddressNames,
 }
 
 /// The type and the code of an ICMP message.
@@ -171,6 +174,7 @@ impl Packet {
             leaves_untranslated: None,
             icmp: None,
             connection: ConnectionState::New,
+            names: AddressNames::default(),
         }
     }
 
@@ -199,6 +203,7 @@ impl Packet {
             leaves_untranslated: None,
             icmp,
             connection,
+            names: AddressNames::default(),
         })
     }
 

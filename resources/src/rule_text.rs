@@ -120,8 +120,9 @@ impl EndText {
             not_ports,
             service_accounts,
             interfaces,
+            domains,
         } = end;
-        let mut parts = vec![nets_text(nets), selector_text(selector)];
+        let mut parts = vec![nets_text(nets), selector_text(selector), domains.join(",")];
         if !namespace_selector.is_empty() {
             parts.push(format!("namespaces {}", selector_text(namespace_selector)));
         }

@@ -1,7 +1,8 @@
 //! Answers what listens on this host, and how well it is protected.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use appliance_analysis::coverage::{Coverage, Interfaces};
@@ -64,6 +65,8 @@ pub struct Reply {
     pub inventory: Option<Inventory>,
     /// The objects that only this host enforces.
     pub local_rules: Vec<serde_json::Value>,
+    /// The addresses of the DNS names in its incoming rules.
+    pub followed_names: BTreeMap<String, BTreeSet<IpAddr>>,
 }
 
 impl Reply {
@@ -100,6 +103,7 @@ impl Reply {
             inventory: if request.inventory { inventory } else { None },
             state: Some(state),
             local_rules: local.registry.local_rules().encode(),
+            followed_names: local.dns.followed(),
             coverage: if request.preview { own.coverage() } else { None },
             interfaces: if request.preview { host_state::interfaces() } else { Interfaces::new() },
         }

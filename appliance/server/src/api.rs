@@ -53,6 +53,8 @@ pub struct ApiOptions {
     pub report: tokio::sync::watch::Receiver<NodeReportStatus>,
     /// What this host has recorded.
     pub traffic: Traffic,
+    /// What this host knows about DNS names.
+    pub dns: appliance_agent::dns_names::Names,
     /// Ends the watches.
     pub shutdown: CancellationToken,
 }

@@ -163,6 +163,7 @@ impl Harness {
             trial,
             report: watch::channel(Default::default()).1,
             traffic: appliance_agent::traffic::Traffic::off("records no traffic"),
+            dns: Default::default(),
             shutdown: shutdown.clone(),
         };
         let identity = Identity::User { name: "root".to_owned(), role: Role::Admin };

@@ -17,6 +17,7 @@ pub(crate) async fn ask(api: &Api, mut request: Request) -> BTreeMap<String, Rep
         node_name: cluster.node_name.clone(),
         always_open: cluster.always_open.clone(),
         report: api.options.report.clone(),
+        dns: api.options.dns.clone(),
     };
     let own = request.nodes.take(&cluster.node_name);
     let own = async { Some((own?, Reply::new(local, request.clone()).await?)) };

@@ -161,6 +161,7 @@ impl ApiServers {
             history: registry.history().clone(),
             report: enforcer.report(),
             packets: enforcer.traffic.packets.clone(),
+            dns: enforcer.dns.clone(),
             load: load.clone(),
             start: SystemTime::now(),
         };
@@ -169,6 +170,7 @@ impl ApiServers {
             node_name: cluster.node_name.clone(),
             report: enforcer.report(),
             traffic: enforcer.traffic.clone(),
+            dns: enforcer.dns.clone(),
             commit: COMMIT,
             join,
             default_objects,

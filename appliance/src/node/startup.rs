@@ -138,6 +138,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         reports: &cluster.reports,
         alarms: &cluster.alarms,
         tracer: &tracer,
+        dns: Default::default(),
         kernel,
     };
     last_ruleset.release().await;
@@ -150,6 +151,7 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         node_name: identity.node_name.clone(),
         always_open: context.always_open.clone(),
         report: enforcer.report(),
+        dns: enforcer.dns.clone(),
     };
     if let Some(asked) = member.questions.take() {
         tasks

@@ -162,6 +162,8 @@ pub(crate) struct Unprotect {
     appliance ctl allow any --forward --on 'wg*' --out-on eth0\n  \
     appliance ctl allow ssh --limit 6/30s --to all\n\n  \
     # From the networks in a file, which become the list `cdn`\n  appliance ctl allow https -f ranges.txt --list cdn\n\n  \
+    # By DNS name\n  appliance ctl allow https --out --to deb.example.org,'*.pay.example.com'\n  \
+    appliance ctl allow 8443/tcp --from home.example.net\n\n  \
     appliance ctl allow https --remove\n\n\
     Each port becomes a GlobalNetworkPolicy. `deny` and `block` win over `allow`.")]
 pub(crate) struct Allow {
@@ -176,6 +178,9 @@ pub(crate) struct Allow {
     /// Remove the limit of an existing rule
     #[arg(long, conflicts_with = "limit")]
     pub(crate) no_limit: bool,
+    /// Accept a DNS name that has no address on this machine
+    #[arg(long)]
+    pub(crate) no_lookup: bool,
     #[command(flatten)]
     pub(crate) change: ChangeFlags,
 }
@@ -209,11 +214,11 @@ pub(crate) struct RuleFlags {
     /// number as proto/103), a list of these with commas, or `any`
     #[arg(value_name = "PORT")]
     pub(crate) ports: Vec<String>,
-    /// Clients: addresses, networks, hosts, lists, labels (role=web), `all` for all protected hosts, or site-of:HOST for the NAT
-    /// router of a host or a label [default: anywhere; with --out, this host]
+    /// Clients: addresses, networks, hosts, lists, labels (role=web), `all` for all protected hosts, site-of:HOST for the NAT
+    /// router of a host or a label, or in `allow` a DNS name [default: anywhere; with --out, this host]
     #[arg(long, value_name = "WHO")]
     pub(crate) from: Vec<String>,
-    /// Servers, in the same form [default: this host; with --out, anywhere]
+    /// Servers, in the same form; `allow --out` also takes '*.example.org' [default: this host; with --out, anywhere]
     #[arg(long, value_name = "WHO")]
     pub(crate) to: Vec<String>,
     /// The rule is for outgoing connections of the hosts in --from

@@ -11,6 +11,7 @@ use rustix::io::Errno;
 use super::{resolvers, routing};
 use crate::interfaces;
 use crate::nat::NatReader;
+use crate::nft::netlink::queue_rule;
 use crate::nft::netlink::{Socket, socket};
 
 /// `RTNLGRP_LINK`, and the groups for the addresses, routes, rules and settings of both IP versions.
@@ -57,6 +58,7 @@ impl NetworkReader {
         self.network.other_firewalls =
             self.nat.as_mut().and_then(|reader| reader.other_firewalls().ok()).unwrap_or_default();
         self.network.resolvers = resolvers::read();
+        self.network.lacks_queue = !queue_rule::is_supported();
         Ok(&self.network)
     }
 

@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::Read;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use appliance_resources::network::resolvers::{RESOLVERS_MAX, parse};
+use appliance_resources::protection::DNS_PORT;
+use rustix::net::netdevice::name_to_index;
 
 /// Programs can ask systemd-resolved although `resolv.conf` does not name it.
 const SYSTEM: [&str; 2] = ["etc/resolv.conf", "run/systemd/resolve/resolv.conf"];
@@ -22,6 +24,12 @@ const CACHES: [&str; 7] = [
     "etc/unbound/conf.d",
 ];
 
+/// The settings of systemd-resolved. A later one replaces an earlier one.
+const RESOLVED: [&str; 2] = ["etc/systemd/resolved.conf", "etc/systemd/resolved.conf.d"];
+
+/// The C library ignores further servers.
+const LIBRARY_SERVERS_MAX: usize = 3;
+
 /// These directories can also have large lists of blocked names.
 const FILE_BYTES_MAX: u64 = 64 * 1_024;
 const FILES_MAX: usize = 16;
@@ -29,6 +37,62 @@ const FILES_MAX: usize = 16;
 /// The servers on other machines. A file that cannot be read names none.
 pub fn read() -> BTreeSet<IpAddr> {
     read_below(Path::new("/"))
+}
+
+/// The servers whose responses the host trusts: those of [`read`], and the local caches that its programs ask.
+pub(crate) fn trusted() -> BTreeSet<IpAddr> {
+    let mut servers = read();
+    servers.extend(of_programs().iter().map(SocketAddr::ip));
+    servers
+}
+
+/// The servers that the C library asks, in its order.
+pub(crate) fn of_programs() -> Vec<SocketAddr> {
+    let text = text_of(&Path::new("/").join(SYSTEM[0]));
+    let mut servers = Vec::new();
+    for line in text.split(['\n', '\r']) {
+        servers.extend(parse(line).into_iter().map(|server| with_zone(server, line)));
+    }
+    servers.truncate(LIBRARY_SERVERS_MAX);
+    if servers.is_empty() { vec![(Ipv4Addr::LOCALHOST, DNS_PORT).into()] } else { servers }
+}
+
+/// Whether programs ask systemd-resolved without DNS, while that encrypts its own queries. Then the host sees no response at all.
+pub(crate) fn are_hidden() -> bool {
+    are_hidden_below(Path::new("/"))
+}
+
+fn are_hidden_below(root: &Path) -> bool {
+    let services = text_of(&root.join("etc/nsswitch.conf"));
+    let hosts = services.lines().find_map(|line| line.trim().strip_prefix("hosts:")).unwrap_or_default();
+    let first = hosts.split_whitespace().find(|service| ["resolve", "dns"].contains(service));
+    if first != Some("resolve") || !root.join(SYSTEM[1]).exists() {
+        return false;
+    }
+    let files = RESOLVED.iter().flat_map(|path| files_at(root.join(path)));
+    let settings: Vec<String> = files.map(|file| text_of(&file)).collect();
+    let mut values = settings
+        .iter()
+        .flat_map(|text| text.lines())
+        .filter_map(|line| line.trim().strip_prefix("DNSOverTLS="));
+    values.next_back().is_some_and(|value| !["", "no", "false", "off", "0"].contains(&value.trim()))
+}
+
+/// A link-local address needs the interface that follows it in its line.
+fn with_zone(server: IpAddr, line: &str) -> SocketAddr {
+    let zone = line.split_once('%').and_then(|(_, zone)| zone.split_whitespace().next());
+    let index = |zone: &str| {
+        let of_name = || name_to_index(UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).ok()?, zone).ok();
+        zone.parse().ok().or_else(of_name)
+    };
+    match server {
+        // A connection to the unspecified address reaches the host itself.
+        IpAddr::V4(server) if server.is_unspecified() => (Ipv4Addr::LOCALHOST, DNS_PORT).into(),
+        IpAddr::V4(server) => (server, DNS_PORT).into(),
+        IpAddr::V6(server) => {
+            SocketAddrV6::new(server, DNS_PORT, 0, zone.and_then(index).unwrap_or(0)).into()
+        }
+    }
 }
 
 fn read_below(root: &Path) -> BTreeSet<IpAddr> {
@@ -56,18 +120,23 @@ fn files_at(path: PathBuf) -> Vec<PathBuf> {
 }
 
 fn servers_in(path: &Path) -> Vec<IpAddr> {
+    parse(&text_of(path))
+}
+
+/// Empty if the file cannot be read.
+fn text_of(path: &Path) -> String {
     let mut bytes = Vec::new();
     // Opening a pipe would block.
     if !path.is_file()
         || File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)).is_err()
     {
-        return Vec::new();
+        return String::new();
     }
     if bytes.len() as u64 == FILE_BYTES_MAX {
         // The beginning of an address can be another address.
         bytes.truncate(bytes.iter().rposition(|byte| *byte == b'\n').unwrap_or(0));
     }
-    parse(&String::from_utf8_lossy(&bytes))
+    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 #[test]
@@ -83,4 +152,20 @@ fn servers_of_a_cache_count_only_if_the_host_uses_one() {
     assert_eq!(after_writing("etc/dnsmasq.d/upstream", b"server=10.0.0.2"), ["10.0.0.1"]);
     assert_eq!(after_writing("etc/resolv.conf", b"nameserver 127.0.0.53"), ["10.0.0.2"]);
     assert_eq!(after_writing(SYSTEM[1], b"nameserver fd00::3"), ["10.0.0.2", "fd00::3"]);
+}
+
+#[test]
+fn responses_are_hidden_only_behind_both_the_module_of_resolved_and_tls() {
+    let root = tempfile::tempdir().unwrap();
+    let after_writing = |path: &str, text: &str| {
+        let path = root.path().join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+        are_hidden_below(root.path())
+    };
+    assert!(!after_writing(SYSTEM[1], ""));
+    assert!(!after_writing("etc/nsswitch.conf", "hosts: files resolve [!UNAVAIL=return] dns\n"));
+    assert!(!after_writing(RESOLVED[0], "[Resolve]\n#DNSOverTLS=yes\n"));
+    assert!(after_writing("etc/systemd/resolved.conf.d/tls.conf", "[Resolve]\r\nDNSOverTLS=yes\r\n"));
+    assert!(!after_writing("etc/nsswitch.conf", "hosts: files dns\n"));
 }

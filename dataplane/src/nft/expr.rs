@@ -127,6 +127,17 @@ pub enum Per {
     Day,
 }
 
+/// What [`Expr::UpdateFromPayload`] does with a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum SetUpdate {
+    /// Adds it without an end.
+    Add,
+    /// Removes it.
+    Delete,
+    /// Adds it, or keeps it, for this number of seconds.
+    Renew(u32),
+}
+
 /// A log prefix of at most 127 bytes, without characters that nft cannot print between quotes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogPrefix(String);
@@ -295,6 +306,22 @@ pub enum Expr {
         /// How long the member stays.
         seconds: u32,
     },
+    /// `@th,64,8 0x01`: the data of a UDP datagram begins with these 1 to 8 bytes.
+    PayloadBegins(Box<[u8]>),
+    /// `add @set { @th,128,32 }`: changes the member that follows the first 8 bytes in the data of a UDP datagram.
+    UpdateFromPayload {
+        /// The name of a set that packets fill.
+        set: String,
+        /// The length of the member.
+        bytes: u8,
+        /// What happens to it.
+        update: SetUpdate,
+    },
+    /// `queue num N bypass`: the packet waits until the node accepts it. Without a node, it passes. It must be the only
+    /// expression of the only rule in its chain, because nft cannot write it for all kernels (`netlink::queue_rule`).
+    Hold,
+    /// `log group N`: sends the whole packet to the node (`crate::dns`).
+    Copy,
     /// `meta mark & mask == 0`: none of these bits is set.
     MarkClear(u32),
     /// `meta mark & mask != 0`: at least one of these bits is set.
@@ -388,6 +415,7 @@ impl Expr {
             | Expr::OverLimit { set: name, .. }
             | Expr::Uncounted { set: name, .. }
             | Expr::RecordFamily { set: name, .. }
+            | Expr::UpdateFromPayload { set: name, .. }
             | Expr::ProtocolPortSet { set: name, .. } => Some(name),
             Expr::Verdict(verdict) => verdict.target_mut(),
             _ => None,
@@ -403,6 +431,7 @@ impl Expr {
             | Expr::OverLimit { set, .. }
             | Expr::Uncounted { set, .. }
             | Expr::RecordFamily { set, .. }
+            | Expr::UpdateFromPayload { set, .. }
             | Expr::ProtocolPortSet { set, .. } => Some(set),
             _ => None,
         }

@@ -29,7 +29,7 @@ fn commands(table: &str, operation: &Operation) -> Option<Vec<Value>> {
     let object = |name: &str| json!({ "family": "inet", "table": table, "name": name });
     let delete = |kind: &str, name: &str| vec![json!({ "delete": { kind: object(name) } })];
     Some(match operation {
-        Operation::AddSet { set, .. } if set.kind.dynamic_size().is_some() => return None,
+        Operation::AddSet { set, .. } if set.kind.is_dynamic() => return None,
         Operation::AddTable => vec![json!(NfCmd::Add(whole_table(table)))],
         Operation::DeleteTable => vec![json!(NfCmd::Delete(whole_table(table)))],
         Operation::AddSet { name, set } => {

@@ -13,7 +13,7 @@ use crate::nft::command::NftCommand;
 use crate::nft::netlink::events::{Event, Events};
 use crate::nft::netlink::{Netlink, NetlinkError, SetChange};
 use crate::nft::transaction::{Operation, changes_only_members};
-use crate::nft::{Generations, Nft, NftError, Set, features, listing, script};
+use crate::nft::{Generations, Nft, NftError, Rule, Set, features, fingerprint, listing, script};
 
 /// Changes of this many members take some milliseconds and run on the async thread. Larger ones get their own thread.
 const INLINE_MEMBERS: usize = 1_000;
@@ -141,6 +141,21 @@ impl Kernel {
         Ok(Generations { before, after: self.generation()? })
     }
 
+    fn add_hold(&mut self, chain: &str, rule: &Rule) -> Result<Generations, NftError> {
+        let netlink =
+            self.netlink.clone().ok_or_else(|| NftError::Refused("a queue needs netlink".to_owned()))?;
+        let before = self.generation()?;
+        match netlink.add_queue_rule(&self.table, chain, &fingerprint::comment(rule)) {
+            Ok(()) => Ok(Generations { before, after: self.generation()? }),
+            Err(NetlinkError::Missing(_) | NetlinkError::Stale) => {
+                Err(NftError::Stale(format!("chain {chain} is missing")))
+            }
+            Err(NetlinkError::Refused { error, .. } | NetlinkError::Io(error)) => {
+                Err(NftError::Refused(format!("chain {chain}: {error}")))
+            }
+        }
+    }
+
     /// The kernel has the same error for a missing module as for a chain that another process has deleted.
     async fn with_missing_feature(
         &self,
@@ -221,6 +236,11 @@ impl Nft for Kernel {
         self.members = self.members.map(|known| known.saturating_add(members(transaction)));
         // The transactions that fill a large set cause more events than the buffer holds, and lost events cause an audit.
         self.events.iter_mut().for_each(Events::empty_buffer);
+        if let [only @ Operation::AddRule { chain, rule }] = transaction
+            && only.adds_hold()
+        {
+            return self.add_hold(chain, rule);
+        }
         let Some(netlink) = self.netlink.clone().filter(|_| changes_only_members(transaction)) else {
             return self.run_nft(transaction).await;
         };

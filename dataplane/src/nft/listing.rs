@@ -13,7 +13,9 @@ use serde_json::{Map, Value};
 
 use crate::nft::actual::{Actual, ActualHook, ActualRule, ActualSet};
 use crate::nft::fingerprint::Fingerprint;
-use crate::nft::ruleset::{Element, Elements, Family, Hook, HookPoint, Set, SetKind, Verdict, VerdictMap};
+use crate::nft::ruleset::{
+    DEFAULT_DYNAMIC_SIZE, DNS, Element, Elements, Family, Hook, HookPoint, Set, SetKind, Verdict, VerdictMap,
+};
 use crate::nft::script;
 
 /// All kinds of sets.
@@ -167,10 +169,18 @@ fn dynamic_kind(fields: &Map<String, Value>) -> Option<SetKind> {
     if !list(fields, "flags").iter().any(|flag| *flag == "timeout") {
         return None;
     }
-    let size = usize::try_from(fields.get("size")?.as_u64()?).ok()?;
+    let size = match fields.get("size") {
+        Some(size) => usize::try_from(size.as_u64()?).ok()?,
+        // Such a set has no size until a rule adds members to it.
+        None if fields.get("name")?.as_str()?.starts_with(DNS) => DEFAULT_DYNAMIC_SIZE,
+        None => return None,
+    };
     let key = fields.get("type")?.as_str()?;
-    let kinds = [SetKind::Sources(Family::V4), SetKind::Sources(Family::V6), SetKind::RecordedFamilies];
-    kinds.into_iter().find(|kind| kind.dynamic_size() == Some(size) && script::set_types(*kind) == [key])
+    let of_addresses =
+        Family::ALL.into_iter().flat_map(|family| [SetKind::Sources(family), SetKind::Learned(family)]);
+    of_addresses
+        .chain([SetKind::RecordedFamilies])
+        .find(|kind| kind.dynamic_size() == Some(size) && script::set_types(*kind) == [key])
 }
 
 /// The set without its members; `None` if this program never creates such a set.

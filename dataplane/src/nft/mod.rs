@@ -39,7 +39,7 @@ pub use kernel::Kernel;
 pub use netlink::events::{Commit, Event};
 pub use ruleset::{
     ByFamily, Chain, CtState, Delta, Element, Elements, Expr, Family, Hook, HookPoint, Interim, LogPrefix,
-    Op, Per, PortRange, RateLimit, Rule, Ruleset, Set, SetKind, Side, Verdict, VerdictMap,
+    Op, Per, PortRange, RateLimit, Rule, Ruleset, Set, SetKind, SetUpdate, Side, Verdict, VerdictMap,
 };
 pub use transaction::{Operation, Transaction};
 

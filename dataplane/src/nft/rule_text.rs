@@ -5,8 +5,8 @@
 use appliance_resources::rule::options::Limit;
 
 use crate::nft::ruleset::{
-    CtState, Expr, Family, Op, Per, PortRange, RateLimit, SAMPLE_BYTES, SAMPLE_GROUP, SEVERED, SEVERED_MASK,
-    Side, Verdict,
+    CtState, DNS_QUEUE, Expr, Family, Op, Per, PortRange, RateLimit, SAMPLE_BYTES, SAMPLE_GROUP, SEVERED,
+    SEVERED_MASK, SetUpdate, Side, Verdict,
 };
 
 /// The expressions of a rule without its comment.
@@ -68,6 +68,20 @@ fn expr(expr: &Expr) -> String {
         }
         Expr::Uncounted { family, set, limit } => format!("{} != @{set}", source_key(*family, *limit)),
         Expr::RecordFamily { set, seconds } => format!("update @{set} {{ meta nfproto timeout {seconds}s }}"),
+        Expr::PayloadBegins(bytes) => {
+            let number = bytes.iter().fold(0_u64, |number, byte| number << 8 | u64::from(*byte));
+            format!("@th,64,{} {number:#x}", 8 * bytes.len())
+        }
+        Expr::UpdateFromPayload { set, bytes, update } => {
+            let member = format!("@th,128,{}", 8 * u16::from(*bytes));
+            match update {
+                SetUpdate::Add => format!("add @{set} {{ {member} }}"),
+                SetUpdate::Delete => format!("delete @{set} {{ {member} }}"),
+                SetUpdate::Renew(seconds) => format!("update @{set} {{ {member} timeout {seconds}s }}"),
+            }
+        }
+        Expr::Hold => format!("queue num {DNS_QUEUE} bypass"),
+        Expr::Copy => format!("log group {DNS_QUEUE}"),
         Expr::MarkSet(mask) => format!("meta mark & {mask:#010x} != 0x00000000"),
         Expr::MarkClear(mask) => format!("meta mark & {mask:#010x} == 0x00000000"),
         Expr::SetMark { keep: 0, set } => format!("meta mark set {set:#010x}"),

@@ -19,7 +19,9 @@ pub(crate) const SEVERED_MASK: u32 = SEVERED | 0x1000;
 pub use appliance_resources::stage::HookPoint;
 
 pub use crate::nft::elements::{Delta, Element, Elements};
-pub use crate::nft::expr::{CtState, Expr, LogPrefix, Op, Per, PortRange, RateLimit, Side, Verdict};
+pub use crate::nft::expr::{
+    CtState, Expr, LogPrefix, Op, Per, PortRange, RateLimit, SetUpdate, Side, Verdict,
+};
 pub use crate::nft::family::{ByFamily, Family};
 
 /// The addresses that one limit remembers in each family, with about 3 MB. Further addresses are not limited.
@@ -27,6 +29,15 @@ pub(crate) const SOURCES_MAX: usize = 16_384;
 
 /// The NFLOG group of [`Expr::Sample`]. A group has only one reader, and other programs use small numbers.
 pub(crate) const SAMPLE_GROUP: u16 = 24_944;
+
+/// The number of the queue of [`Expr::Hold`], and of the NFLOG group of [`Expr::Copy`].
+pub(crate) const DNS_QUEUE: u16 = 24_945;
+
+/// The beginning of the names of the sets and chains for rules by DNS name. The stored policy and a trial share them.
+pub(crate) const DNS: &str = "dns/";
+
+/// The size that the kernel gives to a set without one, as soon as a rule adds members to it.
+pub(crate) const DEFAULT_DYNAMIC_SIZE: usize = 65_535;
 
 /// The bytes of a sample: enough for the ports after an IPv6 header.
 pub(crate) const SAMPLE_BYTES: u32 = 96;
@@ -64,9 +75,10 @@ impl Ruleset {
         Ruleset { table: table.into(), ..Ruleset::default() }
     }
 
-    /// The same ruleset with `prefix` before the name of every set, map and chain, so that the table has room for two.
+    /// The same ruleset with `prefix` before the name of every set, map and chain, so that the table has room for two. The sets
+    /// for DNS names keep their names, and so their members.
     pub fn with_prefix(mut self, prefix: &str) -> Ruleset {
-        let prefixed = |name: String| format!("{prefix}{name}");
+        let prefixed = |name: String| if name.starts_with(DNS) { name } else { format!("{prefix}{name}") };
         let verdicts = self.maps.values_mut().flat_map(VerdictMap::values_mut);
         let exprs = self.chains.values_mut().flat_map(Chain::rules_mut).flat_map(Rule::exprs_mut);
         let used = verdicts.filter_map(Verdict::target_mut).chain(exprs.filter_map(Expr::used_name));
@@ -104,21 +116,34 @@ pub enum SetKind {
     Sources(Family),
     /// The address families that [`Expr::RecordFamily`] has seen. The kernel adds and removes them.
     RecordedFamilies,
+    /// The addresses that [`Expr::UpdateFromPayload`] adds and removes.
+    Learned(Family),
 }
 
 impl SetKind {
-    /// The size of a set that packets fill. `None` for the sets that this program fills.
+    /// Whether packets fill the set. This program fills the others by transactions.
+    pub(crate) fn is_dynamic(self) -> bool {
+        self.dynamic_size().is_some()
+    }
+
+    /// The size of a set that packets fill, as the kernel lists it. `None` for the other sets.
     pub(crate) fn dynamic_size(self) -> Option<usize> {
         match self {
             SetKind::Sources(_) => Some(SOURCES_MAX),
             // An expired member keeps its place until the kernel collects it.
             SetKind::RecordedFamilies => Some(2 * Family::ALL.len()),
+            SetKind::Learned(_) => Some(DEFAULT_DYNAMIC_SIZE),
             SetKind::Addresses(_)
             | SetKind::Nets(_)
             | SetKind::AddressPorts(_)
             | SetKind::ProtocolPorts
             | SetKind::Families => None,
         }
+    }
+
+    /// The size in the declaration of the set. The kernel allocates buckets for it at once, which a thousand sets cannot afford.
+    pub(crate) fn declared_size(self) -> Option<usize> {
+        self.dynamic_size().filter(|size| *size != DEFAULT_DYNAMIC_SIZE)
     }
 
     /// Whether the kernel fills a new set of this kind a moment after the rules of the same transaction are active.

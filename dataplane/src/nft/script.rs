@@ -105,7 +105,7 @@ pub(crate) fn set_lines(set: &Set) -> Vec<String> {
     let flags = set_flags(set.kind, set.timed);
     let flags = (!flags.is_empty()).then(|| format!("flags {}", flags.join(",")));
     let elements: Vec<String> = set.elements.iter().filter(|_| !set.timed).map(ToString::to_string).collect();
-    let size = set.kind.dynamic_size().map(|size| format!("size {size}"));
+    let size = set.kind.declared_size().map(|size| format!("size {size}"));
     [kind].into_iter().chain(size).chain(flags).chain(element_line(&elements)).collect()
 }
 
@@ -121,12 +121,14 @@ pub(crate) fn map_lines(map: &VerdictMap) -> Vec<String> {
 /// The types of the fields of a set's key.
 pub(crate) fn set_types(kind: SetKind) -> &'static [&'static str] {
     match kind {
-        SetKind::Addresses(Family::V4) | SetKind::Nets(Family::V4) | SetKind::Sources(Family::V4) => {
-            &["ipv4_addr"]
-        }
-        SetKind::Addresses(Family::V6) | SetKind::Nets(Family::V6) | SetKind::Sources(Family::V6) => {
-            &["ipv6_addr"]
-        }
+        SetKind::Addresses(Family::V4)
+        | SetKind::Nets(Family::V4)
+        | SetKind::Sources(Family::V4)
+        | SetKind::Learned(Family::V4) => &["ipv4_addr"],
+        SetKind::Addresses(Family::V6)
+        | SetKind::Nets(Family::V6)
+        | SetKind::Sources(Family::V6)
+        | SetKind::Learned(Family::V6) => &["ipv6_addr"],
         SetKind::AddressPorts(Family::V4) => &["ipv4_addr", "inet_proto", "inet_service"],
         SetKind::AddressPorts(Family::V6) => &["ipv6_addr", "inet_proto", "inet_service"],
         SetKind::ProtocolPorts => &["inet_proto", "inet_service"],
@@ -136,8 +138,7 @@ pub(crate) fn set_types(kind: SetKind) -> &'static [&'static str] {
 
 /// The flags of a set.
 pub(crate) fn set_flags(kind: SetKind, timed: bool) -> Vec<&'static str> {
-    let flags =
-        [("dynamic", kind.dynamic_size().is_some()), ("interval", kind.is_interval()), ("timeout", timed)];
+    let flags = [("dynamic", kind.is_dynamic()), ("interval", kind.is_interval()), ("timeout", timed)];
     flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect()
 }
 

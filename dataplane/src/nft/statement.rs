@@ -23,7 +23,8 @@ use serde_json::{Value, json};
 
 use crate::nft::rule_text::{self, address_key, icmp, port_key};
 use crate::nft::ruleset::{
-    Expr, Family, Op, PortRange, RateLimit, SAMPLE_BYTES, SAMPLE_GROUP, SEVERED, SEVERED_MASK, Side, Verdict,
+    DNS_QUEUE, Expr, Family, Op, PortRange, RateLimit, SAMPLE_BYTES, SAMPLE_GROUP, SEVERED, SEVERED_MASK,
+    Side, Verdict,
 };
 
 /// One expression as nft's JSON. `None` if that cannot express it in all versions of nft.
@@ -56,7 +57,10 @@ fn statement(expr: &Expr) -> Option<Statement<'static>> {
         | Expr::NotBefore(_)
         | Expr::OverLimit { .. }
         | Expr::Uncounted { .. }
-        | Expr::RecordFamily { .. } => return None,
+        | Expr::RecordFamily { .. }
+        | Expr::PayloadBegins(_)
+        | Expr::UpdateFromPayload { .. }
+        | Expr::Hold => return None,
         Expr::Interface { side, name } => compare(interface_key(*side), Op::Eq, text(name)),
         Expr::HasInterface(Side::Source) => compare(meta(MetaKey::Iif), Op::NotEq, number(0_u32)),
         Expr::HasInterface(Side::Destination) => compare(meta(MetaKey::Oif), Op::NotEq, number(0_u32)),
@@ -145,6 +149,7 @@ fn statement(expr: &Expr) -> Option<Statement<'static>> {
             snaplen: Some(SAMPLE_BYTES),
             ..stmt::Log::new(Some(SAMPLE_GROUP.into()))
         })),
+        Expr::Copy => Statement::Log(Some(stmt::Log::new(Some(DNS_QUEUE.into())))),
         Expr::Counter => Statement::Counter(stmt::Counter::Anonymous(None)),
         Expr::NoTrack => Statement::Notrack,
         Expr::TcpSyn => {

@@ -9,6 +9,7 @@ use std::hash::{DefaultHasher, Hasher};
 
 use crate::nft::actual::{Actual, ActualHook, ActualSet, Difference, compare};
 use crate::nft::fingerprint::Fingerprint;
+use crate::nft::ruleset::DNS;
 use crate::nft::script;
 
 /// Stands for content that cannot be read.
@@ -110,6 +111,13 @@ impl TableSummary {
             actual.foreign_objects.iter().map(|(kind, name)| (format!("{kind} {name}"), Content::default())),
         );
         TableSummary(objects)
+    }
+
+    /// The same without the objects for DNS names, of which the saved script has only some.
+    #[must_use]
+    pub(crate) fn without_dns(mut self) -> TableSummary {
+        self.0.retain(|object, _| !object.split_once(' ').is_some_and(|(_, name)| name.starts_with(DNS)));
+        self
     }
 
     /// The differences of `listed` to `self`, in words.

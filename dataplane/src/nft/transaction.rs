@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::nft::elements::{Delta, Elements};
-use crate::nft::ruleset::{Hook, Rule, Set, SetKind, Verdict};
+use crate::nft::ruleset::{Expr, Hook, Rule, Set, SetKind, Verdict};
 
 /// One change of the table.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,6 +111,13 @@ pub enum Operation {
         /// Its name.
         name: String,
     },
+}
+
+impl Operation {
+    /// Whether it adds the rule of [`Expr::Hold`], which needs a transaction of its own.
+    pub(crate) fn adds_hold(&self) -> bool {
+        matches!(self, Operation::AddRule { rule, .. } if rule.exprs == [Expr::Hold])
+    }
 }
 
 /// Operations that are committed together, in order.

@@ -16,6 +16,7 @@ use ipnet::IpNet;
 use crate::nft::{ByFamily, RateLimit, Set, SetKind};
 
 pub use crate::policy::desired_report::DesiredReport;
+pub use crate::policy::domains::Domains;
 pub use crate::policy::policy_list::PolicyList;
 pub use crate::policy::rules::{EntityMatch, IcmpMatch, PolicyRule, Rules, SetId};
 
@@ -87,6 +88,8 @@ pub struct Protected {
     pub scope: Scope,
     /// The bridges of its guests that have no endpoint.
     pub bridges: BTreeMap<String, Bridge>,
+    /// Whether its outgoing connections need a rule.
+    pub closes_outgoing: bool,
 }
 
 /// Which blocked addresses a set has.

@@ -25,6 +25,7 @@ pub(crate) mod bindings;
 mod blocks;
 pub mod desired;
 mod desired_report;
+mod domains;
 mod effective_labels;
 mod host_addresses;
 mod inputs;

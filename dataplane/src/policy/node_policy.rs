@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use appliance_resources::protection::Scope;
+use appliance_resources::protection::{OUTGOING, Scope};
 use appliance_resources::{
     AnyResource, EndpointReport, EndpointState, Kind, Labels, Refusal, ResourceKey, Tier,
 };
@@ -105,7 +105,8 @@ impl NodePolicyInputs<'_> {
         let names = self.interfaces.keys().filter(|name| !local.interfaces.contains_key(*name));
         let scope = Scope::of(any)?;
         let bridges = names.filter_map(|name| Some((name.clone(), scope.bridge(name)?))).collect();
-        Some(Protected { scope, bridges })
+        let closes_outgoing = any.metadata.labels.get(OUTGOING).is_some_and(|value| value == "closed");
+        Some(Protected { scope, bridges, closes_outgoing })
     }
 
     fn resolve_endpoints(&self) -> BTreeMap<&ResourceKey, ResolvedEndpoint<'_>> {

@@ -39,6 +39,7 @@ pub struct PolicyList {
     limiting: usize,
     rejecting: usize,
     staged: usize,
+    with_domains: usize,
 }
 
 impl PolicyList {
@@ -57,6 +58,7 @@ impl PolicyList {
             (policy.has_limit(), &mut self.limiting),
             (policy.has_reject(), &mut self.rejecting),
             (policy.is_staged(), &mut self.staged),
+            (policy.domains().next().is_some(), &mut self.with_domains),
         ];
         counts.into_iter().filter(|(applies, _)| *applies).for_each(|(_, count)| edit.count(count));
     }
@@ -119,6 +121,10 @@ impl PolicyList {
 
     pub(crate) fn has_staged(&self) -> bool {
         self.staged > 0
+    }
+
+    pub(crate) fn has_domains(&self) -> bool {
+        self.with_domains > 0
     }
 }
 

@@ -5,6 +5,7 @@
 //! `projectcalico.org/namespace`, `pcns.…` and `pcsa.…`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use appliance_resources::{
     EntityRule, Icmp, PolicySpec, Port, Protocol, ProtocolName, Rule, Selector, labels, parse_net,
@@ -13,7 +14,7 @@ use appliance_resources::{
 use ipnet::IpNet;
 
 use crate::nft::{Family, PortRange};
-use crate::policy::desired::{EntityMatch, IcmpMatch, PolicyRule, SetId};
+use crate::policy::desired::{Domains, EntityMatch, IcmpMatch, PolicyRule, SetId};
 use crate::policy::prefix_set::outermost;
 
 /// The content of an IP set.
@@ -161,6 +162,7 @@ fn scan_entity(
         not_ports,
         service_accounts: _,
         interfaces,
+        domains,
     } = entity;
     if services.is_some() {
         return Err(ScanError::Services);
@@ -197,6 +199,7 @@ fn scan_entity(
         not_ports: ranges(not_ports),
         not_named_ports,
         interfaces: interfaces[..].into(),
+        domains: (!domains.is_empty()).then(|| Arc::new(Domains::new(domains))),
     })
 }
 

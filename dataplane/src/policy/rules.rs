@@ -10,6 +10,7 @@ use appliance_resources::{Action, PolicyType, ResourceKey};
 use ipnet::IpNet;
 
 use crate::nft::{Family, PortRange};
+use crate::policy::domains::Domains;
 
 /// The parsed rules of one policy or profile.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,6 +98,15 @@ impl Rules {
         self.ingress.iter().any(|rule| rule.options.limit.is_some())
     }
 
+    /// The DNS names in its rules, each with the direction of its rule.
+    pub(crate) fn domains(&self) -> impl Iterator<Item = (PolicyType, &Arc<Domains>)> {
+        let clients = self.ingress.iter().flat_map(|rule| &rule.source.domains);
+        let servers = self.egress.iter().flat_map(|rule| &rule.destination.domains);
+        clients
+            .map(|names| (PolicyType::Ingress, names))
+            .chain(servers.map(|names| (PolicyType::Egress, names)))
+    }
+
     /// The IP set of each selector in the rules, as often as it is used.
     pub(crate) fn address_sets(&self) -> impl Iterator<Item = &SetId> {
         let sides =
@@ -158,6 +168,8 @@ pub struct EntityMatch {
     pub not_named_ports: Vec<SetId>,
     /// The interface on this side has one of these patterns.
     pub interfaces: Box<[String]>,
+    /// The address belongs to one of these DNS names.
+    pub domains: Option<Arc<Domains>>,
 }
 
 /// Identifies an IP set by its content, so equal selectors share one set. `s:…` for addresses, `n:…` for named ports,

@@ -37,7 +37,9 @@ impl<N: Nft> ControlLoop<N> {
         if !changed && self.compared_with_disk {
             return;
         }
-        match self.load_if_changed(changed).await {
+        let loaded = self.load_if_changed(changed).await;
+        self.dns.resume(&mut self.enforcer).await;
+        match loaded {
             Ok(false) => {}
             Ok(true) => {
                 let change = self.drift.take_repaired().unwrap_or_else(|| "the table was missing".to_owned());
@@ -71,6 +73,7 @@ impl<N: Nft> ControlLoop<N> {
         let saved = self.writer.as_mut().ok_or(io::ErrorKind::NotFound)?.read().await?;
         if !self.compared_with_disk {
             self.calculator.on_saved_bindings(saved.notes.bindings.clone());
+            self.dns.on_saved(&saved.notes.dns);
             if saved.match_kernel {
                 self.enforcer.expect_digests(saved.notes.chains.clone());
             }
@@ -83,7 +86,7 @@ impl<N: Nft> ControlLoop<N> {
         let (Some(best), Some(listed)) = (saved.scripts.first(), self.enforcer.summary()) else {
             return false;
         };
-        let saved_table = TableSummary::of_script(&best.text);
+        let saved_table = TableSummary::of_script(&best.text).without_dns();
         if !saved.match_kernel && !saved_table.was_emptied(&listed) {
             return false;
         }
@@ -107,7 +110,7 @@ impl<N: Nft> ControlLoop<N> {
 
     /// Loads a script, and repeats this if another process changes the table before it is listed.
     async fn load(&mut self, script: &str) -> Result<(), NftError> {
-        let loaded = TableSummary::of_script(script);
+        let loaded = TableSummary::of_script(script).without_dns();
         for _ in 0..LOADS_MAX {
             self.enforcer.load(script.to_owned()).await?;
             let found = self.enforcer.summary().map(|listed| loaded.differences(&listed)).unwrap_or_default();

@@ -3,6 +3,7 @@
 //! It waits in one place. Everything that has arrived is read before the next calculation, so many changes at once cost
 //! one calculation. A failed change is retried with growing delays. When the loop ends, the policy stays in force.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
@@ -16,10 +17,12 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tracing::{debug, error, info, warn};
 
+use crate::dns::follower::Lookup;
 use crate::interfaces::Interfaces;
 use crate::nft::{Event, Nft, NftError, Ruleset};
 use crate::policy::desired::{REFRESH_INTERVAL, Structure};
 use crate::policy::{Calculator, Desired, Update};
+use crate::reconciler::dns::Dns;
 use crate::reconciler::drift::{Drift, PAUSE_MAX};
 use crate::reconciler::enforcer::{ChangedBy, Enforcer};
 use crate::reconciler::live_trace::LiveTrace;
@@ -57,6 +60,7 @@ enum Wake {
     Interfaces,
     AlwaysOpen,
     LocalRules,
+    Lookup(Lookup),
     Kernel(Vec<Event>),
     Generation,
     Audit,
@@ -103,6 +107,7 @@ pub(crate) struct ControlLoop<N> {
     pub(super) trials: Trials,
     pub(super) local_rules: LocalRules,
     pub(super) live_trace: LiveTrace,
+    pub(super) dns: Dns,
     pub(super) rule_names: watch::Sender<RuleNames>,
     state: State,
     /// When the next inputs are read at the earliest.
@@ -130,6 +135,7 @@ impl<N: Nft> ControlLoop<N> {
         let always_open = options.always_open.borrow().clone();
         ControlLoop {
             calculator: Calculator::new(&options.node),
+            dns: Dns::new(options.dns_names, &options.table, options.samples),
             enforcer: Enforcer::new(nft),
             render: RenderOptions {
                 table: options.table,
@@ -191,6 +197,7 @@ impl<N: Nft> ControlLoop<N> {
                 changed = interfaces.changed() => if changed.is_ok() { Wake::Interfaces } else { break },
                 () = changed(&mut self.always_open) => Wake::AlwaysOpen,
                 () = changed(&mut self.local_rules.wanted) => Wake::LocalRules,
+                lookup = self.dns.follower.next() => Wake::Lookup(lookup),
                 events = self.enforcer.events() => Wake::Kernel(events),
                 () = at(retry_at) => Wake::Retry,
                 () = at(save_at) => Wake::Save,
@@ -237,6 +244,7 @@ impl<N: Nft> ControlLoop<N> {
             Wake::Interfaces => self.on_interfaces(interfaces),
             Wake::AlwaysOpen => self.on_always_open().await,
             Wake::LocalRules => self.on_local_rules(),
+            Wake::Lookup(lookup) => self.dns.follower.on_lookup(lookup),
             Wake::Kernel(events) => {
                 let changed_by = self.enforcer.foreign_change(&events);
                 self.on_foreign_change(changed_by).await;
@@ -245,6 +253,7 @@ impl<N: Nft> ControlLoop<N> {
                 let generation = self.enforcer.generation();
                 self.check_disarmed(generation);
                 self.check_limits();
+                self.check_dns().await;
                 let changed_by = generation.and_then(|generation| self.enforcer.check_generation(generation));
                 self.on_foreign_change(changed_by).await;
             }
@@ -321,6 +330,15 @@ impl<N: Nft> ControlLoop<N> {
         self.enforce().await;
     }
 
+    async fn check_dns(&mut self) {
+        self.dns.check();
+        if self.wanted.is_none() && self.dns.is_changed() {
+            self.dns.resume(&mut self.enforcer).await;
+        } else if !self.dns.is_changed() {
+            self.reporter.dns_problems(self.dns.problems());
+        }
+    }
+
     /// Enforces the new policy, if the last changes led to one.
     async fn apply_changes(&mut self) {
         let desired = self.calculator.flush();
@@ -330,8 +348,9 @@ impl<N: Nft> ControlLoop<N> {
             desired.notices.iter().for_each(|notice| warn!("{notice}"));
             replaced = self.set_wanted(desired);
         }
-        // The bindings are saved with the ruleset.
-        let is_unsaved = self.calculator.keep_bindings() || stored_changed;
+        // The bindings and the addresses of followed names are saved with the ruleset.
+        let followed_changed = std::mem::take(&mut self.dns.follower.is_changed);
+        let is_unsaved = self.calculator.keep_bindings() || stored_changed || followed_changed;
         if is_unsaved {
             self.record_revision().await;
         }
@@ -339,7 +358,12 @@ impl<N: Nft> ControlLoop<N> {
         let Some(wanted) = &self.wanted else { return };
         let trial_changed = self.trials.flush(&wanted.desired, stored_changed, &self.render);
         let local_changed = std::mem::take(&mut self.local_rules.is_changed);
-        if is_unsaved || local_changed || trial_changed || self.live_trace.is_changed() {
+        if is_unsaved
+            || local_changed
+            || trial_changed
+            || self.live_trace.is_changed()
+            || self.dns.is_changed()
+        {
             self.enforce().await;
         } else if matches!(self.state, State::Enforced) && self.reporter.revision() != self.revision {
             self.reporter.unchanged(self.revision);
@@ -411,6 +435,7 @@ impl<N: Nft> ControlLoop<N> {
     fn report_enforced(&mut self) {
         if let Some(wanted) = &self.wanted {
             self.reporter.set_local_rules(self.local_rules.report());
+            self.reporter.dns_problems(self.dns.problems());
             self.reporter.enforced(self.revision, &wanted.desired.report, &wanted.quarantined);
         }
     }
@@ -479,7 +504,8 @@ impl<N: Nft> ControlLoop<N> {
             let mut chains = self.enforcer.digests();
             // Those of a trial or a live trace are not saved.
             chains.retain(|name, _| wanted.ruleset.chains.contains_key(name) && !samples::logs(name));
-            writer.save(&wanted.ruleset, Notes { bindings, chains });
+            let ruleset = self.dns.with_followed(Cow::Borrowed(&wanted.ruleset));
+            writer.save(&ruleset, Notes { bindings, chains, dns: self.dns.notes() });
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::nft::commits::{CommitKind, Commits};
 use crate::nft::netlink::events::Event;
 use crate::nft::plan::{LoadMode, plan};
 use crate::nft::summary::TableSummary;
-use crate::nft::{Elements, Nft, NftError, Operation, Ruleset, SetKind, Transaction};
+use crate::nft::{Elements, Nft, NftError, Operation, Rule, Ruleset, SetKind, Transaction};
 use crate::rule_renderer::disarm_rules::DISARMED;
 use crate::rule_renderer::{samples, trial_rules};
 
@@ -41,6 +41,8 @@ pub(crate) struct Enforcer<N> {
     found_drift: Vec<Difference>,
     /// The hashes of the chains that the last process left, until the first change.
     saved_digests: BTreeMap<String, u64>,
+    /// Whether sets of learned addresses may have lost their members, since that was last asked.
+    has_new_learned_sets: bool,
 }
 
 impl<N: Nft> Enforcer<N> {
@@ -51,6 +53,7 @@ impl<N: Nft> Enforcer<N> {
             commits: Commits::default(),
             found_drift: Vec::new(),
             saved_digests: BTreeMap::new(),
+            has_new_learned_sets: false,
         }
     }
 
@@ -80,6 +83,33 @@ impl<N: Nft> Enforcer<N> {
             }
         }
         Err(last_error)
+    }
+
+    /// Adds these sets and chains to the table, or replaces the rules of the chains. The rest of the table stays.
+    pub(crate) async fn add(&mut self, part: &Ruleset) -> Result<(), NftError> {
+        let mut operations = Transaction::new();
+        for (name, set) in part.sets.iter().filter(|(name, _)| !self.has_set(name)) {
+            operations.push(Operation::AddSet { name: name.clone(), set: set.clone() });
+        }
+        for (name, chain) in &part.chains {
+            operations.push(Operation::AddChain { name: name.clone(), hook: chain.hook });
+            operations.push(Operation::FlushChain { name: name.clone() });
+        }
+        for (name, chain) in &part.chains {
+            let add = |rule: &Rule| Operation::AddRule { chain: name.clone(), rule: rule.clone() };
+            operations.extend(chain.rules.iter().map(add));
+        }
+        self.run(vec![operations]).await.inspect_err(|_| self.mark_stale())
+    }
+
+    /// Whether the table is known to have this set.
+    pub(crate) fn has_set(&self, name: &str) -> bool {
+        matches!(&self.cache, TableCache::Valid(actual) if actual.sets.contains_key(name))
+    }
+
+    /// Whether sets of learned addresses were created since the last call, so that they are empty.
+    pub(crate) fn take_new_learned_sets(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_learned_sets)
     }
 
     /// Replaces the members of a timed set. The kernel removes them after `timeout`.
@@ -119,6 +149,7 @@ impl<N: Nft> Enforcer<N> {
     /// Replaces the table by a saved script.
     pub(crate) async fn load(&mut self, script: String) -> Result<(), NftError> {
         self.cache = TableCache::Empty;
+        self.has_new_learned_sets = true;
         let committed = self.nft.load(script).await?;
         self.saved_digests.clear();
         self.commits.record(committed);
@@ -147,7 +178,7 @@ impl<N: Nft> Enforcer<N> {
             .iter_mut()
             .filter(|(name, _)| samples::logs(name))
             .for_each(|(_, chain)| chain.rules.clear());
-        Some(TableSummary::of_actual(&stored))
+        Some(TableSummary::of_actual(&stored).without_dns())
     }
 
     /// A hash of each chain in the kernel.
@@ -285,7 +316,10 @@ impl<N: Nft> Enforcer<N> {
 
     /// Commits the transactions in order.
     async fn run(&mut self, transactions: Vec<Transaction>) -> Result<(), NftError> {
-        for transaction in transactions {
+        for transaction in transactions.into_iter().flat_map(with_separate_hold) {
+            self.has_new_learned_sets |= transaction.iter().any(|operation| {
+                matches!(operation, Operation::AddSet { set, .. } if matches!(set.kind, SetKind::Learned(_)))
+            });
             let committed = self.nft.run(&transaction).await?;
             self.commits.record(committed);
 
@@ -304,6 +338,12 @@ impl<N: Nft> Enforcer<N> {
             actual.set_handles(&handles.ok().flatten().unwrap_or_default());
         }
     }
+}
+
+/// The rule that holds packets follows in a transaction of its own. Until then, its chain lets them pass.
+fn with_separate_hold(mut transaction: Transaction) -> impl Iterator<Item = Transaction> {
+    let hold: Transaction = transaction.extract_if(.., |operation| operation.adds_hold()).collect();
+    [transaction, hold].into_iter().filter(|operations| !operations.is_empty())
 }
 
 /// Marks the rules of the chains with another hash than the saved one as unknown, and returns the differences.

@@ -24,6 +24,9 @@ impl<N: Nft> ControlLoop<N> {
                 // The stored policy has the objects of the trial now, so the rules of the trial are removed next.
                 Ok(()) if self.trials.finish_confirmed() => {}
                 Err(error) if self.live_trace.end_after(&error) => {}
+                Err(NftError::Refused(reason)) if self.is_caused_by_dns().await => {
+                    self.dns.on_refused(reason)
+                }
                 Err(error) if self.is_caused_by_trial(&error).await => self.trials.refuse(&error.to_string()),
                 Err(NftError::Refused(reason)) if !searched => {
                     searched = true;
@@ -46,22 +49,31 @@ impl<N: Nft> ControlLoop<N> {
 
     async fn enforce_once(&mut self) -> Result<(), NftError> {
         let Some(wanted) = &self.wanted else { return Ok(()) };
+        self.dns.prepare(&wanted.rendered, self.trials.rendered().map(|(structure, _)| &**structure)).await;
         self.trials.before_change(&mut self.enforcer).await;
         // Before the change, because the first sample of a new rule can arrive at once.
         let trial = self.trials.rendered().map(|(structure, _)| structure);
         self.rule_names.send_modify(|names| names.update(&wanted.rendered, trial));
-        let ruleset = self.live_trace.beside(self.trials.beside(&wanted.ruleset));
+        let stored = self.trials.is_starting().then(|| self.dns.beside(Cow::Borrowed(&wanted.ruleset)));
+        let ruleset = self.live_trace.beside(self.dns.beside(self.trials.beside(&wanted.ruleset)));
         let interim_first = self.drift.is_pending() && interim::is_needed(&ruleset);
         let mode = if interim_first { LoadMode::InterimFirst } else { LoadMode::Direct };
-        if self.trials.is_starting() {
+        if let Some(stored) = stored {
             // The kernel may still have an earlier trial. The new rules must not run on its timer.
-            self.enforcer.enforce(&self.live_trace.beside(Cow::Borrowed(&wanted.ruleset)), mode).await?;
+            self.enforcer.enforce(&self.live_trace.beside(stored), mode).await?;
         }
         self.enforcer.enforce(&ruleset, mode).await?;
+        self.dns.after_change(&mut self.enforcer).await;
         self.local_rules.start_timers(&ruleset, &mut self.enforcer).await?;
         self.trials.after_change(&mut self.enforcer).await?;
         self.live_trace.on_enforced(self.revision, &wanted.rendered, self.trials.rendered());
         self.live_trace.after_change(&mut self.enforcer).await
+    }
+
+    /// Whether the kernel accepts the policy without the chains of the learner.
+    async fn is_caused_by_dns(&mut self) -> bool {
+        let Some(wanted) = self.wanted.as_ref().filter(|_| self.dns.has_chains()) else { return false };
+        self.enforcer.check(&self.trials.beside(&wanted.ruleset)).await.is_ok()
     }
 
     /// Whether the stored policy can be enforced without the trial. A trial that cannot begin at once never begins.

@@ -4,12 +4,13 @@
 //! wanted table. `kernel_change` brings it into the kernel with `enforcer`, and reacts to errors: `quarantine` finds
 //! endpoints whose policy the kernel refuses, and `trials` ends the trial that is enforced beside the stored policy.
 //! Until store and interfaces are known, `before_sync` keeps the last enforced ruleset. `drift` collects changes by
-//! other processes for the report. `live_trace` adds the chains that trace real packets, and `local_rules` those
-//! that only this host has.
+//! other processes for the report. `live_trace` adds the chains that trace real packets, `local_rules` those
+//! that only this host has, and `dns` what rules by name need.
 
 mod before_sync;
 mod control_loop;
 mod disarmed;
+mod dns;
 mod drift;
 mod enforcer;
 mod full_limits;
@@ -32,6 +33,7 @@ use appliance_resources::live_trace::{Command, Reply};
 use tokio::sync::{mpsc, watch};
 use tracing::info;
 
+use crate::dns::Names;
 use crate::interfaces::{self, Interfaces, Monitor};
 use crate::local_rules::LocalObjects;
 use crate::nft::{Kernel, Nft, ProbeError, probe};
@@ -91,6 +93,8 @@ pub struct Options {
     pub labels: bool,
     /// Receives the policies to which the rules in the kernel belong.
     pub rule_names: watch::Sender<RuleNames>,
+    /// Receives the addresses of DNS names.
+    pub dns_names: Names,
 }
 
 impl Options {
@@ -107,6 +111,7 @@ impl Options {
             samples: false,
             labels: true,
             rule_names: watch::Sender::default(),
+            dns_names: Names::default(),
         }
     }
 }

@@ -11,7 +11,9 @@ use ipnet::IpNet;
 use sha2::{Digest as _, Sha256};
 
 use crate::nft::filters::{FILTER, UNION};
+use crate::nft::ruleset::DNS;
 use crate::nft::{Family, SetKind, Side};
+use crate::policy::desired::Domains;
 use crate::policy::desired::SetId;
 
 /// The kernel accepts 255 bytes, but shorter names are easier to read.
@@ -143,7 +145,9 @@ pub(crate) fn ip_set(id: &SetId, kind: SetKind) -> String {
     }
     let letter = if id.is_shared() { SHARED } else { 's' };
     let prefix = match kind {
-        SetKind::Addresses(family) | SetKind::Sources(family) => format!("{letter}{}", digit(family)),
+        SetKind::Addresses(family) | SetKind::Sources(family) | SetKind::Learned(family) => {
+            format!("{letter}{}", digit(family))
+        }
         SetKind::Nets(family) => format!("{letter}{}n", digit(family)),
         SetKind::AddressPorts(family) => format!("p{}", digit(family)),
         SetKind::ProtocolPorts => "p".to_owned(),
@@ -159,6 +163,16 @@ pub(crate) fn literal(family: Family, nets: &[IpNet]) -> (String, SetKind) {
     let name = format!("{LITERAL}{}_{}", digit(family), hash(&text.join(",")));
     let single = nets.iter().all(|net| net.prefix_len() == net.max_prefix_len());
     (name, if single { SetKind::Addresses(family) } else { SetKind::Nets(family) })
+}
+
+/// The kernel set with the addresses that responses have given for these patterns.
+pub(crate) fn learned(domains: &Domains, family: Family) -> String {
+    format!("{DNS}learned{}_{:016x}", digit(family), domains.id())
+}
+
+/// The kernel set with the addresses that the node's own lookups have given for these names.
+pub(crate) fn followed(domains: &Domains, family: Family) -> String {
+    format!("{DNS}followed{}_{:016x}", digit(family), domains.id())
 }
 
 /// Whether this is a shared set, the `nets` of a rule, or a set of blocked addresses. Such a name does not depend on a selector.

@@ -45,7 +45,7 @@ pub(super) fn before_dispatch(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
 
 /// The rules that keep packets from the endpoint.
 pub(super) fn before_endpoint(table: &mut Table<'_>, stage: Stage) -> Vec<Rule> {
-    let Some(Protected { scope, bridges }) = &table.structure.protected else { return Vec::new() };
+    let Some(Protected { scope, bridges, .. }) = &table.structure.protected else { return Vec::new() };
     let at = if stage.info().interface == InterfaceSide::Arriving { from } else { to };
     let mut rules = vec![Rule::new("loopback", vec![at(LOOPBACK), Expr::accept()])];
     let service = || Expr::ProtocolPortSet { side: Side::Destination, set: SERVICES.to_owned() };

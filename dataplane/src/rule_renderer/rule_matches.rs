@@ -10,8 +10,8 @@ use appliance_resources::Action;
 use appliance_resources::expiry::EARLIEST;
 use ipnet::IpNet;
 
-use crate::nft::{Element, Expr, Family, Op, PortRange, Rule, Set, Side};
-use crate::policy::desired::{EntityMatch, IcmpMatch, PolicyRule, SetId};
+use crate::nft::{Element, Elements, Expr, Family, Op, PortRange, Rule, Set, SetKind, Side};
+use crate::policy::desired::{Domains, EntityMatch, IcmpMatch, PolicyRule, SetId};
 use crate::policy::prefix_set::outermost;
 use crate::rule_renderer::shared_lookups::{Alternatives, Lookup};
 use crate::rule_renderer::{Table, names, timers};
@@ -81,8 +81,10 @@ fn reads_addresses(rule: &PolicyRule) -> bool {
             not_ports: _,
             not_named_ports,
             interfaces: _,
+            domains,
         } = entity;
         !(nets.is_empty()
+            && domains.is_none()
             && not_nets.is_empty()
             && set.is_none()
             && not_set.is_none()
@@ -130,11 +132,13 @@ fn for_family(
             not_ports,
             not_named_ports,
             interfaces: _,
+            domains,
         } = entity;
         head.extend(excluded_ports(side, not_ports));
         let Some(family) = family else { continue };
         tail.extend(addresses(table, side, family, Op::Eq, nets));
         tail.extend(addresses(table, side, family, Op::NotEq, not_nets));
+        tail.extend(domains.as_ref().map(|domains| by_name(table, side, family, domains)));
         for (op, id) in [(Op::Eq, set), (Op::NotEq, not_set)] {
             let Some(id) = id else { continue };
             let lookup = Lookup { side, op, family, sets: selector_sets(table, id, family) };
@@ -236,6 +240,18 @@ fn numeric(ports: &[PortRange]) -> Vec<Vec<PortRange>> {
         ports.iter().partition(|range| range.min == range.max);
     let single = Some(single).filter(|single| !single.is_empty());
     single.into_iter().chain(ranges.into_iter().map(|range| vec![range])).collect()
+}
+
+/// Matches the addresses of DNS names. The set is empty here, and `crate::dns` fills it.
+fn by_name(table: &mut Table<'_>, side: Side, family: Family, domains: &Domains) -> Expr {
+    let (name, set) = match side {
+        Side::Source => {
+            (names::followed(domains, family), Set::new(SetKind::Addresses(family), Elements::new()))
+        }
+        Side::Destination => (names::learned(domains, family), Set::timed(SetKind::Learned(family))),
+    };
+    table.add_set(name.clone(), set);
+    Expr::AddressSet { side, op: Op::Eq, family, set: name }
 }
 
 fn named_ports(table: &Table<'_>, side: Side, family: Family, op: Op, id: &SetId) -> Expr {

@@ -3,7 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `ruleset.nft`, `ruleset.previous.nft` | the last two enforced rulesets as nft scripts with checksums (`script_files`) |
-//! | `notes` | the interfaces that the endpoints have protected, and hashes of the chains (`notes`) |
+//! | `notes` | the interfaces that the endpoints have protected, hashes of the chains, and the DNS names of the rules (`notes`) |
 //! | `revision` | the revision of the policy in the kernel, and whether `ruleset.nft` is that policy (`revision_file`) |
 //!
 //! `restore` loads a script at start if the kernel has no policy. `writer` writes the files while policy is enforced.
@@ -27,7 +27,7 @@ mod script_files;
 mod tests;
 mod writer;
 
-pub(crate) use notes::Notes;
+pub(crate) use notes::{DnsNotes, Notes};
 pub use restore::{RestoreError, Restored, filters_endpoints, restore};
 pub use revision_file::{REVISION_FILE, last_revision};
 pub use script_files::{PREVIOUS_FILE, RULESET_FILE, ScriptFileError};

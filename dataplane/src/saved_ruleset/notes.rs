@@ -1,8 +1,9 @@
 //! What the next process needs to know about the saved ruleset, besides its script.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::net::IpAddr;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,24 @@ pub(crate) struct Notes {
     pub(crate) bindings: Bindings,
     /// A hash of the rules of each chain, as the kernel has them.
     pub(crate) chains: BTreeMap<String, u64>,
+    #[serde(skip_serializing_if = "DnsNotes::is_empty")]
+    pub(crate) dns: DnsNotes,
+}
+
+/// What the rules by DNS name need before the store is read.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct DnsNotes {
+    /// The patterns of each outgoing rule.
+    pub(crate) patterns: Vec<Vec<String>>,
+    /// The last addresses of each name in an incoming rule.
+    pub(crate) followed: BTreeMap<String, BTreeSet<IpAddr>>,
+}
+
+impl DnsNotes {
+    fn is_empty(&self) -> bool {
+        *self == DnsNotes::default()
+    }
 }
 
 impl Notes {

@@ -2,7 +2,7 @@
 
 use appliance_dataplane::nft::{
     Chain, CtState, Element, Elements, Expr, Family, Hook, HookPoint, LogPrefix, Op, Per, PortRange,
-    RateLimit, Rule, Ruleset, Set, SetKind, Side, Verdict, VerdictMap,
+    RateLimit, Rule, Ruleset, Set, SetKind, SetUpdate, Side, Verdict, VerdictMap,
 };
 use appliance_resources::expiry::Time;
 use ipnet::IpNet;
@@ -38,6 +38,9 @@ fn sets() -> Vec<(&'static str, Set)> {
         ("recorded", Set::timed(SetKind::RecordedFamilies)),
         ("sources4", Set::timed(SetKind::Sources(Family::V4))),
         ("sources6", Set::timed(SetKind::Sources(Family::V6))),
+        ("dns/learned4", Set::timed(SetKind::Learned(Family::V4))),
+        ("dns/learned6", Set::timed(SetKind::Learned(Family::V6))),
+        ("dns/unused", Set::timed(SetKind::Learned(Family::V4))),
         ("empty", nets(Family::V4, &[])),
     ]
 }
@@ -118,6 +121,12 @@ fn every_statement() -> Vec<Expr> {
         Expr::SetMark { keep: u32::MAX, set: 0x2000_0000 },
         Expr::SetMark { keep: 0, set: 0xfedc_ba98 },
         Expr::Sample(LogPrefix::new("denied")),
+        Expr::PayloadBegins([0xff; 8].into()),
+        Expr::PayloadBegins([0].into()),
+        Expr::UpdateFromPayload { set: "dns/learned4".into(), bytes: 4, update: SetUpdate::Add },
+        Expr::UpdateFromPayload { set: "dns/learned6".into(), bytes: 16, update: SetUpdate::Delete },
+        Expr::UpdateFromPayload { set: "recorded".into(), bytes: 1, update: SetUpdate::Renew(2) },
+        Expr::Copy,
         Expr::Counter,
         Expr::Reject,
         Expr::TcpReset,
@@ -178,6 +187,10 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
         Expr::OverLimit { .. } => "over limit",
         Expr::Uncounted { .. } => "uncounted",
         Expr::RecordFamily { .. } => "record family",
+        Expr::PayloadBegins(_) => "payload begins",
+        Expr::UpdateFromPayload { .. } => "update from payload",
+        Expr::Copy => "copy",
+        Expr::Hold => panic!("nft does not write this rule; the end-to-end tests of DNS names have it"),
         Expr::NoTrack => "notrack",
         Expr::TcpSyn => "tcp syn",
         Expr::Trace => "trace",
@@ -195,7 +208,7 @@ pub(crate) fn name_every_variant(expr: &Expr) -> &'static str {
 }
 
 /// The number of variants above.
-pub(crate) const VARIANTS: usize = 42;
+pub(crate) const VARIANTS: usize = 45;
 
 /// A table with every kind of object.
 pub(crate) fn everything() -> Ruleset {

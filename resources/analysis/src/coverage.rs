@@ -66,6 +66,7 @@ impl Coverage {
             other_gaps: enforcement_gap(report)
                 .into_iter()
                 .chain(report.renamed.iter().chain(&report.full_limits).chain(&report.local_rules).cloned())
+                .chain(report.dns_problems.iter().cloned())
                 .collect(),
         };
         for reported in &report.endpoints {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use appliance_resources::rule::verdict::Verdict;
+use appliance_resources::rule_text::{RuleText, selector_text};
 use appliance_resources::{Kind, PolicyType, ProtocolName, ResourceKey};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,9 @@ pub struct RuleImpact {
     pub verdicts: Vec<VerdictChange>,
     /// The endpoints that can have more changes than `verdicts` lists.
     pub incomplete: BTreeSet<String>,
+    /// The rules by DNS name that end (-) or begin (+). Their addresses change, so `verdicts` omits them.
+    #[serde(rename = "byName", skip_serializing_if = "Vec::is_empty")]
+    pub by_name: Vec<String>,
 }
 
 /// Connections that get another verdict at some endpoints. An empty list stands for all values, and `!22` for all except 22.
@@ -102,8 +106,24 @@ impl RuleImpact {
         }
         impact.verdicts.sort_by_key(|change| change.verdict == Verdict::Allow);
         impact.incomplete.extend(budget.incomplete.iter().map(ResourceKey::full_name));
+        let (old, new) = (rules_by_name(before), rules_by_name(after));
+        let ended = old.difference(&new).map(|rule| format!("- {rule}"));
+        impact.by_name =
+            ended.chain(new.difference(&old).map(|rule| format!("+ {rule}"))).take(CHANGES_MAX).collect();
         may_continue().then_some(impact)
     }
+}
+
+/// Each with the hosts that its policy selects.
+fn rules_by_name(tracer: &Tracer) -> BTreeSet<String> {
+    let mut rules = BTreeSet::new();
+    for spec in tracer.of_kind(Kind::GlobalNetworkPolicy).filter_map(|policy| policy.policy()) {
+        let hosts =
+            if spec.selector.is_empty() { "all endpoints".to_owned() } else { selector_text(&spec.selector) };
+        let by_name = spec.ingress.iter().chain(&spec.egress).filter(|rule| rule.has_domains());
+        rules.extend(by_name.map(|rule| format!("{}, at {hosts}", RuleText::of(rule))));
+    }
+    rules
 }
 
 impl VerdictChange {

@@ -263,7 +263,7 @@ pub fn commands(changes: Vec<Change>, now: Time) -> Vec<String> {
 pub fn of_rule(rule: &Rule, direction: PolicyType, hosts: &Peers) -> Option<RuleSpec> {
     let is_outgoing = direction == PolicyType::Egress;
     let other = if is_outgoing { &rule.destination } else { &rule.source };
-    let mut peers = other.nets.clone();
+    let mut peers = [&other.nets[..], &other.domains].concat();
     if !other.selector.is_empty() {
         peers.extend(Peers::of_selector(&other.selector)?.values());
     }

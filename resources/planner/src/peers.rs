@@ -1,4 +1,4 @@
-//! The clients and servers of `allow` and `deny`: addresses, hosts, lists and labels.
+//! The clients and servers of `allow` and `deny`: addresses, hosts, lists, labels and DNS names.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -6,7 +6,8 @@ use std::fmt;
 use appliance_resources::block::LIST;
 use appliance_resources::protection::{self, PROTECTED};
 use appliance_resources::rule::cidr::net_text;
-use appliance_resources::{EntityRule, Kind, ResourceKey};
+use appliance_resources::rule::domain;
+use appliance_resources::{AnyResource, EntityRule, Kind, ResourceKey};
 use ipnet::IpNet;
 
 use crate::sites::{self, SiteSet};
@@ -22,7 +23,7 @@ const SELECTORS_MAX: usize = 8;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peers {
     pub(crate) nets: BTreeSet<IpNet>,
-    /// Hosts and lists.
+    /// Hosts, lists and DNS names.
     pub(crate) names: BTreeSet<String>,
     /// The hosts, single labels and `all` after `site-of:`.
     pub(crate) sites: BTreeSet<String>,
@@ -36,11 +37,23 @@ pub struct Peers {
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Unknown {
     Refuse,
+    /// It is a name in DNS if it has the form of one, and is refused otherwise.
+    IsDomain,
     IsHost,
+    /// The same for a name without the form of one in DNS.
+    IsDomainOrHost,
 }
 
-/// Whether a name is that of a list, or else of a host. The error is for a name that is neither.
-pub(crate) type IsList<'a> = &'a dyn Fn(&str) -> Result<bool, PlanError>;
+/// What a name stands for.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Meaning {
+    Host,
+    List,
+    Domain,
+}
+
+/// Finds the meaning of a name. The error is for a name without one.
+pub(crate) type Meanings<'a> = &'a dyn Fn(&str) -> Result<Meaning, PlanError>;
 
 impl Peers {
     /// Parses the values of a flag. The labels in one value belong together.
@@ -60,11 +73,17 @@ impl Peers {
                         has_site = true;
                     }
                     _ if item.contains('=') => labels.push(label(item).map_err(fail)?),
+                    name if has_domain_with_more(name) => {
+                        return Err(fail(
+                            "must be only the name, without a scheme, a port or a path".to_owned(),
+                        ));
+                    }
                     name if nets::looks_like_address(item) && !name.starts_with("list:") => {
                         peers.nets.extend(nets::typed(item).map_err(fail)?);
                     }
                     name => {
-                        peers.names.insert(name.to_owned());
+                        let is_domain = domain::check(name).is_ok();
+                        peers.names.insert(if is_domain { domain::canonical(name) } else { name.to_owned() });
                     }
                 }
             }
@@ -134,7 +153,7 @@ impl Peers {
         Ok((!selectors.is_empty() && nets.is_empty() && lists.is_empty()).then(|| selectors.join(" || ")))
     }
 
-    /// Finds out which names are hosts, and which are lists. `new_lists` are written together with the rule.
+    /// Finds out which names are hosts, lists or names in DNS, in this order. `new_lists` are written together with the rule.
     pub(crate) fn resolve(
         &self,
         source: &dyn Source,
@@ -143,34 +162,40 @@ impl Peers {
     ) -> Result<Resolved, PlanError> {
         self.resolve_with(&|name| {
             if new_lists.contains(&list_name(name)) {
-                return Ok(true);
+                return Ok(Meaning::List);
             }
             if is_host(source, name)? {
-                return Ok(false);
+                return Ok(Meaning::Host);
             }
-            match check_list(source, list_name(name)) {
-                Ok(()) => Ok(true),
-                Err(PlanError::Refused(_)) if unknown == Unknown::IsHost => Ok(false),
-                Err(error) => Err(error),
+            match (first_part(source, list_name(name))?, unknown) {
+                (Some(part), _) if part.block().is_none() => Ok(Meaning::List),
+                (_, Unknown::IsDomainOrHost) if domain::check(name).is_ok() => Ok(Meaning::Domain),
+                (_, Unknown::IsHost | Unknown::IsDomainOrHost) => Ok(Meaning::Host),
+                (Some(_), _) => Err(blocked_list(list_name(name)).into()),
+                (None, Unknown::IsDomain) => as_domain(name),
+                (None, Unknown::Refuse) => Err(unknown_name(list_name(name)).into()),
             }
         })
     }
 
     /// The same for a caller that knows the names.
-    pub(crate) fn resolve_with(&self, is_list: IsList<'_>) -> Result<Resolved, PlanError> {
+    pub(crate) fn resolve_with(&self, meanings: Meanings<'_>) -> Result<Resolved, PlanError> {
         let mut resolved = Resolved { nets: self.nets.iter().copied().collect(), ..Resolved::default() };
         for name in &self.names {
-            if is_list(name)? {
-                resolved.lists.push(list_selector(list_name(name)));
-            } else {
-                resolved.hosts.push(name.clone());
-                resolved.selectors.push(protection::selector(name));
+            match meanings(name)? {
+                Meaning::List => resolved.lists.push(list_selector(list_name(name))),
+                Meaning::Domain => resolved.domains.push(name.clone()),
+                Meaning::Host => {
+                    resolved.hosts.push(name.clone());
+                    resolved.selectors.push(protection::selector(name));
+                }
             }
         }
         for target in &self.sites {
             let hosts =
-                Peers::parse("", std::slice::from_ref(target))?.resolve_with(is_list)?.selectors.pop();
-            let hosts = hosts.ok_or_else(|| format!("{target} is a list, and has no site"))?;
+                Peers::parse("", std::slice::from_ref(target))?.resolve_with(meanings)?.selectors.pop();
+            let hosts =
+                hosts.ok_or_else(|| format!("{target} is no host of this cluster, and has no site"))?;
             let set = SiteSet { target: target.clone(), hosts };
             resolved.lists.push(set.selector());
             resolved.sites.push(set);
@@ -204,6 +229,7 @@ pub(crate) struct Resolved {
     /// The selectors for lists.
     pub(crate) lists: Vec<String>,
     pub(crate) hosts: Vec<String>,
+    pub(crate) domains: Vec<String>,
     /// The sets behind some of the `lists`.
     pub(crate) sites: Vec<SiteSet>,
 }
@@ -232,6 +258,9 @@ impl Resolved {
         }
         for selectors in [&self.selectors[..], &self.lists].concat().chunks(SELECTORS_MAX) {
             entities.push(EntityRule { selector: selectors.join(" || "), ..EntityRule::default() });
+        }
+        for domains in self.domains.chunks(domain::PATTERNS_MAX) {
+            entities.push(EntityRule { domains: domains.to_vec(), ..EntityRule::default() });
         }
         if entities.is_empty() { vec![EntityRule::default()] } else { entities }
     }
@@ -277,12 +306,25 @@ pub(crate) fn list_selector(list: &str) -> String {
     format!("{LIST} == '{list}'")
 }
 
+/// The meaning of a name that is neither a host nor a list.
+pub(crate) fn as_domain(name: &str) -> Result<Meaning, PlanError> {
+    match domain::check(name) {
+        Ok(()) => Ok(Meaning::Domain),
+        Err(why) if name.contains(['.', '*']) && list_name(name) == name => {
+            Err(format!("{name:?} is no host of this cluster and no list. As a name in DNS, it {why}").into())
+        }
+        Err(_) => Err(unknown_name(list_name(name)).into()),
+    }
+}
+
+/// Whether a text is a URL, or a DNS name with a port or a path.
+fn has_domain_with_more(text: &str) -> bool {
+    text.contains("://") || text.split_once([':', '/']).is_some_and(|(name, _)| domain::check(name).is_ok())
+}
+
 /// The refusal of a name that is neither a host nor a list.
 pub(crate) fn unknown_name(name: &str) -> String {
-    format!(
-        "{name:?} is no host of this cluster and no list. Names in DNS are not resolved, so write an address; `appliance ctl status --all` \
-         lists the hosts"
-    )
+    format!("{name:?} is no host of this cluster and no list; `appliance ctl status --all` lists the hosts")
 }
 
 /// The refusal of a rule with a list that is a block.
@@ -290,16 +332,12 @@ pub(crate) fn blocked_list(name: &str) -> String {
     format!("the list {name} is blocked, so no rule applies to it")
 }
 
-fn check_list(source: &dyn Source, name: &str) -> Result<(), PlanError> {
-    let unknown = unknown_name(name);
+/// One of the sets of a list. `None` if there is no such list.
+fn first_part(source: &dyn Source, name: &str) -> Result<Option<AnyResource>, PlanError> {
     if list::parse_name(name).is_err() {
-        return Err(unknown.into());
+        return Ok(None);
     }
-    match source.list(Kind::GlobalNetworkSet, &format!("{LIST}={name}"))?.first() {
-        None => Err(unknown.into()),
-        Some(part) if part.block().is_some() => Err(blocked_list(name).into()),
-        Some(_) => Ok(()),
-    }
+    Ok(source.list(Kind::GlobalNetworkSet, &format!("{LIST}={name}"))?.into_iter().next())
 }
 
 #[test]
@@ -320,6 +358,9 @@ fn peers_have_one_canonical_form() {
         ("site-of:any", "takes a host"),
         ("site-of:10.0.0.1", "takes a host"),
         ("10.0.0.1,", "is empty"),
+        ("Deb.Example.org.,*.pay.example", "*.pay.example,deb.example.org"),
+        ("https://deb.example.org", "without a scheme"),
+        ("deb.example.org:443", "without a scheme"),
         ("10.0.0.9/8", "10.0.0.0/8"),
         ("10.0.0.256", "is no address"),
         ("role=web,role=db", "repeat --from"),

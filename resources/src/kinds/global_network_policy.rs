@@ -44,7 +44,7 @@ impl Definition for GlobalNetworkPolicy {
     }
 
     fn check(&self, checker: &mut Checker) {
-        self.spec.check(checker);
+        self.spec.check(checker, Self::INFO.is_namespaced);
         self.spec.refuse_unenforced(checker);
     }
 

@@ -37,7 +37,7 @@ impl Definition for NetworkPolicy {
     }
 
     fn check(&self, checker: &mut Checker) {
-        self.spec.check(checker);
+        self.spec.check(checker, Self::INFO.is_namespaced);
         self.spec.refuse_unenforced(checker);
     }
 

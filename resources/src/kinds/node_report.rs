@@ -76,6 +76,8 @@ object! {
         "renamed" => renamed: Vec<Gap>,
         /// The rate limits that have recently had no room for a further source.
         "fullLimits" => full_limits: Vec<Gap>,
+        /// Why rules by name do not follow DNS.
+        "dnsProblems" => dns_problems: Vec<Gap>,
         /// The rules and blocks that root has added with --local.
         "localRules" => local_rules: Vec<Gap>,
         /// The objects that the host cannot enforce.

@@ -6,6 +6,7 @@ use crate::object_meta::ObjectMeta;
 use crate::rule::Rule;
 use crate::rule::options::{LIMIT, REJECT};
 use crate::schema::{Shape, object, string_enum};
+use crate::validate::domains::{self, check_domains};
 use crate::validate::rule::{check_rules, refuse_unenforced};
 use crate::validate::{Checker, ONLY_IN_RULES, name};
 use crate::{labels, number};
@@ -113,13 +114,16 @@ impl PolicySpec {
     }
 
     /// Checks the rules, the selectors, and the combination of the flags.
-    pub(crate) fn check(&self, checker: &mut Checker) {
+    pub(crate) fn check(&self, checker: &mut Checker, is_namespaced: bool) {
         checker.optional_text("spec.tier", &self.tier, name::dns_label);
         check_rules(checker, "spec.ingress", &self.ingress);
         check_rules(checker, "spec.egress", &self.egress);
         checker.selector_without_global("spec.selector", &self.selector, ONLY_IN_RULES);
         checker.duplicates("spec.types", self.types.iter().map(|direction| direction.as_str()));
         self.check_stages(checker);
+        for direction in [PolicyType::Ingress, PolicyType::Egress] {
+            check_domains(checker, direction, self.rules(direction), self.why_no_domains(is_namespaced));
+        }
         let accounts = &self.service_account_selector;
         checker.selector_without_global("spec.serviceAccountSelector", accounts, ONLY_IN_RULES);
         checker.selector_without_global("spec.namespaceSelector", &self.namespace_selector, ONLY_IN_RULES);
@@ -160,6 +164,18 @@ impl PolicySpec {
         if (self.pre_dnat || self.do_not_track) && !self.apply_on_forward {
             let reason = "applyOnForward must be true if either preDNAT or doNotTrack is true";
             checker.invalid("spec.applyOnForward", false, reason);
+        }
+    }
+
+    fn why_no_domains(&self, is_namespaced: bool) -> Option<&'static str> {
+        if is_namespaced {
+            Some(domains::NOT_FOR_HOSTS)
+        } else if self.do_not_track {
+            Some(domains::UNTRACKED)
+        } else if self.apply_on_forward {
+            Some(domains::FORWARDED)
+        } else {
+            None
         }
     }
 

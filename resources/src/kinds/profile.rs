@@ -2,9 +2,11 @@
 
 use super::definition::{Cell, KindInfo, NAME, Writers, wide};
 use super::{Definition, kind};
+use crate::PolicyType;
 use crate::labels::Labels;
 use crate::rule::Rule;
 use crate::schema::object;
+use crate::validate::domains::{NOT_FOR_HOSTS, check_domains};
 use crate::validate::metadata::check_labels;
 use crate::validate::rule::{check_rules, refuse_hyphen_ranges, refuse_unenforced};
 use crate::validate::{Checker, name};
@@ -37,9 +39,12 @@ impl Definition for Profile {
     }
 
     fn check(&self, checker: &mut Checker) {
-        for (path, rules) in [("spec.ingress", &self.spec.ingress), ("spec.egress", &self.spec.egress)] {
-            check_rules(checker, path, rules);
-            refuse_unenforced(checker, path, rules);
+        for (direction, rules) in
+            [(PolicyType::Ingress, &self.spec.ingress), (PolicyType::Egress, &self.spec.egress)]
+        {
+            check_rules(checker, direction.rules_path(), rules);
+            refuse_unenforced(checker, direction.rules_path(), rules);
+            check_domains(checker, direction, rules, Some(NOT_FOR_HOSTS));
         }
         check_labels(checker, "spec.labelsToApply", &self.spec.labels_to_apply);
     }

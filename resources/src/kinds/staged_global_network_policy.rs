@@ -36,7 +36,7 @@ impl Definition for StagedGlobalNetworkPolicy {
     }
 
     fn check(&self, checker: &mut Checker) {
-        self.spec.check(checker);
+        self.spec.check(checker, Self::INFO.is_namespaced);
     }
 
     fn tier(&self) -> Option<&str> {

@@ -38,7 +38,7 @@ impl Definition for StagedNetworkPolicy {
     }
 
     fn check(&self, checker: &mut Checker) {
-        self.spec.check(checker);
+        self.spec.check(checker, Self::INFO.is_namespaced);
     }
 
     fn tier(&self) -> Option<&str> {

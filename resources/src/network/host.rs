@@ -35,6 +35,9 @@ pub struct HostNetwork {
     /// The firewalls beside ours that can drop packets, such as `ufw` or `table inet filter`.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub other_firewalls: BTreeSet<String>,
+    /// Whether its kernel cannot hold DNS responses for the node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_queue: bool,
 }
 
 /// One interface.

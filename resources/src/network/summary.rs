@@ -60,6 +60,7 @@ impl HostNetwork {
             forwards_ipv4: self.forwards_ipv4,
             forwards_ipv6: self.forwards_ipv6,
             nat: self.nat.clone(),
+            lacks_queue: self.lacks_queue,
             other_firewalls: self
                 .other_firewalls
                 .iter()

@@ -15,6 +15,7 @@ use crate::rule::protocol::Protocol;
 use crate::schema::{Shape, object, string_enum};
 
 pub mod cidr;
+pub mod domain;
 pub mod interface;
 pub mod options;
 pub mod overlap;
@@ -104,6 +105,10 @@ object! {
         /// where it leaves. An ingress rule with interfaces of the destination matches only forwarded packets, and so does an egress
         /// rule with those of the source. Calico lacks this field.
         "interfaces" => interfaces: Vec<String>,
+        /// DNS names, in an Allow rule for the host's own connections. The destination of an egress rule can have exact names and
+        /// patterns such as "*.example.org", as in Calico Enterprise; it matches the addresses in the responses of the host's
+        /// resolvers. The source of an ingress rule can have exact names, which the host looks up regularly. Open Calico lacks this field.
+        "domains" => domains: Vec<String>,
     }
 
     /// A Kubernetes service.
@@ -138,6 +143,11 @@ impl Rule {
     /// A rule without conditions.
     pub fn new(action: Action) -> Rule {
         Rule { action, ..Rule::default() }
+    }
+
+    /// Whether it matches only the addresses of DNS names.
+    pub fn has_domains(&self) -> bool {
+        !self.source.domains.is_empty() || !self.destination.domains.is_empty()
     }
 
     /// Whether it matches only at certain interfaces.

@@ -6,13 +6,13 @@ use std::cell::Cell;
 
 use ipnet::IpNet;
 
-use super::interface;
 use super::{
     Action, EntityRule, Icmp, Rule,
     cidr::parse_net,
     port::Port,
     protocol::{Protocol, ProtocolName},
 };
+use super::{domain, interface};
 
 /// Maximum number of comparisons of rules, ranges and ports for one [`Comparer`]. They take about 0.1 seconds.
 const COMPARISONS_MAX: usize = 10_000_000;
@@ -185,6 +185,7 @@ impl End<'_> {
             not_ports,
             service_accounts: _,
             interfaces: _,
+            domains: _,
         } = self.entity;
         if !self.nets.is_empty() && nets_contain(&self.not_nets, &self.nets) {
             Some("notNets excludes all of its nets")
@@ -210,6 +211,7 @@ impl End<'_> {
             not_ports,
             service_accounts: _,
             interfaces,
+            domains: _,
         } = self.entity;
         let other = narrow.entity;
         (self.nets.is_empty() || self.has_all_nets() || (!narrow.nets.is_empty() && nets_contain(&self.nets, &narrow.nets)))
@@ -235,6 +237,7 @@ impl End<'_> {
             not_ports: _,
             service_accounts: _,
             interfaces,
+            domains: _,
         } = self.entity;
         let excludes = |a: &End<'_>, b: &End<'_>| {
             (!b.nets.is_empty() && nets_contain(&a.not_nets, &b.nets))
@@ -259,7 +262,7 @@ impl End<'_> {
         self.nets.iter().any(|net| net.prefix_len() == 0)
     }
 
-    /// Whether the addresses depend on other objects.
+    /// Whether the addresses depend on other objects, or on DNS.
     fn selects(&self) -> bool {
         let EntityRule {
             nets: _,
@@ -272,8 +275,10 @@ impl End<'_> {
             not_ports: _,
             service_accounts,
             interfaces: _,
+            domains,
         } = self.entity;
         [selector, not_selector, namespace_selector].iter().any(|text| !text.is_empty())
+            || !domains.is_empty()
             || service_accounts.is_some()
             || services.is_some()
     }
@@ -290,10 +295,13 @@ impl End<'_> {
             not_ports: _,
             service_accounts,
             interfaces: _,
+            domains,
         } = self.entity;
         let b = other.entity;
         (selector, not_selector, namespace_selector, service_accounts, services)
             == (&b.selector, &b.not_selector, &b.namespace_selector, &b.service_accounts, &b.services)
+            && domains.is_empty() == b.domains.is_empty()
+            && domain::covers(domains, &b.domains)
     }
 }
 

@@ -268,6 +268,7 @@ fn check_services(checker: &mut Checker, path: &str, entity: &EntityRule) {
         not_ports: _,
         service_accounts,
         interfaces: _,
+        domains: _,
     } = entity;
     let Some(services) = services else { return };
     let path = format!("{path}.services");

@@ -254,7 +254,7 @@ fn unauthenticated_client_gets_no_certificate_through_a_replica() {
         let request = json!({
             "token": token, "replaces": replaces, "member": "00000000000000ff", "name": name(replica),
             "csr": csr, "adminCsr": csr, "peer": ["172.17.0.77:2380"], "api": ["172.17.0.77:6443"],
-            "version": "0", "protocol": 1, "featureLevel": 11, "nowMs": now as u64
+            "version": "0", "protocol": 1, "featureLevel": 12, "nowMs": now as u64
         });
         let url = format!("https://{}:6443/cluster/join", cluster.hosts[replica].ipv4);
         let mut curl = outsider.namespace.command("curl");

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use appliance_analysis::evaluator::{Evaluator, Host};
 use appliance_analysis::tracer::Tracer;
 use appliance_dataplane::connections::{CONNECTIONS_MAX, Connection, Connections};
+use appliance_dataplane::dns::Names;
 use appliance_dataplane::network;
 use appliance_registry::parallel::MayContinue;
 use appliance_resources::network::HostNetwork;
@@ -23,6 +24,7 @@ const EXAMPLES_MAX: usize = 10;
 pub(crate) fn search(
     policy: &Tracer,
     host: Host,
+    dns: &Names,
     search: &Search,
     may_continue: MayContinue<'_>,
 ) -> io::Result<Found> {
@@ -38,7 +40,7 @@ pub(crate) fn search(
     let ends_them = matches!(search.purpose, Purpose::Sever);
     let mut counts = BTreeMap::new();
     for connection in connections.into_iter().take_while(|_| may_continue()) {
-        let is_denied = is_denied(&evaluator, &mut kernel, &network, &connection);
+        let is_denied = is_denied(&evaluator, &mut kernel, &network, dns, &connection);
         if is_denied != Ok(true) {
             found.problem = is_denied.err().or(found.problem);
             continue;
@@ -71,13 +73,15 @@ fn is_denied(
     evaluator: &Evaluator,
     kernel: &mut Connections,
     network: &HostNetwork,
+    dns: &Names,
     connection: &Connection,
 ) -> Result<bool, String> {
     let port = connection.server.port();
     let mut denies = |connection: &Connection| {
-        let packets = kernel
+        let mut packets = kernel
             .first_packets(connection, network, None)
             .map_err(|error| format!("has no route for a connection to port {port}: {error}"))?;
+        dns.add_to(&mut packets);
         match packets.iter().position(|packet| evaluator.verdict(packet) == Verdict::Allow) {
             None => Ok(true),
             Some(0) => Ok(false),

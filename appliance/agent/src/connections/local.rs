@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use appliance_analysis::evaluator::{Changes, Host};
+use appliance_dataplane::dns::Names;
 use appliance_registry::options::Freshness;
 use appliance_registry::parallel;
 use appliance_registry::policy_cache::changes;
@@ -34,6 +35,7 @@ pub struct LocalConnections {
     pub node_name: String,
     pub always_open: watch::Receiver<AlwaysOpen>,
     pub report: watch::Receiver<NodeReportStatus>,
+    pub dns: Names,
 }
 
 impl LocalConnections {
@@ -87,6 +89,7 @@ impl LocalConnections {
             denied::search(
                 &stored.tracer.with_changes(changes),
                 Host { name: self.node_name, always_open, protected, ..Host::default() },
+                &self.dns,
                 &search,
                 may_continue,
             )

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use appliance_analysis::evaluator::Changes;
 use appliance_analysis::tracer::{Peer, Question, Tracer};
+use appliance_dataplane::dns::Names;
 use appliance_dataplane::interfaces::Interfaces;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::{Message, Packet, Path, TCP};
@@ -36,6 +37,7 @@ pub struct LoginHost {
     pub interfaces: Interfaces,
     pub network: HostNetwork,
     pub report: NodeReportStatus,
+    pub dns: Names,
 }
 
 impl LoginHost {
@@ -94,12 +96,13 @@ impl LoginHost {
             .iter()
             .map(|(name, interface)| (name.clone(), interface.addresses.iter().copied().collect()))
             .collect();
-        let packet = Packet::new(
+        let mut packet = Packet::new(
             Path::In { from: name.to_owned() },
             TCP,
             SocketAddr::new(client, CLIENT_PORT),
             login.to,
         );
+        packet.names = self.dns.of(client, login.to.ip());
         if let Some(endpoint) = self.related(name).find_map(|other| policy.endpoint_at(&self.name, other)) {
             protected.entry(name.to_owned()).or_insert(endpoint);
         }
@@ -152,6 +155,7 @@ mod tests {
             interfaces,
             network: HostNetwork::default(),
             report: NodeReportStatus::default(),
+            dns: Names::default(),
         };
         let stored = Tracer::new(Vec::new(), &ReportedAddresses::default(), Vec::new());
         let closed = |interface: &str| {

@@ -14,6 +14,7 @@ use appliance_cluster::data_dir::{DataDir, layout, left_open};
 use appliance_cluster::status::alarms::Alarms;
 use appliance_cluster::status::node_reports::NodeReports;
 use appliance_cluster::tasks::{Lifetime, Tasks};
+use appliance_dataplane::dns::Names;
 use appliance_dataplane::nft::NftError;
 use appliance_dataplane::saved_ruleset::{self, Restored};
 use appliance_dataplane::traffic::RuleNames;
@@ -98,6 +99,8 @@ pub struct EnforcerContext<'a> {
     pub reports: &'a NodeReports,
     pub alarms: &'a Alarms,
     pub tracer: &'a LocalTracer,
+    /// Receives the addresses of DNS names.
+    pub dns: Names,
     /// The result of [`Enforcer::check`].
     pub kernel: KernelSupport,
 }
@@ -107,6 +110,7 @@ pub struct Enforcer {
     enforcement: Enforcement,
     report: watch::Receiver<NodeReportStatus>,
     pub traffic: Traffic,
+    pub dns: Names,
     /// The trial that this host enforces.
     pub trial: watch::Receiver<Option<Arc<TrialInForce>>>,
 }
@@ -230,6 +234,7 @@ impl Enforcer {
                 node_name: context.node_name.to_owned(),
                 always_open: context.always_open.clone(),
                 report: report.clone(),
+                dns: context.dns.clone(),
             };
             let (names, file) =
                 (watch::Sender::default(), context.data_dir.join(layout::DATAPLANE).join(layout::TRAFFIC));
@@ -260,7 +265,7 @@ impl Enforcer {
         };
         tasks.spawn("status writer", writer.run());
         tasks.spawn("traffic recorder", traffic.clone().run());
-        Enforcer { enforcement, report, traffic, trial }
+        Enforcer { enforcement, report, traffic, dns: context.dns.clone(), trial }
     }
 
     /// The current status of enforcement.
@@ -311,6 +316,7 @@ fn start_tasks(
         labels: context.kernel.labels,
         samples: context.kernel.samples && context.settings.traffic.bytes > 0,
         rule_names,
+        dns_names: context.dns.clone(),
         ..Options::new(context.node_name)
     };
     let stop = shutdown.clone().cancelled_owned();

@@ -10,9 +10,9 @@ use tokio::sync::mpsc;
 use crate::connections::local::LocalConnections;
 use crate::connections::messages::Search;
 use crate::live_trace::local::{LocalTracer, TraceRequest};
-use crate::services;
 use crate::traffic::{self, Traffic};
 use crate::trials::in_force;
+use crate::{dns_names, services};
 
 /// A question to every node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -30,6 +30,8 @@ pub enum Question {
     Services(services::Request),
     /// What has the host recorded?
     Traffic(traffic::Request),
+    /// What does the host know about DNS names?
+    Names(dns_names::Request),
 }
 
 impl Question {
@@ -68,7 +70,13 @@ pub async fn run(
                     answer(serde_json::to_vec(&traffic.answer(request.subject).await).unwrap_or_default())
                 });
             }
-            Ok(Question::Services(_) | Question::Traffic(_)) => {}
+            Ok(Question::Names(request)) if request.node == connections.node_name => {
+                let names = connections.dns.clone();
+                tokio::spawn(async move {
+                    answer(serde_json::to_vec(&request.subject.answer(&names).await).unwrap_or_default())
+                });
+            }
+            Ok(Question::Services(_) | Question::Traffic(_) | Question::Names(_)) => {}
             Err(error) => tracing::debug!("this version does not know a question: {error}"),
         }
     }

@@ -1,6 +1,7 @@
 //! Finds the rule that has allowed a connection, with the policy that the kernel had then.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -44,6 +45,8 @@ struct CacheKey {
     flow: FlowKey,
     arrival: Option<u32>,
     is_translated: bool,
+    /// A hash of the DNS names of its addresses, which can be many.
+    names: u64,
 }
 
 pub(super) struct Decider {
@@ -205,12 +208,21 @@ impl Decider {
         if flow.direction != Direction::Outgoing {
             self.paths.translate(&mut connection);
         }
-        self.paths.first_packets(&connection)
+        self.named_packets(&connection)
+    }
+
+    fn named_packets(&mut self, connection: &Connection) -> Vec<Packet> {
+        let mut packets = self.paths.first_packets(connection);
+        self.local.dns.add_to(&mut packets);
+        packets
     }
 
     /// Decides about a connection that has passed. `None` for one inside of the host, or without a route.
     pub(super) fn decide(&mut self, connection: &Connection) -> Option<Decided> {
+        let mut names = DefaultHasher::new();
+        self.local.dns.of(connection.client.ip(), connection.final_server.ip()).hash(&mut names);
         let key = CacheKey {
+            names: names.finish(),
             flow: flow_key(connection),
             arrival: self.paths.arrival(connection),
             is_translated: connection.final_server != connection.server,
@@ -221,7 +233,7 @@ impl Decider {
         if self.known.len() >= self.known_max {
             self.known.clear();
         }
-        let packets = self.paths.first_packets(connection);
+        let packets = self.named_packets(connection);
         let decided = self.evaluate(&packets);
         self.known.insert(key, decided.clone());
         decided

@@ -26,6 +26,8 @@ pub(super) struct Row {
     /// Whether the other end is in the internet, and no member.
     pub(super) is_stranger: bool,
     pub(super) decision: Arc<Decision>,
+    /// The DNS name that has led the host to the server of an outgoing flow.
+    pub(super) domain: Option<Arc<str>>,
 }
 
 /// What was seen of a row.
@@ -205,6 +207,7 @@ impl Recent {
     fn flow(&self, now: u32, entries: &[(&Row, u32, Option<&Entry>)]) -> Flow {
         let row = entries[0].0;
         let mut flow = Flow::new(row.direction, row.key, Decision::clone(&row.decision));
+        flow.domain = row.domain.as_deref().map(str::to_owned);
         flow.per_minute = vec![0; MINUTES_SHOWN as usize];
         for (minute, Entry { counts, seconds }) in
             entries.iter().filter_map(|(_, minute, entry)| Some((minute, (*entry)?)))
@@ -253,6 +256,7 @@ mod tests {
             key,
             direction: Direction::Incoming,
             is_stranger,
+            domain: None,
             decision: Arc::new(Decision::by(Outcome::Deny, Check::End)),
         }
     }

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use appliance_analysis::traffic::{Decision, Direction, Filter, HostTraffic, Key, Outcome, is_public};
+use appliance_dataplane::dns::Names;
 use appliance_resources::always_open::AlwaysOpen;
 use appliance_resources::packet::TCP;
 use tokio::sync::watch;
@@ -16,6 +17,7 @@ pub(super) struct Records {
     pub(super) recent: Recent,
     pub(super) archive: Archive,
     always_open: watch::Receiver<AlwaysOpen>,
+    dns: Names,
     log: LogWindow,
 }
 
@@ -31,14 +33,30 @@ impl Records {
         recent: Recent,
         archive: Archive,
         always_open: watch::Receiver<AlwaysOpen>,
+        dns: Names,
         log_rate: u32,
     ) -> Records {
-        Records { recent, archive, always_open, log: LogWindow { second: 0, lines: 0, lines_max: log_rate } }
+        Records {
+            recent,
+            archive,
+            always_open,
+            dns,
+            log: LogWindow { second: 0, lines: 0, lines_max: log_rate },
+        }
     }
 
     pub(super) fn add(&mut self, now: u32, row: &Row, counts: Counts) {
         if row.decision.verdict != Outcome::Deny && !self.is_of_cluster(row) {
             self.archive.add(now, row, counts);
+            // The connection can be for any of the names with this address, so each needs a rule.
+            if row.domain.is_some() {
+                let others = self
+                    .dns
+                    .causes(row.key.destination)
+                    .into_iter()
+                    .filter(|name| Some(name) != row.domain.as_ref());
+                others.for_each(|name| self.archive.add_named(now, &name, row, counts));
+            }
         }
         let is_new = self.recent.add(now, row, counts);
         if is_new && row.decision.verdict == Outcome::Deny && self.log.take_line(now) {
@@ -59,7 +77,11 @@ impl Records {
     pub(super) fn row(&self, key: Key, direction: Direction, decision: Arc<Decision>) -> Row {
         let is_stranger =
             self.is_stranger(if direction == Direction::Outgoing { key.destination } else { key.source });
-        Row { key, direction, is_stranger, decision }
+        // Rules name a member by its labels.
+        let has_domain =
+            direction == Direction::Outgoing && !self.always_open.borrow().sources.contains(&key.destination);
+        let domain = if has_domain { self.dns.causes(key.destination).into_iter().next() } else { None };
+        Row { key, direction, is_stranger, decision, domain }
     }
 
     pub(super) fn is_stranger(&self, address: IpAddr) -> bool {

@@ -17,7 +17,13 @@ pub(super) const NOW: u32 = 100;
 pub(super) fn empty_records() -> Records {
     let folder = tempfile::tempdir().unwrap();
     let (archive, _) = Archive::load(&folder.path().join("missing"), 100_000, Time(0));
-    Records::new(Recent::new(1_000_000, 0), archive, watch::Sender::default().subscribe(), 0)
+    Records::new(
+        Recent::new(1_000_000, 0),
+        archive,
+        watch::Sender::default().subscribe(),
+        Default::default(),
+        0,
+    )
 }
 
 pub(super) fn traffic(records: &Records) -> HostTraffic {

@@ -20,7 +20,7 @@ use crate::records::{self, MEMBERS, MemberRecord, Other};
 
 /// The level that this version supports. Increase it, and add an entry to [`FEATURES`], when older versions must not
 /// ignore something new, such as a field below `spec`.
-const SUPPORTED: u32 = 11;
+const SUPPORTED: u32 = 12;
 
 /// From this level on, many objects can be written in one revision.
 pub const BULK_WRITES: u32 = 3;
@@ -55,6 +55,9 @@ const LISTS: u32 = 11;
 
 /// From this level on, a node can follow the cluster at an API port, and checks during its join whether it reaches a peer port.
 pub(crate) const ENTRIES: u32 = 11;
+
+/// From this level on, rules can have DNS names.
+const DOMAINS: u32 = 12;
 
 /// What members below a level cannot enforce completely. The last entry is for tests.
 const FEATURES: &[Feature] = &[
@@ -132,6 +135,11 @@ const FEATURES: &[Feature] = &[
         level: LISTS,
         name: "spec.neverBlock",
         used_by: |object| matches!(object, AnyResource::SafetySettings(settings) if !settings.spec.never_block.is_empty()),
+    },
+    Feature {
+        level: DOMAINS,
+        name: "a rule with DNS names",
+        used_by: |object| object.rules().any(Rule::has_domains),
     },
     Feature { level: SUPPORTED + 1, name: "an annotation for tests", used_by: faults::uses_newer_feature },
 ];

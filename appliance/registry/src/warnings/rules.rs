@@ -184,9 +184,11 @@ fn restricts_addresses(peer: &EntityRule) -> bool {
         not_ports: _,
         service_accounts,
         interfaces,
+        domains,
     } = peer;
     nets.iter().any(|net| !net.ends_with("/0"))
         || !interfaces.is_empty()
+        || !domains.is_empty()
         || !not_nets.is_empty()
         || !selector.is_empty()
         || !not_selector.is_empty()

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use appliance_agent::dns_names::Names;
 use appliance_agent::host_state::LocalHost;
 use appliance_agent::traffic::PolicyPackets;
 use appliance_cluster::members::cluster_handle::ClusterHandle;
@@ -17,6 +18,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
 use tokio::sync::watch;
 
 use crate::load::Load;
@@ -27,6 +29,7 @@ pub struct NodeGauges {
     pub history: History,
     pub report: watch::Receiver<NodeReportStatus>,
     pub packets: watch::Receiver<PolicyPackets>,
+    pub dns: Names,
     pub load: Arc<Load>,
     pub start: SystemTime,
 }
@@ -62,6 +65,13 @@ impl Collector for NodeGauges {
         let help = "Changes by other programs to our table that were undone";
         let drift = encoder.encode_descriptor("drift_repairs", help, None, MetricType::Counter)?;
         ConstCounter::new(number(report.drift.repairs)).encode(drift)?;
+        let help = "Addresses that outgoing rules admit by a DNS name";
+        let learned = encoder.encode_descriptor("dns_learned_addresses", help, None, MetricType::Gauge)?;
+        ConstGauge::new(number(self.dns.learned() as u64)).encode(learned)?;
+        let help = "Learned addresses that were removed before their end, because there were too many";
+        let displaced =
+            encoder.encode_descriptor("dns_displaced_addresses", help, None, MetricType::Counter)?;
+        ConstCounter::new(number(self.dns.displaced())).encode(displaced)?;
         let help = "Packets that a policy has allowed or denied; of an allowed connection, only the first";
         let mut family = encoder.encode_descriptor("policy_packets", help, None, MetricType::Counter)?;
         for ((policy, is_denied), packets) in self.packets.borrow().iter() {

@@ -112,6 +112,7 @@ async fn closed_logins(api: &Api, call: &Call<'_>, changes: Changes) -> Answer {
         name: api.cluster().node_name.clone(),
         interfaces: host::interfaces().unwrap_or_default(),
         report: api.options.report.borrow().clone(),
+        dns: api.options.dns.clone(),
     };
     let (sessions, ports) = (call.ssh_connections(), call.ssh_ports());
     let local = api.registry.local_rules().changes();

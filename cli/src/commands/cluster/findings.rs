@@ -25,7 +25,11 @@ pub(crate) fn of_reports(status: &ClusterStatus, reports: &[Report], now: Offset
         for gap in state.gaps.iter().filter(|gap| {
             matches!(
                 gap.kind,
-                GapKind::Guests | GapKind::RenamedInterface | GapKind::FullLimit | GapKind::LocalRule
+                GapKind::Guests
+                    | GapKind::RenamedInterface
+                    | GapKind::FullLimit
+                    | GapKind::LocalRule
+                    | GapKind::DnsName
             )
         }) {
             findings.push(printable(&format!("{} is only partly protected: {}", member.name, gap.message)));

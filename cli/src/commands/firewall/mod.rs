@@ -10,6 +10,7 @@ pub(super) mod flows;
 pub(super) mod import;
 pub(super) mod list;
 mod list_ages;
+mod name_check;
 mod older_node;
 mod preview;
 pub(super) mod protect;

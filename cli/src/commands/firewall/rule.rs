@@ -4,8 +4,8 @@ use appliance_planner::ports::Ports;
 use appliance_planner::request::NO_LIMIT;
 use appliance_resources::command::{CommandSpec, RuleSpec};
 
-use super::list;
 use super::send::{Command, if_given};
+use super::{list, name_check};
 use crate::args::firewall::{Allow, Deny, RuleFlags};
 use crate::environment::Environment;
 use crate::exit::{CommandError, ExitStatus};
@@ -15,9 +15,11 @@ const SYSTEM_SERVICES: &str = "/etc/services";
 
 pub(crate) async fn allow(args: &Allow, env: &mut Environment) -> Result<ExitStatus, CommandError> {
     let allow = Some(allow_spec(args, &system_services(), env)?);
-    Command::new(env, CommandSpec { allow, local: args.rule.local, ..CommandSpec::default() })?
-        .run(env, &args.change)
-        .await
+    let spec = CommandSpec { allow, local: args.rule.local, ..CommandSpec::default() };
+    if !args.no_lookup {
+        name_check::run(Command::new(env, spec.clone())?).await?;
+    }
+    Command::new(env, spec)?.run(env, &args.change).await
 }
 
 pub(crate) async fn deny(args: &Deny, env: &mut Environment) -> Result<ExitStatus, CommandError> {

@@ -1,6 +1,7 @@
 //! `status`.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use appliance_analysis::exposure::{Block, ExposureStatus, Forwarding, HostExposure, Service};
 use appliance_resources::expiry::Time;
@@ -139,6 +140,18 @@ fn one_host(host: &HostExposure, limit: impl Fn(usize) -> usize) -> String {
     }
     if let Some(forwarding) = &exposure.forwarding {
         tail.extend(forwarding_lines(forwarding, limit(INTERFACES_MAX)));
+    }
+    if !host.followed_names.is_empty() {
+        let describe = |(name, addresses): (&String, &BTreeSet<IpAddr>)| match addresses.len() {
+            0 => format!("{name} (no address)"),
+            _ => {
+                format!("{name} ({})", first_names(addresses.iter().map(IpAddr::to_string), limit(HOSTS_MAX)))
+            }
+        };
+        tail.push(line(
+            "Clients by name",
+            &first_names(host.followed_names.iter().map(describe), limit(HOSTS_MAX)),
+        ));
     }
     if !exposure.other_firewalls.is_empty() {
         let names = first_names(&exposure.other_firewalls, usize::MAX);

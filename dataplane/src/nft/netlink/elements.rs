@@ -19,9 +19,9 @@ pub(crate) const SUBSYSTEM: u16 = 10;
 // Constants of the kernel, from `linux/netfilter/nfnetlink.h` and `linux/netfilter/nf_tables.h`.
 
 /// `NFNL_MSG_BATCH_BEGIN`.
-const BATCH_BEGIN: u16 = 0x10;
+pub(super) const BATCH_BEGIN: u16 = 0x10;
 /// `NFNL_MSG_BATCH_END`.
-const BATCH_END: u16 = 0x11;
+pub(super) const BATCH_END: u16 = 0x11;
 /// `NFNL_BATCH_GENID`.
 const BATCH_GENID: u16 = 1;
 /// `NFT_MSG_NEWSETELEM`.

@@ -1,5 +1,6 @@
 //! Reads the members of sets and maps. To list them, nft needs more than 1 KB of memory for each.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
@@ -66,7 +67,7 @@ impl Netlink {
     pub(crate) fn with_members(&self, table: &str, mut listed: Actual) -> io::Result<Actual> {
         for (name, set) in &mut listed.sets {
             let ActualSet::Known(empty) = set.clone() else { continue };
-            if empty.kind.dynamic_size().is_some() {
+            if empty.kind.is_dynamic() {
                 continue;
             }
             *set = match self.members(table, name, &empty)? {
@@ -78,6 +79,13 @@ impl Netlink {
             *map = self.parsed(table, name, map_entry)?.map(VerdictMap::from_iter);
         }
         Ok(listed)
+    }
+
+    /// The members of a set of kind [`SetKind::Learned`]. One that is added during the listing may be missing.
+    pub(crate) fn learned_addresses(&self, table: &str, set: &str) -> io::Result<BTreeSet<IpAddr>> {
+        let mut addresses = BTreeSet::new();
+        self.each_element(table, set, |element| addresses.extend(key(element).and_then(ip_address)))?;
+        Ok(addresses)
     }
 
     /// The members of a set. `None` if it has one that this program never adds, such as a range.

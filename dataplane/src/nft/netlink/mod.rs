@@ -8,6 +8,7 @@
 //! set.
 
 pub(crate) mod counters;
+pub(crate) mod dns_packets;
 mod elements;
 pub mod events;
 mod handles;
@@ -15,6 +16,7 @@ mod members;
 mod nat_expressions;
 mod nat_rules;
 mod other_tables;
+pub(crate) mod queue_rule;
 pub(crate) mod samples;
 mod structure;
 mod timed_set;

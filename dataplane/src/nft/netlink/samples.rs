@@ -13,7 +13,7 @@ use crate::nft::netlink::{Socket, async_socket, read_waiting, set_receive_buffer
 use crate::nft::ruleset::{SAMPLE_BYTES, SAMPLE_GROUP};
 
 const PACKET: u16 = 4 << 8;
-const CONFIGURE: u16 = 4 << 8 | 1;
+pub(super) const CONFIGURE: u16 = 4 << 8 | 1;
 
 // `NFULA_CFG_*`.
 const COMMAND: u16 = 1;
@@ -62,9 +62,7 @@ impl Samples {
         let mut socket = Socket::open(Some(NETFILTER))?;
         set_receive_buffer(&socket.fd, BUFFER_BYTES)?;
         let configure = |request: &mut Writer| {
-            request.nfgen(0, SAMPLE_GROUP);
-            request.attribute(COMMAND, &[BIND]);
-            request.attribute(MODE, &[&SAMPLE_BYTES.to_be_bytes()[..], &[COPY_PACKET, 0]].concat());
+            bind(request, SAMPLE_GROUP, SAMPLE_BYTES);
             request.attribute(BATCH_BYTES, &DATAGRAM_BYTES.to_be_bytes());
             request.attribute(BATCH_TIME, &CENTISECONDS.to_be_bytes());
         };
@@ -85,8 +83,20 @@ impl Samples {
     }
 }
 
+/// Writes the request for the first bytes of each packet of a group.
+pub(super) fn bind(request: &mut Writer, group: u16, bytes: u32) {
+    request.nfgen(0, group);
+    request.attribute(COMMAND, &[BIND]);
+    request.attribute(MODE, &[&bytes.to_be_bytes()[..], &[COPY_PACKET, 0]].concat());
+}
+
+/// The packet in a message, from its IP header on.
+pub(super) fn packet<'a>(message: &Message<'a>) -> Option<&'a [u8]> {
+    message.attribute(PAYLOAD).filter(|_| message.kind == PACKET)
+}
+
 fn sample(message: &Message<'_>) -> Option<Sample> {
-    let packet = message.attribute(PAYLOAD).filter(|_| message.kind == PACKET)?;
+    let packet = packet(message)?;
     let hooks = [
         HookPoint::Prerouting,
         HookPoint::Input,
@@ -106,7 +116,7 @@ fn sample(message: &Message<'_>) -> Option<Sample> {
 }
 
 /// What follows the IP header. A later fragment has no ports.
-fn transport(packet: &[u8]) -> Option<&[u8]> {
+pub(crate) fn transport(packet: &[u8]) -> Option<&[u8]> {
     match packet {
         [first @ 0x40..=0x4f, _, _, _, _, _, high, 0, ..] if high.trailing_zeros() >= 5 => {
             packet.get(usize::from(first & 0xf) * 4..)

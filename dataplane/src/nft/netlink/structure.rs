@@ -11,7 +11,9 @@ use crate::nft::netlink::handles::rule_handle;
 use crate::nft::netlink::other_tables::{CHAIN_POLICY, GET_CHAIN, GET_SETS, TABLE};
 use crate::nft::netlink::wire::{Message, attribute, be32, text};
 use crate::nft::netlink::{GET_RULE, Netlink, comment, name_table};
-use crate::nft::ruleset::{Elements, Family, Hook, HookPoint, Set, SetKind, VerdictMap};
+use crate::nft::ruleset::{
+    DEFAULT_DYNAMIC_SIZE, Elements, Family, Hook, HookPoint, Set, SetKind, VerdictMap,
+};
 
 // Constants of the kernel, from `linux/netfilter/nf_tables.h`.
 const GET_OBJECTS: u16 = SUBSYSTEM << 8 | 19;
@@ -165,11 +167,14 @@ fn declaration(message: &Message<'_>) -> Option<Declaration> {
 impl Declaration {
     /// `None` for a set that this program never creates.
     fn empty_set(&self) -> Option<Set> {
+        let size = self.size.filter(|size| *size != DEFAULT_DYNAMIC_SIZE || self.flags & DYNAMIC == 0);
         let kind = match (self.key_type, self.flags & !TIMED) {
             (IPV4_TYPE, 0) => SetKind::Addresses(Family::V4),
             (IPV6_TYPE, 0) => SetKind::Addresses(Family::V6),
             (IPV4_TYPE, INTERVAL) => SetKind::Nets(Family::V4),
             (IPV6_TYPE, INTERVAL) => SetKind::Nets(Family::V6),
+            (IPV4_TYPE, DYNAMIC) if size.is_none() => SetKind::Learned(Family::V4),
+            (IPV6_TYPE, DYNAMIC) if size.is_none() => SetKind::Learned(Family::V6),
             (IPV4_TYPE, DYNAMIC) => SetKind::Sources(Family::V4),
             (IPV6_TYPE, DYNAMIC) => SetKind::Sources(Family::V6),
             (IPV4_PORT_TYPE, 0) => SetKind::AddressPorts(Family::V4),
@@ -179,7 +184,7 @@ impl Declaration {
             (FAMILY_TYPE, DYNAMIC) => SetKind::RecordedFamilies,
             _ => return None,
         };
-        if self.has_default_timeout || self.size != kind.dynamic_size() {
+        if self.has_default_timeout || size != kind.declared_size() {
             return None;
         }
         Some(Set { timed: self.flags & TIMED != 0, ..Set::new(kind, Elements::new()) })

@@ -154,7 +154,7 @@ fn event(message: Message<'_>) -> Option<TraceEvent> {
 }
 
 /// Reads the headers. The kernel omits extension headers of IPv6, so the protocol of such a packet is the first of them.
-pub(super) fn flow(network: &[u8], transport: &[u8]) -> Option<Flow> {
+pub(crate) fn flow(network: &[u8], transport: &[u8]) -> Option<Flow> {
     let (protocol, source, destination): (u8, IpAddr, IpAddr) = match network.first()? >> 4 {
         4 => (*network.get(9)?, bytes::<4>(network, 12)?.into(), bytes::<4>(network, 16)?.into()),
         6 => (*network.get(6)?, bytes::<16>(network, 8)?.into(), bytes::<16>(network, 24)?.into()),

@@ -52,6 +52,7 @@ impl Traces<'_> {
         let question = Question {
             each_rule: false,
             assumptions: Default::default(),
+            names: Default::default(),
             from: Peer::Address(packet.source.ip()),
             to: Peer::Address(packet.destination.ip()),
             message: Message {

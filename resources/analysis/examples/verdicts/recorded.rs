@@ -119,6 +119,7 @@ fn probe(value: Value) -> Result<Probe, String> {
             leaves_untranslated: None,
             icmp,
             connection: ConnectionState::of_first(protocol, icmp),
+            names: Default::default(),
         };
         Ok(Probe { packet, outcome: field(value, 7)? })
     };

@@ -76,7 +76,15 @@ impl<'a> Difference<'a> {
         let differs = |packet: &Packet| {
             let Packet { protocol, icmp, source, destination, .. } = *packet;
             // Each stage sees other interfaces, so a rule counts as changed wherever they differ.
-            let seen = Seen { protocol, icmp, source, destination, arriving: None, leaving: None };
+            let seen = Seen {
+                protocol,
+                icmp,
+                source,
+                destination,
+                arriving: None,
+                leaving: None,
+                names: &packet.names,
+            };
             let action = |rule: Option<&'a Rule>| {
                 rule.filter(|rule| {
                     !rule.excludes_port(destination.port()) && rule.mismatch_of_headers(&seen).is_none()

@@ -1,7 +1,7 @@
 //! What an exposure needs to know: the rules of each endpoint, which of them admit any client to a port, and the settings.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -100,6 +100,13 @@ impl Evaluator {
             .failsafe_inbound
             .iter()
             .map(|open| (open.protocol, open.port, open.net, open.interface.clone()))
+    }
+
+    /// The DNS names of the clients that rules admit.
+    pub(crate) fn client_names(&self) -> Vec<String> {
+        let policies = self.endpoints.values().flat_map(|endpoint| endpoint.rules(Stage::Input));
+        let names = policies.flat_map(|policy| &policy.ingress).flat_map(Rule::client_names);
+        Vec::from_iter(names.cloned().collect::<BTreeSet<String>>())
     }
 
     pub(crate) fn has_cluster_access(&self) -> bool {

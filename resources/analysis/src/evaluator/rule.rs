@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use appliance_resources::expiry::{EARLIEST, Time};
 use appliance_resources::packet::{ICMP, ICMP_V6, IcmpMessage, Packet, Path};
+use appliance_resources::rule::domain::{self, AddressNames};
 use appliance_resources::rule::interface;
 use appliance_resources::rule::options::RuleOptions;
 use appliance_resources::stage::{HookPoint, InterfaceSide, StageInfo};
@@ -29,6 +30,7 @@ pub(super) struct Seen<'p> {
     /// Only the hook for forwarded packets has both interfaces.
     pub(super) arriving: Option<&'p str>,
     pub(super) leaving: Option<&'p str>,
+    pub(super) names: &'p AddressNames,
 }
 
 impl<'p> Seen<'p> {
@@ -56,6 +58,7 @@ impl<'p> Seen<'p> {
             destination,
             arriving,
             leaving,
+            names: &packet.names,
         }
     }
 }
@@ -88,6 +91,8 @@ struct Entity {
     ports: Option<Ports>,
     not_ports: Option<Ports>,
     interfaces: Box<[String]>,
+    /// In the canonical form.
+    domains: Box<[String]>,
 }
 
 #[derive(PartialEq)]
@@ -139,8 +144,16 @@ impl Rule {
     /// Whether the rule depends on other objects only through address sets that pass this test.
     pub(super) fn uses_only(&self, is_unchanged: impl Fn(&Arc<Addresses>) -> bool) -> bool {
         [&self.source, &self.destination].into_iter().all(|entity| {
-            let Entity { nets: _, not_nets: _, selected, not_selected, ports, not_ports, interfaces: _ } =
-                entity;
+            let Entity {
+                nets: _,
+                not_nets: _,
+                selected,
+                not_selected,
+                ports,
+                not_ports,
+                interfaces: _,
+                domains: _,
+            } = entity;
             selected.iter().chain(not_selected).all(&is_unchanged)
                 && ports.iter().chain(not_ports).all(|ports| ports.named.is_empty())
         })
@@ -202,9 +215,12 @@ impl Rule {
         if not_icmp.is_some_and(|icmp| packet.icmp.is_none() || is_message(icmp, packet)) {
             return Some(Condition::NotIcmp);
         }
-        let of_source = source.mismatch(packet.protocol, packet.source).map(Condition::Source);
-        of_source
-            .or_else(|| destination.mismatch(packet.protocol, packet.destination).map(Condition::Destination))
+        if let Some(condition) = source.mismatch(packet.protocol, packet.source, &packet.names.source) {
+            return Some(Condition::Source(condition));
+        }
+        destination
+            .mismatch(packet.protocol, packet.destination, &packet.names.destination)
+            .map(Condition::Destination)
     }
 
     /// Whether the rule matches the connections to a port: `Some(true)` for all, `Some(false)` for some, `None` for none.
@@ -242,8 +258,18 @@ impl Rule {
             return None;
         }
         let has_all_addresses = |end: &Entity| {
-            let Entity { nets, not_nets, selected, not_selected, ports: _, not_ports: _, interfaces } = end;
+            let Entity {
+                nets,
+                not_nets,
+                selected,
+                not_selected,
+                ports: _,
+                not_ports: _,
+                interfaces,
+                domains,
+            } = end;
             interfaces.is_empty()
+                && domains.is_empty()
                 && nets.is_none()
                 && not_nets.is_none()
                 && selected.is_none()
@@ -273,12 +299,25 @@ impl Rule {
     /// The sets in all conditions. Those of the source are the last.
     pub(super) fn address_sets(&self) -> impl Iterator<Item = &Addresses> {
         [&self.destination, &self.source].into_iter().flat_map(|entity| {
-            let Entity { nets, not_nets, selected, not_selected, ports: _, not_ports: _, interfaces: _ } =
-                entity;
+            let Entity {
+                nets,
+                not_nets,
+                selected,
+                not_selected,
+                ports: _,
+                not_ports: _,
+                interfaces: _,
+                domains: _,
+            } = entity;
             [nets.as_ref(), not_nets.as_ref(), selected.as_deref(), not_selected.as_deref()]
                 .into_iter()
                 .flatten()
         })
+    }
+
+    /// The DNS names of the clients.
+    pub(super) fn client_names(&self) -> &[String] {
+        &self.source.domains
     }
 
     pub(super) fn owners_of_named_ports(&self) -> impl Iterator<Item = IpAddr> {
@@ -308,10 +347,12 @@ impl Rule {
             ports: None,
             not_ports: None,
             interfaces: _,
+            domains: _,
         } = &self.source
         else {
             return None;
         };
+        // Validation refuses names beside these two.
         nets.as_ref().xor(selected.as_deref())
     }
 
@@ -350,6 +391,7 @@ impl Rule {
     /// The outer region, and one for each condition. The rule treats two packets alike if they are in the same regions.
     pub(super) fn regions(&self, is_ipv4: bool) -> Vec<Region> {
         // The outer region has the positive conditions. Interfaces are no part of a region: each path has a search of its own.
+        // Neither are DNS names, which the packets of a region lack.
         let Rule {
             action: _,
             options: _,
@@ -369,8 +411,16 @@ impl Rule {
             outer.clone().map(|area| with_message(area, *not_icmp)),
         ];
         for (entity, address, port) in self.ends() {
-            let Entity { nets: _, not_nets, selected, not_selected, ports, not_ports, interfaces: _ } =
-                entity;
+            let Entity {
+                nets: _,
+                not_nets,
+                selected,
+                not_selected,
+                ports,
+                not_ports,
+                interfaces: _,
+                domains: _,
+            } = entity;
             let sets = [not_nets.as_ref(), selected.as_deref(), not_selected.as_deref()];
             regions.extend(
                 sets.into_iter().flatten().map(|set| outer.clone().with_addresses(address, Some(set))),
@@ -412,6 +462,7 @@ impl Entity {
             not_ports,
             service_accounts: _,
             interfaces,
+            domains,
         } = entity;
         let peers = peers(entity, policy.namespace.as_deref()).map_err(|_| policy.clone())?;
         let Peers { selector, not_selector } = peers;
@@ -424,12 +475,14 @@ impl Entity {
             ports: Ports::new(ports, &owners, members)?,
             not_ports: Ports::new(not_ports, &owners, members)?,
             interfaces: interfaces[..].into(),
+            domains: domains.iter().map(|name| domain::canonical(name)).collect(),
         })
     }
 
-    fn mismatch(&self, protocol: u8, peer: SocketAddr) -> Option<EntityCondition> {
+    fn mismatch(&self, protocol: u8, peer: SocketAddr, names: &[String]) -> Option<EntityCondition> {
         // `Rule::mismatch` compares the interfaces.
-        let Entity { nets, not_nets, selected, not_selected, ports, not_ports, interfaces: _ } = self;
+        let Entity { nets, not_nets, selected, not_selected, ports, not_ports, interfaces: _, domains } =
+            self;
         let address = peer.ip();
         let within = |set: &Addresses| set.contains(address);
         let has_port = |ports: &Ports| ports.contain(protocol, peer);
@@ -445,6 +498,8 @@ impl Entity {
             Some(EntityCondition::Selector)
         } else if not_selected.as_ref().is_some_and(|members| within(members)) {
             Some(EntityCondition::NotSelector)
+        } else if !domains.is_empty() && !domain::matches_any(domains, names) {
+            Some(EntityCondition::Domains)
         } else {
             None
         }

@@ -179,6 +179,8 @@ pub enum EntityCondition {
     NotPorts,
     /// `interfaces`.
     Interfaces,
+    /// `domains`.
+    Domains,
 }
 
 impl ConnectionEvaluation<'_> {
@@ -224,6 +226,7 @@ impl fmt::Display for EntityCondition {
             EntityCondition::Ports => "ports",
             EntityCondition::NotPorts => "notPorts",
             EntityCondition::Interfaces => "interfaces",
+            EntityCondition::Domains => "domains",
         })
     }
 }

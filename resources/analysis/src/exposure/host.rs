@@ -235,6 +235,9 @@ pub struct HostExposure {
     /// The addresses of its interfaces, in a response about this host alone.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub addresses: BTreeMap<String, Vec<IpAddr>>,
+    /// The present addresses of the DNS names in its incoming rules, in a response about this host alone.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub followed_names: BTreeMap<String, BTreeSet<IpAddr>>,
     /// The last change of the settings with its failsafe ports, if the request asks for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failsafe_change: Option<LastChange>,

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use appliance_resources::nat::NatCondition;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::{CLIENT_PORT, Message, Packet, Path};
+use appliance_resources::rule::domain::AddressNames;
 
 use super::inventory::{Inventory, is_link_local};
 use super::sides::{Range, Side};
@@ -26,6 +27,8 @@ pub(super) struct Probe<'a> {
     /// Most ports have the same classes, and those of a long list take time.
     classes: RefCell<BTreeMap<DistinctionsId, Rc<[AddressClasses; 2]>>>,
     packets_left: Cell<usize>,
+    /// The DNS names in its incoming rules.
+    client_names: Vec<String>,
 }
 
 /// The packets to one port that can have different verdicts.
@@ -56,6 +59,7 @@ impl<'a> Probe<'a> {
             all_translated,
             classes: RefCell::default(),
             packets_left: Cell::new(PACKETS_MAX),
+            client_names: evaluator.client_names(),
         }
     }
 
@@ -119,7 +123,7 @@ impl<'a> Probe<'a> {
                 let mut packets = self.receive(side.interface, *message, *client, *destination);
                 packets.retain(&is_wanted);
                 some_are_lost |= packets.is_empty();
-                for packet in packets {
+                for packet in packets.into_iter().flat_map(|packet| self.with_and_without_names(packet)) {
                     let passes = self.evaluator.passes(packet);
                     outcome.add(Outcome { some_pass: passes, some_fail: !passes });
                 }
@@ -128,6 +132,15 @@ impl<'a> Probe<'a> {
             total.add(outcome);
         }
         total
+    }
+
+    /// A name can get any address at any time.
+    fn with_and_without_names(&self, packet: Packet) -> impl Iterator<Item = Packet> {
+        let named = (!self.client_names.is_empty()).then(|| {
+            let names = AddressNames { source: self.client_names.clone(), ..AddressNames::default() };
+            Packet { names, ..packet.clone() }
+        });
+        [packet].into_iter().chain(named)
     }
 
     /// Counts one packet. Returns false at the limit.

@@ -100,6 +100,7 @@ fn nets_of_rule(rule: &Rule) -> impl Iterator<Item = &[String]> {
             not_ports: _,
             service_accounts: _,
             interfaces: _,
+            domains: _,
         } = end;
         [nets.as_slice(), not_nets.as_slice()]
     })

@@ -4,7 +4,8 @@ use std::net::IpAddr;
 
 use appliance_resources::nat::NatCondition;
 use appliance_resources::network::HostNetwork;
-use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey};
+use appliance_resources::rule::domain;
+use appliance_resources::{AnyResource, HostEndpoint, Kind, ResourceKey, Rule};
 
 use super::Tracer;
 use super::question::{Peer, Question, QuestionError};
@@ -44,7 +45,9 @@ impl Tracer {
         for to in self.ends("to", &question.to, question)? {
             let same_version = clients.iter().filter(|from| from.address.is_ipv4() == to.address.is_ipv4());
             let mut of_server: Vec<Pair<'_>> = same_version.map(|from| Pair { from: *from, to }).collect();
-            if !matches!(question.from, Peer::Address(_)) && question.out_interface.is_none() {
+            if !matches!(question.from, Peer::Address(_) | Peer::Domain { .. })
+                && question.out_interface.is_none()
+            {
                 prefer(&mut of_server, |pair| self.has_usual_source(*pair));
             }
             pairs.extend(of_server);
@@ -126,10 +129,9 @@ impl Tracer {
         question: &Question,
     ) -> Result<Vec<End<'_>>, QuestionError> {
         let mut ends = match peer {
-            Peer::Address(address) => {
-                let sites = self.owners(*address, question).into_iter();
-                let known: Vec<End<'_>> = sites.map(End::from).collect();
-                if known.is_empty() { vec![End { address: *address, site: None }] } else { known }
+            Peer::Address(address) => self.ends_at(*address, question),
+            Peer::Domain { addresses, .. } => {
+                addresses.iter().flat_map(|one| self.ends_at(*one, question)).collect()
             }
             name => {
                 let sites = self.sites(name).map_err(|reason| QuestionError { field, reason })?;
@@ -143,6 +145,32 @@ impl Tracer {
             return Err(QuestionError { field, reason });
         }
         Ok(ends)
+    }
+
+    fn ends_at(&self, address: IpAddr, question: &Question) -> Vec<End<'_>> {
+        let known: Vec<End<'_>> = self.owners(address, question).into_iter().map(End::from).collect();
+        if known.is_empty() { vec![End { address, site: None }] } else { known }
+    }
+
+    /// The name in DNS that an end stands for, because it has that form, and no host or endpoint has it.
+    pub fn domain_of(&self, peer: &Peer) -> Option<String> {
+        let Peer::Name(name) = peer else { return None };
+        let is_known = self.node(name).is_some() || self.endpoint(name).is_some();
+        Some(domain::canonical(name)).filter(|name| !is_known && domain::is_name(name))
+    }
+
+    /// A member that has this end.
+    pub fn member_at(&self, peer: &Peer, question: &Question) -> Option<&str> {
+        self.ends("", peer, question)
+            .ok()?
+            .iter()
+            .filter_map(End::node)
+            .find(|node| self.topology.is_member(node))
+    }
+
+    /// Whether a verdict can depend on what hosts know about DNS names.
+    pub fn has_domains(&self) -> bool {
+        self.of_kind(Kind::GlobalNetworkPolicy).flat_map(AnyResource::rules).any(Rule::has_domains)
     }
 
     /// The addresses behind a name.

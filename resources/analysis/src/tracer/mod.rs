@@ -40,7 +40,7 @@ pub(crate) use self::comparison::{AtAddress, Comparison};
 pub use self::{
     answer::{Answer, Choice, Half, Step, TraceStatus},
     places::Places,
-    question::{Assumptions, Peer, Question, QuestionError},
+    question::{Assumptions, NamesAt, Peer, Question, QuestionError},
     topology::Member,
 };
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;

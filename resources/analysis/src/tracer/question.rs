@@ -1,12 +1,14 @@
 //! A question about a connection, and the notation of its two ends: `10.0.0.5`, `host1:443/tcp`, `hep/host1-eth0/icmp:8`.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
 use appliance_resources::ProtocolName;
 use appliance_resources::packet::{
-    CLIENT_PORT, ECHO_REQUEST, ECHO_REQUEST_V6, IcmpMessage, Message, WITH_PORTS,
+    CLIENT_PORT, ECHO_REQUEST, ECHO_REQUEST_V6, IcmpMessage, Message, Packet, WITH_PORTS,
 };
+use appliance_resources::rule::domain::AddressNames;
 use appliance_resources::services::protocol_number;
 
 /// A connection that begins at `from`.
@@ -30,7 +32,12 @@ pub struct Question {
     pub each_rule: bool,
     /// How the way of the packet is found.
     pub assumptions: Assumptions,
+    /// The DNS names by which each host knows a client and a server. Without any, only the names of the two ends count.
+    pub names: BTreeMap<NamesAt, AddressNames>,
 }
+
+/// A host, a client and a server.
+pub type NamesAt = (String, IpAddr, IpAddr);
 
 /// What a question concludes from the networks of the hosts. By default, it uses only their routes and their DNAT rules.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,6 +61,13 @@ pub enum Peer {
     Node(String),
     /// The name of a HostEndpoint.
     Endpoint(String),
+    /// A name in DNS, which the caller has looked up.
+    Domain {
+        /// The name in the canonical form.
+        name: String,
+        /// Its addresses.
+        addresses: Vec<IpAddr>,
+    },
 }
 
 /// Why a text is no question. It names the field and the fix.
@@ -90,7 +104,22 @@ impl Question {
             translated_to: None,
             each_rule: false,
             assumptions: Assumptions::default(),
+            names: BTreeMap::new(),
         }
+    }
+
+    /// The names of a packet at a host. A client that looks up the name of its server has learned that address.
+    pub(super) fn names_of(&self, node: &str, packet: &Packet) -> AddressNames {
+        let (client, server) = (packet.source.ip(), packet.final_destination().ip());
+        let mut names = AddressNames::default();
+        if !self.names.is_empty() {
+            names = self.names.get(&(node.to_owned(), client, server)).cloned().unwrap_or_default();
+        }
+        names.source.extend(self.from.name_of(client));
+        if packet.path.begins_here() {
+            names.destination.extend(self.to.name_of(server));
+        }
+        names
     }
 
     /// Reads both ends. `from` is a peer, and `to` has a port and a protocol.
@@ -108,6 +137,15 @@ impl Question {
         let assumptions =
             Assumptions { uses_present_addresses: true, finds_routers: true, tries_all_uplinks: false };
         Ok(Question { assumptions, ..Question::between(client.peer, server.peer, message) })
+    }
+}
+
+impl Peer {
+    fn name_of(&self, address: IpAddr) -> Option<String> {
+        match self {
+            Peer::Domain { name, addresses } if addresses.contains(&address) => Some(name.clone()),
+            _ => None,
+        }
     }
 }
 

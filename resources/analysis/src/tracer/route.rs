@@ -160,8 +160,9 @@ impl<'t, 'q> Search<'t, 'q> {
             {
                 let first =
                     self.question.message.first_packet(path.clone(), self.source_at(node), destination);
-                let evaluation =
-                    self.tracer.evaluator(node).connection(&Packet { translated_to, ..first }, self.steps);
+                let mut first = Packet { translated_to, ..first };
+                first.names = self.question.names_of(node, &first);
+                let evaluation = self.tracer.evaluator(node).connection(&first, self.steps);
                 // An untracked packet keeps its destination.
                 let packet = &evaluation.request.packet;
                 let last = packet.translated_to.unwrap_or(packet.destination);

@@ -83,6 +83,9 @@ pub struct Flow {
     /// Its addresses and its port.
     #[serde(flatten)]
     pub key: Key,
+    /// For an outgoing flow: the DNS name whose response has given the host the address of the server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub domain: Option<String>,
     /// What has decided then.
     #[serde(flatten)]
     pub decision: Decision,
@@ -266,6 +269,7 @@ impl Flow {
             host: String::new(),
             direction,
             key,
+            domain: None,
             decision,
             count: 0,
             answered: 0,

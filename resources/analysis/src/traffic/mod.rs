@@ -12,4 +12,6 @@ pub use self::flow::{
     Decision, Direction, Filter, Flow, HostTraffic, Key, Outcome, Scans, Total, TrafficStatus,
 };
 pub use self::names::Names;
-pub use self::suggest::{Observation, Observed, PUBLIC_PEERS_MAX, SCAN_PORTS, SuggestedRule, Suggestion};
+pub use self::suggest::{
+    NamedFlow, Observation, Observed, PUBLIC_PEERS_MAX, SCAN_PORTS, SuggestedRule, Suggestion,
+};

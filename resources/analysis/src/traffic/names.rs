@@ -14,6 +14,7 @@ use appliance_resources::packet::{
 };
 use appliance_resources::protection;
 use appliance_resources::rule::cidr::net_text;
+use appliance_resources::rule::domain;
 use appliance_resources::services::{protocol_name, protocol_text, service_at};
 use appliance_resources::{AnyResource, Kind, ResourceKey};
 
@@ -57,6 +58,8 @@ impl<'a> Names<'a> {
 
     /// Adds the texts.
     pub fn describe(&self, flow: &mut Flow) {
+        // A restricted host can send any text.
+        flow.domain.take_if(|name| !domain::is_name(name));
         // The host has evaluated the flow without the blocks.
         if flow.allowed_now
             && flow.direction != Direction::Outgoing
@@ -68,7 +71,7 @@ impl<'a> Names<'a> {
         let own = |direction| (flow.direction == direction).then(|| flow.host.clone());
         let texts = [
             ("sourceName", own(Direction::Outgoing).or_else(|| self.name(flow.key.source, is_blocked))),
-            ("destinationName", own(Direction::Incoming).or_else(|| self.name(flow.key.destination, false))),
+            ("destinationName", own(Direction::Incoming).or_else(|| self.name_of_server(flow))),
             (
                 "service",
                 protocol_name(flow.key.protocol).or(service_at(&flow.key.service())).map(str::to_owned),
@@ -82,6 +85,15 @@ impl<'a> Names<'a> {
     fn deciding_policy(&self, flow: &Flow) -> Option<&'a AnyResource> {
         let name = &flow.decision.policy.as_ref()?.name;
         self.tracer.objects().get(&ResourceKey::global(Kind::GlobalNetworkPolicy, name))
+    }
+
+    fn name_of_server(&self, flow: &Flow) -> Option<String> {
+        let server = flow.key.destination;
+        if flow.domain.is_some() && self.host(server).is_none() {
+            flow.domain.clone()
+        } else {
+            self.name(server, false)
+        }
     }
 
     fn name(&self, address: IpAddr, is_blocked: bool) -> Option<String> {
@@ -132,7 +144,11 @@ impl<'a> Names<'a> {
         let (port, own) = (port(&flow.key).filter(|_| is_at_the_end)?, self.own_hosts(&flow.host)?);
         let other = |address: IpAddr| match self.host(address).filter(|host| self.is_protected(host)) {
             Some(host) => host.to_owned(),
-            None => address.to_string(),
+            None => flow
+                .domain
+                .clone()
+                .filter(|name| domain::is_name(name))
+                .unwrap_or_else(|| address.to_string()),
         };
         match flow.direction {
             Direction::Incoming => {

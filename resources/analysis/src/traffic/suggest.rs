@@ -1,7 +1,7 @@
 //! Finds few rules that admit the flows that were answered, and no scan.
 //!
-//! The peers of each port are named by labels where most objects with a label were seen, and otherwise by their addresses. Ports
-//! with the same peers share a rule.
+//! The peers of each port are named by labels where most objects with a label were seen, and otherwise by their addresses. Servers
+//! that the host has found by DNS keep their names. Ports with the same peers share a rule.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use appliance_resources::network::is_public;
 use appliance_resources::packet::{ICMP, ICMP_V6, WITH_PORTS};
 use appliance_resources::protection::{FORWARD, GUESTS, OBSERVE, OUTGOING};
-use appliance_resources::rule::Icmp;
+use appliance_resources::rule::{Icmp, domain};
 use appliance_resources::{Action, EntityRule, Kind, Port, Protocol, ProtocolName, Rule};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -42,6 +42,9 @@ pub struct Observation {
     pub seconds: u32,
     /// The flows.
     pub flows: Vec<Observed>,
+    /// The outgoing flows to servers that the host has found by DNS. `flows` omits them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub named: Vec<NamedFlow>,
     /// Whether answered flows are missing, because there were too many.
     pub incomplete: bool,
     /// The flows of the last hour that would be denied, and that [need their own rule](Flow::needs_own_rule).
@@ -79,6 +82,15 @@ pub struct Observed {
     pub last: u32,
 }
 
+/// The connections to one port of all addresses of a DNS name.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct NamedFlow {
+    /// The name.
+    pub name: String,
+    /// The flow, without a peer.
+    pub flow: Observed,
+}
+
 /// The rules for some hosts.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -110,11 +122,12 @@ pub struct SuggestedRule {
     pub last_seconds_ago: u32,
 }
 
-/// The peers of a rule: a selector, or networks of one IP version, or everybody.
+/// The peers of a rule: a selector, or networks of one IP version, or DNS names, or everybody.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Peers {
     selector: String,
     nets: Vec<IpNet>,
+    domains: Vec<String>,
 }
 
 impl Observed {
@@ -140,12 +153,22 @@ impl Suggestion {
         let mut suggestion = Suggestion::default();
         let scanners = scanners(hosts);
         let name = |address: &IpAddr| names.host(*address).map_or(address.to_string(), str::to_owned);
-        let (mut needed, mut unanswered) = (Vec::new(), BTreeSet::new());
+        let (mut needed, mut named, mut unanswered) = (Vec::new(), Vec::new(), BTreeSet::new());
         for (host, observation) in hosts {
             suggestion.hosts.insert(host.clone(), observation.seconds);
             suggestion.notes.extend(
                 observation.incomplete.then(|| format!("{host} has seen too many flows; some have no rule")),
             );
+            // A restricted host can send any text.
+            for NamedFlow { name, flow } in
+                observation.named.iter().filter(|one| with_outgoing && domain::is_name(&one.name))
+            {
+                if flow.is_needed(None) {
+                    named.push((name.as_str(), Observed { is_outgoing: true, ..*flow }));
+                } else {
+                    unanswered.insert(format!("{} to {name}", service(flow.protocol, flow.port)));
+                }
+            }
             for flow in observation.flows.iter().filter(|flow| with_outgoing || !flow.is_outgoing) {
                 let usual = flow.peer.filter(|_| !flow.is_outgoing).and_then(|peer| scanners.get(&peer));
                 match usual {
@@ -167,10 +190,12 @@ impl Suggestion {
         suggestion.note("no rule, because nothing was answered:", unanswered.into_iter().collect());
         let scanners: Vec<IpAddr> = scanners.into_keys().collect();
         let (outgoing, incoming): (Vec<_>, Vec<_>) = needed.into_iter().partition(|flow| flow.is_outgoing);
-        suggestion.ingress = rules(names, &incoming, &scanners);
-        suggestion.egress = with_outgoing.then(|| rules(names, &outgoing, &[]));
-        let (mut public, is_open) =
-            (Vec::new(), |peers: &EntityRule| peers.selector.is_empty() && peers.nets.is_empty());
+        suggestion.ingress = rules(by_address(names, &incoming, &scanners));
+        suggestion.egress =
+            with_outgoing.then(|| rules([by_address(names, &outgoing, &[]), by_name(&named)].concat()));
+        let (mut public, is_open) = (Vec::new(), |peers: &EntityRule| {
+            peers.selector.is_empty() && peers.nets.is_empty() && peers.domains.is_empty()
+        });
         for (rules, way) in
             [(&suggestion.ingress[..], "from"), (suggestion.egress.as_deref().unwrap_or_default(), "to")]
         {
@@ -236,17 +261,62 @@ fn scanners(hosts: &BTreeMap<String, Observation>) -> BTreeMap<IpAddr, u64> {
     scanners
 }
 
-/// The rules for the flows of one direction.
-fn rules(names: &Names<'_>, flows: &[Observed], scanners: &[IpAddr]) -> Vec<SuggestedRule> {
+/// The flows of one port that one rule admits.
+#[derive(Clone)]
+struct Group<'f> {
+    protocol: u8,
+    port: u16,
+    peers: Peers,
+    flows: Vec<&'f Observed>,
+}
+
+/// The groups of flows with addresses, in the order of their ports.
+fn by_address<'f>(names: &Names<'_>, flows: &'f [Observed], scanners: &[IpAddr]) -> Vec<Group<'f>> {
     let mut by_port = BTreeMap::<(u8, u16), Vec<&Observed>>::new();
     flows.iter().for_each(|flow| by_port.entry((flow.protocol, flow.port)).or_default().push(flow));
+    let mut groups = Vec::new();
+    for ((protocol, port), flows) in by_port {
+        groups.extend(group(names, flows, scanners).into_iter().map(|(peers, flows)| Group {
+            protocol,
+            port,
+            peers,
+            flows,
+        }));
+    }
+    groups
+}
+
+/// The same for flows with DNS names. No pattern replaces them, because strangers can have names in the same domain.
+fn by_name<'f>(flows: &'f [(&str, Observed)]) -> Vec<Group<'f>> {
+    let mut by_port = BTreeMap::<(u8, u16), BTreeMap<&str, Vec<&Observed>>>::new();
+    for (name, flow) in flows {
+        by_port.entry((flow.protocol, flow.port)).or_default().entry(name).or_default().push(flow);
+    }
+    let mut groups = Vec::new();
+    for ((protocol, port), names) in by_port {
+        for names in Vec::from_iter(names).chunks(ITEMS_MAX) {
+            let peers = Peers {
+                domains: names.iter().map(|(name, _)| (*name).to_owned()).collect(),
+                ..Peers::default()
+            };
+            groups.push(Group {
+                protocol,
+                port,
+                peers,
+                flows: names.iter().flat_map(|(_, flows)| flows).copied().collect(),
+            });
+        }
+    }
+    groups
+}
+
+/// The rules for the groups of one direction.
+fn rules(groups: Vec<Group<'_>>) -> Vec<SuggestedRule> {
     // Each ICMP type needs a rule of its own.
     let mut by_peers = BTreeMap::<(Peers, u8, Option<u16>), Vec<(u16, Vec<&Observed>)>>::new();
-    for ((protocol, port), flows) in by_port {
-        for (peers, flows) in group(names, flows, scanners) {
-            let r#type = [ICMP, ICMP_V6].contains(&protocol).then_some(port);
-            by_peers.entry((peers, protocol, r#type)).or_default().push((port, flows));
-        }
+    for Group { protocol, port, peers, flows } in groups {
+        let r#type = [ICMP, ICMP_V6].contains(&protocol).then_some(port);
+        by_peers.entry((peers, protocol, r#type)).or_default().push((port, flows));
     }
     let mut rules = Vec::new();
     for ((peers, protocol, r#type), ports) in &by_peers {
@@ -265,6 +335,7 @@ fn rules(names: &Names<'_>, flows: &[Observed], scanners: &[IpAddr]) -> Vec<Sugg
             };
             (other.selector, other.nets) =
                 (peers.selector.clone(), peers.nets.iter().map(IpNet::to_string).collect());
+            other.domains.clone_from(&peers.domains);
             let ranges = ports
                 .chunk_by(|one, next| one.0 + 1 == next.0)
                 .filter(|range| r#type.is_none() && range[0].0 != 0);
@@ -304,7 +375,7 @@ fn group<'f>(
     for labels in labels.chunks(SELECTORS_MAX) {
         let mut terms: Vec<&str> = labels.iter().map(|(term, _)| term.as_str()).collect();
         terms.sort_unstable();
-        let peers = Peers { selector: terms.join(" || "), nets: Vec::new() };
+        let peers = Peers { selector: terms.join(" || "), ..Peers::default() };
         groups.push((peers, take(&|peer| labels.iter().any(|(_, addresses)| addresses.contains(&peer)))));
     }
     let nets = networks(&left, &forbidden);

@@ -8,14 +8,14 @@ use std::fmt;
 
 use appliance_resources::kinds::policy_spec::DEFAULT_TIER;
 use appliance_resources::protection::{COMMAND, DENY_TIER, FORWARD_TIER, LOCAL_TIER, PROTECTED, short_hash};
-use appliance_resources::rule::interface;
+use appliance_resources::rule::{domain, interface};
 use appliance_resources::{
     Action, AnyResource, EntityRule, Kind, PolicySpec, PolicyType, ResourceKey, Rule, Selector,
 };
 
 use super::periods::Periods;
 use crate::interfaces;
-use crate::peers::{IsList, Peers, Resolved, list_name, list_selector};
+use crate::peers::{Meaning, Meanings, Peers, Resolved, list_name, list_selector, unknown_name};
 use crate::ports::Ports;
 use crate::source::PlanError;
 use crate::text::{command_line, slug};
@@ -103,17 +103,37 @@ impl RuleId {
     /// The same, unless the policy was edited since, so that the command would write something else.
     pub(crate) fn of_unedited(policy: &AnyResource) -> Option<RuleId> {
         let id = RuleId::of_policy(policy)?;
-        let ends = id.ends(&|name| Ok(uses_list(policy, list_name(name)))).ok()?;
+        let ends = id.ends_in(policy).ok()?;
         let spec = id.spec(&ends, &Periods::of(policy)).ok()?;
         (policy.policy() == Some(&spec)).then_some(id)
     }
 
-    pub(crate) fn ends(&self, is_list: IsList<'_>) -> Result<Ends, PlanError> {
+    /// The ends with the meanings that their names have in a stored policy.
+    pub(crate) fn ends_in(&self, policy: &AnyResource) -> Result<Ends, PlanError> {
+        self.ends(&|name| {
+            let mut domains =
+                policy.rules().flat_map(|rule| rule.source.domains.iter().chain(&rule.destination.domains));
+            Ok(if uses_list(policy, list_name(name)) {
+                Meaning::List
+            } else if domains.any(|domain| domain == name) {
+                Meaning::Domain
+            } else {
+                Meaning::Host
+            })
+        })
+    }
+
+    pub(crate) fn ends(&self, meanings: Meanings<'_>) -> Result<Ends, PlanError> {
+        let own = self.own.resolve_with(meanings)?;
+        // Without this, the rule would be for all protected hosts.
+        if let Some(name) = own.domains.first() {
+            return Err(unknown_name(name).into());
+        }
         Ok(Ends {
-            own: self.own.resolve_with(is_list)?,
-            other: self.other.resolve_with(is_list)?,
+            own,
+            other: self.other.resolve_with(meanings)?,
             forwarded_to: match &self.forward {
-                Some(forward) => forward.to.resolve_with(is_list)?,
+                Some(forward) => forward.to.resolve_with(meanings)?,
                 None => Resolved::default(),
             },
         })
@@ -151,6 +171,7 @@ impl RuleId {
 
     /// The content of its policy, with all defaults.
     pub(crate) fn spec(&self, ends: &Ends, periods: &Periods) -> Result<PolicySpec, String> {
+        self.check_domains(ends)?;
         let plain = self.rules(ends);
         if plain.is_empty() {
             return Err("--from and --to have no addresses of the same IP version".to_owned());
@@ -172,6 +193,31 @@ impl RuleId {
             rules.extend(plain.iter().map(|rule| Rule { metadata: options.metadata(), ..rule.clone() }));
         }
         Ok(spec)
+    }
+
+    /// Refuses the DNS names that no host could enforce, in the words of the command.
+    fn check_domains(&self, ends: &Ends) -> Result<(), String> {
+        let Some(name) = ends.other.domains.iter().chain(&ends.forwarded_to.domains).next() else {
+            return Ok(());
+        };
+        let wildcard = ends.other.domains.iter().find(|name| domain::is_wildcard(name));
+        let (name, why) = match wildcard {
+            _ if self.action == Action::Deny => (
+                name,
+                "only `allow` takes names in DNS, because a program can reach an address without a lookup of its name; allow the \
+                 wanted names, and close the rest",
+            ),
+            _ if self.forward.is_some() => (
+                name,
+                "--forward takes no names in DNS, because a host does not see the lookups of other machines; write addresses",
+            ),
+            Some(pattern) if self.direction == PolicyType::Ingress => (
+                pattern,
+                "--from takes only exact names in DNS, because the host looks them up; a pattern needs --out --to",
+            ),
+            _ => return Ok(()),
+        };
+        Err(format!("{name:?} is no host of this cluster and no list, and {why}"))
     }
 
     pub(crate) fn tier(&self) -> &'static str {

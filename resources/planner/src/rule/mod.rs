@@ -125,12 +125,16 @@ impl Rules {
         is_trial: bool,
     ) -> Result<Ends, PlanError> {
         // The rule for a deleted host or list can still be removed.
-        let unknown = if self.removes { Unknown::IsHost } else { Unknown::Refuse };
+        let (own, other) = if self.removes {
+            (Unknown::IsHost, Unknown::IsDomainOrHost)
+        } else {
+            (Unknown::Refuse, Unknown::IsDomain)
+        };
         let ends = Ends {
-            own: self.common.own.resolve(source, &[], unknown)?,
-            other: self.common.other.resolve(source, new_lists, unknown)?,
+            own: self.common.own.resolve(source, &[], own)?,
+            other: self.common.other.resolve(source, new_lists, other)?,
             forwarded_to: match &self.common.forward {
-                Some(forward) => forward.to.resolve(source, new_lists, unknown)?,
+                Some(forward) => forward.to.resolve(source, new_lists, other)?,
                 None => Resolved::default(),
             },
         };
@@ -140,8 +144,30 @@ impl Rules {
             self.prepare(source, plan, &ends, is_trial)?;
             let wanted = Wanted { option: self.option, end: self.end, comment: self.comment.as_deref() };
             self.ids()?.iter().try_for_each(|id| add(source, plan, id, &ends, wanted, now))?;
+            self.explain_names(&ends, plan);
         }
         Ok(ends)
+    }
+
+    /// Says what each name with a dot stands for, because hosts and lists win over DNS.
+    fn explain_names(&self, ends: &Ends, plan: &mut Plan) {
+        let Resolved { domains, hosts, .. } = &ends.other;
+        if domains.is_empty() {
+            return;
+        }
+        let effect = match self.common.direction {
+            PolicyType::Egress => "A name admits its addresses, with all other sites on them",
+            PolicyType::Ingress => "Each host follows the addresses",
+        };
+        plan.say(format!("From DNS: {}. {effect}.", first_names(domains, NAMED_MAX)));
+        for name in
+            self.common.other.names.iter().filter(|name| name.contains('.') && !domains.contains(name))
+        {
+            plan.say(format!(
+                "Not from DNS: {name} is a {} of the cluster.",
+                if hosts.contains(name) { "host" } else { "list" }
+            ));
+        }
     }
 
     /// The flags with which another rule gets the same option and the same duration.

@@ -92,6 +92,15 @@ impl<'a> NetworkCheck<'a> {
             );
             plan.warn(WarningReason::OtherFirewall, message);
         }
+        let learns = id.direction == PolicyType::Egress && !self.ends.other.domains.is_empty();
+        for host in self.hosts.iter().filter(|host| learns && host.network.lacks_queue) {
+            let message = format!(
+                "the kernel of {} cannot hold DNS responses, so a connection to a new address can lose its first packet; it needs \
+                 the modules nfnetlink_queue and nft_queue",
+                host.name
+            );
+            plan.warn(WarningReason::ClosesMore, message);
+        }
         let leaving = id.forward.iter().flat_map(|forward| &forward.out_on);
         for pattern in id.on.iter().chain(leaving) {
             self.interface(id, pattern, plan);

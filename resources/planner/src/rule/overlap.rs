@@ -1,6 +1,7 @@
 //! Whether another rule can match the connections of a command. If that is uncertain, it counts as a match.
 
 use appliance_resources::block::BLOCK;
+use appliance_resources::rule::domain;
 use appliance_resources::rule::overlap::{Comparer, Conditions};
 use appliance_resources::{EntityRule, Kind, Labels, Port, Rule, Selector, parse_net};
 use ipnet::IpNet;
@@ -20,6 +21,8 @@ pub(super) enum Machines {
         owners: Vec<Labels>,
         /// The selectors of the command, which may match nothing yet.
         selectors: Vec<String>,
+        /// Its DNS names. Their addresses are not known here, so they meet only the same names, and rules for all addresses.
+        domains: Vec<String>,
     },
 }
 
@@ -32,7 +35,7 @@ struct Owner {
 impl Machines {
     pub(super) fn new(fleet: &Fleet<'_>, end: &Resolved) -> Result<Machines, PlanError> {
         let selectors = [&end.selectors[..], &end.lists].concat();
-        if end.nets.is_empty() && selectors.is_empty() {
+        if end.nets.is_empty() && selectors.is_empty() && end.domains.is_empty() {
             return Ok(Machines::All);
         }
         let parsed: Vec<Selector> = selectors.iter().filter_map(|text| text.parse().ok()).collect();
@@ -41,7 +44,8 @@ impl Machines {
         nets.extend(owners.iter().filter(|owner| is_named(owner)).flat_map(|owner| &owner.nets));
         let nets = NetSet::new(nets);
         owners.retain(|owner| is_named(owner) || owner.nets.iter().any(|net| nets.overlaps(net)));
-        Ok(Machines::Some { nets, owners: owners.into_iter().map(|owner| owner.labels).collect(), selectors })
+        let owners = owners.into_iter().map(|owner| owner.labels).collect();
+        Ok(Machines::Some { nets, owners, selectors, domains: end.domains.clone() })
     }
 
     pub(super) fn has_some_of(&self, net: &IpNet) -> bool {
@@ -55,7 +59,7 @@ impl Machines {
 
     /// Whether one end of a rule can match one of the machines.
     pub(super) fn meets(&self, end: &EntityRule) -> bool {
-        let Machines::Some { nets: own, owners, selectors } = self else { return true };
+        let Machines::Some { nets: own, owners, selectors, domains: own_domains } = self else { return true };
         // `has_same_ports` compares the ports, and `RuleId` the interfaces.
         // The other ignored fields only make a rule narrower.
         let EntityRule {
@@ -69,7 +73,12 @@ impl Machines {
             service_accounts: _,
             interfaces: _,
             services: _,
+            domains,
         } = end;
+        if !domains.is_empty() {
+            let domains: Vec<String> = domains.iter().map(|name| domain::canonical(name)).collect();
+            return domain::matches_any(&domains, own_domains) || domain::matches_any(own_domains, &domains);
+        }
         let parse =
             |nets: &[String]| -> Vec<IpNet> { nets.iter().filter_map(|net| parse_net(net)).collect() };
         let (own, excluded) = (own.all(), parse(not_nets));

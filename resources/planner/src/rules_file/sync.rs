@@ -16,10 +16,10 @@ use crate::as_command::Settings;
 use crate::fleet::{self, Fleet};
 use crate::list::{self, Purpose};
 use crate::never_block::warn_of_ssh_clients;
-use crate::peers::{blocked_list, list_name, unknown_name};
+use crate::peers::{Meaning, as_domain, blocked_list, list_name};
 use crate::plan::{Operation, Plan};
 use crate::protect::{Protect, Stored};
-use crate::rule::id::{Ends, RuleId, uses_list};
+use crate::rule::id::{Ends, RuleId};
 use crate::rule::periods::{Periods, RuleOption};
 use crate::rule::{self, Rules, ssh};
 use crate::source::{PlanError, Source};
@@ -175,7 +175,7 @@ impl<'a> Planner<'a> {
             if new.is_empty() {
                 continue;
             }
-            let ends = on_line(*line, rules.common.ends(&|name| self.is_list(name)))?;
+            let ends = on_line(*line, rules.common.ends(&|name| self.meaning(name)))?;
             // This reads all endpoints, and depends neither on the ports nor on the addresses of the other end.
             if prepared.insert(rules.common.without_ports_and_addresses().command()) {
                 on_line(*line, rules.prepare(self.source, &mut self.plan, &ends, self.is_trial))?;
@@ -197,15 +197,15 @@ impl<'a> Planner<'a> {
         Some(Wanted { option: rule.option, comment })
     }
 
-    fn is_list(&self, name: &str) -> Result<bool, PlanError> {
+    fn meaning(&self, name: &str) -> Result<Meaning, PlanError> {
         let list = list_name(name);
         let is_blocked = match (self.file.lists.get(list), self.state.lists.get(list)) {
             (Some(new), _) => new.value.purpose != Purpose::Rules,
-            _ if self.state.nodes.contains(name) => return Ok(false),
+            _ if self.state.nodes.contains(name) => return Ok(Meaning::Host),
             (None, Some(stored)) => stored.is_blocked,
-            (None, None) => return Err(unknown_name(name).into()),
+            (None, None) => return as_domain(name),
         };
-        if is_blocked { Err(blocked_list(list).into()) } else { Ok(true) }
+        if is_blocked { Err(blocked_list(list).into()) } else { Ok(Meaning::List) }
     }
 
     fn put_rule(&mut self, id: &RuleId, ends: &Ends, wanted: Wanted<'_>) -> Result<(), PlanError> {
@@ -234,7 +234,7 @@ impl<'a> Planner<'a> {
             self.plan.delete(policy);
             return Ok(());
         }
-        let ends = id.ends(&|name| Ok(uses_list(policy, list_name(name))))?;
+        let ends = id.ends_in(policy)?;
         self.plan.put(rule::policy(id, &ends, &periods, None, Some(policy))?, Some(policy));
         Ok(())
     }

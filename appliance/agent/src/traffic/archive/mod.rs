@@ -2,6 +2,8 @@
 //!
 //! Times are seconds on a line that continues across restarts. It does not follow the clock, which can jump on a device.
 
+mod named;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
@@ -12,6 +14,7 @@ use appliance_resources::check::Check;
 use appliance_resources::expiry::{EARLIEST, Time};
 use serde::{Deserialize, Serialize};
 
+use self::named::NamedFlows;
 use super::recent::{Counts, Row};
 
 /// For how long a flow is kept after its last connection.
@@ -25,6 +28,9 @@ const FULL_SECONDS: u32 = 60;
 
 /// The memory of one flow, with its share of the tree and of the file while it is written.
 const FLOW_BYTES: usize = 250;
+
+/// Besides the flows with an address, there is room for one with a DNS name for each of this number.
+const FLOWS_PER_NAMED: usize = 4;
 
 /// Whether it is outgoing, the peer, the protocol and the port.
 type FlowKey = (bool, Option<IpAddr>, u8, u16);
@@ -60,6 +66,7 @@ struct File {
 pub(super) struct Archive {
     flows: BTreeMap<FlowKey, Observed>,
     flows_max: usize,
+    named: NamedFlows,
     full_until: u32,
     /// When an answered flow was last omitted.
     pub(super) lost: Option<u32>,
@@ -84,6 +91,7 @@ impl Archive {
             Archive { flows_max: bytes / FLOW_BYTES, lost, ..Archive::default() },
         );
 
+        archive.named = NamedFlows::new(observation.named, archive.flows_max / FLOWS_PER_NAMED);
         archive
             .flows
             .extend(observation.flows.into_iter().take(archive.flows_max).map(|flow| (key(&flow), flow)));
@@ -101,6 +109,7 @@ impl Archive {
         let observation = Observation {
             seconds: now,
             flows: self.flows.values().copied().collect(),
+            named: self.named.list(|flow| Some(*flow)),
             ..Observation::default()
         };
         let file = File {
@@ -116,11 +125,29 @@ impl Archive {
     }
 
     fn expire(&mut self, now: u32) {
-        self.flows.retain(|_, flow| now.saturating_sub(flow.last) < SECONDS_KEPT);
+        let is_kept = |flow: &Observed| now.saturating_sub(flow.last) < SECONDS_KEPT;
+        self.flows.retain(|_, flow| is_kept(flow));
+        self.named.retain(is_kept);
+    }
+
+    /// Adds what was seen of a flow to a server with this DNS name.
+    pub(super) fn add_named(&mut self, now: u32, name: &str, row: &Row, counts: Counts) {
+        if key_of(row).is_none() {
+            return;
+        }
+        match self.named.get_or_add(name, &row.key) {
+            Some(flow) => count(flow, now, counts),
+            None if counts.answered > 0 => self.lost = Some(now),
+            None => return,
+        }
+        self.is_changed = true;
     }
 
     /// Adds what was seen of a flow. Without any count, its connections are still open.
     pub(super) fn add(&mut self, now: u32, row: &Row, counts: Counts) {
+        if let Some(name) = &row.domain {
+            return self.add_named(now, name, row, counts);
+        }
         let Some(key @ (is_outgoing, peer, protocol, port)) = key_of(row) else { return };
         if !self.flows.contains_key(&key) {
             let unanswered = || self.of_peer(is_outgoing, peer).filter(|flow| flow.answered == 0).count();
@@ -145,13 +172,7 @@ impl Archive {
             port,
             ..Observed::default()
         };
-        let (flow, attempts) = (self.flows.entry(key).or_insert(new), counts.samples.max(counts.connections));
-        // A client that still tries a service that is gone must not keep its rule alive.
-        if flow.answered == 0 || counts.answered > 0 || attempts == 0 {
-            flow.last = now;
-        }
-        flow.attempts = flow.attempts.saturating_add(attempts.into());
-        flow.answered = flow.answered.saturating_add(counts.answered.into());
+        count(self.flows.entry(key).or_insert(new), now, counts);
         self.is_changed = true;
     }
 
@@ -198,19 +219,24 @@ impl Archive {
 
     /// The age of the last connection of a flow that was ever answered.
     pub(super) fn answered(&self, now: u32, row: &Row) -> Option<u32> {
-        self.flows
-            .get(&key_of(row)?)
-            .filter(|flow| flow.answered > 0)
-            .map(|flow| now.saturating_sub(flow.last))
+        let flow = match &row.domain {
+            Some(name) => self.named.get(name, &row.key),
+            None => self.flows.get(&key_of(row)?),
+        };
+        flow.filter(|flow| flow.answered > 0).map(|flow| now.saturating_sub(flow.last))
     }
 
     pub(super) fn observation(&self, now: u32, seconds: u32) -> Observation {
-        let flows = self.flows.values().map(|flow| Observed { last: now.saturating_sub(flow.last), ..*flow });
-        let flows = flows.filter(|flow| flow.last <= seconds).collect();
+        let aged = |flow: &Observed| {
+            let last = now.saturating_sub(flow.last);
+            (last <= seconds).then_some(Observed { last, ..*flow })
+        };
+        let (flows, named) = (self.flows.values().filter_map(aged).collect(), self.named.list(aged));
         let seconds = now.min(seconds).min(SECONDS_KEPT);
         Observation {
             seconds,
             flows,
+            named,
             uncovered: Vec::new(),
             incomplete: self.lost.is_some_and(|lost| now.saturating_sub(lost) <= seconds),
         }
@@ -259,6 +285,16 @@ pub(super) fn delete(path: &Path) {
     if let Err(error) = files::remove(path) {
         tracing::warn!("cannot delete the traffic of the last days: {error}");
     }
+}
+
+fn count(flow: &mut Observed, now: u32, counts: Counts) {
+    let attempts = counts.samples.max(counts.connections);
+    // A client that still tries a service that is gone must not keep its rule alive.
+    if flow.answered == 0 || counts.answered > 0 || attempts == 0 {
+        flow.last = now;
+    }
+    flow.attempts = flow.attempts.saturating_add(attempts.into());
+    flow.answered = flow.answered.saturating_add(counts.answered.into());
 }
 
 fn key(flow: &Observed) -> FlowKey {

@@ -17,7 +17,7 @@ use appliance_resources::{Reason, Status, parse_duration};
 use serde_json::{Value, json};
 
 use super::authors::Authors;
-use super::{Spec, prepare};
+use super::{Spec, names, prepare};
 use crate::api::Api;
 use crate::call::Call;
 
@@ -32,7 +32,7 @@ pub(super) async fn trace(
     api: &Api,
     call: &Call<'_>,
     spec: &Spec,
-    question: &Question,
+    mut question: Question,
 ) -> Result<Value, ApiError> {
     let user = call.caller.name();
     if call.caller.role() != Some(&Role::Admin) {
@@ -40,7 +40,10 @@ pub(super) async fn trace(
         return Err(Status::forbidden_path(message).into());
     }
     let duration = check(spec).map_err(Status::bad_request)?;
-    let places = policy(api, None).await?.tracer.places(question);
+    let stored = policy(api, None).await?;
+    names::resolve(api, &stored.tracer, &mut question).await?;
+    let places = stored.tracer.places(&question);
+    drop(stored);
     let Places { nodes, pairs } = places.map_err(|error| Status::bad_request(format!("spec.{error}")))?;
     if pairs.len() > FLOWS_MAX {
         let message = format!(
@@ -85,7 +88,7 @@ fn check(spec: &Spec) -> Result<Option<Duration>, String> {
 }
 
 async fn policy(api: &Api, revision: Option<u64>) -> Result<Arc<Prepared>, ApiError> {
-    prepare(api, &Spec { revision, ..Spec::default() }, None).await
+    prepare(api, &Spec { revision, ..Spec::default() }, Vec::new()).await
 }
 
 /// Adds the last change to each rule that matched. The number of a rule belongs to the revision that its host enforced.

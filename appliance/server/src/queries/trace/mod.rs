@@ -10,6 +10,7 @@
 pub(crate) mod authors;
 pub(crate) mod live;
 mod local_rules;
+mod names;
 pub(super) mod state;
 
 use std::collections::BTreeSet;
@@ -24,7 +25,7 @@ use appliance_registry::options::Freshness;
 use appliance_registry::parallel::MayContinue;
 use appliance_registry::policy_cache;
 use appliance_registry::policy_cache::prepared::Prepared;
-use appliance_resources::Status;
+use appliance_resources::{AnyResource, Rule, Status};
 use appliance_storage::Revision;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -82,18 +83,25 @@ struct Spec {
 
 pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
     let spec: Spec = queries::read_spec(call, KIND, body)?;
-    let question = question(&spec).map_err(|error| Status::bad_request(format!("spec.{error}")))?;
+    let mut question = question(&spec).map_err(|error| Status::bad_request(format!("spec.{error}")))?;
     if spec.live || spec.duration.is_some() {
-        return queries::created(KIND, &spec, &live::trace(api, call, &spec, &question).await?);
+        return queries::created(KIND, &spec, &live::trace(api, call, &spec, question).await?);
     }
     let is_current = spec.revision.is_none() && spec.time.is_none();
     let may_be_old = is_current && !catch_up(api).await;
-    let client = if let Peer::Address(address) = question.from { Some(address) } else { None };
-    let prepared = prepare(api, &spec, client).await?;
+    let mut prepared = prepare(api, &spec, clients(&question)).await?;
+    let mut notes = names::resolve(api, &prepared.tracer, &mut question).await?;
+    if matches!(question.from, Peer::Domain { .. }) {
+        prepared = prepare(api, &spec, clients(&question)).await?;
+    }
     let mut local = LocalRules::default();
     if is_current {
         let hosts = prepared.tracer.places(&question).unwrap_or_default().nodes;
         local = LocalRules::find(api, if may_be_old { BTreeSet::new() } else { hosts }).await?;
+    }
+    let local_objects = local.by_host.values().flat_map(|objects| objects.values().flatten());
+    if prepared.tracer.has_domains() || local_objects.flat_map(AnyResource::rules).any(Rule::has_domains) {
+        notes.extend(names::add_known(api, &prepared.tracer, &mut question).await);
     }
     let history = api.registry.history().clone();
     let mut status = queries::calculate(move |may_continue| {
@@ -102,6 +110,7 @@ pub(crate) async fn trace(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer {
         status
     })
     .await??;
+    status.answer.notes.extend(notes);
     if may_be_old {
         status
             .answer
@@ -145,14 +154,23 @@ fn question(spec: &Spec) -> Result<Question, QuestionError> {
     })
 }
 
-/// The policy for an answer, with the bans of one client.
-async fn prepare(api: &Api, spec: &Spec, client: Option<IpAddr>) -> Result<Arc<Prepared>, ApiError> {
+/// The addresses of the client that can have a ban.
+fn clients(question: &Question) -> Vec<IpAddr> {
+    match &question.from {
+        Peer::Address(address) => vec![*address],
+        Peer::Domain { addresses, .. } => addresses.clone(),
+        Peer::Name(_) | Peer::Node(_) | Peer::Endpoint(_) => Vec::new(),
+    }
+}
+
+/// The policy for an answer, with the bans of these clients.
+async fn prepare(api: &Api, spec: &Spec, clients: Vec<IpAddr>) -> Result<Arc<Prepared>, ApiError> {
     let registry = &api.registry;
     let mut changes = if spec.trial { state::trial_changes(registry)? } else { Default::default() };
     changes.extend(policy_cache::changes::of_request(&spec.objects, &[])?);
     let stored = match state::revision(registry.history(), spec.revision, spec.time)? {
-        None => state::with_bans(registry, Vec::from_iter(client)).await?,
-        Some(revision) => Arc::new(state::at(registry, revision, client).await?),
+        None => state::with_bans(registry, clients).await?,
+        Some(revision) => Arc::new(state::at(registry, revision, clients.first().copied()).await?),
     };
     if changes.is_empty() {
         return Ok(stored);

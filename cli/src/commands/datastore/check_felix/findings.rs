@@ -128,11 +128,15 @@ fn differences_in_felix(rule: &Rule) -> Vec<&'static str> {
         not_ports: _,
         service_accounts: _,
         interfaces: _,
+        domains: _,
     } = source;
     let RuleOptions { rejects, limit, expires } = rule.options();
     let mut differences = Vec::new();
     if rule.has_interfaces() {
         differences.push("applies at all interfaces");
+    }
+    if rule.has_domains() {
+        differences.push("allows all addresses instead of those of its names");
     }
     if rejects {
         differences.push("drops instead of rejecting");

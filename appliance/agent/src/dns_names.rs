@@ -1,0 +1,79 @@
+//! Answers what this host knows about DNS names, for traces.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+pub use appliance_dataplane::dns::Names;
+use appliance_dataplane::dns::addresses_of;
+use appliance_resources::rule::domain::AddressNames;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+/// How long the answer of a node may take.
+pub const TIME_LIMIT: Duration = Duration::from_secs(5);
+
+/// How long its lookup may take.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Upper limit for the pairs of addresses in a question.
+const PAIRS_MAX: usize = 64;
+
+/// Upper limit for concurrent lookups.
+static LOOKUPS: Semaphore = Semaphore::const_new(8);
+
+/// The question. Only the node that it names answers.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Request {
+    pub node: String,
+    pub subject: Subject,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Subject {
+    /// Which addresses do the resolvers of the host return for this name?
+    Lookup(String),
+    /// By which names do its rules know these clients and servers?
+    Pairs(Vec<(IpAddr, IpAddr)>),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Reply {
+    Addresses(Vec<IpAddr>),
+    /// In the order of the pairs.
+    Names(Vec<AddressNames>),
+    /// Why the name has no address.
+    Problem(String),
+}
+
+impl Subject {
+    pub async fn answer(self, names: &Names) -> Reply {
+        let name = match self {
+            Subject::Pairs(pairs) => {
+                return Reply::Names(
+                    pairs
+                        .into_iter()
+                        .take(PAIRS_MAX)
+                        .map(|(client, server)| names.of(client, server))
+                        .collect(),
+                );
+            }
+            Subject::Lookup(name) => name,
+        };
+        // The rules of the host have the addresses of its last lookup.
+        if let Some(addresses) = names.followed().remove(&name).filter(|addresses| !addresses.is_empty()) {
+            return Reply::Addresses(addresses.into_iter().collect());
+        }
+        let lookup = async {
+            let _permit = LOOKUPS.acquire().await;
+            addresses_of(&name).await
+        };
+        match timeout(LOOKUP_TIMEOUT, lookup).await {
+            Ok(Ok(addresses)) => Reply::Addresses(addresses.into_iter().collect()),
+            Ok(Err(why)) => Reply::Problem(why),
+            Err(_) => Reply::Problem("its DNS servers do not respond".to_owned()),
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Adds to a trace what its hosts know about DNS names. Only each host has its own addresses.
+
+use std::net::IpAddr;
+
+use appliance_agent::dns_names::{Reply, Request, Subject, TIME_LIMIT};
+use appliance_agent::questions::Question as NodeQuestion;
+use appliance_agent::questions::ask_nodes::AskNodes;
+use appliance_analysis::tracer::{Peer, Question, Tracer};
+use appliance_registry::error::ApiError;
+use appliance_resources::Status;
+use appliance_resources::text::printable;
+use futures_util::future::join_all;
+
+use crate::api::Api;
+
+/// Upper limit for the addresses of a name that a trace follows, in each family.
+const ADDRESSES_MAX: usize = 4;
+
+/// Looks up the ends that are names in DNS. The host at the other end does it, because its rules have its own addresses.
+/// Returns the notes for the answer.
+pub(super) async fn resolve(
+    api: &Api,
+    tracer: &Tracer,
+    question: &mut Question,
+) -> Result<Vec<String>, ApiError> {
+    let mut notes = Vec::new();
+    if let Some(name) = tracer.domain_of(&question.to) {
+        question.to =
+            look_up(api, "to", name, tracer.member_at(&question.from, question), &mut notes).await?;
+    }
+    if let Some(name) = tracer.domain_of(&question.from) {
+        question.from =
+            look_up(api, "from", name, tracer.member_at(&question.to, question), &mut notes).await?;
+    }
+    Ok(notes)
+}
+
+/// Asks the hosts of the question by which names they know its addresses. Returns the notes for the answer.
+pub(super) async fn add_known(api: &Api, tracer: &Tracer, question: &mut Question) -> Vec<String> {
+    let places = tracer.places(question).unwrap_or_default();
+    let pairs: Vec<(IpAddr, IpAddr)> =
+        places.pairs.iter().map(|(client, server)| (client.ip(), server.ip())).collect();
+    let replies =
+        join_all(places.nodes.iter().map(|node| ask(api, node, Subject::Pairs(pairs.clone())))).await;
+    let mut notes = Vec::new();
+    for (node, reply) in places.nodes.into_iter().zip(replies) {
+        let Some(Reply::Names(all)) = reply else {
+            notes.push(format!(
+                "not evaluated: the addresses that {node} has for DNS names, because it does not answer"
+            ));
+            continue;
+        };
+        for ((client, server), names) in pairs.iter().zip(all) {
+            question.names.insert((node.clone(), *client, *server), names);
+        }
+    }
+    notes
+}
+
+async fn look_up(
+    api: &Api,
+    field: &str,
+    name: String,
+    host: Option<&str>,
+    notes: &mut Vec<String>,
+) -> Result<Peer, ApiError> {
+    let host = host.unwrap_or(&api.options.node_name);
+    let why = match ask(api, host, Subject::Lookup(name.clone())).await {
+        Some(Reply::Addresses(all)) => {
+            let of_family =
+                |is_ipv4| all.iter().copied().filter(move |one| one.is_ipv4() == is_ipv4).take(ADDRESSES_MAX);
+            let addresses: Vec<IpAddr> = of_family(true).chain(of_family(false)).collect();
+            let texts: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
+            notes.push(format!("{host} has looked up {name}: {}", texts.join(", ")));
+            return Ok(Peer::Domain { name, addresses });
+        }
+        Some(Reply::Problem(why)) => printable(&why),
+        Some(Reply::Names(_)) | None => "it does not answer".to_owned(),
+    };
+    let message = format!(
+        "spec.{field}: there is no host and no HostEndpoint {name:?}, and {host} cannot look it up: {why}; write an address"
+    );
+    Err(Status::bad_request(message).into())
+}
+
+/// `None` if the host does not answer. A restricted host can ask only itself.
+async fn ask(api: &Api, node: &str, subject: Subject) -> Option<Reply> {
+    if node == api.options.node_name {
+        return Some(subject.answer(&api.options.dns).await);
+    }
+    if api.cluster().restricted {
+        return None;
+    }
+    let question = NodeQuestion::Names(Request { node: node.to_owned(), subject });
+    let ask = AskNodes { question, nodes: [node.to_owned()].into(), time_limit: TIME_LIMIT };
+    ask.send(api.cluster()).await.ok()?.remove(node)
+}

@@ -1,0 +1,352 @@
+//! What responses have taught this host: the addresses for each list of patterns, and the names of recent addresses.
+//!
+//! Times are seconds of a clock that never jumps. Each change of a list is returned, and the caller brings it into the kernel.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use appliance_resources::rule::domain;
+
+use crate::dns::message::Response;
+use crate::dns::recency::Recency;
+use crate::dns::updates::Update;
+use crate::policy::desired::Domains;
+
+/// Upper limit for the addresses of one list of patterns. The one that responses have not had for the longest time gives way.
+const LIST_ADDRESSES_MAX: usize = 4_096;
+
+/// The same for all lists together. An address of the largest list gives way.
+const ADDRESSES_MAX: usize = 32_768;
+
+/// Upper limit for the pairs of an address and a name that are kept to explain flows, and to fill new lists.
+const RECENT_MAX: usize = 8_192;
+
+/// Upper limit for the names that are returned for one address.
+const NAMES_MAX: usize = 16;
+
+/// A longer time to live counts as this one.
+const TTL_SECONDS_MAX: u32 = 86_400;
+
+/// How long an address stays after its time to live, and after its last use. Many programs ignore the time to live.
+const GRACE_SECONDS: u32 = 3_600;
+
+/// A lookup that is older than this has probably not caused a new connection.
+const LOOKUP_SECONDS: u32 = 120;
+
+#[derive(Default)]
+pub(super) struct Book {
+    /// By the id of their patterns.
+    lists: BTreeMap<u64, List>,
+    by_pattern: HashMap<String, Vec<u64>>,
+    /// The sum of the members of all lists.
+    addresses: usize,
+    recent: Recency<(IpAddr, Arc<str>), Seen>,
+    /// How many addresses have given way before their end.
+    pub(super) displaced: u64,
+}
+
+struct List {
+    domains: Arc<Domains>,
+    /// The end of each address.
+    members: Recency<IpAddr, u32>,
+    /// Whether the members that an earlier process has left in the kernel are included.
+    has_adopted: bool,
+}
+
+#[derive(Clone, Copy)]
+struct Seen {
+    at: u32,
+    end: u32,
+}
+
+impl Book {
+    /// Continues with these lists. A new one begins with the addresses that programs may still have.
+    pub(super) fn set_lists(&mut self, wanted: &[Arc<Domains>], now: u32) {
+        let mut earlier = std::mem::take(&mut self.lists);
+        let mut new = BTreeSet::new();
+        self.by_pattern.clear();
+        for domains in wanted {
+            let list = earlier.remove(&domains.id()).unwrap_or_else(|| {
+                new.insert(domains.id());
+                List { domains: Arc::clone(domains), members: Recency::default(), has_adopted: false }
+            });
+            self.lists.insert(domains.id(), list);
+            for pattern in domains.patterns() {
+                self.by_pattern.entry(pattern.clone()).or_default().push(domains.id());
+            }
+        }
+        self.addresses = self.lists.values().map(|list| list.members.len()).sum();
+        if new.is_empty() {
+            return;
+        }
+        let mut known = Vec::new();
+        // The names of adopted addresses are not known, but a list with all patterns of another admits its addresses too.
+        for narrow in earlier.values().chain(self.lists.values()).filter(|list| list.members.len() > 0) {
+            let mut patterns = narrow.domains.patterns().iter().map(|pattern| self.lists_for(pattern));
+            let first = patterns.next().unwrap_or_default();
+            for id in patterns.fold(&first & &new, |wide, lists| &wide & &lists) {
+                known.extend(
+                    narrow
+                        .members
+                        .iter()
+                        .map(|(address, end)| (id, *address, *end))
+                        .take(ADDRESSES_MAX.saturating_sub(known.len())),
+                );
+            }
+        }
+        for ((address, name), seen) in self.recent.iter().filter(|(_, seen)| seen.end > now) {
+            known.extend(self.lists_for(name).intersection(&new).map(|id| (*id, *address, seen.end)));
+        }
+        for (id, address, end) in known {
+            self.admit(id, address, end);
+        }
+    }
+
+    pub(super) fn lists(&self) -> Vec<Arc<Domains>> {
+        self.lists.values().map(|list| Arc::clone(&list.domains)).collect()
+    }
+
+    pub(super) fn has_lists(&self) -> bool {
+        !self.lists.is_empty()
+    }
+
+    /// The number of addresses in all lists.
+    pub(super) fn len(&self) -> usize {
+        self.addresses
+    }
+
+    /// Notes a response. An address that a list has already is added again, in case the kernel has lost it.
+    pub(super) fn learn(&mut self, response: &Response, now: u32) -> Vec<Update> {
+        let end = now.saturating_add(response.ttl.min(TTL_SECONDS_MAX) + GRACE_SECONDS);
+        let (name, lists) = (Arc::<str>::from(response.name.as_str()), self.lists_for(&response.name));
+        let mut updates = Vec::new();
+        for address in response.addresses.iter().copied() {
+            self.recent.insert((address, Arc::clone(&name)), Seen { at: now, end });
+            if self.recent.len() > RECENT_MAX {
+                self.recent.remove_oldest();
+            }
+            for list in lists.iter().copied() {
+                updates.extend(self.admit(list, address, end));
+                updates.push(Update::Add { list, address });
+            }
+        }
+        updates
+    }
+
+    /// Compares a list with its sets in the kernel. The first time, it adopts their members, whose time to live is not known.
+    pub(super) fn compare(&mut self, id: u64, in_kernel: &BTreeSet<IpAddr>, now: u32) -> Vec<Update> {
+        let Some(list) = self.lists.get_mut(&id) else { return Vec::new() };
+        let adopts = !std::mem::replace(&mut list.has_adopted, true);
+        let missing = list.members.iter().filter(|(address, _)| !in_kernel.contains(address));
+        let mut updates: Vec<Update> =
+            missing.map(|(address, _)| Update::Add { list: id, address: *address }).collect();
+        let unknown: Vec<IpAddr> =
+            in_kernel.iter().copied().filter(|address| list.members.get(address).is_none()).collect();
+        for address in unknown {
+            if adopts {
+                updates.extend(self.admit(id, address, now.saturating_add(TTL_SECONDS_MAX + GRACE_SECONDS)));
+            } else {
+                updates.push(Update::Remove { list: id, address });
+            }
+        }
+        updates
+    }
+
+    /// The addresses that end soon, unless the host uses them.
+    pub(super) fn ending(&self, now: u32) -> BTreeSet<IpAddr> {
+        let members = self.lists.values().flat_map(|list| list.members.iter());
+        members
+            .filter(|(_, end)| end.saturating_sub(now) < GRACE_SECONDS / 2)
+            .map(|(address, _)| *address)
+            .collect()
+    }
+
+    /// Keeps the addresses that are in use, and removes those that have ended.
+    pub(super) fn expire(&mut self, in_use: &BTreeSet<IpAddr>, now: u32) -> Vec<Update> {
+        let mut updates = Vec::new();
+        for (id, list) in &mut self.lists {
+            let members: Vec<(IpAddr, u32)> =
+                list.members.iter().map(|(address, end)| (*address, *end)).collect();
+            for (address, end) in members {
+                if in_use.contains(&address) {
+                    list.members.insert(address, end.max(now.saturating_add(GRACE_SECONDS)));
+                } else if end <= now {
+                    list.members.remove(&address);
+                    updates.push(Update::Remove { list: *id, address });
+                }
+            }
+        }
+        self.addresses -= updates.len();
+        updates
+    }
+
+    /// The names by which the rules know an address. A list that has it for a forgotten name contributes its patterns.
+    pub(super) fn names(&self, address: IpAddr, now: u32) -> Vec<String> {
+        let mut names: Vec<String> =
+            self.seen(address, now).into_iter().map(|(name, _)| name.to_string()).collect();
+        let known = names.len();
+        for list in self.lists.values().filter(|list| list.members.get(&address).is_some()) {
+            if !domain::matches_any(list.domains.patterns(), &names[..known]) {
+                names.extend_from_slice(list.domains.patterns());
+            }
+        }
+        names
+    }
+
+    /// The names that have probably led a program to an address, the latest first.
+    pub(super) fn causes(&self, address: IpAddr, now: u32) -> Vec<Arc<str>> {
+        let seen = self.seen(address, now);
+        let recent = seen.iter().filter(|(_, at)| now.saturating_sub(*at) <= LOOKUP_SECONDS).count();
+        seen.into_iter().take(recent.max(1)).map(|(name, _)| Arc::clone(name)).collect()
+    }
+
+    /// The names of an address with the times of their responses, the latest first.
+    fn seen(&self, address: IpAddr, now: u32) -> Vec<(&Arc<str>, u32)> {
+        let of_address =
+            self.recent.from((address, Arc::from(""))).take_while(|((other, _), _)| *other == address);
+        let mut names: Vec<(&Arc<str>, u32)> =
+            of_address.filter(|(_, seen)| seen.end > now).map(|((_, name), seen)| (name, seen.at)).collect();
+        names.sort_by_key(|(_, at)| std::cmp::Reverse(*at));
+        names.truncate(NAMES_MAX);
+        names
+    }
+
+    fn lists_for(&self, name: &str) -> BTreeSet<u64> {
+        domain::patterns_of(name)
+            .filter_map(|pattern| self.by_pattern.get(&pattern))
+            .flatten()
+            .copied()
+            .collect()
+    }
+
+    /// Adds an address to a list. Returns the removal of the one that has given way.
+    fn admit(&mut self, id: u64, address: IpAddr, end: u32) -> Option<Update> {
+        let list = self.lists.get_mut(&id)?;
+        let known = list.members.get(&address).copied();
+        list.members.insert(address, end.max(known.unwrap_or(0)));
+        self.addresses += usize::from(known.is_none());
+        let full = if list.members.len() > LIST_ADDRESSES_MAX {
+            list
+        } else if self.addresses > ADDRESSES_MAX {
+            self.lists.values_mut().max_by_key(|list| list.members.len())?
+        } else {
+            return None;
+        };
+        let address = full.members.remove_oldest()?;
+        self.addresses -= 1;
+        self.displaced += 1;
+        Some(Update::Remove { list: full.domains.id(), address })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+    use crate::dns::message::Outcome;
+
+    fn list(patterns: &str) -> Arc<Domains> {
+        Arc::new(Domains::new(&patterns.split(',').map(str::to_owned).collect::<Vec<_>>()))
+    }
+
+    fn address(number: usize) -> IpAddr {
+        Ipv4Addr::from_bits(0x0a00_0000 + number as u32).into()
+    }
+
+    fn learn(book: &mut Book, name: &str, number: usize, ttl: u32, now: u32) -> Vec<Update> {
+        let (name, addresses) = (name.to_owned(), vec![address(number)]);
+        book.learn(
+            &Response { id: 0, outcome: Outcome::Answer, name, addresses, ttl, is_truncated: false },
+            now,
+        )
+    }
+
+    fn book(lists: &[&Arc<Domains>]) -> Book {
+        let mut book = Book::default();
+        book.set_lists(&Vec::from_iter(lists.iter().copied().cloned()), 0);
+        book
+    }
+
+    fn members(book: &Book, domains: &Domains) -> Vec<IpAddr> {
+        book.lists[&domains.id()].members.iter().map(|(address, _)| *address).collect()
+    }
+
+    #[test]
+    fn address_ends_after_its_time_to_live_and_its_last_use() {
+        let (names, none) = (list("a.example,b.example"), BTreeSet::new());
+        let mut book = book(&[&names]);
+        learn(&mut book, "a.example", 1, 60, 0);
+        learn(&mut book, "b.example", 1, 0, 1);
+        learn(&mut book, "a.example", 2, 0, 0);
+        learn(&mut book, "a.example", 3, u32::MAX, 0);
+        assert_eq!(learn(&mut book, "c.example", 4, 0, 0), []);
+        assert_eq!(book.ending(GRACE_SECONDS), [address(1), address(2)].into());
+        assert_eq!(book.expire(&[address(2)].into(), GRACE_SECONDS + 59), []);
+        let removal = |number| [Update::Remove { list: names.id(), address: address(number) }];
+        assert_eq!(book.expire(&none, GRACE_SECONDS + 60), removal(1));
+        assert_eq!(book.expire(&none, 2 * GRACE_SECONDS + 59), removal(2));
+        assert_eq!(book.expire(&none, TTL_SECONDS_MAX + GRACE_SECONDS), removal(3));
+        assert_eq!(book.len(), 0);
+    }
+
+    #[test]
+    fn flood_of_names_displaces_only_the_oldest_addresses_of_large_lists() {
+        let (small, large) =
+            (list("pay.example"), Vec::from_iter((0..9).map(|n| list(&format!("*.{n}x.example")))));
+        let mut book = book(&Vec::from_iter(large.iter().chain([&small])));
+        learn(&mut book, "pay.example", 0, 0, 0);
+        for number in 0..LIST_ADDRESSES_MAX {
+            learn(&mut book, &format!("n{number}.0x.example"), number, 0, 0);
+        }
+        learn(&mut book, "again.0x.example", 0, 0, 0);
+        let (list, new) = (large[0].id(), LIST_ADDRESSES_MAX);
+        let expected =
+            [Update::Remove { list, address: address(1) }, Update::Add { list, address: address(new) }];
+        assert_eq!(learn(&mut book, "new.0x.example", new, 0, 0), expected);
+        for number in 0..ADDRESSES_MAX {
+            learn(&mut book, &format!("n.{}x.example", 1 + number % 8), number, 0, 0);
+        }
+        assert_eq!((book.len(), book.recent.len()), (ADDRESSES_MAX, RECENT_MAX));
+        assert_eq!(members(&book, &small), [address(0)]);
+        assert_eq!(book.names(address(0), 0), ["pay.example"], "the pattern stands for the forgotten name");
+    }
+
+    #[test]
+    fn new_list_begins_with_the_addresses_that_programs_may_have() {
+        let (old, wider, other) = (list("a.example"), list("*.example"), list("c.example"));
+        let mut book = book(&[&old]);
+        book.compare(old.id(), &[address(1)].into(), 0);
+        learn(&mut book, "b.example", 2, 60, 0);
+        learn(&mut book, "b.example", 3, 0, 0);
+        book.set_lists(&[wider.clone(), other.clone()], GRACE_SECONDS);
+        assert_eq!(
+            [members(&book, &wider), members(&book, &other)],
+            [vec![address(1), address(2)], Vec::new()]
+        );
+    }
+
+    #[test]
+    fn members_of_the_kernel_are_adopted_only_at_first() {
+        let names = list("a.example");
+        let (mut book, list) = (book(&[&names]), names.id());
+        assert_eq!(book.compare(list, &[address(1)].into(), 0), []);
+        let expected =
+            [Update::Add { list, address: address(1) }, Update::Remove { list, address: address(2) }];
+        assert_eq!(book.compare(list, &[address(2)].into(), 0), expected);
+    }
+
+    #[test]
+    fn recent_lookups_explain_a_shared_address() {
+        let mut book = Book::default();
+        for (name, now) in [("old.example", 0), ("b.example", 1_000), ("a.example", 1_001)] {
+            learn(&mut book, name, 1, 0, now);
+        }
+        let causes = |now| book.causes(address(1), now).join(",");
+        assert_eq!(
+            [1_002, 2_000, 1_001 + GRACE_SECONDS].map(causes),
+            ["a.example,b.example", "a.example", ""]
+        );
+    }
+}
