@@ -7,8 +7,10 @@ use std::time::{Duration, Instant};
 /// The time limit for two busy cores. A healthy system needs milliseconds.
 pub const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The time between two attempts.
-const PAUSE: Duration = Duration::from_millis(25);
+/// The time between two attempts is a quarter of the wait so far, within these limits. Many attempts start a process, and would
+/// otherwise take the CPU from the other tests.
+const PAUSE_MIN: Duration = Duration::from_millis(25);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// Repeats `ask` until `accept` returns true, and returns the answer.
 ///
@@ -28,14 +30,14 @@ pub fn within<T: Debug>(
     mut ask: impl FnMut() -> T,
     accept: impl Fn(&T) -> bool,
 ) -> T {
-    let deadline = Instant::now() + timeout;
+    let start = Instant::now();
     loop {
         let answer = ask();
         if accept(&answer) {
             return answer;
         }
-        assert!(Instant::now() < deadline, "waited {timeout:?} for {what}; the last answer was {answer:#?}");
-        thread::sleep(PAUSE);
+        assert!(start.elapsed() < timeout, "waited {timeout:?} for {what}; the last answer was {answer:#?}");
+        thread::sleep((start.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX));
     }
 }
 

@@ -33,6 +33,7 @@ pub mod network_policy;
 pub mod network_set;
 pub mod node;
 pub mod node_report;
+mod policy_domains;
 pub mod policy_spec;
 pub mod policy_test;
 pub mod profile;

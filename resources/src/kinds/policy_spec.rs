@@ -2,11 +2,11 @@
 
 use super::definition::{AGE, Cell, Column, NAME, always, wide};
 use crate::field_error::{Cause, quoted_list};
+use crate::kinds::policy_domains::{self, check_domains};
 use crate::object_meta::ObjectMeta;
 use crate::rule::Rule;
 use crate::rule::options::{LIMIT, REJECT};
 use crate::schema::{Shape, object, string_enum};
-use crate::validate::domains::{self, check_domains};
 use crate::validate::rule::{check_rules, refuse_unenforced};
 use crate::validate::{Checker, ONLY_IN_RULES, name};
 use crate::{labels, number};
@@ -121,9 +121,7 @@ impl PolicySpec {
         checker.selector_without_global("spec.selector", &self.selector, ONLY_IN_RULES);
         checker.duplicates("spec.types", self.types.iter().map(|direction| direction.as_str()));
         self.check_stages(checker);
-        for direction in [PolicyType::Ingress, PolicyType::Egress] {
-            check_domains(checker, direction, self.rules(direction), self.why_no_domains(is_namespaced));
-        }
+        check_domains(checker, &self.ingress, &self.egress, self.why_no_domains(is_namespaced));
         let accounts = &self.service_account_selector;
         checker.selector_without_global("spec.serviceAccountSelector", accounts, ONLY_IN_RULES);
         checker.selector_without_global("spec.namespaceSelector", &self.namespace_selector, ONLY_IN_RULES);
@@ -169,11 +167,11 @@ impl PolicySpec {
 
     fn why_no_domains(&self, is_namespaced: bool) -> Option<&'static str> {
         if is_namespaced {
-            Some(domains::NOT_FOR_HOSTS)
+            Some(policy_domains::NOT_FOR_HOSTS)
         } else if self.do_not_track {
-            Some(domains::UNTRACKED)
+            Some(policy_domains::UNTRACKED)
         } else if self.apply_on_forward {
-            Some(domains::FORWARDED)
+            Some(policy_domains::FORWARDED)
         } else {
             None
         }

@@ -2,11 +2,10 @@
 
 use super::definition::{Cell, KindInfo, NAME, Writers, wide};
 use super::{Definition, kind};
-use crate::PolicyType;
+use crate::kinds::policy_domains::{NOT_FOR_HOSTS, check_domains};
 use crate::labels::Labels;
 use crate::rule::Rule;
 use crate::schema::object;
-use crate::validate::domains::{NOT_FOR_HOSTS, check_domains};
 use crate::validate::metadata::check_labels;
 use crate::validate::rule::{check_rules, refuse_hyphen_ranges, refuse_unenforced};
 use crate::validate::{Checker, name};
@@ -39,13 +38,11 @@ impl Definition for Profile {
     }
 
     fn check(&self, checker: &mut Checker) {
-        for (direction, rules) in
-            [(PolicyType::Ingress, &self.spec.ingress), (PolicyType::Egress, &self.spec.egress)]
-        {
-            check_rules(checker, direction.rules_path(), rules);
-            refuse_unenforced(checker, direction.rules_path(), rules);
-            check_domains(checker, direction, rules, Some(NOT_FOR_HOSTS));
+        for (path, rules) in [("spec.ingress", &self.spec.ingress), ("spec.egress", &self.spec.egress)] {
+            check_rules(checker, path, rules);
+            refuse_unenforced(checker, path, rules);
         }
+        check_domains(checker, &self.spec.ingress, &self.spec.egress, Some(NOT_FOR_HOSTS));
         check_labels(checker, "spec.labelsToApply", &self.spec.labels_to_apply);
     }
 }

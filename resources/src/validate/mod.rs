@@ -3,7 +3,6 @@
 //! Each kind checks its own fields with a `Checker`, which collects all errors. The API validates an object before it is
 //! stored, `ctl validate` before it is sent, and each enforcer before it is used.
 
-pub(crate) mod domains;
 pub(crate) mod metadata;
 pub mod name;
 pub(crate) mod rule;

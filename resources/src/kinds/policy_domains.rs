@@ -1,8 +1,9 @@
 //! Checks the DNS names in rules, and refuses them wherever a host could not enforce them.
 
-use super::Checker;
-use crate::PolicyType;
 use crate::rule::{Action, EntityRule, Rule, domain};
+use crate::validate::Checker;
+
+const INGRESS: &str = "spec.ingress";
 
 /// Why a policy with `applyOnForward` has no names.
 pub(crate) const FORWARDED: &str = "names apply only to the connections of the host itself, because it does not see the lookups \
@@ -15,20 +16,24 @@ pub(crate) const UNTRACKED: &str = "names need connection tracking, which keeps 
 pub(crate) const NOT_FOR_HOSTS: &str = "names apply only to the connections of the host itself, because it does not see the \
      lookups of workloads; move the rule to a GlobalNetworkPolicy";
 
-/// Checks the rules of one direction. `obstacle` says why their object can have no names at all.
+/// Checks the rules of a policy or a profile. `obstacle` says why it can have no names at all.
 pub(crate) fn check_domains(
     checker: &mut Checker,
-    direction: PolicyType,
-    rules: &[Rule],
+    ingress: &[Rule],
+    egress: &[Rule],
     obstacle: Option<&str>,
 ) {
+    check_list(checker, INGRESS, ingress, obstacle);
+    check_list(checker, "spec.egress", egress, obstacle);
+}
+
+fn check_list(checker: &mut Checker, list: &str, rules: &[Rule], obstacle: Option<&str>) {
+    let is_ingress = list == INGRESS;
     for (index, rule) in rules.iter().enumerate().filter(|(_, rule)| rule.has_domains()) {
-        let path = |side: &str| format!("{}[{index}].{side}.domains", direction.rules_path());
+        let path = |side: &str| format!("{list}[{index}].{side}.domains");
         let (source, destination) = (("source", &rule.source), ("destination", &rule.destination));
-        let ((own_side, own), (other_side, other)) = match direction {
-            PolicyType::Ingress => (destination, source),
-            PolicyType::Egress => (source, destination),
-        };
+        let ((own_side, own), (other_side, other)) =
+            if is_ingress { (destination, source) } else { (source, destination) };
         if !own.domains.is_empty() {
             let reason = "names stand for the other end: the destination of an egress rule, or the source of an ingress rule";
             checker.forbidden(&path(own_side), reason);
@@ -38,7 +43,7 @@ pub(crate) fn check_domains(
         }
         match obstacle.or_else(|| obstacle_in_rule(rule.action, other)) {
             Some(reason) => checker.forbidden(&path(other_side), reason),
-            None => check_names(checker, &path(other_side), direction, &other.domains),
+            None => check_names(checker, &path(other_side), is_ingress, &other.domains),
         }
     }
 }
@@ -56,7 +61,7 @@ fn obstacle_in_rule(action: Action, other: &EntityRule) -> Option<&'static str> 
     }
 }
 
-fn check_names(checker: &mut Checker, path: &str, direction: PolicyType, names: &[String]) {
+fn check_names(checker: &mut Checker, path: &str, is_ingress: bool, names: &[String]) {
     checker.at_most(
         path,
         names.len(),
@@ -64,7 +69,7 @@ fn check_names(checker: &mut Checker, path: &str, direction: PolicyType, names: 
         "use a pattern such as *.example.org, or a second rule",
     );
     checker.unique_texts(path, names, |name| {
-        if direction == PolicyType::Ingress && domain::is_wildcard(name) {
+        if is_ingress && domain::is_wildcard(name) {
             return Err("must be an exact name, because the host looks it up".to_owned());
         }
         domain::check(name)
