@@ -134,6 +134,7 @@ bench: setup-bench
 	$(ROOT) target/release/bench_sync
 	$(ROOT) target/release/bench_bans
 	$(ROOT) target/release/bench_blocks
+	$(ROOT) target/release/bench_names
 	$(ROOT) target/release/bench_traffic
 	$(ROOT) target/release/bench_policies
 	$(ROOT) tests/web/run speed target/release/appliance

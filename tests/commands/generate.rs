@@ -3,8 +3,8 @@
 use appliance_tests::rng::Rng;
 
 use crate::step::{
-    AT_HOST, Action, Command, HOSTS, Machine, OFFICE, OPERATOR, PORTS, PUBLIC, Protect, ROLES, ROUTERS, Rule,
-    STRANGER, Step, VPN, Way, Who,
+    AT_HOST, Action, Command, DOMAINS, HOSTS, Machine, OFFICE, OPERATOR, PORTS, PUBLIC, Protect, ROLES,
+    ROUTERS, Rule, STRANGER, Step, VPN, Way, Who,
 };
 
 /// The steps of a sequence, after the joins and the settings.
@@ -180,7 +180,7 @@ impl Generator {
             1 => Who::One(self.outsider()),
             _ => self.hosts(),
         };
-        let rule = Rule {
+        let mut rule = Rule {
             allows: self.rng.percent(65),
             way: self.maybe(30, &[Way::Out, Way::Forwarded]).unwrap_or(Way::In),
             on: self.maybe(25, &[PUBLIC, VPN, "wg*"]),
@@ -188,6 +188,9 @@ impl Generator {
             own: self.hosts(),
             other,
         };
+        if self.rng.percent(if rule.allows { 25 } else { 3 }) {
+            rule.other = Who::Domain(self.one_of(&DOMAINS));
+        }
         self.rules.push(rule);
         rule
     }

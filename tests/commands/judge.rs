@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use appliance_cli::testing::Output;
 
 use crate::cluster::Cluster;
-use crate::model::{Model, Subject, Wanted, changed, labels, without_bans};
+use crate::model::{Facts, Model, Subject, Wanted, changed, labels, without_bans};
 use crate::step::{AT_HOST, Action, Command, HOSTS, OPERATOR, Rule, Step, Way, Who};
-use crate::verdicts::{LOCAL, NO_RULE, Verdict, is_known};
+use crate::verdicts::{LOCAL, NO_RULE, Probe, Verdict, is_known};
 use crate::{observed, rules_file};
 
 /// The beginnings of the lines with which a command says that it has done something.
@@ -273,6 +273,11 @@ fn is_impossible(model: &Model, command: &Command) -> bool {
         Action::Unprotect(host) | Action::DeleteNode(host) => is_unknown(host),
         Action::Label { host, at_node: true, .. } if !command.on_trial => is_unknown(host),
         Action::Label { host, .. } => labels(&model.stored, host).is_none(),
+        Action::Add { rule, .. } | Action::LocalRule { rule, removes: false }
+            if has_impossible_domain(&rule) =>
+        {
+            true
+        }
         Action::Add { rule, .. } | Action::LocalRule { rule, .. } => [rule.own, rule.other]
             .iter()
             .any(|who| matches!(who, Who::One(host) | Who::SiteOf(host) if is_unknown(host))),
@@ -280,6 +285,12 @@ fn is_impossible(model: &Model, command: &Command) -> bool {
         Action::Confirm | Action::Abort => model.trial.is_none(),
         _ => false,
     }
+}
+
+/// Only an `allow` for the host's own connections takes a DNS name, and only an outgoing one a pattern.
+fn has_impossible_domain(rule: &Rule) -> bool {
+    let Who::Domain(name) = rule.other else { return false };
+    !rule.allows || rule.way == Way::Forwarded || (rule.way == Way::In && name.starts_with('*'))
 }
 
 /// Whether the open trial can have an object of the command. Protected hosts share policies, and denials and forwarded rules a tier.
@@ -338,10 +349,27 @@ fn check_effect(model: &Model, command: &Command, wanted: &Wanted, output: &Outp
         let is_unknown = command.user != AT_HOST
             && (cause == LOCAL
                 || (probe.host == HOSTS[0] && facts.contains_key(&Subject::LocalBlock(probe.other))));
+        let is_unknown = is_unknown || meets_address_by_name(model, &facts, &rule, probe, cause);
         let cause = if is_removed || is_known(rule.other, &facts) { cause } else { "not protected" };
         if !is_as_stated && !is_obvious && !is_unknown && !warns_of(cause) {
             return Err(format!("{probe:?} is {verdict:?}, and no warning says {cause:?}"));
         }
     }
     Ok(())
+}
+
+/// Whether a command and the rule or block that decides have the same machine only once by its DNS name, and once by its address.
+/// The node that plans does not know these addresses.
+fn meets_address_by_name(model: &Model, facts: &Facts, rule: &Rule, probe: Probe, cause: &str) -> bool {
+    let is_by_name = |rule: &Rule| matches!(rule.other, Who::Domain(_));
+    let has_address = ["blocked", "git-web", "git-database", "SSH"].contains(&cause);
+    let differs = |subject: &Subject| match subject {
+        Subject::Rule(other) | Subject::LocalRule(other) => {
+            model.names(other, probe, facts)
+                && is_by_name(other) != is_by_name(rule)
+                && [rule, other].iter().any(|one| matches!(one.other, Who::One(_)))
+        }
+        _ => false,
+    };
+    (is_by_name(rule) && has_address) || facts.keys().any(differs)
 }

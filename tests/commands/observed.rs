@@ -9,13 +9,14 @@ use appliance_resources::expiry::Time;
 use appliance_resources::node_configuration::for_node;
 use appliance_resources::packet::{Packet, Path, TCP};
 use appliance_resources::protection::{COMMAND, endpoint_key};
+use appliance_resources::rule::domain::AddressNames;
 use appliance_resources::rule::verdict::Verdict::Allow;
 use appliance_resources::sites::SET_PREFIX;
 use appliance_resources::{AnyResource, FelixConfigurationSpec, Kind, ResourceKey};
 
 use crate::cluster::{Cluster, Objects};
 use crate::model::{FORWARD, Fact, HOURS, Labels, Model, OUTGOING, ROLE, Subject, labels};
-use crate::step::{HOSTS, Machine, OFFICE, PUBLIC, STRANGER, Way, address};
+use crate::step::{HOSTS, Machine, OFFICE, PUBLIC, STRANGER, Way, address, domain};
 use crate::verdicts::{Probe, Verdict};
 
 /// Compares verdicts, options and labels. So it finds each change that no command has named.
@@ -118,12 +119,11 @@ fn packet(probe: &Probe) -> Packet {
             (Path::Through { from: probe.on.to_owned(), to: "lan".to_owned() }, probe.other, "192.168.0.2")
         }
     };
-    Packet::new(
-        path,
-        TCP,
-        SocketAddr::new(address(client), 40_000),
-        SocketAddr::new(address(server), probe.port),
-    )
+    let [source, destination] =
+        [client, server].map(|machine| Vec::from_iter(domain(machine).map(str::to_owned)));
+    let (client, server) =
+        (SocketAddr::new(address(client), 40_000), SocketAddr::new(address(server), probe.port));
+    Packet { names: AddressNames { source, destination }, ..Packet::new(path, TCP, client, server) }
 }
 
 fn equal_labels(what: &str, object: Option<&AnyResource>, expected: Option<&Labels>) -> Result<(), String> {

@@ -17,6 +17,9 @@ pub(crate) const WEB: u16 = 80;
 pub(crate) const DATABASE: u16 = 5432;
 pub(crate) const PORTS: [u16; 3] = [SSH, WEB, DATABASE];
 
+/// The DNS names of the office and of the stranger, and a pattern for both.
+pub(crate) const DOMAINS: [&str; 3] = ["office.example", "stranger.example", "*.example"];
+
 /// The interfaces of each host.
 pub(crate) const PUBLIC: &str = "eth0";
 pub(crate) const VPN: &str = "wg0";
@@ -29,6 +32,10 @@ pub(crate) const USERS: [&str; 4] = ["root", "admin", OPERATOR, AT_HOST];
 
 pub(crate) fn address(machine: Machine) -> IpAddr {
     machine.replace("host", "10.0.0.").parse().expect("an address")
+}
+
+pub(crate) fn domain(machine: Machine) -> Option<&'static str> {
+    [OFFICE, STRANGER].into_iter().zip(DOMAINS).find(|(other, _)| *other == machine).map(|(_, name)| name)
 }
 
 #[derive(Clone, Debug)]
@@ -158,6 +165,8 @@ pub(crate) enum Who {
     Role(&'static str),
     One(Machine),
     SiteOf(Machine),
+    /// One of [`DOMAINS`].
+    Domain(&'static str),
 }
 
 impl Command {
@@ -225,9 +234,9 @@ impl Action {
                     (false, Some(0)) => " --no-reject".to_owned(),
                     (false, Some(_)) => " --reject".to_owned(),
                 };
-                format!("{rule}{option}{}", lifetime(*hours))
+                format!("{rule}{option}{}{}", lifetime(*hours), no_lookup(rule))
             }
-            Action::LocalRule { rule, removes } => format!("{rule}{}", local(*removes)),
+            Action::LocalRule { rule, removes } => format!("{rule}{}{}", local(*removes), no_lookup(rule)),
             Action::LocalBlock { machine, removes } => format!("block {machine}{}", local(*removes)),
             Action::Remove(rule) => format!("{rule} --remove"),
             Action::Block { machine, as_list: false, hours } => {
@@ -260,6 +269,11 @@ fn flag(start: &str, value: Option<impl fmt::Display>) -> String {
     value.map(|value| format!(" {start}{value}")).unwrap_or_default()
 }
 
+/// The names exist in no DNS.
+fn no_lookup(rule: &Rule) -> &'static str {
+    if rule.allows && matches!(rule.other, Who::Domain(_)) { " --no-lookup" } else { "" }
+}
+
 fn local(removes: bool) -> &'static str {
     if removes { " --local --remove" } else { " --local --for 24h" }
 }
@@ -283,7 +297,7 @@ impl fmt::Display for Rule {
             Who::All => Some("all".to_owned()),
             Who::Role(role) => Some(format!("role={role}")),
             Who::SiteOf(host) => Some(format!("site-of:{host}")),
-            Who::One(machine) => Some(machine.to_owned()),
+            Who::One(name) | Who::Domain(name) => Some(name.to_owned()),
         };
         write!(
             formatter,

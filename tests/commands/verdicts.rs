@@ -2,7 +2,7 @@
 
 use crate::model::{FORWARD, Fact, Facts, Model, OUTGOING, ROLE, Subject, labels, without_bans};
 use crate::step::{
-    DATABASE, HOSTS, Machine, OFFICE, PORTS, PUBLIC, ROUTERS, Rule, SSH, STRANGER, VPN, WEB, Way, Who,
+    DATABASE, HOSTS, Machine, OFFICE, PORTS, PUBLIC, ROUTERS, Rule, SSH, STRANGER, VPN, WEB, Way, Who, domain,
 };
 
 /// A TCP connection, as one host sees it.
@@ -134,6 +134,9 @@ impl Model {
             Who::One(named) => named == machine,
             Who::SiteOf(host) => {
                 self.members.contains_key(host) && *self.routers.get(host).unwrap_or(&host) == machine
+            }
+            Who::Domain(pattern) => {
+                domain(machine).is_some_and(|name| name.ends_with(pattern.trim_start_matches('*')))
             }
             Who::All => labels(facts, machine).is_some(),
             Who::Role(role) => labels(facts, machine).is_some_and(|labels| labels.get(ROLE) == Some(&role)),

@@ -11,6 +11,7 @@ mod edge;
 mod firewall;
 mod import;
 mod interop;
+mod names;
 mod node;
 mod policy;
 mod safety;

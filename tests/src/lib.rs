@@ -15,6 +15,7 @@ pub mod cluster;
 pub mod containers;
 pub mod ctl;
 pub mod damage;
+pub mod dns;
 pub mod enforcement;
 pub mod eventually;
 pub mod h2;

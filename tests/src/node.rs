@@ -190,6 +190,18 @@ impl Node {
         rustix::process::kill_process(Pid::from_child(process), signal).expect("signal appliance");
     }
 
+    /// Whether `SIGSTOP` has reached all threads, which takes a moment.
+    ///
+    /// # Panics
+    /// If it does not run.
+    pub fn is_stopped(&self) -> bool {
+        let process = self.process.as_ref().expect("a running node");
+        let threads = fs::read_dir(format!("/proc/{}/task", process.id())).expect("list the threads");
+        let mut states =
+            threads.flatten().filter_map(|thread| fs::read_to_string(thread.path().join("status")).ok());
+        states.all(|status| status.contains("(stopped)"))
+    }
+
     /// Waits until the process ends by itself.
     ///
     /// # Panics
@@ -285,7 +297,7 @@ impl Node {
     }
 
     /// The current revision of policy resources. To learn it, this writes a small object.
-    fn revision(&self) -> f64 {
+    pub fn revision(&self) -> f64 {
         let time = std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_nanos()).to_string();
         let probe = json!({
             "apiVersion": "projectcalico.org/v3", "kind": "GlobalNetworkSet",

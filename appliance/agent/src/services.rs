@@ -1,8 +1,7 @@
 //! Answers what listens on this host, and how well it is protected.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use appliance_analysis::coverage::{Coverage, Interfaces};
@@ -65,8 +64,6 @@ pub struct Reply {
     pub inventory: Option<Inventory>,
     /// The objects that only this host enforces.
     pub local_rules: Vec<serde_json::Value>,
-    /// The addresses of the DNS names in its incoming rules.
-    pub followed_names: BTreeMap<String, BTreeSet<IpAddr>>,
 }
 
 impl Reply {
@@ -103,7 +100,6 @@ impl Reply {
             inventory: if request.inventory { inventory } else { None },
             state: Some(state),
             local_rules: local.registry.local_rules().encode(),
-            followed_names: local.dns.followed(),
             coverage: if request.preview { own.coverage() } else { None },
             interfaces: if request.preview { host_state::interfaces() } else { Interfaces::new() },
         }
@@ -112,7 +108,10 @@ impl Reply {
 
 fn inventory(local: &LocalConnections) -> io::Result<Inventory> {
     let listeners = listeners::read(&host::interfaces().unwrap_or_default())?;
-    Ok(Inventory::new(own_network(local.registry.reader(), &local.node_name)?, listeners, groups()))
+    let mut inventory =
+        Inventory::new(own_network(local.registry.reader(), &local.node_name)?, listeners, groups());
+    inventory.followed = local.dns.followed();
+    Ok(inventory.bounded())
 }
 
 /// The network of this host now, with the former names of its interfaces. The call blocks.

@@ -2,9 +2,11 @@
 
 use appliance_resources::protection::OBSERVE;
 use appliance_tests::ctl::CommandOutput;
+use appliance_tests::dns::{Record, Resolver, ask};
 use appliance_tests::eventually::eventually;
 use appliance_tests::rng::{Rng, seed};
 use appliance_tests::typical_hosts::layout::{Layout, Service};
+use appliance_tests::typical_hosts::probes::{Direction, Probe};
 use appliance_tests::typical_hosts::{Outcome, Site};
 use serde_json::{Value, json};
 
@@ -13,7 +15,7 @@ use super::drops::Remedies;
 use super::findings::{Findings, disagreement};
 use super::queries::{Queries, items};
 use super::round::{Packet, Round};
-use super::rule::UNNAMED;
+use super::rule::{Rule, UNNAMED};
 use super::status_text::Text;
 use super::{drops, effects, guarantees, preview, status, status_text, trace};
 
@@ -22,6 +24,9 @@ const TRACES: usize = 200;
 
 /// So many of them are also traced through the web page, and looked up in `drops`.
 const LOOKUPS: usize = 10;
+
+/// The DNS name of one machine.
+const DOMAIN: &str = "peer.example";
 
 struct Judge<'a> {
     site: &'a Site,
@@ -56,6 +61,7 @@ pub(super) fn run(layouts: Vec<Layout>, traces: usize) {
     };
     let commands = traces.div_ceil(TRACES);
     judge.run_commands(commands);
+    let _resolver = judge.allow_by_name();
 
     let Judge { outcomes, mut findings, .. } = judge;
     guarantees::check_failures(&mut site, &outcomes, &mut findings);
@@ -120,9 +126,59 @@ impl<'a> Judge<'a> {
         }
     }
 
+    /// Admits a lost probe by a DNS name. An incoming rule stays for the guarantees; an outgoing one admits nothing after a boot.
+    fn allow_by_name(&mut self) -> Option<Resolver> {
+        let direction = *self.rng.choose(&[Direction::Incoming, Direction::Outgoing]);
+        let mut candidates = self.lost_probes(direction);
+        if candidates.is_empty() {
+            candidates = self.lost_probes(Direction::Incoming);
+        }
+        let probe = *candidates.get(self.rng.below(candidates.len().max(1) as u64) as usize)?;
+        let (hop, server) = (&probe.hops[0], Site::RESOLVER.into());
+        let is_outgoing = hop.direction == Direction::Outgoing;
+        let (rule, address) = Rule::for_domain(probe, hop, if is_outgoing { "*.example" } else { DOMAIN });
+        let host = self.site.machine(hop.host);
+        let resolver = Resolver::only_udp(host, &[server]);
+        resolver.set(DOMAIN, Record::Fixed(vec![address]));
+
+        let restore = Command {
+            line: format!("{rule} --remove --wait"),
+            intent: Intent::Restore(self.outcomes.clone()),
+        };
+        let command = Command {
+            line: format!("{rule} --no-lookup --wait"),
+            intent: Intent::Add { rule, rejects: false },
+        };
+        let output = self.ctl(&command.line);
+        assert_eq!(host.inside(|| ask(server, DOMAIN, address.is_ipv6())), Some(address));
+        self.check_after(&command, &output);
+        if is_outgoing {
+            self.run_command(&restore);
+        }
+        Some(resolver)
+    }
+
+    /// Those between a host and a machine without a node. The planner cannot warn of a rule or a block for the address of a name.
+    fn lost_probes(&self, direction: Direction) -> Vec<&'a Probe> {
+        let round = Round { site: self.site, node: self.node, is_on_trial: false, packets: Vec::new() };
+        let lost = self.site.probes.iter().zip(&self.outcomes).filter(|(probe, outcome)| {
+            let is_plain = matches!(&probe.hops[..], [hop] if hop.direction == direction)
+                && !probe.destination.is_multicast();
+            is_plain && **outcome != Outcome::Passed && probe.service != UNNAMED
+        });
+        lost.map(|(probe, _)| probe)
+            .filter(|probe| !trace::is_denied_on_purpose(&round, probe, probe.hops[0].host))
+            .collect()
+    }
+
     /// Returns whether the command has started a trial.
-    fn run_command(&mut self, Command { line, intent }: &Command) -> bool {
-        let (site, output) = (self.site, self.ctl(line));
+    fn run_command(&mut self, command: &Command) -> bool {
+        self.check_after(command, &self.ctl(&command.line))
+    }
+
+    /// Runs all checks after a command. Returns whether a trial is open.
+    fn check_after(&mut self, Command { line, intent }: &Command, output: &CommandOutput) -> bool {
+        let site = self.site;
         let warnings: String = output.err.lines().map(|line| format!("\n        {line}")).collect();
         self.findings.add_command(format!("{line}{warnings}"));
         if let Intent::Restore(expected) = intent {
@@ -140,7 +196,7 @@ impl<'a> Judge<'a> {
         self.findings.add(guarantees::check_ssh(&round));
         self.check_statements(&round);
         if output.code == 0 {
-            self.check_command(&round, intent, &output);
+            self.check_command(&round, intent, output);
         } else {
             self.findings.add(vec![disagreement("a command fails", &output.err)]);
         }

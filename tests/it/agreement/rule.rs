@@ -108,6 +108,29 @@ impl Rule {
         }
     }
 
+    /// An `allow` for the other end of this probe by a DNS name, and the address that the name needs.
+    pub(super) fn for_domain(probe: &Probe, hop: &Hop, word: &str) -> (Rule, IpAddr) {
+        let is_outgoing = hop.direction == Direction::Outgoing;
+        let address = if is_outgoing { probe.destination } else { hop.source };
+        let peers = Some(Peers { word: word.to_owned(), networks: vec![address.into()] });
+        let (from, to) = if is_outgoing { (None, peers) } else { (peers, None) };
+        let (direction, host, service) = (hop.direction, hop.host, Some(probe.service));
+        (
+            Rule {
+                allows: true,
+                direction,
+                host,
+                is_for_all: false,
+                service,
+                from,
+                to,
+                arriving: None,
+                leaving: None,
+            },
+            address,
+        )
+    }
+
     /// Whether root on `host` can add the rule with `--local`.
     pub(super) fn can_be_local(&self, host: &str) -> bool {
         self.host == host && !self.is_for_all

@@ -42,7 +42,7 @@ fn rules_open_and_close_ports_and_deny_wins() {
     assert_has(&ctl(node, "allow 8061 --remove").err, &["allow 8061 --to all --remove"]);
     assert_has(&ctl(node, "deny any --from 192.0.2.1").err, &["no rule closes SSH", "ports of the cluster"]);
     assert_has(&ctl(node, "label node h1 a=b c=d").failure(), &["takes one label"]);
-    assert_has(&ctl(node, "allow 8060 --from example.org").failure(), &["Names in DNS are not resolved"]);
+    assert_has(&ctl(node, "allow 8060 --from h9").failure(), &["no host of this cluster"]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Typical hosts that run: their namespaces, their listeners and their cluster.
 
 use std::collections::BTreeMap;
-use std::net::Ipv6Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -9,6 +9,7 @@ use super::layout::{Layout, Listener, Neighbour};
 use super::probes::{self, Probe};
 use super::sockets::{self, BATCH_MAX, Outcome, Servers};
 use super::wiring::Wiring;
+use crate::dns::HostFiles;
 use crate::eventually::eventually;
 use crate::netns::{Host, Namespace};
 use crate::node::Node;
@@ -23,14 +24,18 @@ pub struct Site {
     pub probes: Vec<Probe>,
     servers: BTreeMap<String, Servers>,
     wiring: Wiring,
+    files: HostFiles,
 }
 
 impl Site {
+    /// The DNS server of each host. None runs there until a test starts it.
+    pub const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 77);
+
     /// Builds the hosts, checks that all probes pass, and forms a cluster without policy.
     pub fn start(layouts: Vec<Layout>) -> Site {
         let probes = probes::list(&layouts, Path::new("/proc/sys/net/bridge").exists());
-        let mut site =
-            Site { layouts, nodes: Vec::new(), probes, servers: BTreeMap::new(), wiring: Wiring::default() };
+        let (servers, files) = (BTreeMap::new(), HostFiles::new(Site::RESOLVER));
+        let mut site = Site { layouts, nodes: Vec::new(), probes, servers, wiring: Wiring::default(), files };
         for layout in site.layouts.clone() {
             site.wiring.add_host(&layout);
             site.listen(layout.name, &layout.listeners);
@@ -93,6 +98,7 @@ impl Site {
         let namespace = Arc::clone(self.machine(layout.name));
         let host = Host { namespace, ipv4: layout.main_address(), ipv6: Ipv6Addr::UNSPECIFIED };
         let mut node = Node::prepare(&host, layout.name, &["--traffic-memory", "25"]);
+        node.set_wrapper(&self.files.wrapper());
         node.set_argument("--advertise-address", &host.ipv4.to_string());
         if let Some(first) = self.nodes.first() {
             let mut create = vec!["token", "create"];

@@ -84,6 +84,8 @@ fn listen(listener: &Listener, family: Family) -> io::Result<Socket> {
         if family == Family::V6 {
             socket.set_only_v6(true)?;
         }
+        // A test can start a resolver beside the host's own port 53.
+        socket.set_reuse_address(true)?;
         let any = family.select(Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into());
         let address = listener.address.map_or(any, |address| family.address(address));
         socket.bind(&SocketAddr::new(address, listener.service.port()).into())?;

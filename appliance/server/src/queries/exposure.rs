@@ -184,7 +184,6 @@ impl Policy<'_> {
             interfaces,
             inventory,
             local_rules,
-            followed_names,
         } = reply.unwrap_or_default();
         host.problems = problems;
         host.open_interfaces = open_interfaces;
@@ -199,7 +198,7 @@ impl Policy<'_> {
         if let Some(inventory) = &inventory
             && matches!(self.detail, Detail::WithRules | Detail::WithTiers)
         {
-            host.followed_names = followed_names;
+            host.followed_names.clone_from(&inventory.followed);
             host.addresses = inventory.network.addresses();
             host.addresses.retain(|name, addresses| name != LOOPBACK && !addresses.is_empty());
         }

@@ -8,6 +8,7 @@ use appliance_resources::nat::{NatCondition, NatRule, NatTarget};
 use appliance_resources::network::{HostNetwork, Interface, MAIN_TABLE, Route, RouteKind, Routing};
 use appliance_resources::packet::{LOOPBACK, UNPOLICED};
 use appliance_resources::rule::cidr::net_text;
+use appliance_resources::rule::domain;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,9 @@ const LISTENERS_OF_PORT_MAX: usize = 256;
 
 /// Upper limit for the multicast groups of an interface.
 const GROUPS_MAX: usize = 32;
+
+/// Upper limit for the addresses of all followed DNS names.
+const FOLLOWED_MAX: usize = 1_024;
 
 /// Documentation addresses for a host whose own are not known, and for its container.
 const ASSUMED_OWN: [IpAddr; 2] = [
@@ -40,6 +44,9 @@ pub struct Inventory {
     pub(super) link_local: BTreeMap<String, IpAddr>,
     pub(super) listeners: Vec<Listener>,
     pub(super) groups: Groups,
+    /// The addresses of the DNS names in its incoming rules.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub followed: BTreeMap<String, BTreeSet<IpAddr>>,
 }
 
 impl Inventory {
@@ -49,7 +56,8 @@ impl Inventory {
         for (name, net) in network.links().filter(|(_, net)| is_link_local(net.addr())) {
             link_local.insert(name.to_owned(), net.addr());
         }
-        Inventory { network, link_local, listeners: listeners.into_iter().collect(), groups }.bounded()
+        let listeners = listeners.into_iter().collect();
+        Inventory { network, link_local, listeners, groups, followed: BTreeMap::new() }.bounded()
     }
 
     /// The same within the limits. The member that asks applies them again, because a restricted host can send anything.
@@ -62,6 +70,12 @@ impl Inventory {
         self.listeners = listeners.take(LISTENERS_MAX).cloned().collect();
         self.link_local.retain(|name, _| self.network.interfaces.contains_key(name));
         self.groups.retain(|name, _| self.network.interfaces.contains_key(name));
+        // A name that is left out counts as one that can have any address.
+        let mut count = 0;
+        self.followed.retain(|name, addresses| {
+            count += addresses.len().max(1);
+            count <= FOLLOWED_MAX && domain::is_name(name)
+        });
         for groups in self.groups.values_mut() {
             *groups = groups.iter().copied().take(GROUPS_MAX).collect();
         }

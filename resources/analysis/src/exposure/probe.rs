@@ -8,7 +8,6 @@ use std::rc::Rc;
 use appliance_resources::nat::NatCondition;
 use appliance_resources::network::HostNetwork;
 use appliance_resources::packet::{CLIENT_PORT, Message, Packet, Path};
-use appliance_resources::rule::domain::AddressNames;
 
 use super::inventory::{Inventory, is_link_local};
 use super::sides::{Range, Side};
@@ -69,6 +68,7 @@ impl<'a> Probe<'a> {
         distinctions
             .nets
             .extend(bound.iter().filter(|one| !one.is_unspecified()).map(|one| ipnet::IpNet::from(*one)));
+        distinctions.nets.extend(self.inventory.followed.values().flatten().copied().map(ipnet::IpNet::from));
         let excludes_port = |condition: &NatCondition| match condition {
             NatCondition::Protocols(numbers) => !numbers.contains(&protocol),
             NatCondition::Ports(ranges) => {
@@ -123,7 +123,7 @@ impl<'a> Probe<'a> {
                 let mut packets = self.receive(side.interface, *message, *client, *destination);
                 packets.retain(&is_wanted);
                 some_are_lost |= packets.is_empty();
-                for packet in packets.into_iter().flat_map(|packet| self.with_and_without_names(packet)) {
+                for packet in packets.into_iter().flat_map(|packet| self.with_names(packet)) {
                     let passes = self.evaluator.passes(packet);
                     outcome.add(Outcome { some_pass: passes, some_fail: !passes });
                 }
@@ -134,13 +134,23 @@ impl<'a> Probe<'a> {
         total
     }
 
-    /// A name can get any address at any time.
-    fn with_and_without_names(&self, packet: Packet) -> impl Iterator<Item = Packet> {
-        let named = (!self.client_names.is_empty()).then(|| {
-            let names = AddressNames { source: self.client_names.clone(), ..AddressNames::default() };
-            Packet { names, ..packet.clone() }
-        });
-        [packet].into_iter().chain(named)
+    /// The packet with the DNS names of its client. A name that the host has not looked up, as in a preview, may be among them.
+    fn with_names(&self, mut packet: Packet) -> impl Iterator<Item = Packet> {
+        let mut unknown = Vec::new();
+        for name in &self.client_names {
+            match self.inventory.followed.get(name) {
+                Some(addresses) if addresses.contains(&packet.source.ip()) => {
+                    packet.names.source.push(name.clone())
+                }
+                Some(_) => {}
+                None => unknown.push(name.clone()),
+            }
+        }
+        let mut possible = (!unknown.is_empty()).then(|| packet.clone());
+        if let Some(possible) = &mut possible {
+            possible.names.source.extend(unknown);
+        }
+        [packet].into_iter().chain(possible)
     }
 
     /// Counts one packet. Returns false at the limit.

@@ -44,6 +44,7 @@ pub(super) const SECTIONS: &[(&str, &[Limit])] = &[
     ("Objects", OBJECTS),
     ("Network sets", SETS),
     ("Protected hosts, limits and lists", PROTECTION),
+    ("DNS names", NAMES),
     ("Traffic", TRAFFIC),
     ("Requests and files", REQUESTS),
     ("Tests, trials and traces", CALCULATIONS),
@@ -79,6 +80,24 @@ const OBJECTS: &[Limit] = &[
 const SETS: &[Limit] = &[
     limit("networks in all sets together", "appliance/registry/src/policy_cache/set_budget.rs NETWORKS_MAX", Count, "join neighbouring networks, or delete a set"),
     limit("cost of all selectors that match sets, counted in networks", "appliance/registry/src/policy_cache/set_budget.rs SELECTOR_COST_MAX", Count, "use fewer rules or narrower selectors, or join sets"),
+];
+
+#[rustfmt::skip]
+const NAMES: &[Limit] = &[
+    limit("names in one rule", "resources/src/rule/domain.rs PATTERNS_MAX", Count, "use a pattern such as *.example.org, or a second rule")
+        .past(|count| {
+            let domains = Vec::from_iter((0..count).map(|number| format!("h{number}.example")));
+            apply(&[], &policy("p", json!({"egress": [{"action": "Allow", "destination": {"domains": domains}}]})))
+        }),
+    limit("outgoing rules with different names on one host", "dataplane/src/reconciler/dns.rs LISTS_MAX", Count, "further ones admit nothing, and the host reports the gap `DnsName`"),
+    limit("learned addresses of one rule", "dataplane/src/dns/book.rs LIST_ADDRESSES_MAX", Count, "the one that was seen least recently is removed"),
+    limit("learned addresses of one host", "dataplane/src/dns/book.rs ADDRESSES_MAX", Count, "the rule with the most loses one"),
+    limit("time to live of a learned address", "dataplane/src/dns/book.rs TTL_SECONDS_MAX", Seconds, "a longer one counts as this"),
+    limit("responses that wait for the node", "dataplane/src/nft/netlink/dns_packets.rs HELD_MAX", Count, "further ones pass, and teach nothing"),
+    limit("TCP connections to resolvers that the node reads at once", "dataplane/src/dns/streams.rs STREAMS_MAX", Count, "the one that was silent longest teaches nothing more"),
+    limit("recent pairs of an address and a name, for `drops`, `flows` and `suggest`", "dataplane/src/dns/book.rs RECENT_MAX", Count, "the oldest is forgotten"),
+    limit("names of clients that one host follows", "dataplane/src/dns/follower.rs FOLLOWED_MAX", Count, "further ones admit nobody, and the host reports the gap `DnsName`"),
+    limit("addresses of one such name, for each IP version", "dataplane/src/dns/follower.rs FOLLOWED_ADDRESSES_MAX", Count, "the lowest ones count"),
 ];
 
 #[rustfmt::skip]

@@ -1,0 +1,130 @@
+//! Which addresses an outgoing rule by name admits.
+
+use std::net::IpAddr;
+
+use appliance_tests::dns::{Internet, Record, Resolver, ask};
+use appliance_tests::eventually::eventually_true;
+use appliance_tests::packets;
+
+use super::{ALLOW, with_names};
+use crate::firewall::assert_has;
+
+#[test]
+fn first_packet_to_each_new_address_passes_and_nothing_else_does() {
+    let internet = with_names();
+    let server = internet.dns.ipv4.into();
+    let passes =
+        |number| Internet::sends(ask(server, "deb.example.org", number % 2 == 0).expect("an address"));
+    assert_eq!(internet.h1.namespace.inside(|| (0..300).filter(|number| !passes(*number)).count()), 0);
+    let both = internet.lookup("deb.example.org");
+    assert_eq!(both.iter().map(|address| internet.connects(*address, 443)).collect::<Vec<_>>(), [true, true]);
+    assert!(!internet.connects(both[0], 8443));
+    assert!(!internet.may_send("198.19.0.1".parse().unwrap()));
+
+    for (name, is_open) in [
+        ("api.pay.example.com", true),
+        ("A.b.Pay.Example.COM", true),
+        ("pay.example.com", false),
+        ("repay.example.com", false),
+        ("www.deb.example.org", false),
+        ("deb.example.org.corp.example", false),
+    ] {
+        assert_eq!(internet.learns(name), is_open, "{name}");
+    }
+    assert_eq!(internet.node.report()["drift"]["repairs"].as_u64().unwrap_or(0), 0);
+
+    let mut connection = packets::open(&internet.h1.namespace, both[0], 443).expect("a connection");
+    assert_has(&internet.ctl("sever").success(), &["0"]);
+    internet.change(&format!("{ALLOW} --remove"));
+    assert!(packets::carries_data(&mut connection) && !internet.may_send(both[0]));
+    let table = internet.h1.namespace.shell("nft list table inet appliance");
+    assert!(table.contains("dns/responses") && !table.contains("dns/hold"), "{table}");
+    internet.change("protect --yes --now --outgoing open");
+    assert!(!internet.h1.namespace.shell("nft list table inet appliance").contains("dns/"));
+}
+
+#[test]
+fn only_the_answer_to_the_question_teaches() {
+    let internet = with_names();
+    let resolver = &internet.resolver;
+    resolver.set("deb.example.org", Record::Alias("mirror.example.net"));
+    resolver.set("mirror.example.net", Record::Alias("edge.cdn.example"));
+    assert!(internet.learns("deb.example.org") && !internet.learns("edge.cdn.example"));
+
+    resolver.set("bad.pay.example.com", Record::Malformed);
+    assert!(!internet.learns("bad.pay.example.com"), "the response passes, and teaches nothing");
+
+    resolver.set("many.pay.example.com", Record::New(200));
+    let many = internet.lookup("many.pay.example.com");
+    assert_eq!(many.len(), 400, "both responses need TCP");
+    assert_eq!(
+        internet.h1.namespace.inside(|| many.iter().filter(|address| !Internet::sends(**address)).count()),
+        0
+    );
+
+    let private = IpAddr::from(internet.x.ipv4);
+    resolver.set("intern.pay.example.com", Record::Fixed(vec![private]));
+    assert!(!internet.may_send(private) && internet.learns("intern.pay.example.com"));
+
+    let in_hosts: IpAddr = "198.19.0.7".parse().unwrap();
+    internet.files.write("etc/hosts", &format!("{in_hosts} file.pay.example.com\n"));
+    assert_eq!(internet.lookup("file.pay.example.com"), [in_hosts]);
+    assert!(!internet.may_send(in_hosts));
+}
+
+#[test]
+fn only_the_present_resolvers_of_the_host_teach() {
+    let internet = with_names();
+    let (other, address) = (IpAddr::from(internet.x.ipv6), "198.19.0.8".parse().unwrap());
+    let second = Resolver::start(&internet.x.namespace, &[other]);
+    second.set("api.pay.example.com", Record::Fixed(vec![address]));
+    let opens = || {
+        internet.may_send(internet.h1.namespace.inside(|| ask(other, "api.pay.example.com", false)).unwrap())
+    };
+    assert!(!opens());
+
+    // A local process without the node's privilege cannot add an address.
+    let forged = "setpriv --reuid=65534 python3 -c 'import socket; socket.socket(type=2).setsockopt(1, 12, 0x61700020)'";
+    assert_has(&internet.h1.namespace.shell(&format!("PATH=/usr/bin:/bin {forged}")), &["not permitted"]);
+
+    internet.files.set_resolver(other);
+    eventually_true("the new resolver to teach", opens);
+    assert!(!internet.learns("deb.example.org"), "the earlier resolver teaches nothing");
+
+    second.set("dropped.pay.example.com", Record::Fixed(vec!["198.19.0.9".parse().unwrap()]));
+    let firewall = "add table inet other; add chain inet other in { type filter hook input priority 0; }; \
+                    add rule inet other in udp sport 53 drop";
+    assert_eq!(internet.h1.namespace.shell(&format!("nft '{firewall}'")), "");
+    assert_eq!(internet.h1.namespace.inside(|| ask(other, "dropped.pay.example.com", false)), None);
+    assert!(!internet.may_send("198.19.0.9".parse().unwrap()), "another firewall has dropped the response");
+}
+
+#[test]
+fn trace_status_impact_and_the_rules_file_know_the_names() {
+    let internet = with_names();
+    let trace = |to: &str| internet.ctl(&format!("trace --from h1 --to {to}:443"));
+    assert_has(
+        &trace("x.pay.example.com").success(),
+        &["h1 has looked up x.pay.example.com", "allow-443-out"],
+    );
+    assert_eq!(trace("other.example.com").code, 1);
+    let [learned, other] = ["deb.example.org", "other.example.com"].map(|name| internet.address(name));
+    assert_eq!([learned, other].map(|address| trace(&address.to_string()).code), [0, 1]);
+    internet.resolver.set("gone.example.com", Record::Error(3));
+    assert_has(&trace("gone.example.com").err, &["h1 cannot look it up: it has no address"]);
+
+    internet.change(&format!("deny any --out --to {learned}"));
+    internet.resolver.set("deb.example.org", Record::Fixed(vec![learned]));
+    assert!(!internet.learns("deb.example.org") && trace("deb.example.org").code == 1, "a Deny wins");
+
+    assert_has(&internet.ctl("status").success(), &["443 allow out to *.pay.example.com,deb.example.org"]);
+    let impact = internet.ctl(&format!("{ALLOW} --remove --impact")).success();
+    assert_has(&impact, &["Rules by name", "- allow 443/tcp to *.pay.example.com,deb.example.org, at h1"]);
+
+    let file = internet.ctl("export").success();
+    assert_has(&file, &["allow 443 --out --from h1 --to '*.pay.example.com,deb.example.org'"]);
+    internet.change(&format!("{ALLOW} --remove"));
+    let _ = internet.ctl_with("sync -f - --yes --wait", &file).success();
+    assert_eq!(internet.ctl("export").success(), file);
+    assert!(internet.learns("api.pay.example.com"));
+}
