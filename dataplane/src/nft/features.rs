@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use crate::nft::command::accepts;
+use crate::nft::netlink::queue_rule;
 
 /// A part of the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +55,10 @@ const FEATURES: [Feature; 7] = [
     },
 ];
 
+/// nft cannot try this one, because it cannot write the rule that replaces it.
+const QUEUE: Feature =
+    Feature { module: "nft_queue", needed_by: Some("outgoing rules by name"), rule: "queue", word: " queue " };
+
 /// Each feature, and whether the kernel has it. Empty if nft cannot check any rule. Nothing is changed.
 pub fn kernel_features(nft: &Path) -> Vec<(Feature, bool)> {
     let works = |features: &[Feature]| {
@@ -69,7 +74,8 @@ pub fn kernel_features(nft: &Path) -> Vec<(Feature, bool)> {
     if !all && !works(&[]) {
         return Vec::new();
     }
-    FEATURES.into_iter().map(|feature| (feature, all || works(&[feature]))).collect()
+    let tried = FEATURES.into_iter().map(|feature| (feature, all || works(&[feature])));
+    tried.chain([(QUEUE, queue_rule::is_supported())]).collect()
 }
 
 /// The error for a transaction as text that needs a missing feature.
