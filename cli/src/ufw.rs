@@ -2,6 +2,7 @@
 
 use appliance_planner::text::{command_line, rule_arguments};
 use appliance_resources::command::RuleSpec;
+use appliance_resources::rule::domain;
 
 const ACTIONS: [&str; 4] = ["allow", "deny", "reject", "limit"];
 const KEYWORDS: [&str; 11] =
@@ -122,7 +123,15 @@ fn describe(action: &str, mut rule: RuleSpec) -> String {
     }
     let mut text = reply(&rule_arguments(if allows { "allow" } else { "deny" }, &rule));
     let is_ssh = ["22", "22/tcp", "ssh", "ssh/tcp", "openssh"].contains(&&*rule.ports[0].to_lowercase());
-    if is_ssh && allows && is_for_clients && !rule.remove && (rule.from.is_some() || rule.on.is_some()) {
+    // `--ssh-from` takes no names.
+    let has_name = rule.from.iter().flatten().any(|client| domain::check(client).is_ok());
+    if is_ssh
+        && !has_name
+        && allows
+        && is_for_clients
+        && !rule.remove
+        && (rule.from.is_some() || rule.on.is_some())
+    {
         let mut words = vec!["protect"];
         for (flag, values) in [("--ssh-from", &rule.from), ("--ssh-on", &rule.on)] {
             words.extend(values.iter().flat_map(|values| [flag, &values[0]]));

@@ -74,11 +74,15 @@ impl Source for StoreSource<'_> {
             _ => self.reader.list(&prefix(kind)),
         };
         let (_, records) = listed.map_err(unreadable)?;
+        let is_selected = |local: &&AnyResource| {
+            local.kind() == kind
+                && selection.matches(None, &local.meta().name, local.to_value().to_string().as_bytes())
+        };
         Ok(records
             .iter()
             .filter(|record| selection.selects(record))
             .filter_map(|record| decode(record).ok())
-            .chain(self.local.iter().filter(|local| local.kind() == kind).cloned())
+            .chain(self.local.iter().filter(is_selected).cloned())
             .collect())
     }
 

@@ -56,10 +56,6 @@ pub(crate) fn render(impact: &Impact) -> String {
         lines.push(format!("{verdict} after the change:"));
         lines.extend(changes.iter().map(|change| format!("  {}", describe(change))));
     }
-    if !rules.by_name.is_empty() {
-        lines.push("Rules by name, which these verdicts omit:".to_owned());
-        lines.extend(rules.by_name.iter().map(|rule| format!("  {rule}")));
-    }
     if !rules.incomplete.is_empty() {
         lines.push(format!(
             "Incomplete: more verdicts can change at {}",

@@ -22,7 +22,7 @@ const ADDRESSES_MAX: usize = 32_768;
 /// Upper limit for the pairs of an address and a name that are kept to explain flows, and to fill new lists.
 const RECENT_MAX: usize = 8_192;
 
-/// Upper limit for the names that are returned for one address.
+/// Upper limit for those names at one address. It keeps each question short, during which held responses wait.
 const NAMES_MAX: usize = 16;
 
 /// A longer time to live counts as this one.
@@ -83,16 +83,9 @@ impl Book {
         let mut known = Vec::new();
         // The names of adopted addresses are not known, but a list with all patterns of another admits its addresses too.
         for narrow in earlier.values().chain(self.lists.values()).filter(|list| list.members.len() > 0) {
-            let mut patterns = narrow.domains.patterns().iter().map(|pattern| self.lists_for(pattern));
-            let first = patterns.next().unwrap_or_default();
-            for id in patterns.fold(&first & &new, |wide, lists| &wide & &lists) {
-                known.extend(
-                    narrow
-                        .members
-                        .iter()
-                        .map(|(address, end)| (id, *address, *end))
-                        .take(ADDRESSES_MAX.saturating_sub(known.len())),
-                );
+            for id in self.wider_lists(&narrow.domains, &new) {
+                let room = ADDRESSES_MAX.saturating_sub(known.len());
+                known.extend(narrow.members.iter().map(|(address, end)| (id, *address, *end)).take(room));
             }
         }
         for ((address, name), seen) in self.recent.iter().filter(|(_, seen)| seen.end > now) {
@@ -122,10 +115,7 @@ impl Book {
         let (name, lists) = (Arc::<str>::from(response.name.as_str()), self.lists_for(&response.name));
         let mut updates = Vec::new();
         for address in response.addresses.iter().copied() {
-            self.recent.insert((address, Arc::clone(&name)), Seen { at: now, end });
-            if self.recent.len() > RECENT_MAX {
-                self.recent.remove_oldest();
-            }
+            self.remember(address, &name, Seen { at: now, end });
             for list in lists.iter().copied() {
                 updates.extend(self.admit(list, address, end));
                 updates.push(Update::Add { list, address });
@@ -203,13 +193,38 @@ impl Book {
 
     /// The names of an address with the times of their responses, the latest first.
     fn seen(&self, address: IpAddr, now: u32) -> Vec<(&Arc<str>, u32)> {
-        let of_address =
-            self.recent.from((address, Arc::from(""))).take_while(|((other, _), _)| *other == address);
-        let mut names: Vec<(&Arc<str>, u32)> =
-            of_address.filter(|(_, seen)| seen.end > now).map(|((_, name), seen)| (name, seen.at)).collect();
+        let current = self.recent_names(address).filter(|(_, seen)| seen.end > now);
+        let mut names: Vec<(&Arc<str>, u32)> = current.map(|(name, seen)| (name, seen.at)).collect();
         names.sort_by_key(|(_, at)| std::cmp::Reverse(*at));
-        names.truncate(NAMES_MAX);
         names
+    }
+
+    fn recent_names(&self, address: IpAddr) -> impl Iterator<Item = (&Arc<str>, &Seen)> {
+        let entries = self.recent.from((address, Arc::from("")));
+        entries.take_while(move |((other, _), _)| *other == address).map(|((_, name), seen)| (name, seen))
+    }
+
+    fn remember(&mut self, address: IpAddr, name: &Arc<str>, seen: Seen) {
+        let others = self.recent_names(address).filter(|(other, _)| *other != name);
+        let others: Vec<(u32, &Arc<str>)> = others.map(|(other, seen)| (seen.at, other)).collect();
+        if others.len() >= NAMES_MAX
+            && let Some((_, oldest)) = others.into_iter().min()
+        {
+            self.recent.remove(&(address, Arc::clone(oldest)));
+        }
+        self.recent.insert((address, Arc::clone(name)), seen);
+        if self.recent.len() > RECENT_MAX {
+            self.recent.remove_oldest();
+        }
+    }
+
+    /// Those of the `candidates` that match all names of a list.
+    fn wider_lists(&self, narrow: &Domains, candidates: &BTreeSet<u64>) -> BTreeSet<u64> {
+        let mut wider = candidates.clone();
+        for pattern in narrow.patterns() {
+            wider = &wider & &self.lists_for(pattern);
+        }
+        wider
     }
 
     fn lists_for(&self, name: &str) -> BTreeSet<u64> {
@@ -310,7 +325,16 @@ mod tests {
         }
         assert_eq!((book.len(), book.recent.len()), (ADDRESSES_MAX, RECENT_MAX));
         assert_eq!(members(&book, &small), [address(0)]);
-        assert_eq!(book.names(address(0), 0), ["pay.example"], "the pattern stands for the forgotten name");
+        assert_eq!(
+            book.names(address(0), 0),
+            ["*.0x.example", "pay.example"],
+            "patterns stand for forgotten names"
+        );
+        for number in 0..2 * NAMES_MAX {
+            learn(&mut book, &format!("n{number}.example"), 7, 0, number as u32);
+        }
+        assert_eq!(book.recent_names(address(7)).count(), NAMES_MAX);
+        assert_eq!(*book.causes(address(7), 100)[0], format!("n{}.example", 2 * NAMES_MAX - 1));
     }
 
     #[test]

@@ -33,6 +33,10 @@ pub async fn addresses_of(name: &str) -> Result<BTreeSet<IpAddr>, String> {
     if !domain::is_name(name) {
         return Err("it is no exact name".to_owned());
     }
+    // Programs would use this entry, from which the host learns nothing.
+    if let Some(address) = resolvers::in_hosts_file(name) {
+        return Err(format!("its /etc/hosts has the address {address}, which no rule by name admits"));
+    }
     let (mut addresses, mut why) = (BTreeSet::new(), "it has no address in DNS".to_owned());
     for (_, result) in both_families(name).await {
         match result {

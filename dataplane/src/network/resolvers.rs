@@ -57,6 +57,15 @@ pub(crate) fn of_programs() -> Vec<SocketAddr> {
     if servers.is_empty() { vec![(Ipv4Addr::LOCALHOST, DNS_PORT).into()] } else { servers }
 }
 
+/// The first address that `/etc/hosts` has for a name.
+pub(crate) fn in_hosts_file(name: &str) -> Option<IpAddr> {
+    text_of(Path::new("/etc/hosts")).lines().find_map(|line| {
+        let mut words = line.split('#').next()?.split_whitespace();
+        let address = words.next()?.parse().ok()?;
+        words.any(|word| word.eq_ignore_ascii_case(name)).then_some(address)
+    })
+}
+
 /// Whether programs ask systemd-resolved without DNS, while that encrypts its own queries. Then the host sees no response at all.
 pub(crate) fn are_hidden() -> bool {
     are_hidden_below(Path::new("/"))

@@ -56,8 +56,12 @@ const FEATURES: [Feature; 7] = [
 ];
 
 /// nft cannot try this one, because it cannot write the rule that replaces it.
-const QUEUE: Feature =
-    Feature { module: "nft_queue", needed_by: Some("outgoing rules by name"), rule: "queue", word: " queue " };
+const QUEUE: Feature = Feature {
+    module: "nft_queue",
+    needed_by: Some("outgoing rules by name"),
+    rule: "queue",
+    word: " queue ",
+};
 
 /// Each feature, and whether the kernel has it. Empty if nft cannot check any rule. Nothing is changed.
 pub fn kernel_features(nft: &Path) -> Vec<(Feature, bool)> {

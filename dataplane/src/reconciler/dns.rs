@@ -4,7 +4,7 @@
 //! name then admit no new address, and the report says why.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +19,7 @@ use crate::dns::follower::{FOLLOWED_MAX, Follower};
 use crate::dns::learner::Learner;
 use crate::dns::rules::Learning;
 use crate::network::resolvers;
+use crate::nft::netlink::dns_packets::HeldPackets;
 use crate::nft::netlink::queue_rule;
 use crate::nft::ruleset::DNS_QUEUE;
 use crate::nft::{Element, Family, Nft, Ruleset};
@@ -34,8 +35,8 @@ const LISTS_MAX: usize = 1_024;
 /// Upper limit for the followed names with a failure in the report, whose size is limited.
 const REPORTED_MAX: usize = 8;
 
-/// How often the learner is started again while it lacks its queue.
-const RESTART_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a learner that has failed is started again, and refused chains are tried again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What the policy needs, with that of a trial.
 #[derive(Default, PartialEq)]
@@ -57,7 +58,8 @@ pub(super) struct Dns {
     pub(super) follower: Follower,
     /// `None` while nothing needs it. The error says why it has not started.
     learner: Option<Result<Learner, String>>,
-    started: Instant,
+    /// When the learner or its chains were last tried.
+    tried: Instant,
     /// The lists that the learner has. `None` before it has got any.
     learned_for: Option<Vec<Arc<Domains>>>,
     /// The exact names that the node has looked up at the present resolvers.
@@ -94,6 +96,10 @@ impl Needs {
     }
 }
 
+fn is_queue_free() -> bool {
+    queue_rule::is_supported() && HeldPackets::open().is_ok()
+}
+
 impl Dns {
     pub(super) fn new(names: Names, table: &str, can_copy: bool) -> Dns {
         Dns {
@@ -103,7 +109,7 @@ impl Dns {
             can_copy,
             needs: Needs::default(),
             learner: None,
-            started: Instant::now(),
+            tried: Instant::now(),
             learned_for: None,
             looked_up: BTreeSet::new(),
             resolvers: BTreeSet::new(),
@@ -179,6 +185,35 @@ impl Dns {
         ruleset
     }
 
+    /// Creates and fills the sets of new lists before a rule uses them. Otherwise the names that stay in an edited rule would be
+    /// closed for a moment.
+    pub(super) async fn before_change<N: Nft>(&mut self, wanted: &Ruleset, enforcer: &mut Enforcer<N>) {
+        let (Some(Ok(learner)), Some(earlier)) = (&self.learner, &self.learned_for) else { return };
+        let lists: BTreeSet<Arc<Domains>> = earlier.iter().chain(self.needs.lists()).cloned().collect();
+        let (mut updates, mut new_sets) = (Learning::default(), BTreeMap::new());
+        for (domains, family) in lists.iter().flat_map(|domains| Family::ALL.map(|family| (domains, family)))
+        {
+            let name = names::learned(domains, family);
+            if !enforcer.has_set(&name) {
+                let Some(set) = wanted.sets.get(&name) else { continue };
+                new_sets.insert(name, set.clone());
+            }
+            updates.sets.push((Arc::clone(domains), family));
+        }
+        let has_earlier_sets = updates.sets.len() > new_sets.len();
+        if new_sets.is_empty() || !has_earlier_sets || self.refusal.is_some() {
+            return;
+        }
+        let mut part = updates.render();
+        part.sets.extend(new_sets);
+        // After a failure, the change itself creates the sets.
+        if enforcer.add(&part).await.is_ok() {
+            let lists = Vec::from_iter(lists);
+            learner.learn_for(&lists).await;
+            self.learned_for = Some(lists);
+        }
+    }
+
     /// After the kernel has the chains: lets the learner fill their sets.
     pub(super) async fn after_change<N: Nft>(&mut self, enforcer: &mut Enforcer<N>) {
         let has_new_sets = enforcer.take_new_learned_sets();
@@ -200,23 +235,27 @@ impl Dns {
         !self.rendered.1.chains.is_empty()
     }
 
-    /// Omits the chains until the names change.
+    /// Omits the chains until the next attempt.
     pub(super) fn on_refused(&mut self, reason: String) {
-        self.refusal = Some(reason);
+        (self.refusal, self.tried) = (Some(reason), Instant::now());
     }
 
-    /// Follows the resolvers, and starts a learner again that lacks something. The caller calls it every second.
+    /// Follows the resolvers, and tries again what has failed. The caller calls it every second.
     pub(super) fn check(&mut self) {
-        let is_sound = match &self.learner {
-            None => return,
-            Some(Ok(learner)) if learner.has_failed() => false,
-            Some(Ok(learner)) => {
-                learner.queue_error.is_none() || self.needs.servers.is_empty() || !queue_rule::is_supported()
+        let Some(learner) = &self.learner else { return };
+        if self.tried.elapsed() >= RETRY_INTERVAL {
+            self.tried = Instant::now();
+            let needs_restart = match learner {
+                Ok(learner) if learner.has_failed() => true,
+                Ok(learner) => {
+                    learner.queue_error.is_some() && !self.needs.servers.is_empty() && is_queue_free()
+                }
+                Err(_) => true,
+            };
+            if needs_restart {
+                self.learner = None;
             }
-            Some(Err(_)) => false,
-        };
-        if !is_sound && self.started.elapsed() >= RESTART_INTERVAL {
-            (self.learner, self.is_changed) = (None, true);
+            self.is_changed |= self.refusal.take().is_some() || needs_restart;
         }
         self.read_resolvers();
     }
@@ -254,7 +293,7 @@ impl Dns {
         } else {
             closed
         };
-        Some(match (&self.refusal, self.learner.as_ref()?) {
+        let problem = match (&self.refusal, self.learner.as_ref()?) {
             (Some(reason), _) => format!("{closed}, because the kernel refuses their chains: {reason}"),
             (None, Err(reason)) => {
                 format!("{closed}, because the node cannot use the loopback interface or netlink: {reason}")
@@ -269,14 +308,16 @@ impl Dns {
                 )
             }
             (None, Ok(Learner { queue_error: Some(error), .. })) => format!(
-                "{late}, because the node cannot read the netfilter queue {DNS_QUEUE}, which another program may have: {error}"
+                "{late}, because the node cannot read the netfilter queue {DNS_QUEUE}, which needs the module nfnetlink_queue and no other reader: {error}"
             ),
-            _ => format!(
+            _ if self.needs.servers.len() > LISTS_MAX => format!(
                 "the host has more than {LISTS_MAX} outgoing rules with different names, so some admit nothing, such as that for {}; \
                  give one rule several names",
-                self.needs.servers.iter().nth(LISTS_MAX)?.patterns().first()?
+                self.needs.servers.last()?.patterns().first()?
             ),
-        })
+            _ => return None,
+        };
+        Some(problem)
     }
 
     fn run_learner(&mut self) {
@@ -287,7 +328,7 @@ impl Dns {
             self.looked_up.clear();
         } else if self.learner.is_none() {
             self.learner = Some(Learner::start(&self.names, &self.table).map_err(|error| error.to_string()));
-            (self.started, self.learned_for) = (Instant::now(), None);
+            (self.tried, self.learned_for) = (Instant::now(), None);
             self.read_resolvers();
             self.is_changed = false;
         }

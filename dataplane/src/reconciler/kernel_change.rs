@@ -62,6 +62,7 @@ impl<N: Nft> ControlLoop<N> {
             // The kernel may still have an earlier trial. The new rules must not run on its timer.
             self.enforcer.enforce(&self.live_trace.beside(stored), mode).await?;
         }
+        self.dns.before_change(&ruleset, &mut self.enforcer).await;
         self.enforcer.enforce(&ruleset, mode).await?;
         self.dns.after_change(&mut self.enforcer).await;
         self.local_rules.start_timers(&ruleset, &mut self.enforcer).await?;

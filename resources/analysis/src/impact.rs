@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use appliance_resources::rule::verdict::Verdict;
-use appliance_resources::rule_text::{RuleText, selector_text};
 use appliance_resources::{Kind, PolicyType, ProtocolName, ResourceKey};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::evaluator::{Area, Budget, ChangedVerdict, Dimension};
+use crate::stand_ins::StandIns;
 use crate::tracer::{Comparison, Tracer};
 
 /// Maximum number of changes in an answer.
@@ -30,9 +30,6 @@ pub struct RuleImpact {
     pub verdicts: Vec<VerdictChange>,
     /// The endpoints that can have more changes than `verdicts` lists.
     pub incomplete: BTreeSet<String>,
-    /// The rules by DNS name that end (-) or begin (+). Their addresses change, so `verdicts` omits them.
-    #[serde(rename = "byName", skip_serializing_if = "Vec::is_empty")]
-    pub by_name: Vec<String>,
 }
 
 /// Connections that get another verdict at some endpoints. An empty list stands for all values, and `!22` for all except 22.
@@ -55,9 +52,9 @@ pub struct VerdictChange {
     pub ports: Vec<String>,
     /// The ports of the client, or ICMP codes.
     pub source_ports: Vec<String>,
-    /// The addresses of the client.
+    /// The addresses of the client, or its DNS names.
     pub from: Vec<String>,
-    /// The addresses of the server.
+    /// The addresses of the server, or its DNS names.
     pub to: Vec<String>,
 }
 
@@ -78,24 +75,37 @@ impl RuleImpact {
         let (mut impact, mut budget) = (RuleImpact::default(), Budget::new(may_continue));
         // For each change: its endpoints, each with the IP version if the change has only one.
         let mut changes: BTreeMap<VerdictChange, BTreeMap<String, Option<u8>>> = BTreeMap::new();
-        for changed in
-            Comparison::new(before, after).changed_verdicts(&mut budget).take_while(|_| may_continue())
-        {
-            let packets = changed.packets();
+        let mut add = |changed: &ChangedVerdict, packets: &Area, change: VerdictChange| {
             if packets.has_only_icmp_answers() {
-                continue;
+                return;
             }
             let interface = changed.interface.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
-            let (change, endpoint) =
-                (VerdictChange::new(&changed, &packets), changed.endpoint.full_name() + &interface);
+            let endpoint = changed.endpoint.full_name() + &interface;
             impact.endpoints.insert(endpoint.clone());
             if changes.len() == CHANGES_MAX && !changes.contains_key(&change) {
                 impact.incomplete.insert(endpoint);
-                continue;
+                return;
             }
             let version = Some(if packets.is_ipv4 { 4 } else { 6 });
             let known = changes.entry(change).or_default().entry(endpoint).or_insert(version);
             *known = known.filter(|_| *known == version);
+        };
+        for changed in
+            Comparison::new(before, after).changed_verdicts(&mut budget).take_while(|_| may_continue())
+        {
+            let packets = changed.packets();
+            add(&changed, &packets, VerdictChange::new(&changed, &packets));
+        }
+        if let Some(names) = StandIns::of(before, after) {
+            let (before, after) = (names.replace_in(before), names.replace_in(after));
+            for changed in
+                Comparison::new(&before, &after).changed_verdicts(&mut budget).take_while(|_| may_continue())
+            {
+                let packets = changed.packets();
+                if let Some(change) = VerdictChange::by_name(&changed, &packets, &names) {
+                    add(&changed, &packets, change);
+                }
+            }
         }
         for (change, versions) in changes {
             for ip_version in versions.values().copied().collect::<BTreeSet<_>>() {
@@ -106,24 +116,8 @@ impl RuleImpact {
         }
         impact.verdicts.sort_by_key(|change| change.verdict == Verdict::Allow);
         impact.incomplete.extend(budget.incomplete.iter().map(ResourceKey::full_name));
-        let (old, new) = (rules_by_name(before), rules_by_name(after));
-        let ended = old.difference(&new).map(|rule| format!("- {rule}"));
-        impact.by_name =
-            ended.chain(new.difference(&old).map(|rule| format!("+ {rule}"))).take(CHANGES_MAX).collect();
         may_continue().then_some(impact)
     }
-}
-
-/// Each with the hosts that its policy selects.
-fn rules_by_name(tracer: &Tracer) -> BTreeSet<String> {
-    let mut rules = BTreeSet::new();
-    for spec in tracer.of_kind(Kind::GlobalNetworkPolicy).filter_map(|policy| policy.policy()) {
-        let hosts =
-            if spec.selector.is_empty() { "all endpoints".to_owned() } else { selector_text(&spec.selector) };
-        let by_name = spec.ingress.iter().chain(&spec.egress).filter(|rule| rule.has_domains());
-        rules.extend(by_name.map(|rule| format!("{}, at {hosts}", RuleText::of(rule))));
-    }
-    rules
 }
 
 impl VerdictChange {
@@ -146,6 +140,26 @@ impl VerdictChange {
             from: texts(area, Dimension::Source, addresses),
             to: texts(area, Dimension::Destination, addresses),
         }
+    }
+
+    /// The same with the DNS names of the other end. `None` if the change does not depend on them.
+    fn by_name(changed: &ChangedVerdict, area: &Area, stand_ins: &StandIns) -> Option<VerdictChange> {
+        let is_incoming = changed.direction == PolicyType::Ingress;
+        let mut names =
+            stand_ins.names_in(area, if is_incoming { Dimension::Source } else { Dimension::Destination });
+        if names.is_empty() {
+            return None;
+        }
+        if names.len() > RANGES_MAX {
+            let omitted = names.drain(RANGES_MAX..).count();
+            names.push(format!("{omitted} more"));
+        }
+        let change = VerdictChange::new(changed, area);
+        Some(if is_incoming {
+            VerdictChange { from: names, ..change }
+        } else {
+            VerdictChange { to: names, ..change }
+        })
     }
 }
 

@@ -16,5 +16,6 @@ pub mod exposure;
 pub mod impact;
 pub mod narrowed_ssh;
 pub mod policy_tests;
+mod stand_ins;
 pub mod tracer;
 pub mod traffic;

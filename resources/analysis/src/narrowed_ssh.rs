@@ -7,6 +7,7 @@ use appliance_resources::rule::verdict::Verdict;
 use appliance_resources::{AnyResource, PolicyType, ResourceKey};
 
 use crate::evaluator::{Area, Budget, Dimension};
+use crate::stand_ins::StandIns;
 use crate::tracer::{Comparison, Tracer};
 
 /// The SSH server of a host.
@@ -25,6 +26,9 @@ pub fn hosts(
     servers: &BTreeMap<String, SshServer>,
     may_continue: &dyn Fn() -> bool,
 ) -> BTreeSet<String> {
+    let replaced =
+        StandIns::of(before, after).map(|names| (names.replace_in(before), names.replace_in(after)));
+    let (before, after) = replaced.as_ref().map_or((before, after), |(before, after)| (before, after));
     let server_at = |endpoint: &ResourceKey| {
         let stored = after.objects().get(endpoint).or_else(|| before.objects().get(endpoint));
         let AnyResource::HostEndpoint(endpoint) = stored? else { return None };

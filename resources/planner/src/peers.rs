@@ -324,7 +324,14 @@ fn has_domain_with_more(text: &str) -> bool {
 
 /// The refusal of a name that is neither a host nor a list.
 pub(crate) fn unknown_name(name: &str) -> String {
-    format!("{name:?} is no host of this cluster and no list; `appliance ctl status --all` lists the hosts")
+    let hint = if domain::check(name).is_ok() {
+        ". A name in DNS needs `allow --out --to` or `allow --from`"
+    } else {
+        ""
+    };
+    format!(
+        "{name:?} is no host of this cluster and no list; `appliance ctl status --all` lists the hosts{hint}"
+    )
 }
 
 /// The refusal of a rule with a list that is a block.

@@ -162,7 +162,12 @@ impl AnyResource {
         self.rules_for(PolicyType::Ingress).iter().chain(self.rules_for(PolicyType::Egress))
     }
 
-    /// Those for one direction.
+    /// The DNS names and patterns in these rules, as they are written.
+    pub fn domains(&self) -> impl Iterator<Item = &String> {
+        self.rules().flat_map(|rule| rule.source.domains.iter().chain(&rule.destination.domains))
+    }
+
+    /// The rules for one direction.
     pub fn rules_for(&self, direction: PolicyType) -> &[crate::Rule] {
         let lists = match self {
             AnyResource::Profile(profile) => Some([&profile.spec.ingress, &profile.spec.egress]),

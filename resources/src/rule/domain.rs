@@ -41,12 +41,18 @@ pub fn check(text: &str) -> Result<(), String> {
         "is an address, not a name"
     } else if name.contains([':', '/']) {
         "must be only the name, without a scheme, a port or a path"
+    } else if name.starts_with('.') {
+        "begins with a dot; for all names in a domain, write a star before it, as in *.example.org"
     } else if name.len() > NAME_MAX || !name.split('.').all(is_label) {
         "must be labels of 1 to 63 letters, digits, - and _, with dots between them and 253 characters at most"
     } else if !pattern.contains('.') {
         "must be a complete name, as in deb.example.org; the search domains of a host do not apply"
-    } else if name.rsplit('.').next().is_some_and(|last| last.bytes().all(|byte| byte.is_ascii_digit())) {
-        "ends with a number, which no name does"
+    } else if name
+        .rsplit('.')
+        .next()
+        .is_some_and(|last| last.starts_with(|first: char| first.is_ascii_digit()))
+    {
+        "has a last label that begins with a digit, which no name has"
     } else {
         return Ok(());
     };

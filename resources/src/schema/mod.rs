@@ -174,10 +174,17 @@ pub(crate) fn check(object: &mut Map<String, Value>, fields: Fields, spelling: S
     checker.findings
 }
 
+/// A template makes such a field of an empty variable. If it counted as omitted, its rule would be for all addresses.
+fn lacks_names(name: &str, value: &Value) -> bool {
+    name == "domains" && (value.is_null() || value.as_array().is_some_and(Vec::is_empty))
+}
+
 /// Whether the [`Checker`] would find and change nothing. This is true for most objects, and needs no paths and no copies.
 fn is_correct_object(object: &Map<String, Value>, fields: Fields) -> bool {
     let is_correct_field = |(name, value): (&String, &Value)| {
-        !value.is_null() && fields.shape(name).is_some_and(|shape| is_correct(value, shape))
+        !value.is_null()
+            && !lacks_names(name, value)
+            && fields.shape(name).is_some_and(|shape| is_correct(value, shape))
     };
     object.iter().all(is_correct_field)
         && fields.known().all(|field| !field.is_required || object.contains_key(field.name))
@@ -208,6 +215,11 @@ impl Checker {
             if object.contains_key(name) {
                 let reason = format!("given twice, also as {given:?}");
                 self.findings.errors.add(&at, None, ValueError::new(Cause::Duplicate, reason));
+                continue;
+            }
+            if lacks_names(name, &value) {
+                let reason = "has no name; add one, or remove the field if the rule is for all addresses";
+                self.findings.errors.add(&at, None, ValueError::new(Cause::Required, reason));
                 continue;
             }
             // Kubernetes clients send null for empty fields.

@@ -58,6 +58,19 @@ impl UnknownFields {
         self.0.iter().map(UnknownField::path).filter(|path| path.starts_with("spec.")).collect()
     }
 
+    /// The path of a field in a rule that is meant to have DNS names, such as `destination.domain`, `toFQDNs` or `to: {domains: …}`,
+    /// and that `stored` does not have.
+    pub fn misplaced_names(&self, stored: &UnknownFields) -> Option<String> {
+        let is_misplaced = |field: &&UnknownField| {
+            let members = field.value.as_object().into_iter().flat_map(|object| object.keys());
+            let mut words = members.chain([&field.name]).map(|word| word.to_ascii_lowercase());
+            (field.parent.starts_with("spec.egress[") || field.parent.starts_with("spec.ingress["))
+                && words.any(|word| word.contains("domain") || word.contains("fqdn"))
+                && !stored.0.iter().any(|stored| stored.is_same(field))
+        };
+        self.0.iter().find(is_misplaced).map(UnknownField::path)
+    }
+
     /// Removes the fields that `stored` does not have with the same value, and returns their paths. The
     /// client has probably misspelled a known field.
     pub fn retain_stored(&mut self, stored: &UnknownFields) -> Vec<String> {

@@ -47,6 +47,10 @@ fn access_follows_the_name_and_ends_with_it() {
         "{status}"
     );
 
+    let file = internet.ctl("export").success();
+    let mistyped = internet.ctl_with("sync -f - --yes", &file.replace(HOME, "hmoe.example.net"));
+    assert_has(&mistyped.failure(), &["this narrows SSH"]);
+
     let mut session = packets::open(&old.namespace, internet.h1.ipv4.into(), 22).expect("a connection");
     let removal =
         internet.node.ctl_in_session(&session, &["allow", "22/tcp", "--from", HOME, "--remove", "--dry-run"]);

@@ -2,6 +2,9 @@
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
 
 use appliance_tests::dns::{Internet, ask};
 use appliance_tests::eventually::{eventually, eventually_true};
@@ -10,6 +13,7 @@ use appliance_tests::process::KillOnDrop;
 use appliance_tests::trials::trial_name;
 use appliance_tests::{ctl, prerequisites, units};
 use rustix::process::Signal;
+use serde_json::json;
 
 use super::{ALLOW, wait_finding, with_names};
 
@@ -89,6 +93,37 @@ fn addresses_survive_a_repair_a_trial_a_disarm_and_a_change_of_the_names() {
     assert!(internet.may_send(earlier) && internet.may_send(kept));
     internet.change(&format!("rollback {before} --now"));
     assert!(!internet.may_send(earlier) && internet.may_send(kept));
+}
+
+#[test]
+fn name_stays_open_while_the_other_names_of_its_rule_change() {
+    let internet = Internet::closed();
+    let apply = |other: usize| {
+        let policy = json!({
+            "apiVersion": "projectcalico.org/v3", "kind": "GlobalNetworkPolicy", "metadata": {"name": "p"},
+            "spec": {"egress": [{"action": "Allow", "destination": {"domains": [NAME, format!("*.n{other}.example")]}}]},
+        });
+        internet.ctl_with("apply --wait -f -", &policy.to_string())
+    };
+    let _ = apply(0).success();
+    let (kept, is_done) = (internet.address(NAME), AtomicBool::new(false));
+    let send = || {
+        let mut refused = 0;
+        while !is_done.load(Ordering::Relaxed) {
+            refused += usize::from(!Internet::sends(kept));
+            thread::sleep(Duration::from_millis(1));
+        }
+        refused
+    };
+    let namespace = &internet.h1.namespace;
+    let (codes, refused) = thread::scope(|scope| {
+        let sender = scope.spawn(|| namespace.inside(send));
+        let codes = [1, 2, 3].map(|other| apply(other).code);
+        is_done.store(true, Ordering::Relaxed);
+        (codes, sender.join().unwrap())
+    });
+    assert_eq!((codes, refused), ([0; 3], 0));
+    assert_eq!(internet.node.report()["drift"]["repairs"].as_u64().unwrap_or(0), 0);
 }
 
 #[test]

@@ -70,6 +70,10 @@ fn only_the_answer_to_the_question_teaches() {
     internet.files.write("etc/hosts", &format!("{in_hosts} file.pay.example.com\n"));
     assert_eq!(internet.lookup("file.pay.example.com"), [in_hosts]);
     assert!(!internet.may_send(in_hosts));
+    assert_has(
+        &internet.ctl("trace --from h1 --to file.pay.example.com:443").err,
+        &["/etc/hosts has the address 198.19.0.7"],
+    );
 }
 
 #[test]
@@ -119,12 +123,23 @@ fn trace_status_impact_and_the_rules_file_know_the_names() {
 
     assert_has(&internet.ctl("status").success(), &["443 allow out to *.pay.example.com,deb.example.org"]);
     let impact = internet.ctl(&format!("{ALLOW} --remove --impact")).success();
-    assert_has(&impact, &["Rules by name", "- allow 443/tcp to *.pay.example.com,deb.example.org, at h1"]);
+    assert_has(
+        &impact,
+        &[
+            "Denied after the change: protected-h1 egress: tcp,udp port 443 to *.pay.example.com,deb.example.org",
+        ],
+    );
+    let impact = internet.ctl("deny 443/tcp --out --impact").success();
+    assert_has(&impact, &["protected-h1 egress: tcp port 443 to *.pay.example.com,deb.example.org"]);
 
     let file = internet.ctl("export").success();
     assert_has(&file, &["allow 443 --out --from h1 --to '*.pay.example.com,deb.example.org'"]);
+    assert!(!file.contains("no host and no list"), "{file}");
     internet.change(&format!("{ALLOW} --remove"));
-    let _ = internet.ctl_with("sync -f - --yes --wait", &file).success();
+    assert_has(
+        &internet.ctl_with("sync -f - --yes --wait", &file).err,
+        &["taken from DNS: *.pay.example.com, deb.example.org"],
+    );
     assert_eq!(internet.ctl("export").success(), file);
     assert!(internet.learns("api.pay.example.com"));
 }

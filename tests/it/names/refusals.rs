@@ -17,6 +17,8 @@ fn commands_refuse_names_that_cannot_work_and_prefer_lists() {
         ("allow 443 --out --from deb.example.org", "no host of this cluster"),
         ("allow 443 --out --to www.*.org", "only as its first label"),
         ("allow 443 --out --to https://deb.example.org/", "without a scheme"),
+        ("allow 443 --out --to .example.org", "*.example.org"),
+        ("allow 443 --from 192.168.1.1O --no-lookup", "192.168.1.1"),
         ("allow 443 --from typo.example.org", "has no address in DNS"),
         ("allow 443 --out --to deb.example.org,typo.example.org", "--no-lookup"),
     ] {
@@ -36,8 +38,29 @@ fn commands_refuse_names_that_cannot_work_and_prefer_lists() {
 
     let _ = internet.ctl_with("allow 80 --list cdn.example.org -f -", "198.19.0.1\n").success();
     let output = internet.change("allow 443 --out --to cdn.example.org,deb.example.org");
-    assert_has(&output, &["From DNS: deb.example.org.", "cdn.example.org is a list"]);
+    assert_has(&output, &["From DNS: deb.example.org,", "cdn.example.org is a list"]);
     assert!(internet.may_send("198.19.0.1".parse().unwrap()) && !internet.learns("cdn.example.org"));
+}
+
+#[test]
+fn list_takes_over_the_name_of_a_rule_at_the_next_sync() {
+    let internet = Internet::closed();
+    internet.change("allow 443 --out --to cdn.example.org");
+    let _ = internet.ctl_with("allow 80 --list cdn.example.org -f -", "198.19.0.1\n").success();
+    assert!(internet.learns("cdn.example.org"));
+    let file = internet.ctl("export").success();
+    let check = internet.ctl_with("sync -f - --check", &file);
+    assert!(check.code == 1 && check.out.contains("cdn.example.org is a host or a list now"), "{check:?}");
+    let _ = internet.ctl_with("sync -f - --yes --wait", &file).success();
+    assert!(internet.may_send("198.19.0.1".parse().unwrap()) && !internet.learns("cdn.example.org"));
+    assert_eq!(internet.ctl_with("sync -f - --check", &file).code, 0);
+
+    internet.change("protect --yes --now --outgoing open");
+    let warnings = internet.ctl("allow 443 --out --to *.com --dry-run").err;
+    assert_has(
+        &warnings,
+        &["h1 can connect to all other servers too", "*.com admits the servers of everybody"],
+    );
 }
 
 #[test]
@@ -76,6 +99,8 @@ fn api_stores_names_or_refuses_them() {
             "all addresses",
         ),
         (global, json!({"egress": [{"action": "Allow", "domains": ["a.example"]}]}), "all addresses"),
+        (global, json!({"egress": [{"action": "Allow", "to": names}]}), "all addresses"),
+        (global, json!({"egress": [{"action": "Allow", "destination": {"domains": []}}]}), "has no name"),
         ("namespaces/default/networkpolicies", json!({"egress": allow}), "workloads"),
         ("profiles", json!({"egress": allow}), "workloads"),
     ] {

@@ -7,6 +7,7 @@ use appliance_tests::ctl;
 use appliance_tests::dns::Internet;
 use appliance_tests::eventually::{eventually, eventually_true};
 use appliance_tests::process::KillOnDrop;
+use serde_json::json;
 
 use crate::firewall::assert_has;
 
@@ -54,6 +55,20 @@ fn suggested_rules_keep_apt_and_curl_working_while_the_addresses_rotate() {
     let commands = internet.ctl("suggest --commands").success();
     let lines: Vec<&str> = commands.lines().filter(|line| !line.starts_with('#')).collect();
     assert_eq!(lines, ["allow 8080/tcp --out --from h1 --to api.example.com,deb.example.org"], "{commands}");
+
+    // An older ctl would drop the names from these rules.
+    let body = json!({"spec": {"selector": "all()", "seconds": 3600}});
+    let older = internet
+        .node
+        .api()
+        .ask("POST", "/apis/appliance/v1/suggestions", Some(&body))
+        .expect("a response")
+        .body;
+    assert_eq!(
+        (&older["status"]["egress"], &older["status"]["needsReview"]),
+        (&json!([]), &json!(true)),
+        "{older}"
+    );
 
     // The names are saved with the other records.
     internet.node.stop();

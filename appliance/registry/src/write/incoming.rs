@@ -60,13 +60,13 @@ impl Incoming {
     pub fn accept(mut self, stored: Option<&AnyResource>) -> Result<(AnyResource, Vec<String>), ApiError> {
         let none = UnknownFields::default();
         let stored_fields = stored.map_or(&none, |stored| &stored.meta().unknown_fields);
-        let removed = self.resource.meta_mut().unknown_fields.retain_stored(stored_fields);
-        if let Some(field) = removed.iter().find(|field| is_misplaced_name(field)) {
+        if let Some(field) = self.resource.meta().unknown_fields.misplaced_names(stored_fields) {
             let why = format!(
                 "unknown field {field:?}: without it, the rule would match all addresses; write destination.domains"
             );
             return Err(malformed(self.resource.kind(), &why));
         }
+        let removed = self.resource.meta_mut().unknown_fields.retain_stored(stored_fields);
         let mut warnings = self.duplicates;
         warnings.extend(removed.iter().take(UNKNOWN_MAX).map(|field| format!("unknown field {field:?}")));
         match self.validation {
@@ -79,13 +79,6 @@ impl Incoming {
         }
         Ok((self.resource, warnings))
     }
-}
-
-/// Whether an unknown field of a rule is meant to have DNS names, such as `destination.domain` or `toFQDNs`.
-fn is_misplaced_name(path: &str) -> bool {
-    let path = path.to_ascii_lowercase();
-    (path.starts_with("spec.egress[") || path.starts_with("spec.ingress["))
-        && (path.contains("domain") || path.contains("fqdn"))
 }
 
 /// Sets a field that the URL implies, or refuses a different value.

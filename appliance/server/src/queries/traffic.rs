@@ -19,6 +19,7 @@ use time::OffsetDateTime;
 use crate::api::{Answer, Api};
 use crate::call::Call;
 use crate::queries;
+use crate::request::options::takes_names;
 
 /// Upper limit for the flows in a response.
 const FLOWS_MAX: usize = 2_000;
@@ -158,7 +159,11 @@ pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
         unknown,
         ..Suggestion::new(&Names::new(&stored.tracer), &observations, outgoing)
     });
-    queries::created("Suggestion", &json!({}), &suggestion.await?)
+    let mut suggestion = suggestion.await?;
+    if !takes_names(call.query) {
+        suggestion.omit_names();
+    }
+    queries::created("Suggestion", &json!({}), &suggestion)
 }
 
 pub(super) fn members(api: &Api) -> Result<BTreeSet<String>, ApiError> {

@@ -210,6 +210,11 @@ pub(crate) fn list_options(kind: Kind, query: &str) -> Result<ListOptions, ApiEr
     })
 }
 
+/// Whether a client that asks for a suggestion knows the field `domains`.
+pub(crate) fn takes_names(query: &str) -> bool {
+    Query(query).flag("names").unwrap_or(false)
+}
+
 pub(crate) fn watch_options(kind: Kind, query: &str) -> Result<WatchOptions, ApiError> {
     let query = Query(query);
     let version = query.version()?;

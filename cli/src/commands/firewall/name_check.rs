@@ -33,8 +33,7 @@ pub(super) async fn run(mut command: Command) -> Result<(), CommandError> {
         .iter()
         .filter_map(|object| AnyResource::from_value(object.clone(), Unknown::Keep).ok())
     {
-        let all = object.rules().flat_map(|rule| rule.source.domains.iter().chain(&rule.destination.domains));
-        names.extend(all.filter(|name| !domain::is_wildcard(name)).cloned());
+        names.extend(object.domains().filter(|name| !domain::is_wildcard(name)).cloned());
     }
     for name in names {
         look_up(name).await?;

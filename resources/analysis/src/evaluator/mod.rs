@@ -61,6 +61,7 @@ pub(crate) use self::{
     distinctions::{Distinctions, DistinctionsId},
     objects::{AllLabels, Objects},
     open_ports::OpenPorts,
+    rule::implied_family,
     trace::Steps,
 };
 pub use self::{

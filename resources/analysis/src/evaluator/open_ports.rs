@@ -109,6 +109,13 @@ impl Evaluator {
         Vec::from_iter(names.cloned().collect::<BTreeSet<String>>())
     }
 
+    /// The DNS names and patterns of the servers that rules admit.
+    pub(crate) fn server_names(&self) -> Vec<String> {
+        let policies = self.endpoints.values().flat_map(|endpoint| endpoint.rules(Stage::Output));
+        let names = policies.flat_map(|policy| &policy.egress).flat_map(Rule::server_names);
+        Vec::from_iter(names.cloned().collect::<BTreeSet<String>>())
+    }
+
     pub(crate) fn has_cluster_access(&self) -> bool {
         self.cluster_access.is_some()
     }

@@ -320,6 +320,11 @@ impl Rule {
         &self.source.domains
     }
 
+    /// The DNS names and patterns of the servers.
+    pub(super) fn server_names(&self) -> &[String] {
+        &self.destination.domains
+    }
+
     pub(super) fn owners_of_named_ports(&self) -> impl Iterator<Item = IpAddr> {
         let ports = [&self.source, &self.destination]
             .into_iter()
@@ -527,7 +532,7 @@ impl Ports {
 }
 
 /// Whether the protocol or the ranges of a rule are for IPv4 or for IPv6 only. All ranges of a valid rule have the same version.
-fn implied_family(rule: &appliance_resources::Rule) -> Option<bool> {
+pub(crate) fn implied_family(rule: &appliance_resources::Rule) -> Option<bool> {
     match rule.protocol {
         Some(Protocol::Name(ProtocolName::Icmp)) => return Some(true),
         Some(Protocol::Name(ProtocolName::IcmpV6)) => return Some(false),

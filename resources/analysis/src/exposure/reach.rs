@@ -126,11 +126,15 @@ impl Reach<'_> {
         }
         let is_bound = !listener.address.is_unspecified() && !listener.address.is_multicast();
         let source = SocketAddr::new(if is_bound { listener.address } else { side.own }, listener.port);
-        let mut outcome = Outcome::default();
+        let (mut outcome, names) = (Outcome::default(), self.probe.evaluator.server_names());
         for destination in destinations {
             let path = Path::Out { to: side.interface.to_owned() };
-            let packet =
+            let mut packet =
                 Packet::new(path, listener.protocol, source, SocketAddr::new(destination, listener.port));
+            // A peer can have any of the names in the rules, but a group has none.
+            if !destination.is_multicast() {
+                packet.names.destination.clone_from(&names);
+            }
             if !self.probe.may_send() || self.probe.evaluator.passes(packet) {
                 outcome.some_pass = true;
                 break;

@@ -220,6 +220,16 @@ impl Suggestion {
         suggestion
     }
 
+    /// For a client that would drop the field `domains`, and so store a rule for all destinations.
+    pub fn omit_names(&mut self) {
+        let Some(rules) = &mut self.egress else { return };
+        let names = rules.iter().flat_map(|suggested| suggested.rule.destination.domains.iter().cloned());
+        let names = Vec::from_iter(names.collect::<BTreeSet<String>>());
+        rules.retain(|suggested| !suggested.rule.has_domains());
+        self.needs_review |= !names.is_empty();
+        self.note("this client is too old for rules by name; upgrade it, or there is no rule for", names);
+    }
+
     fn note_uncovered(&mut self, names: &Names<'_>, hosts: &BTreeMap<String, Observation>) {
         let mut commands = BTreeSet::new();
         for (host, observation) in hosts {

@@ -111,11 +111,9 @@ impl RuleId {
     /// The ends with the meanings that their names have in a stored policy.
     pub(crate) fn ends_in(&self, policy: &AnyResource) -> Result<Ends, PlanError> {
         self.ends(&|name| {
-            let mut domains =
-                policy.rules().flat_map(|rule| rule.source.domains.iter().chain(&rule.destination.domains));
             Ok(if uses_list(policy, list_name(name)) {
                 Meaning::List
-            } else if domains.any(|domain| domain == name) {
+            } else if policy.domains().any(|domain| domain == name) {
                 Meaning::Domain
             } else {
                 Meaning::Host

@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use appliance_resources::command::WarningReason;
 use appliance_resources::expiry::Time;
 use appliance_resources::protection::{COMMAND, COMMENT, DENY_TIER, FORWARD_TIER, LOCAL_TIER};
+use appliance_resources::rule::domain;
 use appliance_resources::{
     Action, AnyResource, GlobalNetworkPolicy, Kind, ObjectMeta, PolicyType, ResourceKey, Tier, TierAction,
     TierSpec,
@@ -149,24 +150,24 @@ impl Rules {
         Ok(ends)
     }
 
-    /// Says what each name with a dot stands for, because hosts and lists win over DNS.
+    /// Says which names are from DNS, because hosts and lists win.
     fn explain_names(&self, ends: &Ends, plan: &mut Plan) {
         let Resolved { domains, hosts, .. } = &ends.other;
-        if domains.is_empty() {
-            return;
+        if !domains.is_empty() {
+            let effect = match self.common.direction {
+                PolicyType::Egress => "with all other sites on the same addresses",
+                PolicyType::Ingress => "at the addresses that each host looks up",
+            };
+            plan.say(format!("From DNS: {}, {effect}", first_names(domains, NAMED_MAX)));
         }
-        let effect = match self.common.direction {
-            PolicyType::Egress => "A name admits its addresses, with all other sites on them",
-            PolicyType::Ingress => "Each host follows the addresses",
-        };
-        plan.say(format!("From DNS: {}. {effect}.", first_names(domains, NAMED_MAX)));
         for name in
-            self.common.other.names.iter().filter(|name| name.contains('.') && !domains.contains(name))
+            self.common.other.names.iter().filter(|name| domain::is_name(name) && !domains.contains(name))
         {
-            plan.say(format!(
-                "Not from DNS: {name} is a {} of the cluster.",
-                if hosts.contains(name) { "host" } else { "list" }
-            ));
+            if !hosts.contains(name) {
+                plan.say(format!("Not from DNS: {name} is a list of the cluster"));
+            } else if !domains.is_empty() {
+                plan.say(format!("Not from DNS: {name} is a host of the cluster"));
+            }
         }
     }
 
@@ -287,13 +288,21 @@ fn add(
     if let Some(stored) = &stored
         && stored.policy() != Some(&id.spec(ends, &periods)?)
     {
+        let cause = if RuleId::of_unedited(stored).is_some() {
+            "was written when a name in it had another meaning, as a host, a list or a name in DNS"
+        } else {
+            "was edited"
+        };
         if wanted.end.is_some() && periods.is_permanent() {
-            return Err(format!("{key} was edited, and a rule with --for would replace it for good; edit it again, or omit --for").into());
+            return Err(format!(
+                "{key} {cause}, and a rule with --for would replace it for good; edit it again, or omit --for"
+            )
+            .into());
         }
         plan.warn(
             WarningReason::Replaced,
             format!(
-                "{key} was edited, and this command replaces it; `appliance ctl history` has the old version"
+                "{key} {cause}, and this command replaces it; `appliance ctl history` has the old version"
             ),
         );
     }

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::block::BLOCK;
 use appliance_resources::command::WarningReason;
+use appliance_resources::protection::OUTGOING;
 use appliance_resources::protection::Scope;
+use appliance_resources::rule::domain;
 use appliance_resources::{
     Action, AnyResource, Kind, PolicySpec, PolicyType, Rule, Selector, TierAction, TierSpec,
 };
@@ -85,12 +87,34 @@ impl<'a> Check<'a> {
             for host in &self.hosts {
                 self.ids.iter().for_each(|id| ssh::check_opening(id, host, has_limit, plan));
             }
+        } else {
+            self.outgoing_names(plan);
         }
         self.ids.iter().for_each(|id| protocols::explain(id, plan));
         if has_limit {
             fleet::warn_of_gaps(&self.hosts, plan);
         }
         self.other_options(option, plan)
+    }
+
+    /// A rule by name is usually meant to limit the host to that name.
+    fn outgoing_names(&self, plan: &mut Plan) {
+        let names = &self.ends.other.domains;
+        let stays_open = |host: &&&Host| {
+            host.endpoint.is_protected() && host.labels().get(OUTGOING).is_none_or(|value| value != "closed")
+        };
+        let open = first_names(self.hosts.iter().filter(stays_open).map(|host| &host.name), NAMED_MAX);
+        if !names.is_empty() && !open.is_empty() {
+            let message =
+                format!("{open} can connect to all other servers too, until `protect --outgoing closed`");
+            plan.warn(WarningReason::OpensMore, message);
+        }
+        for pattern in names.iter().filter(|name| domain::is_wildcard(name) && name.split('.').count() == 2) {
+            plan.warn(
+                WarningReason::OpensMore,
+                format!("{pattern} admits the servers of everybody who has such a name"),
+            );
+        }
     }
 
     /// Where an earlier rule with the same action decides, its option applies. A limit drops connections, so it also matters to a

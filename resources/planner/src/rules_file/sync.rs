@@ -41,7 +41,7 @@ struct Planner<'a> {
     now: Time,
     is_trial: bool,
     plan: Plan,
-    /// The lists whose content changes, for the difference.
+    /// The lists whose content changes, and the rules whose names change their meaning, for the difference.
     new_contents: Vec<String>,
 }
 
@@ -168,8 +168,15 @@ impl<'a> Planner<'a> {
                             format!("line {} has the same rule with another option or comment", first.line);
                         return Err(at_line(*line, &why).into());
                     }
+                    Some(_) => {}
                     None if self.stored_rule(&key) != Some(wanted) => new.push(id),
-                    _ => {}
+                    None => {
+                        if let Some(name) = self.name_that_has_left_dns(&key) {
+                            self.new_contents
+                                .push(format!("{}: {name} is a host or a list now", id.command()));
+                            new.push(id);
+                        }
+                    }
                 }
             }
             if new.is_empty() {
@@ -185,6 +192,15 @@ impl<'a> Planner<'a> {
             }
             changed.push((rules, ends));
         }
+        // Nothing is looked up here, so a mistyped host would otherwise pass without a sign.
+        let from_dns: BTreeSet<&String> = changed.iter().flat_map(|(_, ends)| &ends.other.domains).collect();
+        if !from_dns.is_empty() {
+            let names = first_names(from_dns, NAMED_MAX);
+            self.plan.warn(
+                WarningReason::Other,
+                format!("these names are no hosts and no lists, and are taken from DNS: {names}"),
+            );
+        }
         for (_, rule) in self.state.rules.iter().filter(|(name, _)| !named.contains_key(**name)) {
             self.remove_rule(rule)?;
         }
@@ -195,6 +211,12 @@ impl<'a> Planner<'a> {
         let rule = self.state.rules.get(key.name.as_str())?;
         let comment = rule.policy.meta().annotations.get(COMMENT).map_or("", String::as_str);
         Some(Wanted { option: rule.option, comment })
+    }
+
+    /// A name that the stored rule takes from DNS, although a host or a list has it now.
+    fn name_that_has_left_dns(&self, key: &ResourceKey) -> Option<&'a String> {
+        let mut names = self.state.rules.get(key.name.as_str())?.policy.domains();
+        names.find(|name| matches!(self.meaning(name), Ok(Meaning::Host | Meaning::List)))
     }
 
     fn meaning(&self, name: &str) -> Result<Meaning, PlanError> {

@@ -49,7 +49,7 @@ fn shown(value: usize, unit: Unit) -> String {
         units.iter().find(|(size, _)| value.is_multiple_of(*size)).expect("the last unit fits");
     let digits = (value / size).to_string();
     let groups: Vec<_> = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy).collect();
-    groups.join(",") + name
+    if (value / size, *name) == (1, " days") { "1 day".to_owned() } else { groups.join(",") + name }
 }
 
 #[test]

@@ -7,9 +7,10 @@ import { portText } from './protocols.js';
 /** @typedef {{interface: string, partly?: boolean}} Opening */
 /** @typedef {{protocol: number, port: number, process?: string, publishedAs?: number, forwardedAt?: string, redirectedTo?: number, isOpen: boolean, isOpenByGap?: boolean, audience?: string, openOn?: Opening[], cannotSend?: boolean}} Service */
 /** @typedef {{ipVersions: number[], isClosed: boolean, guestBridges: string[], paths?: {from: string, to: string, isOpen: boolean, partly?: boolean}[]}} Forwarding */
-/** @typedef {{answered: boolean, services: Service[], protocols?: Service[], forwarding?: Forwarding, clusterPorts: number[]}} Ports */
+/** @typedef {{answered: boolean, services: Service[], protocols?: Service[], forwarding?: Forwarding, clusterPorts: number[], followedNames?: Record<string, string[]>}} Ports */
 
 const TITLE = 'Listening';
+const FOLLOWED = 'Clients by name';
 
 /** @param {Ports} ports */
 export function portsSheet({ services, protocols = [], forwarding, clusterPorts }) {
@@ -21,6 +22,12 @@ export function portsSheet({ services, protocols = [], forwarding, clusterPorts 
     ),
   );
   return sheet(TITLE, forwarding && h('span.dim', forwardingText(forwarding)), table('.dense', TITLE, ['Port', 'Used by', 'State'], rows));
+}
+
+/** @param {Ports} ports */
+export function followedSheet({ followedNames = {} }) {
+  const rows = Object.entries(followedNames).map(([name, addresses]) => row(h('td.nw', code(name)), addresses.length > 0 ? some(addresses) : 'none'));
+  return rows.length > 0 && sheet(FOLLOWED, false, table('.dense', FOLLOWED, ['Name', 'Addresses'], rows));
 }
 
 /** @param {Service} service */

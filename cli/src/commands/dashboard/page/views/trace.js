@@ -32,7 +32,7 @@ export async function trace(from = '', to = '', protocol = 'TCP', port = '443', 
   const own = /^[\d.]+$|:/.test(from) ? denied({ address: `${from}/${from.includes(':') ? 128 : 32}`, port: WITH_PORTS.includes(protocol) ? Number(port) : undefined, limit: 100 }) : [];
   const [answer, stored, flows, ofClient] = await Promise.all([isAsked && ask(onTrial), isAsked && onTrial && ask(false), denied({}), own]);
   const flow = ofClient.find(known => address(tracePath(known).slice(0, 5)) === address(['trace', from, to, protocol, port]));
-  const result = h('', answer ? explain(question, answer, stored, flow) : verdict('none', 'Name a client and a server', h('p.dim', 'Each is a host of the cluster, or any address.')));
+  const result = h('', answer ? explain(question, answer, stored, flow) : verdict('none', 'Name a client and a server', h('p.dim', 'Each is a host of the cluster, an address, or a name in DNS.')));
   return {
     content: h('.pair', form(question, flows), result),
     command: `trace --rules --from ${shellWord(from || 'CLIENT')} --to ${shellWord(to ? server : 'SERVER:PORT')}${way}${onTrial ? ' --trial' : ''}`,
