@@ -248,7 +248,7 @@ impl Cluster {
         });
     }
 
-    /// Waits until all running nodes report this feature level of the cluster.
+    /// Waits until all running nodes report at least this feature level of the cluster.
     ///
     /// # Panics
     /// If this does not happen.
@@ -256,7 +256,7 @@ impl Cluster {
         for number in self.running() {
             let what = format!("{} to have feature level {level}", name(number));
             let reported = || self.status(number).unwrap_or_default()["featureLevel"].clone();
-            let _ = self.eventually(&what, reported, |reported| *reported == level);
+            let _ = self.eventually(&what, reported, |reported| reported.as_u64() >= Some(level.into()));
         }
     }
 
