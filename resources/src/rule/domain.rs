@@ -138,11 +138,12 @@ mod tests {
             ("https://example.org/", "without a scheme"),
             ("example.org:443", "without a scheme"),
             ("", "must be labels"),
-            (".example.org", "must be labels"),
+            (".example.org", "as in *.example.org"),
             ("example.org ", "must be labels"),
             ("example.org..", "must be labels"),
             ("intranet", "complete name"),
-            ("10.0.0.256", "ends with a number"),
+            ("10.0.0.256", "begins with a digit"),
+            ("192.168.1.1O", "begins with a digit"),
         ] {
             assert!(check(text).is_err_and(|why| why.contains(expected)), "{text}: {:?}", check(text));
         }

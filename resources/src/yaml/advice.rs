@@ -102,10 +102,14 @@ pub(super) fn split(line: &str) -> (&str, &str) {
     let is_key = |key: &str| key.chars().all(|letter| letter.is_alphanumeric() || "-_./\"".contains(letter));
     let pair = content.split_once(": ").filter(|(key, _)| is_key(key));
     let (key, value) = pair.unwrap_or(("", content));
-    // In a flow collection, the unquoted `*` is the usual mistake.
-    let has_star =
-        value.starts_with(['{', '[']) && ["*}", "*]", "*,", "* "].iter().any(|end| value.contains(end));
-    (key.trim_matches('"'), if has_star { "*" } else { value.trim_start() })
+    // In a flow collection, an unquoted `*` or `*.example.org` is the usual mistake.
+    let mut starred = None;
+    if value.starts_with(['{', '[']) {
+        let has_star = ["*}", "*]", "*,", "* "].iter().any(|end| value.contains(end));
+        let pattern = value.split(['{', '}', '[', ']', ',', ' ']).find(|word| word.starts_with("*."));
+        starred = pattern.or(has_star.then_some("*"));
+    }
+    (key.trim_matches('"'), starred.unwrap_or(value.trim_start()))
 }
 
 fn use_quotes(value: &str) -> String {

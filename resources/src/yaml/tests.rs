@@ -151,6 +151,10 @@ fn syntax_errors_name_their_cause() {
             "s: *",
             "line 1: s: * has a special meaning at the start of a YAML value; put the value in quotes: \"*\"",
         ),
+        (
+            "s: [a.example, *.b.example]",
+            "line 1: s: * has a special meaning at the start of a YAML value; put the value in quotes: \"*.b.example\"",
+        ),
         ("a:\n\tb: 1\n", "line 2: the indentation has a tab: YAML allows only spaces"),
         (
             "a:\n\u{a0}\u{a0}b: 1\n",

@@ -112,8 +112,16 @@ impl Question {
     pub(super) fn names_of(&self, node: &str, packet: &Packet) -> AddressNames {
         let (client, server) = (packet.source.ip(), packet.final_destination().ip());
         let mut names = AddressNames::default();
-        if !self.names.is_empty() {
-            names = self.names.get(&(node.to_owned(), client, server)).cloned().unwrap_or_default();
+        // Each end counts alone, because NAT can lead to a server that the question does not have.
+        for ((_, known_client, known_server), known) in
+            self.names.iter().filter(|((host, ..), _)| host == node)
+        {
+            if *known_client == client {
+                names.source.clone_from(&known.source);
+            }
+            if *known_server == server {
+                names.destination.clone_from(&known.destination);
+            }
         }
         names.source.extend(self.from.name_of(client));
         if packet.path.begins_here() {
