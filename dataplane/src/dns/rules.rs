@@ -98,10 +98,10 @@ impl Learning {
 
     fn add_updates(&self, part: &mut Ruleset) {
         let rule = |exprs| Rule::new("update from the node", exprs);
-        let change = |key: [u8; 8], set: String, bytes, update| {
+        let change = |key: [u8; 8], set: String, addresses, update| {
             rule(vec![
                 Expr::PayloadBegins(key.into()),
-                Expr::UpdateFromPayload { set, bytes, update },
+                Expr::UpdateSet { set, addresses, update },
                 Expr::drop(),
             ])
         };
@@ -112,13 +112,12 @@ impl Learning {
 
         let mut groups: BTreeMap<u8, Vec<Rule>> = BTreeMap::new();
         for (domains, family) in &self.sets {
-            let bytes = if *family == Family::V4 { 4 } else { 16 };
             for update in [SetUpdate::Add, SetUpdate::Delete] {
                 let key = updates::key(domains.id(), *family, update == SetUpdate::Add);
                 groups.entry(key[0]).or_default().push(change(
                     key,
                     names::learned(domains, *family),
-                    bytes,
+                    Some(*family),
                     update,
                 ));
             }
@@ -129,7 +128,7 @@ impl Learning {
             rules.push(rule(vec![Expr::PayloadBegins([group].into()), Expr::jump(&name)]));
             part.chains.insert(name, Chain::new(of_group));
         }
-        rules.push(change(LEASE_KEY, LEASE.to_owned(), 1, SetUpdate::Renew(LEASE_SECONDS)));
+        rules.push(change(LEASE_KEY, LEASE.to_owned(), None, SetUpdate::Renew(LEASE_SECONDS)));
         rules.push(rule(vec![Expr::drop()]));
         part.chains.insert(UPDATE.to_owned(), Chain::new(rules));
         part.sets.insert(LEASE.to_owned(), Set::timed(SetKind::RecordedFamilies));

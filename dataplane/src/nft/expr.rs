@@ -127,7 +127,7 @@ pub enum Per {
     Day,
 }
 
-/// What [`Expr::UpdateFromPayload`] does with a member.
+/// What [`Expr::UpdateSet`] does with a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SetUpdate {
     /// Adds it without an end.
@@ -308,12 +308,12 @@ pub enum Expr {
     },
     /// `@th,64,8 0x01`: the data of a UDP datagram begins with these 1 to 8 bytes.
     PayloadBegins(Box<[u8]>),
-    /// `add @set { @th,128,32 }`: changes the member that follows the first 8 bytes in the data of a UDP datagram.
-    UpdateFromPayload {
+    /// `add @set { ip saddr }`: changes the member for the source address of the packet, or for its address family.
+    UpdateSet {
         /// The name of a set that packets fill.
         set: String,
-        /// The length of the member.
-        bytes: u8,
+        /// The IP version of the addresses in the set. `None` for a set of families.
+        addresses: Option<Family>,
         /// What happens to it.
         update: SetUpdate,
     },
@@ -415,7 +415,7 @@ impl Expr {
             | Expr::OverLimit { set: name, .. }
             | Expr::Uncounted { set: name, .. }
             | Expr::RecordFamily { set: name, .. }
-            | Expr::UpdateFromPayload { set: name, .. }
+            | Expr::UpdateSet { set: name, .. }
             | Expr::ProtocolPortSet { set: name, .. } => Some(name),
             Expr::Verdict(verdict) => verdict.target_mut(),
             _ => None,
@@ -431,7 +431,7 @@ impl Expr {
             | Expr::OverLimit { set, .. }
             | Expr::Uncounted { set, .. }
             | Expr::RecordFamily { set, .. }
-            | Expr::UpdateFromPayload { set, .. }
+            | Expr::UpdateSet { set, .. }
             | Expr::ProtocolPortSet { set, .. } => Some(set),
             _ => None,
         }

@@ -72,8 +72,12 @@ fn expr(expr: &Expr) -> String {
             let number = bytes.iter().fold(0_u64, |number, byte| number << 8 | u64::from(*byte));
             format!("@th,64,{} {number:#x}", 8 * bytes.len())
         }
-        Expr::UpdateFromPayload { set, bytes, update } => {
-            let member = format!("@th,128,{}", 8 * u16::from(*bytes));
+        Expr::UpdateSet { set, addresses, update } => {
+            let member = match addresses {
+                Some(Family::V4) => "ip saddr",
+                Some(Family::V6) => "ip6 saddr",
+                None => "meta nfproto",
+            };
             match update {
                 SetUpdate::Add => format!("add @{set} {{ {member} }}"),
                 SetUpdate::Delete => format!("delete @{set} {{ {member} }}"),

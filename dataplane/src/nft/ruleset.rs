@@ -116,7 +116,7 @@ pub enum SetKind {
     Sources(Family),
     /// The address families that [`Expr::RecordFamily`] has seen. The kernel adds and removes them.
     RecordedFamilies,
-    /// The addresses that [`Expr::UpdateFromPayload`] adds and removes.
+    /// The addresses that [`Expr::UpdateSet`] adds and removes.
     Learned(Family),
 }
 

@@ -59,7 +59,7 @@ fn statement(expr: &Expr) -> Option<Statement<'static>> {
         | Expr::Uncounted { .. }
         | Expr::RecordFamily { .. }
         | Expr::PayloadBegins(_)
-        | Expr::UpdateFromPayload { .. }
+        | Expr::UpdateSet { .. }
         | Expr::Hold => return None,
         Expr::Interface { side, name } => compare(interface_key(*side), Op::Eq, text(name)),
         Expr::HasInterface(Side::Source) => compare(meta(MetaKey::Iif), Op::NotEq, number(0_u32)),
