@@ -73,8 +73,8 @@ impl<N: Nft> ControlLoop<N> {
 
     /// Whether the kernel accepts the policy without the chains of the learner.
     async fn is_caused_by_dns(&mut self) -> bool {
-        let Some(wanted) = self.wanted.as_ref().filter(|_| self.dns.has_chains()) else { return false };
-        self.enforcer.check(&self.trials.beside(&wanted.ruleset)).await.is_ok()
+        let Some(wanted) = &self.wanted else { return false };
+        self.dns.has_chains() && self.enforcer.check(&self.trials.beside(&wanted.ruleset)).await.is_ok()
     }
 
     /// Whether the stored policy can be enforced without the trial. A trial that cannot begin at once never begins.

@@ -214,7 +214,11 @@ pub fn ask(server: IpAddr, name: &str, is_ipv6: bool) -> Option<IpAddr> {
     let end = [if is_ipv6 { AAAA } else { A }, 1].map(u16::to_be_bytes).concat();
     socket.send(&[[7, 0x0100, 1, 0, 0, 0].map(u16::to_be_bytes).concat(), wire(name), end].concat()).ok()?;
     let mut response = [0; DATAGRAM_BYTES_MAX];
-    let length = socket.recv(&mut response).ok().filter(|_| response[7] > 0)?;
+    let length = socket.recv(&mut response).ok()?;
+    let answers = response[7];
+    if answers == 0 {
+        return None;
+    }
     let response = &response[..length];
     if is_ipv6 {
         Some((*response.last_chunk::<16>()?).into())

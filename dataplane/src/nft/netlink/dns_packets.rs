@@ -67,8 +67,10 @@ impl HeldPackets {
     pub(crate) fn read(&mut self, mut each: impl FnMut(&[u8])) {
         let Socket { fd, buffer, .. } = &mut self.0;
         read_waiting(fd, buffer, READ_MAX, |message| {
-            let header = message.attribute(HEADER).filter(|_| message.kind == QUEUE_PACKET);
-            let Some(id) = header.and_then(<[u8]>::first_chunk::<4>) else { return };
+            if message.kind != QUEUE_PACKET {
+                return;
+            }
+            let Some(id) = message.attribute(HEADER).and_then(<[u8]>::first_chunk::<4>) else { return };
             each(message.attribute(PAYLOAD).unwrap_or_default());
             let mut verdict = Writer::default();
             let open = verdict.message(QUEUE_VERDICTS, NLM_F_REQUEST, 0);

@@ -92,7 +92,7 @@ pub(super) fn bind(request: &mut Writer, group: u16, bytes: u32) {
 
 /// The packet in a message, from its IP header on.
 pub(super) fn packet<'a>(message: &Message<'a>) -> Option<&'a [u8]> {
-    message.attribute(PAYLOAD).filter(|_| message.kind == PACKET)
+    if message.kind == PACKET { message.attribute(PAYLOAD) } else { None }
 }
 
 fn sample(message: &Message<'_>) -> Option<Sample> {
