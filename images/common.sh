@@ -4,10 +4,21 @@
 say() { echo "$(basename "$0"): $*" >&2; }
 fail() { say "$@" && exit 1; }
 
-# The number of commits makes the version rise, so that apt upgrades.
+product_version() { sed -n '/^\[workspace.package\]/,/^$/s/^version = "\(.*\)"/\1/p' Cargo.toml; }
+
+# The revision is the number of commits, so apt and rpm take each later commit for an upgrade.
 package_version() {
 	[ "$(git rev-parse --is-shallow-repository)" = false ] || fail "the version needs the whole history: git fetch --unshallow"
-	echo "$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)+git$(git rev-list --count HEAD).$(git rev-parse --short=8 HEAD)"
+	echo "$(product_version)-$(git rev-list --count HEAD)"
+}
+
+# maintainer_script FILE: the script with the shared functions in place of the line that reads them.
+maintainer_script() { sed -e '\|^\. images/maintainer-functions.sh$|{r images/maintainer-functions.sh' -e 'd;}' "$1"; }
+
+# run_rpmbuild FOLDER CPU VERSION COMPRESSION: writes an RPM into FOLDER/RPMS, from the files that images/package has prepared in the folder.
+run_rpmbuild() {
+	rpmbuild -bb --quiet --target "$2-linux" --define "_topdir $1" --define "_dbpath $1/database" --define "_binary_payload $4" \
+		--define "appliance_work $1" --define "appliance_version ${3%-*}" --define "appliance_revision ${3##*-}" images/rpm/appliance.spec >/dev/null
 }
 
 # The address of the mirror that this host uses.
@@ -40,4 +51,4 @@ unpack() (
 # shellcheck disable=SC2034 # the scripts use it
 NFT_PACKAGES='nftables libnftables1 libnftnl11 libmnl0 libjansson4 libgmp10 libxtables12 libedit2 libc6 libbsd0 libmd0 libtinfo6'
 
-write_checksums() { (cd dist && sha256sum appliance_* >SHA256SUMS); }
+write_checksums() { (cd dist && sha256sum appliance[-_]* >SHA256SUMS); }

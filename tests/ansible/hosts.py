@@ -129,7 +129,8 @@ def build_package(binary: Path, package: str) -> None:
     (root / "DEBIAN").mkdir()
     (root / "DEBIAN").chmod(0o755)
     for script in ("postinst", "prerm", "postrm"):
-        shutil.copyfile(debian / script, root / "DEBIAN" / script)
+        text = run("sh", "-ec", 'cd "$0" && . images/common.sh && maintainer_script "$1"', ROOT, debian / script)
+        (root / "DEBIAN" / script).write_text(text)
         (root / "DEBIAN" / script).chmod(0o755)
     control = (debian / "control").read_text().replace("@ARCH@", run("dpkg", "--print-architecture").strip())
     (root / "DEBIAN/control").write_text(re.sub(r"@[A-Z]+@", "1", control))

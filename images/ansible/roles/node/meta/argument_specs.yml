@@ -7,7 +7,7 @@ argument_specs:
       - The play needs the default strategy, and no C(serial).
     options:
       appliance_package:
-        description: The Debian package on the controller. Without it and O(appliance_binary), the node must run already.
+        description: The Debian package or the RPM on the controller. Without it and O(appliance_binary), the node must run already.
         type: str
       appliance_binary:
         description: The binary on the controller, for other distributions with systemd.

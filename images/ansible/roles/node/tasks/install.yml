@@ -26,7 +26,8 @@
 - name: Install the program
   when: appliance_package != "" or appliance_binary != ""
   vars:
-    appliance_copy: /var/cache/appliance/{{ 'appliance.deb' if appliance_package != '' else 'appliance' }}
+    appliance_suffix: "{{ '.rpm' if appliance_package.endswith('.rpm') else '.deb' if appliance_package != '' else '' }}"
+    appliance_copy: /var/cache/appliance/appliance{{ appliance_suffix }}
   block:
     - name: Look for nft
       ansible.builtin.stat:
@@ -55,12 +56,21 @@
       register: appliance_copied
 
     # An upgrade restarts the node, and the cluster loses its quorum if all do that at once.
-    - name: Install the package
+    - name: Install the Debian package
       ansible.builtin.apt:
         deb: "{{ appliance_copy }}"
-      when: appliance_package != "" and not (ansible_check_mode and appliance_copied is changed)
+      when: appliance_suffix == ".deb" and not (ansible_check_mode and appliance_copied is changed)
       throttle: 1
-      register: appliance_from_package
+      register: appliance_from_deb
+
+    # The RPM has no signature. dnf succeeds even if the node does not start, which the last task of this file notices.
+    - name: Install the RPM
+      ansible.builtin.dnf:
+        name: "{{ appliance_copy }}"
+        disable_gpg_check: true
+      when: appliance_suffix == ".rpm" and not (ansible_check_mode and appliance_copied is changed)
+      throttle: 1
+      register: appliance_from_rpm
 
     - name: Read the checksum of the installed binary
       ansible.builtin.stat:
@@ -85,6 +95,6 @@
     enabled: true
     state: "{{ 'restarted' if appliance_config is changed and not appliance_is_restarted else 'started' }}"
   vars:
-    appliance_is_restarted: "{{ appliance_from_package is changed or appliance_from_binary is changed }}"
+    appliance_is_restarted: "{{ appliance_from_deb is changed or appliance_from_rpm is changed or appliance_from_binary is changed }}"
   when: not (ansible_check_mode and appliance_copied is changed)
   throttle: 1

@@ -1,0 +1,46 @@
+# shellcheck shell=sh
+# What the scripts of the Debian package and of the RPM have in common. images/package copies this file into each script, because
+# some of them run when the files of the package are deleted already.
+
+# shellcheck disable=SC2034 # the scripts use it
+UNITS='appliance-firewall.service appliance.service'
+
+# rpm runs its scripts in a chroot instead of setting a variable.
+systemd_runs() { [ -z "${DPKG_ROOT:-}" ] && [ -d /run/systemd/system ]; }
+
+has_table() { nft --terse list table inet appliance >/dev/null 2>&1; }
+
+# The folder of `appliance install --data-dir`, if there is one.
+other_data_dir() {
+	sed -n 's/^Environment=APPLIANCE_DATA_DIR=//p' "${DPKG_ROOT:-}/etc/systemd/system/appliance-firewall.service.d/data-dir.conf" 2>/dev/null || true
+}
+
+report_hidden_units() {
+	for unit in $UNITS; do
+		for copy in /etc/systemd/system/$unit /usr/local/lib/systemd/system/$unit; do
+			[ ! -f "$copy" ] || echo "appliance: $copy hides the unit of this package; delete it, and run: systemctl reenable $unit" >&2
+		done
+	done
+}
+
+report_first_start() {
+	systemctl --quiet is-active appliance.service || return 0
+	echo "appliance: the node runs. A new node filters nothing. To join a cluster: appliance ctl join HOST:6443"
+	if systemctl --quiet is-active firewalld.service; then
+		echo "appliance: firewalld runs too, and its rules still apply. To take them over: appliance import"
+	fi
+}
+
+# report_failed_start [COMMAND]: the command installs the previous package.
+report_failed_start() {
+	echo "appliance: the node does not start. The kernel keeps its last policy, also after a reboot. The log ends with:" >&2
+	journalctl --unit appliance.service --identifier appliance --lines 3 --output cat --no-pager >&2 || true
+	[ -z "${1:-}" ] || echo "appliance: to go back: $1" >&2
+}
+
+# report_removal COMMAND: the command deletes what the removal has kept.
+report_removal() {
+	has_table || return 0
+	echo "appliance: the last policy stays in force UNTIL THE NEXT BOOT; then this host accepts all traffic." >&2
+	echo "appliance: the data is kept, and a cluster still counts this member. To delete policy and data: $1" >&2
+}
