@@ -10,7 +10,8 @@ step() { say "$(date +%T) $*"; }
 # make_disk NAME SUITE PACKAGES: an installation of this release, with its kernel beside it.
 make_disk() (
 	disk=$disks/$1 root=$disks/$1/root
-	[ -z "$(find "$disk/root.img" -newer tests/boot/machines.sh 2>/dev/null)" ] || exit 0
+	recipe="$* $(cksum <tests/boot/machines.sh)"
+	[ "$(cat "$disk/recipe" 2>/dev/null)" != "$recipe" ] || exit 0
 	say "installing Debian $2 into $disk"
 	rm -rf "$disk"
 	mkdir -p "$disk"
@@ -32,9 +33,9 @@ make_disk() (
 	cp "$root"/boot/vmlinuz-* "$disk/vmlinuz"
 	cp "$root"/boot/initrd.img-* "$disk/initrd"
 	mke2fs -q -t ext4 "$disk/data.img" 400M >/dev/null
-	mke2fs -q -t ext4 -d "$root" "$disk/root.new" 3G >/dev/null
-	mv "$disk/root.new" "$disk/root.img"
+	mke2fs -q -t ext4 -d "$root" "$disk/root.img" 3G >/dev/null
 	rm -rf "$root"
+	echo "$recipe" >"$disk/recipe"
 )
 
 # Empties the folder for logs, and makes the bridge. The caller is in a network namespace of its own.
