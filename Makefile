@@ -13,13 +13,14 @@ PACKAGES := --workspace --exclude appliance-bench
 export APPLIANCE_SEED ?= 1
 export PROPTEST_RNG_SEED ?= 1
 
-.PHONY: help run build package image quick test test-all test-long test-interop test-older-releases test-fuzz test-random test-platforms test-boot test-nmap test-web test-ansible screenshots check demo bench bench-fleet deny clean
+.PHONY: help run build package image release quick test test-all test-long test-interop test-older-releases test-fuzz test-fuzz-long test-random test-platforms test-boot test-nmap test-web test-ansible screenshots check check-oldest-rust demo bench bench-fleet deny clean
 .PHONY: setup setup-test setup-test-all setup-bench
 
 help:
 	@echo 'make run       build, and start one node on this host (data in $(RUN_DIR))'
-	@echo 'make package   the Debian package and a tarball, in dist/ (ARCH=arm64 for ARM)'
+	@echo 'make package   the Debian package, the RPM and a tarball, in dist/ (ARCH=arm64 for ARM)'
 	@echo 'make image     also the container image'
+	@echo 'make release   all of these for both architectures, if TAG=vX.Y.Z fits the commit'
 	@echo 'make quick     unit tests and golden files of what has changed; needs no root'
 	@echo 'make test      also kernel and end-to-end tests with real packets'
 	@echo 'make test-all  also the Go, Python and Rust clients, upgrades from each release, fuzzing, long tests and simulations'
@@ -27,9 +28,10 @@ help:
 	@echo 'make test-interop    the other clients, and the newest release (part of test-all)'
 	@echo 'make test-older-releases  rolling upgrades from the older releases (part of test-all, but not of CI)'
 	@echo 'make test-fuzz       each fuzz target with a fixed seed (part of test-all)'
+	@echo 'make test-fuzz-long  each fuzz target for ten minutes, with a new seed'
 	@echo 'make test-random     make test with new seeds'
 	@echo 'make test-platforms  the packet tests with nft 1.1, and on kernel 6.1 in a virtual machine'
-	@echo 'make test-boot       install, reboot, upgrade and purge the package, and run the image, in virtual machines'
+	@echo 'make test-boot       install, reboot, upgrade and remove both packages, and run the image, in virtual machines'
 	@echo 'make test-nmap       nmap checks status beside Docker and WireGuard, in a virtual machine (part of test-boot)'
 	@echo 'make test-web        the web page in Chromium (part of test-all)'
 	@echo 'make screenshots     its pictures in docs/images, from a real cluster'
@@ -38,7 +40,8 @@ help:
 	@echo 'make bench     compare the speed with etcd, kubectl and nft (release build, some minutes)'
 	@echo 'make bench-fleet     measure 250 hosts, and 5000 replicas without a store (NODES=100 REPLICAS=1000 for other sizes, BASELINE=COMMIT to compare)'
 	@echo 'make check     formatting, linters, types and documentation, warnings denied'
-	@echo 'make deny      check licences and banned dependencies (needs cargo-deny)'
+	@echo 'make check-oldest-rust  compile everything with the oldest Rust that the README names (needs rustup)'
+	@echo 'make deny      check advisories, licences and banned dependencies'
 
 run: setup
 	cargo build --profile local
@@ -54,6 +57,12 @@ package:
 
 image: package
 	images/image $(ARCH)
+
+release:
+	images/check-release "$$TAG"
+	rm -rf dist
+	$(MAKE) image ARCH=amd64
+	$(MAKE) image ARCH=arm64
 
 quick:
 	@tests/schedule quick
@@ -83,6 +92,9 @@ test-older-releases: setup-test-all
 test-fuzz: setup-test
 	tests/fuzz/run
 
+test-fuzz-long: setup-test
+	tests/fuzz/run 600
+
 test-web screenshots:
 	@tests/setup web
 	cargo build $(PACKAGES) --bins --tests
@@ -104,14 +116,17 @@ test-platforms: setup-test
 
 test-boot:
 	@tests/setup boot
+	@tests/setup ansible
 	$(MAKE) image ARCH=amd64
 	$(MAKE) package ARCH=arm64
 	$(ROOT) tests/boot/run
+	$(ROOT) tests/boot/upgrade
+	$(ROOT) tests/boot/rpm
 	$(ROOT) tests/boot/nmap
 	$(ROOT) tests/boot/import
 
 test-nmap:
-	@tests/setup boot
+	@tests/setup machines
 	$(MAKE) package ARCH=amd64
 	$(ROOT) tests/boot/nmap
 
@@ -157,13 +172,21 @@ check:
 	target/tools/lint/bin/python -m mypy --strict --cache-dir target/mypy docs/examples/*.py
 	shellcheck -x .ci/run tests/setup tests/firewalls tests/platforms tests/schedule tests/fuzz/* tests/data/releases/generate tests/web/run tests/boot/*
 	shellcheck -x tests/ansible/run tests/ansible/host tests/ansible/systemctl
-	shellcheck -x images/package images/image images/container/nft images/debian/p*
+	shellcheck -x images/package images/image images/check-release images/*.sh images/container/nft images/debian/p* images/rpm/p*
+	shellcheck -x .github/prepare
+	target/tools/actionlint
 	cargo clippy --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --document-private-items
 
+check-oldest-rust: OLDEST := $(shell sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+check-oldest-rust: setup-test
+	@grep -qF '$(OLDEST) or newer' README.md || { echo 'README.md does not name Rust $(OLDEST), the rust-version of Cargo.toml'; exit 1; }
+	rustup toolchain install --profile minimal --no-self-update $(OLDEST)
+	rustup run $(OLDEST) cargo check --locked --workspace --all-targets --target-dir target/oldest-rust
+
 deny:
-	@command -v cargo-deny >/dev/null || { echo 'cargo-deny is missing: cargo install cargo-deny'; exit 1; }
-	cargo deny check
+	@tests/setup deny
+	PATH="$$PATH:$(CURDIR)/target/tools/bin" cargo deny check
 
 setup:
 	@tests/setup run

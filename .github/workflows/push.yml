@@ -1,0 +1,38 @@
+name: push
+
+on:
+  push:
+    branches: ["**"]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: push-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      # Each version of Rust has new lints, so the version is fixed.
+      image: rust:1.95-bookworm
+      # The tests create network namespaces and loop devices. A new device appears only in the /dev of the host.
+      options: --privileged --init --volume /dev:/dev
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # The tests of an upgrade build an earlier release.
+          fetch-depth: 0
+          persist-credentials: false
+      - run: .github/prepare
+      - run: .ci/run
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs
+          path: |
+            target/test.log
+            target/test-logs
