@@ -13,6 +13,5 @@ pub(crate) mod running_node;
 pub(crate) mod signals;
 pub(crate) mod start_mode;
 pub(crate) mod startup;
-mod startup_code;
 pub(crate) mod systemd;
 mod tasks;

@@ -48,7 +48,7 @@ use crate::node::listeners::{Listeners, is_restricted};
 use crate::node::running_node::{ApiServers, BoxError, Ending, RunningNode};
 use crate::node::signals::Signals;
 use crate::node::start_mode::{self, StartMode};
-use crate::node::{default_objects, logging, startup_code, systemd, tasks};
+use crate::node::{default_objects, logging, systemd, tasks};
 use crate::version;
 
 /// Between two attempts to create the default objects.
@@ -176,7 +176,6 @@ async fn start(config: Config) -> Result<Option<Box<RunningNode>>, BoxError> {
         tasks::of_policy(&mut tasks, &config, &cluster, connections, was_open);
     }
 
-    tasks.spawn_with("startup code", Lifetime::Finite, startup_code::unmap_after_start(enforcer.report()));
     tasks.spawn("heap trimming", super::allocator::trim_after_growth());
 
     let listening = match &network {
