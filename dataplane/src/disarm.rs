@@ -1,6 +1,6 @@
 //! Opens this host for a limited time, and closes it again.
 //!
-//! This needs only the kernel: no daemon, no `nft` program and no disk. The first rule of each base chain accepts all
+//! This needs only the kernel: no daemon, no `nft` program and no disk. A rule of each stage accepts all
 //! packets while a set has members (`rule_renderer::disarm_rules`). The kernel removes the members when the time is over.
 
 use std::collections::BTreeSet;

@@ -265,6 +265,8 @@ pub enum Expr {
     Priority(u32),
     /// `ct status & 0x1400 == 0x400`: an operator has ended the connection (`crate::connections`).
     Severed,
+    /// `ct status & 0x402 == 0x2`: the connection is established, and not severed.
+    Established,
     /// `ct label 97`: the connection has this bit of its label.
     HasLabel(u8),
     /// `ct label set 97`. It adds the bit, and has no effect on a packet without a connection.

@@ -5,8 +5,8 @@
 use appliance_resources::rule::options::Limit;
 
 use crate::nft::ruleset::{
-    CtState, DNS_QUEUE, Expr, Family, Op, Per, PortRange, RateLimit, SAMPLE_BYTES, SAMPLE_GROUP, SEVERED,
-    SEVERED_MASK, SetUpdate, Side, Verdict,
+    CtState, DNS_QUEUE, Expr, Family, Op, Per, PortRange, RateLimit, SAMPLE_BYTES, SAMPLE_GROUP, SEEN_REPLY,
+    SEVERED, SEVERED_MASK, SetUpdate, Side, Verdict,
 };
 
 /// The expressions of a rule without its comment.
@@ -53,6 +53,7 @@ fn expr(expr: &Expr) -> String {
         Expr::Priority(priority) => format!("meta priority {}", class_id(*priority)),
         Expr::Dnat => "ct status & dnat != 0".to_owned(),
         Expr::Severed => format!("ct status & {SEVERED_MASK:#x} == {SEVERED:#x}"),
+        Expr::Established => format!("ct status & {:#x} == {SEEN_REPLY:#x}", SEEN_REPLY | SEVERED),
         Expr::HasLabel(bit) => format!("ct label {bit}"),
         Expr::SetLabel(bit) => format!("ct label set {bit}"),
         Expr::ForeignSource => "fib saddr type != local".to_owned(),

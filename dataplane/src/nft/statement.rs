@@ -23,8 +23,8 @@ use serde_json::{Value, json};
 
 use crate::nft::rule_text::{self, address_key, icmp, port_key};
 use crate::nft::ruleset::{
-    DNS_QUEUE, Expr, Family, Op, PortRange, RateLimit, SAMPLE_BYTES, SAMPLE_GROUP, SEVERED, SEVERED_MASK,
-    Side, Verdict,
+    DNS_QUEUE, Expr, Family, Op, PortRange, RateLimit, SAMPLE_BYTES, SAMPLE_GROUP, SEEN_REPLY, SEVERED,
+    SEVERED_MASK, Side, Verdict,
 };
 
 /// One expression as nft's JSON. `None` if that cannot express it in all versions of nft.
@@ -111,6 +111,9 @@ fn statement(expr: &Expr) -> Option<Statement<'static>> {
         // A bit is set if the result is not zero.
         Expr::Dnat => compare(and(ct("status"), text("dnat")), Op::NotEq, number(0_u32)),
         Expr::Severed => compare(and(ct("status"), number(SEVERED_MASK)), Op::Eq, number(SEVERED)),
+        Expr::Established => {
+            compare(and(ct("status"), number(SEEN_REPLY | SEVERED)), Op::Eq, number(SEEN_REPLY))
+        }
         Expr::HasLabel(bit) => {
             Statement::Match(stmt::Match { left: ct("label"), right: number(*bit), op: Operator::IN })
         }

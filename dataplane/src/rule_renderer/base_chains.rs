@@ -23,7 +23,7 @@ use crate::rule_renderer::{Table, cluster_access, endpoint_chains, endpoint_stag
 const APPEND: i32 = 10;
 
 /// The chain for packets with a destination changed by NAT.
-const TRANSLATED: &str = "translated";
+pub(super) const TRANSLATED: &str = "translated";
 
 /// Adds the base chains, the maps from interface to endpoint chain, and the endpoint chains.
 pub(crate) fn render(table: &mut Table<'_>) {
@@ -38,8 +38,9 @@ pub(crate) fn render(table: &mut Table<'_>) {
         }
         rules.extend(protected_host::before_dispatch(table, stage));
         rules.extend(before_dispatch(table, stage));
-        // Many hosts have no workloads, so their packets need no lookup.
-        let has_map = stage.info().endpoint == EndpointKind::Host || table.stages.contains(&stage);
+        rules.extend(accept_established(table, stage));
+        rules.extend(defer_translated(table, stage));
+        let has_map = has_map(table, stage);
         rules.extend(has_map.then(|| dispatch(if stage == Stage::Published { stage } else { chains })));
         rules.extend(unknown_workloads(table, stage));
         rules.extend(any_interface(table, stage, chains));
@@ -80,6 +81,31 @@ fn is_needed(table: &Table<'_>, stage: Stage) -> bool {
     }
 }
 
+/// Whether the stage looks up the interface. Most hosts have no workloads, and most protected hosts no second endpoint.
+fn has_map(table: &Table<'_>, stage: Stage) -> bool {
+    if stage == Stage::Published {
+        return !endpoints(table, stage).is_empty();
+    }
+    stage.info().endpoint == EndpointKind::Host || table.stages.contains(&stage)
+}
+
+/// Most packets belong to established connections, which the chain of each HostEndpoint accepts. This rule spares them the way
+/// there. The packets of workloads need the check of their source first.
+fn accept_established(table: &Table<'_>, stage: Stage) -> Option<Rule> {
+    let info = stage.info();
+    if info.endpoint != EndpointKind::Host
+        || info.policies == PolicyClass::Untracked
+        || !table.has_endpoints()
+    {
+        return None;
+    }
+    // This stage has such a rule of its own, which includes severed connections.
+    if stage == Stage::Published {
+        return None;
+    }
+    Some(Rule::new(endpoint_chains::KNOWN, vec![Expr::Established, Expr::accept()]))
+}
+
 /// The stage whose endpoint chains are used. Packets with a changed destination need chains of their own only if denied
 /// packets are rejected, which the kernel supports only before routing.
 fn stage_with_chains(table: &Table<'_>, stage: Stage) -> Stage {
@@ -118,10 +144,7 @@ fn before_dispatch(table: &Table<'_>, stage: Stage) -> Vec<Rule> {
         Stage::Input | Stage::ForwardIngress if !is_first(&[Stage::UntrackedIngress, Stage::PreDnat]) => {
             accepted_earlier(table, stage)
         }
-        Stage::Output if !is_first(&[Stage::UntrackedEgress]) => {
-            accepted_earlier(table, stage).into_iter().chain(defer_translated(table)).collect()
-        }
-        Stage::Output => defer_translated(table).into_iter().collect(),
+        Stage::Output if !is_first(&[Stage::UntrackedEgress]) => accepted_earlier(table, stage),
         Stage::OutputTranslated => accept_forwarded(table).into(),
         _ => Vec::new(),
     }
@@ -265,12 +288,13 @@ fn any_interface(table: &mut Table<'_>, stage: Stage, chains: Stage) -> Vec<Rule
 }
 
 /// Marks and accepts packets with a destination changed by NAT.
-fn defer_translated(table: &Table<'_>) -> Option<Rule> {
+fn defer_translated(table: &Table<'_>, stage: Stage) -> Option<Rule> {
+    if stage != Stage::Output || !table.has_endpoints() {
+        return None;
+    }
     let mark = Expr::set_mark(table.structure.settings.marks.translated);
     let exprs = vec![Expr::Dnat, mark, Expr::accept()];
-    table
-        .has_endpoints()
-        .then(|| Rule::new("destination changed by NAT: policed in output-translated", exprs))
+    Some(Rule::new("destination changed by NAT: policed in output-translated", exprs))
 }
 
 /// Accepts forwarded packets, and clears the mark of the others.

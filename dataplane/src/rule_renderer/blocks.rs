@@ -17,7 +17,7 @@ pub(crate) const CHAIN: &str = "blocks";
 /// For the addresses that were blocked for some time.
 const TIMED: &str = "blocks/timed";
 /// For the addresses that are blocked now.
-const BLOCKED: &str = "blocks/blocked";
+pub(super) const BLOCKED: &str = "blocks/blocked";
 
 /// Adds the chains if there are blocks.
 pub(super) fn render(table: &mut Table<'_>) {

@@ -1,22 +1,86 @@
-//! The first rule of each base chain, which accepts every packet while an operator has disarmed this host.
+//! The rule of each stage that accepts every packet while an operator has disarmed this host.
 //!
 //! The rule always exists, so the command needs only to fill the set. The members expire, so the kernel closes the host
 //! again without any process.
+//!
+//! The lookup costs each packet about 1 %, so it comes as late as possible: before the first rule that can deny or change a packet.
 
-use crate::nft::{Expr, Rule, Ruleset, Set, SetKind};
+use appliance_resources::stage::Stage;
+
+use crate::nft::{Chain, Expr, Rule, Ruleset, Set, SetKind};
+use crate::rule_renderer::{base_chains, blocks};
 
 /// The set of the address families whose packets are not filtered.
 pub(crate) const DISARMED: &str = "disarmed";
 
-/// Adds the set, and the rule to each base chain.
-pub(super) fn add(ruleset: &mut Ruleset) {
+/// Adds the set, which the rules of a trial use too.
+pub(super) fn add_set(ruleset: &mut Ruleset) {
     ruleset.sets.insert(DISARMED.to_owned(), Set::timed(SetKind::Families));
-    for chain in ruleset.chains.values_mut().filter(|chain| chain.hook.is_some()) {
-        chain.rules_mut().insert(0, rule());
-    }
 }
 
-/// The first rule of each base chain.
+/// The chains that get the rule. Two base chains only select the few packets for another chain, which gets it in their place.
+pub(super) fn chains(ruleset: &Ruleset) -> Vec<String> {
+    let mut names = Vec::new();
+    for (name, _) in ruleset.chains.iter().filter(|(_, chain)| chain.hook.is_some()) {
+        if name == blocks::CHAIN {
+            names.push(blocks::BLOCKED.to_owned());
+        } else if name == Stage::OutputTranslated.info().name {
+            names.push(base_chains::TRANSLATED.to_owned());
+        } else {
+            names.push(name.clone());
+        }
+    }
+    names
+}
+
+/// Adds the rule after the first rules of the chain that only accept known connections.
+pub(super) fn add_rule(chain: &mut Chain) {
+    let accepts_known = |rule: &&Rule| match &rule.exprs[..] {
+        [Expr::Established | Expr::CtState(_), verdict] => *verdict == Expr::accept(),
+        _ => false,
+    };
+    let place = chain.rules.iter().take_while(accepts_known).count();
+    chain.rules_mut().insert(place, rule());
+}
+
 pub(super) fn rule() -> Rule {
     Rule::new("disarmed", vec![Expr::NfProtoSet { set: DISARMED.to_owned() }, Expr::accept()])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::nft::Verdict;
+    use crate::rule_renderer::golden_case::{cases, desired, options};
+    use crate::rule_renderer::{RenderOptions, render, trial_rules};
+
+    /// Whether a packet in this chain can meet a rule that does more than to accept it, before it meets the rule for disarming.
+    fn acts_before_rule(ruleset: &Ruleset, chain: &Chain) -> bool {
+        let acts = |expr: &Expr| match expr {
+            Expr::Verdict(Verdict::Jump(next) | Verdict::Goto(next)) => {
+                acts_before_rule(ruleset, &ruleset.chains[next])
+            }
+            Expr::Verdict(Verdict::Drop)
+            | Expr::Reject
+            | Expr::Dispatch { .. }
+            | Expr::SetMark { .. }
+            | Expr::NoTrack => true,
+            _ => false,
+        };
+        chain.rules.iter().take_while(|other| **other != rule()).flat_map(|rule| &rule.exprs).any(acts)
+    }
+
+    #[test]
+    fn nothing_denies_a_packet_of_a_disarmed_host() {
+        for case in cases() {
+            let stored = render(&desired(&case), &options(&case));
+            let prefix = trial_rules::PREFIX.to_owned();
+            let trial = render(&desired(&case), &RenderOptions { prefix, ..options(&case) });
+            for ruleset in [stored, trial] {
+                for (name, chain) in ruleset.chains.iter().filter(|(_, chain)| chain.hook.is_some()) {
+                    assert!(!acts_before_rule(&ruleset, chain), "{}: {name}", case.display());
+                }
+            }
+        }
+    }
 }

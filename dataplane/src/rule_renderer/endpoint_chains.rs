@@ -25,6 +25,9 @@ use crate::rule_renderer::rule_matches::other_sources;
 use crate::rule_renderer::staged_chains::Staged;
 use crate::rule_renderer::{Table, failsafe_chains, names, protected_host, purposes, samples, staged_chains};
 
+/// The label of the rules that accept established connections.
+pub(super) const KNOWN: &str = "known connections";
+
 const IP_IN_IP: u8 = 4;
 /// Link-local addresses and the unspecified one, which IPv6 needs before an interface has another address.
 const UNCHECKED_SOURCES: [&str; 2] = ["fe80::/10", "::/128"];
@@ -128,7 +131,7 @@ impl<'a> EndpointChain<'a, '_> {
                 self.deny_if("severed", vec![Expr::Severed]);
             }
             let known = Expr::CtState(vec![CtState::Established, CtState::Related]);
-            self.push("known connections", vec![known, Expr::accept()]);
+            self.push(KNOWN, vec![known, Expr::accept()]);
             if decides && !self.accepts_invalid(endpoint) {
                 self.deny_if(purposes::INVALID, vec![Expr::CtState(vec![CtState::Invalid])]);
             }

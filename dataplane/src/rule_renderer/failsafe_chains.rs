@@ -23,6 +23,9 @@ pub(crate) const OWN_CHAINS: [&str; 2] = ["failsafes", "failsafe-limits"];
 
 const LOCAL_PORTS: &str = "API port and peer port";
 
+/// Up to this number, each port has a rule. A lookup in a set costs a packet about as much as four such rules.
+const PORT_RULES_MAX: usize = 4;
+
 /// The name of the failsafe chain that the endpoint chains of a stage jump to.
 pub(crate) fn chain(stage: &StageInfo) -> &'static str {
     match (stage.direction(), stage.failsafes == Failsafes::PortsAndReplies) {
@@ -179,11 +182,8 @@ fn configured_ports(table: &mut Table<'_>, direction: PolicyType, side: Side, ve
     };
     let (for_all, restricted): (Vec<_>, Vec<_>) =
         configured.iter().partition(|failsafe| failsafe.net.is_none() && failsafe.interface.is_none());
-    let for_all = for_all
-        .iter()
-        .map(|failsafe| Element::ProtocolPort { protocol: failsafe.protocol, port: failsafe.port })
-        .collect();
-    let for_all = port_set(table, set, side, for_all, "failsafe ports", verdict);
+    let for_all = for_all.iter().map(|failsafe| (failsafe.protocol, failsafe.port)).collect();
+    let for_all = port_rules(table, set, side, &for_all, "failsafe ports", verdict);
     let restricted =
         restricted.iter().filter_map(|failsafe| restricted_port(table, direction, side, failsafe, verdict));
     for_all.into_iter().chain(restricted).collect()
@@ -191,8 +191,8 @@ fn configured_ports(table: &mut Table<'_>, direction: PolicyType, side: Side, ve
 
 fn local_ports(table: &mut Table<'_>, side: Side) -> Vec<Rule> {
     let ports = table.options.always_open.inbound.iter();
-    let elements = ports.map(|port| Element::ProtocolPort { protocol: TCP, port: *port }).collect();
-    port_set(table, "protected_in", side, elements, LOCAL_PORTS, &Expr::accept()).into_iter().collect()
+    let ports = ports.map(|port| (TCP, *port)).collect();
+    port_rules(table, "protected_in", side, &ports, LOCAL_PORTS, &Expr::accept())
 }
 
 fn members(table: &mut Table<'_>, side: Side) -> Vec<Rule> {
@@ -218,20 +218,27 @@ fn members(table: &mut Table<'_>, side: Side) -> Vec<Rule> {
     rules
 }
 
-/// Adds a set of ports and returns the rule for them. Adds nothing if there are no ports.
-fn port_set(
+/// The rules for these protocols and ports. For many, it adds a set with this name.
+fn port_rules(
     table: &mut Table<'_>,
     name: &str,
     side: Side,
-    elements: Elements,
+    ports: &BTreeSet<(u8, u16)>,
     label: &str,
     verdict: &Expr,
-) -> Option<Rule> {
-    if elements.is_empty() {
-        return None;
+) -> Vec<Rule> {
+    if ports.len() <= PORT_RULES_MAX {
+        let rule = |&(protocol, port): &(u8, u16)| {
+            Rule::new(
+                label,
+                vec![Expr::L4Proto { op: Op::Eq, protocol }, Expr::port(side, port), verdict.clone()],
+            )
+        };
+        return ports.iter().map(rule).collect();
     }
+    let elements = ports.iter().map(|&(protocol, port)| Element::ProtocolPort { protocol, port }).collect();
     table.add_set(name, Set::new(SetKind::ProtocolPorts, elements));
-    Some(Rule::new(label, vec![Expr::ProtocolPortSet { side, set: name.to_owned() }, verdict.clone()]))
+    vec![Rule::new(label, vec![Expr::ProtocolPortSet { side, set: name.to_owned() }, verdict.clone()])]
 }
 
 /// The rule for a failsafe port that is open only for one net or at some interfaces.

@@ -1,7 +1,9 @@
 //! Turns the policy of this node into nftables rules.
 //!
 //! ```text
-//!  input ──► meta nfproto @disarmed accept      only while an operator has disarmed this host
+//!  input ──► established: accept
+//!              ▼
+//!            meta nfproto @disarmed accept      only while an operator has disarmed this host
 //!              ▼
 //!            iifname vmap @endpoints/input ──► hep/<endpoint>/input
 //!              │ not in the map                 ├─ ct state: established ──► accept, invalid ──► drop
@@ -128,10 +130,17 @@ pub fn render_again(desired: &Desired, options: &RenderOptions, cache: &mut Cach
     samples::render(&mut table);
     table.cache.end(&table.ruleset.chains);
     let mut ruleset = table.ruleset;
+    let disarmed_chains = disarm_rules::chains(&ruleset);
     if options.prefix.is_empty() {
-        disarm_rules::add(&mut ruleset);
+        disarm_rules::add_set(&mut ruleset);
     } else {
         ruleset = ruleset.with_prefix(&options.prefix);
+    }
+    // The name of the set must not get the prefix, so these rules come last.
+    for name in disarmed_chains {
+        if let Some(chain) = ruleset.chains.get_mut(&format!("{}{name}", options.prefix)) {
+            disarm_rules::add_rule(chain);
+        }
     }
     cache.unions.fill(&mut ruleset);
     ruleset

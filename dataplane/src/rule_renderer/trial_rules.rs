@@ -7,13 +7,13 @@
 //!  the rules of the stored policy
 //! ```
 //!
-//! Every base chain has such a rule, after that of `disarm_rules`. The members of the set expire, so the kernel returns to the stored policy
+//! Every base chain begins with such a rule. The members of the set expire, so the kernel returns to the stored policy
 //! without any process. Each of the two rulesets clears and reads the packet marks only in its own stages. A packet
 //! that is between two stages at the moment of a switch can meet both, as with every other change of policy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::nft::actual::Actual;
+use crate::nft::actual::{Actual, ActualChain};
 use crate::nft::fingerprint::Fingerprint;
 use crate::nft::{Chain, Element, Elements, Expr, Family, Hook, Rule, Ruleset, Set, SetKind};
 use crate::policy::Settings;
@@ -23,9 +23,6 @@ use crate::rule_renderer::{disarm_rules, names};
 pub(crate) const SWITCH: &str = "trial";
 /// The beginning of the names of the trial's chains, maps and sets.
 pub(crate) const PREFIX: &str = "trial/";
-
-/// The place of the rule that leads to the trial. Before it is the rule of `disarm_rules`.
-const SWITCH_PLACE: usize = 1;
 
 /// The members of the switch during a trial.
 pub(crate) fn all_packets() -> Elements {
@@ -69,9 +66,8 @@ pub(crate) fn beside(stored: &Ruleset, trial: &Ruleset, own: &BTreeSet<String>) 
         // A stage that the trial does not have lets its packets pass.
         both.chains.entry(format!("{PREFIX}{stage}")).or_default();
         let switch = switch(&stage);
-        let chain = both.chains.entry(stage).or_insert_with(|| Chain::base(hook, vec![disarm_rules::rule()]));
-        let rules = chain.rules_mut();
-        rules.insert(SWITCH_PLACE.min(rules.len()), switch);
+        let chain = both.chains.entry(stage).or_insert_with(|| Chain::base(hook, Vec::new()));
+        chain.rules_mut().insert(0, switch);
     }
     both
 }
@@ -101,15 +97,20 @@ pub(crate) fn remove(table: &mut Actual) {
     table.sets.retain(|name, _| name != SWITCH && !name.starts_with(PREFIX));
     table.maps.retain(|name, _| !name.starts_with(PREFIX));
     table.chains.retain(|name, chain| {
-        let found = chain.rules.get(SWITCH_PLACE).and_then(|rule| rule.fingerprint());
-        let has_switch = found == Some(Fingerprint::of(&switch(name)));
+        // In a table of the release 2154495, the rule of `disarm_rules` comes first, also in a stage that only the trial has.
+        let place = usize::from(is_at(chain, 0, &disarm_rules::rule()));
+        let has_switch = is_at(chain, place, &switch(name));
         if has_switch {
-            chain.rules.remove(SWITCH_PLACE);
+            chain.rules.remove(place);
         }
         // Only the trial has this stage.
-        let is_unused = has_switch && chain.rules.len() == SWITCH_PLACE;
+        let is_unused = has_switch && chain.rules.len() == place;
         !is_unused && !name.starts_with(PREFIX)
     });
+}
+
+fn is_at(chain: &ActualChain, place: usize, rule: &Rule) -> bool {
+    chain.rules.get(place).and_then(|found| found.fingerprint()) == Some(Fingerprint::of(rule))
 }
 
 #[cfg(test)]
@@ -139,21 +140,20 @@ mod tests {
     }
 
     #[test]
-    fn every_base_chain_has_the_switch_after_the_rule_for_disarmed_hosts() {
+    fn every_base_chain_begins_with_the_switch() {
         let (stored, both) = rulesets("bare-endpoint", "early-policy");
         let hooked = both.chains.iter().filter(|(_, chain)| chain.hook.is_some());
         for (stage, chain) in hooked {
-            assert_eq!(chain.rules[..2], [disarm_rules::rule(), switch(stage)]);
+            assert_eq!(chain.rules[0], switch(stage));
             assert!(both.chains.contains_key(&format!("{PREFIX}{stage}")), "{stage}");
-            let rest = stored.chains.get(stage).map_or(&[][..], |chain| &chain.rules[1..]);
-            assert_eq!(&chain.rules[2..], rest, "{stage}");
+            let rest = stored.chains.get(stage).map_or(&[][..], |chain| &chain.rules[..]);
+            assert_eq!(&chain.rules[1..], rest, "{stage}");
         }
         assert!(!stored.chains.contains_key("pre-dnat"), "only the trial has this stage");
         assert_eq!(
-            rules(&both, "pre-dnat")[2..5],
+            rules(&both, "pre-dnat")[2..4],
             [
                 "type filter hook prerouting priority -155; policy accept;",
-                "meta nfproto @disarmed accept comment \"disarmed\"",
                 "meta nfproto @trial goto trial/pre-dnat comment \"trial\""
             ]
         );
