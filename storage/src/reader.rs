@@ -128,6 +128,11 @@ impl Reader {
         Some((after, keys))
     }
 
+    /// Whether the watch cache has all changes after a revision, and they have at most this size.
+    pub fn has_few_changes(&self, after: Revision, bytes_max: usize) -> bool {
+        self.shared.watch_cache.has_few_changes(after, bytes_max)
+    }
+
     /// Counts the keys under a prefix, but not beyond `max`. It reads only the index.
     pub fn count(&self, prefix: &Key, max: usize) -> usize {
         self.shared.read().index.range(prefix).take(max).count()

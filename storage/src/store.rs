@@ -131,9 +131,11 @@ impl Store {
             sizes.into_iter().for_each(|(revision, bytes)| core.sizes.add(revision, bytes));
             core.sizes.compact(state.first_retained());
             core.state = state;
+            // A reader that sees the new revision must find its changes, or it would search the whole index for them.
+            self.shared.watch_cache.add(changes);
         }
         self.purge_queue.extend(superseded);
-        self.shared.watch_cache.publish(applied, changes);
+        self.shared.watch_cache.publish(applied);
         Ok(outcomes)
     }
 

@@ -65,13 +65,15 @@ impl WatchCache {
         self.progress.subscribe()
     }
 
-    /// Adds the changes of an applied batch, and notifies all watchers.
-    pub(crate) fn publish(&self, applied: u64, changes: Vec<Arc<Change>>) {
-        let revision = {
-            let mut recent = self.recent.write().unwrap_or_else(PoisonError::into_inner);
-            changes.into_iter().for_each(|change| recent.push(change));
-            recent.newest
-        };
+    /// Adds the changes of an applied batch.
+    pub(crate) fn add(&self, changes: Vec<Arc<Change>>) {
+        let mut recent = self.recent.write().unwrap_or_else(PoisonError::into_inner);
+        changes.into_iter().for_each(|change| recent.push(change));
+    }
+
+    /// Notifies all watchers of the changes that were added.
+    pub(crate) fn publish(&self, applied: u64) {
+        let revision = self.newest();
         self.progress.send_modify(|progress| *progress = Progress { applied, revision, ..*progress });
     }
 
@@ -102,6 +104,14 @@ impl WatchCache {
         }
         let skip = (revision.0 - until.0) as usize;
         EventsAfter::Cached(recent.changes.iter().skip(skip).take(CHANGES_PER_PAGE).cloned().collect())
+    }
+
+    /// Whether it has all changes after a revision, and they have at most this size.
+    pub(crate) fn has_few_changes(&self, after: Revision, bytes_max: usize) -> bool {
+        let recent = self.recent.read().unwrap_or_else(PoisonError::into_inner);
+        let count = recent.newest.0.saturating_sub(after.0) as usize;
+        let changes = recent.changes.iter().rev().take(count);
+        count <= recent.changes.len() && changes.map(|change| change.bytes()).sum::<usize>() <= bytes_max
     }
 
     /// The newest published revision.

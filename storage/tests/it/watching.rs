@@ -28,6 +28,22 @@ async fn follow(reader: Reader, after: u64) {
 }
 
 #[test]
+fn keys_of_a_revision_are_known_as_soon_as_the_revision() {
+    let mut fixture = Fixture::with(StoreOptions { watch_cache_events: REVISIONS as usize, ..options() });
+    let reader = fixture.reader();
+    let checks = thread::spawn(move || {
+        let mut known = reader.revision();
+        while known.0 <= REVISIONS {
+            (known, _) = reader.recent_keys(known).expect("no search of the whole index is needed");
+        }
+    });
+    for number in 0..REVISIONS {
+        fixture.apply(put_command("k", number.to_string()));
+    }
+    checks.join().unwrap();
+}
+
+#[test]
 fn watchers_get_every_revision_once_and_in_order() {
     let mut fixture = Fixture::with(StoreOptions { watch_lag_revisions: REVISIONS, ..options() });
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().unwrap();
