@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use appliance_resources::protection::{OUTGOING, Scope};
+use appliance_resources::protection::{self, Scope};
 use appliance_resources::{
     AnyResource, EndpointReport, EndpointState, Kind, Labels, Refusal, ResourceKey, Tier,
 };
@@ -105,7 +105,7 @@ impl NodePolicyInputs<'_> {
         let names = self.interfaces.keys().filter(|name| !local.interfaces.contains_key(*name));
         let scope = Scope::of(any)?;
         let bridges = names.filter_map(|name| Some((name.clone(), scope.bridge(name)?))).collect();
-        let closes_outgoing = any.metadata.labels.get(OUTGOING).is_some_and(|value| value == "closed");
+        let closes_outgoing = protection::closes_outgoing(&any.metadata.labels);
         Some(Protected { scope, bridges, closes_outgoing })
     }
 

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use appliance_resources::rule::NETS_MAX;
 use appliance_resources::rule::domain;
 use appliance_resources::{AnyResource, Kind, Rule};
 use ipnet::IpNet;
@@ -15,9 +16,6 @@ use crate::tracer::Tracer;
 /// These stand for an address without a name. The addresses of the names follow them.
 const UNNAMED_V4: u32 = Ipv4Addr::new(240, 0, 0, 1).to_bits();
 const UNNAMED_V6: u128 = Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 1).to_bits();
-
-/// Networks in one rule.
-const NETS_MAX: usize = 256;
 
 /// The names and patterns of both policies, sorted. A pattern stands for those of its names that no other rule has.
 pub(crate) struct StandIns(Vec<String>);

@@ -5,6 +5,7 @@ use std::fmt;
 
 use appliance_resources::block::LIST;
 use appliance_resources::protection::{self, PROTECTED};
+use appliance_resources::rule::NETS_MAX;
 use appliance_resources::rule::cidr::net_text;
 use appliance_resources::rule::domain;
 use appliance_resources::{AnyResource, EntityRule, Kind, ResourceKey};
@@ -14,8 +15,6 @@ use crate::sites::{self, SiteSet};
 use crate::source::{PlanError, Source};
 use crate::{list, nets};
 
-/// Networks in one rule.
-const NETS_MAX: usize = 256;
 /// Alternatives in one selector, so that it is not too long.
 const SELECTORS_MAX: usize = 8;
 

@@ -57,6 +57,11 @@ pub const FAILSAFE_SETTINGS: [&str; 2] = ["failsafeInboundHostPorts", "failsafeO
 /// The maximum length of a label value.
 const VALUE_BYTES_MAX: usize = 63;
 
+/// Whether the outgoing connections of an endpoint with these labels need a rule.
+pub fn closes_outgoing(labels: &Labels) -> bool {
+    labels.get(OUTGOING).is_some_and(|value| value == "closed")
+}
+
 /// The value of [`HOST`]: the name of the node, or its beginning and a hash.
 pub fn host_label(node: &str) -> String {
     if node.len() <= VALUE_BYTES_MAX {

@@ -14,6 +14,9 @@ use crate::rule::port::Port;
 use crate::rule::protocol::Protocol;
 use crate::schema::{Shape, object, string_enum};
 
+/// Upper limit for the networks in one list of a rule.
+pub const NETS_MAX: usize = 256;
+
 pub mod cidr;
 pub mod domain;
 pub mod interface;

@@ -7,6 +7,7 @@ use super::{Checker, ONLY_IN_RULES};
 use crate::expiry::{EXPIRES, Time};
 use crate::field_error::Cause;
 use crate::labels::Labels;
+use crate::rule::NETS_MAX;
 use crate::rule::cidr::{parse_cidr, parse_net};
 use crate::rule::options::{LIMIT, Limit, REJECT};
 use crate::rule::port::Port;
@@ -19,8 +20,6 @@ use crate::validate::metadata::check_annotations;
 const RULES_MAX: usize = 1_024;
 /// Maximum number of ports in a list.
 const PORTS_MAX: usize = 50;
-/// Maximum number of ranges in a list.
-const NETS_MAX: usize = 256;
 
 /// The kernel accepts 128 expressions in a rule. This many are left for the excluded ports.
 const EXCLUDED_PORTS_EXPRESSIONS_MAX: usize = 96;

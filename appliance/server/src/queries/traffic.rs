@@ -9,7 +9,7 @@ use appliance_agent::traffic::{PendingChange, Reply, Request, SECONDS_KEPT, Subj
 use appliance_analysis::traffic::{Filter, Names, Suggestion, TrafficStatus};
 use appliance_registry::error::ApiError;
 use appliance_resources::expiry::Time;
-use appliance_resources::protection::OUTGOING;
+use appliance_resources::protection;
 use appliance_resources::{AnyResource, Kind, Selector, Status};
 use bytes::Bytes;
 use serde::Deserialize;
@@ -138,8 +138,7 @@ pub(crate) async fn suggestion(api: &Api, call: &Call<'_>, body: &Bytes) -> Answ
         stored.tracer.of_kind(Kind::HostEndpoint).filter(|object| selector.matches(&object.meta().labels))
     {
         let AnyResource::HostEndpoint(endpoint) = object else { continue };
-        outgoing |= !endpoint.is_protected()
-            || endpoint.metadata.labels.get(OUTGOING).is_some_and(|value| value == "closed");
+        outgoing |= !endpoint.is_protected() || protection::closes_outgoing(&endpoint.metadata.labels);
         hosts.insert(endpoint.spec.node.clone());
     }
     if hosts.is_empty() {

@@ -6,7 +6,7 @@ use appliance_analysis::exposure::{
     Audience, FailsafePort, ForwardedPath, Forwarding, HostExposure, Service,
 };
 use appliance_planner::text::command_line;
-use appliance_resources::protection::OUTGOING;
+use appliance_resources::protection;
 use appliance_resources::rule::interface::PATTERNS_MAX;
 
 use super::service_lines::{self, INTERFACES_MAX, ServiceLines, line};
@@ -54,11 +54,7 @@ pub(super) fn render(host: &HostExposure) -> String {
         lines.extend(paths(forwarding));
         advice.extend(advice_for_paths(&host.name, forwarding));
     }
-    if exposure
-        .endpoints
-        .iter()
-        .any(|endpoint| endpoint.labels.get(OUTGOING).is_some_and(|value| value == "closed"))
-    {
+    if exposure.endpoints.iter().any(|endpoint| protection::closes_outgoing(&endpoint.labels)) {
         let is_closed = exposure.forwarding.as_ref().is_some_and(|forwarding| forwarding.is_closed);
         let containers = if is_closed { "containers need `allow --forward`" } else { "open for containers" };
         lines.push(line("Outgoing", &format!("closed, except DNS and `allow --out`; {containers}")));

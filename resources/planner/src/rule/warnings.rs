@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use appliance_resources::block::BLOCK;
 use appliance_resources::command::WarningReason;
-use appliance_resources::protection::OUTGOING;
+use appliance_resources::protection;
 use appliance_resources::protection::Scope;
 use appliance_resources::rule::domain;
 use appliance_resources::{
@@ -100,9 +100,8 @@ impl<'a> Check<'a> {
     /// A rule by name is usually meant to limit the host to that name.
     fn outgoing_names(&self, plan: &mut Plan) {
         let names = &self.ends.other.domains;
-        let stays_open = |host: &&&Host| {
-            host.endpoint.is_protected() && host.labels().get(OUTGOING).is_none_or(|value| value != "closed")
-        };
+        let stays_open =
+            |host: &&&Host| host.endpoint.is_protected() && !protection::closes_outgoing(host.labels());
         let open = first_names(self.hosts.iter().filter(stays_open).map(|host| &host.name), NAMED_MAX);
         if !names.is_empty() && !open.is_empty() {
             let message =

@@ -62,7 +62,7 @@ const OBJECTS: &[Limit] = &[
         .past(|count| Input::Api("POST", POLICIES, JSON, json!({"metadata": {"name": "p", "finalizers": vec!["a.b/c"; count]}}))),
     limit("rules in one direction of a policy", "resources/src/validate/rule.rs RULES_MAX", Count, "move the others to a second policy")
         .past(|count| apply(&[], &policy("p", json!({"ingress": vec![json!({"action": "Allow"}); count]})))),
-    limit("networks in one list of a rule", "resources/src/validate/rule.rs NETS_MAX", Count, "put them into a network set, and select it")
+    limit("networks in one list of a rule", "resources/src/rule/mod.rs NETS_MAX", Count, "put them into a network set, and select it")
         .past(|count| rule(json!({"source": {"nets": nets(count)}}))),
     limit("interfaces in one list of a rule", "resources/src/rule/interface.rs PATTERNS_MAX", Count, "use a prefix such as wg*")
         .past(|count| rule(json!({"source": {"interfaces": Vec::from_iter((0..count).map(|number| format!("eth{number}")))}}))),
