@@ -68,14 +68,16 @@ impl AnyResource {
         decode(value, unknown, Spelling::Exact)
     }
 
-    /// Decodes a policy as this version writes it, with the same result as [`AnyResource::from_value`] in less time. `None` for all
-    /// other texts. Only policies are so many that the time matters.
-    pub fn from_stored_policy(kind: Kind, json: &[u8]) -> Option<AnyResource> {
+    /// Decodes an object as this version writes it, with the same result as [`AnyResource::from_value`] in less time. `None` for all
+    /// other texts. Only the objects of these kinds are so many that the time matters.
+    pub fn from_stored(kind: Kind, json: &[u8]) -> Option<AnyResource> {
         let decode: fn(&str) -> serde_json::Result<AnyResource> = match kind {
             Kind::GlobalNetworkPolicy => {
                 |text| serde_json::from_str(text).map(AnyResource::GlobalNetworkPolicy)
             }
             Kind::NetworkPolicy => |text| serde_json::from_str(text).map(AnyResource::NetworkPolicy),
+            Kind::GlobalNetworkSet => |text| serde_json::from_str(text).map(AnyResource::GlobalNetworkSet),
+            Kind::HostEndpoint => |text| serde_json::from_str(text).map(AnyResource::HostEndpoint),
             _ => return None,
         };
         let text = str::from_utf8(json).ok()?;
@@ -181,21 +183,29 @@ mod tests {
         json!({"apiVersion": "projectcalico.org/v3", "kind": "HostEndpoint", "metadata": {"name": "a"}, "spec": spec})
     }
 
-    /// Each value of a policy is replaced by wrong ones, and each field is renamed.
     #[test]
     fn fast_decoding_accepts_nothing_that_the_check_would_change() {
-        let kind = Kind::GlobalNetworkPolicy;
-        let policy = json!({"kind": kind.name(), "apiVersion": kind.api_version(), "metadata": {"name": "a", "labels": {"a": "b"}},
-            "spec": {"order": 1.5, "selector": "a == \"b\"", "types": ["Ingress"], "preDNAT": true, "ingress": [
-                {"action": "Allow", "ipVersion": 4, "protocol": "TCP", "icmp": {"type": 8}, "destination": {"ports": [80, "1:2"]}}]}});
+        let rule = json!({"action": "Allow", "ipVersion": 4, "protocol": "TCP", "icmp": {"type": 8}, "destination": {"ports": [80, "1:2"]}});
+        let policy = json!({"order": 1.5, "selector": "a == \"b\"", "types": ["Ingress"], "preDNAT": true, "ingress": [rule]});
+        check_fast_decoding(Kind::GlobalNetworkPolicy, &policy);
+        check_fast_decoding(Kind::GlobalNetworkSet, &json!({"nets": ["10.0.0.0/8", "fd00::1"]}));
+        let port = json!({"name": "web", "protocol": "TCP", "port": 80});
+        let endpoint = json!({"node": "n1", "interfaceName": "eth0", "expectedIPs": ["10.0.0.1"], "profiles": ["p"], "ports": [port]});
+        check_fast_decoding(Kind::HostEndpoint, &endpoint);
+    }
+
+    /// Each value of the object is replaced by wrong ones, and each field is renamed.
+    fn check_fast_decoding(kind: Kind, spec: &Value) {
+        let metadata = json!({"name": "a", "labels": {"a": "b"}});
+        let object = json!({"kind": kind.name(), "apiVersion": kind.api_version(), "metadata": metadata, "spec": spec});
         let is_fast = |text: &str| {
-            let fast = AnyResource::from_stored_policy(kind, text.as_bytes());
+            let fast = AnyResource::from_stored(kind, text.as_bytes());
             let usual = serde_json::from_str(text).map(|value| AnyResource::from_value(value, Unknown::Keep));
             assert!(fast.is_none() || fast == usual.ok().and_then(Result::ok), "{text}");
             fast.is_some()
         };
-        assert!(is_fast(&policy.to_string()));
-        for pointer in pointers(&policy, "") {
+        assert!(is_fast(&object.to_string()));
+        for pointer in pointers(&object, "") {
             for wrong in [
                 json!(null),
                 json!("x"),
@@ -206,13 +216,13 @@ mod tests {
                 json!({}),
                 json!({"x": 1}),
             ] {
-                let mut changed = policy.clone();
+                let mut changed = object.clone();
                 *changed.pointer_mut(&pointer).unwrap() = wrong;
                 is_fast(&changed.to_string());
             }
         }
-        for (end, _) in policy.to_string().match_indices("\":") {
-            let mut renamed = policy.to_string();
+        for (end, _) in object.to_string().match_indices("\":") {
+            let mut renamed = object.to_string();
             renamed.insert(end, 'x');
             is_fast(&renamed);
         }

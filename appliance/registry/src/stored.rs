@@ -20,8 +20,8 @@ pub enum Unreadable {
 
 /// Decodes a record, and sets defaults that older versions did not know.
 pub fn decode(key: &ResourceKey, value: &[u8]) -> Result<AnyResource, Unreadable> {
-    let mut resource = match AnyResource::from_stored_policy(key.kind, value) {
-        Some(policy) => policy,
+    let mut resource = match AnyResource::from_stored(key.kind, value) {
+        Some(resource) => resource,
         None => decode_any(value)?,
     };
     if resource.key() != *key {

@@ -133,11 +133,11 @@ impl Api {
         let reader = self.registry.reader();
         if is_unchanged {
             warnings.extend(warnings::overridden_by_trial(reader, &object));
-        } else {
-            warnings.extend(warnings::unprotected::after_write(reader, revision, &unstored));
+        } else if matches!(object.kind, Kind::HostEndpoint | Kind::Node) {
+            warnings.extend(warnings::unprotected::after_write(&self.registry, revision, &unstored));
         }
         let written = [object];
-        let mut of_state = warnings::after_write(reader, &unstored, &written, &self.ssh_ports(call));
+        let mut of_state = warnings::after_write(&self.registry, &unstored, &written, &self.ssh_ports(call));
         if code == StatusCode::CREATED {
             of_state.extend(warnings::notes(written.iter()));
         }

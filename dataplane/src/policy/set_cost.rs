@@ -50,6 +50,11 @@ impl SetUse {
         }
     }
 
+    /// Whether it is a profile.
+    pub fn is_profile(&self) -> bool {
+        self.profile.is_some()
+    }
+
     fn of_rules(prepared: &Prepared) -> SetUse {
         let Prepared::Ready { rules, sets } = prepared else { return SetUse::default() };
         let mut uses: BTreeMap<&SetId, usize> = BTreeMap::new();
@@ -65,6 +70,8 @@ impl SetUse {
 pub struct Totals {
     /// The networks in all network sets.
     pub networks: usize,
+    /// Those that are not in blocks.
+    selectable: usize,
     sets: usize,
     selectors: usize,
     uses: usize,
@@ -82,23 +89,41 @@ impl Totals {
         let sum = |before: usize, of: fn(&SetUse) -> usize| before + of(new) - old.map_or(0, of);
         Totals {
             networks: sum(self.networks, |object| object.networks.unwrap_or(object.blocked)),
+            selectable: sum(self.selectable, |object| object.networks.unwrap_or(0)),
             sets: sum(self.sets, |object| usize::from(object.networks.is_some())),
             selectors: sum(self.selectors, |object| object.selectors.len()),
             uses: sum(self.uses, |object| object.selectors.iter().map(|(.., uses)| uses).sum()),
         }
     }
 
-    /// An upper bound for [`overhead`] that evaluates no selector.
+    /// An upper bound for [`Cost::overhead`] that evaluates no selector.
     pub fn overhead_at_most(self) -> usize {
-        let Totals { networks, sets, selectors, uses } = self;
+        let Totals { networks: _, selectable, sets, selectors, uses } = self;
         let lookups = sets.saturating_mul(shared_sets::overhead_max(LOOKUP_COST * uses));
-        networks.saturating_mul(selectors).min(lookups).saturating_add(sets.saturating_mul(selectors))
+        selectable.saturating_mul(selectors).min(lookups).saturating_add(sets.saturating_mul(selectors))
+    }
+
+    /// An upper bound for the part of [`Cost::if_copied`] that is due to one of the objects.
+    pub fn share_at_most(self, object: &SetUse) -> usize {
+        // Labels that a profile passes on can change the matches of all sets.
+        let has_labels = object.profile.is_some() && !object.labels.is_empty();
+        let selectors = if has_labels { self.selectors } else { object.selectors.len() };
+        let as_set = object.networks.map_or(0, |networks| self.selectors.saturating_mul(networks + 1));
+        selectors.saturating_mul(self.selectable + self.sets).saturating_add(as_set)
     }
 }
 
-/// What the selectors cost in addition to one copy of each network, counted in networks. That a selector matches a
-/// network set counts as one. The result is too low once `may_continue` returns false.
-pub fn overhead(objects: &[Arc<SetUse>], may_continue: &dyn Fn() -> bool) -> usize {
+/// What selectors cost, counted in networks. That a selector matches a network set counts as one.
+#[derive(Clone, Copy, Debug)]
+pub struct Cost {
+    /// What they cost in addition to one copy of each network.
+    pub overhead: usize,
+    /// What they would cost with a copy of all their networks for each. This is never less, and it is a sum over the matches.
+    pub if_copied: usize,
+}
+
+/// The result is too low once `may_continue` returns false.
+pub fn cost(objects: &[Arc<SetUse>], may_continue: &dyn Fn() -> bool) -> Cost {
     let mut index: LabelIndex<SetId, usize> = LabelIndex::default();
     let mut uses: BTreeMap<&SetId, usize> = BTreeMap::new();
     let mut sizes: BTreeMap<(&Labels, &[String]), Vec<usize>> = BTreeMap::new();
@@ -117,16 +142,18 @@ pub fn overhead(objects: &[Arc<SetUse>], may_continue: &dyn Fn() -> bool) -> usi
     // One item at a time, because the matches of all items can be more than the memory holds.
     let positions: BTreeMap<&SetId, usize> = uses.keys().copied().zip(0..).collect();
     let mut classes: BTreeMap<Vec<u64>, BTreeMap<Labels, usize>> = BTreeMap::new();
-    let mut matches = 0;
+    let (mut matches, mut copies) = (0, 0);
     for ((own, parents), sets) in sizes.into_iter().take_while(|_| may_continue()) {
+        let networks: usize = sets.iter().sum();
         index.set_item(0, own.clone(), parents.to_vec());
         let mut matched = vec![0; uses.len().div_ceil(64)];
         for position in index.matched_by(&0).filter_map(|id| positions.get(id)) {
             matched[position / 64] |= 1 << (position % 64);
             matches += sets.len();
+            copies += networks;
         }
         let labels = index.labels(&0).cloned().unwrap_or_default();
-        *classes.entry(matched).or_default().entry(labels).or_default() += sets.iter().sum::<usize>();
+        *classes.entry(matched).or_default().entry(labels).or_default() += networks;
     }
     let of_class = |(matched, groups): (&Vec<u64>, &BTreeMap<Labels, usize>)| -> usize {
         let used = uses.values().enumerate().filter(|(at, _)| matched[at / 64] >> (at % 64) & 1 == 1);
@@ -134,5 +161,6 @@ pub fn overhead(objects: &[Arc<SetUse>], may_continue: &dyn Fn() -> bool) -> usi
         let parts = shared_sets::parts(groups.collect(), &used.map(|(_, uses)| *uses).collect::<Vec<_>>());
         parts.iter().map(|part| part.overhead).sum()
     };
-    matches + classes.iter().take_while(|_| may_continue()).map(of_class).sum::<usize>()
+    let of_classes: usize = classes.iter().take_while(|_| may_continue()).map(of_class).sum();
+    Cost { overhead: matches + of_classes, if_copied: matches + copies }
 }

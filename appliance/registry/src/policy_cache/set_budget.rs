@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use appliance_analysis::evaluator::Changes;
 use appliance_dataplane::policy::LOOKUP_COST;
-use appliance_dataplane::policy::set_cost::{self, SetUse, Totals};
+use appliance_dataplane::policy::set_cost::{self, Cost, SetUse, Totals};
 use appliance_resources::{AnyResource, Kind, ResourceKey, Status};
 use appliance_storage::{Fatal, Key, Op, Reader, Revision};
 
@@ -21,6 +21,9 @@ const NETWORKS_MAX: usize = 1_000_000;
 
 /// Upper limit for what selectors cost in addition to one copy of each network set, counted in networks.
 const SELECTOR_COST_MAX: usize = 2_000_000;
+
+/// Decoding so many bytes takes about a millisecond.
+const SMALL_BYTES: usize = 64 * 1024;
 
 const SETS: [Kind; 2] = [Kind::GlobalNetworkSet, Kind::NetworkSet];
 
@@ -46,12 +49,24 @@ struct Known {
     /// Those that cost anything.
     objects: BTreeMap<Key, Arc<SetUse>>,
     totals: Totals,
+    /// The sum of the shares of all changes so far. It only grows.
+    added: usize,
+    last_calculation: Calculation,
+}
+
+/// With this, the next writes need no calculation, until their shares together could reach the limit.
+#[derive(Clone, Copy, Default)]
+struct Calculation {
+    /// An upper bound for [`Cost::if_copied`] at that time.
+    if_copied: usize,
+    /// [`Known::added`] at that time.
+    added: usize,
 }
 
 /// An object after a change.
 enum Changed {
     Encoded(Vec<u8>),
-    Decoded(SetUse),
+    Decoded(Arc<SetUse>),
     Deleted,
 }
 
@@ -76,7 +91,10 @@ impl SetBudget {
     /// Checks a change that a client asks about.
     pub(crate) async fn check_preview(&self, reader: &Reader, changes: &Changes) -> Result<(), ApiError> {
         let changed = |(key, object): (&ResourceKey, &Option<AnyResource>)| {
-            (key.clone(), object.as_ref().map(SetUse::of).map_or(Changed::Deleted, Changed::Decoded))
+            (
+                key.clone(),
+                object.as_ref().map(SetUse::of).map(Arc::new).map_or(Changed::Deleted, Changed::Decoded),
+            )
         };
         self.check(reader, changes.iter().filter(|(key, _)| has_cost(key)).map(changed).collect()).await
     }
@@ -87,41 +105,89 @@ impl SetBudget {
         if !has_sets || changes.values().all(|changed| matches!(changed, Changed::Deleted)) {
             return Ok(());
         }
+        let is_small = changes.values().map(Changed::bytes).sum::<usize>() <= SMALL_BYTES;
+        if is_small && self.fits_at_once(reader, &changes)? {
+            return Ok(());
+        }
         let (budget, reader) = (self.clone(), reader.clone());
         parallel::calculate(move |may_continue| {
-            let cost = |(key, changed)| {
-                let cost = match changed {
-                    Changed::Encoded(value) => decode(&key, &value),
-                    Changed::Decoded(cost) => cost,
-                    Changed::Deleted => SetUse::default(),
-                };
-                (Key::from(key.path()), Arc::new(cost))
-            };
-            let changes: Vec<(Key, Arc<SetUse>)> = changes.into_iter().map(cost).collect();
+            let changes = costs(&changes);
             let mut known = budget.known.lock().unwrap_or_else(PoisonError::into_inner);
             known.update(&reader, &budget.bans)?;
-            // Nearly all writes end here, so their cost does not depend on the number of objects.
-            let totals =
-                changes.iter().fold(known.totals, |totals, (key, new)| totals.replace(known.cost(key), new));
-            let is_same =
-                changes.iter().all(|(key, new)| **new == *known.cost(key).unwrap_or(&SetUse::default()));
-            if is_same || (totals.networks <= NETWORKS_MAX && totals.overhead_at_most() <= SELECTOR_COST_MAX)
-            {
+            if known.surely_fits(&changes) {
                 return Ok(());
             }
-            let mut objects = known.objects.clone();
+            let (mut objects, added) = (known.objects.clone(), known.added);
+            // The change may never be stored, so the bound includes the objects that it replaces.
+            let with_both = changes.iter().fold(known.totals, |totals, (_, new)| totals.replace(None, new));
+            let replaced = shares(with_both, changes.iter().filter_map(|(key, _)| known.cost(key)));
             drop(known);
             let before: Vec<_> = objects.values().cloned().collect();
             objects.extend(changes);
             let after: Vec<_> = objects.into_values().collect();
-            refusal(&before, &after, may_continue)
-                .map_or(Ok(()), |message| Err(Status::bad_request(message).into()))
+            check_networks(&before, &after).map_err(Status::bad_request)?;
+            let cost = check_selectors(&before, &after, may_continue).map_err(Status::bad_request)?;
+            if let Some(cost) = cost.filter(|_| may_continue()) {
+                let calculation = Calculation { if_copied: cost.if_copied.saturating_add(replaced), added };
+                budget.known.lock().unwrap_or_else(PoisonError::into_inner).last_calculation = calculation;
+            }
+            Ok(())
         })
         .await?
     }
+
+    /// Checks on this thread, if that needs neither a wait nor much decoding. The switch to another thread would cost more.
+    fn fits_at_once(&self, reader: &Reader, changes: &BTreeMap<ResourceKey, Changed>) -> Result<bool, Fatal> {
+        let Ok(mut known) = self.known.try_lock() else { return Ok(false) };
+        if !reader.has_few_changes(known.revision, SMALL_BYTES) {
+            return Ok(false);
+        }
+        known.update(reader, &self.bans)?;
+        Ok(known.surely_fits(&costs(changes)))
+    }
+}
+
+impl Changed {
+    fn bytes(&self) -> usize {
+        if let Changed::Encoded(value) = self { value.len() } else { 0 }
+    }
+}
+
+fn costs(changes: &BTreeMap<ResourceKey, Changed>) -> Vec<(Key, Arc<SetUse>)> {
+    let cost = |(key, changed): (&ResourceKey, &Changed)| {
+        let cost = match changed {
+            Changed::Encoded(value) => Arc::new(decode(key, value)),
+            Changed::Decoded(cost) => Arc::clone(cost),
+            Changed::Deleted => Arc::default(),
+        };
+        (Key::from(key.path()), cost)
+    };
+    changes.iter().map(cost).collect()
 }
 
 impl Known {
+    /// Decides from the totals alone. That is enough for nearly all writes, so their cost does not depend on the number of objects.
+    fn surely_fits(&self, changes: &[(Key, Arc<SetUse>)]) -> bool {
+        let totals =
+            changes.iter().fold(self.totals, |totals, (key, new)| totals.replace(self.cost(key), new));
+        let is_same = changes.iter().all(|(key, new)| **new == *self.cost(key).unwrap_or(&SetUse::default()));
+        let Calculation { if_copied, added } = self.last_calculation;
+        let new = changes
+            .iter()
+            .map(|(key, new)| self.share_of_change(totals, key, new))
+            .fold(0, usize::saturating_add);
+        let if_copied = if_copied.saturating_add(self.added.wrapping_sub(added)).saturating_add(new);
+        is_same
+            || (totals.networks <= NETWORKS_MAX
+                && totals.overhead_at_most().min(if_copied) <= SELECTOR_COST_MAX)
+    }
+
+    /// What a change can add to the cost. A profile that loses a label can make a set match more selectors, too.
+    fn share_of_change(&self, after: Totals, key: &Key, new: &SetUse) -> usize {
+        let old_profile = self.cost(key).filter(|old| old.is_profile());
+        shares(after, old_profile.into_iter().chain([new]))
+    }
+
     fn cost(&self, key: &Key) -> Option<&SetUse> {
         self.objects.get(key).map(Arc::as_ref)
     }
@@ -143,6 +209,7 @@ impl Known {
 
     fn set(&mut self, key: Key, cost: SetUse) {
         self.totals = self.totals.replace(self.cost(&key), &cost);
+        self.added = self.added.wrapping_add(self.share_of_change(self.totals, &key, &cost));
         if cost == SetUse::default() {
             self.objects.remove(&key);
         } else {
@@ -151,26 +218,40 @@ impl Known {
     }
 }
 
-fn refusal(before: &[Arc<SetUse>], after: &[Arc<SetUse>], may_continue: MayContinue<'_>) -> Option<String> {
-    let totals = Totals::of(after);
-    let networks = totals.networks;
+fn shares<'a>(totals: Totals, objects: impl Iterator<Item = &'a SetUse>) -> usize {
+    objects.map(|object| totals.share_at_most(object)).fold(0, usize::saturating_add)
+}
+
+fn check_networks(before: &[Arc<SetUse>], after: &[Arc<SetUse>]) -> Result<(), String> {
+    let networks = Totals::of(after).networks;
     if networks > NETWORKS_MAX && networks > Totals::of(before).networks {
-        return Some(format!(
+        return Err(format!(
             "the network sets would have {networks} networks together, and the limit is {NETWORKS_MAX}; join neighbouring \
              networks, or delete a set"
         ));
     }
-    if totals.overhead_at_most() <= SELECTOR_COST_MAX {
-        return None;
+    Ok(())
+}
+
+/// Returns the cost after the change, if it had to be calculated.
+fn check_selectors(
+    before: &[Arc<SetUse>],
+    after: &[Arc<SetUse>],
+    may_continue: MayContinue<'_>,
+) -> Result<Option<Cost>, String> {
+    if Totals::of(after).overhead_at_most() <= SELECTOR_COST_MAX {
+        return Ok(None);
     }
-    let cost = set_cost::overhead(after, may_continue);
-    (cost > SELECTOR_COST_MAX && cost > set_cost::overhead(before, may_continue)).then(|| {
-        format!(
-            "the selectors that match network sets would cost a node as much as {cost} networks, and the limit is \
+    let cost = set_cost::cost(after, may_continue);
+    let overhead = cost.overhead;
+    if overhead > SELECTOR_COST_MAX && overhead > set_cost::cost(before, may_continue).overhead {
+        return Err(format!(
+            "the selectors that match network sets would cost a node as much as {overhead} networks, and the limit is \
              {SELECTOR_COST_MAX}; each rule costs up to {LOOKUP_COST} for each set that it matches, so use fewer rules or \
              narrower selectors, or join sets"
-        )
-    })
+        ));
+    }
+    Ok(Some(cost))
 }
 
 /// An object that cannot be read has no effect on the hosts either.
@@ -192,11 +273,13 @@ fn prefix(kind: &Kind) -> Key {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use appliance_resources::{GlobalNetworkSet, Unknown};
     use serde_json::json;
 
     use super::*;
-    use crate::testing::{TestRegistry, costly_policy};
+    use crate::testing::{TestRegistry, costly_policy, with_role};
 
     fn set(name: usize, networks: usize) -> Arc<SetUse> {
         let mut set = GlobalNetworkSet::default();
@@ -243,11 +326,58 @@ mod tests {
         assert_eq!(Vec::from_iter(known.objects.keys()), [&changed]);
     }
 
+    fn policy(selector: &str) -> SetUse {
+        let rule = json!({"action": "Deny", "source": {"selector": selector}});
+        let policy = with_role("GlobalNetworkPolicy", "p", &json!({"ingress": [rule]}));
+        SetUse::of(&AnyResource::from_value(policy, Unknown::Refuse).unwrap())
+    }
+
+    /// From about 1,400 pairs on, the totals alone do not show that the policy is within the limit.
+    #[tokio::test]
+    async fn few_of_many_writes_need_the_calculation() {
+        let node = TestRegistry::start().await;
+        let (reader, budget) = (node.registry.reader(), SetBudget::new(Bans::default()));
+        node.put("GlobalNetworkSet", "first", json!({})).await;
+        let mut calculations = BTreeSet::new();
+        for number in 0..2_000 {
+            let objects = [
+                (Kind::GlobalNetworkSet, Arc::into_inner(set(number, 1)).unwrap()),
+                (Kind::GlobalNetworkPolicy, policy(&format!("role == 's{number}'"))),
+            ];
+            for (kind, cost) in objects {
+                let (key, cost) = (ResourceKey::global(kind, format!("o{number}")), Arc::new(cost));
+                budget
+                    .check(reader, [(key.clone(), Changed::Decoded(Arc::clone(&cost)))].into())
+                    .await
+                    .unwrap();
+                let mut known = budget.known.lock().unwrap();
+                known.set(Key::from(key.path()), Arc::into_inner(cost).unwrap());
+                calculations.insert(known.last_calculation.added);
+            }
+        }
+        assert!((2..10).contains(&calculations.len()), "{calculations:?}");
+    }
+
+    #[test]
+    fn bound_between_calculations_is_never_too_low() {
+        let mut known = Known::default();
+        for number in 0..60 {
+            let cost = match number % 3 {
+                0 => Arc::into_inner(set(number % 4, 50 * number)).unwrap(),
+                1 => policy(&format!("role != 's{}'", number % 7)),
+                _ => SetUse::default(),
+            };
+            known.set(Key::from(format!("/{}", number % 11)), cost);
+            let cost = set_cost::cost(&Vec::from_iter(known.objects.values().cloned()), &|| true);
+            assert!(cost.overhead <= cost.if_copied && cost.if_copied <= known.added, "{number}: {cost:?}");
+        }
+    }
+
     #[test]
     fn networks_beyond_the_limit_are_refused_unless_they_get_fewer() {
         let check = |before, added| {
             let [before, after] = [before, added].map(|last| [set(0, NETWORKS_MAX - 1), set(1, last)]);
-            refusal(&before, &after, &|| true)
+            check_networks(&before, &after).err()
         };
         assert_eq!([check(0, 1), check(3, 2), check(2, 2)], [None, None, None]);
         let refused = check(1, 2).unwrap();
@@ -264,7 +394,7 @@ mod tests {
         };
         // Each of the 200 sets costs one lookup and one match for all rules but one.
         let most = SELECTOR_COST_MAX / (200 * (LOOKUP_COST + 1)) + 1;
-        let check = |before, after| refusal(&state(before), &state(after), &|| true);
+        let check = |before, after| check_selectors(&state(before), &state(after), &|| true).err();
         assert_eq!([check(0, most), check(most + 2, most + 1)], [None, None]);
         let refused = check(most, most + 1).unwrap();
         assert!(refused.contains("as much as 2006400 networks, and the limit is 2000000"), "{refused}");

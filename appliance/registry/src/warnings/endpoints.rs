@@ -2,6 +2,7 @@
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use appliance_dataplane::policy::{NodeSettings, effective_settings};
 use appliance_resources::kinds::host_endpoint::{ANY_INTERFACE, PROTECTED};
@@ -9,15 +10,17 @@ use appliance_resources::kinds::profile::DEFAULT_ALLOW_PROFILE;
 use appliance_resources::packet::LOOPBACK;
 use appliance_resources::{FelixConfiguration, Kind, Labels, ResourceKey};
 
-use super::objects::{Labelled, Objects};
+use super::objects::{Labelled, OBJECTS_MAX, Objects};
 use super::{Written, subject};
+
+type Endpoint = (ResourceKey, Arc<Labelled>);
 
 /// The first workload endpoint of the cluster closes the interfaces of all workloads without one.
 pub(super) fn first_workload(objects: &Objects<'_>, written: &Written<'_>) -> Option<String> {
     let endpoints = written.of_kind(Kind::WorkloadEndpoint);
     let exists = |key: &&ResourceKey| objects.get::<Labelled>(key).is_some();
     let new = endpoints.filter(exists).count();
-    let all = (new > 0).then(|| objects.all::<Labelled>(Kind::WorkloadEndpoint))??;
+    let all = (new > 0).then(|| objects.labelled(Kind::WorkloadEndpoint, OBJECTS_MAX))??;
     (all.len() == new).then(|| {
         "from now on, all hosts close the interfaces that the setting interfacePrefix marks as those of workloads (cali…), except \
          those with a WorkloadEndpoint"
@@ -36,8 +39,14 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>) -> Vec<String>
     if !all_can_change && written.of_kind(Kind::HostEndpoint).next().is_none() {
         return Vec::new();
     }
-    let Some(all) = objects.all::<Labelled>(Kind::HostEndpoint) else { return Vec::new() };
-    let all: Vec<(ResourceKey, Labelled)> = all
+    let Some(mut all) = objects.labelled(Kind::HostEndpoint, OBJECTS_MAX) else { return Vec::new() };
+    if !all_can_change {
+        // An endpoint affects only the others of its host.
+        let endpoints = written.of_kind(Kind::HostEndpoint).filter_map(|key| objects.get::<Labelled>(key));
+        let hosts: BTreeSet<String> = endpoints.map(|endpoint| endpoint.spec.node).collect();
+        all.retain(|endpoint| hosts.contains(&endpoint.spec.node));
+    }
+    let all: Vec<Endpoint> = all
         .into_iter()
         .map(|endpoint| (ResourceKey::global(Kind::HostEndpoint, &endpoint.metadata.name), endpoint))
         .collect();
@@ -50,10 +59,7 @@ pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>) -> Vec<String>
 }
 
 /// Endpoints for an interface to which no endpoint applies, by a setting.
-fn ignored<'a>(
-    objects: &Objects<'_>,
-    endpoints: impl Iterator<Item = &'a (ResourceKey, Labelled)>,
-) -> Vec<String> {
+fn ignored<'a>(objects: &Objects<'_>, endpoints: impl Iterator<Item = &'a Endpoint>) -> Vec<String> {
     let mut hosts = HostSettings::new(objects);
     let mut found: BTreeMap<(&str, &str), Vec<&ResourceKey>> = BTreeMap::new();
     for (key, endpoint) in endpoints {
@@ -105,8 +111,8 @@ impl<'a> HostSettings<'a> {
 }
 
 /// Several endpoints for one interface. The one with the smallest name applies.
-fn duplicates(all: &[(ResourceKey, Labelled)], written: &Written<'_>) -> Vec<String> {
-    let mut by_interface: BTreeMap<(&str, &str), Vec<&(ResourceKey, Labelled)>> = BTreeMap::new();
+fn duplicates(all: &[Endpoint], written: &Written<'_>) -> Vec<String> {
+    let mut by_interface: BTreeMap<(&str, &str), Vec<&Endpoint>> = BTreeMap::new();
     for entry in all {
         let spec = &entry.1.spec;
         let is_any = spec.interface_name == ANY_INTERFACE;
@@ -140,7 +146,7 @@ fn duplicates(all: &[(ResourceKey, Labelled)], written: &Written<'_>) -> Vec<Str
 }
 
 /// An interface has one endpoint, so an endpoint of its own takes it out of `protect`.
-fn outside_protection(all: &[(ResourceKey, Labelled)], new: &[&(ResourceKey, Labelled)]) -> Vec<String> {
+fn outside_protection(all: &[Endpoint], new: &[&Endpoint]) -> Vec<String> {
     let protected = all.iter().filter(|(_, endpoint)| endpoint.metadata.labels.contains_key(PROTECTED));
     let protected: BTreeSet<&String> = protected.map(|(_, endpoint)| &endpoint.spec.node).collect();
     let mut warnings = Vec::new();
@@ -157,7 +163,7 @@ fn outside_protection(all: &[(ResourceKey, Labelled)], new: &[&(ResourceKey, Lab
     warnings
 }
 
-fn missing_profiles(objects: &Objects<'_>, endpoints: &[&(ResourceKey, Labelled)]) -> Vec<String> {
+fn missing_profiles(objects: &Objects<'_>, endpoints: &[&Endpoint]) -> Vec<String> {
     let mut users: BTreeMap<&str, Vec<&ResourceKey>> = BTreeMap::new();
     for (key, endpoint) in endpoints {
         for profile in &endpoint.spec.profiles {

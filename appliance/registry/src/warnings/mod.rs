@@ -4,6 +4,7 @@
 //! [`after_write`] is called once for each write, also for a dry run. It judges the state after the whole write, so the order of
 //! the objects in a transaction does not matter. Its files check one subject each; they only read.
 
+mod decoded;
 pub(crate) mod endpoints;
 pub(crate) mod felix_configuration;
 pub(crate) mod objects;
@@ -11,6 +12,8 @@ pub(crate) mod policy_order;
 mod relays;
 pub(crate) mod rules;
 pub(crate) mod selectors;
+#[cfg(test)]
+mod tests;
 pub mod unprotected;
 
 use std::collections::BTreeSet;
@@ -21,23 +24,33 @@ use appliance_resources::rule::overlap::Comparer;
 use appliance_resources::{Kind, ResourceKey};
 use appliance_storage::{Key, Op, Reader};
 
+use self::decoded::Decoded;
 pub use self::felix_configuration::SshPorts;
-use self::objects::Objects;
+use self::objects::{Labelled, Objects};
 use self::selectors::Matcher;
 use crate::open_trial;
+use crate::registry::Registry;
 
 /// More warnings hide the important ones.
 pub const WARNINGS_MAX: usize = 32;
 
+/// What the checks keep from one write to the next. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct Kept {
+    labelled: Decoded<Labelled>,
+    policies: Decoded<policy_order::Stored>,
+}
+
 /// The warnings about the `written` objects, the most important ones first. `unstored` has the changes of a dry run, which are
 /// not in the store.
 pub fn after_write(
-    reader: &Reader,
+    registry: &Registry,
     unstored: &[Op],
     written: &[ResourceKey],
     ssh_ports: &SshPorts<'_>,
 ) -> Vec<String> {
-    let objects = Objects::new(reader, unstored);
+    let (reader, kept) = (registry.reader(), &registry.for_warnings);
+    let objects = Objects::new(reader, unstored).with_decoded(&kept.labelled);
     let written = Written(written.iter().collect());
     let mut warnings = felix_configuration::check(&objects, &written, ssh_ports);
     warnings.extend(relays::check(reader, &objects, &written));
@@ -48,7 +61,7 @@ pub fn after_write(
     }
     let (matcher, comparer) = (Matcher::new(&objects), Comparer::default());
     warnings.extend(selectors::check(&objects, &written, &matcher));
-    warnings.extend(policy_order::check(&objects, &written, &matcher, &comparer));
+    warnings.extend(policy_order::check(&objects, &kept.policies, &written, &matcher, &comparer));
     warnings.extend(rules::check(&objects, &written, &matcher, &comparer));
     warnings
 }

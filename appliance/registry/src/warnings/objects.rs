@@ -1,6 +1,7 @@
 //! The objects as they are after a write: those of the store, and the changes of a dry run.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use appliance_cluster::records::{self, reported_addresses};
 use appliance_resources::{
@@ -10,15 +11,16 @@ use appliance_storage::{Key, Op, Reader};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::bans::records::has_owner;
+use super::decoded::{Decoded, decode};
 
 /// A write does not wait until more objects of a kind are read. Then nothing is said about them.
-const OBJECTS_MAX: usize = 50_000;
+pub(super) const OBJECTS_MAX: usize = 50_000;
 
 pub(crate) struct Objects<'a> {
     reader: &'a Reader,
     /// The new values of a dry run; `None` for deleted objects.
     unstored: BTreeMap<&'a Key, Option<&'a [u8]>>,
+    labelled: Decoded<Labelled>,
 }
 
 impl<'a> Objects<'a> {
@@ -28,15 +30,24 @@ impl<'a> Objects<'a> {
             Op::Delete { key } => Some((key, None)),
             Op::Get { .. } => None,
         };
-        Objects { reader, unstored: unstored.iter().filter_map(change).collect() }
+        Objects {
+            reader,
+            unstored: unstored.iter().filter_map(change).collect(),
+            labelled: Decoded::default(),
+        }
+    }
+
+    /// The same with the objects that earlier writes have decoded.
+    pub(super) fn with_decoded(self, labelled: &Decoded<Labelled>) -> Objects<'a> {
+        Objects { labelled: labelled.clone(), ..self }
     }
 
     /// One object. `None` if it does not exist or cannot be read.
     pub(crate) fn get<T: DeserializeOwned>(&self, key: &ResourceKey) -> Option<T> {
         let key = Key::from(key.path());
         match self.unstored.get(&key) {
-            Some(value) => serde_json::from_slice((*value)?).ok(),
-            None => serde_json::from_slice(&self.reader.get(&key).ok()??.value).ok(),
+            Some(value) => decode((*value)?),
+            None => decode(&self.reader.get(&key).ok()??.value),
         }
     }
 
@@ -47,39 +58,50 @@ impl<'a> Objects<'a> {
 
     /// The number of stored objects of a kind, but at most one more than `max`. It reads no object.
     pub(crate) fn count(&self, kind: Kind, max: usize) -> usize {
-        let prefix = Key::from(ResourceKey::prefix(kind, None));
-        if kind == Kind::GlobalNetworkSet {
-            // No selector matches a block, so many bans must not switch the warnings off.
-            return self.reader.keys(&prefix).into_iter().filter(|key| !has_owner(key)).take(max + 1).count();
-        }
-        self.reader.count(&prefix, max + 1)
+        self.reader.count(&prefix(kind), max + 1)
     }
 
-    /// All objects of a kind, in the order of their names. `None` if there are too many, or if they cannot be read.
+    /// The size of the objects of a kind: the stored ones, and those of a dry run. It reads no object.
+    pub(super) fn bytes(&self, kind: Kind) -> u64 {
+        let unstored = self.unstored_of(kind).filter_map(|(_, value)| value);
+        self.reader.bytes(&prefix(kind)) + unstored.map(|value| value.len() as u64).sum::<u64>()
+    }
+
+    /// All objects of a kind, in the order of their names. `None` if there are more than `max`, or if they cannot be read.
+    pub(super) fn labelled(&self, kind: Kind, max: usize) -> Option<Vec<Arc<Labelled>>> {
+        self.all_from(&self.labelled, kind, max)
+    }
+
+    /// The same for a kind with few objects, which are decoded at each call.
     pub(crate) fn all<T: DeserializeOwned>(&self, kind: Kind) -> Option<Vec<T>> {
-        self.all_within(kind, usize::MAX)
+        let all = self.all_from(&Decoded::default(), kind, OBJECTS_MAX)?;
+        all.into_iter().map(Arc::into_inner).collect()
     }
 
-    /// The same, but also `None` if the objects have more than `bytes_max` together.
-    pub(crate) fn all_within<T: DeserializeOwned>(&self, kind: Kind, bytes_max: usize) -> Option<Vec<T>> {
-        if self.count(kind, OBJECTS_MAX) > OBJECTS_MAX {
-            return None;
+    /// The same with the objects that earlier writes have decoded.
+    pub(super) fn all_from<T: DeserializeOwned>(
+        &self,
+        decoded: &Decoded<T>,
+        kind: Kind,
+        max: usize,
+    ) -> Option<Vec<Arc<T>>> {
+        let mut all = decoded.all(self.reader, kind, max)?;
+        if self.unstored_of(kind).next().is_some() {
+            all.retain(|(key, _)| !self.unstored.contains_key(key));
+            for (key, value) in self.unstored_of(kind) {
+                all.extend(value.and_then(decode).map(|object| (key.clone(), Arc::new(object))));
+            }
+            all.sort_by(|(one, _), (other, _)| one.cmp(other));
         }
-        let prefix = Key::from(ResourceKey::prefix(kind, None));
-        let (_, stored) =
-            self.reader.list_again(std::slice::from_ref(&prefix), |key| !has_owner(key), |_| None).ok()?;
-        let mut values: BTreeMap<&Key, &[u8]> =
-            stored.iter().map(|record| (&record.key, &*record.value)).collect();
-        for (key, value) in self.unstored.iter().filter(|(key, _)| key.starts_with(&prefix)) {
-            match value {
-                Some(value) => values.insert(key, value),
-                None => values.remove(key),
-            };
-        }
-        if values.len() > OBJECTS_MAX || values.values().map(|value| value.len()).sum::<usize>() > bytes_max {
-            return None;
-        }
-        Some(values.into_values().filter_map(|value| serde_json::from_slice(value).ok()).collect())
+        Some(all.into_iter().map(|(_, object)| object).collect())
+    }
+
+    fn unstored_of(&self, kind: Kind) -> impl Iterator<Item = (&'a Key, Option<&'a [u8]>)> {
+        let prefix = prefix(kind);
+        self.unstored
+            .iter()
+            .filter(move |(key, _)| key.starts_with(&prefix))
+            .map(|(key, value)| (*key, *value))
     }
 
     /// The addresses that hosts report for their endpoints. `None` if they cannot be read.
@@ -93,9 +115,13 @@ impl Objects<'_> {
     pub(crate) fn has_host(&self, name: &str) -> bool {
         self.reader.contains(&records::name_key(name))
             || self
-                .all::<Labelled>(Kind::HostEndpoint)
+                .labelled(Kind::HostEndpoint, OBJECTS_MAX)
                 .is_none_or(|endpoints| endpoints.iter().any(|endpoint| endpoint.spec.node == name))
     }
+}
+
+fn prefix(kind: Kind) -> Key {
+    Key::from(ResourceKey::prefix(kind, None))
 }
 
 /// An endpoint, a network set or a profile, with the fields that the checks need. Reading all fields takes much longer.
@@ -147,8 +173,14 @@ impl Labelled {
 
     /// Adds the labels that selectors see: those of the profiles, the namespace and the service account. Its own labels have
     /// precedence, then those of the first profile.
-    pub(crate) fn with_inherited_labels(mut self, profiles: &BTreeMap<String, Labelled>) -> Labelled {
-        let Labelled { metadata, spec } = &mut self;
+    pub(crate) fn with_inherited_labels(
+        mut self: Arc<Self>,
+        profiles: &BTreeMap<String, Arc<Labelled>>,
+    ) -> Arc<Labelled> {
+        if self.metadata.namespace.is_none() && self.spec.profiles.is_empty() {
+            return self;
+        }
+        let Labelled { metadata, spec } = Arc::make_mut(&mut self);
         let used = spec.profiles.iter().filter_map(|name| profiles.get(name));
         let inherited = used.flat_map(|profile| &profile.spec.labels_to_apply);
         let implied = [

@@ -10,20 +10,21 @@ use appliance_resources::rule::overlap::{Comparer, Conditions};
 use appliance_resources::{Action, Kind, PolicySpec, PolicyType, ResourceKey, Selector};
 use serde::Deserialize;
 
+use super::decoded::Decoded;
 use super::objects::{Metadata, Objects};
 use super::selectors::Matcher;
 use super::{WARNINGS_MAX, Written};
 
-/// With more policies, reading all of them would make each write slow. Then they are not compared.
+/// With more policies, comparing all of them would make each write slow. Then they are not compared.
 const POLICIES_MAX: usize = 500;
 /// The same limit for the size of all policies of a kind.
-const POLICY_BYTES_MAX: usize = 1024 * 1024;
+const POLICY_BYTES_MAX: u64 = 1024 * 1024;
 
 const KINDS: [Kind; 2] = [Kind::GlobalNetworkPolicy, Kind::NetworkPolicy];
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Stored {
+pub(super) struct Stored {
     metadata: Metadata,
     spec: PolicySpec,
 }
@@ -38,6 +39,7 @@ struct Policy<'a> {
 
 pub(super) fn check(
     objects: &Objects<'_>,
+    decoded: &Decoded<Stored>,
     written: &Written<'_>,
     matcher: &Matcher<'_>,
     comparer: &Comparer,
@@ -47,23 +49,32 @@ pub(super) fn check(
     if !is_written || KINDS.iter().map(count).sum::<usize>() > POLICIES_MAX {
         return Vec::new();
     }
-    let stored =
-        KINDS.map(|kind| (kind, objects.all_within::<Stored>(kind, POLICY_BYTES_MAX).unwrap_or_default()));
+    let small = KINDS.into_iter().filter(|kind| objects.bytes(*kind) <= POLICY_BYTES_MAX);
+    let stored: Vec<_> =
+        small.map(|kind| (kind, objects.all_from(decoded, kind, POLICIES_MAX).unwrap_or_default())).collect();
     let policies =
         stored.iter().flat_map(|(kind, all)| all.iter().filter_map(|stored| Policy::new(*kind, stored)));
     let mut policies: Vec<Policy<'_>> = policies.collect();
     policies.sort_unstable_by(|a, b| {
         a.order().partial_cmp(&b.order()).unwrap_or(Ordering::Equal).then_with(|| by_name(&a.key, &b.key))
     });
-    let first_warning = |(index, later): (usize, &Policy<'_>)| {
-        let is_new = |earlier: &&Policy<'_>| written.contains(&later.key) || written.contains(&earlier.key);
-        let mut earlier =
-            policies[..index].iter().filter(is_new).filter(|earlier| earlier.has_same_stage(later));
-        earlier.find_map(|earlier| {
+    // Only the pairs with a written policy are new.
+    let (mut all_earlier, mut written_earlier, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
+    for later in &policies {
+        let is_written = written.contains(&later.key);
+        let earlier: &[&Policy<'_>] = if is_written { &all_earlier } else { &written_earlier };
+        warnings.extend(earlier.iter().filter(|earlier| earlier.has_same_stage(later)).find_map(|earlier| {
             earlier.hides_by_name(later, matcher, comparer).or_else(|| earlier.hides(later, comparer))
-        })
-    };
-    policies.iter().enumerate().filter_map(first_warning).take(WARNINGS_MAX).collect()
+        }));
+        if warnings.len() == WARNINGS_MAX {
+            break;
+        }
+        all_earlier.push(later);
+        if is_written {
+            written_earlier.push(later);
+        }
+    }
+    warnings
 }
 
 impl<'a> Policy<'a> {

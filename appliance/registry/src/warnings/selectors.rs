@@ -4,19 +4,20 @@
 
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use appliance_dataplane::policy::{address_selector, endpoint_selector};
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::{Kind, PolicySpec, Profile, Protocol, ResourceKey, Rule};
 use serde::Deserialize;
 
-use super::objects::{Labelled, Objects};
+use super::objects::{Labelled, OBJECTS_MAX, Objects};
 use super::{WARNINGS_MAX, Written};
 
 /// Maximum number of comparisons of a selector with an object. They take about 0.1 seconds.
 const COMPARISONS_MAX: usize = 1_000_000;
 
-/// With more endpoints or network sets of a kind, reading them would take most of the time of each write of a policy.
+/// With more endpoints or network sets of a kind, comparing them would take most of the time of each write of a policy.
 const COMPARED_OBJECTS_MAX: usize = 5_000;
 
 pub(super) fn check(objects: &Objects<'_>, written: &Written<'_>, matcher: &Matcher<'_>) -> Vec<String> {
@@ -52,9 +53,9 @@ struct Policy {
 /// read, and after too many comparisons, everything matches.
 pub(crate) struct Matcher<'a> {
     objects: &'a Objects<'a>,
-    endpoints: OnceCell<Option<Vec<Labelled>>>,
+    endpoints: OnceCell<Option<Vec<Arc<Labelled>>>>,
     /// The endpoints and network sets that have an address.
-    with_addresses: OnceCell<Option<Vec<Labelled>>>,
+    with_addresses: OnceCell<Option<Vec<Arc<Labelled>>>>,
     /// The numbers of the protocols of each port name.
     ports: OnceCell<BTreeMap<String, BTreeSet<u8>>>,
     comparisons_left: Cell<usize>,
@@ -73,12 +74,12 @@ impl<'a> Matcher<'a> {
 
     /// Whether the cluster has no endpoint.
     pub(crate) fn is_empty(&self) -> bool {
-        self.all_endpoints().is_some_and(<[Labelled]>::is_empty)
+        self.all_endpoints().is_some_and(<[_]>::is_empty)
     }
 
     /// The endpoints with the labels that selectors see. Each counts as a comparison, so the list can end early.
     pub(crate) fn endpoints(&self) -> impl Iterator<Item = &Labelled> {
-        self.all_endpoints().unwrap_or_default().iter().take_while(|_| self.may_compare())
+        self.all_endpoints().unwrap_or_default().iter().map(Arc::as_ref).take_while(|_| self.may_compare())
     }
 
     /// Whether an endpoint has a port with this name, for this protocol if there is one.
@@ -137,7 +138,7 @@ impl<'a> Matcher<'a> {
         warnings
     }
 
-    fn any(&self, objects: Option<&[Labelled]>, matches: impl Fn(&Labelled) -> bool) -> bool {
+    fn any(&self, objects: Option<&[Arc<Labelled>]>, matches: impl Fn(&Labelled) -> bool) -> bool {
         objects.is_none_or(|objects| objects.iter().any(|object| !self.may_compare() || matches(object)))
     }
 
@@ -145,9 +146,9 @@ impl<'a> Matcher<'a> {
         self.comparisons_left.replace(self.comparisons_left.get().saturating_sub(1)) > 0
     }
 
-    fn all_endpoints(&self) -> Option<&[Labelled]> {
+    fn all_endpoints(&self) -> Option<&[Arc<Labelled>]> {
         let read = || {
-            let profiles: Vec<Labelled> = self.objects.all(Kind::Profile)?;
+            let profiles = self.objects.labelled(Kind::Profile, OBJECTS_MAX)?;
             let profiles =
                 profiles.into_iter().map(|profile| (profile.metadata.name.clone(), profile)).collect();
             self.read([Kind::HostEndpoint, Kind::WorkloadEndpoint], &profiles)
@@ -155,7 +156,7 @@ impl<'a> Matcher<'a> {
         self.endpoints.get_or_init(read).as_deref()
     }
 
-    fn with_addresses(&self) -> Option<&[Labelled]> {
+    fn with_addresses(&self) -> Option<&[Arc<Labelled>]> {
         let read = || {
             let mut all = self.read([Kind::GlobalNetworkSet, Kind::NetworkSet], &BTreeMap::new())?;
             all.extend_from_slice(self.all_endpoints()?);
@@ -166,17 +167,16 @@ impl<'a> Matcher<'a> {
         self.with_addresses.get_or_init(read).as_deref()
     }
 
-    fn read(&self, kinds: [Kind; 2], profiles: &BTreeMap<String, Labelled>) -> Option<Vec<Labelled>> {
-        if kinds.iter().any(|kind| self.objects.count(*kind, COMPARED_OBJECTS_MAX) > COMPARED_OBJECTS_MAX) {
-            return None;
+    fn read(
+        &self,
+        kinds: [Kind; 2],
+        profiles: &BTreeMap<String, Arc<Labelled>>,
+    ) -> Option<Vec<Arc<Labelled>>> {
+        let mut all = Vec::new();
+        for kind in kinds {
+            let objects = self.objects.labelled(kind, COMPARED_OBJECTS_MAX)?;
+            all.extend(objects.into_iter().map(|object| object.with_inherited_labels(profiles)));
         }
-        let found = kinds.into_iter().map(|kind| self.objects.all(kind)).collect::<Option<Vec<_>>>()?;
-        Some(
-            found
-                .into_iter()
-                .flatten()
-                .map(|object: Labelled| object.with_inherited_labels(profiles))
-                .collect(),
-        )
+        Some(all)
     }
 }

@@ -3,12 +3,14 @@
 use appliance_cluster::records;
 use appliance_resources::kinds::host_endpoint::ANY_INTERFACE;
 use appliance_resources::{Kind, ResourceKey};
-use appliance_storage::{Key, Op, Reader, Record, Revision};
+use appliance_storage::{Key, Op, Record, Revision};
 
-use super::objects::{Labelled, Objects};
+use super::objects::{Labelled, OBJECTS_MAX, Objects};
+use crate::registry::Registry;
 
 /// The warnings about a write, which has this revision or is a dry run with the changes in `unstored`.
-pub fn after_write(reader: &Reader, revision: Revision, unstored: &[Op]) -> Vec<String> {
+pub fn after_write(registry: &Registry, revision: Revision, unstored: &[Op]) -> Vec<String> {
+    let reader = registry.reader();
     let prefix = Key::from(ResourceKey::prefix(Kind::HostEndpoint, None));
     let stored = |op: &Op| match op {
         Op::Put { key, .. } | Op::Delete { key } if key.starts_with(&prefix) => reader.get(key).ok()?,
@@ -24,22 +26,23 @@ pub fn after_write(reader: &Reader, revision: Revision, unstored: &[Op]) -> Vec<
             reader.past_change(revision).ok().flatten().map(|change| change.events).unwrap_or_default();
         before.extend(events.iter().filter_map(|event| event.before.clone()));
     }
-    without(reader, unstored, &before)
+    without(registry, unstored, &before)
 }
 
 /// The warnings about those of the earlier objects whose place has no endpoint any more.
-pub fn without(reader: &Reader, unstored: &[Op], before: &[Record]) -> Vec<String> {
+pub fn without(registry: &Registry, unstored: &[Op], before: &[Record]) -> Vec<String> {
+    let reader = registry.reader();
     let prefix = Key::from(ResourceKey::prefix(Kind::HostEndpoint, None));
     let before = before.iter().filter(|record| record.key.starts_with(&prefix));
     let mut before: Vec<Labelled> =
         before.filter_map(|record| serde_json::from_slice(&record.value).ok()).collect();
-    let objects = Objects::new(reader, unstored);
+    let objects = Objects::new(reader, unstored).with_decoded(&registry.for_warnings.labelled);
     before.retain(|old| {
         let is_member = reader.get(&records::name_key(&old.spec.node)).is_ok_and(|member| member.is_some());
         let new = objects.get::<Labelled>(&ResourceKey::global(Kind::HostEndpoint, &old.metadata.name));
         is_member && !new.is_some_and(|new| covers(&new, old))
     });
-    let Some(all) = before.first().and_then(|_| objects.all::<Labelled>(Kind::HostEndpoint)) else {
+    let Some(all) = before.first().and_then(|_| objects.labelled(Kind::HostEndpoint, OBJECTS_MAX)) else {
         return Vec::new();
     };
     let warning = |old: &Labelled| {

@@ -25,7 +25,7 @@ use crate::error::{ApiError, unavailable};
 use crate::open_trial::{self, OpenTrial};
 use crate::policy_cache::changes;
 use crate::policy_cache::prepared::object_key;
-use crate::registry::Registry;
+use crate::registry::{Current, Registry};
 use crate::{bans, cluster_access};
 
 /// How often a write is tested again because clients of other members have written policy.
@@ -157,11 +157,9 @@ impl<'a> Guard<'a> {
             |kind: Kind| kind.enforced_kind().is_some() || kind == Kind::StagedKubernetesNetworkPolicy;
         let needs_trial = |key: &ResourceKey| Kind::POLICY.contains(&key.kind) && !is_staged(key.kind);
         let Some(changed) = objects.find(needs_trial) else { return Ok(()) };
-        let settings =
-            match self.registry.current(&ResourceKey::global(Kind::SafetySettings, SAFETY_SETTINGS)) {
-                Err(error) if error.is_not_found() => return Ok(()),
-                current => current?.resource,
-            };
+        let settings = ResourceKey::global(Kind::SafetySettings, SAFETY_SETTINGS);
+        let Some(record) = self.registry.reader().get(&Key::from(settings.path()))? else { return Ok(()) };
+        let settings = Current::of(settings.kind, record)?.resource;
         let AnyResource::SafetySettings(settings) = settings else { return Ok(()) };
         if !settings.spec.require_trial || settings.spec.exempt_users.contains(&self.author.name) {
             return Ok(());

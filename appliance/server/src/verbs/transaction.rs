@@ -73,9 +73,8 @@ pub(crate) async fn transact(api: &Api, call: &Call<'_>, body: &Bytes) -> Answer
         Ok(Committed { revision, effects, unstored }) => {
             let written = changes.iter().filter(|change| matches!(change.action, Action::Write { .. }));
             let written: Vec<ResourceKey> = written.map(|change| change.key.clone()).collect();
-            let reader = api.registry.reader();
-            let mut warnings = warnings::unprotected::after_write(reader, revision, &unstored);
-            warnings.extend(warnings::after_write(reader, &unstored, &written, &api.ssh_ports(call)));
+            let mut warnings = warnings::unprotected::after_write(&api.registry, revision, &unstored);
+            warnings.extend(warnings::after_write(&api.registry, &unstored, &written, &api.ssh_ports(call)));
             warnings.extend(warnings::notes(written.iter()));
             let results = changes.iter().zip(effects).map(|(change, effect)| result(change, effect));
             let answer = json!({

@@ -1,0 +1,74 @@
+//! The work for the warnings of a write must not grow with the objects that earlier writes have stored.
+
+use std::cell::Cell;
+
+use appliance_cluster::records::author;
+use appliance_resources::{Kind, ResourceKey};
+use serde_json::{Value, json};
+
+use super::{SshPorts, after_write};
+use crate::options::DeleteOptions;
+use crate::testing::TestRegistry;
+use crate::write::Write;
+
+thread_local! {
+    /// The objects that this thread has decoded for warnings.
+    pub(super) static DECODED: Cell<usize> = const { Cell::new(0) };
+}
+
+async fn write(node: &TestRegistry, kind: Kind, name: &str, spec: Value) -> Vec<String> {
+    node.put(kind.name(), name, spec).await;
+    warnings(node, kind, name)
+}
+
+fn warnings(node: &TestRegistry, kind: Kind, name: &str) -> Vec<String> {
+    after_write(
+        &node.registry,
+        &[],
+        &[ResourceKey::global(kind, name)],
+        &SshPorts { node: "n1", ports: Vec::new() },
+    )
+}
+
+fn from_all(port: usize) -> Value {
+    let rule = json!({"action": "Allow", "protocol": "TCP", "source": {"selector": "all()"}, "destination": {"ports": [port]}});
+    json!({"ingress": [rule]})
+}
+
+#[tokio::test]
+async fn write_decodes_as_many_objects_after_many_writes_as_after_few() {
+    let node = TestRegistry::start().await;
+    let mut decoded = Vec::new();
+    for number in 0..30 {
+        let name = format!("o{number}");
+        DECODED.set(0);
+        write(&node, Kind::HostEndpoint, &name, json!({"node": "n1", "interfaceName": name})).await;
+        write(&node, Kind::GlobalNetworkSet, &name, json!({"nets": [format!("10.0.{number}.0/24")]})).await;
+        write(&node, Kind::GlobalNetworkPolicy, &name, from_all(1_000 + number)).await;
+        decoded.push(DECODED.get());
+    }
+    assert!(decoded[2] > 0 && decoded[2..].iter().all(|count| *count == decoded[2]), "{decoded:?}");
+}
+
+#[tokio::test]
+async fn kept_objects_follow_changes_and_deletions() {
+    let node = TestRegistry::start().await;
+    let lacks_source = || {
+        warnings(&node, Kind::GlobalNetworkPolicy, "p").iter().any(|text| text.contains("matches no packet"))
+    };
+    node.put("HostEndpoint", "e", json!({"node": "n1", "interfaceName": "eth0"})).await;
+    node.put("GlobalNetworkPolicy", "p", from_all(80)).await;
+    assert!(lacks_source());
+    for (nets, is_lacking) in
+        [(json!(["10.0.0.0/8"]), false), (json!([]), true), (json!(["10.0.0.0/8"]), false)]
+    {
+        node.put("GlobalNetworkSet", "s", json!({"nets": nets})).await;
+        assert_eq!(lacks_source(), is_lacking, "{nets}");
+    }
+    let key = ResourceKey::global(Kind::GlobalNetworkSet, "s");
+    Write::by_node(&node.registry, author::node("n1", ""))
+        .delete(&key, &DeleteOptions::default())
+        .await
+        .unwrap();
+    assert!(lacks_source());
+}
