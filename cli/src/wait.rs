@@ -17,8 +17,9 @@ use crate::exit::CommandError;
 use crate::node_reports::{NotEnforced, Report, has_endpoint, not_enforced};
 use crate::{cluster_status, object};
 
-/// Nodes report at most once per second, so a shorter interval gains nothing.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The pause between two requests for the reports grows with the time of waiting, because most changes need only milliseconds.
+const POLL_MIN: Duration = Duration::from_millis(10);
+const POLL_MAX: Duration = Duration::from_millis(250);
 
 /// How far the members are with enforcing one revision.
 #[derive(Debug, PartialEq, Eq)]
@@ -66,7 +67,9 @@ pub(crate) async fn until_enforced(
                 )
                 .into());
             }
-            Progress::Waiting(_) => tokio::time::sleep(POLL_INTERVAL).await,
+            Progress::Waiting(_) => {
+                tokio::time::sleep((started.elapsed() / 4).clamp(POLL_MIN, POLL_MAX)).await
+            }
         }
     }
 }

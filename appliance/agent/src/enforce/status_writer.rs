@@ -1,10 +1,10 @@
 //! Reports the status of enforcement to the leader.
 //!
-//! At most one report per second, and only if the status has changed. In a cluster with older members, the report is written to
+//! It reports only if the status has changed, and after a short burst at most once a second. In a cluster with older members, the report is written to
 //! the store, too. If a write fails, the next attempt writes the status of that time. The syncer ignores NodeReports, so a
 //! status write cannot cause another one.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use appliance_cluster::records::author;
 use appliance_cluster::records::feature_level::REPLICAS;
@@ -20,8 +20,14 @@ use tokio::sync::watch;
 use crate::enforce::translator::Refusals;
 use crate::host_state::LocalHost;
 
-/// The shortest time between two reports.
+/// The time between two reports during a stream of changes, and before a retry.
 const INTERVAL: Duration = Duration::from_secs(1);
+
+/// After a quiet time, so many reports need not wait for that. So a script with `--wait` does not take a second for each command.
+const BURST: u32 = 20;
+
+/// The shortest time between two reports.
+const GAP: Duration = Duration::from_millis(20);
 
 /// How often a state that depends on the network of the host is calculated again.
 const NETWORK_INTERVAL: Duration = Duration::from_secs(5);
@@ -46,6 +52,7 @@ impl StatusWriter {
     /// Runs until it is aborted.
     pub(crate) async fn run(mut self) {
         let (mut written, mut alarms) = (None, self.alarms.subscribe());
+        let mut pace = Pace { regular_end: Instant::now() };
         loop {
             alarms.mark_unchanged();
             let status = status(&self.report.borrow_and_update(), &self.refusals.borrow_and_update());
@@ -53,13 +60,18 @@ impl StatusWriter {
             let host_state = Some(host.reported_state());
             let depends_on_network = host.older_endpoint().is_some();
             let status = NodeReportStatus { alarms: self.alarms.texts(), host_state, ..status };
+            let mut pause = GAP;
             if written.as_ref() != Some(&status) {
+                pause = pace.pause_after_report(Instant::now());
                 match self.write(&status).await {
                     Ok(()) => written = Some(status),
-                    Err(error) => tracing::debug!("cannot report the status, will try again: {error}"),
+                    Err(error) => {
+                        tracing::debug!("cannot report the status, will try again: {error}");
+                        pause = INTERVAL;
+                    }
                 }
             }
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(pause).await;
             if written.is_some() {
                 tokio::select! {
                     Ok(()) = self.report.changed() => {}
@@ -90,6 +102,19 @@ impl StatusWriter {
             .put(report.into())
             .await
             .map(drop)
+    }
+}
+
+/// Limits the rate of reports, as a token bucket does.
+struct Pace {
+    /// The time at which the reports so far would have ended, with [`INTERVAL`] for each.
+    regular_end: Instant,
+}
+
+impl Pace {
+    fn pause_after_report(&mut self, now: Instant) -> Duration {
+        self.regular_end = self.regular_end.max(now) + INTERVAL;
+        (self.regular_end - now).saturating_sub(INTERVAL * BURST).max(GAP)
     }
 }
 
@@ -131,6 +156,19 @@ mod tests {
         let names: Vec<&str> = status.refusals.iter().map(|refusal| refusal.name.as_str()).collect();
         assert_eq!((status.revision, names), (7, vec!["p", "0000"]));
         assert!(status.message.is_empty());
+    }
+
+    #[test]
+    fn stream_of_changes_is_reported_once_a_second_after_a_burst() {
+        let mut now = Instant::now();
+        let mut pace = Pace { regular_end: now };
+        let mut pauses = Vec::new();
+        for _ in 0..2 * BURST {
+            pauses.push(pace.pause_after_report(now));
+            now += pauses[pauses.len() - 1];
+        }
+        assert_eq!((pauses[BURST as usize - 1], pauses[BURST as usize + 1]), (GAP, INTERVAL));
+        assert_eq!(pace.pause_after_report(now + INTERVAL * BURST), GAP);
     }
 
     #[test]
