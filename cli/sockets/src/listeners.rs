@@ -25,20 +25,25 @@ pub struct Listening {
 
 /// The TCP, UDP and raw sockets.
 pub fn list() -> io::Result<Vec<Listening>> {
-    list_with(&table::owners(|_| true))
+    let mut sockets = list_without_processes()?;
+    let owners = table::owners(&sockets.iter().map(|socket| socket.inode).collect());
+    for socket in &mut sockets {
+        socket.process = owners.get(&socket.inode).cloned().unwrap_or_default();
+    }
+    Ok(sockets)
 }
 
 /// Only their protocols and ports, which needs no look into the processes.
 pub fn ports() -> io::Result<BTreeSet<(u8, u16)>> {
-    Ok(list_with(&BTreeMap::new())?.iter().map(|socket| (socket.protocol, socket.local.port())).collect())
+    Ok(list_without_processes()?.iter().map(|socket| (socket.protocol, socket.local.port())).collect())
 }
 
-fn list_with(owners: &BTreeMap<u64, String>) -> io::Result<Vec<Listening>> {
+fn list_without_processes() -> io::Result<Vec<Listening>> {
     let describe = |row: &Row, protocol, port| Listening {
         protocol,
         local: SocketAddr::new(row.local.ip(), port),
         inode: row.inode,
-        process: owners.get(&row.inode).cloned().unwrap_or_default(),
+        process: String::new(),
     };
     let mut sockets = Vec::new();
     for transport in [Transport::Tcp, Transport::Udp] {

@@ -136,10 +136,9 @@ fn served_by(rows: &[Row], sockets: &BTreeSet<u64>) -> BTreeSet<u16> {
 
 /// The ports of root that greet as SSH, unless they are known to belong to another program or to lead to another machine.
 fn by_greeting(mut listeners: Vec<Row>) -> BTreeSet<u16> {
-    // Reading the sockets of all processes takes long, and is not needed for those of the node.
-    let own: BTreeSet<u64> = table::inodes(Path::new("/proc/self")).collect();
-    let owners = LazyCell::new(|| table::owners(|name| name != "systemd"));
-    listeners.retain(|row| row.user == 0 && !own.contains(&row.inode) && !owners.contains_key(&row.inode));
+    listeners.retain(|row| row.user == 0);
+    let owners = table::owners(&listeners.iter().map(|row| row.inode).collect());
+    listeners.retain(|row| owners.get(&row.inode).is_none_or(|name| name == table::SYSTEMD));
     let before = outgoing_ssh();
     let greeted: Vec<(SocketAddr, TcpStream)> = thread::scope(|scope| {
         let greet = |row: &Row| {

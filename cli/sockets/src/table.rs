@@ -1,9 +1,12 @@
 //! Reads the kernel's tables of sockets, and finds the processes that have them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
+
+/// The name of the process that has the sockets of services before they start.
+pub(crate) const SYSTEMD: &str = "systemd";
 
 pub(crate) const ESTABLISHED: u8 = 0x01;
 /// The state of a UDP socket without a peer.
@@ -97,19 +100,33 @@ fn address(text: &str) -> Option<SocketAddr> {
     Some(SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?))
 }
 
-/// The name of a process for the inode of each socket, among the processes whose names pass `is_wanted` and that this one may look
-/// into. With socket activation, the service counts and not systemd.
-pub(crate) fn owners(is_wanted: impl Fn(&str) -> bool) -> BTreeMap<u64, String> {
-    let mut owners = BTreeMap::new();
-    for process in fs::read_dir("/proc").into_iter().flatten().flatten().map(|process| process.path()) {
-        let Some(name) =
-            fs::read_to_string(process.join("comm")).ok().filter(|name| is_wanted(name.trim_end()))
-        else {
-            continue;
-        };
+/// The name of a process for each of these sockets, among the processes that this one may look into. With socket activation, the
+/// service counts, and systemd only if no service has the socket.
+///
+/// A server can have a million open files, so the search ends with the last socket. It begins with this process, which has some of them.
+pub(crate) fn owners(sockets: &BTreeSet<u64>) -> BTreeMap<u64, String> {
+    let others = fs::read_dir("/proc").into_iter().flatten().flatten().map(|process| process.path());
+    owners_among(std::iter::once(PathBuf::from("/proc/self")).chain(others), sockets)
+}
+
+fn owners_among(
+    mut processes: impl Iterator<Item = PathBuf>,
+    sockets: &BTreeSet<u64>,
+) -> BTreeMap<u64, String> {
+    let (mut owners, mut missing) = (BTreeMap::new(), sockets.clone());
+    // The sockets of the kernel have the inode 0.
+    missing.remove(&0);
+    while !missing.is_empty()
+        && let Some(process) = processes.next()
+    {
+        let Ok(name) = fs::read_to_string(process.join("comm")) else { continue };
+        let name = name.trim_end();
         for inode in inodes(&process) {
-            if owners.get(&inode).is_none_or(|known| known == "systemd") {
-                owners.insert(inode, name.trim_end().to_owned());
+            if missing.contains(&inode) {
+                owners.insert(inode, name.to_owned());
+            }
+            if name != SYSTEMD {
+                missing.remove(&inode);
             }
         }
     }
@@ -143,4 +160,21 @@ fn rows_of_both_families_are_read() {
         .map(|row| format!("{} {} {} {} {}", row.local, row.remote, row.state, row.user, row.inode))
         .collect();
     assert_eq!(rows, ["10.0.0.1:22 10.0.0.9:50000 1 0 4711", "127.0.0.1:8080 [fd00::1]:0 10 33 12"]);
+}
+
+#[test]
+fn search_for_owners_passes_systemd_and_ends_with_the_last_socket() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut read = Vec::new();
+    let processes =
+        [(SYSTEMD, 7), ("sshd", 7), ("nginx", 8), ("worker", 8)].into_iter().map(|(name, inode)| {
+            let process = folder.path().join(name);
+            fs::create_dir_all(process.join("fd")).unwrap();
+            fs::write(process.join("comm"), format!("{name}\n")).unwrap();
+            std::os::unix::fs::symlink(format!("socket:[{inode}]"), process.join("fd/3")).unwrap();
+            read.push(name);
+            process
+        });
+    assert_eq!(format!("{:?}", owners_among(processes, &[0, 7, 8].into())), r#"{7: "sshd", 8: "nginx"}"#);
+    assert_eq!(read, [SYSTEMD, "sshd", "nginx"]);
 }
