@@ -45,7 +45,7 @@ These and the other commands in `appliance ctl --help` work with and without `ct
     after_help = "Files:\n  \
     /etc/appliance/config.yaml  the settings\n  \
     /var/lib/appliance          the data, and the last policy\n  \
-    /usr/share/doc/appliance    the manual, with the Debian package; begin with docs/start/first-host.md"
+    /usr/share/doc/appliance    the manual, with a package; begin with docs/start/first-host.md"
 )]
 pub(crate) struct Args {
     /// The subcommand.

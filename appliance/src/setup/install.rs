@@ -1,6 +1,6 @@
 //! `appliance install`: installs the running binary with its files, adapts the units to the data directory, and starts the node.
 //!
-//! With the Debian package, the files are there already, and only the rest is done.
+//! With a package, the files are there already, and only the rest is done.
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write};
@@ -26,7 +26,7 @@ const UNITS: [&str; 2] = ["appliance-firewall.service", "appliance.service"];
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     # From the tarball, or after `cargo install`; the same command upgrades\n  sudo ./appliance install\n\n  \
-    # Use another data directory, also with the Debian package\n  appliance install --data-dir /srv/appliance\n\n\
+    # Use another data directory, also with a package\n  appliance install --data-dir /srv/appliance\n\n\
     An existing configuration file is kept. The policy stays in force while the node restarts.")]
 pub(crate) struct InstallArgs {
     /// Folder for bin/, lib/systemd/ and share/
@@ -49,7 +49,8 @@ pub(crate) fn run(args: InstallArgs, command: clap::Command) -> Result<(), Comma
         return write_files(root, &args.prefix, command);
     }
     check_root()?;
-    let has_package = system::run("dpkg-query", &["--search", PACKAGE_BINARY]).is_ok();
+    let has_package = system::run("dpkg-query", &["--search", PACKAGE_BINARY]).is_ok()
+        || system::run("rpm", &["--query", "--file", PACKAGE_BINARY]).is_ok();
     check_host(has_package, &args.prefix)?;
     let (data_dir, is_new_setting) = choose_data_dir(args.data_dir)?;
     if !has_package {
@@ -79,7 +80,7 @@ pub(crate) fn run(args: InstallArgs, command: clap::Command) -> Result<(), Comma
 fn check_host(has_package: bool, prefix: &Path) -> Result<(), CommandError> {
     if has_package && std::env::current_exe()? != Path::new(PACKAGE_BINARY) {
         return Err(format!(
-            "the Debian package is installed; upgrade it with apt, or run {PACKAGE_BINARY} install"
+            "the package is installed; upgrade it with apt or dnf, or run {PACKAGE_BINARY} install"
         )
         .into());
     }
